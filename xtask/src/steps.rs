@@ -470,7 +470,7 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "tenants",
-        what: "the usage history, rate limits and the quota of a tenant; --long adds clustered mode",
+        what: "the usage history, rate limits, quota and users of a tenant; --long adds clustered mode",
         needs: e2e::own_servers::TOOLS,
         load: Load::Light,
         run: e2e::own_servers::tenants,
@@ -627,7 +627,7 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "e2e-terraform",
-        what: "Terraform's AWS provider creates, re-plans, changes and destroys a bucket with its configuration",
+        what: "Terraform's AWS provider creates, re-plans, changes and destroys a bucket and a user",
         when: When::Long,
         needs: e2e::guides::TERRAFORM_TOOLS,
         run: e2e::guides::terraform,

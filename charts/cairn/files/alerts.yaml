@@ -188,6 +188,13 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "Single sign-on has failed on a gateway, and has not succeeded there for an hour."}
+      - alert: CairnIamRequestsFailing
+        expr: |
+          sum by (namespace, job) (increase(cairn_s3_requests_total{job="cairn", operation="Iam", status=~"4xx|5xx"}[15m])) > 5
+            unless sum by (namespace, job) (increase(cairn_s3_requests_total{job="cairn", operation="Iam", status="2xx"}[15m])) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations: {summary: "Requests to the IAM API have kept failing for half an hour, and none has succeeded."}
       - alert: CairnJobPaused
         expr: max by (namespace, job, name) (cairn_job_paused{job="cairn"}) > 0
         for: 1h

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 crate::endpoint::endpoints! {
     /// Evaluate an S3 request without performing it, and report what decides it.
-    ExplainAccess query(AccessQuery) -> AccessExplanation = get("/v1/access").fails(&[NotFound]);
+    ExplainAccess query(AccessQuery) -> AccessExplanation = get("/v1/access").fails(&[NotFound]).for_tenant(Selector::Query);
 }
 
 /// Whether a request would be allowed, and why.
@@ -23,6 +23,12 @@ pub struct AccessExplanation {
     /// The position of the deciding statement in its policy, counted from 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub statement: Option<u64>,
+    /// The name of the managed or inline policy of the key's user that decides.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub policy: Option<String>,
+    /// The group through which the user has that policy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub group: Option<String>,
     /// Circumstances that may matter, such as a value that a policy checks and the request lacks.
     #[serde(default)]
     pub notes: Vec<String>,
@@ -38,11 +44,13 @@ pub struct AccessQuery {
     pub key: Option<String>,
     /// The IAM action. Defaults to `s3:GetObject` with a key, and to `s3:ListBucket` without one.
     pub action: Option<String>,
-    /// The access key that signs the request. Without this and `role`, the request is anonymous.
+    /// The access key that signs the request. Without this, `user` and `role`, the request is anonymous.
     pub access_key_id: Option<String>,
     /// The name of the role whose temporary credentials sign the request.
     pub role: Option<String>,
-    /// The tenant of the bucket and the role. Defaults to the access key's tenant, or else to the default tenant.
+    /// The name of the user whose key signs the request.
+    pub user: Option<String>,
+    /// The tenant of the bucket, the user and the role. Defaults to the access key's tenant, or else to the default tenant.
     pub tenant: Option<String>,
     /// The version of the object. Defaults to the current one.
     pub version_id: Option<String>,

@@ -1,4 +1,4 @@
-//! Imports the users of MinIO or SeaweedFS as access keys.
+//! Imports the users of MinIO or SeaweedFS.
 
 use std::collections::BTreeMap;
 
@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use crate::Secret;
 
 crate::endpoint::endpoints! {
-    /// Create access keys for the users of MinIO or SeaweedFS. No existing key is changed.
+    /// Import the users, groups, policies and keys of MinIO or SeaweedFS. Without `sync`, nothing that exists is changed.
     ImportIdentities body(NewIdentityImport) -> IdentityImport
-        = post("/v1/identity-imports", "import users").fails(&[NotFound]).body_up_to(NewIdentityImport::BYTES_MAX);
+        = post("/v1/identity-imports", "import users").fails(&[NotFound, InUse]).body_up_to(NewIdentityImport::BYTES_MAX);
 }
 
 /// A request to import the users of another S3 service. It has at most 16 MiB.
@@ -28,6 +28,12 @@ pub struct NewIdentityImport {
     /// Reports the outcomes and changes nothing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
+    /// Also changes, disables and removes what this source has created, so that it matches the export.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub sync: bool,
+    /// A name for the server that the export is from. Defaults to that of the earlier import whose keys the export has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<String>,
 }
 
 impl NewIdentityImport {
@@ -55,6 +61,26 @@ pub struct IdentityImport {
     pub dry_run: bool,
     /// Each access key and each user without one, sorted by user.
     pub identities: Vec<ImportedIdentity>,
+    /// Each policy, group and user. A store before format 4 gets only keys.
+    #[serde(default)]
+    pub entities: Vec<ImportedEntity>,
+    /// The name of the source.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<String>,
+}
+
+/// The outcome for one policy, group or user.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ImportedEntity {
+    /// `policy`, `group` or `user`.
+    pub kind: String,
+    /// Its name.
+    pub name: String,
+    /// What the import did, or would do.
+    pub outcome: IdentityOutcome,
+    /// The reason for that, and what the source allows that the translation does not.
+    pub notes: Vec<String>,
 }
 
 /// The outcome for one access key, or for a user that has none.
@@ -70,24 +96,31 @@ pub struct ImportedIdentity {
     pub outcome: IdentityOutcome,
     /// Why no key was created, and what the source allows that the key does not.
     pub notes: Vec<String>,
-    /// The text of the translated key policy.
+    /// All permissions of the key, as one translated policy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub policy: Option<String>,
     /// When the key expires, ISO 8601.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires: Option<String>,
+    /// Whether the key or its user is disabled at the source.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub disabled: bool,
 }
 
-/// What an import did with one access key.
+/// What an import did with one key, user, group or policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum IdentityOutcome {
-    /// The key was created.
+    /// It was created.
     Created,
-    /// The key already exists with the same secret, permissions and expiry.
+    /// It already matches the export.
     Unchanged,
-    /// A different key has this ID. It was not changed.
+    /// It exists, and differs from the export. It was not changed.
     Conflict,
-    /// No key was created.
+    /// It was not created.
     Skipped,
+    /// A sync has changed it.
+    Updated,
+    /// A sync has removed it.
+    Removed,
 }

@@ -23,6 +23,10 @@ crate::endpoint::endpoints! {
     NarrowKey path(access_key_id: ACCESS_KEY) query(KeyOwner) body(NarrowKey) -> Key
         = post("/v1/keys/{accessKeyId}/narrow", "narrow a key").fails(&[NotFound]).for_member(Selector::Query);
 
+    /// Disable an access key with its temporary credentials, or enable it again. It takes effect within a second.
+    SetKeyState path(access_key_id: ACCESS_KEY) query(KeyOwner) body(KeyState) -> Key
+        = post("/v1/keys/{accessKeyId}/state", "enable or disable a key").fails(&[NotFound, InUse]).for_member(Selector::Query);
+
     /// Revoke an access key. It stops working within a second.
     RevokeKey path(access_key_id: ACCESS_KEY) query(KeyOwner) -> Empty
         = delete("/v1/keys/{accessKeyId}", "revoke a key").fails(&[NotFound]).for_member(Selector::Query);
@@ -88,8 +92,15 @@ pub struct Credentials {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NewKey {
-    /// The key's permissions, 1 to 100; none with `ownBuckets`.
+    /// The key's permissions, 1 to 100; none with `ownBuckets` or `user`.
+    #[serde(default)]
     pub grants: Vec<Grant>,
+    /// Gives the key the permissions and the account of this user.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// Lets the key manage the tenant's users through the IAM API. It needs one grant, to administer the tenant, and no scope.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub manage_users: bool,
     /// Makes the key act as `account`, which is then required: it has that account's buckets, and what policies and ACLs grant.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub own_buckets: bool,
@@ -102,8 +113,8 @@ pub struct NewKey {
     /// The tenant in which the key resolves bucket names. Defaults to the default tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
-    /// The key's account, by ID or name. Defaults to the owner of the first granted bucket, or else to the tenant's `root`
-    /// account.
+    /// The key's account, by ID or name. Defaults to the owner of the first granted bucket unless that is a person, or else to
+    /// the tenant's `root` account.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub account: Option<String>,
     /// A description of at most 256 characters.
@@ -123,8 +134,17 @@ pub struct ExpireKey {
     pub seconds: u64,
 }
 
+/// A request to enable or disable an access key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct KeyState {
+    /// Whether the key works.
+    pub enabled: bool,
+}
+
 /// An access key, without its secret.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[allow(clippy::struct_excessive_bools, reason = "the fields of a response")]
 #[serde(rename_all = "camelCase")]
 pub struct Key {
     /// The access key ID.
@@ -135,8 +155,24 @@ pub struct Key {
     pub account: String,
     /// The ID of the key's account.
     pub account_id: String,
-    /// The key's permissions. It has no others, unless `ownBuckets` is set.
+    /// The key's permissions. It has no others, unless `ownBuckets` or `user` is set.
     pub grants: Vec<Grant>,
+    /// The user whose policies give the key its permissions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// Whether that user is disabled.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub user_disabled: bool,
+    /// The person who made the key for themselves. It never does more than their role allows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub person: Option<String>,
+    /// Who created the key: a person's ID, `uid N`, `token NAME`, `certificate HASH`, `key ID` or `import SOURCE`. It is
+    /// recorded from store format 4 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub created_by: Option<String>,
+    /// Whether the key manages the tenant's users through the IAM API.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub manage_users: bool,
     /// Whether the key acts as its account: it has that account's buckets, and what policies and ACLs grant.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub own_buckets: bool,
@@ -213,8 +249,8 @@ pub struct NewRole {
     /// The role's tenant. Defaults to the default tenant.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
-    /// The role's account, by ID or name. Defaults to the owner of the first granted bucket, or else to the tenant's `root`
-    /// account.
+    /// The role's account, by ID or name. Defaults to the owner of the first granted bucket unless that is a person, or else to
+    /// the tenant's `root` account.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub account: Option<String>,
     /// A description of at most 256 characters.

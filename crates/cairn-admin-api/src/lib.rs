@@ -19,6 +19,7 @@ pub mod csv;
 mod drains;
 mod encryption;
 mod endpoint;
+mod entities;
 mod explain;
 mod identity_imports;
 mod imports;
@@ -64,8 +65,8 @@ macro_rules! resources {
 }
 
 resources! {
-    audit, backup, buckets, changes, console, drains, encryption, explain, identity_imports, imports, jobs, keys, lifecycle,
-    metering, migration, openapi, public_access, redundancy, remotes, storage_classes, tenants, upgrade, zones,
+    audit, backup, buckets, changes, console, drains, encryption, entities, explain, identity_imports, imports, jobs, keys,
+    lifecycle, metering, migration, openapi, public_access, redundancy, remotes, storage_classes, tenants, upgrade, zones,
 }
 
 /// The account that owns a tenant's keys and buckets unless another is specified.

@@ -14,10 +14,13 @@ pub(crate) const ACCOUNT: &str = "The account's canonical ID, 64 hexadecimal dig
 pub(crate) const BUCKET: &str = "The bucket's name.";
 pub(crate) const CONFIG_KIND: &str = "The kind of configuration, such as `cors`, `website` or `ownership`.";
 pub(crate) const DOMAIN: &str = "The host name.";
+pub(crate) const ENTITY: &str = "Its name, in any letter case.";
+pub(crate) const ENTITY_KIND: &str = "`users`, `groups` or `policies`.";
 pub(crate) const IMPORT: &str = "The import's ID.";
 pub(crate) const JOB: &str = "The job's name.";
 pub(crate) const KMS_KEY: &str = "The key's name.";
 pub(crate) const MASTER_KEY: &str = "The key's ID, 16 hexadecimal digits.";
+pub(crate) const PERSON: &str = "The person's ID, or their name if it is unique.";
 pub(crate) const REMOTE: &str = "The remote's name.";
 pub(crate) const ROLE: &str = "The role's name.";
 pub(crate) const STORAGE_CLASS: &str = "The class, in any letter case.";
@@ -107,7 +110,7 @@ impl TenantFilter {
     }
 }
 
-/// A page of a tenant's buckets or KMS keys.
+/// A page of a list within one tenant.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct BucketFilter {
@@ -137,6 +140,8 @@ pub struct KeyFilter {
     pub account: Option<String>,
     /// Return only keys with a grant on this bucket, in `tenant` or the default tenant.
     pub bucket: Option<String>,
+    /// Return only the keys of this user, in `tenant` or the default tenant.
+    pub user: Option<String>,
     /// Return only keys whose description starts with this text.
     pub description: Option<String>,
     /// The `next` value of the previous page.

@@ -323,13 +323,13 @@ fn grant(grant: &Grant) -> String {
 }
 
 /// Lists the first `shown_max` grants, and then what narrows them.
-fn permissions(grants: &[Grant], own_buckets: bool, scope: &KeyScope, shown_max: usize) -> String {
+fn permissions(grants: &[Grant], otherwise: &str, scope: &KeyScope, shown_max: usize) -> String {
     let mut shown: Vec<_> = grants.iter().take(shown_max).map(grant).collect();
     if grants.len() > shown_max {
         shown.push(format!("and {} more", grants.len() - shown_max));
     }
     if shown.is_empty() {
-        shown.push(if own_buckets { "its account's buckets" } else { "nothing" }.to_owned());
+        shown.push(otherwise.to_owned());
     }
     let limits = [
         scope.prefix.as_ref().map(|prefix| format!("prefix {prefix}")),
@@ -342,25 +342,33 @@ fn permissions(grants: &[Grant], own_buckets: bool, scope: &KeyScope, shown_max:
     if limits.is_empty() { shown.join(", ") } else { format!("{} [{}]", shown.join(", "), limits.join(", ")) }
 }
 
+fn permissions_of(key: &Key, shown_max: usize) -> String {
+    let without_grants = match &key.user {
+        Some(user) => format!("what the user {user} may use"),
+        None => if key.own_buckets { "its account's buckets" } else { "nothing" }.to_owned(),
+    };
+    permissions(&key.grants, &without_grants, &key.scope, shown_max) + if key.manage_users { " and the IAM API" } else { "" }
+}
+
 /// Summarizes a key's permissions for a table.
 pub fn key_permissions(key: &Key) -> String {
-    if key.enabled {
-        permissions(&key.grants, key.own_buckets, &key.scope, GRANTS_SHOWN_MAX)
-    } else {
-        "nothing (disabled)".to_owned()
+    match &key.user {
+        _ if !key.enabled => "nothing (disabled)".to_owned(),
+        Some(user) if key.user_disabled => format!("nothing (the user {user} is disabled)"),
+        _ => permissions_of(key, GRANTS_SHOWN_MAX),
     }
 }
 
 /// Describes a key's access in one sentence.
 pub fn key_sentence(key: &Key) -> String {
-    let access = permissions(&key.grants, key.own_buckets, &key.scope, usize::MAX);
+    let access = permissions_of(key, usize::MAX);
     let until = key.expires.as_deref().map(|ends| format!(" until {} UTC", minute(ends))).unwrap_or_default();
     format!("The key {} has access to {access} in the tenant {}{until}.", key.access_key_id, key.tenant)
 }
 
 /// Describes a role's access in one sentence.
 pub fn role_sentence(role: &Role) -> String {
-    let access = permissions(&role.grants, false, &role.scope, usize::MAX);
+    let access = permissions(&role.grants, "nothing", &role.scope, usize::MAX);
     format!("The role {} has access to {access} in the tenant {}.", role.name, role.tenant)
 }
 
@@ -371,7 +379,7 @@ fn minute_or_dash(time: Option<&str>) -> String {
 /// A table of roles.
 pub fn roles(roles: &[Role]) -> String {
     table_of(roles, "No roles.\n", ["ARN", "ACCESS", "LAST USED (UTC)", "ISSUER", "SUBJECTS", "NOTE"], |role| {
-        let access = permissions(&role.grants, false, &role.scope, GRANTS_SHOWN_MAX);
+        let access = permissions(&role.grants, "nothing", &role.scope, GRANTS_SHOWN_MAX);
         let claims = role.claims.iter().map(|(name, value)| format!("[{name}={value}]"));
         let subjects: Vec<_> = role.subjects.iter().cloned().chain(claims).collect();
         row([
@@ -396,7 +404,7 @@ pub fn keys(keys: &[Key]) -> String {
     table_of(
         keys,
         "No keys.\n",
-        ["ACCESS KEY ID", "ACCESS", "TENANT", "ACCOUNT", "CREATED (UTC)", "EXPIRES", "LAST USED", "NOTE"],
+        ["ACCESS KEY ID", "ACCESS", "TENANT", "ACCOUNT", "CREATED (UTC)", "EXPIRES", "LAST USED", "CREATED BY", "NOTE"],
         |key| {
             let [expires, used] = [&key.expires, &key.last_used].map(|time| minute_or_dash(time.as_deref()));
             row([
@@ -407,6 +415,7 @@ pub fn keys(keys: &[Key]) -> String {
                 &minute(&key.created),
                 &expires,
                 &used,
+                key.created_by.as_deref().unwrap_or("-"),
                 &key.description,
             ])
         },

@@ -96,6 +96,21 @@ logged_inputs! {
     expires = "/expires",
     dry_run = "/dryRun",
     root_user = "/rootUser",
+    sync = "/sync",
+    source = "/source",
+    user = "/user",
+    manage_users = "/manageUsers",
+    enabled = "/state",
+    entity = "/entity",
+    new_name = "/newName",
+    join = "/join",
+    leave = "/leave",
+    attach = "/attach",
+    detach = "/detach",
+    inline = "/inline",
+    default_version = "/defaultVersion",
+    with_keys = "/withKeys",
+    removed_person = "/personId",
     role = "/role",
     issuer = "/issuer",
     subjects = "/subjects",
@@ -186,6 +201,8 @@ impl Entry {
                 ("remotes", "name") => "remote",
                 ("imports", "id") => "import",
                 ("roles", "name") => "role",
+                ("iam", "name") => "newName",
+                ("iam" | "keys", "enabled") => "state",
                 ("accounts", "name" | "id") => "account",
                 ("buckets" | "trash", "name") => "bucket",
                 ("trash", "id") => "trashId",
@@ -193,8 +210,10 @@ impl Entry {
             };
             inputs.insert(name.to_owned(), value);
         }
-        if let Some(claims) = inputs.get_mut("claims") {
-            *claims = claims.to_string().into();
+        for name in ["claims", "inline"] {
+            if let Some(map) = inputs.get_mut(name) {
+                *map = map.to_string().into();
+            }
         }
         // A URL with a password is rejected, but its request is logged too.
         for name in ["s3", "vaultAddress"] {

@@ -81,7 +81,12 @@ impl Authority {
             return Err(forbidden("only a store administrator may import a key or create a root key"));
         }
         match self {
-            Self::Member { access, .. } if key.own_buckets || key.grants.iter().any(|grant| grant.access > *access) => {
+            Self::Member { access, .. }
+                if key.own_buckets
+                    || key.manage_users
+                    || key.user.is_some()
+                    || key.grants.iter().any(|grant| grant.access > *access) =>
+            {
                 Err(forbidden("a key cannot have more access than you have; ask a tenant administrator"))
             }
             _ => Ok(()),
@@ -121,6 +126,8 @@ mod tests {
             (&member(Access::Read), json!({ "grants": grants("tenant", "write") })),
             (&writer, json!({ "grants": grants("tenant", "administer") })),
             (&writer, json!({ "grants": [], "ownBuckets": true })),
+            (&writer, json!({ "user": "powerful" })),
+            (&writer, json!({ "grants": grants("tenant", "read"), "manageUsers": true })),
             (&writer, json!({ "grants": grants("tenant", "read"), "account": "root" })),
             (&administrator, json!({ "grants": grants("tenant", "read"), "tenant": "other" })),
             (&administrator, json!({ "grants": grants("store", "administer") })),
@@ -140,7 +147,10 @@ mod tests {
             ids.sort_unstable();
             ids
         };
-        assert_eq!(allowed(member(Access::Write)), ["createKey", "expireKey", "listKeys", "narrowKey", "revokeKey"]);
+        assert_eq!(
+            allowed(member(Access::Write)),
+            ["createKey", "expireKey", "listKeys", "narrowKey", "revokeKey", "setKeyState"]
+        );
         // The published document, which a test pins, marks the same operations.
         let marked = crate::router::API.1.operations().filter(|(.., operation)| operation.description.is_some());
         let mut marked: Vec<_> = marked.filter_map(|(.., operation)| operation.operation_id.clone()).collect();

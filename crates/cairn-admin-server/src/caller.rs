@@ -35,6 +35,21 @@ impl Caller {
         }
     }
 
+    /// The caller's ID, if they are a person.
+    pub fn person(&self) -> Option<&str> {
+        if let Self::Network { credential: Credential::Person { id, .. }, .. } = self { Some(id) } else { None }
+    }
+
+    /// The caller as the creator of a key.
+    pub fn name(&self) -> String {
+        match self {
+            Self::Local { uid, .. } => format!("uid {uid}"),
+            Self::Network { credential: Credential::Token(name), .. } => format!("token {name}"),
+            Self::Network { credential: Credential::Certificate(hash), .. } => format!("certificate {hash}"),
+            Self::Network { credential: Credential::Person { id, .. }, .. } => id.clone(),
+        }
+    }
+
     /// Whether the caller is confined to a tenant, so that a response must leave out what belongs to the store.
     pub fn is_confined(&self) -> bool {
         self.authority() != Authority::Store

@@ -10,7 +10,7 @@ use http::Request;
 use crate::caller::{Caller, Credential};
 use crate::connections::HttpResponse;
 pub use crate::handlers::lifecycle::preview as preview_lifecycle;
-pub use crate::handlers::people::{ensure_session_key, established_id, session_grants};
+pub use crate::handlers::sign_ons::{SignOn, record_sign_on, session_grants};
 use crate::router::{self, Routes};
 use crate::{Admin, ApiError, Authority, LinkIssuer};
 

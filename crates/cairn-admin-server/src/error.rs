@@ -2,6 +2,7 @@
 
 use cairn_store::administration::AdministrationError;
 use cairn_store::api::StoreError;
+use cairn_store::entities::Refusal;
 use http::StatusCode;
 
 use cairn_admin_api::FailureCode;
@@ -67,6 +68,16 @@ impl From<AdministrationError> for ApiError {
             AdministrationError::Exists(what) => Self::new(FailureCode::Exists, format!("the {what} already exists")),
             AdministrationError::InUse(what) => Self::new(FailureCode::InUse, format!("the {what} is still in use")),
             AdministrationError::Invalid(why) => Self::invalid(why),
+            AdministrationError::Entity(refusal, why) => {
+                let code = match refusal {
+                    Refusal::Missing => FailureCode::NotFound,
+                    Refusal::Exists => FailureCode::Exists,
+                    Refusal::InUse | Refusal::Limit | Refusal::Concurrent => FailureCode::InUse,
+                    Refusal::MalformedPolicy | Refusal::Invalid => FailureCode::Invalid,
+                };
+                Self::new(code, why)
+            }
+            AdministrationError::DisabledByAdministrator => Self::new(FailureCode::Forbidden, error.to_string()),
             AdministrationError::Secret(error) => Self::new(FailureCode::Internal, error.to_string()),
             AdministrationError::Store(error) => error.into(),
         }

@@ -312,6 +312,7 @@ impl<Machine: Backend> DirectoryCatalog for BackendCatalog<Machine> {
         delete_tenant = DeleteTenant(tenant: TenantId) -> ();
         create_account = CreateAccount(request: CreateAccount) -> FoundAccount;
         delete_account = DeleteAccount(account: AccountId) -> ();
+        change_entity = ChangeEntity(request: crate::ChangeEntity) -> cairn_types::records::EntityId;
         create_access_key = CreateAccessKey(request: CreateAccessKey) -> FoundAccessKey;
         update_access_key = UpdateAccessKey(request: UpdateAccessKey) -> FoundAccessKey;
         delete_access_key = DeleteAccessKey(name: AccessKeyName) -> ();
@@ -332,6 +333,7 @@ impl<Machine: Backend> DirectoryCatalog for BackendCatalog<Machine> {
         list_tenants = ListTenants(request: ListAfter<TenantId>) -> Page<FoundTenant>;
         account = Account(account: AccountId) -> Option<FoundAccount>;
         list_accounts = ListAccounts(request: ListAfter<AccountId>) -> Page<FoundAccount>;
+        entities = Entities(request: crate::FindEntities) -> Page<crate::FoundEntity>;
         access_key = AccessKey(name: AccessKeyName) -> Option<FoundAccessKey>;
         list_access_keys = ListAccessKeys(request: ListAccessKeys) -> Page<FoundAccessKey>;
         bucket = Bucket(bucket: BucketId) -> Option<FoundBucket>;

@@ -9,7 +9,9 @@ use cairn_admin_server::{Authority, LinkIssuer, connections};
 use cairn_s3::SourceAddress;
 use cairn_s3::http::service::CONSOLE_COOKIE;
 use cairn_store::api::AccessKey;
+use cairn_store::api::StoreSettings as _;
 use cairn_types::WallTime;
+use cairn_types::records::PersonRecord;
 use futures::future::BoxFuture;
 use http::StatusCode;
 use http::header::{COOKIE, SET_COOKIE};
@@ -145,6 +147,9 @@ pub async fn sign_out(visit: &Visit, realm: Realm) -> Outcome {
     with_cookies(visit, &realms, "", 0, &json!({ "location": realm.sign_in_page(), "message": message }))
 }
 
+/// How long a page that works without the catalog waits for a person's record.
+const STALE_AFTER: std::time::Duration = std::time::Duration::from_secs(1);
+
 /// Returns whose session of this realm the request is in. With `allows_stale`, an administrator's is found without the catalog.
 pub async fn identify(visit: &Visit, realm: Realm, allows_stale: bool) -> Outcome<Option<Identity>> {
     let Some(ticket) = ticket(visit, realm)? else { return Ok(None) };
@@ -153,6 +158,18 @@ pub async fn identify(visit: &Visit, realm: Realm, allows_stale: bool) -> Outcom
     let is_valid = |record: &Record| !record.is_link() && (visit.is_get() || record.has_proof(ticket, proof));
     let Some(record) = record.filter(is_valid) else { return Ok(None) };
     let identity = visit.console.identity(record.owner.clone()).await?;
+    if let Some(Identity { owner: Owner::Person(person), key, .. }) = &identity {
+        let name = PersonRecord::name(key.as_ref().map(|key| key.tenant), &person.id);
+        let lookup = visit.console.settings.s3.shared().store.setting::<PersonRecord>(&name);
+        let stored = if allows_stale {
+            tokio::time::timeout(STALE_AFTER, lookup).await.ok().and_then(Result::ok).flatten()
+        } else {
+            lookup.await?
+        };
+        if stored.is_some_and(|stored| person.has_ended(&stored)) {
+            return Ok(None);
+        }
+    }
     Ok(identity.filter(|identity| identity.realms().contains(&realm) && record.has_credential(ticket, &identity.credential)))
 }
 

@@ -21,7 +21,7 @@ const TEMPLATES: &[(&str, &str)] = embed!("templates":
     "user/lifecycle-preview.html", "user/website.html", "user/notification.html", "user/replication.html", "user/parts.html",
     "user/uploads.html", "user/bulk-progress.html", "user/search-progress.html",
     "admin/overview.html", "admin/tenants.html", "admin/usage.html", "admin/keys.html", "admin/new-key.html", "admin/trash.html",
-    "admin/imports.html",
+    "admin/imports.html", "admin/entities.html", "admin/entity.html", "admin/people.html", "admin/removed-person.html",
     "admin/audit.html", "admin/parts.html", "admin/jobs.html", "admin/queues.html",
     "admin/history.html", "admin/limits.html", "sso-callback.html",
 );

@@ -1,12 +1,12 @@
-//! The access decision (A1, A2, A4).
+//! The access decision (A1, A2, A4, A6).
 
 use cairn_types::AccountId;
 use cairn_types::records::{Access, AclGrant, AclRecord, Permission};
 
-use crate::policy::{Effect, Input, Search};
+use crate::policy::{Effect, Input, Search, search_user};
 use crate::{
-    Action, Authority, BucketFacts, Identity, KeyFacts, Object, Parameter, Policy, PolicyKind, Reason, Request, ResourceType,
-    Unreadable, acl,
+    Action, Authority, BucketFacts, Context, Identity, KeyFacts, Object, OwnKeyAction, Parameter, Policy, PolicyKind, Reason,
+    Request, ResourceType, Target, Unreadable, User, acl,
 };
 
 /// The result of [`decide`].
@@ -37,13 +37,30 @@ pub fn decide(request: &Request<'_>) -> Decision {
     // of its own that could be compared.
     let temporary = request.identity.key().filter(|key| key.session.is_some() && key.role().is_none());
     match (own, temporary) {
-        (Decision::Deny(Reason::DenyStatement(..)), _) | (_, None) => own,
+        (Decision::Deny(reason), _) if reason.is_explicit_deny() => own,
+        (_, None) => own,
         (_, Some(key)) => match decide(&Request { identity: Identity::Key(KeyFacts { session: None, ..*key }), ..*request }) {
             // Callers tell an explicit Deny from other denials.
-            denied @ Decision::Deny(Reason::DenyStatement(..)) => denied,
+            Decision::Deny(reason) if reason.is_explicit_deny() => Decision::Deny(reason),
             of_parent if of_parent.is_allowed() || matches!(own, Decision::Deny(_)) => own,
             of_parent => of_parent,
         },
+    }
+}
+
+/// Decides a user's call of the IAM API about their own keys (A6). The caller applies it to no other user.
+pub fn decide_own_keys(key: &KeyFacts<'_>, action: OwnKeyAction, context: &dyn Context) -> Decision {
+    // A new key would shed the restrictions of this one.
+    let Some(user) = key.user.filter(|_| key.session.is_none() && !key.scope.is_restricted()) else {
+        return Decision::Deny(Reason::NothingAllows);
+    };
+    let (identity, target, object) = (Identity::Key(*key), Target::Service, Object::New);
+    let request = &Request { identity, action: Action::ListAllMyBuckets, target, key: None, object, context };
+    let input = Input { own_key_action: Some(action), ..Input::of(request, Some(key), object, None) };
+    match (search_user(user, Effect::Deny, &input), search_user(user, Effect::Allow, &input)) {
+        (Search::Found((policy, statement)), _) => Decision::Deny(Reason::UserDeny(policy, statement)),
+        (Search::NotFound, Search::Found((policy, statement))) => Decision::Allow(Reason::UserAllow(policy, statement)),
+        _ => Decision::Deny(Reason::NotInUserPolicies),
     }
 }
 
@@ -66,7 +83,7 @@ fn evaluate(request: &Request<'_>, list_prefix: Option<&str>) -> Result<Decision
     }
 
     let object = if action.needs_existing_object() { request.object } else { Object::New };
-    let as_key = Input { request, principal: key, object, list_prefix };
+    let as_key = Input::of(request, key, object, list_prefix);
     let as_principal = Input { principal, ..as_key };
     let bucket_policy = bucket.map(BucketFacts::policy).transpose()?.flatten();
     let narrowing = [
@@ -82,6 +99,12 @@ fn evaluate(request: &Request<'_>, list_prefix: Option<&str>) -> Result<Decision
             Some(Search::NotFound) | None => {}
         }
     }
+    let user = key.and_then(|key| key.user);
+    match user.map(|user| search_user(user, Effect::Deny, &as_key)) {
+        Some(Search::Found((policy, statement))) => return Ok(Decision::Deny(Reason::UserDeny(policy, statement))),
+        Some(Search::NeedsObject) => needs_object = true,
+        Some(Search::NotFound) | None => {}
+    }
     if let Some(reason) = key.and_then(|key| scope_denial(key, &as_key)) {
         return Ok(Decision::Deny(reason));
     }
@@ -94,6 +117,11 @@ fn evaluate(request: &Request<'_>, list_prefix: Option<&str>) -> Result<Decision
     }
 
     let decision = match (principal.map(|key| key.authority), bucket) {
+        (Some(Authority::User), _) => match user {
+            Some(user) if !user.is_imported => with_missing_key_rule(by_user(user, bucket, bucket_policy, &as_key), &as_key)?,
+            Some(user) => by_user(user, bucket, bucket_policy, &as_key),
+            None => Decision::Deny(Reason::NotInUserPolicies),
+        },
         (Some(_), _) if action == Action::ListAllMyBuckets => Decision::Allow(Reason::OwnAccount),
         (Some(Authority::Grants(level)), _) => by_grant(level, action, bucket)?,
         (Some(Authority::Account), None) => Decision::Allow(Reason::OwnAccount),
@@ -107,6 +135,7 @@ fn recovers_policy(key: &KeyFacts<'_>, bucket: &BucketFacts<'_>) -> bool {
     let administers = match key.authority {
         Authority::Grants(level) => level == Some(Access::Administer),
         Authority::Account => key.account == bucket.owner,
+        Authority::User => false,
     };
     administers && !key.scope.is_restricted() && key.session_policy().is_none()
 }
@@ -148,6 +177,25 @@ fn by_grant(level: Option<Access>, action: Action, bucket: Option<&BucketFacts<'
         Some(level) if level >= needed => Decision::Allow(Reason::Grant(level)),
         _ => Decision::Deny(Reason::NoGrant(needed)),
     })
+}
+
+/// A2: only the user's policies count, and the statements of the bucket policy that name the user or everyone.
+fn by_user(user: &User, bucket: Option<&BucketFacts<'_>>, policy: Option<&Policy>, input: &Input<'_>) -> Decision {
+    let otherwise = match search_user(user, Effect::Allow, input) {
+        Search::Found((policy, statement)) => return Decision::Allow(Reason::UserAllow(policy, statement)),
+        Search::NeedsObject => Decision::NeedsObject,
+        Search::NotFound => Decision::Deny(Reason::NotInUserPolicies),
+    };
+    // As for an account key, these restrictions spare only the owner's account.
+    let applies = |(bucket, policy): &(&BucketFacts<'_>, &Policy)| {
+        let is_restricted = bucket.block.restrict_public_buckets && policy.is_public() || input.request.action.manages_policy();
+        !is_restricted || input.principal.is_some_and(|key| key.account == bucket.owner)
+    };
+    match bucket.zip(policy).filter(applies).map(|(_, policy)| policy.search(Effect::Allow, input)) {
+        Some(Search::Found(index)) => Decision::Allow(Reason::AllowStatement(index)),
+        Some(Search::NeedsObject) => Decision::NeedsObject,
+        Some(Search::NotFound) | None => otherwise,
+    }
 }
 
 /// Decides for an account key or an anonymous client, from ownership, the bucket policy, public prefixes and ACLs.

@@ -12,14 +12,16 @@ mod reason;
 mod request;
 #[cfg(test)]
 mod testing;
+mod user;
 
 pub use acl::{CannedAcl, new_object_owner};
 pub use action::{Action, ResourceType};
 pub use bucket::{BucketFacts, Unreadable};
 pub use cairn_types::records::Access;
-pub use decision::{Decision, decide};
-pub use policy::{MalformedPolicy, Policy, PolicyKind, exported_policy, parse_json};
+pub use decision::{Decision, decide, decide_own_keys};
+pub use policy::{MalformedPolicy, OwnKeyAction, Policy, PolicyKind, exported_policy, parse_json};
 pub use reason::Reason;
 pub use request::{
     Authority, Context, Identity, KeyFacts, Object, ObjectFacts, Parameter, PlainContext, Request, Scope, Session, Target,
 };
+pub use user::{User, UserPolicy};

@@ -6,6 +6,7 @@ mod export;
 mod json;
 mod key;
 mod message;
+mod own_keys;
 mod parse;
 mod pattern;
 mod principal;
@@ -22,11 +23,13 @@ use cairn_types::records::{BucketConfigChange, Kind, PolicyRecord};
 
 use self::condition::{Audience, Condition};
 pub use self::export::{exported_policy, parse_json};
+pub use self::own_keys::OwnKeyAction;
+use self::own_keys::OwnKeys;
 use self::principal::Principal;
 use self::resource::Resource;
 use self::text::{Budget, Text};
 use self::truth::Truth;
-use crate::{KeyFacts, Object, Parameter, Request};
+use crate::{KeyFacts, Object, Parameter, Request, User};
 
 /// Whether a pattern with `*` and `?` matches the text.
 pub(crate) fn glob_matches(pattern: &str, text: &str) -> bool {
@@ -42,6 +45,8 @@ pub enum PolicyKind {
     Key,
     /// Temporary credentials, which the policy can only narrow.
     Session,
+    /// A user or a group, inline or as a managed policy.
+    Identity,
 }
 
 impl fmt::Display for PolicyKind {
@@ -50,6 +55,7 @@ impl fmt::Display for PolicyKind {
             Self::Bucket => "bucket policy",
             Self::Key => "key policy",
             Self::Session => "session policy",
+            Self::Identity => "policy of a user or a group",
         })
     }
 }
@@ -63,6 +69,8 @@ pub struct MalformedPolicy(String);
 #[derive(Debug, Clone, PartialEq)]
 pub struct Policy {
     statements: Vec<Statement>,
+    /// The actions of all statements with each [`Effect`].
+    actions: [u128; 2],
     is_public: bool,
     depends_on_bucket_name: bool,
     /// The oldest store format whose gateways can all parse the policy.
@@ -86,6 +94,7 @@ struct Statement {
     actions: u128,
     principals: Selection<Principal>,
     resources: Selection<Resource>,
+    own_keys: Option<OwnKeys>,
     conditions: Vec<Condition>,
 }
 
@@ -112,9 +121,20 @@ pub(crate) struct Input<'a> {
     pub object: Object<'a>,
     /// Set for the listing that decides whether a client may learn that this key is missing.
     pub list_prefix: Option<&'a str>,
+    /// Set for a call of the IAM API. It replaces the request's action and resource.
+    pub own_key_action: Option<OwnKeyAction>,
 }
 
 impl<'a> Input<'a> {
+    pub fn of(
+        request: &'a Request<'a>,
+        principal: Option<&'a KeyFacts<'a>>,
+        object: Object<'a>,
+        list_prefix: Option<&'a str>,
+    ) -> Self {
+        Self { request, principal, object, list_prefix, own_key_action: None }
+    }
+
     /// Hides the parameters that have no effect on the request, because a client could add them to satisfy a condition.
     pub fn parameter(&self, parameter: Parameter) -> Option<Cow<'a, str>> {
         let applies = match parameter {
@@ -133,8 +153,8 @@ impl<'a> Input<'a> {
 
 /// The result of a search for a statement that applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Search {
-    Found(usize),
+pub(crate) enum Search<Place = usize> {
+    Found(Place),
     NotFound,
     /// None applies for certain, but one may, depending on the object's tags.
     NeedsObject,
@@ -153,7 +173,7 @@ impl Policy {
     pub fn stored_kind(&self) -> Kind {
         let kind = <PolicyRecord as cairn_types::records::Registered<_>>::KIND;
         if self.since > kind.since {
-            Kind { name: "a policy with an action or a condition key that release 0.3.0 added", since: self.since, ..kind }
+            Kind { name: "a policy with an action or a condition key that a later release added", since: self.since, ..kind }
         } else {
             kind
         }
@@ -178,7 +198,7 @@ impl Policy {
 
     /// A key policy that allows nothing. It replaces a stored policy that cannot be parsed.
     pub fn deny_all() -> Self {
-        Self { statements: Vec::new(), is_public: false, depends_on_bucket_name: false, since: StoreFormat::V2 }
+        Self { statements: Vec::new(), actions: [0; 2], is_public: false, depends_on_bucket_name: false, since: StoreFormat::V2 }
     }
 
     /// Whether a resource has a wildcard or variable in the bucket's name, so that it may stop matching if the bucket is renamed.
@@ -196,7 +216,12 @@ impl Policy {
         let (statements, since) = parse::statements(text, kind, bucket).map_err(MalformedPolicy)?;
         let mut resources = statements.iter().flat_map(|statement| &statement.resources.values);
         let depends_on_bucket_name = resources.any(|resource| matches!(resource, Resource::Path(_)));
-        Ok(Self { is_public: kind == PolicyKind::Bucket && is_public(&statements), depends_on_bucket_name, statements, since })
+        let mut actions = [0; 2];
+        for statement in &statements {
+            actions[statement.effect as usize] |= statement.actions;
+        }
+        let is_public = kind == PolicyKind::Bucket && is_public(&statements);
+        Ok(Self { statements, actions, is_public, depends_on_bucket_name, since })
     }
 
     pub(crate) fn sid(&self, index: usize) -> Option<&str> {
@@ -205,23 +230,39 @@ impl Policy {
 
     /// Finds the first statement with this effect that applies. Only a `Deny` applies if its result cannot be computed.
     pub(crate) fn search(&self, effect: Effect, input: &Input<'_>) -> Search {
+        self.search_within(&Budget::new(), effect, input)
+    }
+
+    fn search_within(&self, budget: &Budget, effect: Effect, input: &Input<'_>) -> Search {
         let action = input.request.action.bit();
         let applies = |truth| truth == Truth::True || (truth == Truth::Unknown && effect == Effect::Deny);
-        let budget = Budget::new();
+        if input.own_key_action.is_none() && self.actions[effect as usize] & action == 0 {
+            return Search::NotFound;
+        }
         let full_path = if self.depends_on_bucket_name() { resource::path(input.request) } else { String::new() };
-        let (key, path) = (Text::new(input.request.key.unwrap_or_default(), &budget), Text::new(&full_path, &budget));
+        let (key, path) = (Text::new(input.request.key.unwrap_or_default(), budget), Text::new(&full_path, budget));
         let mut result = Search::NotFound;
         for (index, statement) in self.statements.iter().enumerate() {
+            let is_denied_to_it = effect == Effect::Deny && !statement.principals.is_negated;
             let is_candidate = statement.effect == effect
-                && statement.actions & action != 0
-                && applies(statement.principals.matches(|principal| principal.matches(input.principal).into()))
-                && applies(statement.resources.matches(|resource| resource.matches(input, &key, &path)));
+                && match input.own_key_action {
+                    Some(action) => statement.own_keys.as_ref().is_some_and(|own| applies(own.matches(action, input, budget))),
+                    None => {
+                        statement.actions & action != 0
+                            && applies(
+                                statement
+                                    .principals
+                                    .matches(|principal| principal.matches(input.principal, is_denied_to_it).into()),
+                            )
+                            && applies(statement.resources.matches(|resource| resource.matches(input, &key, &path)))
+                    }
+                };
             if !is_candidate {
                 continue;
             }
             let mut is_certain = true;
             let may_apply = statement.conditions.iter().all(|condition| {
-                let holds = condition.holds(input, &budget);
+                let holds = condition.holds(input, budget);
                 is_certain &= holds.is_some();
                 holds.is_none_or(applies)
             });
@@ -233,6 +274,19 @@ impl Policy {
         }
         result
     }
+}
+
+/// Searches all policies of a user, at the cost of one. The result has the indexes of the policy and of its statement.
+pub(crate) fn search_user(user: &User, effect: Effect, input: &Input<'_>) -> Search<(usize, usize)> {
+    let (budget, mut result) = (Budget::new(), Search::NotFound);
+    for (index, own) in user.policies.iter().enumerate() {
+        match own.policy.search_within(&budget, effect, input) {
+            Search::Found(statement) => return Search::Found((index, statement)),
+            Search::NeedsObject => result = Search::NeedsObject,
+            Search::NotFound => {}
+        }
+    }
+    result
 }
 
 fn is_public(statements: &[Statement]) -> bool {

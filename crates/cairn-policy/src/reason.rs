@@ -4,7 +4,7 @@ use std::fmt;
 
 use cairn_types::records::{Access, AclGrant, Grantee};
 
-use crate::{Policy, PolicyKind, Request, Unreadable};
+use crate::{Policy, PolicyKind, Request, Unreadable, UserPolicy};
 
 /// What decided a request. It is for administrators and logs: it can reveal a private bucket's existence and settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,6 +21,12 @@ pub enum Reason {
     PolicyRecovery,
     /// Allowed by the bucket policy's statement with this index, counted from 0.
     AllowStatement(usize),
+    /// Allowed by one of the user's policies. The values are the indexes of the policy and of its statement.
+    UserAllow(usize, usize),
+    /// Denied by one of the user's policies, with the same values.
+    UserDeny(usize, usize),
+    /// Denied because no policy allows it to the key's user.
+    NotInUserPolicies,
     /// Allowed by the public prefix with this index.
     PublicPrefix(usize),
     /// Allowed by the bucket's ACL.
@@ -66,13 +72,13 @@ impl Reason {
             Self::BucketOwner => "bucket-owner",
             Self::ObjectOwner => "object-owner",
             Self::PolicyRecovery => "policy-recovery",
-            Self::AllowStatement(_) => "allow-statement",
+            Self::AllowStatement(_) | Self::UserAllow(..) => "allow-statement",
             Self::PublicPrefix(_) => "public-prefix",
             Self::BucketAcl(_) => "bucket-acl",
             Self::ObjectAcl(_) => "object-acl",
             Self::MissingKeyListable => "missing-key-listable",
-            Self::DenyStatement(..) => "deny-statement",
-            Self::NotInPolicy(_) => "not-in-policy",
+            Self::DenyStatement(..) | Self::UserDeny(..) => "deny-statement",
+            Self::NotInPolicy(_) | Self::NotInUserPolicies => "not-in-policy",
             Self::OutsidePrefix => "outside-prefix",
             Self::NoDelete => "no-delete",
             Self::NoGrant(_) => "no-grant",
@@ -87,14 +93,45 @@ impl Reason {
         }
     }
 
+    /// Whether a `Deny` statement decided.
+    pub fn is_explicit_deny(self) -> bool {
+        matches!(self, Self::DenyStatement(..) | Self::UserDeny(..))
+    }
+
+    /// The index of the statement that decided.
+    pub fn statement(self) -> Option<usize> {
+        match self {
+            Self::AllowStatement(index)
+            | Self::DenyStatement(_, index)
+            | Self::UserAllow(_, index)
+            | Self::UserDeny(_, index) => Some(index),
+            _ => None,
+        }
+    }
+
+    /// The policy of the user that decided `request`.
+    pub fn user_policy<'a>(self, request: &Request<'a>) -> Option<&'a UserPolicy> {
+        let (Self::UserAllow(index, _) | Self::UserDeny(index, _)) = self else { return None };
+        request.identity.key()?.user?.policies.get(index)
+    }
+
     /// The `Display` text, followed by the statement's `Sid` or the prefix. `request` is the one that was decided.
     pub fn describe(self, request: &Request<'_>) -> String {
+        if let (Some(own), Some(index)) = (self.user_policy(request), self.statement()) {
+            let sid = own.policy.sid(index).map(|sid| format!(" (Sid {sid:?})")).unwrap_or_default();
+            return format!(
+                "statement {} of {own} {} it{sid}",
+                index + 1,
+                if self.is_explicit_deny() { "denies" } else { "allows" }
+            );
+        }
         let (bucket, key) = (request.target.bucket(), request.identity.key());
         let sid = |kind, index| {
             let policy: Option<&Policy> = match kind {
                 PolicyKind::Bucket => bucket?.policy().ok()?,
                 PolicyKind::Key => key?.scope.policy.as_deref(),
                 PolicyKind::Session => key?.session_policy(),
+                PolicyKind::Identity => None,
             };
             Some(format!("Sid {:?}", policy?.sid(index)?))
         };
@@ -123,6 +160,9 @@ impl fmt::Display for Reason {
             Self::BucketAcl(grant) => return write_grant(formatter, "bucket", grant),
             Self::ObjectAcl(grant) => return write_grant(formatter, "object", grant),
             Self::Unreadable(record) => return write!(formatter, "{record}"),
+            Self::UserAllow(..) => "a policy of the user allows it",
+            Self::UserDeny(..) => "a policy of the user denies it",
+            Self::NotInUserPolicies => "no policy of the user, of its groups or of the bucket allows it",
             Self::OwnAccount => "the request concerns only the key's own tenant and no existing bucket",
             Self::BucketOwner => "the key acts as the account that owns the bucket",
             Self::ObjectOwner => "the key acts as the account that owns the object",

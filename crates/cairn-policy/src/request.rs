@@ -7,7 +7,7 @@ use std::sync::Arc;
 use cairn_types::records::{Access, ExtendedAttributes};
 use cairn_types::{AccountId, TenantId};
 
-use crate::{Action, BucketFacts, Policy};
+use crate::{Action, BucketFacts, Policy, User};
 
 /// One action on one resource. An operation that needs several actions makes several requests.
 #[derive(Clone, Copy)]
@@ -58,6 +58,8 @@ pub struct KeyFacts<'a> {
     pub account_name: &'a str,
     /// Where the key's permissions come from.
     pub authority: Authority,
+    /// Set if the authority is [`Authority::User`].
+    pub user: Option<&'a User>,
     /// What narrows them.
     pub scope: &'a Scope,
     /// Set for temporary credentials.
@@ -65,13 +67,17 @@ pub struct KeyFacts<'a> {
 }
 
 impl KeyFacts<'_> {
-    /// The ARN that policies match as a principal and as `aws:PrincipalArn`: `arn:aws:iam::ACCOUNT_ID:user/ACCESS_KEY_ID`, or
-    /// `arn:aws:iam::ACCOUNT_ID:role/ROLE` for a workload binding.
+    /// The value of `aws:PrincipalArn`: `arn:aws:iam::ACCOUNT_ID:user/ACCESS_KEY_ID`, or that of the key's user or role.
     pub fn arn(&self) -> String {
-        match self.role() {
-            Some(role) => format!("arn:aws:iam::{}:role/{role}", self.account),
-            None => format!("arn:aws:iam::{}:user/{}", self.account, self.access_key_id),
+        match (self.role(), self.user) {
+            (Some(role), _) => format!("arn:aws:iam::{}:role/{role}", self.account),
+            (None, Some(user)) => format!("arn:aws:iam::{}:user{}{}", self.account, user.path, user.name),
+            (None, None) => self.arn_of_key(),
         }
+    }
+
+    pub(crate) fn arn_of_key(&self) -> String {
+        format!("arn:aws:iam::{}:user/{}", self.account, self.access_key_id)
     }
 
     /// Whether ListBuckets shows this bucket to the key.
@@ -80,6 +86,7 @@ impl KeyFacts<'_> {
             && match self.authority {
                 Authority::Grants(level) => level.is_some(),
                 Authority::Account => self.account == bucket.owner,
+                Authority::User => true,
             }
     }
 
@@ -100,6 +107,8 @@ pub enum Authority {
     Grants(Option<Access>),
     /// The key acts as its account: it has the account's buckets, and what policies and ACLs give the account.
     Account,
+    /// The policies of the key's user, and the statements of bucket policies that name it (A2).
+    User,
 }
 
 /// Restrictions on an access key.
@@ -138,6 +147,8 @@ pub struct Session {
     pub tags: Vec<(String, String)>,
     /// Whether `GetFederationToken` issued the credentials.
     pub is_federated: bool,
+    /// The value of `aws:TokenIssueTime`. It is unknown for a token from before store format 4.
+    pub issued: Option<cairn_types::WallTime>,
 }
 
 /// The bucket that a request names.

@@ -26,6 +26,7 @@ pub struct Case {
     pub tenant: TenantId,
     pub scope: Scope,
     pub session: Option<Session>,
+    pub user: Option<crate::User>,
     pub config: BucketConfig,
     pub block: PublicAccessBlock,
     pub context: PlainContext,
@@ -53,6 +54,7 @@ impl Case {
             tenant: TenantId(1),
             scope: Scope::default(),
             session: None,
+            user: None,
             config: BucketConfig::default(),
             block: PublicAccessBlock::NONE,
             context: PlainContext::default(),
@@ -100,6 +102,7 @@ impl Case {
                 account,
                 account_name: if account == OWNER { "owner" } else { "guest" },
                 authority,
+                user: self.user.as_ref(),
                 scope: &self.scope,
                 session: self.session.as_ref(),
             })

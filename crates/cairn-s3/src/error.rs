@@ -166,6 +166,13 @@ codes! {
     MISSING_ACTION = "MissingAction", BAD_REQUEST, "The request is missing the parameter Action.";
     MISSING_AUTHENTICATION_TOKEN = "MissingAuthenticationToken", FORBIDDEN, "Request is missing Authentication Token";
     VALIDATION_ERROR = "ValidationError", BAD_REQUEST, "The input fails to satisfy the constraints of the service.";
+
+    // The further codes of IAM (IAM API reference).
+    CONCURRENT_MODIFICATION = "ConcurrentModification", CONFLICT, "Another request has changed the entity.";
+    DELETE_CONFLICT = "DeleteConflict", CONFLICT, "The entity is still in use.";
+    ENTITY_ALREADY_EXISTS = "EntityAlreadyExists", CONFLICT, "The entity already exists.";
+    LIMIT_EXCEEDED = "LimitExceeded", CONFLICT, "The request exceeds a limit.";
+    NO_SUCH_ENTITY = "NoSuchEntity", NOT_FOUND, "The entity cannot be found.";
 }
 
 /// Kept out of [`code`], so that every 501 response is built in this file and names its alternative.

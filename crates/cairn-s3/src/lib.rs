@@ -22,6 +22,7 @@ pub mod feature;
 pub mod form;
 pub mod fuzz;
 pub mod http;
+mod iam;
 pub mod observe;
 pub mod operation;
 pub mod sts;

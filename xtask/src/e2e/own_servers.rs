@@ -88,7 +88,7 @@ pub fn change_benchmark(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     run(context, "tests/changes", "benchmark.py", &[])
 }
 
-/// Meters and limits tenants.
+/// Meters and limits tenants, and manages their users.
 pub fn tenants(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     run(context, "tests/tenants", "test*.py", &[])
 }
@@ -153,7 +153,8 @@ fn run(context: &mut Context<'_>, tests: &str, pattern: &str, on_path: &[&Tool])
         .env(
             "PYTHONPATH",
             std::env::join_paths(
-                [tests, "tests/catalog_copies", "tests/imports", "tests/changes"].map(|path| workspace.root().join(path)),
+                [tests, "tests/catalog_copies", "tests/imports", "tests/changes", "tests/tenants"]
+                    .map(|path| workspace.root().join(path)),
             )?,
         )
         .env("HOME", &directory)

@@ -14,7 +14,7 @@ use crate::{Client, ClientResult};
 pub enum AccessCommand {
     /// Show whether a request would be allowed, and which statement, ACL, block, grant or scope decides that
     ///
-    /// The request is not performed. It is anonymous unless you name a key or a role.
+    /// The request is not performed. It is anonymous unless you name a key, a user or a role.
     Explain(Box<ExplainOptions>),
 }
 
@@ -33,7 +33,10 @@ pub struct ExplainOptions {
     /// The role whose temporary credentials sign the request
     #[arg(long, value_name = "NAME", conflicts_with = "access_key_id")]
     role: Option<String>,
-    /// The tenant of the bucket and the role [default: the key's tenant, or the default tenant]
+    /// The user whose key signs the request
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["access_key_id", "role"])]
+    user: Option<String>,
+    /// The tenant of the bucket, the user and the role [default: the key's tenant, or the default tenant]
     #[arg(long)]
     tenant: Option<String>,
     /// The version of the object [default: the current one]
@@ -55,13 +58,14 @@ pub struct ExplainOptions {
 
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, AccessCommand::Explain(options): AccessCommand) -> ClientResult<()> {
-    let ExplainOptions { resource, action, access_key_id, role, tenant, version_id, source_ip, tls, header, tag } = *options;
+    let ExplainOptions { resource, action, access_key_id, role, user, tenant, version_id, source_ip, tls, header, tag } =
+        *options;
     let resource = resource.as_deref().map_or("", |text| text.strip_prefix("s3://").unwrap_or(text));
     let (bucket, key) = resource.split_once('/').unwrap_or((resource, ""));
     let who = match (&access_key_id, &role) {
         (Some(id), _) => format!("the key {id}"),
         (None, Some(role)) => format!("the role {role}"),
-        (None, None) => "an anonymous client".to_owned(),
+        (None, None) => user.as_ref().map_or("an anonymous client".to_owned(), |user| format!("the user {user}")),
     };
     let unless_empty = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     let query = AccessQuery {
@@ -70,6 +74,7 @@ pub async fn run(client: &Client, output: Output, AccessCommand::Explain(options
         action,
         access_key_id,
         role,
+        user,
         tenant,
         version_id,
         source_ip: source_ip.map(|address| address.to_string()),

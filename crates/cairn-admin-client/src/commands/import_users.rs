@@ -6,6 +6,7 @@ use std::fs::File;
 use std::io::{self, Cursor, Read};
 use std::path::{Path, PathBuf};
 
+use cairn_admin_api::IdentityOutcome::{Conflict, Created, Removed, Skipped, Unchanged, Updated};
 use cairn_admin_api::{Failure, IdentityImport, IdentityOutcome, IdentitySource, NewIdentityImport, Secret, endpoints};
 use clap::Args;
 use zeroize::Zeroizing;
@@ -24,7 +25,7 @@ const ENTRIES_MAX: usize = 100;
 pub struct ImportUsers {
     /// The zip file from `mc admin cluster iam export`, or SeaweedFS's S3 configuration (JSON); - is standard input
     file: PathBuf,
-    /// The tenant of the new keys [default: the default tenant]
+    /// The tenant of the users [default: the default tenant]
     #[arg(long)]
     tenant: Option<String>,
     /// The name of MinIO's root user, to import its service accounts too
@@ -33,13 +34,19 @@ pub struct ImportUsers {
     /// Print the report and change nothing
     #[arg(long)]
     dry_run: bool,
+    /// Also change, disable and remove what this source has created; preview that with --dry-run
+    #[arg(long)]
+    sync: bool,
+    /// A name for the server that the file is from [default: that of the earlier import whose keys the file has]
+    #[arg(long, value_name = "NAME")]
+    source: Option<String>,
 }
 
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, arguments: ImportUsers) -> ClientResult<()> {
-    let ImportUsers { file, tenant, root_user, dry_run } = arguments;
+    let ImportUsers { file, tenant, root_user, dry_run, sync, source } = arguments;
     let export = read(&file).map_err(|cause| Failure::invalid(format!("{} {cause}. Nothing was changed.", file.display())))?;
-    let request = NewIdentityImport { export, tenant, root_user, dry_run };
+    let request = NewIdentityImport { export, tenant, root_user, dry_run, sync, source };
     let report = client.call(endpoints::ImportIdentities(request)).await?;
     output.result(&report, || render(&report))
 }
@@ -91,31 +98,46 @@ fn unpack(bytes: &[u8]) -> Result<BTreeMap<String, Secret>, String> {
 fn render(report: &IdentityImport) -> String {
     // Names come from the file, and could hold terminal escape sequences.
     let shown = |name: &str| name.escape_debug().to_string();
-    let created = if report.dry_run { "to create" } else { "created" };
+    let either = |done, planned| if report.dry_run { planned } else { done };
     let label = |outcome| match outcome {
-        IdentityOutcome::Created => created,
-        IdentityOutcome::Unchanged => "unchanged",
-        IdentityOutcome::Conflict => "in conflict",
-        IdentityOutcome::Skipped => "skipped",
+        Created => either("created", "to create"),
+        Unchanged => "unchanged",
+        Conflict => "in conflict",
+        Skipped => "skipped",
+        Updated => either("updated", "to update"),
+        Removed => either("removed", "to remove"),
     };
-    let mut text = table_of(&report.identities, "The file has no users.\n", ["USER", "ACCESS KEY ID", "OUTCOME"], |identity| {
-        let has_key = matches!(identity.outcome, IdentityOutcome::Created | IdentityOutcome::Unchanged);
-        let narrowed = if has_key && !identity.notes.is_empty() { ", narrowed" } else { "" };
+    let mut text = table_of(&report.entities, "", ["KIND", "NAME", "OUTCOME"], |entity| {
+        row([&entity.kind, &shown(&entity.name), label(entity.outcome)])
+    });
+    text += if text.is_empty() { "" } else { "\n" };
+    text += &table_of(&report.identities, "The file has no users.\n", ["USER", "ACCESS KEY ID", "OUTCOME"], |identity| {
+        let remark = match identity.outcome {
+            Created | Unchanged | Updated if identity.disabled => ", disabled",
+            Created | Unchanged | Updated if !identity.notes.is_empty() => ", narrowed",
+            _ => "",
+        };
         let id = shown(identity.access_key_id.as_deref().unwrap_or("-"));
-        row([&shown(&identity.user), &id, &format!("{}{narrowed}", label(identity.outcome))])
+        row([&shown(&identity.user), &id, &format!("{}{remark}", label(identity.outcome))])
     });
-    for identity in report.identities.iter().filter(|identity| !identity.notes.is_empty()) {
-        let _ = writeln!(text, "\n{}:", shown(identity.access_key_id.as_deref().unwrap_or(&identity.user)));
-        for note in &identity.notes {
-            let _ = writeln!(text, "  {note}");
-        }
+    let of_entities = report.entities.iter().map(|entity| (format!("{} {}", entity.kind, entity.name), &entity.notes));
+    let of_keys = report.identities.iter().map(|key| (key.access_key_id.clone().unwrap_or_else(|| key.user.clone()), &key.notes));
+    for (name, notes) in of_entities.chain(of_keys).filter(|(_, notes)| !notes.is_empty()) {
+        let _ = writeln!(text, "\n{}:\n  {}", shown(&name), notes.join("\n  "));
     }
-    let outcomes = [IdentityOutcome::Created, IdentityOutcome::Unchanged, IdentityOutcome::Conflict, IdentityOutcome::Skipped];
-    let counts = outcomes.map(|outcome| {
-        format!("{} {}", report.identities.iter().filter(|identity| identity.outcome == outcome).count(), label(outcome))
-    });
-    let dry_run = if report.dry_run { " This was a dry run; nothing was changed." } else { "" };
-    let _ = writeln!(text, "\nTenant {}: {}.{dry_run}", report.tenant, counts.join(", "));
+    let counts = |all: Vec<IdentityOutcome>| {
+        let counts = [Created, Unchanged, Conflict, Skipped, Updated, Removed]
+            .map(|one| (all.iter().filter(|it| **it == one).count(), one));
+        let shown = counts.into_iter().filter(|(count, outcome)| *count > 0 || !matches!(outcome, Updated | Removed));
+        shown.map(|(count, outcome)| format!("{count} {}", label(outcome))).collect::<Vec<_>>().join(", ")
+    };
+    text.push('\n');
+    if let Some(source) = &report.source {
+        let entities = counts(report.entities.iter().map(|entity| entity.outcome).collect());
+        let _ = writeln!(text, "Users, groups and policies of the source {source}: {entities}.");
+    }
+    let keys = counts(report.identities.iter().map(|identity| identity.outcome).collect());
+    let _ = writeln!(text, "Tenant {}: {keys}.{}", report.tenant, either("", " This was a dry run; nothing was changed."));
     text
 }
 

@@ -5,7 +5,7 @@ use std::io::{self, BufRead, Read};
 use std::path::PathBuf;
 
 use cairn_admin_api::{
-    Access, Credentials, Failure, Grant, KeyFilter, KeyOwner, KeyScope, NarrowKey, NewKey, Scope, Secret, endpoints,
+    Access, Credentials, Failure, Grant, KeyFilter, KeyOwner, KeyScope, KeyState, NarrowKey, NewKey, Scope, Secret, endpoints,
 };
 use cairn_config::file::{Cause, before_comment, decode};
 use clap::{ArgGroup, Args, Subcommand};
@@ -22,18 +22,18 @@ const SECRET_BYTES_MAX: u64 = 4096;
 #[derive(Debug, Clone, Subcommand)]
 pub enum KeyCommand {
     /// Create an access key and print its secret, which cannot be shown again
-    #[command(group = ArgGroup::new("opens").required(true).args(["buckets", "whole_tenant", "own_buckets", "root"]))]
+    #[command(group = ArgGroup::new("opens").required(true).args(["buckets", "whole_tenant", "own_buckets", "user", "manage_users", "root"]))]
     Create {
         /// What the key may access.
         #[command(flatten)]
         options: KeyOptions,
         /// Create a root key, which has full access to the default tenant
-        #[arg(long, conflicts_with_all = ["readonly", "tenant", "whole_tenant", "buckets", "own_buckets", "prefix", "no_delete", "policy"])]
+        #[arg(long, conflicts_with_all = ["readonly", "tenant", "whole_tenant", "buckets", "own_buckets", "user", "manage_users", "prefix", "no_delete", "policy"])]
         root: bool,
     },
     /// Import an existing access key, so that its users can keep their credentials
     ///
-    /// Without --bucket or --own-buckets, the key has access to every bucket of its tenant.
+    /// Without --bucket, --user or --own-buckets, the key has access to every bucket of its tenant.
     Import {
         /// What the key may access.
         #[command(flatten)]
@@ -56,6 +56,9 @@ pub enum KeyCommand {
         /// List only keys with a grant on this bucket, in --tenant or the default tenant
         #[arg(long)]
         bucket: Option<String>,
+        /// List only the keys of this user, in --tenant or the default tenant
+        #[arg(long, conflicts_with = "account")]
+        user: Option<String>,
     },
     /// Reduce a key to some of its buckets, or to reading; its secret stays the same
     #[command(group = ArgGroup::new("keeps").required(true).args(["buckets", "whole_tenant"]))]
@@ -72,6 +75,18 @@ pub enum KeyCommand {
         /// Keep only reading and listing
         #[arg(long)]
         readonly: bool,
+    },
+    /// Stop an access key and its temporary credentials within a second, until you enable it again
+    Disable {
+        /// The access key ID
+        #[arg(value_name = "ID")]
+        access_key_id: String,
+    },
+    /// Let a disabled access key work again
+    Enable {
+        /// The access key ID
+        #[arg(value_name = "ID")]
+        access_key_id: String,
     },
     /// Revoke an access key; it stops working within a second
     Revoke {
@@ -90,6 +105,12 @@ pub struct KeyOptions {
     /// Act as --account, as on AWS: create and use its own buckets, and use what policies and ACLs grant it
     #[arg(long, requires = "account", conflicts_with_all = ["buckets", "whole_tenant", "readonly"])]
     pub own_buckets: bool,
+    /// Give the key what the policies of this user allow; see `cairn admin user`
+    #[arg(long, conflicts_with_all = ["buckets", "whole_tenant", "readonly", "own_buckets", "account"])]
+    pub user: Option<String>,
+    /// Give the key full access to its tenant, and let it manage users, groups and policies through the IAM API
+    #[arg(long, conflicts_with_all = ["buckets", "readonly", "own_buckets", "user", "prefix", "no_delete", "policy"])]
+    pub manage_users: bool,
     /// When the key stops working: a duration (12h, 90d, 1y) or a date in UTC (2027-01-31, "2027-01-31 18:00")
     #[arg(long, value_name = "WHEN")]
     pub expires: Option<String>,
@@ -200,15 +221,15 @@ impl Permissions {
 
 impl KeyOptions {
     fn key(self, root: bool, credentials: Option<Credentials>) -> ClientResult<NewKey> {
-        let Self { permissions, own_buckets, expires } = self;
-        let grants = match (root, own_buckets) {
+        let Self { permissions, own_buckets, user, manage_users, expires } = self;
+        let grants = match (root, own_buckets || user.is_some()) {
             (true, _) => vec![Grant { scope: Scope::Store, bucket: None, access: Access::Administer }],
             (false, true) => Vec::new(),
             (false, false) => permissions.grants(),
         };
         let scope = permissions.scope()?;
         let Permissions { tenant, account, description, .. } = permissions;
-        Ok(NewKey { grants, own_buckets, scope, expires, tenant, account, description, credentials })
+        Ok(NewKey { grants, user, manage_users, own_buckets, scope, expires, tenant, account, description, credentials })
     }
 }
 
@@ -226,8 +247,8 @@ pub async fn run(client: &Client, output: Output, command: KeyCommand) -> Client
             let made = client.call(endpoints::CreateKey(options.key(false, Some(credentials))?)).await?;
             output.result(&made, || format!("Imported. {}\n", render::key_sentence(&made.key)))
         }
-        KeyCommand::List { tenant, account, bucket } => {
-            let filter = KeyFilter { tenant, account, bucket, ..KeyFilter::default() };
+        KeyCommand::List { tenant, account, bucket, user } => {
+            let filter = KeyFilter { tenant, account, bucket, user, ..KeyFilter::default() };
             output.list(client.list(endpoints::ListKeys(filter)).await?, render::keys)
         }
         KeyCommand::Narrow { access_key_id, buckets, whole_tenant: _, readonly } => {
@@ -235,11 +256,23 @@ pub async fn run(client: &Client, output: Output, command: KeyCommand) -> Client
             let key = client.call(endpoints::NarrowKey(access_key_id, KeyOwner::default(), narrowed)).await?;
             output.result(&key, || format!("{}\n", render::key_sentence(&key)))
         }
+        KeyCommand::Disable { access_key_id } => set_state(client, output, access_key_id, false).await,
+        KeyCommand::Enable { access_key_id } => set_state(client, output, access_key_id, true).await,
         KeyCommand::Revoke { access_key_id } => {
             let done = client.call(endpoints::RevokeKey(access_key_id.clone(), KeyOwner::default())).await?;
             output.result(&done, || format!("Revoked the key {access_key_id}.\n"))
         }
     }
+}
+
+async fn set_state(client: &Client, output: Output, id: String, enabled: bool) -> ClientResult<()> {
+    let key = client.call(endpoints::SetKeyState(id, KeyOwner::default(), KeyState { enabled })).await?;
+    let state = match (enabled, key.user_disabled) {
+        (false, _) => "disabled",
+        (true, false) => "enabled",
+        (true, true) => "enabled, but its user is disabled",
+    };
+    output.result(&key, || format!("The key {} is {state}.\n", key.access_key_id))
 }
 
 #[cfg(test)]

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use cairn_store::Store;
 use cairn_store::administration as administered;
 use cairn_store::api::{ListBuckets, Page};
-use cairn_types::{AccountId, AccountNumber, TenantId};
+use cairn_types::records::EntityKind;
+use cairn_types::{AccountId, AccountNumber, StoreFormat, TenantId};
 
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
@@ -79,6 +80,11 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 /// The gateway's wall clock.
 pub fn wall_time() -> cairn_types::WallTime {
     cairn_types::WallTime(cairn_disk::Environment::real().clock.wall().as_millis() as u64)
+}
+
+/// Whether the store has users, people and the creators of keys (U1).
+pub async fn has_format_4(store: &Store) -> ApiResult<bool> {
+    Ok(store.format_status().await?.format >= StoreFormat::V4)
 }
 
 /// Formats milliseconds since the Unix epoch as ISO 8601.
@@ -208,7 +214,8 @@ pub async fn delete_tenant(database: &Database, name: &str) -> ApiResult<Empty> 
         Err(administered::AdministrationError::InUse(_)) => {
             Err(in_use("has a bucket that is being purged, or has just got a bucket or a key; try again later"))
         }
-        outcome => Ok(outcome.map(|()| Empty {})?),
+        Err(error) => Err(error.into()),
+        Ok(()) => super::people::forget_tenant(store, found.id).await.map(|()| Empty {}),
     }
 }
 
@@ -223,11 +230,16 @@ async fn first_possession(
         return Ok(Some(format!("the bucket {}; delete its buckets first", bucket.name)));
     }
     for account in accounts {
-        if let Some(key) = database.store.list_access_keys(Some(account.id), None, 1).await?.entries.first() {
+        if let Some(key) = database.store.list_access_keys(Some(account.id).into(), None, 1).await?.entries.first() {
             return Ok(Some(match &key.details.role {
                 Some(role) => format!("the role {}; delete its roles first, with `cairn admin role delete`", role.name),
                 None => format!("the key {}; revoke its keys first", key.access_key_id),
             }));
+        }
+    }
+    for kind in EntityKind::ALL.into_iter().rev() {
+        if let Some(entity) = database.store.entities_of(tenant).list(kind, None, None, 1).await?.entries.first() {
+            return Ok(Some(format!("the {kind} {}; delete it first, with `cairn admin {kind} delete`", entity.record.name)));
         }
     }
     let trashed = super::trash::of_tenant(&database.store, tenant).await?;
@@ -350,9 +362,10 @@ pub async fn delete_account(store: &Store, id: &str) -> ApiResult<Empty> {
         _ => return Err(ApiError::invalid("an account ID must be 64 hexadecimal digits, or the account's number of 12 digits")),
     };
     match store.delete_account(parsed).await {
-        Err(administered::AdministrationError::InUse(_)) => {
-            Err(ApiError::new(FailureCode::InUse, "the account has keys or buckets; delete those first. Nothing was changed."))
-        }
+        Err(administered::AdministrationError::InUse(_)) => Err(ApiError::new(
+            FailureCode::InUse,
+            "the account has keys, buckets or users; delete those first. Nothing was changed.",
+        )),
         outcome => Ok(outcome.map(|()| Empty {})?),
     }
 }

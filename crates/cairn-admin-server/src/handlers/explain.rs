@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use cairn_admin_api::{AccessExplanation, AccessQuery, FailureCode, endpoints};
 use cairn_disk::Environment;
-use cairn_policy::{Action, Context, Decision, Object, Parameter, PlainContext, Reason, ResourceType, Session, decide};
+use cairn_policy::{Action, Context, Decision, Object, Parameter, PlainContext, ResourceType, Session, decide};
 use cairn_s3::AccessRequest;
 use cairn_s3::auth::authorizer;
-use cairn_store::api::{AccessKey, Bucket, GetObject, ObjectHead, StoreError, StoreSettings as _, alias_bucket_id};
+use cairn_store::api::{AccessKey, Bucket, GetObject, GrantScope, ObjectHead, StoreError, StoreSettings as _, alias_bucket_id};
 use cairn_types::{BucketName, ObjectKey, TenantId, VersionId, WallTime};
 
 use super::directory::find_tenant;
@@ -20,16 +20,16 @@ use crate::router::Routes;
 use crate::{Admin, Database};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
-    routes.on(async |context, endpoints::ExplainAccess(query)| explain(&context.admin, query).await)
+    routes.on(async |context, endpoints::ExplainAccess(query)| explain(&context.admin, query, context.caller.is_confined()).await)
 }
 
-pub async fn explain(admin: &Admin, query: AccessQuery) -> ApiResult<AccessExplanation> {
+pub async fn explain(admin: &Admin, query: AccessQuery, is_confined: bool) -> ApiResult<AccessExplanation> {
     let database = admin.database()?;
     let action = action(&query)?;
     let mut context = NotingContext { values: plain_context(&query, admin)?, notes: RefCell::default() };
-    let (access_key, tenant) = find_client(database, &query, WallTime(context.values.now_ms)).await?;
+    let (access_key, tenant) = find_client(database, &query, WallTime(context.values.now_ms), is_confined).await?;
     let bucket_name = query.bucket.as_deref().unwrap_or_default();
-    let bucket = find_bucket(database, tenant, bucket_name).await?;
+    let bucket = find_bucket(database, tenant, bucket_name).await?.filter(|bucket| !is_confined || bucket.tenant == tenant);
     if action == Action::PutObject {
         add_kms_key(&mut context.values.headers, bucket.as_deref());
     }
@@ -70,10 +70,9 @@ pub async fn explain(admin: &Admin, query: AccessQuery) -> ApiResult<AccessExpla
         action: action.name().to_owned(),
         code: reason.code().to_owned(),
         reason: reason.describe(&request),
-        statement: match reason {
-            Reason::AllowStatement(index) | Reason::DenyStatement(_, index) => Some(index as u64 + 1),
-            _ => None,
-        },
+        statement: reason.statement().map(|index| index as u64 + 1),
+        policy: reason.user_policy(&request).map(|policy| policy.name.clone()),
+        group: reason.user_policy(&request).and_then(|policy| policy.group.clone()),
         notes: context.notes.take().into_iter().collect(),
     })
 }
@@ -144,18 +143,27 @@ fn pairs(lines: Option<&str>, separator: char, problem: &str) -> ApiResult<Vec<(
 }
 
 /// Returns the client's credentials, and the tenant in which to find the bucket.
-async fn find_client(database: &Database, query: &AccessQuery, now: WallTime) -> ApiResult<(Option<Arc<AccessKey>>, TenantId)> {
+async fn find_client(
+    database: &Database,
+    query: &AccessQuery,
+    now: WallTime,
+    is_confined: bool,
+) -> ApiResult<(Option<Arc<AccessKey>>, TenantId)> {
     let tenant = find_tenant(&database.store, query.tenant.as_deref()).await?;
-    let key = match (query.access_key_id.as_deref(), query.role.as_deref()) {
-        (None, None) => return Ok((None, tenant.id)),
-        (Some(_), Some(_)) => return Err(ApiError::invalid("name an access key or a role, not both")),
-        (Some(id), None) => database.objects.access_key(id).await?.filter(|key| !key.has_expired(now)).ok_or_else(|| {
+    let is_usable = |key: &Arc<AccessKey>| {
+        let is_own = key.tenant == tenant.id && key.grants.iter().all(|grant| grant.scope != GrantScope::Store);
+        !key.has_expired(now) && (is_own || !is_confined)
+    };
+    let key = match (query.access_key_id.as_deref(), query.role.as_deref(), query.user.as_deref()) {
+        (None, None, None) => return Ok((None, tenant.id)),
+        (Some(id), None, None) => database.objects.access_key(id).await?.filter(is_usable).ok_or_else(|| {
             ApiError::not_found(
-                "there is no such key, or it has expired, so all its requests are refused; see `cairn admin key list`. For \
-                 temporary credentials, name their key or role.",
+                "there is no such key, or it has expired, or it or its user is disabled, so all its requests are refused; see \
+                 `cairn admin key list`. For temporary credentials, name their key or role.",
             )
         })?,
-        (None, Some(name)) => {
+        (None, None, Some(name)) => Arc::new(database.store.entities_of(tenant.id).key_like_those_of(name).await?),
+        (None, Some(name), None) => {
             let role = database.objects.credentials().role(tenant.name.as_str(), name).await?;
             let role = role.ok_or_else(|| {
                 ApiError::not_found(format!("the tenant {} has no role {name:?}; see `cairn admin role list`", tenant.name))
@@ -163,6 +171,7 @@ async fn find_client(database: &Database, query: &AccessQuery, now: WallTime) ->
             let session = Session { role: Some(name.to_owned()), ..Session::default() };
             Arc::new(AccessKey { session: Some(session.into()), ..AccessKey::clone(&role) })
         }
+        _ => return Err(ApiError::invalid("name only one of an access key, a user and a role")),
     };
     let tenant = if query.tenant.is_some() { tenant.id } else { key.tenant };
     Ok((Some(key), tenant))

@@ -1,55 +1,84 @@
-//! Imports the users of MinIO or SeaweedFS as access keys.
+//! Imports the users, groups, policies and keys of MinIO or SeaweedFS (ADR 55).
 //!
-//! Each key is one commit, and an existing key is never changed. An interrupted import can therefore be repeated.
+//! An import compares the export with the tenant, and then applies that plan, one commit at a time. It can be repeated after an
+//! interruption. Without `sync`, it changes nothing that exists.
 
-use std::time::Duration;
+mod apply;
+mod entity_plan;
+mod key_plan;
 
-use cairn_admin_api::{
-    FailureCode, IdentityImport, IdentityOutcome, IdentitySource, ImportedIdentity, NewIdentityImport, endpoints,
-};
-use cairn_policy::foreign::{self, ForeignIdentity, ForeignKey};
-use cairn_store::administration::{AdministrationError, Credentials, NewAccessKey, Tenant};
-use cairn_types::records::{Access, Grant, GrantScope, KeyDetails, KeyScopeRecord};
-use cairn_types::{AUDIT_LOG, WallTime};
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::directory::{default_account, find_tenant, iso8601};
-use super::keys::now;
+use cairn_admin_api::{FailureCode, IdentityImport, IdentitySource, NewIdentityImport, endpoints};
+use cairn_policy::foreign::{self, ForeignExport};
+use cairn_store::administration::{AccessKeyInfo, Credentials, Tenant};
+use cairn_store::entities::Entity;
+use cairn_types::records::EntityKind;
+
+use super::directory::{find_tenant, has_format_4};
+use super::keys;
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
 use crate::router::Routes;
 
-/// The key policy narrows this grant. Grants on buckets would not do, because the buckets may not exist yet.
-const GRANT: Grant = Grant { scope: GrantScope::Tenant, access: Access::Administer };
-/// The end of the year 9999, in seconds since 1970.
-const EXPIRY_MAX: u64 = 253_402_300_799;
+/// What precedes the name of the source in a key's creator.
+const CREATOR: &str = "import ";
+
+/// An entity's kind, and its name in lower case.
+type EntityName = (EntityKind, String);
+
+fn entity_name(kind: EntityKind, name: &str) -> EntityName {
+    (kind, name.to_ascii_lowercase())
+}
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(async |context, endpoints::ImportIdentities(body)| import(context.database()?, body).await)
 }
 
-async fn import(database: &Database, request: NewIdentityImport) -> ApiResult<IdentityImport> {
-    let NewIdentityImport { export, tenant, root_user, dry_run } = request;
-    let tenant = find_tenant(&database.store, tenant.as_deref()).await?;
-    let source = if matches!(export, IdentitySource::Minio(_)) { "MinIO" } else { "SeaweedFS" };
-    // Thousands of policies would hold up the requests that share this thread.
-    let translated = tokio::task::spawn_blocking(move || translate(&export, root_user.as_deref())).await;
-    let translated = translated.map_err(|_| ApiError::new(FailureCode::Internal, "the translation failed"))??;
-    let importer = Importer { database, tenant: &tenant, source, dry_run };
-    let mut identities = Vec::new();
-    for ForeignIdentity { user, access_key_id, key, notes } in translated {
-        let (outcome, reason) = match &key {
-            Ok(key) => importer.import(&user, access_key_id.as_deref().unwrap_or_default(), key).await?,
-            Err(reason) => (IdentityOutcome::Skipped, Some(reason.clone())),
-        };
-        let (policy, expires) = key.map_or((None, None), |key| (Some(key.policy), key.expires));
-        let expires = expires.map(|seconds| iso8601(wall(seconds).0));
-        let notes = reason.into_iter().chain(notes).collect();
-        identities.push(ImportedIdentity { user, access_key_id, outcome, notes, policy, expires });
-    }
-    Ok(IdentityImport { tenant: tenant.name.to_string(), dry_run, identities })
+/// One import, and the tenant as it was when the import started.
+struct Import<'a> {
+    database: &'a Database,
+    tenant: Tenant,
+    /// `MinIO` or `SeaweedFS`.
+    product: &'static str,
+    /// The name of the source. `None` before store format 4, which has no users and records no source.
+    source: Option<String>,
+    sync: bool,
+    entities: BTreeMap<EntityName, Entity>,
+    keys: BTreeMap<String, AccessKeyInfo>,
+    /// The keys of the tenant that the export has too, with the same secret.
+    shared_keys: BTreeSet<String>,
 }
 
-fn translate(export: &IdentitySource, root_user: Option<&str>) -> ApiResult<Vec<ForeignIdentity>> {
+async fn import(database: &Database, request: NewIdentityImport) -> ApiResult<IdentityImport> {
+    let NewIdentityImport { export, tenant, root_user, dry_run, sync, source } = request;
+    let tenant = find_tenant(&database.store, tenant.as_deref()).await?;
+    let product = if matches!(export, IdentitySource::Minio(_)) { "MinIO" } else { "SeaweedFS" };
+    // Thousands of policies would hold up the requests that share this thread.
+    let export = tokio::task::spawn_blocking(move || translate(&export, root_user.as_deref())).await;
+    let export = export.map_err(|_| ApiError::new(FailureCode::Internal, "the translation failed"))??;
+    let mut import = Import::read(database, tenant, product, sync, &export).await?;
+    if has_format_4(&database.store).await? {
+        import.source = Some(import.choose_source(source, &export)?);
+    } else if sync || source.is_some() {
+        let message = "a sync and a source need store format 4; run `cairn admin upgrade finalize`. Nothing was changed.";
+        return Err(ApiError::new(FailureCode::InUse, message));
+    }
+    let mut entities = import.plan_entities(&export);
+    let mut keys = import.plan_keys(export.identities, &entities).await?;
+    if !dry_run {
+        import.apply(&mut entities, &mut keys).await?;
+    }
+    Ok(IdentityImport {
+        tenant: import.tenant.name.to_string(),
+        source: import.source,
+        dry_run,
+        entities: entities.into_values().map(|plan| plan.report).collect(),
+        identities: keys.into_iter().map(|plan| plan.report).collect(),
+    })
+}
+
+fn translate(export: &IdentitySource, root_user: Option<&str>) -> ApiResult<ForeignExport> {
     match export {
         IdentitySource::Minio(files) => {
             foreign::from_minio(&files.iter().map(|(name, text)| (name.as_str(), text.0.as_str())).collect(), root_user)
@@ -60,73 +89,88 @@ fn translate(export: &IdentitySource, root_user: Option<&str>) -> ApiResult<Vec<
     .map_err(|error| ApiError::invalid(format!("{error}. Nothing was changed.")))
 }
 
-fn wall(seconds: u64) -> WallTime {
-    WallTime(seconds.min(EXPIRY_MAX) * 1000)
+fn source_of(key: &AccessKeyInfo) -> Option<&str> {
+    key.details.origin.creator.as_deref()?.strip_prefix(CREATOR)
 }
 
-struct Importer<'a> {
-    database: &'a Database,
-    tenant: &'a Tenant,
-    source: &'static str,
-    dry_run: bool,
-}
-
-impl Importer<'_> {
-    /// Returns the outcome, and its reason if the key does not work afterwards.
-    async fn import(&self, user: &str, id: &str, key: &ForeignKey) -> ApiResult<(IdentityOutcome, Option<String>)> {
-        let store = &self.database.store;
-        let skipped = |reason: String| Ok((IdentityOutcome::Skipped, Some(reason)));
-        let conflict = |difference: &str| {
-            let reason = format!("A key with this ID exists {difference}. To replace it, revoke it and import again.");
-            Ok((IdentityOutcome::Conflict, Some(reason)))
-        };
-        if id.contains(['/', ',']) {
-            return skipped("An access key ID with '/' or ',' cannot sign requests.".to_owned());
-        }
-        let credentials = match Credentials::existing(id, &key.secret.0) {
-            Ok(credentials) => credentials,
-            Err(error) => return skipped(format!("Cairn cannot store it: {error}.")),
-        };
-        let scope = KeyScopeRecord { policy: Some(key.policy.clone()), ..KeyScopeRecord::default() };
-        let expires_wall = key.expires.map(wall);
-        let mut expires = None;
-        if let Some(ends) = expires_wall {
-            let now = now(self.database).await?;
-            if ends.0 <= now.wall.0 {
-                return skipped("The key has expired.".to_owned());
+impl<'a> Import<'a> {
+    async fn read(
+        database: &'a Database,
+        tenant: Tenant,
+        product: &'static str,
+        sync: bool,
+        export: &ForeignExport,
+    ) -> ApiResult<Self> {
+        let (store, mut shared_keys) = (&database.store, BTreeSet::new());
+        let keys = keys::all(database, Some(tenant.id)).await?.into_iter().map(|key| (key.access_key_id.clone(), key));
+        let keys: BTreeMap<_, _> = keys.collect();
+        for identity in &export.identities {
+            let Some(id) = identity.access_key_id.as_ref().filter(|id| keys.contains_key(*id)) else { continue };
+            if let Ok(credentials) = Credentials::existing(id, &identity.secret.0)
+                && store.has_credentials(&credentials).await?
+            {
+                shared_keys.insert(id.clone());
             }
-            expires = Some(now.deadline(Duration::from_millis(ends.0 - now.wall.0)).catalog);
         }
-        if let Some(found) = store.access_key_info(id).await? {
-            return if found.tenant != self.tenant.id {
-                conflict("in another tenant")
-            } else if !store.has_credentials(&credentials).await? {
-                conflict("with another secret")
-            } else if found.grants != [GRANT] || found.details.scope != scope || !found.enabled {
-                conflict("with other permissions")
-            } else if found.details.expires_wall != expires_wall {
-                conflict("with another expiry")
-            } else {
-                Ok((IdentityOutcome::Unchanged, None))
-            };
+        let mut all = store.entities_of(tenant.id).built_in().await?;
+        for kind in EntityKind::ALL {
+            all.extend(store.entities_of(tenant.id).all(kind, None).await?);
         }
-        if !self.dry_run {
-            let user: String = user.chars().filter(|character| !character.is_control()).take(200).collect();
-            let new = NewAccessKey {
-                account: default_account(store, self.tenant).await?.id,
-                grants: vec![GRANT],
-                expires,
-                description: format!("Imported from {}: {user}", self.source),
-                details: KeyDetails { scope, expires_wall, ..KeyDetails::default() },
-            };
-            match store.import_access_key(new, &credentials).await {
-                Err(AdministrationError::Exists(_)) => return conflict("since the import started"),
-                outcome => outcome?,
-            };
-            // The request's own event has the caller, but cannot name the keys.
-            let (tenant, key_policy) = (self.tenant.name.to_string(), key.policy.as_str());
-            tracing::info!(target: AUDIT_LOG, tenant, access_key_id = id, key_policy, "administration: key imported");
+        let entities = all.into_iter().map(|entity| (entity_name(entity.record.kind, &entity.record.name), entity)).collect();
+        Ok(Self { database, tenant, product, source: None, sync, entities, keys, shared_keys })
+    }
+
+    /// An export does not name its server. The keys that it shares with an earlier import do, so that a sync of one server never
+    /// removes the users of another.
+    fn choose_source(&self, given: Option<String>, export: &ForeignExport) -> ApiResult<String> {
+        if let Some(given) = given {
+            let invalid =
+                |_| ApiError::invalid("the name of a source must have 1 to 64 letters, digits and characters of +=,.@_-");
+            return EntityKind::User.check_name(&given).map(|()| given.to_ascii_lowercase()).map_err(invalid);
         }
-        Ok((IdentityOutcome::Created, None))
+        let of_entities = self.entities.values().filter_map(|entity| entity.record.source.as_deref());
+        let known: BTreeSet<_> = self.keys.values().filter_map(source_of).chain(of_entities).collect();
+        // Two servers can share a few keys.
+        let is_same_server = |source: &&str| {
+            let own: Vec<_> =
+                self.keys.values().filter(|key| source_of(key) == Some(source) && self.is_of_product(key)).collect();
+            let shared = own.iter().filter(|key| self.shared_keys.contains(&key.access_key_id)).count();
+            shared > 0 && (shared * 2 >= own.len() || shared == export.identities.len())
+        };
+        let by_secret: BTreeSet<_> = known.iter().copied().filter(is_same_server).collect();
+        // An import that was interrupted has created entities, and no key yet.
+        let has_keys: BTreeSet<_> = self.keys.values().filter_map(source_of).collect();
+        let existing = export.entities.iter().filter_map(|entity| self.entities.get(&entity_name(entity.kind, &entity.name)));
+        let by_name = existing.filter_map(|entity| entity.record.source.as_deref()).filter(|source| !has_keys.contains(source));
+        let candidates = if by_secret.is_empty() { by_name.collect() } else { by_secret };
+        let product = self.product.to_ascii_lowercase();
+        match Vec::from_iter(candidates)[..] {
+            [only] => Ok(only.to_owned()),
+            [] if !self.sync || known.is_empty() => {
+                let names =
+                    (1..=known.len() + 1).map(|number| if number == 1 { product.clone() } else { format!("{product}-{number}") });
+                Ok(names.into_iter().find(|name| !known.contains(name.as_str())).unwrap_or(product))
+            }
+            _ => Err(ApiError::invalid(format!(
+                "the export's keys do not show which source it is from. Pass --source with one of {}, or with a new name. Nothing \
+                 was changed.",
+                Vec::from_iter(known).join(", ")
+            ))),
+        }
+    }
+
+    /// Whether a key is from an import of this product before store format 4.
+    fn is_from_older_import(&self, key: &AccessKeyInfo) -> bool {
+        key.details.origin.creator.is_none() && self.is_of_product(key)
+    }
+
+    fn is_of_product(&self, key: &AccessKeyInfo) -> bool {
+        key.description.starts_with(&format!("Imported from {}: ", self.product))
+    }
+
+    /// Whether this import may change or revoke a key. An older one must have the export's secret.
+    fn may_change(&self, key: &AccessKeyInfo) -> bool {
+        let is_adopted = self.is_from_older_import(key) && self.shared_keys.contains(&key.access_key_id);
+        self.sync && (is_adopted || source_of(key) == self.source.as_deref())
     }
 }

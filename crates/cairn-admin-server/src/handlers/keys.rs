@@ -1,21 +1,23 @@
-//! Creates, imports, lists, narrows, expires and revokes access keys.
+//! Creates, imports, lists, narrows, expires, disables and revokes access keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cairn_store::Store;
 use cairn_store::administration::{
-    AccessKeyChange, AccessKeyInfo, AdministrationError, Credentials, NewAccessKey, Tenant, key_scope,
+    AccessKeyChange, AccessKeyInfo, AdministrationError, Credentials, KeysOf, NewAccessKey, Tenant, key_scope,
 };
 use cairn_store::api::{Page, StoreError};
-use cairn_types::records::{self, KeyDetails, KeyScopeRecord};
+use cairn_types::records::{self, EntityKind, KeyDetails, KeyOrigin, KeyScopeRecord};
 use cairn_types::{AccountId, BucketId, Now, TenantId};
 
 use super::buckets::find_bucket;
-use super::directory::{TenantNames, check_line, default_account, find_account, find_tenant, iso8601};
-use crate::Database;
+use super::directory::{TenantNames, check_line, default_account, find_account, find_tenant, has_format_4, iso8601};
+use super::people::is_person;
+use crate::caller::Caller;
 use crate::error::{ApiError, ApiResult};
 use crate::router::Routes;
+use crate::{Authority, Database};
 use cairn_admin_api::{
     self as api, Access, CreatedKey, DEFAULT_ACCOUNT, Empty, ExpireKey, FailureCode, Grant, Key, KeyFilter, KeyOwner, KeyScope,
     List, NarrowKey, NewKey, Scope, Secret, endpoints,
@@ -60,14 +62,9 @@ impl Names {
                 records::GrantScope::Tenant => (Scope::Tenant, None),
                 records::GrantScope::Bucket(id) => (Scope::Bucket, self.bucket(database, id).await?),
             };
-            let access = match grant.access {
-                records::Access::Read => Access::Read,
-                records::Access::Write => Access::Write,
-                records::Access::Administer => Access::Administer,
-            };
-            grants.push(Grant { scope, bucket, access });
+            grants.push(Grant { scope, bucket, access: shown_access(grant.access) });
         }
-        let KeyDetails { own_buckets, scope, expires_wall, last_used, role: _ } = found.details;
+        let KeyDetails { own_buckets, scope, expires_wall, last_used, origin, role: _ } = found.details;
         let KeyScopeRecord { prefix, no_delete, deletable_prefix, policy } = scope;
         // An expiry that was set in store format 1 has only a deadline in catalog time.
         let expires = match (expires_wall, found.expires) {
@@ -75,6 +72,11 @@ impl Names {
             (date, _) => date,
         };
         Ok(Key {
+            user: found.user,
+            user_disabled: found.is_user_disabled,
+            person: origin.person().map(str::to_owned),
+            created_by: origin.creator,
+            manage_users: origin.manages_users,
             own_buckets,
             scope: KeyScope { prefix, no_delete, allow_delete: deletable_prefix, policy },
             last_used: last_used.map(|time| iso8601(time.0)),
@@ -133,24 +135,73 @@ impl<'a> Selection<'a> {
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
-        .on(async |context, endpoints::ListKeys(query)| list(context.database()?, &query, context.caller.is_confined()).await)
-        .on(async |context, endpoints::CreateKey(body)| create(context.database()?, body, context.caller.is_confined()).await)
-        .on(async |context, endpoints::ExpireKey(access_key_id, query, body)| {
-            expire(context.database()?, &access_key_id, &query, body).await
+        .on(async |context, endpoints::ListKeys(query)| list(context.database()?, &query, &context.caller).await)
+        .on(async |context, endpoints::CreateKey(body)| create(context.database()?, body, &context.caller).await)
+        .on(async |context, endpoints::ExpireKey(id, query, body)| {
+            let database = context.database()?;
+            expire(database, find(&database.store, &id, &query, &context.caller).await?, body).await
         })
-        .on(async |context, endpoints::NarrowKey(access_key_id, query, body)| {
-            narrow(context.database()?, &access_key_id, &query, body).await
+        .on(async |context, endpoints::NarrowKey(id, query, body)| {
+            let database = context.database()?;
+            narrow(database, find(&database.store, &id, &query, &context.caller).await?, body).await
         })
-        .on(async |context, endpoints::RevokeKey(access_key_id, query)| revoke(context.database()?, &access_key_id, &query).await)
+        .on(async |context, endpoints::SetKeyState(id, query, body)| {
+            let (database, is_by_owner) = (context.database()?, is_member(&context.caller));
+            find(&database.store, &id, &query, &context.caller).await?;
+            Names::default().key(database, database.store.set_key_state(&id, body.enabled, is_by_owner).await?).await
+        })
+        .on(async |context, endpoints::RevokeKey(id, query)| revoke(context.database()?, &id, &query, &context.caller).await)
 }
 
-pub async fn list(database: &Database, filter: &KeyFilter, hides_root_keys: bool) -> ApiResult<List<Key>> {
+fn is_member(caller: &Caller) -> bool {
+    matches!(caller.authority(), Authority::Member { .. })
+}
+
+/// A root key belongs to the store. Of their account's keys, a member has only those that no one else is known to have made (K4).
+fn is_visible(key: &AccessKeyInfo, caller: &Caller) -> bool {
+    let origin = &key.details.origin;
+    !(caller.is_confined() && is_root(key))
+        && (!is_member(caller) || origin.creator.is_none() || origin.person() == caller.person())
+}
+
+/// Uses the tenant's indexes if it can. Otherwise the page has other tenants' keys too.
+async fn stored_page(
+    database: &Database,
+    of: KeysOf,
+    tenant: Option<TenantId>,
+    after: Option<String>,
+    limit: u32,
+) -> ApiResult<Page<AccessKeyInfo>> {
+    let indexed = match tenant.filter(|_| of == KeysOf::Store && database.has_primaries()) {
+        Some(tenant) => database.store.list_tenant_keys(tenant, after.clone(), limit).await?,
+        None => None,
+    };
+    Ok(match indexed {
+        Some(page) => page,
+        None => database.store.list_access_keys(of, after, limit).await?,
+    })
+}
+
+/// Returns all keys and roles of a tenant, or of the store.
+pub(super) async fn all(database: &Database, tenant: Option<TenantId>) -> ApiResult<Vec<AccessKeyInfo>> {
+    let (mut all, mut after) = (Vec::new(), None);
+    loop {
+        let page = stored_page(database, KeysOf::Store, tenant, after, api::LIST_LIMIT_MAX).await?;
+        after = page.entries.last().map(|last| last.access_key_id.clone());
+        all.extend(page.entries.into_iter().filter(|key| tenant.is_none_or(|tenant| tenant == key.tenant)));
+        if !page.is_truncated {
+            return Ok(all);
+        }
+    }
+}
+
+pub async fn list(database: &Database, filter: &KeyFilter, caller: &Caller) -> ApiResult<List<Key>> {
     let store = &database.store;
     let KeyFilter { tenant, account, bucket, description, .. } = filter;
     let selection =
         Selection::new(store, tenant.as_deref(), account.as_deref(), bucket.as_deref(), description.as_deref()).await?;
     let is_shown = |key: &AccessKeyInfo| key.details.role.is_none() && selection.contains(key);
-    let page = next_page(database, &selection, filter, hides_root_keys).await?;
+    let page = next_page(database, &selection, filter, caller).await?;
     let next = if page.is_truncated { page.entries.last().map(|last| last.access_key_id.clone()) } else { None };
     let mut names = Names::default();
     let mut items = Vec::new();
@@ -165,38 +216,31 @@ async fn next_page(
     database: &Database,
     selection: &Selection<'_>,
     filter: &KeyFilter,
-    hides_root_keys: bool,
+    caller: &Caller,
 ) -> ApiResult<Page<AccessKeyInfo>> {
-    let mut after = filter.after.clone();
+    let (mut after, mut of) = (filter.after.clone(), KeysOf::from(selection.account));
+    if let Some(name) = &filter.user {
+        let tenant = find_tenant(&database.store, filter.tenant.as_deref()).await?.id;
+        if selection.account.is_some() {
+            return Err(ApiError::invalid("name an account or a user, not both"));
+        }
+        of = KeysOf::User(tenant, database.store.entities_of(tenant).find(EntityKind::User, name).await?.id);
+    }
     loop {
-        let indexed = match selection.tenant.filter(|_| selection.account.is_none() && database.has_primaries()) {
-            Some(tenant) => database.store.list_tenant_keys(tenant, after.clone(), filter.limit.0).await?,
-            None => None,
-        };
-        let mut page = match indexed {
-            Some(page) => page,
-            None => database.store.list_access_keys(selection.account, after, filter.limit.0).await?,
-        };
+        let mut page = stored_page(database, of, selection.tenant, after, filter.limit.0).await?;
         after = page.entries.last().map(|last| last.access_key_id.clone());
-        page.entries
-            .retain(|key| selection.tenant.is_none_or(|tenant| tenant == key.tenant) && !(hides_root_keys && is_root(key)));
+        page.entries.retain(|key| selection.tenant.is_none_or(|tenant| tenant == key.tenant) && is_visible(key, caller));
         if !page.entries.is_empty() || !page.is_truncated || after.is_none() {
             return Ok(page);
         }
     }
 }
 
-pub async fn create(database: &Database, request: NewKey, is_confined: bool) -> ApiResult<CreatedKey> {
+pub async fn create(database: &Database, request: NewKey, caller: &Caller) -> ApiResult<CreatedKey> {
     let store = &database.store;
-    let NewKey { grants, own_buckets, scope, expires, tenant, account, description, credentials } = request;
+    check_kind(&request)?;
+    let NewKey { grants, user, manage_users, own_buckets, scope, expires, tenant, account, description, credentials } = request;
     let description = checked_description(description)?;
-    // The default account owns every bucket that the root key has created.
-    if own_buckets && (account.is_none() || !grants.is_empty()) {
-        return Err(ApiError::invalid("a key with its own buckets needs an account, and cannot have grants"));
-    }
-    if !scope.is_empty() && grants.iter().any(|grant| grant.scope == Scope::Store) {
-        return Err(ApiError::invalid("a root key cannot have a scope; create a key for the whole tenant instead"));
-    }
     let scope = stored_scope(scope)?;
     let expires = match expires {
         Some(text) => Some(deadline(now(database).await?, &text)?),
@@ -204,22 +248,37 @@ pub async fn create(database: &Database, request: NewKey, is_confined: bool) -> 
     };
     let tenant = find_tenant(store, tenant.as_deref()).await?;
     let mut names = Names::of_tenant(&tenant);
-    let (grants, owner) =
-        if own_buckets { (Vec::new(), None) } else { stored_grants(store, &tenant, &grants, &mut names).await? };
+    let (grants, owner) = if own_buckets || user.is_some() {
+        (Vec::new(), None)
+    } else {
+        stored_grants(store, &tenant, &grants, &mut names).await?
+    };
     // Validate before the default account is created, so that an invalid request changes nothing.
     let credentials = credentials.map(|given| existing(&given)).transpose()?;
     if let Some(credentials) = &credentials {
         refuse_taken(store, credentials).await?;
     }
-    let account = owning_account(store, &tenant, account, owner).await?;
-    if is_confined && store.list_access_keys(Some(account), None, CONFINED_KEYS_MAX - 1).await?.is_truncated {
+    let mut origin = KeyOrigin { manages_users: manage_users, ..origin(store, caller).await? };
+    let account = if let Some(name) = &user {
+        let user = store.entities_of(tenant.id).find(EntityKind::User, name).await?;
+        origin.owner = Some(records::KeyOwner::User(user.id));
+        user.record.account
+    } else {
+        let account = owning_account(store, &tenant, account, owner).await?;
+        origin.owner = person_of(store, &tenant, account, &origin, caller).await?.map(records::KeyOwner::Person);
+        account
+    };
+    if caller.is_confined()
+        && user.is_none()
+        && store.list_access_keys(KeysOf::Account(account), None, CONFINED_KEYS_MAX - 1).await?.is_truncated
+    {
         let message = format!("the account already has {CONFINED_KEYS_MAX} keys; revoke one that is unused or has expired");
         return Err(ApiError::new(FailureCode::InUse, message));
     }
     let is_new = credentials.is_none();
     // The key is generated here so that no read can fail after the commit and lose the only copy of the secret.
     let credentials = credentials.unwrap_or_else(|| Credentials::generate(&*database.random));
-    let details = KeyDetails { own_buckets, scope, expires_wall: expires.map(|ends| ends.wall), ..KeyDetails::default() };
+    let details = KeyDetails { own_buckets, scope, expires_wall: expires.map(|ends| ends.wall), origin, ..KeyDetails::default() };
     let new = NewAccessKey { account, grants, expires: expires.map(|ends| ends.catalog), description, details };
     let made = store.import_access_key(new, &credentials).await.map_err(|error| match error {
         AdministrationError::Store(StoreError::OutcomeUnknown(why)) => ApiError::new(
@@ -234,6 +293,54 @@ pub async fn create(database: &Database, request: NewKey, is_confined: bool) -> 
     let key = names.key(database, made).await?;
     let secret_access_key = is_new.then(|| Secret(String::from_utf8_lossy(credentials.secret.expose()).into_owned()));
     Ok(CreatedKey { key, secret_access_key })
+}
+
+/// Rejects a request that mixes the ways in which a key gets its permissions.
+fn check_kind(key: &NewKey) -> ApiResult<()> {
+    let administers = |grant: &Grant| (grant.scope, grant.access) == (Scope::Tenant, Access::Administer);
+    Err(ApiError::invalid(
+        if key.user.is_some() && (key.own_buckets || key.manage_users || key.account.is_some() || !key.grants.is_empty()) {
+            "a user's key has the permissions and the account of its user, and no others"
+        } else if key.own_buckets && (key.account.is_none() || !key.grants.is_empty()) {
+            // The default account owns every bucket that the root key has created.
+            "a key with its own buckets needs an account, and cannot have grants"
+        } else if !key.scope.is_empty() && key.grants.iter().any(|grant| grant.scope == Scope::Store) {
+            "a root key cannot have a scope; create a key for the whole tenant instead"
+        } else if key.manage_users && !(key.scope.is_empty() && key.grants.iter().any(administers)) {
+            "a key that manages users can give any access in its tenant, so it must have full access to the tenant and no scope"
+        } else {
+            return Ok(());
+        },
+    ))
+}
+
+/// Names the caller as the creator, if the store's format can hold that.
+pub(super) async fn origin(store: &Store, caller: &Caller) -> ApiResult<KeyOrigin> {
+    Ok(KeyOrigin { creator: has_format_4(store).await?.then(|| caller.name()), ..KeyOrigin::default() })
+}
+
+/// Returns the person that a new key belongs to: its creator, if the account is their own (K4).
+async fn person_of(
+    store: &Store,
+    tenant: &Tenant,
+    account: AccountId,
+    origin: &KeyOrigin,
+    caller: &Caller,
+) -> ApiResult<Option<String>> {
+    let name = store.account(account).await?.map(|account| account.name).filter(|name| is_person(name));
+    if name.is_some() && origin.manages_users {
+        return Err(ApiError::invalid(
+            "a key that manages users cannot be in a person's account, because its users would be too",
+        ));
+    }
+    let Some(id) = name.filter(|name| Some(name.as_str()) == caller.person() && origin.creator.is_some()) else {
+        return Ok(None);
+    };
+    // Only a recorded sign-on lets a later one find this tenant.
+    match super::people::read(store, &records::PersonRecord::name(Some(tenant.id), &id)).await? {
+        Some(person) if person.last_sign_on.is_some() => Ok(Some(id)),
+        _ => Err(ApiError::new(FailureCode::Forbidden, "the store was upgraded during your session; sign out and in again")),
+    }
 }
 
 pub(super) fn checked_description(description: Option<String>) -> ApiResult<String> {
@@ -259,7 +366,8 @@ pub(super) async fn stored_grants(
         let scope = match (grant.scope, &grant.bucket) {
             (Scope::Bucket, Some(name)) => {
                 let bucket = find_bucket(store, tenant, name).await?;
-                owner = owner.or(Some(bucket.owner));
+                // The person who once created the bucket must not get another's key.
+                owner = owner.or(Some(bucket.owner).filter(|_| !is_person(&bucket.owner_name)));
                 names.buckets.insert(bucket.id, Some(name.clone()));
                 records::GrantScope::Bucket(bucket.id)
             }
@@ -350,6 +458,14 @@ pub(super) fn stored_access(access: Access) -> records::Access {
     }
 }
 
+pub(super) fn shown_access(access: records::Access) -> Access {
+    match access {
+        records::Access::Read => Access::Read,
+        records::Access::Write => Access::Write,
+        records::Access::Administer => Access::Administer,
+    }
+}
+
 fn existing(given: &api::Credentials) -> ApiResult<Credentials> {
     // Pasted values often have white space around them.
     let (access_key_id, secret) = (given.access_key_id.trim(), given.secret_access_key.0.trim());
@@ -377,19 +493,19 @@ fn no_such_key(access_key_id: &str) -> ApiError {
     ApiError::not_found(format!("there is no key {access_key_id:?}; see `cairn admin key list`"))
 }
 
-fn is_root(key: &AccessKeyInfo) -> bool {
+pub(super) fn is_root(key: &AccessKeyInfo) -> bool {
     key.grants.iter().any(|grant| grant.scope == records::GrantScope::Store)
 }
 
 /// Finds a key that is not a role. Another owner's key gets the same error as a missing one.
-async fn find(store: &Store, access_key_id: &str, owner: &KeyOwner) -> ApiResult<AccessKeyInfo> {
+async fn find(store: &Store, access_key_id: &str, owner: &KeyOwner, caller: &Caller) -> ApiResult<AccessKeyInfo> {
     let selection = Selection::new(store, owner.tenant.as_deref(), owner.account.as_deref(), None, None).await?;
     let is_owned =
         |key: &AccessKeyInfo| selection.contains(key) && selection.account.is_none_or(|account| account == key.account);
     // A root key belongs to the store, and not to its tenant.
     let is_hidden = |key: &AccessKeyInfo| key.details.role.is_some() || (selection.tenant.is_some() && is_root(key));
     let found = store.access_key_info(access_key_id).await?;
-    found.filter(|key| is_owned(key) && !is_hidden(key)).ok_or_else(|| no_such_key(access_key_id))
+    found.filter(|key| is_owned(key) && !is_hidden(key) && is_visible(key, caller)).ok_or_else(|| no_such_key(access_key_id))
 }
 
 async fn update(database: &Database, access_key_id: &str, change: AccessKeyChange) -> ApiResult<Key> {
@@ -399,10 +515,14 @@ async fn update(database: &Database, access_key_id: &str, change: AccessKeyChang
     }
 }
 
-pub async fn narrow(database: &Database, access_key_id: &str, owner: &KeyOwner, request: NarrowKey) -> ApiResult<Key> {
-    let found = find(&database.store, access_key_id, owner).await?;
-    if found.details.own_buckets || is_root(&found) {
-        return Err(ApiError::invalid("a root key or a key with its own buckets cannot be narrowed; create a new key instead"));
+async fn narrow(database: &Database, found: AccessKeyInfo, request: NarrowKey) -> ApiResult<Key> {
+    let access_key_id = found.access_key_id.as_str();
+    if let Some(user) = &found.user {
+        return Err(ApiError::invalid(format!("this key has the permissions of the user {user}; change its policies instead")));
+    }
+    if found.details.own_buckets || found.details.origin.manages_users || is_root(&found) {
+        let kinds = "a root key, a key that manages users or a key with its own buckets";
+        return Err(ApiError::invalid(format!("{kinds} cannot be narrowed; create a new key instead")));
     }
     let tenant = database.store.tenant(found.tenant).await?.ok_or_else(|| no_such_key(access_key_id))?;
     let (grants, _) = stored_grants(&database.store, &tenant, &request.grants, &mut Names::default()).await?;
@@ -418,11 +538,10 @@ pub async fn narrow(database: &Database, access_key_id: &str, owner: &KeyOwner, 
 }
 
 /// An earlier expiry stays in effect.
-pub async fn expire(database: &Database, access_key_id: &str, owner: &KeyOwner, request: ExpireKey) -> ApiResult<Key> {
+async fn expire(database: &Database, found: AccessKeyInfo, request: ExpireKey) -> ApiResult<Key> {
     if request.seconds > EXPIRY_SECONDS_MAX {
         return Err(ApiError::invalid(format!("seconds must be at most {EXPIRY_SECONDS_MAX} (one year)")));
     }
-    let found = find(&database.store, access_key_id, owner).await?;
     let now = now(database).await?;
     let lifetime = Duration::from_secs(request.seconds);
     let ends = now.deadline(found.expires.map_or(lifetime, |before| before.since(now.catalog).min(lifetime)));
@@ -435,13 +554,13 @@ pub async fn expire(database: &Database, access_key_id: &str, owner: &KeyOwner, 
         expires_wall: has_wall.then_some(Some(wall)),
         ..AccessKeyChange::default()
     };
-    update(database, access_key_id, change).await
+    update(database, &found.access_key_id, change).await
 }
 
-pub async fn revoke(database: &Database, access_key_id: &str, owner: &KeyOwner) -> ApiResult<Empty> {
+pub async fn revoke(database: &Database, access_key_id: &str, owner: &KeyOwner, caller: &Caller) -> ApiResult<Empty> {
     // Without a restriction, a role can be revoked by its ID too.
     if owner.tenant.is_some() || owner.account.is_some() {
-        find(&database.store, access_key_id, owner).await?;
+        find(&database.store, access_key_id, owner, caller).await?;
     }
     match database.store.revoke_access_key(access_key_id).await {
         Err(AdministrationError::NotFound(_)) => Err(no_such_key(access_key_id)),

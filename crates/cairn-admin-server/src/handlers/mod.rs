@@ -10,6 +10,7 @@ pub mod directory;
 pub mod domains;
 pub mod drains;
 pub mod encryption;
+pub mod entities;
 pub mod explain;
 pub mod identity_imports;
 pub mod impact;
@@ -27,6 +28,7 @@ pub mod private;
 pub mod public_access;
 pub mod remotes;
 pub mod roles;
+pub mod sign_ons;
 pub mod space;
 pub mod storage_classes;
 pub mod trash;
@@ -49,6 +51,7 @@ pub fn routes() -> Routes {
         domains::routes,
         drains::routes,
         encryption::routes,
+        entities::routes,
         explain::routes,
         identity_imports::routes,
         imports::routes,
@@ -60,6 +63,7 @@ pub fn routes() -> Routes {
         maintenance::routes,
         metering::routes,
         migration::routes,
+        people::routes,
         private::routes,
         public_access::routes,
         remotes::routes,

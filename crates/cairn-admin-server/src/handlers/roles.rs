@@ -20,7 +20,7 @@ const CLAIM_LENGTH_MAX: usize = 512;
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(async |context, endpoints::ListRoles(query)| list(context.database()?, &query).await)
-        .on(async |context, endpoints::CreateRole(body)| create(&context.admin, body).await)
+        .on(async |context, endpoints::CreateRole(body)| create(&context.admin, body, &context.caller).await)
         .on(async |context, endpoints::DeleteRole(name, query)| delete(context.database()?, query.tenant.as_deref(), &name).await)
 }
 
@@ -52,7 +52,7 @@ pub async fn list(database: &Database, filter: &RoleFilter) -> ApiResult<List<Ro
     let selection = Selection::new(&database.store, tenant.as_deref(), None, bucket.as_deref(), description.as_deref()).await?;
     // Keys are ordered by id, so the roles are adjacent.
     let after = after.as_deref().unwrap_or_default().max(ROLE_ID_PREFIX);
-    let page = database.store.list_access_keys(None, Some(after.to_owned()), limit.0).await?;
+    let page = database.store.list_access_keys(None.into(), Some(after.to_owned()), limit.0).await?;
     let last = page.entries.last().map(|last| last.access_key_id.clone());
     let next = last.filter(|last| page.is_truncated && last.starts_with(ROLE_ID_PREFIX));
     let (mut names, mut items) = (Names::default(), Vec::new());
@@ -62,7 +62,7 @@ pub async fn list(database: &Database, filter: &RoleFilter) -> ApiResult<List<Ro
     Ok(List { items, next })
 }
 
-pub async fn create(admin: &Admin, request: NewRole) -> ApiResult<Role> {
+pub async fn create(admin: &Admin, request: NewRole, caller: &crate::caller::Caller) -> ApiResult<Role> {
     let database = admin.database()?;
     let store = &database.store;
     let NewRole { name, tenant, account, description, issuer, subjects, claims, grants, scope } = request;
@@ -74,7 +74,8 @@ pub async fn create(admin: &Admin, request: NewRole) -> ApiResult<Role> {
     if grants.iter().any(|grant| grant.scope == Scope::Store) {
         return Err(ApiError::invalid("a role cannot be a root key; give it a grant with the scope `tenant` or `bucket`"));
     }
-    let details = KeyDetails { scope: keys::stored_scope(scope)?, role: Some(role), ..KeyDetails::default() };
+    let origin = keys::origin(store, caller).await?;
+    let details = KeyDetails { scope: keys::stored_scope(scope)?, role: Some(role), origin, ..KeyDetails::default() };
     let tenant = find_tenant(store, tenant.as_deref()).await?;
     let mut names = Names::of_tenant(&tenant);
     let (grants, owner) = keys::stored_grants(store, &tenant, &grants, &mut names).await?;

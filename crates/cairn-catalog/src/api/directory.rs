@@ -2,12 +2,14 @@
 
 use bytes::Bytes;
 use cairn_types::records::{
-    AccessKeyRecord, AccountRecord, BucketConfig, BucketConfigChange, BucketRecord, Grant, KeyDetails, LockConfiguration,
-    ObjectOwnership, PublicAccessBlock, Quota, Tags, TenantName, TenantRecord, UsageRecord, Versioning,
+    AccessKeyRecord, AccountRecord, BucketConfig, BucketConfigChange, BucketRecord, EntityId, Grant, KeyDetails,
+    LockConfiguration, ObjectOwnership, PublicAccessBlock, Quota, Tags, TenantName, TenantRecord, UsageRecord, Versioning,
 };
 use cairn_types::{AccountId, BucketId, BucketName, CatalogTime, TenantId, WallTime};
 
-use crate::{CatalogFuture, ChangeStoreSetting, ListStoreSettings, Page, StoreSettingName};
+use crate::{
+    CatalogFuture, ChangeEntity, ChangeStoreSetting, FindEntities, FoundEntity, ListStoreSettings, Page, StoreSettingName,
+};
 
 /// Tenants, accounts, access keys and buckets.
 pub trait DirectoryCatalog {
@@ -49,6 +51,12 @@ pub trait DirectoryCatalog {
     fn account(&self, account: AccountId) -> CatalogFuture<'_, Option<FoundAccount>>;
     /// Lists accounts by id.
     fn list_accounts(&self, request: ListAfter<AccountId>) -> CatalogFuture<'_, Page<FoundAccount>>;
+
+    /// Creates, replaces or deletes a user, a group or a managed policy. Errors: `PreconditionFailed` (it or a target of its
+    /// links has changed), `Exists` (its name), `InUse`, `QuotaExceeded`, `NotFound` (the account).
+    fn change_entity(&self, request: ChangeEntity) -> CatalogFuture<'_, EntityId>;
+    /// Returns users, groups or managed policies.
+    fn entities(&self, request: FindEntities) -> CatalogFuture<'_, Page<FoundEntity>>;
 
     /// Creates an access key. Errors: `NotFound` (the account), `Exists`.
     fn create_access_key(&self, request: CreateAccessKey) -> CatalogFuture<'_, FoundAccessKey>;
@@ -182,6 +190,8 @@ pub struct UpdateAccessKey {
     pub expires_wall: Option<Option<WallTime>>,
     /// The time of the key's last use, which needs store format 2. Changing only this keeps the settings epoch.
     pub last_used: Option<WallTime>,
+    /// Whether the key's own user or person changes `enabled`. They cannot enable what an administrator has disabled (A6).
+    pub is_by_owner: bool,
 }
 
 impl UpdateAccessKey {
@@ -196,6 +206,7 @@ impl UpdateAccessKey {
             sealed_secret: None,
             expires_wall: None,
             last_used: None,
+            is_by_owner: false,
         }
     }
 }
@@ -209,6 +220,8 @@ pub struct FoundAccessKey {
     pub record: AccessKeyRecord,
     /// The display name of the key's account.
     pub account_name: String,
+    /// The key's user, if it has one. [`crate::DirectoryCatalog::access_key`] adds its groups and all their policies.
+    pub entities: Vec<FoundEntity>,
 }
 
 /// Identifies an access key.
@@ -221,12 +234,29 @@ pub struct AccessKeyName {
 /// See [`crate::DirectoryCatalog::list_access_keys`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListAccessKeys {
-    /// Lists only the keys of this account.
-    pub account: Option<AccountId>,
+    /// Which keys to list.
+    pub of: KeysOf,
     /// Lists only ids after this one.
     pub after: Option<String>,
     /// The maximum number of keys.
     pub limit: u32,
+}
+
+/// A set of access keys that has an index.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeysOf {
+    /// All keys.
+    Store,
+    /// The keys of one account.
+    Account(AccountId),
+    /// The keys of one user.
+    User(TenantId, EntityId),
+}
+
+impl From<Option<AccountId>> for KeysOf {
+    fn from(account: Option<AccountId>) -> Self {
+        account.map_or(Self::Store, Self::Account)
+    }
 }
 
 /// See [`crate::DirectoryCatalog::list_tenants`] and [`crate::DirectoryCatalog::list_accounts`].

@@ -3,6 +3,7 @@
 mod blobs;
 mod changes;
 mod directory;
+mod entities;
 mod imports;
 mod lifecycle;
 mod listings;
@@ -18,6 +19,7 @@ mod uploads;
 pub use blobs::*;
 pub use changes::*;
 pub use directory::*;
+pub use entities::*;
 pub use imports::*;
 pub use lifecycle::*;
 pub use listings::*;

@@ -113,4 +113,4 @@ const _: fn(VersionColumns, UsageRecord) = |version, usage| {
     } = usage;
 };
 
-const _: () = assert!(tables::ALL.len() == 46, "make the fast path decline the commands that use the new table, then count it");
+const _: () = assert!(tables::ALL.len() == 47, "make the fast path decline the commands that use the new table, then count it");

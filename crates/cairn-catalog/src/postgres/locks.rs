@@ -21,7 +21,7 @@ use crate::{
 /// What a lock protects.
 #[derive(Debug, Clone, Copy)]
 enum Scope {
-    /// Tenants, accounts, access keys, store settings, and the names and settings of buckets.
+    /// Tenants, accounts, users, access keys, store settings, and the names and settings of buckets.
     Directory = 1,
     /// A bucket's existence, and the settings that affect its commits. Shared by every write to the bucket.
     Bucket = 2,
@@ -286,6 +286,7 @@ impl Locks {
             | Command::DeleteTenant(_)
             | Command::CreateAccount(_)
             | Command::DeleteAccount(_)
+            | Command::ChangeEntity(_)
             | Command::CreateAccessKey(_)
             | Command::UpdateAccessKey(_)
             | Command::DeleteAccessKey(_)

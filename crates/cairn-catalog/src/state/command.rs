@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use cairn_types::records::{BucketRecord, ImportProgress, ImportedKeyRecord, LeaseRecord, QueueRecord, UsageRecord, VersionRow};
-use cairn_types::records::{MeterRecord, SizeSample};
+use cairn_types::records::{EntityId, MeterRecord, SizeSample};
 use cairn_types::{
     AccountId, BlobId, BucketId, BucketName, CatalogTime, ObjectKey, SessionId, StoreFormat, TenantId, UploadId, WallTime,
 };
@@ -12,7 +12,7 @@ use super::reader::StateReader;
 use super::tables::{META_EPOCH, META_TIME};
 use super::transaction::{Transaction, meta};
 use super::{blobs, directory, listing, migration, notes, queries, sessions, store_settings, upgrade, uploads, versions, zones};
-use super::{changes, conversion, history, imports, lifecycle, metering, set_aside};
+use super::{changes, conversion, entities, history, imports, lifecycle, metering, set_aside};
 use crate::{
     AccessKeyName, AddLocatorsBatch, AddOutcome, AdoptTenant, AdvanceRebuild, AssignedNumbers, BlobPage, CatalogError,
     CatalogResult, ChangeVersion, Changed, ChunkLocation, ClearLocatorsBatch, CloseSilentSessions, CompleteUpload,
@@ -27,6 +27,7 @@ use crate::{
 };
 use crate::{AddTraffic, ExchangeDemand, ListMeters, MeterKey, MeteredBucket};
 use crate::{ApplyLifecycle, LifecycleApplied, LifecycleBuckets, LifecycleScan, ScanLifecycle};
+use crate::{ChangeEntity, FindEntities, FoundEntity};
 use crate::{ChangeStoreSetting, ListStoreSettings, StoreSettingName};
 use crate::{ConvertBlob, ListNoteEntries, NoteEntries, SaveNoteEntries};
 use crate::{ImportKey, ImportedKeys, ListImportedKeys, SaveImport};
@@ -112,6 +113,7 @@ operations! {
     DeleteTenant(TenantId) -> ();
     CreateAccount(CreateAccount) -> FoundAccount;
     DeleteAccount(AccountId) -> ();
+    ChangeEntity(ChangeEntity) -> EntityId;
     CreateAccessKey(CreateAccessKey) -> FoundAccessKey;
     UpdateAccessKey(UpdateAccessKey) -> FoundAccessKey;
     DeleteAccessKey(AccessKeyName) -> ();
@@ -169,6 +171,7 @@ operations! {
     ListTenants(ListAfter<TenantId>) -> Page<FoundTenant>;
     Account(AccountId) -> Option<FoundAccount>;
     ListAccounts(ListAfter<AccountId>) -> Page<FoundAccount>;
+    Entities(FindEntities) -> Page<FoundEntity>;
     AccessKey(AccessKeyName) -> Option<FoundAccessKey>;
     ListAccessKeys(ListAccessKeys) -> Page<FoundAccessKey>;
     Bucket(BucketId) -> Option<FoundBucket>;
@@ -265,6 +268,7 @@ fn change(transaction: &mut Transaction<'_>, command: Command) -> Result<Outcome
             directory::delete_account(transaction, account)?;
             Outcome::DeleteAccount(())
         }
+        Command::ChangeEntity(request) => Outcome::ChangeEntity(entities::change(transaction, request)?),
         Command::CreateAccessKey(request) => Outcome::CreateAccessKey(directory::create_access_key(transaction, request)?),
         Command::UpdateAccessKey(request) => Outcome::UpdateAccessKey(directory::update_access_key(transaction, request)?),
         Command::DeleteAccessKey(name) => {
@@ -345,6 +349,7 @@ pub fn run_query(reader: &dyn StateReader, limits: &Limits, now: CatalogTime, qu
         Query::ListTenants(request) => QueryResult::ListTenants(directory::list_tenants(reader, &request)?),
         Query::Account(account) => QueryResult::Account(directory::account(reader, account)?),
         Query::ListAccounts(request) => QueryResult::ListAccounts(directory::list_accounts(reader, &request)?),
+        Query::Entities(request) => QueryResult::Entities(entities::select(reader, request)?),
         Query::AccessKey(name) => QueryResult::AccessKey(directory::access_key(reader, &name.access_key_id)?),
         Query::ListAccessKeys(request) => QueryResult::ListAccessKeys(directory::list_access_keys(reader, &request)?),
         Query::Bucket(bucket) => QueryResult::Bucket(directory::bucket(reader, bucket)?),

@@ -6,19 +6,19 @@ use bytes::Bytes;
 use cairn_types::codec::Record;
 use cairn_types::{AccountId, BucketId, BucketName, CatalogTime, TenantId};
 
-use super::bucket_config;
 use super::reader::{StateReader, Table, queue_with_prefix, record, rows_with_prefix};
 use super::tables::{
-    ACCESS_KEYS, ACCOUNT_BUCKETS, ACCOUNT_KEYS, ACCOUNTS, BUCKET_NAMES, BUCKETS, CURRENT, HISTORY_STARTS, Key, NONCURRENT,
-    RETAINED, TENANT_ACCOUNTS, TENANT_NAMES, TENANTS, UPLOADS, USAGE, account_key, bucket_key, bucket_name_key, number_value,
-    prefix_end, read_number, read_retained_key, read_upload_key, tenant_key,
+    ACCESS_KEYS, ACCOUNT_BUCKETS, ACCOUNT_KEYS, ACCOUNTS, BUCKET_NAMES, BUCKETS, CURRENT, ENTITIES, HISTORY_STARTS, Key,
+    NONCURRENT, RETAINED, TENANT_ACCOUNTS, TENANT_NAMES, TENANTS, UPLOADS, USAGE, account_key, bucket_key, bucket_name_key,
+    number_value, prefix_end, read_number, read_retained_key, read_upload_key, tenant_key,
 };
 use super::transaction::Transaction;
 use super::uploads::abandon;
+use super::{bucket_config, entities};
 use crate::{
     AccessKeyName, AdoptTenant, BucketPart, BucketSetting, CatalogError, CatalogResult, ConfigureBucket, CreateAccessKey,
-    CreateAccount, CreateBucket, CreateTenant, DeleteBucket, FoundAccessKey, FoundAccount, FoundBucket, FoundTenant, LimitTenant,
-    ListAccessKeys, ListAfter, ListBuckets, Page, RestoreBucket, SetVersioning, UpdateAccessKey,
+    CreateAccount, CreateBucket, CreateTenant, DeleteBucket, FoundAccessKey, FoundAccount, FoundBucket, FoundTenant, KeysOf,
+    LimitTenant, ListAccessKeys, ListAfter, ListBuckets, Page, RestoreBucket, SetVersioning, UpdateAccessKey,
 };
 use cairn_types::records::{
     AccessKeyRecord, AccountRecord, BucketConfig, BucketConfigChange, BucketRecord, BucketTagsRecord, GrantScope, LockRefusal,
@@ -195,7 +195,10 @@ pub(super) fn create_account(transaction: &mut Transaction<'_>, request: CreateA
 
 pub(super) fn delete_account(transaction: &mut Transaction<'_>, id: AccountId) -> CatalogResult<()> {
     let found = account(transaction, id)?.ok_or(CatalogError::NotFound("account"))?;
-    if any(transaction, ACCOUNT_KEYS, &account_key(id))? || any(transaction, ACCOUNT_BUCKETS, &account_key(id))? {
+    if any(transaction, ACCOUNT_KEYS, &account_key(id))?
+        || any(transaction, ACCOUNT_BUCKETS, &account_key(id))?
+        || any(transaction, ENTITIES, &entities::of_account(found.record.tenant, id))?
+    {
         return Err(CatalogError::InUse("account"));
     }
     transaction.delete(ACCOUNTS, account_key(id));
@@ -214,26 +217,31 @@ fn account_key_row(account: AccountId, id: &str) -> Bytes {
 }
 
 pub(super) fn access_key(reader: &(impl StateReader + ?Sized), id: &str) -> CatalogResult<Option<FoundAccessKey>> {
+    read_access_key(reader, id, true)
+}
+
+fn read_access_key(reader: &(impl StateReader + ?Sized), id: &str, with_policies: bool) -> CatalogResult<Option<FoundAccessKey>> {
     let Some(record) = record::<AccessKeyRecord>(reader, ACCESS_KEYS, id.as_bytes())? else {
         return Ok(None);
     };
-    let account_name = account_name(reader, record.account)?;
-    Ok(Some(FoundAccessKey { access_key_id: id.to_owned(), record, account_name }))
+    let (account_name, entities) = (account_name(reader, record.account), entities::of_key(reader, &record, with_policies));
+    Ok(Some(FoundAccessKey { access_key_id: id.to_owned(), record, account_name: account_name?, entities: entities? }))
 }
 
 pub(super) fn list_access_keys(
     reader: &(impl StateReader + ?Sized),
     request: &ListAccessKeys,
 ) -> CatalogResult<Page<FoundAccessKey>> {
-    let (table, prefix) = match request.account {
-        Some(account) => (ACCOUNT_KEYS, account_key(account)),
-        None => (ACCESS_KEYS, Bytes::new()),
+    let (table, prefix) = match request.of {
+        KeysOf::Store => (ACCESS_KEYS, Bytes::new()),
+        KeysOf::Account(account) => (ACCOUNT_KEYS, account_key(account)),
+        KeysOf::User(tenant, user) => (ENTITIES, entities::keys_of(tenant, user)),
     };
     let after = request.after.as_ref().map(|after| Key::of(&prefix).then(after.as_bytes()).bytes());
     let rows = page(reader, table, &prefix, after.as_deref(), request.limit, |key, _| Ok(Some(key)))?;
     let read = |key: &Bytes| {
         let id = key.get(prefix.len()..).and_then(|id| std::str::from_utf8(id).ok());
-        access_key(reader, id.ok_or_else(|| CatalogError::Corrupt("invalid access key id".to_owned()))?)
+        read_access_key(reader, id.ok_or_else(|| CatalogError::Corrupt("invalid access key id".to_owned()))?, false)
     };
     // Every key is read before an error is returned, so that the round trips to PostgreSQL do not grow with the page.
     let entries: Vec<_> = rows.entries.iter().map(read).collect();
@@ -278,14 +286,16 @@ pub(super) fn create_access_key(transaction: &mut Transaction<'_>, request: Crea
         created: transaction.now(),
         details,
     };
+    entities::add_key(transaction, &access_key_id, &record)?;
+    let entities = entities::of_key(transaction, &record, false)?;
     transaction.put_record(ACCESS_KEYS, access_key_row(&access_key_id), &record);
     transaction.put(ACCOUNT_KEYS, account_key_row(owner, &access_key_id), Bytes::new());
     transaction.settings_changed()?;
-    Ok(FoundAccessKey { access_key_id, record, account_name: found.record.name })
+    Ok(FoundAccessKey { access_key_id, record, account_name: found.record.name, entities })
 }
 
 pub(super) fn update_access_key(transaction: &mut Transaction<'_>, request: UpdateAccessKey) -> CatalogResult<FoundAccessKey> {
-    let mut found = access_key(transaction, &request.access_key_id)?.ok_or(CatalogError::NotFound("access key"))?;
+    let mut found = read_access_key(transaction, &request.access_key_id, false)?.ok_or(CatalogError::NotFound("access key"))?;
     // No decision depends on the last use, so recording it must not invalidate every gateway's cache (R3).
     let is_only_use = request.last_used.is_some()
         && request == UpdateAccessKey { last_used: request.last_used, ..UpdateAccessKey::of(&request.access_key_id) };
@@ -298,6 +308,12 @@ pub(super) fn update_access_key(transaction: &mut Transaction<'_>, request: Upda
         found.record.grants = grants;
     }
     if let Some(enabled) = request.enabled {
+        let is_disabled_by_owner = &mut found.record.details.origin.is_disabled_by_owner;
+        let is_owners_choice = found.record.enabled || *is_disabled_by_owner;
+        if enabled && request.is_by_owner && !is_owners_choice {
+            return Err(CatalogError::PreconditionFailed);
+        }
+        *is_disabled_by_owner = !enabled && request.is_by_owner && is_owners_choice;
         found.record.enabled = enabled;
     }
     if let Some(expires) = request.expires {
@@ -314,7 +330,8 @@ pub(super) fn update_access_key(transaction: &mut Transaction<'_>, request: Upda
 }
 
 pub(super) fn delete_access_key(transaction: &mut Transaction<'_>, name: &AccessKeyName) -> CatalogResult<()> {
-    let found = access_key(transaction, &name.access_key_id)?.ok_or(CatalogError::NotFound("access key"))?;
+    let found = read_access_key(transaction, &name.access_key_id, false)?.ok_or(CatalogError::NotFound("access key"))?;
+    entities::remove_key(transaction, &found.access_key_id, &found.record)?;
     transaction.delete(ACCESS_KEYS, access_key_row(&found.access_key_id));
     transaction.delete(ACCOUNT_KEYS, account_key_row(found.record.account, &found.access_key_id));
     transaction.settings_changed()

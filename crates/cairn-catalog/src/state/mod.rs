@@ -16,6 +16,7 @@ mod command;
 mod conditions;
 mod conversion;
 mod directory;
+mod entities;
 mod history;
 pub(crate) mod imports;
 mod keys;

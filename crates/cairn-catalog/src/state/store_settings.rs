@@ -1,6 +1,8 @@
 //! Store settings: one row for each kind and name.
 
 use bytes::Bytes;
+use cairn_types::codec::Record as _;
+use cairn_types::records::{OfStore, PersonRecord, Registered};
 
 use super::directory::page;
 use super::reader::StateReader;
@@ -44,9 +46,17 @@ pub(super) fn change(transaction: &mut Transaction<'_>, request: ChangeStoreSett
     if current == change.value {
         return Ok(());
     }
+    let keeps_epoch =
+        change.kind == <PersonRecord as Registered<OfStore>>::KIND && is_only_sign_on(current.as_ref(), change.value.as_ref());
     match change.value {
         Some(value) => transaction.put(STORE_SETTINGS, key, value),
         None => transaction.delete(STORE_SETTINGS, key),
     }
-    transaction.settings_changed()
+    if keeps_epoch { Ok(()) } else { transaction.settings_changed() }
+}
+
+/// No decision depends on the time of a person's last sign-on.
+fn is_only_sign_on(old: Option<&Bytes>, new: Option<&Bytes>) -> bool {
+    let without_time = |bytes: Option<&Bytes>| Some(PersonRecord { last_sign_on: None, ..PersonRecord::decode(bytes?).ok()? });
+    without_time(old).is_some_and(|old| Some(old) == without_time(new))
 }

@@ -80,6 +80,8 @@ tables! {
     ACCOUNT_KEYS = 21, Plain("account_keys"), Copied;
     /// `(kind, name)` → one record of the scope [`cairn_types::records::OfStore`]. Empty in a format 1 store.
     STORE_SETTINGS = 33, Plain("store_settings"), Copied;
+    /// `(tenant, section, ...)` → [`cairn_types::records::EntityRecord`], and the indexes of those. Empty before format 4.
+    ENTITIES = 47, Plain("entities"), Copied;
 
     /// `bucket` → [`cairn_types::records::BucketRecord`].
     BUCKETS = 22, Buckets, Copied;

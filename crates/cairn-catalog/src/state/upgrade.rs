@@ -1,7 +1,7 @@
 //! The store format, and the check that keeps newer records out of an older store (U1).
 
 use cairn_types::StoreFormat;
-use cairn_types::records::{KeyDetails, Kind, OfStore, Registered, StorageClassRecord, VersionChange};
+use cairn_types::records::{EntityRecord, KeyDetails, KeyOrigin, Kind, OfStore, Registered, StorageClassRecord, VersionChange};
 
 use super::Command;
 use super::reader::{StateReader, rows_with_prefix};
@@ -44,6 +44,9 @@ pub(crate) fn newest_kind(command: &Command) -> Option<Kind> {
         Command::PutVersion(PutVersion { attributes, .. }) | Command::CopyVersion(CopyVersion { attributes, .. }) => {
             attributes.metadata.attributes.newest_added_kind()
         }
+        Command::ChangeEntity(_) => Some(EntityRecord::KIND),
+        Command::CreateAccessKey(request) if request.details.origin != KeyOrigin::default() => Some(EntityRecord::KIND),
+        Command::UpdateAccessKey(request) if request.is_by_owner => Some(EntityRecord::KIND),
         Command::CreateAccessKey(request) if !request.details.is_empty() => Some(KeyDetails::KIND),
         Command::UpdateAccessKey(request) => request.expires_wall.flatten().or(request.last_used).map(|_| KeyDetails::KIND),
         Command::CreateBucket(request) => request.config.iter().map(|change| change.kind).max_by_key(|kind| kind.since),

@@ -213,7 +213,7 @@ impl User {
         let name = || AccessKeyName { access_key_id: "KEY0".to_owned() };
         let _ = catalog.create_access_key(crate::settings::new_key(0)).await;
         catalog.access_key(name()).await.expect("a response").expect("a key");
-        let request = ListAccessKeys { account: Some(AccountId([7; 32])), after: None, limit: 10 };
+        let request = ListAccessKeys { of: Some(AccountId([7; 32])).into(), after: None, limit: 10 };
         catalog.list_access_keys(request).await.expect("keys");
         let bucket = "suspended".parse().expect("a name");
         catalog.bucket_by_name(self.tenant, bucket).await.expect("a response").expect("a bucket");

@@ -1,8 +1,8 @@
 //! The forms that end with one request to the admin API.
 
 use cairn_admin_api::{
-    BucketRemoval, Empty, Endpoint, InTenant, KeyOwner, NewAudit, NewBucket, NewTenant, Quota, RestoreBucket, SizeQuota,
-    TenantQuota, TrashOwner, endpoints as api,
+    BucketRemoval, Empty, Endpoint, InTenant, KeyOwner, KeyState, NewAudit, NewBucket, NewTenant, Quota, RestoreBucket,
+    SizeQuota, TenantQuota, TrashOwner, endpoints as api,
 };
 use cairn_config::value::rate_in;
 
@@ -28,6 +28,10 @@ impl Administrator<'_> {
             ["buckets", "limits"] => self.submit(api::SetBucketLimits(id, tenant, limits::rate(fields)?), "Limits saved.").await,
             ["tenants", "delete"] => self.submit(api::DeleteTenant(id), "Tenant deleted.").await,
             ["keys", "revoke"] => self.submit(api::RevokeKey(id, KeyOwner::default()), "Key revoked.").await,
+            ["keys", state @ ("enable" | "disable")] => {
+                let request = api::SetKeyState(id, KeyOwner::default(), KeyState { enabled: *state == "enable" });
+                self.submit(request, &format!("Key {state}d.")).await
+            }
             ["buckets"] => {
                 let bucket = NewBucket { name: name()?, tenant: Some(fields.required("tenant")?.to_owned()), account: None };
                 self.submit(api::CreateBucket(bucket), "Bucket created.").await
@@ -57,7 +61,7 @@ impl Administrator<'_> {
         }
     }
 
-    async fn submit(&self, request: impl Endpoint, confirmation: &str) -> Outcome {
+    pub(super) async fn submit(&self, request: impl Endpoint, confirmation: &str) -> Outcome {
         self.call(request).await.map(|_| Reply::done(confirmation))
     }
 }

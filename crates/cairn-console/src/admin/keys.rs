@@ -39,9 +39,11 @@ fn row(key: Key) -> impl Values {
 pub async fn create(administrator: &Administrator<'_>) -> Outcome<CreatedKey> {
     let fields = &administrator.visit.fields;
     let (tenant, text) = (fields.required("tenant")?, |name| fields.typed(name).map(str::to_owned));
+    let manage_users = fields.has("manage_users");
     let key = NewKey {
         tenant: Some(tenant.to_owned()),
-        account: own_account(administrator, tenant).await?,
+        account: if fields.has("for_application") || manage_users { None } else { own_account(administrator, tenant).await? },
+        manage_users,
         grants: grants(fields)?,
         description: text("description"),
         expires: text("expires"),
@@ -58,7 +60,7 @@ pub async fn narrow(administrator: &Administrator<'_>) -> Outcome {
     Ok(Reply::done(format!("Access of {}: {}.", key.access_key_id, cairn_admin_client::key_permissions(&key))))
 }
 
-/// A person's keys belong to their account, so that an administrator finds them when the person leaves.
+/// A key in its creator's own account follows their role, and is revoked when they are removed.
 async fn own_account(administrator: &Administrator<'_>, tenant: &str) -> Outcome<Option<String>> {
     let Some(key) = &administrator.key else { return Ok(None) };
     let own = administrator.visit.database()?.store.tenant(key.tenant).await.map_err(cairn_admin_server::ApiError::from)?;

@@ -2,6 +2,7 @@
 //! logs each change (K4).
 
 mod changes;
+mod entities;
 mod history;
 mod keys;
 mod limits;
@@ -72,6 +73,12 @@ impl<'a> Administrator<'a> {
             (true, ["keys"]) => Reply::page("admin/keys.html", &keys::page(&self).await?),
             (false, ["keys"]) => Reply::fragment("admin/new-key.html", &keys::create(&self).await?),
             (false, ["keys", "narrow"]) => keys::narrow(&self).await?,
+            (true, ["users"]) => Reply::page("admin/entities.html", &self.entities().await?),
+            (true, ["users", "show"]) => Reply::page("admin/entity.html", &self.entity().await?),
+            (false, ["users", "key"]) => Reply::fragment("admin/new-key.html", &self.create_user_key().await?),
+            (false, ["users", action]) => self.change_entity(action).await?,
+            (true, ["people"]) => Reply::page("admin/people.html", &self.people().await?),
+            (false, ["people", "remove"]) => Reply::fragment("admin/removed-person.html", &self.remove_person().await?),
             (false, _) => self.change(segments).await?,
             _ => return Err(Problem::no_page()),
         })

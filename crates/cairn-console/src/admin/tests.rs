@@ -16,4 +16,8 @@ pub fn add_pages(pages: &mut Pages) {
     pages.add("admin/limits.html", limits::page);
     pages.add("admin/keys.html", keys::page);
     pages.add("admin/new-key.html", keys::create);
+    pages.add("admin/entities.html", Administrator::entities);
+    pages.add("admin/entity.html", Administrator::entity);
+    pages.add("admin/people.html", Administrator::people);
+    pages.add("admin/removed-person.html", Administrator::remove_person);
 }

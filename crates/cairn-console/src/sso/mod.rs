@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use cairn_admin_api::Access;
-use cairn_admin_server::console::{ensure_session_key, established_id};
+use cairn_admin_server::console::{SignOn, record_sign_on};
 use cairn_metrics::Counter;
 use cairn_s3::sts::{Claims, Issuer, IssuerConfig};
 use cairn_types::AUDIT_LOG;
@@ -32,6 +32,8 @@ pub const SESSION_MAX: Duration = Duration::from_secs(sessions::SESSION_SECONDS)
 const CALLBACK: &str = "/sso/callback";
 /// A session's record lists the person's tenants.
 const TENANTS_MAX: usize = 50;
+const GROUPS_OMITTED: &str = "Microsoft Entra ID has left your groups out of the token, because you are in too many. Ask an \
+    administrator to send only the groups that are assigned to this application, or to use app roles.";
 
 /// The settings of single sign-on.
 pub struct Config {
@@ -140,22 +142,28 @@ impl SingleSignOn {
         let Granted { is_store_administrator, tenants } = self.granted(visit, &claims).await?;
         let from = visit.address().to_string();
         let membership = choose(&tenants, visit.fields.typed("tenant"));
+        let id_in = |tenant: &str| person::id(&name, self.verifier.name(), subject, tenant);
+        let sign_on = SignOn { id_in: &id_in, is_store_administrator, roles: &tenants, membership: membership.as_ref() };
+        let (id, removed) = record_sign_on(&visit.console.settings.admin, sign_on).await?;
         if membership.is_none() && !is_store_administrator {
-            tracing::warn!(target: AUDIT_LOG, from, name, subject, "console: sign-in refused: the roles file gives this person no role");
-            return Err(Problem::forbidden(format!(
-                "The account {name} has no role in this store. Ask an administrator for one."
-            )));
+            let omits_groups = claims.omits_groups();
+            tracing::warn!(target: AUDIT_LOG, from, name, subject, omits_groups, "console: sign-in refused: the roles file gives this person no role");
+            let advice = if omits_groups { GROUPS_OMITTED } else { "Ask an administrator for one." };
+            return Err(Problem::forbidden(format!("The account {name} has no role in this store. {advice}")));
         }
         let tenant = membership.as_ref().map(|(tenant, _)| tenant.as_str());
-        let mut id = person::id(&name, self.verifier.name(), subject, tenant.unwrap_or_default());
-        if let Some((tenant, access)) = &membership {
-            id = established_id(&visit.console.settings.admin, tenant, id).await?;
-            ensure_session_key(&visit.console.settings.admin, tenant, &id, *access).await?;
-        }
         let access = membership.as_ref().map(|(_, access)| tracing::field::debug(access));
         tracing::info!(target: AUDIT_LOG, from, person = id, name, subject, tenant, access, is_store_administrator, "console: authenticated");
         let tenants = tenants.into_iter().map(|(tenant, _)| tenant).collect();
-        let person = Person { id, name, is_store_administrator, membership, tenants, seconds: self.session.as_secs() };
+        let person = Person {
+            id,
+            name,
+            is_store_administrator,
+            membership,
+            tenants,
+            seconds: self.session.as_secs(),
+            removed: removed.map(|time| time.0),
+        };
         sign_in::start_session(visit, Owner::Person(person)).await
     }
 

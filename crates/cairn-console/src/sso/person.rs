@@ -22,9 +22,19 @@ pub struct Person {
     pub tenants: Vec<String>,
     /// The length of the session.
     pub seconds: u64,
+    /// When the person was last removed before this session, in Unix milliseconds. Another removal ends the session.
+    #[serde(default)]
+    pub removed: Option<u64>,
 }
 
 impl Person {
+    /// Whether a removal or a later sign-on has ended the session (K4).
+    pub fn has_ended(&self, record: &cairn_types::records::PersonRecord) -> bool {
+        // The record of a person from before store format 4 does not say whether they administer the store.
+        let is_demoted = self.is_store_administrator && !record.is_store_administrator && record.last_sign_on.is_some();
+        is_demoted || record.removed.map(|time| time.0) != self.removed
+    }
+
     /// What the person may do in the admin API.
     pub fn authority(&self) -> Option<Authority> {
         if self.is_store_administrator {

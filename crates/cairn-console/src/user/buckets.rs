@@ -38,8 +38,9 @@ pub async fn listed(user: &User<'_>, listing: Option<&Element>, search: Option<S
     let rows: Vec<_> = entries.iter().map(|entry| row(user, entry)).collect();
     let buckets = futures::future::join_all(rows).await;
     let may_create = user.bucket("any-name").await.map(|any| InBucket { found: None, ..any })?.offers(Action::CreateBucket, "");
-    // A key policy may allow only certain names.
-    let may_create = listing.is_some() && (may_create || user.key.scope.policy.is_some() && user.key.own_buckets);
+    // A policy may allow only certain names.
+    let may_create =
+        listing.is_some() && (may_create || user.key.user.is_some() || user.key.scope.policy.is_some() && user.key.own_buckets);
     let (next, after) = (listing.and_then(|listing| listing.child_text("ContinuationToken")), user.visit.fields.has("after"));
     Ok(values! { buckets, next, after, search, may_create, unlisted: listing.is_none() })
 }

@@ -36,6 +36,7 @@ fn key(tenant: u64, authority: Authority, scope: &Scope) -> Identity<'_> {
         account: OWNER,
         account_name: "root",
         authority,
+        user: None,
         scope,
         session: None,
     })

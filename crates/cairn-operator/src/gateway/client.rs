@@ -128,6 +128,7 @@ fn role(mut found: api::Role) -> (Role, String) {
 }
 
 /// Converts a key from the admin API. `now` is in ISO 8601. An expired key has no grant, so it is revoked like an orphaned one.
+/// A disabled key keeps its grant, because a replacement would undo what the administrator has done.
 fn key(found: api::Key, now: &str) -> Key {
     let has_expired = found.expires.as_deref().is_some_and(|ends| ends <= now);
     let grant = permissions(&found.grants, found.scope);
@@ -135,7 +136,7 @@ fn key(found: api::Key, now: &str) -> Key {
         access_key_id: found.access_key_id,
         description: found.description,
         expires: found.expires.is_some() && !has_expired,
-        grant: grant.filter(|_| found.enabled && !has_expired),
+        grant: grant.filter(|_| !has_expired),
     }
 }
 

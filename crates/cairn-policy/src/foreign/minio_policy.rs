@@ -11,6 +11,8 @@ use super::rules::{Extent, Rules};
 use crate::policy::{Effect, glob_matches};
 use crate::{Access, Action, ResourceType};
 
+const USERNAME: &str = "${aws:username}";
+
 /// The key that a policy is translated for.
 #[derive(Clone, Copy)]
 pub(super) struct Subject<'a> {
@@ -21,11 +23,15 @@ pub(super) struct Subject<'a> {
 }
 
 impl Subject<'_> {
+    /// Any key of any user. Its `aws:username` is the user's name on both servers, so a policy keeps the variable.
+    pub const ANY_USER: Self = Self { user: USERNAME, access_key_id: USERNAME };
+
     /// Replaces the variables that name the user. `None` if the text has another one.
     pub fn substitute(self, text: &str) -> Option<String> {
-        let replaced = text.replace("${aws:username}", self.user).replace("${aws:userid}", self.user);
+        let replaced = text.replace(USERNAME, self.user).replace("${aws:userid}", self.user);
         let has_new_wildcard = replaced != text && self.user.contains(['*', '?']);
-        (!has_new_wildcard && !replaced.contains("${")).then_some(replaced)
+        let kept = if self.user == USERNAME { USERNAME } else { "" };
+        (!has_new_wildcard && !replaced.replace(kept, "").contains("${")).then_some(replaced)
     }
 }
 

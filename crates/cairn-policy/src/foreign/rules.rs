@@ -1,4 +1,4 @@
-//! Permissions as one rule per action. Two such lists can be intersected, and written as a key policy.
+//! Permissions as one rule per action. Two such lists can be intersected, and written as a policy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -126,18 +126,24 @@ impl Rules {
     }
 
     /// Returns the text of the key policy, or why there is none.
-    pub fn into_policy(self, notes: &mut Notes) -> Result<String, String> {
+    pub fn into_policy(mut self, notes: &mut Notes) -> Result<String, String> {
         if !self.may_allow(Action::ListAllMyBuckets) && self.may_allow(Action::ListBucket) {
             notes.insert("ListBuckets is denied, because Cairn would also name the buckets that the key cannot use.".to_owned());
         }
         if self.may_allow(Action::PutObject) && !self.may_allow(Action::PutObjectTagging) {
             notes.insert("An upload with tags is denied, because Cairn requires s3:PutObjectTagging for it.".to_owned());
         }
+        self.0.retain(|_, rules| !rules.allowed.is_empty());
+        self.into_text()?.ok_or_else(|| "It has no S3 permission that Cairn can give.".to_owned())
+    }
+
+    /// Returns the text of a policy with all rules, or `None` if there are none.
+    pub fn into_text(self) -> Result<Option<String>, String> {
         let mut groups = BTreeMap::<_, Vec<&str>>::new();
         if Action::ALL.iter().all(|action| self.always_allows(*action)) {
             groups.insert(("Allow", Extent::everything()), vec!["s3:*"]);
         } else {
-            for (name, rules) in self.0.into_iter().filter(|(_, rules)| !rules.allowed.is_empty()) {
+            for (name, rules) in self.0 {
                 for (effect, extents) in [("Allow", rules.allowed), ("Deny", rules.denied)] {
                     for extent in extents {
                         groups.entry((effect, extent)).or_default().push(name);
@@ -146,12 +152,12 @@ impl Rules {
             }
         }
         if groups.is_empty() {
-            return Err("It has no S3 permission that Cairn can give.".to_owned());
+            return Ok(None);
         }
         let statements: Vec<_> = groups.iter().map(|((effect, extent), actions)| statement(effect, actions, extent)).collect();
         let text = json!({"Version": "2012-10-17", "Statement": statements}).to_string();
-        Policy::parse(&text, PolicyKind::Key).map_err(|error| format!("Its permissions do not fit a key policy. {error}."))?;
-        Ok(text)
+        Policy::parse(&text, PolicyKind::Key).map_err(|error| format!("Its permissions do not fit a policy. {error}."))?;
+        Ok(Some(text))
     }
 }
 

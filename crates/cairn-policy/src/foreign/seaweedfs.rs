@@ -1,10 +1,13 @@
 //! Translates the identities in SeaweedFS's S3 configuration.
 
+use cairn_types::records::EntityKind;
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::rules::{Extent, Rules};
-use super::{ForeignIdentity, ForeignKey, ForeignSecret, InvalidExport, Notes, finish};
+use super::{
+    ForeignEntity, ForeignExport, ForeignIdentity, ForeignKey, ForeignSecret, ForeignUserKey, InvalidExport, Notes, finish,
+};
 use crate::policy::Effect;
 use crate::{Action, ResourceType};
 
@@ -62,14 +65,19 @@ struct Group {
 }
 
 /// Translates the file of `weed s3 -config`, or the output of `s3.configure` in `weed shell`.
-pub fn from_seaweedfs(text: &str) -> Result<Vec<ForeignIdentity>, InvalidExport> {
+pub fn from_seaweedfs(text: &str) -> Result<ForeignExport, InvalidExport> {
     // The shell prints its servers and a prompt around the configuration.
     let start = text.find('{').filter(|_| text.starts_with("master:") || text.starts_with('>')).unwrap_or(0);
     let text = text[start..].trim_end_matches(|character: char| character == '>' || character.is_whitespace());
     let configuration: Configuration = serde_json::from_str(text)
         .map_err(|error| InvalidExport::json("the file, read as SeaweedFS's S3 configuration,", &error))?;
-    let mut identities = Vec::new();
+    let (mut identities, mut users) = (Vec::new(), Vec::new());
     for identity in &configuration.identities {
+        if identity.name != "anonymous" {
+            let mut user = ForeignEntity { enabled: !identity.disabled, ..ForeignEntity::new(EntityKind::User, &identity.name) };
+            let text = configuration.rules(identity, &mut user.notes).and_then(Rules::into_text);
+            users.push(user.with_document("actions", text));
+        }
         let credentials = identity.credentials.as_deref().unwrap_or_default();
         if credentials.is_empty() {
             let reason = match identity.name.as_str() {
@@ -79,23 +87,20 @@ pub fn from_seaweedfs(text: &str) -> Result<Vec<ForeignIdentity>, InvalidExport>
             identities.push(ForeignIdentity::new(&identity.name, None, |_| Err(reason.to_owned())));
         }
         for credential in credentials {
-            identities.push(ForeignIdentity::new(&identity.name, Some(&credential.access_key), |notes| {
-                key(credential, configuration.rules(identity, notes)?, None, notes)
-            }));
+            let key = ForeignIdentity::new(&identity.name, Some(&credential.access_key), |notes| {
+                check_enabled(Some(identity), credential)?;
+                Ok(ForeignKey { policy: configuration.rules(identity, notes)?.into_policy(notes)?, expires: None })
+            });
+            let enabled = check_enabled(None, credential).is_ok();
+            identities.push(key.with(&credential.secret_key, Some(ForeignUserKey { policy: None, expires: None, enabled })));
         }
     }
-    for account in &configuration.service_accounts {
-        let id = account.credential.as_ref().map(|credential| credential.access_key.as_str());
-        identities.push(ForeignIdentity::new(&account.parent_user, id, |notes| configuration.service_account(account, notes)));
-    }
-    Ok(finish(identities))
+    identities.extend(configuration.service_accounts.iter().map(|account| configuration.service_account(account)));
+    Ok(finish(identities, users))
 }
 
 impl Configuration {
     fn rules(&self, identity: &Identity, notes: &mut Notes) -> Result<Rules, String> {
-        if identity.disabled {
-            return Err("The identity is disabled.".to_owned());
-        }
         let applies = |group: &Group| !group.disabled && !group.policy_names.is_empty() && group.members.contains(&identity.name);
         // SeaweedFS then ignores the identity's actions, which can allow more than its policies.
         if !identity.policy_names.is_empty() || self.groups.iter().any(applies) {
@@ -104,33 +109,51 @@ impl Configuration {
         Ok(rules(identity.actions.as_deref().unwrap_or_default(), notes))
     }
 
-    fn service_account(&self, account: &ServiceAccount, notes: &mut Notes) -> Result<ForeignKey, String> {
-        let credential = account.credential.as_ref().ok_or("The service account has no access key.")?;
-        if account.disabled {
-            return Err("The service account is disabled.".to_owned());
-        }
+    fn service_account(&self, account: &ServiceAccount) -> ForeignIdentity {
+        let Some(credential) = &account.credential else {
+            return ForeignIdentity::new(
+                &account.parent_user,
+                None,
+                |_| Err("The service account has no access key.".to_owned()),
+            );
+        };
         // Of two identities with one name, SeaweedFS uses the last.
         let parent = self.identities.iter().rfind(|identity| identity.name == account.parent_user);
-        let mut allowed = self.rules(parent.ok_or("Its parent is not in the file.")?, notes)?;
-        if !account.actions.is_empty() {
-            notes.insert("It is limited to its own actions, although SeaweedFS gives it all of its parent's.".to_owned());
-            allowed = allowed.intersect(rules(&account.actions, notes), notes);
-        }
-        let expires = match &account.expiration {
-            Value::Null => Some(0),
-            Value::String(text) => text.parse().ok(),
-            other => other.as_u64(),
+        let translate = |notes: &mut Notes| -> Result<ForeignKey, String> {
+            let mut allowed = self.rules(parent.ok_or("Its parent is not in the file.")?, notes)?;
+            if !account.actions.is_empty() {
+                notes.insert("It is limited to its own actions, although SeaweedFS gives it all of its parent's.".to_owned());
+                allowed = allowed.intersect(rules(&account.actions, notes), notes);
+            }
+            let expires = match &account.expiration {
+                Value::Null => Some(0),
+                Value::String(text) => text.parse().ok(),
+                other => other.as_u64(),
+            };
+            let expires = Some(expires.ok_or("Its expiration is not a valid time.")?).filter(|seconds| *seconds > 0);
+            Ok(ForeignKey { policy: allowed.into_policy(notes)?, expires })
         };
-        let expires = expires.ok_or("Its expiration is not a valid time.")?;
-        key(credential, allowed, Some(expires).filter(|seconds| *seconds > 0), notes)
+        let identity = ForeignIdentity::new(&account.parent_user, Some(&credential.access_key), |notes| {
+            if account.disabled {
+                return Err("The service account is disabled.".to_owned());
+            }
+            check_enabled(parent, credential).and_then(|()| translate(notes))
+        });
+        let enabled = !account.disabled && check_enabled(None, credential).is_ok();
+        let of_user = translate(&mut Notes::new()).ok().map(|ForeignKey { policy, expires }| ForeignUserKey {
+            policy: (!account.actions.is_empty()).then_some(policy),
+            expires,
+            enabled,
+        });
+        identity.with(&credential.secret_key, of_user)
     }
 }
 
-fn key(credential: &Credential, rules: Rules, expires: Option<u64>, notes: &mut Notes) -> Result<ForeignKey, String> {
-    if !["", "Active"].contains(&credential.status.as_str()) {
-        return Err("The access key is inactive.".to_owned());
+fn check_enabled(identity: Option<&Identity>, credential: &Credential) -> Result<(), String> {
+    if identity.is_some_and(|identity| identity.disabled) {
+        return Err("The identity is disabled.".to_owned());
     }
-    Ok(ForeignKey { secret: credential.secret_key.clone(), policy: rules.into_policy(notes)?, expires })
+    if ["", "Active"].contains(&credential.status.as_str()) { Ok(()) } else { Err("The access key is inactive.".to_owned()) }
 }
 
 fn rules(entries: &[String], notes: &mut Notes) -> Rules {

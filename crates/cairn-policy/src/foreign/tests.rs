@@ -28,7 +28,7 @@ fn export(statements: &Value, changes: &[(&str, Value)], root: Option<&str>) -> 
         ("svcaccts.json", Value::Null),
     ];
     let texts: Vec<_> = files.iter().chain(changes).map(|(name, value)| (*name, value.to_string())).collect();
-    from_minio(&texts.iter().map(|(name, text)| (*name, text.as_str())).collect(), root)
+    from_minio(&texts.iter().map(|(name, text)| (*name, text.as_str())).collect(), root).map(|export| export.identities)
 }
 
 fn user(statements: &Value) -> ForeignIdentity {
@@ -157,7 +157,7 @@ fn seaweedfs_identity(name: &str, actions: &[&str]) -> Value {
 fn seaweedfs_actions_keep_their_buckets_and_prefixes() {
     let allowed = |entry, action, key| {
         let configuration = json!({"identities": [seaweedfs_identity("ann", &[entry, "DeleteBucket:other"])]});
-        allows(&from_seaweedfs(&format!("master: a:9333 filer: \n> {configuration}\n> ")).unwrap()[0], action, key)
+        allows(&from_seaweedfs(&format!("master: a:9333 filer: \n> {configuration}\n> ")).unwrap().identities[0], action, key)
     };
     for entry in ["Read", "Read:assets", "Read:as*", "Read:assets/a/*", "Admin:assets", "Admin"] {
         assert!(allowed(entry, Action::GetObject, "a/b"), "{entry}");
@@ -186,7 +186,7 @@ fn seaweedfs_identities_with_unknown_permissions_are_skipped() {
             {"parentUser": "off", "credential": {"accessKey": "child", "secretKey": SECRET}},
         ],
     });
-    let identities = from_seaweedfs(&configuration.to_string()).unwrap();
+    let identities = from_seaweedfs(&configuration.to_string()).unwrap().identities;
     let kept = identities.iter().filter_map(|found| Some((found.access_key_id.as_deref()?, found.key.as_ref().ok()?.expires)));
     assert_eq!(kept.collect::<Vec<_>>(), [("parent", None), ("app", Some(1_900_000_000))]);
 }

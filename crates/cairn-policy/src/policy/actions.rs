@@ -100,7 +100,7 @@ pub(super) fn check_other(text: &str, kind: PolicyKind, effect: Effect, is_negat
         ));
     }
     // Temporary credentials cannot get others anyway.
-    if kind == PolicyKind::Key && denies(["sts:assumerole", "sts:getfederationtoken", "sts:getsessiontoken"]) {
+    if kind != PolicyKind::Session && denies(["sts:assumerole", "sts:getfederationtoken", "sts:getsessiontoken"]) {
         return Err(format!("Cairn cannot deny {}; remove it, because this policy also binds the key's sessions", quote(text)));
     }
     Ok(())

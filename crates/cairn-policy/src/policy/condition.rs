@@ -248,6 +248,9 @@ impl Condition {
             (Test::Number(orderings, numbers), value) => compares(parse_number(value.into_text().trim()), orderings, numbers),
             (Test::Boolean(expected), value) => compares(parse_boolean(value.into_text().trim()), &[Equal], expected),
             (Test::Text(patterns) | Test::TextIgnoringCase(patterns), value) => {
+                if patterns.iter().filter_map(Pattern::literal).any(|text| self.key.names_key_of_user(text, input)) {
+                    return Truth::True;
+                }
                 let compare = if matches!(self.test, Test::Text(_)) { Pattern::matches } else { Pattern::equals_ignoring_case };
                 let value = value.into_text();
                 let object = Some(&*value).filter(|_| self.key == Key::Header(COPY_SOURCE)).and_then(spelling::without_version);

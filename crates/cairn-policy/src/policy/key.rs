@@ -29,6 +29,7 @@ pub(super) enum Key {
     SecureTransport,
     CurrentTime,
     EpochTime,
+    TokenIssueTime,
     Username,
     UserId,
     PrincipalArn,
@@ -133,6 +134,9 @@ pub(super) const FORMAT_3_KEYS: &[(&str, Key)] = &[
     ("s3:AccessGrantsInstanceArn", Key::Absent),
 ];
 
+/// The keys that a gateway of store format 3 rejects.
+pub(super) const FORMAT_4_KEYS: &[(&str, Key)] = &[("aws:TokenIssueTime", Key::TokenIssueTime)];
+
 /// The families of operators that need a key of their own type. String operators accept every key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ValueType {
@@ -153,7 +157,7 @@ pub(super) enum Value<'a> {
 impl Key {
     /// Names are case-insensitive.
     pub fn parse(name: &str) -> Result<Self, String> {
-        let keys = || KEYS.iter().chain(FORMAT_3_KEYS);
+        let keys = || KEYS.iter().chain(FORMAT_3_KEYS).chain(FORMAT_4_KEYS);
         let found = match name.split_once('/') {
             Some((_, "")) => None,
             Some((family, tag)) if family.eq_ignore_ascii_case("s3:ExistingObjectTag") => Some(Self::ExistingTag(tag.into())),
@@ -171,7 +175,7 @@ impl Key {
             Self::SecureTransport | Self::FromService | Self::Parameter(Parameter::ObjectCreation) => {
                 value_type == ValueType::Boolean
             }
-            Self::CurrentTime | Self::Header(RETAIN_UNTIL) => value_type == ValueType::Date,
+            Self::CurrentTime | Self::TokenIssueTime | Self::Header(RETAIN_UNTIL) => value_type == ValueType::Date,
             Self::EpochTime => matches!(value_type, ValueType::Date | ValueType::Number),
             Self::RemainingRetentionDays
             | Self::Parameter(Parameter::MaxKeys | Parameter::SignatureAge | Parameter::TlsVersion) => {
@@ -191,6 +195,10 @@ impl Key {
             // `::ffff:a.b.c.d`.
             Self::SourceIp => return Ok(Some(Value::Address(context.source_ip().ok_or(Uncomputable)?.to_canonical()))),
             Self::CurrentTime => return Ok(Some(Value::Time(now(input)))),
+            Self::TokenIssueTime => {
+                let issued = input.principal.and_then(|key| key.session).map(|session| session.issued.ok_or(Uncomputable));
+                return Ok(issued.transpose()?.map(|time| Value::Time(seconds(time.0))));
+            }
             _ => self.text(input),
         };
         let Some(text) = text else { return Ok(None) };
@@ -216,6 +224,19 @@ impl Key {
         matches!(self, Self::PrincipalArn | Self::PrincipalAccount | Self::ResourceAccount)
     }
 
+    /// Whether the text is the value that a user's key would have without its user. Only a literal counts, because a pattern
+    /// for names could match a key's ID by chance.
+    pub fn names_key_of_user(&self, text: &str, input: &Input<'_>) -> bool {
+        let Some(key) = input.principal.filter(|key| key.user.is_some()) else { return false };
+        match self {
+            Self::Username | Self::UserId => text == key.access_key_id,
+            Self::PrincipalArn => {
+                [Some(key.arn_of_key()), spelling::with_account_number(&key.arn_of_key())].contains(&Some(text.into()))
+            }
+            _ => false,
+        }
+    }
+
     /// Returns a second spelling of the value. A federated user also has the ID and the type that AWS gives it.
     pub fn other_spelling(&self, value: &str, input: &Input<'_>) -> Option<String> {
         let federated = input.principal.and_then(|key| Some((key, key.session.filter(|session| session.is_federated)?)));
@@ -233,10 +254,13 @@ impl Key {
             Self::EpochTime => now(input).to_string().into(),
             Self::SecureTransport => if context.is_secure() { "true" } else { "false" }.into(),
             Self::FromService => principal.map(|_| "false")?.into(),
-            Self::Username => principal.filter(|key| key.role().is_none())?.access_key_id.into(),
-            Self::UserId => principal.map_or("anonymous".into(), |key| match key.session {
-                Some(session) => format!("{}:{}", key.access_key_id, session.name).into(),
-                None => key.access_key_id.into(),
+            Self::Username => {
+                let key = principal.filter(|key| key.role().is_none())?;
+                key.user.map_or(key.access_key_id, |user| &user.name).into()
+            }
+            Self::UserId => principal.map_or("anonymous".into(), |key| {
+                let id = key.user.map_or(key.access_key_id, |user| &user.id);
+                key.session.map_or(id.into(), |session| format!("{id}:{}", session.name).into())
             }),
             Self::PrincipalArn => principal?.arn().into(),
             Self::PrincipalAccount => principal.map_or("anonymous".into(), |key| key.account.to_string().into()),
@@ -247,7 +271,10 @@ impl Key {
                 Some(_) => "User",
             }
             .into(),
-            Self::PrincipalTag(name) => find_tag(&principal?.session?.tags, name)?.into(),
+            Self::PrincipalTag(name) => {
+                let of_session = principal?.session.and_then(|session| find_tag(&session.tags, name));
+                of_session.or_else(|| find_tag(&principal?.user?.tags, name))?.into()
+            }
             Self::ResourceAccount => input.request.target.bucket()?.owner.to_string().into(),
             Self::Header(name) => context.header(name)?,
             // The version is unknown behind a proxy. The oldest one that Cairn accepts keeps a Deny of old versions in effect.
@@ -261,14 +288,20 @@ impl Key {
                 Object::Unknown | Object::New | Object::Missing => return None,
             },
             Self::RequestTag(name) => find_tag(&context.request_tags(), name)?.to_owned().into(),
-            Self::SourceIp | Self::CurrentTime | Self::RequestTagKeys | Self::AwsOrigin | Self::Absent => return None,
+            Self::SourceIp | Self::CurrentTime | Self::TokenIssueTime | Self::RequestTagKeys | Self::AwsOrigin | Self::Absent => {
+                return None;
+            }
         };
         Some(text)
     }
 }
 
 fn now(input: &Input<'_>) -> i64 {
-    i64::try_from(input.request.context.now_ms() / 1000).unwrap_or(i64::MAX)
+    seconds(input.request.context.now_ms())
+}
+
+fn seconds(milliseconds: u64) -> i64 {
+    i64::try_from(milliseconds / 1000).unwrap_or(i64::MAX)
 }
 
 /// The tag's name is part of the condition key and therefore case-insensitive, but an exact match wins.

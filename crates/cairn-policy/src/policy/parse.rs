@@ -3,8 +3,9 @@
 use cairn_types::StoreFormat;
 
 use super::json::{self, Json, Members};
-use super::key::FORMAT_3_KEYS;
+use super::key::{FORMAT_3_KEYS, FORMAT_4_KEYS, Key};
 use super::message::{quote, unknown};
+use super::own_keys::OwnKeys;
 use super::pattern::PatternParser;
 use super::principal::Principal;
 use super::resource::{Resource, split_arn};
@@ -40,24 +41,37 @@ pub(super) fn statements(text: &str, kind: PolicyKind, bucket: Option<&str>) -> 
     let mut patterns = PatternParser::new(has_variables);
     let parse = |(index, item): (usize, &Json)| {
         let Json::Object(members) = item else { return Err(format!("Statement {} must be a JSON object", index + 1)) };
-        statement(members, kind, bucket, &mut patterns).map_err(|problem| match optional_string(members, "Sid") {
-            Ok(Some(sid)) if !sid.is_empty() => format!("Statement {} (Sid {}): {problem}", index + 1, quote(sid)),
-            _ => format!("Statement {}: {problem}", index + 1),
+        statement(members, kind, bucket, &mut patterns).map_err(|problem| {
+            let line = json::line_of(text, index, &problem).filter(|line| *line > 1);
+            let line = line.map(|line| format!(" (line {line})")).unwrap_or_default();
+            match optional_string(members, "Sid") {
+                Ok(Some(sid)) if !sid.is_empty() => format!("Statement {} (Sid {}): {problem}{line}", index + 1, quote(sid)),
+                _ => format!("Statement {}: {problem}{line}", index + 1),
+            }
         })
     };
-    let statements = items.iter().enumerate().map(parse).collect::<Result<_, _>>()?;
-    Ok((statements, if items.iter().any(needs_format_3) { StoreFormat::V3 } else { StoreFormat::V2 }))
+    let statements: Vec<Statement> = items.iter().enumerate().map(parse).collect::<Result<_, _>>()?;
+    let mut sids = std::collections::BTreeSet::new();
+    let repeated = statements.iter().filter_map(|statement| statement.sid.as_deref()).find(|sid| !sids.insert(*sid));
+    if let Some(sid) = repeated.filter(|_| kind == PolicyKind::Identity) {
+        return Err(in_document(format!("two statements have the Sid {}", quote(sid))));
+    }
+    Ok((statements, items.iter().map(format_of).max().unwrap_or(StoreFormat::V2)))
 }
 
-/// Whether a valid statement has an action of another service, or a key that format 2 lacks in a condition or a variable.
-fn needs_format_3(statement: &Json) -> bool {
-    let Json::Object(members) = statement else { return false };
-    let has_new_key = |text: &str| FORMAT_3_KEYS.iter().any(|(name, _)| text.contains(&name.to_ascii_lowercase()));
-    members.iter().any(|(element, value)| match element.as_str() {
-        "Action" | "NotAction" => value.has_text(&|action| actions::other_service(action).is_some()),
-        "Resource" | "NotResource" | "Condition" => value.has_text(&has_new_key),
-        _ => false,
-    })
+/// The format that a valid statement needs for an action of another service, or for a key in a condition or a variable.
+fn format_of(statement: &Json) -> StoreFormat {
+    let Json::Object(members) = statement else { return StoreFormat::V2 };
+    let has = |value: &Json, keys: &[(&str, Key)]| {
+        value.has_text(&|text| keys.iter().any(|(name, _)| text.contains(&name.to_ascii_lowercase())))
+    };
+    let formats = members.iter().filter_map(|(element, value)| match element.as_str() {
+        "Action" | "NotAction" => value.has_text(&|action| actions::other_service(action).is_some()).then_some(StoreFormat::V3),
+        "Resource" | "NotResource" | "Condition" if has(value, FORMAT_4_KEYS) => Some(StoreFormat::V4),
+        "Resource" | "NotResource" | "Condition" => has(value, FORMAT_3_KEYS).then_some(StoreFormat::V3),
+        _ => None,
+    });
+    formats.max().unwrap_or(StoreFormat::V2)
 }
 
 fn statement(
@@ -86,22 +100,25 @@ fn statement(
     };
 
     let (json, is_negated) = either(members, "Action")?.ok_or("Action or NotAction is missing")?;
-    let (of_others, of_s3): (Vec<_>, Vec<_>) = json
-        .strings("Action")?
-        .into_iter()
-        .partition(|text| kind != PolicyKind::Bucket && actions::other_service(text).is_some());
+    let named = Selection { values: json.strings("Action")?, is_negated };
+    let (of_others, of_s3): (Vec<&str>, Vec<_>) =
+        named.values.iter().copied().partition(|text| kind != PolicyKind::Bucket && actions::other_service(text).is_some());
     of_others.iter().try_for_each(|text| actions::check_other(text, kind, effect, is_negated))?;
     let actions = actions::parse(&of_s3, is_negated)?;
     let actions = if effect == Effect::Allow { actions::limit_allowed(actions, &of_s3) } else { actions };
 
     let (json, is_negated) = either(members, "Resource")?.ok_or("Resource or NotResource is missing")?;
     let mut resources = json.strings("Resource")?;
-    if of_s3.is_empty() && actions == 0 {
+    let own_keys = match kind {
+        PolicyKind::Identity => OwnKeys::parse(&named, &Selection { values: resources.clone(), is_negated }, patterns)?,
+        _ => None,
+    };
+    if of_s3.is_empty() && actions == 0 && own_keys.is_none() {
         // The statement applies to no request, and its resources and condition keys are those of other services.
         let resources = Selection { values: Vec::new(), is_negated: false };
-        return Ok(Statement { sid, effect, actions, principals, resources, conditions: Vec::new() });
+        return Ok(Statement { sid, effect, actions, principals, resources, own_keys, conditions: Vec::new() });
     }
-    if !of_others.is_empty() {
+    if !of_others.is_empty() || own_keys.is_some() {
         resources.retain(|text| split_arn(text).is_none_or(|[service, ..]| !actions::is_other_service(service)));
     }
     let resources = resources.into_iter().map(|text| Resource::parse(text, kind, bucket, patterns));
@@ -126,7 +143,7 @@ fn statement(
     if is_checked {
         conditions.iter().try_for_each(|condition| condition.check_applies_to(actions))?;
     }
-    Ok(Statement { sid, effect, actions, principals, resources, conditions })
+    Ok(Statement { sid, effect, actions, principals, resources, own_keys, conditions })
 }
 
 /// The value of `element` or of its `Not` form, and whether it is the latter.

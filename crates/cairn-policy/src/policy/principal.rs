@@ -29,7 +29,7 @@ pub(super) enum Account {
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Credentials {
     All,
-    /// An access key and the temporary credentials made from it.
+    /// An access key by its ID or a user by its name, and the temporary credentials made from them.
     Key(String),
     /// A workload binding, and optionally one session name.
     Role(String, Option<String>),
@@ -59,7 +59,7 @@ impl Principal {
                     "AWS" => Self::parse_aws(text).ok_or_else(|| {
                         format!(
                             "invalid principal {}; use an account's name or ID, or arn:aws:iam::ACCOUNT: followed by root, \
-                             user/ACCESS_KEY_ID or role/ROLE",
+                             user/NAME, user/ACCESS_KEY_ID or role/ROLE",
                             quote(text)
                         )
                     })?,
@@ -94,7 +94,8 @@ impl Principal {
         Some(Self::Account(Account::parse(account)?, credentials))
     }
 
-    pub fn matches(&self, key: Option<&KeyFacts<'_>>) -> bool {
+    /// As on AWS, an account stands for its users only where that denies them something.
+    pub fn matches(&self, key: Option<&KeyFacts<'_>>, is_denied_to_it: bool) -> bool {
         let (Self::Account(account, credentials), Some(key)) = (self, key) else { return matches!(self, Self::Anyone) };
         let is_account = match account {
             Account::Id(id) => *id == key.account,
@@ -103,8 +104,10 @@ impl Principal {
         };
         is_account
             && match credentials {
-                Credentials::All => true,
-                Credentials::Key(id) => id == key.access_key_id,
+                Credentials::All => key.user.is_none() || is_denied_to_it,
+                Credentials::Key(id) => {
+                    id == key.access_key_id || key.user.is_some_and(|user| id.rsplit('/').next() == Some(&user.name))
+                }
                 Credentials::Role(role, name) => {
                     key.role() == Some(role) && name.as_ref().is_none_or(|name| key.session.is_some_and(|own| own.name == *name))
                 }

@@ -74,6 +74,7 @@ fn decision(case: &Case) -> Decision {
                 KeyKind::Account => Authority::Account,
                 KeyKind::Grants(level) => Authority::Grants(level),
             },
+            user: None,
             scope,
             session: session.as_ref(),
         })

@@ -55,7 +55,12 @@ pub fn key_facts<'a>(key: &'a AccessKey, bucket: Option<&Bucket>) -> KeyFacts<'a
         tenant: key.tenant,
         account: key.account,
         account_name: &key.account_name,
-        authority: if key.own_buckets { Authority::Account } else { Authority::Grants(level) },
+        authority: match key.user {
+            Some(_) => Authority::User,
+            None if key.own_buckets => Authority::Account,
+            None => Authority::Grants(level),
+        },
+        user: key.user.as_deref(),
         scope: &key.scope,
         session: key.session.as_deref(),
     }

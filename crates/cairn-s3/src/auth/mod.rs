@@ -194,6 +194,11 @@ pub fn claimed_region<'a>(query: &'a Query<'_>, authorization: Option<&'a str>) 
     claimed_credential(query, authorization)?.split('/').nth(2)
 }
 
+/// Returns the service in the request's credential scope, without verifying the signature.
+pub(crate) fn claimed_service<'a>(query: &'a Query<'_>, authorization: Option<&'a str>) -> Option<&'a str> {
+    claimed_credential(query, authorization)?.split('/').nth(3)
+}
+
 /// Returns text that starts with the request's Signature Version 4 credential.
 fn claimed_credential<'a>(query: &'a Query<'_>, authorization: Option<&'a str>) -> Option<&'a str> {
     query.get("X-Amz-Credential").or_else(|| Some(authorization?.split_once("Credential=")?.1))

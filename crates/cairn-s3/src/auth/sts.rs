@@ -1,4 +1,5 @@
-//! Authenticates requests to STS. Unlike in S3, the credential scope names `sts` and the signature always covers the body.
+//! Authenticates requests to STS and IAM. Unlike in S3, the credential scope names that service, and the signature always
+//! covers the body.
 
 use std::sync::Arc;
 
@@ -15,12 +16,11 @@ use crate::digest::Sha256;
 use crate::error::{S3Error, S3Result, code};
 use crate::text::date;
 
-const SERVICE: &str = "sts";
-
 /// Returns the key that signed a request with this body. `now` is in Unix seconds.
 pub(crate) async fn authenticate_sts(
     store: &dyn ObjectStore,
     request: &Request<'_>,
+    service: &str,
     body: &[u8],
     now: u64,
 ) -> S3Result<Arc<AccessKey>> {
@@ -43,15 +43,15 @@ pub(crate) async fn authenticate_sts(
         return Err(mismatch(format!("Signature expired: {signed} is more than 15 minutes from the server's time {now}.")));
     }
     let (scope, timestamp) = (authorization.scope, date::compact(timestamp));
-    if scope.service != SERVICE {
-        return Err(mismatch(format!("Credential should be scoped to correct service: '{SERVICE}'.")));
+    if scope.service != service {
+        return Err(mismatch(format!("Credential should be scoped to correct service: '{service}'.")));
     }
     if scope.terminal != "aws4_request" || !scope.has_date() || !timestamp.starts_with(scope.date.as_bytes()) {
         return Err(mismatch("Credential should be scoped to the request's date and end with 'aws4_request'.".to_owned()));
     }
     let key = request.find_key(store, scope.access_key_id, now).await?;
     coverage::require_signed(request.headers, authorization.signed_headers)?;
-    let signing_key = SigningKey::for_service(key.secret.expose(), scope.date, scope.region, SERVICE);
+    let signing_key = SigningKey::for_service(key.secret.expose(), scope.date, scope.region, service);
     // `x-amz-content-sha256` is ignored. With an unsigned body, the session policy could be removed from a captured request.
     let payload = hex::encode(Sha256::of(body));
     let is_valid = Variant::of(request.signable()).any(|variant| {

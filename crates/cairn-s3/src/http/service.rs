@@ -170,11 +170,15 @@ impl S3Service {
                 let error = response.extensions_mut().remove::<S3Error>();
                 (response, error)
             }
-            Err(error) if observed.info.operation == Some(OperationLabel::Sts) => {
+            Err(error) if matches!(observed.info.operation, Some(OperationLabel::Sts | OperationLabel::Iam)) => {
                 if *error.code() != code::SLOW_DOWN {
                     log(&error, &parts, &request_id);
                 }
-                (sts::error_response(&error, request_id), Some(error))
+                let is_iam = observed.info.operation == Some(OperationLabel::Iam);
+                (
+                    sts::error_response(if is_iam { crate::iam::NAMESPACE } else { sts::NAMESPACE }, &error, request_id),
+                    Some(error),
+                )
             }
             Err(error) => {
                 // Overload is logged in aggregate, not per request.

@@ -8,7 +8,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use cairn_policy::{Authority, BucketFacts, Decision, Object, Reason, Unreadable, decide};
+use cairn_policy::{Authority, BucketFacts, Decision, Object, Policy, Reason, Unreadable, decide};
 use cairn_store::api::{
     Bucket, ChangeVersion, Changed, ExpectedVersion, GetObject, ObjectHead, PublicAccessBlock, StoreError, StoreResult,
     StoreSettings as _, VersionChange, alias_bucket_id,
@@ -130,7 +130,7 @@ impl S3Call<'_> {
     fn knows_of(&self, bucket: &Bucket) -> bool {
         match self.access_key().map(|key| (key.tenant, authorizer::key_facts(key, Some(bucket)).authority)) {
             Some((_, Authority::Grants(level))) => level >= Some(self.action().access()),
-            Some((tenant, Authority::Account)) if tenant == bucket.tenant => true,
+            Some((tenant, Authority::Account | Authority::User)) if tenant == bucket.tenant => true,
             _ => self.bucket_facts(bucket).is_public() == Ok(true),
         }
     }
@@ -141,8 +141,9 @@ impl S3Call<'_> {
             return Ok(None);
         }
         let Some(bucket) = self.shared.resolve_bucket(self.tenant(), name).await? else { return Ok(None) };
-        // No block affects what a key with grants may do, so its requests spare the lookup.
-        if self.access_key().is_none_or(|key| key.own_buckets) {
+        // No block affects what a key with grants may do, and only a public policy's affects a user. Others spare the lookup.
+        let has_public_policy = || self.bucket_facts(&bucket).policy().is_ok_and(|policy| policy.is_some_and(Policy::is_public));
+        if self.access_key().is_none_or(|key| key.own_buckets || key.user.is_some() && has_public_policy()) {
             let block = self.shared.store.inherited_block(bucket.tenant).await?;
             let mut slots = self.authorization.inherited_blocks.iter();
             slots.any(|slot| slot.get_or_init(|| (bucket.tenant, block)).0 == bucket.tenant);

@@ -28,7 +28,8 @@ pub(super) async fn run(call: &mut S3Call<'_>, info: &mut RequestInfo) -> S3Resu
     let request = call.access_request(Action::CreateBucket, None, None);
     match call.decide(&request, None) {
         // A key's policy may depend on the location constraint, which is in the body.
-        Decision::Deny(Reason::DenyStatement(..) | Reason::NotInPolicy(_)) => {}
+        Decision::Deny(Reason::DenyStatement(..) | Reason::NotInPolicy(_) | Reason::UserDeny(..) | Reason::NotInUserPolicies) => {
+        }
         _ => authorize(call).await?,
     }
     let Some(owner) = call.access_key().map(|key| key.account) else { return Err(S3Error::new(&code::ACCESS_DENIED)) };
@@ -123,6 +124,7 @@ async fn authorize(call: &S3Call<'_>) -> S3Result<()> {
     let may_write = found.is_some_and(|found| match authorizer::key_facts(key, Some(&found)).authority {
         Authority::Grants(level) => level >= Some(Action::PutObject.access()),
         Authority::Account => key.account == found.owner,
+        Authority::User => call.require(Action::PutObject, Some(&found), Some("")).is_ok(),
     });
     Err(if may_write { S3Error::new(&code::BUCKET_ALREADY_OWNED_BY_YOU).field("BucketName", call.bucket_name) } else { denial })
 }

@@ -1,7 +1,7 @@
 //! `ListTagsForResource`, `TagResource` and `UntagResource` of the S3 Control API. They act on the tags that `GetBucketTagging`
 //! returns, and a change keeps the tags that it does not name.
 
-use cairn_policy::{Action, Decision, Reason};
+use cairn_policy::{Action, Decision};
 use cairn_store::api::{Bucket, BucketTagsRecord, StoreError, Tags};
 use cairn_types::records::BucketConfig;
 use http::StatusCode;
@@ -59,7 +59,7 @@ fn check(call: &S3Call<'_>, bucket: &Bucket, equivalent: Action) -> S3Result<()>
     // Policies that protect a bucket's tags were written when only the S3 actions could reach them.
     let request = call.access_request(equivalent, Some(bucket), None);
     match call.decide(&request, None) {
-        Decision::Deny(reason @ Reason::DenyStatement(..)) => Err(call.denial(&request, None, reason)),
+        Decision::Deny(reason) if reason.is_explicit_deny() => Err(call.denial(&request, None, reason)),
         _ => Ok(()),
     }
 }

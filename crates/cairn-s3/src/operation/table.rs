@@ -112,12 +112,12 @@ macro_rules! operations {
             }
         }
 
-        operations!(@labels $($name)* Unconfigured NotImplemented RateLimited Sts Preflight Website Unknown);
+        operations!(@labels $($name)* Unconfigured NotImplemented RateLimited Sts Iam Preflight Website Unknown);
     };
     (@labels $($name:ident)*) => {
         /// The `operation` label of metrics and the access log.
         ///
-        /// There is one for each [`Operation`]. `Sts` is any request to STS, `Preflight` is a CORS preflight, `Website` is any
+        /// There is one for each [`Operation`]. `Sts` and `Iam` are those APIs, `Preflight` is a CORS preflight, `Website` is any
         /// request to a website endpoint, `RateLimited` is a request that a tenant's or a bucket's limit refused, and `Unknown`
         /// is a request that was rejected before it was routed.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -50,6 +50,11 @@ impl Claims {
         self.all.get(name)?.as_str()
     }
 
+    /// Whether Microsoft Entra ID has left out the groups, because the person has more than a token can hold.
+    pub fn omits_groups(&self) -> bool {
+        self.all.get("groups").is_none() && (self.all.pointer("/_claim_names/groups").is_some() || self.has("hasgroups", "true"))
+    }
+
     /// Whether a claim, given by its name or a JSON pointer, has this value or is a list that contains it.
     pub fn has(&self, name: &str, expected: &str) -> bool {
         let matches = |value: &Value| match value {

@@ -13,13 +13,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cairn_store::api::{AccessKey, NewSession};
 use cairn_types::records::RoleRecord;
-use http::header::{CONTENT_LENGTH, CONTENT_TYPE, TRANSFER_ENCODING};
+use http::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE, TRANSFER_ENCODING};
 use http::{Method, request::Parts};
 
 pub use self::issuer::{Claims, Issuer};
 pub use self::key_set::{IssuerConfig, Url as IssuerUrl};
 use self::parameters::{Action, GET_SESSION_TOKEN, OWN_ROLE, SessionParameters};
-pub(crate) use self::xml::error_response;
+pub(crate) use self::parameters::{Remaining, invalid};
+pub(crate) use self::xml::{NAMESPACE, error_response, result};
 use crate::auth::{self, PayloadMode};
 use crate::body::{Expectations, Inbound, VerifiedBody};
 use crate::checksum::headers::DeclaredDigests;
@@ -29,12 +30,13 @@ use crate::http::query::Query;
 use crate::http::request_id::RequestId;
 use crate::http::response::S3Response;
 use crate::http::shared::Shared;
+use crate::iam;
 use crate::observe::{OperationLabel, RequestInfo};
 
 /// The size limit of a request body. It fits a token of 20,000 characters and a percent-encoded session policy.
 const BODY_BYTES_MAX: usize = 40 << 10;
 
-/// Whether a request that names no bucket in its host is for STS. S3 has no such requests.
+/// Whether a request that names no bucket in its host is for STS or IAM. S3 has no such requests.
 pub(crate) fn is_request(parts: &Parts, query: &Query<'_>) -> bool {
     let has_form = || {
         let media_type = parts.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()?.split(';').next());
@@ -48,7 +50,7 @@ pub(crate) fn is_request(parts: &Parts, query: &Query<'_>) -> bool {
         }
 }
 
-/// A request to STS that is not authenticated yet.
+/// A request to STS or IAM that is not authenticated yet.
 pub(crate) struct Incoming<'a> {
     pub shared: &'a Shared,
     pub request: &'a auth::Request<'a>,
@@ -60,12 +62,19 @@ pub(crate) struct Incoming<'a> {
 
 /// Authenticates and executes a request.
 pub(crate) async fn run(mut call: Incoming<'_>) -> S3Result<S3Response> {
-    call.info.operation = Some(OperationLabel::Sts);
-    let body = call.read_body().await?;
+    let (query, headers) = (call.request.query, call.request.headers);
+    let is_iam = auth::claimed_service(query, headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok())) == Some("iam");
+    call.info.operation = Some(if is_iam { OperationLabel::Iam } else { OperationLabel::Sts });
+    let body = call.read_body(if is_iam { iam::BODY_BYTES_MAX } else { BODY_BYTES_MAX }).await?;
     let form = parameters::parse_form(&body)?;
+    if form.get("Version").or(query.get("Version")).map_or(is_iam, |version| version == iam::VERSION) {
+        call.info.operation = Some(OperationLabel::Iam);
+        let key = call.authenticate("iam", &body).await?;
+        return iam::run(&call, &key, &form).await;
+    }
     match parameters::parse(call.request.query, &form)? {
         Action::GetCallerIdentity => {
-            let key = call.authenticate(&body).await?;
+            let key = call.authenticate("sts", &body).await?;
             Ok(xml::caller_identity(&key, call.request_id))
         }
         Action::GetFederationToken(session) => {
@@ -116,7 +125,7 @@ impl Incoming<'_> {
     }
 
     /// Reads the body before authentication, because the signature covers its hash and no header declares that.
-    async fn read_body(&mut self) -> S3Result<Bytes> {
+    async fn read_body(&mut self, bytes_max: usize) -> S3Result<Bytes> {
         let (shared, headers) = (self.shared, self.request.headers);
         let length = match headers.get(CONTENT_LENGTH) {
             None if !headers.contains_key(TRANSFER_ENCODING) => Some(0),
@@ -137,20 +146,20 @@ impl Incoming<'_> {
         let permit = shared.unauthenticated_forms.admit(self.permit.source().into(), 0).await;
         let _permit = permit.map_err(|refused| shared.slow_down(refused))?;
         let mut body = VerifiedBody::new(self.inbound, expectations);
-        let read = tokio::time::timeout(limits.header_timeout, body.read_all(BODY_BYTES_MAX)).await;
+        let read = tokio::time::timeout(limits.header_timeout, body.read_all(bytes_max)).await;
         read.map_err(|_| S3Error::new(&code::REQUEST_TIMEOUT))?
     }
 
-    async fn authenticate(&mut self, body: &[u8]) -> S3Result<Arc<AccessKey>> {
+    async fn authenticate(&mut self, service: &str, body: &[u8]) -> S3Result<Arc<AccessKey>> {
         let now = self.now_seconds();
-        let key = auth::authenticate_sts(&*self.shared.store, self.request, body, now).await?;
+        let key = auth::authenticate_sts(&*self.shared.store, self.request, service, body, now).await?;
         self.info.key = Some(Arc::clone(&key));
         Ok(key)
     }
 
     /// Authenticates a request for temporary credentials. A second session would shed the policy and the expiry of the first.
     async fn authenticate_parent(&mut self, body: &[u8]) -> S3Result<Arc<AccessKey>> {
-        let key = self.authenticate(body).await?;
+        let key = self.authenticate("sts", body).await?;
         if key.session.is_some() {
             let message = "Temporary credentials cannot get others. Sign the request with an access key.";
             return Err(S3Error::with_message(&code::ACCESS_DENIED, message));

@@ -68,7 +68,7 @@ impl SessionParameters<'_> {
     }
 }
 
-pub(super) fn invalid(message: impl Into<String>) -> S3Error {
+pub(crate) fn invalid(message: impl Into<String>) -> S3Error {
     S3Error::with_message(&code::VALIDATION_ERROR, message.into())
 }
 
@@ -81,11 +81,35 @@ pub(super) fn parse_form(body: &[u8]) -> S3Result<Query<'_>> {
 }
 
 /// The parameters that are not consumed yet.
-struct Remaining<'a>(BTreeMap<&'a str, &'a str>);
+pub(crate) struct Remaining<'a>(pub BTreeMap<&'a str, &'a str>);
 
 impl<'a> Remaining<'a> {
+    /// The parameters of the query and the body.
+    pub fn new(query: &'a Query<'_>, form: &'a Query<'_>) -> S3Result<Self> {
+        let mut all = BTreeMap::new();
+        for (name, value) in query.iter().filter(|(name, _)| !name.starts_with("X-Amz-")).chain(form.iter()) {
+            if all.insert(name, value).is_some() {
+                return Err(invalid(format!("The parameter {name} is given twice.")));
+            }
+        }
+        Ok(Self(all))
+    }
+
+    /// Consumes the action, and the version if it is this one.
+    pub fn action(&mut self, version: &str) -> S3Result<&'a str> {
+        self.0.retain(|name, value| (*name, *value) != ("Version", version));
+        self.optional("Action", &(0..=128))?.ok_or_else(|| S3Error::new(&code::MISSING_ACTION))
+    }
+
+    /// Fails for a parameter that is not consumed, because it may be meant as a restriction.
+    pub fn finish(&self, action: &str) -> S3Result<()> {
+        // SDKs send an empty list as a name without a value.
+        let other = self.0.iter().find(|(_, value)| !value.is_empty());
+        other.map_or(Ok(()), |(other, _)| Err(invalid(format!("Cairn does not support the parameter {other} of {action}."))))
+    }
+
     /// Consumes a parameter. An error never repeats the value, which may be a token.
-    fn optional(&mut self, name: &str, length: &RangeInclusive<usize>) -> S3Result<Option<&'a str>> {
+    pub fn optional(&mut self, name: &str, length: &RangeInclusive<usize>) -> S3Result<Option<&'a str>> {
         match self.0.remove(name) {
             Some(value) if !length.contains(&value.chars().count()) => {
                 Err(invalid(format!("{name} must have {} to {} characters.", length.start(), length.end())))
@@ -94,7 +118,7 @@ impl<'a> Remaining<'a> {
         }
     }
 
-    fn required(&mut self, name: &str, length: &RangeInclusive<usize>) -> S3Result<&'a str> {
+    pub fn required(&mut self, name: &str, length: &RangeInclusive<usize>) -> S3Result<&'a str> {
         self.optional(name, length)?.ok_or_else(|| invalid(format!("The request must have the parameter {name}.")))
     }
 
@@ -180,15 +204,10 @@ impl<'a> Remaining<'a> {
     }
 }
 
-/// Parses the parameters of the query and the body. An unsupported one is an error, because it may be meant as a restriction.
+/// Parses the parameters of the query and the body.
 pub(super) fn parse<'a>(query: &'a Query<'_>, form: &'a Query<'_>) -> S3Result<Action<'a>> {
-    let mut remaining = Remaining(BTreeMap::new());
-    for (name, value) in query.iter().filter(|(name, _)| !name.starts_with("X-Amz-")).chain(form.iter()) {
-        if remaining.0.insert(name, value).is_some() {
-            return Err(invalid(format!("The parameter {name} is given twice.")));
-        }
-    }
-    let name = remaining.0.remove("Action").ok_or_else(|| S3Error::new(&code::MISSING_ACTION))?;
+    let mut remaining = Remaining::new(query, form)?;
+    let name = remaining.action(VERSION)?;
     let version = remaining.0.remove("Version").unwrap_or(VERSION);
     let action = match (name, version) {
         ("GetCallerIdentity", VERSION) => Action::GetCallerIdentity,
@@ -209,11 +228,7 @@ pub(super) fn parse<'a>(query: &'a Query<'_>, form: &'a Query<'_>) -> S3Result<A
             return Err(S3Error::with_message(&code::INVALID_ACTION, message));
         }
     };
-    // SDKs send an empty list as a name without a value.
-    match remaining.0.iter().find(|(_, value)| !value.is_empty()) {
-        Some((other, _)) => Err(invalid(format!("Cairn does not support the parameter {other} of {name}."))),
-        None => Ok(action),
-    }
+    remaining.finish(name).map(|()| action)
 }
 
 /// Returns the tenant and the name in `arn:aws:iam::TENANT:role/NAME`.

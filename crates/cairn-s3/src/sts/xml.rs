@@ -1,4 +1,4 @@
-//! Writes the responses and errors of STS.
+//! Writes the responses and errors of STS. IAM has the same envelope.
 
 use cairn_store::api::{AccessKey, TemporaryCredentials};
 use http::HeaderValue;
@@ -13,11 +13,11 @@ use crate::http::response::{self, S3Response};
 use crate::text::date;
 use crate::xml::writer::XmlWriter;
 
-const NAMESPACE: &str = "https://sts.amazonaws.com/doc/2011-06-15/";
+pub(crate) const NAMESPACE: &str = "https://sts.amazonaws.com/doc/2011-06-15/";
 
-fn document(root: &str, request_id: RequestId, content: impl FnOnce(&mut XmlWriter)) -> S3Response {
+fn document(namespace: &str, root: &str, request_id: RequestId, content: impl FnOnce(&mut XmlWriter)) -> S3Response {
     let mut writer = XmlWriter::new(1024);
-    writer.open(&format!("{root} xmlns=\"{NAMESPACE}\""));
+    writer.open(&format!("{root} xmlns=\"{namespace}\""));
     content(&mut writer);
     writer.close(root);
     let mut response = response::xml(writer);
@@ -29,8 +29,8 @@ fn document(root: &str, request_id: RequestId, content: impl FnOnce(&mut XmlWrit
     response
 }
 
-fn result(action: &str, request_id: RequestId, content: impl FnOnce(&mut XmlWriter)) -> S3Response {
-    document(&format!("{action}Response"), request_id, |writer| {
+pub(crate) fn result(namespace: &str, action: &str, request_id: RequestId, content: impl FnOnce(&mut XmlWriter)) -> S3Response {
+    document(namespace, &format!("{action}Response"), request_id, |writer| {
         let name = format!("{action}Result");
         writer.open(&name);
         content(writer);
@@ -43,8 +43,9 @@ fn result(action: &str, request_id: RequestId, content: impl FnOnce(&mut XmlWrit
 
 /// Returns the ARN and the ID of a key, or of its session with this name.
 fn identity(key: &AccessKey, session: Option<&str>, is_federated: bool) -> (String, String) {
-    let (account, id) = (key.account.number(), &key.access_key_id);
-    let Some(session) = session else { return (format!("arn:aws:iam::{account}:user/{id}"), id.to_string()) };
+    let (account, own) = (key.account.number(), &*key.access_key_id);
+    let (id, path, name) = key.user.as_ref().map_or((own, "/", own), |user| (&user.id, &user.path, &user.name));
+    let Some(session) = session else { return (format!("arn:aws:iam::{account}:user{path}{name}"), id.to_owned()) };
     if is_federated {
         return (format!("arn:aws:sts::{account}:federated-user/{session}"), format!("{account}:{session}"));
     }
@@ -56,7 +57,7 @@ pub(super) fn caller_identity(key: &AccessKey, request_id: RequestId) -> S3Respo
     let session = key.session.as_deref();
     let (arn, id) =
         identity(key, session.map(|session| session.name.as_str()), session.is_some_and(|session| session.is_federated));
-    result("GetCallerIdentity", request_id, |writer| {
+    result(NAMESPACE, "GetCallerIdentity", request_id, |writer| {
         writer.text("Arn", &arn);
         writer.text("UserId", &id);
         writer.value("Account", key.account.number());
@@ -72,7 +73,7 @@ pub(super) fn credentials(
     request_id: RequestId,
 ) -> S3Response {
     let (arn, id) = identity(parent, Some(session.name), session.is_federated);
-    result(action, request_id, |writer| {
+    result(NAMESPACE, action, request_id, |writer| {
         writer.open("Credentials");
         writer.text("AccessKeyId", &issued.access_key_id);
         writer.bytes("SecretAccessKey", issued.secret.expose());
@@ -97,14 +98,14 @@ pub(super) fn credentials(
 }
 
 /// Converts an error to a response. The errors of authentication get the codes that STS has for them.
-pub(crate) fn error_response(error: &S3Error, request_id: RequestId) -> S3Response {
+pub(crate) fn error_response(namespace: &str, error: &S3Error, request_id: RequestId) -> S3Response {
     let translated = match error.code().name {
         "InvalidAccessKeyId" | "InvalidToken" => Some(&code::INVALID_CLIENT_TOKEN_ID),
         "ExpiredToken" => Some(&code::EXPIRED_SECURITY_TOKEN),
         _ => None,
     };
     let code = translated.unwrap_or(error.code());
-    let mut response = document("ErrorResponse", request_id, |writer| {
+    let mut response = document(namespace, "ErrorResponse", request_id, |writer| {
         writer.open("Error");
         writer.text("Type", if code.status.is_server_error() { "Receiver" } else { "Sender" });
         writer.text("Code", code.name);

@@ -127,7 +127,9 @@ fn request_of(operation: OperationLabel, upload: &str) -> Option<(AccessKind, S3
         O::DeleteBucketReplication => (Write, to_bucket("DELETE", "replication")),
         O::Unconfigured => (Write, to_bucket("PUT", "logging").body("<BucketLoggingStatus/>")),
         // `forms` tests POST Object with a read-only key. The other labels are not operations.
-        O::PostObject | O::NotImplemented | O::RateLimited | O::Sts | O::Preflight | O::Website | O::Unknown => return None,
+        O::PostObject | O::NotImplemented | O::RateLimited | O::Sts | O::Iam | O::Preflight | O::Website | O::Unknown => {
+            return None;
+        }
     })
 }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_policy::{Scope, Session};
+use cairn_policy::{Scope, Session, User};
 use cairn_types::records::{Grant, RoleRecord};
 use cairn_types::{AccountId, TenantId, WallTime};
 use futures::future::BoxFuture;
@@ -26,10 +26,14 @@ pub struct AccessKey {
     pub account: AccountId,
     /// The account's display name.
     pub account_name: Box<str>,
-    /// The key's permissions. Everything else is denied, unless [`AccessKey::own_buckets`] is set.
+    /// The key's permissions. Everything else is denied, unless it has its own buckets or a user.
     pub grants: Vec<Grant>,
     /// Whether the key acts as its account: it has the account's buckets, and what policies and ACLs grant the account.
     pub own_buckets: bool,
+    /// The user whose policies give the key its permissions.
+    pub user: Option<Arc<User>>,
+    /// Whether the key may call the IAM API for its tenant, unless it is temporary (A6).
+    pub manages_users: bool,
     /// What narrows the permissions.
     pub scope: Arc<Scope>,
     /// When the key was created.
@@ -58,6 +62,8 @@ impl AccessKey {
             account_name: account_name.into(),
             grants,
             own_buckets: false,
+            user: None,
+            manages_users: false,
             scope: Arc::default(),
             created: WallTime::default(),
             expires: None,
@@ -107,6 +113,9 @@ impl LastUse {
 pub trait CredentialService: Send + Sync {
     /// Returns a role by the names of its tenant and itself, within the staleness limit of rule R3.
     fn role<'a>(&'a self, tenant: &'a str, name: &'a str) -> BoxFuture<'a, StoreResult<Option<Arc<AccessKey>>>>;
+
+    /// Returns the users, groups and managed policies of a tenant.
+    fn entities(&self, tenant: TenantId) -> crate::entities::Entities<'_>;
 
     /// Issues temporary credentials. Nothing is stored. Errors: [`super::StoreError::UpgradeRequired`].
     fn issue(&self, request: NewSession) -> BoxFuture<'_, StoreResult<TemporaryCredentials>>;

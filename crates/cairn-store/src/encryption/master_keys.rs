@@ -96,7 +96,9 @@ impl Scan {
         let mut found = ScanPage::default();
         match self {
             Self::AccessKeys(after) => {
-                let page = catalog.list_access_keys(ListAccessKeys { account: None, after: after.clone(), limit: PAGE }).await?;
+                let page = catalog
+                    .list_access_keys(ListAccessKeys { of: cairn_catalog::KeysOf::Store, after: after.clone(), limit: PAGE })
+                    .await?;
                 found.access_keys.extend(page.entries.iter().filter_map(|key| master_key_of(&key.record.sealed_secret)));
                 let last = page.entries.last().filter(|_| page.is_truncated);
                 found.next = Some(last.map_or(Self::KeyRecords(None), |last| Self::AccessKeys(Some(last.access_key_id.clone()))));

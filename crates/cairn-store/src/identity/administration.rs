@@ -16,6 +16,8 @@ use cairn_types::{AccountId, AccountNumber, BucketId, BucketName, CatalogTime, T
 use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
 
+pub use cairn_catalog::KeysOf;
+
 pub use super::temporary::{ROLE_ID_PREFIX, role_id};
 use crate::api::{Bucket, SecretAccessKey, StoreError, StoreResult};
 use crate::error::store_error;
@@ -45,6 +47,12 @@ pub enum AdministrationError {
     /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
+    /// A request about a user, a group or a policy is refused.
+    #[error("{1}")]
+    Entity(super::entities::Refusal, String),
+    /// The owner of a key has tried to enable it (A6).
+    #[error("An administrator has disabled this key, so only an administrator can enable it.")]
+    DisabledByAdministrator,
     /// A secret could not be encrypted or decrypted.
     #[error(transparent)]
     Secret(#[from] SecretError),
@@ -131,8 +139,12 @@ pub struct AccessKeyInfo {
     pub description: String,
     /// The creation time, in milliseconds since 1970.
     pub created_ms: u64,
-    /// The key's scope, wall-clock expiry, role and last use.
+    /// The key's scope, wall-clock expiry, role, last use and origin.
     pub details: KeyDetails,
+    /// The name of the key's user.
+    pub user: Option<String>,
+    /// Whether that user is disabled.
+    pub is_user_disabled: bool,
 }
 
 /// The properties of a new access key.
@@ -245,8 +257,11 @@ fn account(found: catalog::FoundAccount) -> Account {
 }
 
 fn access_key(found: catalog::FoundAccessKey) -> AccessKeyInfo {
-    let catalog::FoundAccessKey { access_key_id, record, account_name } = found;
+    let catalog::FoundAccessKey { access_key_id, record, account_name, entities } = found;
+    let user = entities.into_iter().next().map(|user| user.record);
     AccessKeyInfo {
+        is_user_disabled: user.as_ref().is_some_and(|user| !user.enabled),
+        user: user.map(|user| user.name),
         access_key_id,
         tenant: record.tenant,
         account: record.account,
@@ -346,6 +361,11 @@ impl Store {
         while self.is_number_taken(id).await? {
             self.core.random.fill(&mut id.0);
         }
+        self.create_account_with_id(id, tenant, name).await
+    }
+
+    /// Creates an account without comparing its number with those of all others, so `id` must be random (ADR 55).
+    pub async fn create_account_with_id(&self, id: AccountId, tenant: TenantId, name: &str) -> AdministrationResult<Account> {
         let request = catalog::CreateAccount { id, tenant, name: name.to_owned() };
         self.administer(|catalog| catalog.create_account(request.clone())).await.map(account)
     }
@@ -457,6 +477,15 @@ impl Store {
         self.administer(|catalog| catalog.update_access_key(request.clone())).await.map(access_key)
     }
 
+    /// Enables or disables a key. Errors: [`AdministrationError::NotFound`], [`AdministrationError::DisabledByAdministrator`].
+    pub async fn set_key_state(&self, id: &str, enabled: bool, is_by_owner: bool) -> AdministrationResult<AccessKeyInfo> {
+        let request = catalog::UpdateAccessKey { enabled: Some(enabled), is_by_owner, ..catalog::UpdateAccessKey::of(id) };
+        match self.administer(|catalog| catalog.update_access_key(request.clone())).await {
+            Err(AdministrationError::Store(StoreError::PreconditionFailed)) => Err(AdministrationError::DisabledByAdministrator),
+            outcome => outcome.map(access_key),
+        }
+    }
+
     /// Revokes a key on all gateways within a second (R3). Errors: [`AdministrationError::NotFound`].
     pub async fn revoke_access_key(&self, access_key_id: &str) -> AdministrationResult<()> {
         let name = catalog::AccessKeyName { access_key_id: access_key_id.to_owned() };
@@ -473,14 +502,14 @@ impl Store {
         self.core.query(|catalog| catalog.access_key(name.clone())).await
     }
 
-    /// Lists the keys of one account or of all, by id and without secrets.
+    /// Lists the keys of one account, of one user or of all, by id and without secrets.
     pub async fn list_access_keys(
         &self,
-        account: Option<AccountId>,
+        of: KeysOf,
         after: Option<String>,
         limit: u32,
     ) -> AdministrationResult<Page<AccessKeyInfo>> {
-        let request = catalog::ListAccessKeys { account, after, limit };
+        let request = catalog::ListAccessKeys { of, after, limit };
         let page = self.core.query(|catalog| catalog.list_access_keys(request.clone())).await?;
         Ok(page.map(access_key))
     }
@@ -504,7 +533,7 @@ impl Store {
         }
         let mut all = Page { entries: Vec::new(), is_truncated: false };
         for account in accounts {
-            let page = self.list_access_keys(Some(account), after.clone(), limit).await?;
+            let page = self.list_access_keys(KeysOf::Account(account), after.clone(), limit).await?;
             all.entries.extend(page.entries);
             all.is_truncated |= page.is_truncated;
         }
@@ -564,14 +593,14 @@ impl Store {
         Ok(found.record.account)
     }
 
-    /// Whether an enabled root key exists.
+    /// Whether a root key exists. A disabled one counts, so that a restart creates no other.
     pub async fn has_root(&self) -> AdministrationResult<bool> {
         const PAGE: u32 = 1000;
         let mut after = None;
         loop {
-            let request = catalog::ListAccessKeys { account: None, after: after.take(), limit: PAGE };
+            let request = catalog::ListAccessKeys { of: KeysOf::Store, after: after.take(), limit: PAGE };
             let page = self.core.query(|catalog| catalog.list_access_keys(request.clone())).await?;
-            if page.entries.iter().any(|key| key.record.enabled && key.record.grants.contains(&ROOT_GRANT)) {
+            if page.entries.iter().any(|key| key.record.grants.contains(&ROOT_GRANT)) {
                 return Ok(true);
             }
             after = page.entries.last().map(|last| last.access_key_id.clone());
@@ -628,7 +657,7 @@ impl Store {
         let mut done = Resealed::default();
         let mut after = None;
         loop {
-            let request = catalog::ListAccessKeys { account: None, after: after.take(), limit: PAGE };
+            let request = catalog::ListAccessKeys { of: KeysOf::Store, after: after.take(), limit: PAGE };
             let page = self.core.query(|catalog| catalog.list_access_keys(request.clone())).await?;
             after = page.entries.last().map(|last| last.access_key_id.clone());
             for key in page.entries {

@@ -1,7 +1,10 @@
-//! Tenants, accounts and access keys, and the master key that encrypts their secrets.
+//! Tenants, accounts, users and access keys, and the master key that encrypts their secrets.
 
 pub mod administration;
+mod edits;
+pub mod entities;
 pub mod key_shares;
+mod owners;
 pub mod secrets;
 pub(crate) mod settings_cache;
 mod store_settings;

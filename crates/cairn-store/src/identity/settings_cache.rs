@@ -14,12 +14,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::{AccessKeyName, FoundAccessKey, FoundBucket, StoreSettingName};
+use cairn_types::codec::Record as _;
+use cairn_types::records::{OfStore, PersonRecord, Registered};
 use cairn_types::{BucketId, BucketName, CatalogTime, TenantId};
 use parking_lot::Mutex;
 use quick_cache::unsync::Cache;
 use tokio::time::Instant;
 
 use super::administration::key_scope;
+use super::owners::{ParsedPolicies, capped};
 use super::temporary::CredentialState;
 use crate::api::{AccessKey, Bucket, Kind, StoreError, StoreResult};
 use crate::config::SettingsConfig;
@@ -81,6 +84,7 @@ pub(crate) struct SettingsCache {
     keys: Mutex<Arc<KeyRing>>,
     pub(crate) managed_keys: KeyCache,
     pub(super) credentials: CredentialState,
+    pub(super) policies: ParsedPolicies,
 }
 
 impl SettingsCache {
@@ -103,6 +107,7 @@ impl SettingsCache {
             keys: Mutex::new(Arc::new(keys)),
             managed_keys: KeyCache::new(),
             credentials: CredentialState::default(),
+            policies: ParsedPolicies::default(),
         }
     }
 
@@ -201,19 +206,34 @@ impl SettingsCache {
         }
         let name = AccessKeyName { access_key_id: access_key_id.to_owned() };
         // Read after the epoch. If the value is newer than that, the only cost is one extra read later.
-        let found = core.query(|catalog| catalog.access_key(name.clone())).await?.filter(|found| found.record.enabled);
-        let Some(found) = found else {
+        let found = core.query(|catalog| catalog.access_key(name.clone())).await?;
+        let Some(cached) = self.usable(core, found).await? else {
             self.state.lock().access_keys.remove(access_key_id);
             return Ok(None);
         };
-        let cached = CachedKey { expires: found.record.expires, key: self.unsealed(found)? };
         let entry = Entry { epoch: confirmed.epoch, value: cached.clone() };
         self.state.lock().access_keys.insert(access_key_id.into(), entry);
         Ok(Some(cached).filter(is_current).map(|cached| cached.key))
     }
 
-    fn unsealed(&self, found: FoundAccessKey) -> StoreResult<Arc<AccessKey>> {
-        let FoundAccessKey { access_key_id, record, account_name } = found;
+    /// Returns `None` for a key that is disabled, or whose user is, or whose person has no role.
+    async fn usable(&self, core: &Core, found: Option<FoundAccessKey>) -> StoreResult<Option<CachedKey>> {
+        let is_enabled =
+            |found: &FoundAccessKey| found.record.enabled && found.entities.first().is_none_or(|user| user.record.enabled);
+        let Some(found) = found.filter(is_enabled) else { return Ok(None) };
+        let (tenant, expires) = (found.record.tenant, found.record.expires);
+        let person = found.record.details.origin.person().map(|id| PersonRecord::name(Some(tenant), id));
+        let mut key = Some(self.unsealed(found)?);
+        if let Some(name) = person {
+            let stored = self.store_setting(core, <PersonRecord as Registered<OfStore>>::KIND, &name).await?;
+            let person = stored.as_ref().map(PersonRecord::decode).transpose()?;
+            key = key.zip(person).and_then(|(key, person)| capped(key, &person));
+        }
+        Ok(key.map(|key| CachedKey { key: Arc::new(key), expires }))
+    }
+
+    fn unsealed(&self, found: FoundAccessKey) -> StoreResult<AccessKey> {
+        let FoundAccessKey { access_key_id, record, account_name, entities } = found;
         let secret = self.key_ring().open(&record.sealed_secret, &access_key_id).map_err(|error| {
             tracing::error!(access_key_id, %error, "an access key cannot be used");
             StoreError::Internal(format!("access key {access_key_id}: {error}"))
@@ -226,6 +246,8 @@ impl SettingsCache {
             key_scope(&details.scope).map_err(|why| StoreError::Internal(format!("access key {access_key_id}: {why}")))?;
         let key = AccessKey {
             own_buckets: details.own_buckets,
+            user: self.policies.user(&entities)?,
+            manages_users: details.origin.manages_users,
             scope: Arc::new(scope),
             created: record.created.wall,
             expires: details.expires_wall,
@@ -233,7 +255,7 @@ impl SettingsCache {
             ..AccessKey::new(&access_key_id, secret, record.tenant, record.account, &account_name, record.grants)
         };
         key.last_use.set(details.last_used.unwrap_or_default());
-        Ok(Arc::new(key))
+        Ok(key)
     }
 
     pub(crate) async fn bucket(&self, core: &Core, tenant: TenantId, name: &str) -> StoreResult<Option<Arc<Bucket>>> {

@@ -36,6 +36,8 @@ const RECORDINGS_MAX: usize = 2;
 const TOKEN_FORMAT: u8 = 1;
 /// Adds tags and the federated flag. Only tokens that need it use it, because release 0.2.0 rejects it.
 const TOKEN_FORMAT_EXTENDED: u8 = 2;
+/// Adds the time of issue, from store format 4 on.
+const TOKEN_FORMAT_DATED: u8 = 3;
 /// Names the feature in an upgrade error. Older gateways reject every session token.
 const KIND: Kind = Kind { number: 0, name: "issuing temporary credentials", since: StoreFormat::V2 };
 
@@ -66,22 +68,30 @@ struct Token {
     policy: Option<String>,
     tags: Vec<(String, String)>,
     is_federated: bool,
+    issued: Option<WallTime>,
     expires: Now,
 }
 
 impl Token {
     fn encode(&self) -> Zeroizing<Vec<u8>> {
-        let is_extended = self.is_federated || !self.tags.is_empty();
-        let mut out = Zeroizing::new(vec![if is_extended { TOKEN_FORMAT_EXTENDED } else { TOKEN_FORMAT }]);
+        let format = match self.issued {
+            Some(_) => TOKEN_FORMAT_DATED,
+            None if self.is_federated || !self.tags.is_empty() => TOKEN_FORMAT_EXTENDED,
+            None => TOKEN_FORMAT,
+        };
+        let mut out = Zeroizing::new(vec![format]);
         self.parent_id.write(&mut out);
         self.parent_fingerprint.write(&mut out);
         self.name.write(&mut out);
         self.role.write(&mut out);
         self.policy.write(&mut out);
         self.expires.write(&mut out);
-        if is_extended {
+        if format >= TOKEN_FORMAT_EXTENDED {
             self.tags.write(&mut out);
             self.is_federated.write(&mut out);
+        }
+        if let Some(issued) = self.issued {
+            issued.write(&mut out);
         }
         self.secret.write(&mut out);
         out
@@ -90,8 +100,8 @@ impl Token {
     fn decode(plaintext: &[u8]) -> Result<Self, Problem> {
         let from = &mut Bytes::copy_from_slice(plaintext);
         let format = u8::read(from)?;
-        let is_extended = format == TOKEN_FORMAT_EXTENDED;
-        if format != TOKEN_FORMAT && !is_extended {
+        let is_extended = format >= TOKEN_FORMAT_EXTENDED;
+        if !(TOKEN_FORMAT..=TOKEN_FORMAT_DATED).contains(&format) {
             return Err(Problem::Format(format));
         }
         let token = Self {
@@ -103,6 +113,7 @@ impl Token {
             expires: Field::read(from)?,
             tags: if is_extended { Field::read(from)? } else { Vec::new() },
             is_federated: is_extended && Field::read(from)?,
+            issued: (format == TOKEN_FORMAT_DATED).then(|| Field::read(from)).transpose()?,
             secret: Zeroizing::new(Field::read(from)?),
         };
         if from.is_empty() { Ok(token) } else { Err(Problem::Long) }
@@ -122,7 +133,7 @@ struct OpenedToken {
 pub(crate) struct CredentialState {
     /// Only authentic tokens enter, so a client without credentials cannot evict any.
     tokens: Mutex<Cache<Box<[u8]>, Arc<OpenedToken>>>,
-    /// Whether the store is known to have format 2. A format never falls (U1).
+    /// Whether the store is known to have format 4. A format never falls (U1).
     is_finalized: AtomicBool,
     recordings: Arc<Semaphore>,
 }
@@ -146,10 +157,11 @@ impl Store {
         }
         let is_finalized = &self.settings.credentials.is_finalized;
         if !is_finalized.load(Ordering::Relaxed) {
-            if self.format_status().await?.format < KIND.since {
+            let format = self.format_status().await?.format;
+            if format < KIND.since {
                 return Err(StoreError::UpgradeRequired(KIND));
             }
-            is_finalized.store(true, Ordering::Relaxed);
+            is_finalized.fetch_or(format >= StoreFormat::V4, Ordering::Relaxed);
         }
         let mut expires = Now { catalog: self.settings.time(&self.core).await?, wall: now }.deadline(lifetime);
         expires.wall = parent.expires.map_or(expires.wall, |ends| ends.min(expires.wall));
@@ -163,6 +175,7 @@ impl Store {
             policy,
             tags,
             is_federated,
+            issued: is_finalized.load(Ordering::Relaxed).then_some(now),
             expires,
         };
         let sealed = self.sealing_ring().await?.seal_token(&token.encode(), &access_key_id, &*self.core.random);
@@ -177,10 +190,10 @@ impl Store {
         if let Some(opened) = tokens.lock().get(sealed).cloned() {
             return Some(opened);
         }
-        let Token { parent_id, parent_fingerprint, secret, name, role, policy, tags, is_federated, expires } =
+        let Token { parent_id, parent_fingerprint, secret, name, role, policy, tags, is_federated, issued, expires } =
             Token::decode(&plaintext).ok()?;
         let policy = policy.map(|text| Policy::parse(&text, PolicyKind::Session).map(Arc::new)).transpose().ok()?;
-        let session = Arc::new(Session { name, role, policy, tags, is_federated });
+        let session = Arc::new(Session { name, role, policy, tags, is_federated, issued });
         let opened =
             Arc::new(OpenedToken { parent_id, parent_fingerprint, secret: SecretAccessKey::new(&secret), session, expires });
         tokens.lock().insert(sealed.into(), Arc::clone(&opened));
@@ -216,6 +229,10 @@ impl CredentialService for Store {
             let found = self.settings.key_or_role(&self.core, &role_id(tenant, name)).await?;
             Ok(found.filter(|found| found.role.is_some()))
         })
+    }
+
+    fn entities(&self, tenant: cairn_types::TenantId) -> super::entities::Entities<'_> {
+        self.entities_of(tenant)
     }
 
     fn issue(&self, request: NewSession) -> BoxFuture<'_, StoreResult<TemporaryCredentials>> {

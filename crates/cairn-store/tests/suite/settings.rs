@@ -216,7 +216,7 @@ async fn tenants_and_accounts_are_administered() {
     };
     let made = store.create_access_key(key).await.unwrap();
     assert_eq!(store.access_key(&made.access_key_id).await.unwrap().unwrap().tenant, tenant.id);
-    let listed = store.list_access_keys(Some(account.id), None, 10).await.unwrap();
+    let listed = store.list_access_keys(Some(account.id).into(), None, 10).await.unwrap();
     assert_eq!(listed.entries.len(), 1);
     assert_eq!(store.delete_account(account.id).await.unwrap_err(), AdministrationError::InUse("account"));
     store.revoke_access_key(&made.access_key_id).await.unwrap();

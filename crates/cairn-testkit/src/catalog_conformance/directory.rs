@@ -50,7 +50,7 @@ pub async fn makes_and_removes_tenants_and_accounts(world: &World<'_>) {
     assert_eq!(tenants.entries.len(), 2);
 }
 
-fn key_request(world: &World<'_>, id: &str) -> CreateAccessKey {
+pub(super) fn key_request(world: &World<'_>, id: &str) -> CreateAccessKey {
     CreateAccessKey {
         access_key_id: id.to_owned(),
         account: world.account,
@@ -283,7 +283,7 @@ pub async fn lists_buckets_and_keys(world: &World<'_>) {
         world.catalog.create_access_key(request).await.unwrap();
     }
     let keys = async |account, after: Option<&str>, limit| {
-        let request = ListAccessKeys { account, after: after.map(str::to_owned), limit };
+        let request = ListAccessKeys { of: cairn_catalog::KeysOf::from(account), after: after.map(str::to_owned), limit };
         let page = world.catalog.list_access_keys(request).await.unwrap();
         (page.entries.iter().map(|key| key.access_key_id.as_str()).collect::<Vec<_>>().join(" "), page.is_truncated)
     };

@@ -1,10 +1,10 @@
-//! Access keys, and the fields that format 2 adds: scope, wall-clock expiry, role and last use.
+//! Access keys, with the fields that formats 2 and 4 add.
 
 use bytes::Bytes;
 
-use super::{Grant, Kind};
+use super::{EntityId, Grant, Kind};
 use crate::StoreFormat;
-use crate::codec::{Field, Problem, Record, fields};
+use crate::codec::{Field, Problem, Record, fields, numbered};
 use crate::object::{AccountId, TenantId};
 use crate::time::{CatalogTime, Now, WallTime};
 
@@ -21,6 +21,44 @@ pub struct KeyDetails {
     pub role: Option<RoleRecord>,
     /// When the key last signed a request, approximately.
     pub last_used: Option<WallTime>,
+    /// Who created the key, and whose it is. It needs store format 4.
+    pub origin: KeyOrigin,
+}
+
+/// The fields of an access key that need store format 4 (ADR 55).
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
+pub struct KeyOrigin {
+    /// Who created the key, as the audit log names them.
+    pub creator: Option<String>,
+    /// Whose access the key has, or is capped by.
+    pub owner: Option<KeyOwner>,
+    /// Whether the key may call the IAM API for its whole tenant.
+    pub manages_users: bool,
+    /// Whether its owner has disabled the key, and may therefore enable it (A6).
+    pub is_disabled_by_owner: bool,
+}
+
+/// The user or the person that a key belongs to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum KeyOwner {
+    /// The key has no grants, and what this user's policies allow.
+    User(EntityId),
+    /// The key never does more than the role of the person with this ID.
+    Person(String),
+}
+
+impl KeyOrigin {
+    /// The user that the key belongs to.
+    #[must_use]
+    pub fn user(&self) -> Option<EntityId> {
+        if let Some(KeyOwner::User(id)) = self.owner { Some(id) } else { None }
+    }
+
+    /// The ID of the person that the key belongs to.
+    #[must_use]
+    pub fn person(&self) -> Option<&str> {
+        if let Some(KeyOwner::Person(id)) = &self.owner { Some(id) } else { None }
+    }
 }
 
 impl KeyDetails {
@@ -61,7 +99,9 @@ pub struct RoleRecord {
     pub claims: Vec<(String, String)>,
 }
 
-fields!(KeyDetails { own_buckets, scope, expires_wall, role, last_used });
+fields!(KeyDetails { own_buckets, scope, expires_wall, role, last_used; origin });
+fields!(KeyOrigin { creator, owner, manages_users, is_disabled_by_owner });
+numbered!(KeyOwner, "a key's owner" { 1 => User(id), 2 => Person(id) });
 fields!(KeyScopeRecord { prefix, no_delete, deletable_prefix, policy });
 fields!(RoleRecord { name, issuer, subjects, claims });
 

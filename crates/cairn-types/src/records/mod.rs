@@ -7,6 +7,7 @@ mod bucket_settings;
 mod changes;
 mod directory;
 mod encryption;
+mod entity;
 mod import;
 mod jobs;
 mod kinds;
@@ -25,7 +26,7 @@ mod website;
 pub use access::{
     AclGrant, AclRecord, Grantee, OwnershipRecord, Permission, PolicyRecord, PublicPrefixesRecord, UploadHeadersRecord,
 };
-pub use access_key::{AccessKeyRecord, KeyDetails, KeyScopeRecord, RoleRecord};
+pub use access_key::{AccessKeyRecord, KeyDetails, KeyOrigin, KeyOwner, KeyScopeRecord, RoleRecord};
 pub use blob::{
     BlobRecord, ChunkRecord, LeaseRecord, PendingDeletion, RebuildCursor, Replica, SessionRecord, ZoneRecord, ZoneSet,
 };
@@ -42,6 +43,7 @@ pub use encryption::{
     DefaultEncryption, ENCRYPTED_FRAME_DATA_LENGTH, ENCRYPTED_FRAME_TAG_LENGTH, EncryptionMode, EncryptionRecord, KeyRecord,
     KeyVersion, MasterKeyRecord, ObjectEncryptionRecord, Salt, StoreEncryptionRecord, encrypted_frame_count, encrypted_length,
 };
+pub use entity::{EntityId, EntityKind, EntityRecord, PeopleRecordedRecord, PersonRecord, PolicyDocument};
 pub use import::{ImportCounts, ImportPass, ImportPhase, ImportProgress, ImportRecord, ImportSurvey, ImportedKeyRecord};
 pub use jobs::PausedJobRecord;
 pub use kinds::{

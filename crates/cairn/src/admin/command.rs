@@ -12,6 +12,7 @@ use cairn_admin_client::commands::{
 use cairn_admin_client::commands::{
     changes, console, domain, import, job, public_access, remote, replication, storage_class, usage_history,
 };
+use cairn_admin_client::commands::{entity, person};
 use cairn_admin_client::endpoint::{Endpoint, EndpointFiles, TOKEN_VARIABLE};
 use cairn_admin_client::output::Output;
 use cairn_admin_client::{Client, ClientResult};
@@ -79,6 +80,15 @@ pub enum AdminCommand {
     /// Manage access keys
     #[command(subcommand)]
     Key(key::KeyCommand),
+    /// Manage users, whose keys get their permissions from policies that can be changed
+    User(entity::InOneTenant<entity::UserCommand>),
+    /// Manage groups of users
+    Group(entity::InOneTenant<entity::GroupCommand>),
+    /// Manage the policies that users and groups can have attached
+    Policy(entity::InOneTenant<entity::PolicyCommand>),
+    /// List and remove the people who use single sign-on
+    #[command(subcommand)]
+    Person(person::PersonCommand),
     /// Manage roles, which give workloads temporary credentials for an OpenID Connect token
     #[command(subcommand)]
     Role(role::RoleCommand),
@@ -276,6 +286,10 @@ async fn dispatch(options: AdminOptions) -> ClientResult<()> {
         AdminCommand::Domain(command) => domain::run(&client, output, command).await,
         AdminCommand::PublicAccess(command) => public_access::run(&client, output, command).await,
         AdminCommand::Key(command) => key::run(&client, output, command).await,
+        AdminCommand::User(command) => entity::user(&client, output, command).await,
+        AdminCommand::Group(command) => entity::group(&client, output, command).await,
+        AdminCommand::Policy(command) => entity::policy(&client, output, command).await,
+        AdminCommand::Person(command) => person::run(&client, output, command).await,
         AdminCommand::Role(command) => role::run(&client, output, command).await,
         AdminCommand::Remote(command) => remote::run(&client, output, command).await,
         AdminCommand::Notification(command) => changes::notification(&client, output, command).await,

@@ -76,7 +76,7 @@ fn a_page_of_keys_takes_a_few_round_trips() {
         (Bytes::from(format!("key-{number:03}")), record.encode())
     };
     let rows: BTreeMap<Bytes, Bytes> = (0..200).map(key).collect();
-    let query = || Query::ListAccessKeys(ListAccessKeys { account: None, after: None, limit: 1000 });
+    let query = || Query::ListAccessKeys(ListAccessKeys { of: crate::KeysOf::Store, after: None, limit: 1000 });
     let (mut cache, mut round_trips) = (RowCache::default(), 0);
     while run_query(&cache, &Limits::default(), CatalogTime(0), query()).is_err() {
         assert!(cache.is_missing());

@@ -7,6 +7,9 @@ CREATE TABLE set_aside (key bytea PRIMARY KEY, value bytea NOT NULL);
 -- For each bucket, the time from which a rewind finds every version (ADR 52).
 CREATE TABLE history_starts (key bytea PRIMARY KEY, value bytea NOT NULL);
 
+-- Users, groups and managed policies (ADR 55).
+CREATE TABLE entities (key bytea PRIMARY KEY, value bytea NOT NULL);
+
 -- The latest point in time to which a backup can restore this database, as the backup tool last reported it (ADR 54).
 CREATE TABLE backup_report (
     single boolean PRIMARY KEY DEFAULT true CHECK (single),

@@ -23,6 +23,7 @@ fn compatibility_page_matches_the_operation_table() {
         Label::NotImplemented,
         Label::RateLimited,
         Label::Sts,
+        Label::Iam,
         Label::Preflight,
         Label::Website,
         Label::Unknown,

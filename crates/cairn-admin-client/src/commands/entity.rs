@@ -1,0 +1,337 @@
+//! `cairn admin user`, `group` and `policy`.
+
+use std::fmt::Write as _;
+use std::path::PathBuf;
+
+use cairn_admin_api::{BucketFilter, Entity, EntityChange, EntityRemoval, InTenant, endpoints};
+use clap::{Args, Subcommand};
+
+use super::read_document;
+use crate::output::Output;
+use crate::render::{printable, row, table_of};
+use crate::{Client, ClientResult};
+
+/// A subcommand, and the tenant that it applies to.
+#[derive(Debug, Clone, Args)]
+pub struct InOneTenant<Command: Subcommand> {
+    #[command(subcommand)]
+    command: Command,
+    /// The tenant [default: the default tenant]
+    #[arg(long, global = true)]
+    tenant: Option<String>,
+}
+
+/// The subcommands of `cairn admin user`.
+#[derive(Debug, Clone, Subcommand)]
+pub enum UserCommand {
+    /// Create a user; `cairn admin key create --user NAME` then gives it a key
+    Create {
+        /// The user's name
+        name: String,
+        /// Add the user to this group; repeat it for several groups
+        #[arg(long = "group", value_name = "GROUP")]
+        groups: Vec<String>,
+        /// Attach the managed policy of this name; repeat it for several policies
+        #[arg(long, value_name = "POLICY")]
+        attach: Vec<String>,
+    },
+    /// Stop all keys and temporary credentials of a user within a second
+    Disable {
+        /// The user's name
+        name: String,
+    },
+    /// Let a disabled user's keys work again
+    Enable {
+        /// The user's name
+        name: String,
+    },
+    /// Delete a user, with its inline policies and memberships
+    Delete {
+        /// The user's name
+        name: String,
+        /// Revoke the user's keys too
+        #[arg(long)]
+        with_keys: bool,
+    },
+    #[command(flatten)]
+    #[expect(missing_docs, reason = "its variants have the help texts")]
+    Shared(HolderCommand),
+}
+
+/// The subcommands of `cairn admin group`.
+#[derive(Debug, Clone, Subcommand)]
+pub enum GroupCommand {
+    /// Create a group
+    Create {
+        /// The group's name
+        name: String,
+        /// Attach the managed policy of this name; repeat it for several policies
+        #[arg(long, value_name = "POLICY")]
+        attach: Vec<String>,
+    },
+    /// Add a user to a group
+    Add {
+        /// The group's name
+        group: String,
+        /// The user's name
+        user: String,
+    },
+    /// Remove a user from a group
+    Remove {
+        /// The group's name
+        group: String,
+        /// The user's name
+        user: String,
+    },
+    /// Delete a group that has no users
+    Delete {
+        /// The group's name
+        name: String,
+    },
+    #[command(flatten)]
+    #[expect(missing_docs, reason = "its variants have the help texts")]
+    Shared(HolderCommand),
+}
+
+/// The subcommands that users and groups share.
+#[derive(Debug, Clone, Subcommand)]
+pub enum HolderCommand {
+    /// List them, with their policies
+    List,
+    /// Show one, with the texts of its inline policies
+    Show {
+        /// Its name
+        name: String,
+    },
+    /// Attach managed policies
+    Attach {
+        /// Its name
+        name: String,
+        /// The names of the policies, from `cairn admin policy list`
+        #[arg(required = true, value_name = "POLICY")]
+        policies: Vec<String>,
+    },
+    /// Detach managed policies
+    Detach {
+        /// Its name
+        name: String,
+        /// The names of the policies
+        #[arg(required = true, value_name = "POLICY")]
+        policies: Vec<String>,
+    },
+    /// Add or replace an inline policy
+    PutPolicy {
+        /// Its name
+        name: String,
+        /// The inline policy's name
+        policy: String,
+        /// The policy (JSON); - is standard input
+        file: PathBuf,
+    },
+    /// Delete an inline policy
+    DeletePolicy {
+        /// Its name
+        name: String,
+        /// The inline policy's name
+        policy: String,
+    },
+}
+
+/// The subcommands of `cairn admin policy`.
+#[derive(Debug, Clone, Subcommand)]
+pub enum PolicyCommand {
+    /// Create a managed policy, which users and groups can have attached
+    Create {
+        /// The policy's name
+        name: String,
+        /// The policy (JSON); - is standard input
+        file: PathBuf,
+    },
+    /// Replace a policy's text within a second; the last five versions are kept
+    Update {
+        /// The policy's name
+        name: String,
+        /// The policy (JSON); - is standard input
+        file: PathBuf,
+    },
+    /// Put an earlier version of a policy into effect
+    SetDefault {
+        /// The policy's name
+        name: String,
+        /// The version, such as v1
+        #[arg(value_name = "VERSION")]
+        version_id: String,
+    },
+    /// List the managed policies
+    List,
+    /// Show a policy's text, its versions and who has it attached
+    Show {
+        /// The policy's name
+        name: String,
+    },
+    /// Delete a policy that is not attached
+    Delete {
+        /// The policy's name
+        name: String,
+    },
+}
+
+/// The name of a kind in the admin API, and in a sentence.
+#[derive(Clone, Copy, PartialEq)]
+struct Kind(&'static str, &'static str);
+
+const USER: Kind = Kind("users", "user");
+const GROUP: Kind = Kind("groups", "group");
+const POLICY: Kind = Kind("policies", "policy");
+
+enum Request {
+    List,
+    Show(String),
+    Create(EntityChange),
+    Change(String, EntityChange),
+    Delete(String, bool),
+}
+
+impl HolderCommand {
+    fn request(self) -> ClientResult<Request> {
+        let none = EntityChange::default();
+        Ok(match self {
+            Self::List => Request::List,
+            Self::Show { name } => Request::Show(name),
+            Self::Attach { name, policies } => Request::Change(name, EntityChange { attach: policies, ..none }),
+            Self::Detach { name, policies } => Request::Change(name, EntityChange { detach: policies, ..none }),
+            Self::PutPolicy { name, policy, file } => {
+                Request::Change(name, EntityChange { inline: [(policy, Some(read_document(&file)?))].into(), ..none })
+            }
+            Self::DeletePolicy { name, policy } => {
+                Request::Change(name, EntityChange { inline: [(policy, None)].into(), ..none })
+            }
+        })
+    }
+}
+
+/// Runs `cairn admin user`.
+pub async fn user(client: &Client, output: Output, arguments: InOneTenant<UserCommand>) -> ClientResult<()> {
+    let none = EntityChange::default();
+    let request = match arguments.command {
+        UserCommand::Create { name, groups, attach } => {
+            Request::Create(EntityChange { name: Some(name), join: groups, attach, ..none })
+        }
+        UserCommand::Disable { name } => Request::Change(name, EntityChange { enabled: Some(false), ..none }),
+        UserCommand::Enable { name } => Request::Change(name, EntityChange { enabled: Some(true), ..none }),
+        UserCommand::Delete { name, with_keys } => Request::Delete(name, with_keys),
+        UserCommand::Shared(command) => command.request()?,
+    };
+    send(client, output, arguments.tenant, USER, request).await
+}
+
+/// Runs `cairn admin group`.
+pub async fn group(client: &Client, output: Output, arguments: InOneTenant<GroupCommand>) -> ClientResult<()> {
+    let none = EntityChange::default();
+    let (kind, request) = match arguments.command {
+        GroupCommand::Create { name, attach } => (GROUP, Request::Create(EntityChange { name: Some(name), attach, ..none })),
+        GroupCommand::Add { group, user } => (USER, Request::Change(user, EntityChange { join: vec![group], ..none })),
+        GroupCommand::Remove { group, user } => (USER, Request::Change(user, EntityChange { leave: vec![group], ..none })),
+        GroupCommand::Delete { name } => (GROUP, Request::Delete(name, false)),
+        GroupCommand::Shared(command) => (GROUP, command.request()?),
+    };
+    send(client, output, arguments.tenant, kind, request).await
+}
+
+/// Runs `cairn admin policy`.
+pub async fn policy(client: &Client, output: Output, arguments: InOneTenant<PolicyCommand>) -> ClientResult<()> {
+    let none = EntityChange::default();
+    let request = match arguments.command {
+        PolicyCommand::Create { name, file } => {
+            Request::Create(EntityChange { name: Some(name), document: Some(read_document(&file)?), ..none })
+        }
+        PolicyCommand::Update { name, file } => {
+            Request::Change(name, EntityChange { document: Some(read_document(&file)?), ..none })
+        }
+        PolicyCommand::SetDefault { name, version_id } => {
+            Request::Change(name, EntityChange { default_version: Some(version_id), ..none })
+        }
+        PolicyCommand::List => Request::List,
+        PolicyCommand::Show { name } => Request::Show(name),
+        PolicyCommand::Delete { name } => Request::Delete(name, false),
+    };
+    send(client, output, arguments.tenant, POLICY, request).await
+}
+
+async fn send(client: &Client, output: Output, tenant: Option<String>, kind: Kind, request: Request) -> ClientResult<()> {
+    let (path, noun) = (kind.0.to_owned(), kind.1);
+    let (entity, is_shown) = match request {
+        Request::List => {
+            let all = client.list(endpoints::ListEntities(path, BucketFilter::of(tenant))).await?;
+            return output.list(all, |all| table(kind, all));
+        }
+        Request::Delete(name, with_keys) => {
+            let removal = EntityRemoval { tenant, with_keys: with_keys.then(|| "true".to_owned()) };
+            let done = client.call(endpoints::DeleteEntity(path, name.clone(), removal)).await?;
+            return output.result(&done, || format!("Deleted the {noun} {name}.\n"));
+        }
+        Request::Show(name) => (client.call(endpoints::GetEntity(path, name, InTenant { tenant })).await?, true),
+        Request::Create(change) => (client.call(endpoints::CreateEntity(path, InTenant { tenant }, change)).await?, false),
+        Request::Change(name, change) => {
+            (client.call(endpoints::ChangeEntity(path, name, InTenant { tenant }, change)).await?, false)
+        }
+    };
+    output.result(&entity, || if is_shown { details(kind, &entity) } else { sentence(kind, &entity) })
+}
+
+fn joined(names: &[String], otherwise: &str) -> String {
+    if names.is_empty() { otherwise.to_owned() } else { names.join(", ") }
+}
+
+/// The attached and the inline policies of a user or a group.
+fn policies(entity: &Entity) -> Vec<String> {
+    entity.policies.iter().cloned().chain(entity.documents.iter().map(|inline| format!("{} (inline)", inline.name))).collect()
+}
+
+fn default_version(policy: &Entity) -> &str {
+    policy.documents.iter().find(|version| version.in_effect).map_or("-", |version| &version.name)
+}
+
+fn sentence(kind: Kind, entity: &Entity) -> String {
+    let (name, policies) = (&entity.name, joined(&policies(entity), "none"));
+    match kind {
+        POLICY => format!("The policy {name} has version {} in effect.\n", default_version(entity)),
+        GROUP => format!("The group {name} has these policies: {policies}.\n"),
+        _ => {
+            let (state, groups) = (if entity.enabled { "enabled" } else { "disabled" }, joined(&entity.groups, "none"));
+            format!("The user {name} is {state}. Groups: {groups}. Own policies: {policies}.\n")
+        }
+    }
+}
+
+fn details(kind: Kind, entity: &Entity) -> String {
+    let mut text = format!("{}ARN: {}\nUsed by: {}\n", sentence(kind, entity), entity.arn, joined(&entity.used_by, "nothing"));
+    if kind == POLICY {
+        let versions: Vec<_> = entity.documents.iter().map(|version| version.name.clone()).collect();
+        let _ = writeln!(text, "Versions: {}", versions.join(", "));
+    }
+    for document in entity.documents.iter().filter(|document| document.in_effect) {
+        let lines: Vec<_> =
+            document.text.iter().flat_map(|text| text.lines()).map(|line| printable(&line.replace('\t', "  "))).collect();
+        let _ = writeln!(text, "\n{}:\n{}", document.name, lines.join("\n"));
+    }
+    text
+}
+
+fn table(kind: Kind, all: &[Entity]) -> String {
+    let (count, own) = (|entity: &Entity| entity.used_by_count.to_string(), |entity: &Entity| joined(&policies(entity), "-"));
+    let source =
+        |entity: &Entity| entity.source.clone().unwrap_or_else(|| if entity.built_in { "built in" } else { "-" }.to_owned());
+    match kind {
+        POLICY => table_of(all, "No policies.\n", ["NAME", "VERSION", "ATTACHMENTS", "SOURCE"], |policy| {
+            row([&policy.name, default_version(policy), &count(policy), &source(policy)])
+        }),
+        GROUP => table_of(all, "No groups.\n", ["NAME", "USERS", "POLICIES", "SOURCE"], |group| {
+            row([&group.name, &count(group), &own(group), &source(group)])
+        }),
+        _ => table_of(all, "No users.\n", ["NAME", "STATE", "KEYS", "GROUPS", "POLICIES", "SOURCE"], |user| {
+            let state = if user.enabled { "enabled" } else { "disabled" };
+            row([&user.name, state, &count(user), &joined(&user.groups, "-"), &own(user), &source(user)])
+        }),
+    }
+}

@@ -1,0 +1,136 @@
+//! Users, groups and managed policies (ADR 55).
+
+use std::collections::BTreeSet;
+
+use cairn_admin_api::{self as api, BucketFilter, Empty, EntityChange, EntityRemoval, InTenant, List, endpoints};
+use cairn_policy::exported_policy;
+use cairn_store::Store;
+use cairn_store::entities::{Edit, Entities, Entity};
+use cairn_types::records::{EntityKind, EntityRecord};
+
+use super::directory::{default_account, find_tenant, iso8601, wall_time};
+use crate::error::{ApiError, ApiResult};
+use crate::router::Routes;
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(async |context, endpoints::ListEntities(kind, query)| list(&context.database()?.store, parse(&kind)?, query).await)
+        .on(async |context, endpoints::CreateEntity(kind, query, body)| {
+            create(&context.database()?.store, parse(&kind)?, query, body).await
+        })
+        .on(async |context, endpoints::GetEntity(kind, name, query)| {
+            let entities = of_tenant(&context.database()?.store, query.tenant.as_deref()).await?;
+            detailed(entities, entities.find(parse(&kind)?, &name).await?).await
+        })
+        .on(async |context, endpoints::ChangeEntity(kind, name, query, body)| {
+            let entities = of_tenant(&context.database()?.store, query.tenant.as_deref()).await?;
+            detailed(entities, entities.edit(parse(&kind)?, &name, &edits(body), wall_time()).await?).await
+        })
+        .on(async |context, endpoints::DeleteEntity(kind, name, query)| {
+            delete(&context.database()?.store, parse(&kind)?, &name, query).await
+        })
+}
+
+fn parse(kind: &str) -> ApiResult<EntityKind> {
+    match kind {
+        "users" => Ok(EntityKind::User),
+        "groups" => Ok(EntityKind::Group),
+        "policies" => Ok(EntityKind::Policy),
+        _ => Err(ApiError::invalid("the kind must be users, groups or policies")),
+    }
+}
+
+async fn of_tenant<'a>(store: &'a Store, tenant: Option<&str>) -> ApiResult<Entities<'a>> {
+    Ok(store.entities_of(find_tenant(store, tenant).await?.id))
+}
+
+fn edits(change: EntityChange) -> Vec<Edit> {
+    let EntityChange { name, enabled, join, leave, attach, detach, inline, document, default_version } = change;
+    let text = |text: String| exported_policy(&text).into_owned();
+    // A policy may be given by its ARN.
+    let policy = |name: String| name.rsplit('/').next().unwrap_or_default().to_owned();
+    let mut edits: Vec<_> = name.map(Edit::Rename).into_iter().chain(enabled.map(Edit::Enable)).collect();
+    edits.extend(leave.into_iter().map(|name| Edit::Unlink(EntityKind::Group, name)));
+    edits.extend(join.into_iter().map(|name| Edit::Link(EntityKind::Group, name)));
+    edits.extend(detach.into_iter().map(|name| Edit::Unlink(EntityKind::Policy, policy(name))));
+    edits.extend(attach.into_iter().map(|name| Edit::Link(EntityKind::Policy, policy(name))));
+    edits.extend(inline.into_iter().map(|(name, new)| match new {
+        Some(new) => Edit::PutInline(name, text(new)),
+        None => Edit::DeleteDocument(name),
+    }));
+    edits.extend(document.map(text).map(Edit::Update).into_iter().chain(default_version.map(Edit::SetDefault)));
+    edits
+}
+
+async fn views(entities: Entities<'_>, found: Vec<Entity>, with_texts: bool) -> ApiResult<Vec<api::Entity>> {
+    let ids: BTreeSet<_> = found.iter().flat_map(|entity| &entity.record.links).map(|(_, id)| *id).collect();
+    let targets = entities.by_ids(ids.into_iter().collect()).await?;
+    let names = |record: &EntityRecord, kind| {
+        let target = |id| targets.binary_search_by_key(&id, |target| target.id).ok();
+        record.linked(kind).filter_map(target).map(|index| targets[index].record.name.clone()).collect()
+    };
+    let view = |entity: Entity| {
+        let (arn, record) = (entity.arn(), entity.record);
+        let (groups, policies) = (names(&record, EntityKind::Group), names(&record, EntityKind::Policy));
+        let documents = record.documents.into_iter().map(|document| api::PolicyDocument {
+            name: document.name,
+            in_effect: document.is_in_effect,
+            text: with_texts.then_some(document.text),
+        });
+        api::Entity {
+            name: record.name,
+            arn,
+            enabled: record.enabled,
+            built_in: entity.id.is_built_in(),
+            groups,
+            policies,
+            documents: documents.collect(),
+            used_by_count: entity.incoming_links,
+            used_by: Vec::new(),
+            source: record.source,
+            created: iso8601(record.created.0),
+        }
+    };
+    Ok(found.into_iter().map(view).collect())
+}
+
+async fn detailed(entities: Entities<'_>, found: Entity) -> ApiResult<api::Entity> {
+    let mut used_by = Vec::new();
+    if found.record.kind == EntityKind::User {
+        used_by.extend(entities.keys(found.id).await?.iter().map(|key| format!("key {}", key.access_key_id)));
+    }
+    for kind in EntityKind::ALL.into_iter().filter(|kind| *kind > found.record.kind) {
+        used_by.extend(entities.all(kind, Some(found.id)).await?.iter().map(|holder| format!("{kind} {}", holder.record.name)));
+    }
+    Ok(api::Entity { used_by, ..views(entities, vec![found], true).await?.pop().unwrap_or_default() })
+}
+
+/// The built-in policies precede the first page.
+async fn list(store: &Store, kind: EntityKind, filter: BucketFilter) -> ApiResult<List<api::Entity>> {
+    let entities = of_tenant(store, filter.tenant.as_deref()).await?;
+    let mut found = if kind == EntityKind::Policy && filter.after.is_none() { entities.built_in().await? } else { Vec::new() };
+    let page = entities.list(kind, None, filter.after, filter.limit.0).await?;
+    let next = page.entries.last().filter(|_| page.is_truncated).map(|last| last.record.name.clone());
+    found.extend(page.entries);
+    Ok(List { items: views(entities, found, false).await?, next })
+}
+
+async fn create(store: &Store, kind: EntityKind, query: InTenant, change: EntityChange) -> ApiResult<api::Entity> {
+    let tenant = find_tenant(store, query.tenant.as_deref()).await?;
+    let (entities, account) = (store.entities_of(tenant.id), default_account(store, &tenant).await?.id);
+    detailed(entities, entities.create(EntityRecord::new(kind, "", account, wall_time()), &edits(change)).await?).await
+}
+
+async fn delete(store: &Store, kind: EntityKind, name: &str, query: EntityRemoval) -> ApiResult<Empty> {
+    let with_keys = query.with_keys.as_deref().map_or(Ok(false), str::parse);
+    let with_keys = with_keys.map_err(|_| ApiError::invalid("withKeys must be true or false"))?;
+    let entities = of_tenant(store, query.tenant.as_deref()).await?;
+    let found = entities.find(kind, name).await?;
+    if with_keys {
+        for key in entities.keys(found.id).await? {
+            entities.delete_key(&key).await?;
+        }
+    }
+    entities.replace(&found, None).await?;
+    Ok(Empty {})
+}

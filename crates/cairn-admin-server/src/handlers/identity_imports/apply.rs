@@ -1,0 +1,180 @@
+//! Applies the plan of an import. At no moment does a key have more access than both before and after it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use cairn_admin_api::IdentityOutcome::{Conflict, Created, Removed, Updated};
+use cairn_policy::foreign::ForeignEntity;
+use cairn_store::administration::{AdministrationError, NewAccessKey};
+use cairn_store::entities::{Edit, Entities, Refusal};
+use cairn_types::AUDIT_LOG;
+use cairn_types::records::{EntityId, EntityKind, EntityRecord, KeyDetails, KeyOrigin, KeyOwner};
+
+use super::entity_plan::{EntityPlan, EntityPlans, inline_policies};
+use super::key_plan::KeyPlan;
+use super::{CREATOR, EntityName, Import, entity_name};
+use crate::error::ApiResult;
+use crate::handlers::directory::{default_account, wall_time};
+use crate::handlers::keys::now;
+use crate::handlers::people::revoke;
+
+impl Import<'_> {
+    fn entities(&self) -> Entities<'_> {
+        self.database.store.entities_of(self.tenant.id)
+    }
+
+    pub(super) async fn apply(&self, entities: &mut EntityPlans, keys: &mut [KeyPlan]) -> ApiResult<()> {
+        let has_user =
+            |plan: &KeyPlan| plan.report.access_key_id.as_ref().and_then(|id| self.keys.get(id)?.user.as_ref()).is_some();
+        for plan in keys.iter_mut().filter(|plan| plan.creates.is_none() || has_user(plan)) {
+            self.withdraw(plan).await?;
+        }
+        let paused = self.users_to_pause(entities);
+        for (kind, name) in &paused {
+            self.entities().edit(*kind, name, &[Edit::Enable(false)], wall_time()).await?;
+        }
+        for (name, EntityPlan { report, wanted }) in entities.iter() {
+            let Some(wanted) = wanted.as_ref().filter(|_| matches!(report.outcome, Created | Updated) || paused.contains(name))
+            else {
+                continue;
+            };
+            // The keys are sorted by user. One that gets this user is out of service only meanwhile.
+            let start = keys.partition_point(|plan| plan.report.user < wanted.name);
+            let count =
+                keys[start..].iter().take_while(|plan| name.0 == EntityKind::User && plan.report.user == wanted.name).count();
+            for plan in &mut keys[start..start + count] {
+                self.withdraw(plan).await?;
+            }
+            self.write(wanted, report.outcome == Created).await?;
+            for plan in &mut keys[start..start + count] {
+                self.provide(plan).await?;
+            }
+        }
+        for ((kind, name), plan) in entities.iter_mut().rev().filter(|(_, plan)| plan.report.outcome == Removed) {
+            match self.entities().replace(&self.entities().find(*kind, name).await?, None).await {
+                Err(AdministrationError::Entity(Refusal::InUse, why)) => {
+                    plan.report.outcome = Conflict;
+                    plan.report.notes.push(if *kind == EntityKind::User { format!("It is now disabled. {why}") } else { why });
+                }
+                outcome => outcome.map(|()| self.log(kind.noun(), name, "removed"))?,
+            }
+        }
+        // A key without a user can have the name of one that was just removed.
+        for plan in keys {
+            self.withdraw(plan).await?;
+            self.provide(plan).await?;
+        }
+        Ok(())
+    }
+
+    /// The users that are removed, and those for which several entities change. A mixture of old and new ones could lack a Deny.
+    fn users_to_pause(&self, plans: &EntityPlans) -> BTreeSet<EntityName> {
+        let names: BTreeMap<EntityId, &EntityName> = self.entities.iter().map(|(name, entity)| (entity.id, name)).collect();
+        let has = |name: &EntityName, outcome| plans.get(name).is_some_and(|plan| plan.report.outcome == outcome);
+        let links_of = |name: &EntityName| {
+            let old = self.entities.get(name).into_iter().flat_map(|entity| &entity.record.links);
+            let new = plans.get(name).into_iter().flat_map(|plan| &plan.wanted).flat_map(|wanted| &wanted.links);
+            old.filter_map(|(_, id)| names.get(id).copied().cloned())
+                .chain(new.map(|(kind, name)| entity_name(*kind, name)))
+                .collect::<Vec<_>>()
+        };
+        let changes = |user: &EntityName| {
+            let direct = links_of(user);
+            let all: BTreeSet<_> = direct.iter().flat_map(links_of).chain(direct.iter().cloned()).chain([user.clone()]).collect();
+            all.iter().filter(|name| has(name, Updated)).count()
+        };
+        let users = plans.iter().filter(|(name, _)| name.0 == EntityKind::User && self.entities.contains_key(name));
+        users
+            .filter(|(name, plan)| has(name, Removed) || plan.wanted.is_some() && changes(name) > 1)
+            .map(|(name, _)| name.clone())
+            .collect()
+    }
+
+    async fn write(&self, wanted: &ForeignEntity, is_new: bool) -> ApiResult<()> {
+        let (entities, now, ForeignEntity { kind, name, .. }) = (self.entities(), wall_time(), wanted);
+        let mut links = Vec::new();
+        for (kind, name) in &wanted.links {
+            links.push((*kind, entities.find(*kind, name).await?.id));
+        }
+        let versions: Vec<_> =
+            wanted.documents.iter().filter(|_| *kind == EntityKind::Policy).map(|(_, text)| Edit::Update(text.clone())).collect();
+        let documents = if *kind == EntityKind::Policy { Vec::new() } else { inline_policies(wanted, now) };
+        let updated = |old| EntityRecord {
+            name: name.clone(),
+            enabled: wanted.enabled,
+            links,
+            documents,
+            source: self.source.clone(),
+            ..old
+        };
+        if is_new {
+            let account = default_account(&self.database.store, &self.tenant).await?.id;
+            entities.create(updated(EntityRecord::new(*kind, name, account, now)), &versions).await?;
+        } else if *kind == EntityKind::Policy {
+            entities.edit(*kind, name, &[versions, vec![Edit::Rename(name.clone())]].concat(), now).await?;
+        } else {
+            let old = entities.find(*kind, name).await?;
+            entities.replace(&old, Some(&updated(old.record.clone()))).await?;
+        }
+        self.log(kind.noun(), name, "imported");
+        Ok(())
+    }
+
+    /// Does the part of a key's plan that takes access away, once.
+    async fn withdraw(&self, plan: &mut KeyPlan) -> ApiResult<()> {
+        let (store, id) = (&self.database.store, plan.report.access_key_id.as_deref().unwrap_or_default());
+        if std::mem::take(&mut plan.revokes) {
+            revoke(store, id).await?;
+            self.log("key", id, "removed");
+        }
+        if plan.enables.take_if(|enables| !*enables).is_some() {
+            store.set_key_state(id, false, false).await?;
+            self.log("key", id, "disabled");
+        }
+        Ok(())
+    }
+
+    /// Does the part of a key's plan that gives access, once.
+    async fn provide(&self, plan: &mut KeyPlan) -> ApiResult<()> {
+        let (store, id) = (&self.database.store, plan.report.access_key_id.clone().unwrap_or_default());
+        if plan.enables.take().is_some() {
+            store.set_key_state(&id, true, false).await?;
+            self.log("key", &id, "enabled");
+        }
+        let Some(wanted) = plan.creates.take() else { return Ok(()) };
+        let (account, owner) = match &wanted.user {
+            Some(name) => self
+                .entities()
+                .find(EntityKind::User, name)
+                .await
+                .map(|user| (user.record.account, Some(KeyOwner::User(user.id))))?,
+            None => (default_account(store, &self.tenant).await?.id, None),
+        };
+        let mut expires = None;
+        if let Some(ends) = wanted.expires {
+            let now = now(self.database).await?;
+            expires = Some(now.deadline(Duration::from_millis(ends.0.saturating_sub(now.wall.0))).catalog);
+        }
+        let origin =
+            KeyOrigin { creator: self.source.as_ref().map(|source| format!("{CREATOR}{source}")), owner, ..KeyOrigin::default() };
+        let details = KeyDetails { scope: wanted.scope(), expires_wall: wanted.expires, origin, ..KeyDetails::default() };
+        let user: String = plan.report.user.chars().filter(|character| !character.is_control()).take(200).collect();
+        let description = format!("Imported from {}: {user}", self.product);
+        let new = NewAccessKey { account, grants: wanted.grants(), expires, description, details };
+        match store.import_access_key(new, &wanted.credentials).await {
+            Err(AdministrationError::Exists(_)) => plan.conclude(Conflict, "A key with this ID exists since the import started."),
+            Err(AdministrationError::Invalid(why)) => plan.conclude(Conflict, format!("Cairn cannot store it: {why}.")),
+            outcome => {
+                let (tenant, user, key_policy) = (self.tenant.name.as_str(), outcome?.user, wanted.policy);
+                tracing::info!(target: AUDIT_LOG, tenant, access_key_id = id, user, key_policy, "administration: key imported");
+            }
+        }
+        Ok(())
+    }
+
+    /// The request's own event has the caller, but cannot name what changed.
+    fn log(&self, kind: &str, name: &str, change: &str) {
+        let (tenant, source) = (self.tenant.name.as_str(), self.source.as_deref());
+        tracing::info!(target: AUDIT_LOG, tenant, source, name, "administration: {kind} {change}");
+    }
+}

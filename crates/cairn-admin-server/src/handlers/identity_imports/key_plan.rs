@@ -1,0 +1,183 @@
+//! Decides what an import does with each access key.
+
+use std::collections::BTreeSet;
+
+use cairn_admin_api::{IdentityOutcome, ImportedIdentity};
+use cairn_policy::foreign::ForeignIdentity;
+use cairn_store::administration::{AccessKeyInfo, Credentials};
+use cairn_types::WallTime;
+use cairn_types::records::{Access, EntityKind, Grant, GrantScope, KeyScopeRecord};
+
+use super::entity_plan::EntityPlans;
+use super::{Import, entity_name, source_of};
+use crate::error::ApiResult;
+use crate::handlers::directory::{iso8601, wall_time};
+
+/// The key policy of a key without a user narrows this grant. Grants on buckets would not do: the buckets may not exist yet.
+const GRANT: Grant = Grant { scope: GrantScope::Tenant, access: Access::Administer };
+/// The end of the year 9999, in seconds since 1970.
+const EXPIRY_MAX: u64 = 253_402_300_799;
+const NOT_ALLOWED: &str = "The source does not allow this key, and it still works here.";
+
+/// A key as the export wants it.
+pub(super) struct WantedKey {
+    pub credentials: Credentials,
+    pub user: Option<String>,
+    pub policy: Option<String>,
+    pub expires: Option<WallTime>,
+    pub enabled: bool,
+}
+
+pub(super) struct KeyPlan {
+    pub report: ImportedIdentity,
+    /// The stored key must go.
+    pub revokes: bool,
+    /// The key to create then.
+    pub creates: Option<WantedKey>,
+    /// The stored key needs only this state.
+    pub enables: Option<bool>,
+}
+
+impl WantedKey {
+    pub fn grants(&self) -> Vec<Grant> {
+        if self.user.is_some() { Vec::new() } else { vec![GRANT] }
+    }
+
+    pub fn scope(&self) -> KeyScopeRecord {
+        KeyScopeRecord { policy: self.policy.clone(), ..KeyScopeRecord::default() }
+    }
+
+    /// Ignores the secret and the state.
+    fn difference(&self, stored: &AccessKeyInfo) -> Option<&'static str> {
+        if (&stored.user, &stored.grants, &stored.details.scope) != (&self.user, &self.grants(), &self.scope()) {
+            return Some("with other permissions");
+        }
+        (stored.details.expires_wall != self.expires).then_some("with another expiry")
+    }
+}
+
+/// The key with its user, or else with a key policy of its own. The error says why there is none.
+fn wanted(identity: &ForeignIdentity, has_user: bool) -> Result<WantedKey, String> {
+    let (user, policy, expires, enabled) = match identity.of_user.as_ref().filter(|_| has_user) {
+        Some(key) => (Some(identity.user.clone()), key.policy.clone(), key.expires, key.enabled),
+        None => identity.key.clone().map(|key| (None, Some(key.policy), key.expires, true))?,
+    };
+    let id = identity.access_key_id.as_deref().unwrap_or_default();
+    if id.contains(['/', ',']) {
+        return Err("An access key ID with '/' or ',' cannot sign requests.".to_owned());
+    }
+    let credentials =
+        Credentials::existing(id, &identity.secret.0).map_err(|error| format!("Cairn cannot store it: {error}."))?;
+    let expires = expires.map(|seconds| WallTime(seconds.min(EXPIRY_MAX) * 1000));
+    if expires.is_some_and(|ends| ends <= wall_time()) {
+        return Err("The key has expired.".to_owned());
+    }
+    Ok(WantedKey { credentials, user, policy, expires, enabled })
+}
+
+fn works(key: &AccessKeyInfo) -> bool {
+    key.enabled && !key.is_user_disabled && key.details.expires_wall.is_none_or(|ends| ends > wall_time())
+}
+
+impl KeyPlan {
+    fn new(user: &str, access_key_id: Option<String>) -> Self {
+        let (user, outcome, notes) = (user.to_owned(), IdentityOutcome::Skipped, Vec::new());
+        let report = ImportedIdentity { user, access_key_id, outcome, notes, policy: None, expires: None, disabled: false };
+        Self { report, revokes: false, creates: None, enables: None }
+    }
+
+    pub fn conclude(&mut self, outcome: IdentityOutcome, note: impl Into<String>) {
+        self.report.outcome = outcome;
+        self.report.notes.insert(0, note.into());
+    }
+}
+
+impl Import<'_> {
+    pub(super) async fn plan_keys(&self, identities: Vec<ForeignIdentity>, entities: &EntityPlans) -> ApiResult<Vec<KeyPlan>> {
+        let exported: BTreeSet<_> = identities.iter().filter_map(|identity| identity.access_key_id.as_ref()).collect();
+        let mut plans = Vec::new();
+        for identity in &identities {
+            plans.push(self.plan_key(identity, entities).await?);
+        }
+        let is_from_here = |key: &AccessKeyInfo| {
+            self.is_from_older_import(key) || source_of(key).is_some_and(|own| Some(own) == self.source.as_deref())
+        };
+        for key in self.keys.values().filter(|key| !exported.contains(&key.access_key_id) && is_from_here(key)) {
+            let user = key.description.split_once(": ").map_or("", |(_, user)| user);
+            let mut plan = KeyPlan::new(user, Some(key.access_key_id.clone()));
+            plan.report.notes.push("The export does not have it.".to_owned());
+            self.plan_removal(&mut plan, key);
+            plans.push(plan);
+        }
+        plans.sort_by(|one, other| one.report.user.cmp(&other.report.user));
+        Ok(plans)
+    }
+
+    /// Plans for a stored key that the source does not allow.
+    fn plan_removal(&self, plan: &mut KeyPlan, stored: &AccessKeyInfo) {
+        if self.may_change(stored) {
+            (plan.revokes, plan.report.outcome) = (true, IdentityOutcome::Removed);
+        } else if works(stored) {
+            plan.conclude(IdentityOutcome::Conflict, format!("{NOT_ALLOWED} {}", self.advice(stored, "revoke it")));
+        }
+    }
+
+    fn advice(&self, stored: &AccessKeyInfo, otherwise: &str) -> String {
+        let is_own = source_of(stored) == self.source.as_deref() || self.is_from_older_import(stored);
+        let sync = if is_own && !self.sync && self.source.is_some() { "import with --sync, or " } else { "" };
+        format!("To change that, {sync}{otherwise}.")
+    }
+
+    async fn plan_key(&self, identity: &ForeignIdentity, entities: &EntityPlans) -> ApiResult<KeyPlan> {
+        let mut plan = KeyPlan::new(&identity.user, identity.access_key_id.clone());
+        let id = identity.access_key_id.as_deref().unwrap_or_default();
+        let user = entities.get(&entity_name(EntityKind::User, &identity.user)).and_then(|plan| plan.wanted.as_ref());
+        let (stored, has_secret) = (self.keys.get(id), self.shared_keys.contains(id));
+        // A key that is the same without a user stays so until a sync.
+        let alone =
+            wanted(identity, false).ok().filter(|alone| !self.sync && stored.is_some_and(|key| alone.difference(key).is_none()));
+        plan.report.notes.extend(identity.key.as_ref().err().into_iter().chain(&identity.notes).cloned());
+        let wanted = match alone.map_or_else(|| wanted(identity, user.is_some()), Ok) {
+            Ok(wanted) => wanted,
+            Err(reason) => {
+                plan.report.notes.retain(|note| *note != reason);
+                plan.conclude(IdentityOutcome::Skipped, reason);
+                if let Some(stored) =
+                    stored.filter(|key| has_secret || source_of(key).is_some() || self.is_from_older_import(key))
+                {
+                    self.plan_removal(&mut plan, stored);
+                }
+                return Ok(plan);
+            }
+        };
+        plan.report.policy = identity.key.as_ref().ok().map(|key| key.policy.clone());
+        plan.report.expires = wanted.expires.map(|ends| iso8601(ends.0));
+        plan.report.disabled = !wanted.enabled || user.is_some_and(|user| !user.enabled);
+        let conflict = |difference: &str| format!("A key with this ID exists {difference}.");
+        let Some(stored) = stored else {
+            if self.database.store.access_key_info(id).await?.is_some() {
+                plan.conclude(IdentityOutcome::Conflict, conflict("in another tenant"));
+            } else if wanted.enabled {
+                (plan.report.outcome, plan.creates) = (IdentityOutcome::Created, Some(wanted));
+            }
+            return Ok(plan);
+        };
+        let difference = if has_secret { wanted.difference(stored) } else { Some("with another secret") };
+        if difference.is_none() && stored.enabled == wanted.enabled {
+            plan.report.outcome = IdentityOutcome::Unchanged;
+        } else if !self.may_change(stored) {
+            let cause = match difference {
+                _ if plan.report.disabled && has_secret && works(stored) => NOT_ALLOWED.to_owned(),
+                Some(difference) => conflict(difference),
+                None => conflict("and is disabled"),
+            };
+            plan.conclude(IdentityOutcome::Conflict, format!("{cause} {}", self.advice(stored, "revoke it and import again")));
+        } else if difference.is_none() {
+            (plan.report.outcome, plan.enables) = (IdentityOutcome::Updated, Some(wanted.enabled));
+        } else {
+            plan.report.outcome = if wanted.enabled { IdentityOutcome::Updated } else { IdentityOutcome::Removed };
+            (plan.revokes, plan.creates) = (true, Some(wanted).filter(|wanted| wanted.enabled));
+        }
+        Ok(plan)
+    }
+}

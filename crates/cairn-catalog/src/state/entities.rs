@@ -1,0 +1,239 @@
+//! Users, groups and managed policies, with their indexes (ADR 55). No link ever leads to an entity that does not exist.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use cairn_types::records::{AccessKeyRecord, EntityId, EntityKind, EntityRecord};
+use cairn_types::{AccountId, TenantId};
+
+use super::directory::{account, page};
+use super::reader::{StateReader, record};
+use super::tables::{ACCESS_KEYS, ENTITIES, Key, number_value, read_number};
+use super::transaction::Transaction;
+use crate::{CatalogError, CatalogResult, ChangeEntity, EntitySelection, FindEntities, FoundEntity, Page, USER_KEYS_MAX};
+
+/// The second part of a row's key, after the tenant. These numbers are stored.
+#[derive(Clone, Copy)]
+enum Section {
+    /// `entity` → its record.
+    Record = 0,
+    /// `(kind, name in lower case)` → entity.
+    Name = 1,
+    /// `(target, kind, name in lower case)` → the entity that links to the target.
+    Link = 2,
+    /// `(user, access key id)` → nothing.
+    UserKey = 3,
+    /// `(account, entity)` → entity.
+    Account = 4,
+    /// `entity` → the number of links to it, and `kind` → the number of entities. A count of 0 has no row.
+    Count = 5,
+}
+
+fn section(tenant: TenantId, section: Section) -> Key {
+    Key::number(tenant.0).then(&[section as u8])
+}
+
+fn row(tenant: TenantId, of: Section, id: EntityId) -> Bytes {
+    section(tenant, of).then_number(id.0).bytes()
+}
+
+/// The index of all entities of a kind, or of those that link to a target.
+fn index(tenant: TenantId, kind: EntityKind, target: Option<EntityId>) -> Key {
+    let start = |target: EntityId| section(tenant, Section::Link).then_number(target.0);
+    target.map_or_else(|| section(tenant, Section::Name), start).then(&[kind as u8])
+}
+
+fn index_row(tenant: TenantId, kind: EntityKind, target: Option<EntityId>, name: &str) -> Bytes {
+    index(tenant, kind, target).then(name.to_ascii_lowercase().as_bytes()).bytes()
+}
+
+/// The prefix of the rows of a user's keys.
+pub(super) fn keys_of(tenant: TenantId, user: EntityId) -> Bytes {
+    row(tenant, Section::UserKey, user)
+}
+
+/// The prefix of the rows of an account's entities.
+pub(super) fn of_account(tenant: TenantId, account: AccountId) -> Bytes {
+    section(tenant, Section::Account).then(&account.0).bytes()
+}
+
+fn number(reader: &(impl StateReader + ?Sized), key: &[u8]) -> CatalogResult<Option<u64>> {
+    reader.get(ENTITIES, key)?.map(|value| read_number(&value)).transpose()
+}
+
+fn find(reader: &(impl StateReader + ?Sized), tenant: TenantId, id: EntityId) -> CatalogResult<Option<FoundEntity>> {
+    let stored = || record(reader, ENTITIES, &row(tenant, Section::Record, id));
+    let record = EntityRecord::built_in(id).map_or_else(stored, |record| Ok(Some(record)));
+    let incoming_links = number(reader, &row(tenant, Section::Count, id))?.unwrap_or(0);
+    Ok(record?.map(|record| FoundEntity { id, record, incoming_links }))
+}
+
+/// Reads all before it returns an error, so that the round trips to PostgreSQL do not grow with their number.
+fn find_all(
+    reader: &(impl StateReader + ?Sized),
+    tenant: TenantId,
+    ids: impl IntoIterator<Item = EntityId>,
+) -> CatalogResult<Vec<FoundEntity>> {
+    let found: Vec<_> = ids.into_iter().map(|id| find(reader, tenant, id)).collect();
+    found.into_iter().filter_map(Result::transpose).collect()
+}
+
+fn id_of(
+    reader: &(impl StateReader + ?Sized),
+    tenant: TenantId,
+    kind: EntityKind,
+    name: &str,
+) -> CatalogResult<Option<EntityId>> {
+    match EntityId::built_in().find(|(_, own)| kind == EntityKind::Policy && own.eq_ignore_ascii_case(name)) {
+        Some((id, _)) => Ok(Some(id)),
+        None => Ok(number(reader, &index_row(tenant, kind, None, name))?.map(EntityId)),
+    }
+}
+
+pub(super) fn select(reader: &(impl StateReader + ?Sized), request: FindEntities) -> CatalogResult<Page<FoundEntity>> {
+    let FindEntities { tenant, selection } = request;
+    let ids = match selection {
+        EntitySelection::Named(kind, name) => {
+            Page { entries: id_of(reader, tenant, kind, &name)?.into_iter().collect(), is_truncated: false }
+        }
+        EntitySelection::Ids(entries) => Page { entries, is_truncated: false },
+        EntitySelection::Page { kind, linked_to, after, limit } => {
+            let after = after.map(|name| index_row(tenant, kind, linked_to, &name));
+            let read = |_, value: Bytes| Ok(Some(EntityId(read_number(&value)?)));
+            page(reader, ENTITIES, &index(tenant, kind, linked_to).bytes(), after.as_deref(), limit, read)?
+        }
+    };
+    Ok(Page { entries: find_all(reader, tenant, ids.entries)?, is_truncated: ids.is_truncated })
+}
+
+/// The user of a key, if it has one. With `follows_links`, its groups and all their policies come after it.
+pub(super) fn of_key(
+    reader: &(impl StateReader + ?Sized),
+    key: &AccessKeyRecord,
+    follows_links: bool,
+) -> CatalogResult<Vec<FoundEntity>> {
+    let (mut all, mut next) = (Vec::<FoundEntity>::new(), BTreeSet::from_iter(key.details.origin.user()));
+    while !next.is_empty() {
+        let found = find_all(reader, key.tenant, next.iter().copied())?;
+        // A missing policy may have held a Deny.
+        if found.len() != next.len() {
+            return Err(CatalogError::Corrupt("a key's user, group or policy is missing".to_owned()));
+        }
+        all.extend(found);
+        let links = all.iter().filter(|_| follows_links).flat_map(|entity| &entity.record.links);
+        next = links.map(|(_, id)| *id).filter(|id| all.iter().all(|entity| entity.id != *id)).collect();
+    }
+    Ok(all)
+}
+
+/// Adds 1 to a count or subtracts it, and returns the result.
+fn count(transaction: &mut Transaction<'_>, key: Bytes, is_added: bool) -> CatalogResult<u64> {
+    let count = number(transaction, &key)?.unwrap_or(0).saturating_add_signed(if is_added { 1 } else { -1 });
+    match count {
+        0 => transaction.delete(ENTITIES, key),
+        _ => transaction.put(ENTITIES, key, number_value(count)),
+    }
+    Ok(count)
+}
+
+/// Adds or removes an entity with its rows in the indexes and counts.
+fn write(
+    transaction: &mut Transaction<'_>,
+    tenant: TenantId,
+    id: EntityId,
+    record: &EntityRecord,
+    is_added: bool,
+) -> CatalogResult<()> {
+    let targets = record.links.iter().map(|(_, target)| *target);
+    let names = targets.clone().map(Some).chain([None]).map(|target| index_row(tenant, record.kind, target, &record.name));
+    for key in names.chain([Key::of(&of_account(tenant, record.account)).then_number(id.0).bytes()]) {
+        if is_added {
+            transaction.put(ENTITIES, key, number_value(id.0));
+        } else {
+            transaction.delete(ENTITIES, key);
+        }
+    }
+    for target in targets {
+        count(transaction, row(tenant, Section::Count, target), is_added)?;
+    }
+    if count(transaction, section(tenant, Section::Count).then(&[record.kind as u8]).bytes(), is_added)? > record.kind.count_max()
+    {
+        return Err(CatalogError::QuotaExceeded);
+    }
+    if is_added {
+        transaction.put_record(ENTITIES, row(tenant, Section::Record, id), record);
+    } else {
+        transaction.delete(ENTITIES, row(tenant, Section::Record, id));
+    }
+    Ok(())
+}
+
+pub(super) fn change(transaction: &mut Transaction<'_>, request: ChangeEntity) -> CatalogResult<EntityId> {
+    let ChangeEntity { tenant, old, new } = request;
+    let links = old.iter().map(|(_, old)| old).chain(&new).flat_map(|record| &record.links);
+    let targets = find_all(transaction, tenant, links.map(|(_, id)| *id))?;
+    let id = match &old {
+        None => EntityId(transaction.next_sequence()?),
+        Some((id, expected)) => {
+            let found = find(transaction, tenant, *id)?.filter(|found| found.record == *expected && !id.is_built_in());
+            let found = found.ok_or(CatalogError::PreconditionFailed)?;
+            if found.incoming_links > 0
+                && new.as_ref().is_none_or(|new| (new.kind, new.account) != (expected.kind, expected.account))
+            {
+                return Err(CatalogError::InUse(expected.kind.noun()));
+            }
+            write(transaction, tenant, *id, expected, false)?;
+            *id
+        }
+    };
+    if let Some(new) = &new {
+        let exists = |(kind, id): &(EntityKind, EntityId)| {
+            *kind < new.kind && targets.iter().any(|target| (target.id, target.record.kind) == (*id, *kind))
+        };
+        if !new.links.iter().all(exists) {
+            return Err(CatalogError::PreconditionFailed);
+        }
+        check_name(transaction, tenant, id, new)?;
+        write(transaction, tenant, id, new, true)?;
+    }
+    transaction.settings_changed()?;
+    Ok(id)
+}
+
+fn check_name(transaction: &Transaction<'_>, tenant: TenantId, id: EntityId, new: &EntityRecord) -> CatalogResult<()> {
+    account(transaction, new.account)?.filter(|found| found.record.tenant == tenant).ok_or(CatalogError::NotFound("account"))?;
+    if id_of(transaction, tenant, new.kind, &new.name)?.is_some() {
+        return Err(CatalogError::Exists(new.kind.noun()));
+    }
+    // A policy would take the user for that key (A6).
+    let key = record::<AccessKeyRecord>(transaction, ACCESS_KEYS, new.name.as_bytes())?;
+    if new.kind == EntityKind::User && key.is_some_and(|key| key.tenant == tenant && key.details.origin.user() != Some(id)) {
+        return Err(CatalogError::Exists("access key"));
+    }
+    Ok(())
+}
+
+/// Checks a new key against the tenant's users, and links it to its own.
+pub(super) fn add_key(transaction: &mut Transaction<'_>, id: &str, key: &AccessKeyRecord) -> CatalogResult<()> {
+    let (tenant, user) = (key.tenant, key.details.origin.user());
+    let namesake = id_of(transaction, tenant, EntityKind::User, id)?.filter(|namesake| Some(*namesake) != user);
+    if find_all(transaction, tenant, namesake)?.iter().any(|namesake| namesake.record.name == id) {
+        return Err(CatalogError::Refused(format!(
+            "the access key ID {id} is the name of a user, which policies would take for it"
+        )));
+    }
+    let Some(user) = user else { return Ok(()) };
+    let is_user = |found: &FoundEntity| found.record.kind == EntityKind::User && found.record.account == key.account;
+    find(transaction, tenant, user)?.filter(is_user).ok_or(CatalogError::NotFound("user"))?;
+    if count(transaction, row(tenant, Section::Count, user), true)? > USER_KEYS_MAX {
+        return Err(CatalogError::Refused(format!("a user can have {USER_KEYS_MAX} keys; delete one first")));
+    }
+    transaction.put(ENTITIES, Key::of(&keys_of(tenant, user)).then(id.as_bytes()).bytes(), Bytes::new());
+    Ok(())
+}
+
+pub(super) fn remove_key(transaction: &mut Transaction<'_>, id: &str, key: &AccessKeyRecord) -> CatalogResult<()> {
+    let Some(user) = key.details.origin.user() else { return Ok(()) };
+    transaction.delete(ENTITIES, Key::of(&keys_of(key.tenant, user)).then(id.as_bytes()).bytes());
+    count(transaction, row(key.tenant, Section::Count, user), false).map(drop)
+}

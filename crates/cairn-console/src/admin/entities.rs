@@ -1,0 +1,92 @@
+//! The pages of users, groups, managed policies and people.
+
+use cairn_admin_api::{
+    BucketFilter, CreatedKey, EntityChange, EntityRemoval, InTenant, NewKey, PersonScope, RemovedPerson, TenantFilter, endpoints,
+};
+use cairn_admin_client::commands::person::role;
+use cairn_admin_server::Authority;
+
+use super::Administrator;
+use crate::reply::{Outcome, Problem, Reply};
+use crate::values::{Values, values};
+
+impl Administrator<'_> {
+    /// `users`, `groups` or `policies`.
+    fn kind(&self) -> String {
+        self.visit.fields.typed("kind").unwrap_or("users").to_owned()
+    }
+
+    /// A form always names its tenant, so that it never acts on another than the one that its page shows.
+    fn tenant_of_form(&self) -> Outcome<Option<String>> {
+        self.visit.fields.required("tenant").map(|tenant| Some(tenant.to_owned()))
+    }
+
+    fn listing(&self, kind: &str) -> endpoints::ListEntities {
+        endpoints::ListEntities(kind.to_owned(), BucketFilter::of(Some(self.tenant().to_owned())))
+    }
+
+    pub(super) async fn entities(&self) -> Outcome<impl Values> {
+        let table = self.table(self.listing(&self.kind())).await?;
+        self.with_tenants(values! { kind: self.kind(), ..table }).await
+    }
+
+    pub(super) async fn entity(&self) -> Outcome<impl Values> {
+        let (kind, tenant) = (self.kind(), self.tenant().to_owned());
+        let name = self.visit.fields.exact("name").to_owned();
+        let entity = self.call(endpoints::GetEntity(kind.clone(), name, InTenant { tenant: Some(tenant.clone()) })).await?;
+        let names = async |of: &str, is_wanted: bool| -> Outcome<Vec<String>> {
+            let all = if is_wanted { self.all(self.listing(of)).await? } else { Vec::new() };
+            Ok(all.into_iter().map(|entity| entity.name).collect())
+        };
+        let (groups, policies) = (names("groups", kind == "users").await?, names("policies", kind != "policies").await?);
+        Ok(values! { kind, tenant, entity, groups, policies })
+    }
+
+    pub(super) async fn change_entity(&self, action: &str) -> Outcome {
+        let (fields, kind, tenant) = (&self.visit.fields, self.kind(), self.tenant_of_form()?);
+        let (name, none) = (fields.required("name")?.to_owned(), EntityChange::default());
+        let other = || fields.required("other").map(str::to_owned);
+        // The text is not trimmed, so that an error names the line that the editor shows.
+        let document = fields.typed("document").map(|_| fields.exact("document").to_owned());
+        let required = || document.clone().ok_or_else(|| Problem::invalid("Enter the policy."));
+        let change = match action {
+            "create" => {
+                let change = EntityChange { name: Some(name), document, ..none };
+                return self.submit(endpoints::CreateEntity(kind, InTenant { tenant }, change), "Created.").await;
+            }
+            "delete" => {
+                let removal = EntityRemoval { tenant, with_keys: Some("true".to_owned()) };
+                return self.submit(endpoints::DeleteEntity(kind, name, removal), "Deleted.").await;
+            }
+            "enable" | "disable" => EntityChange { enabled: Some(action == "enable"), ..none },
+            "join" => EntityChange { join: vec![other()?], ..none },
+            "leave" => EntityChange { leave: vec![other()?], ..none },
+            "attach" => EntityChange { attach: vec![other()?], ..none },
+            "detach" => EntityChange { detach: vec![other()?], ..none },
+            "put-inline" => EntityChange { inline: [(other()?, Some(required()?))].into(), ..none },
+            "delete-inline" => EntityChange { inline: [(other()?, None)].into(), ..none },
+            "update" => EntityChange { document: Some(required()?), ..none },
+            "set-default" => EntityChange { default_version: Some(other()?), ..none },
+            _ => return Err(Problem::no_page()),
+        };
+        self.call(endpoints::ChangeEntity(kind, name, InTenant { tenant }, change)).await?;
+        Ok(Reply::done("Saved. It takes effect within a second."))
+    }
+
+    pub(super) async fn create_user_key(&self) -> Outcome<CreatedKey> {
+        let fields = &self.visit.fields;
+        let (user, description) = (Some(fields.required("name")?.to_owned()), fields.typed("description").map(str::to_owned));
+        self.call(endpoints::CreateKey(NewKey { tenant: self.tenant_of_form()?, user, description, ..NewKey::default() })).await
+    }
+
+    /// A store administrator sees the people of all tenants.
+    pub(super) async fn people(&self) -> Outcome<impl Values> {
+        let (people, pager) = self.page(endpoints::ListPeople(TenantFilter::default())).await?;
+        let rows: Vec<_> = people.into_iter().map(|person| values! { role: role(&person), ..person }).collect();
+        Ok(values! { rows, tenant: self.tenant(), is_everywhere: self.authority == Authority::Store, ..pager })
+    }
+
+    pub(super) async fn remove_person(&self) -> Outcome<RemovedPerson> {
+        self.call(endpoints::RemovePerson(self.visit.fields.exact("id").to_owned(), PersonScope::default())).await
+    }
+}

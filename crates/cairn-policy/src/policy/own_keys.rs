@@ -1,0 +1,59 @@
+//! The `iam:` actions with which a user manages their own keys. No other `iam:` action has an effect (A6).
+
+use super::pattern::{Pattern, PatternParser};
+use super::resource::split_arn;
+use super::text::{Budget, Text};
+use super::truth::Truth;
+use super::{Input, Selection};
+
+/// An action of the IAM API that a policy can allow on the caller's own user.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct OwnKeyAction(u8);
+
+const NAMES: [&str; 6] =
+    ["GetUser", "CreateAccessKey", "ListAccessKeys", "UpdateAccessKey", "DeleteAccessKey", "GetAccessKeyLastUsed"];
+
+impl OwnKeyAction {
+    /// Finds an action by its name in the API, such as `CreateAccessKey`.
+    pub fn parse(name: &str) -> Option<Self> {
+        NAMES.iter().position(|known| *known == name).map(|index| Self(1 << index))
+    }
+}
+
+/// What a statement says about these actions.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct OwnKeys {
+    actions: u8,
+    /// Patterns for the user's ARN.
+    users: Selection<Pattern>,
+}
+
+impl OwnKeys {
+    /// Returns `None` if the statement covers none of the actions.
+    pub fn parse(
+        actions: &Selection<&str>,
+        resources: &Selection<&str>,
+        patterns: &mut PatternParser,
+    ) -> Result<Option<Self>, String> {
+        let globs: Vec<_> = actions.values.iter().map(|text| Pattern::glob(&text.to_ascii_lowercase())).collect();
+        let is_covered = |name: &str| {
+            let name = format!("iam:{}", name.to_ascii_lowercase());
+            globs.iter().any(|glob| glob.matches_fixed(&name)) != actions.is_negated
+        };
+        let set = NAMES.iter().enumerate().filter(|(_, name)| is_covered(name)).fold(0, |set, (index, _)| set | 1 << index);
+        if set == 0 {
+            return Ok(None);
+        }
+        let of_iam = resources.values.iter().filter(|text| split_arn(text).is_none_or(|[service, ..]| service != "s3"));
+        let values = of_iam.map(|text| patterns.parse(text, true)).collect::<Result<_, _>>()?;
+        Ok(Some(Self { actions: set, users: Selection { values, is_negated: resources.is_negated } }))
+    }
+
+    pub fn matches(&self, action: OwnKeyAction, input: &Input<'_>, budget: &Budget) -> Truth {
+        let Some(key) = input.principal.filter(|_| self.actions & action.0 != 0) else { return Truth::False };
+        let arn = key.arn();
+        let with_number = super::spelling::with_account_number(&arn);
+        let spellings = || [&arn].into_iter().chain(&with_number);
+        self.users.matches(|user| Truth::any(spellings().map(|arn| user.matches(&Text::new(arn, budget), input).into())))
+    }
+}

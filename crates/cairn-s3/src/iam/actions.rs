@@ -1,0 +1,269 @@
+//! The actions on users, groups and managed policies. One handler serves an action for each kind that has it.
+
+use cairn_store::entities::{Edit, Entity, Refusal};
+use cairn_types::records::EntityKind::{self, Group, Policy, User};
+use cairn_types::records::{EntityId, EntityRecord, PolicyDocument};
+
+use super::Call;
+use super::parameters::Paging;
+use super::xml::{self, Content, Items};
+use crate::error::{S3Error, S3Result, code};
+use crate::sts::invalid;
+
+/// The credentials that no user of Cairn has, by the action that lists them. Terraform lists them before it deletes a user.
+const ABSENT_CREDENTIALS: [(&str, &str); 5] = [
+    ("ListMFADevices", "MFADevices"),
+    ("ListVirtualMFADevices", "VirtualMFADevices"),
+    ("ListSSHPublicKeys", "SSHPublicKeys"),
+    ("ListSigningCertificates", "Certificates"),
+    ("ListServiceSpecificCredentials", "ServiceSpecificCredentials"),
+];
+
+/// The position of an entity in a list.
+fn position(entity: &Entity) -> String {
+    entity.record.name.to_ascii_lowercase()
+}
+
+impl Call<'_> {
+    pub(super) async fn execute(&mut self, action: &str) -> S3Result<Content> {
+        let kind = [User, Group].into_iter().find(|kind| action.contains(xml::element(*kind))).unwrap_or(Policy);
+        let parameters = &mut self.parameters;
+        let edits = match action {
+            "CreateUser" | "CreateGroup" | "CreatePolicy" => return self.create(kind).await,
+            "DeleteUser" | "DeleteGroup" | "DeletePolicy" => return self.delete(kind).await,
+            "GetUser" if self.key.user.is_none() && parameters.finish().is_ok() => return Ok(Content::root_user(self.key)),
+            "GetUser" => return self.named_user().await.map(Content::entity),
+            "GetPolicy" => return self.subject(kind).await.map(Content::entity),
+            "GetGroup" => return self.get_group().await,
+            "ListUsers" | "ListGroups" | "ListPolicies" => return self.list(kind).await,
+            "ListGroupsForUser" => return self.list_links(User, Group).await,
+            "ListAttachedUserPolicies" | "ListAttachedGroupPolicies" => return self.list_links(kind, Policy).await,
+            "ListEntitiesForPolicy" => return self.list_attachments().await,
+            "ListUserPolicies" | "ListGroupPolicies" | "ListPolicyVersions" => return self.list_documents(kind).await,
+            "GetUserPolicy" | "GetGroupPolicy" | "GetPolicyVersion" => return self.get_document(kind).await,
+            "ListUserTags" | "ListPolicyTags" => return self.list_tags(kind).await,
+            "CreateAccessKey" => return self.create_key().await,
+            "ListAccessKeys" => return self.list_keys().await,
+            "UpdateAccessKey" => return self.update_key().await,
+            "DeleteAccessKey" => return self.delete_key().await,
+            "GetAccessKeyLastUsed" => return self.last_use().await,
+            "GetLoginProfile" | "DeleteLoginProfile" => {
+                return Err(Refusal::Missing.because("No user has a login profile.").into());
+            }
+
+            "UpdateUser" | "UpdateGroup" => {
+                let name = parameters.optional(&format!("New{}Name", xml::element(kind)))?.map(|name| Edit::Rename(name.into()));
+                name.into_iter().chain(parameters.optional("NewPath")?.map(|path| Edit::Move(path.into()))).collect()
+            }
+            "AddUserToGroup" => vec![Edit::Link(Group, parameters.owned("GroupName")?)],
+            "RemoveUserFromGroup" => vec![Edit::Unlink(Group, parameters.owned("GroupName")?)],
+            "AttachUserPolicy" | "AttachGroupPolicy" => vec![Edit::Link(Policy, self.policy().await?.record.name)],
+            "DetachUserPolicy" | "DetachGroupPolicy" => vec![Edit::Unlink(Policy, self.policy().await?.record.name)],
+            "PutUserPolicy" | "PutGroupPolicy" => {
+                vec![Edit::PutInline(parameters.owned("PolicyName")?, parameters.owned("PolicyDocument")?)]
+            }
+            "DeleteUserPolicy" | "DeleteGroupPolicy" => vec![Edit::DeleteDocument(parameters.owned("PolicyName")?)],
+            "CreatePolicyVersion" => {
+                vec![Edit::AddVersion(parameters.owned("PolicyDocument")?, parameters.flag("SetAsDefault")?)]
+            }
+            "DeletePolicyVersion" => vec![Edit::DeleteDocument(parameters.owned("VersionId")?)],
+            "SetDefaultPolicyVersion" => vec![Edit::SetDefault(parameters.owned("VersionId")?)],
+            "TagUser" | "TagPolicy" => vec![Edit::Tag(parameters.tags()?)],
+            "UntagUser" | "UntagPolicy" => vec![Edit::Untag(parameters.members("TagKeys", ""))],
+            _ => return absent_or_unsupported(action),
+        };
+        let name = if kind == Policy { self.policy().await?.record.name } else { self.parameters.name(kind)?.to_owned() };
+        self.parameters.finish()?;
+        let added = self.entities.edit(kind, &name, &edits, self.now).await?.record.documents.pop();
+        Ok(match added.filter(|_| action == "CreatePolicyVersion") {
+            Some(added) => Content::of(move |writer| xml::within(writer, "PolicyVersion", |writer| xml::version(writer, &added))),
+            None => Content::empty(),
+        })
+    }
+
+    /// Consumes `PolicyArn`.
+    async fn policy(&mut self) -> S3Result<Entity> {
+        let arn = self.parameters.required("PolicyArn")?;
+        let name = arn.strip_prefix("arn:aws:iam::").and_then(|rest| rest.split_once(":policy/")?.1.rsplit('/').next());
+        let name = name.ok_or_else(|| invalid("PolicyArn must have the form arn:aws:iam::ACCOUNT:policy/NAME."))?;
+        let found = self.entities.find(Policy, name).await?;
+        if !found.arn().eq_ignore_ascii_case(arn) {
+            return Err(Refusal::Missing.because(format!("No policy has this ARN. That of {name} is {}.", found.arn())).into());
+        }
+        Ok(found)
+    }
+
+    /// Consumes the last parameter, which names the entity that the action is about.
+    async fn subject(&mut self, kind: EntityKind) -> S3Result<Entity> {
+        let found = match kind {
+            Policy => self.policy().await?,
+            _ => self.entities.find(kind, self.parameters.name(kind)?).await?,
+        };
+        self.parameters.finish().map(|()| found)
+    }
+
+    async fn create(&mut self, kind: EntityKind) -> S3Result<Content> {
+        let mut record = EntityRecord::new(kind, self.parameters.name(kind)?, self.key.account, self.now);
+        let mut edits = vec![Edit::Move(self.parameters.optional("Path")?.unwrap_or("/").into())];
+        if kind != Group {
+            edits.push(Edit::Tag(self.parameters.tags()?));
+        }
+        if kind == Policy {
+            record.description = self.parameters.optional("Description")?.unwrap_or_default().into();
+            edits.push(Edit::AddVersion(self.parameters.owned("PolicyDocument")?, true));
+        }
+        self.parameters.finish()?;
+        Ok(Content::entity(self.entities.create(record, &edits).await?))
+    }
+
+    /// As on AWS, nothing is deleted or detached with the entity.
+    async fn delete(&mut self, kind: EntityKind) -> S3Result<Content> {
+        let found = self.subject(kind).await?;
+        let EntityRecord { name, links, documents, .. } = &found.record;
+        let remaining = match kind {
+            Policy => (documents.len() > 1).then_some("versions besides the default. Delete"),
+            _ if !documents.is_empty() => Some("inline policies. Delete"),
+            _ => links.first().map(|(of, _)| if *of == Group { "groups. Leave" } else { "attached policies. Detach" }),
+        };
+        if let Some(remaining) = remaining {
+            return Err(Refusal::InUse.because(format!("The {kind} {name} has {remaining} them first.")).into());
+        }
+        self.entities.replace(&found, None).await?;
+        Ok(Content::empty())
+    }
+
+    /// Reads from the marker on, until it has a page of the entities that are wanted and knows whether more follow.
+    async fn scan(
+        &self,
+        kind: EntityKind,
+        linked_to: Option<EntityId>,
+        paging: Paging<'_>,
+        is_wanted: impl Fn(&Entity) -> bool,
+    ) -> S3Result<Vec<Entity>> {
+        let (mut wanted, mut after) = (Vec::new(), paging.marker.map(str::to_owned));
+        loop {
+            let page = self.entities.list(kind, linked_to, after, paging.limit.max(100) + 1).await?;
+            after = page.entries.last().map(position);
+            wanted.extend(page.entries.into_iter().filter(&is_wanted));
+            if wanted.len() > paging.limit as usize || !page.is_truncated {
+                return Ok(wanted);
+            }
+        }
+    }
+
+    async fn list(&mut self, kind: EntityKind) -> S3Result<Content> {
+        let (paging, prefix) = (self.parameters.paging()?, self.parameters.optional("PathPrefix")?.unwrap_or_default());
+        let (mut scope, mut only_attached) = ("Local", false);
+        if kind == Policy {
+            scope = self.parameters.choice("Scope", &["All", "AWS", "Local"])?.unwrap_or("All");
+            only_attached = self.parameters.flag("OnlyAttached")?;
+            self.parameters.choice("PolicyUsageFilter", &["PermissionsPolicy"])?;
+        }
+        self.parameters.finish()?;
+        let is_wanted = |found: &Entity| found.record.path.starts_with(prefix) && (found.incoming_links > 0 || !only_attached);
+        let mut all = if scope == "AWS" { Vec::new() } else { self.scan(kind, None, paging, is_wanted).await? };
+        if scope != "Local" {
+            all.extend(self.entities.built_in().await?.into_iter().filter(is_wanted));
+        }
+        let name = match kind {
+            User => "Users",
+            Group => "Groups",
+            Policy => "Policies",
+        };
+        Ok(Items::page(all, paging, position).content(name, xml::entity))
+    }
+
+    async fn get_group(&mut self) -> S3Result<Content> {
+        let paging = self.parameters.paging()?;
+        let group = self.subject(Group).await?;
+        let users = Items::page(self.scan(User, Some(group.id), paging, |_| true).await?, paging, position);
+        let (group, users) = (Content::entity(group).write, users.content("Users", xml::entity).write);
+        Ok(Content::of(move |writer| {
+            group(writer);
+            users(writer);
+        }))
+    }
+
+    /// Lists the groups or the attached policies of an entity.
+    async fn list_links(&mut self, kind: EntityKind, target: EntityKind) -> S3Result<Content> {
+        let (paging, prefix) = (self.parameters.paging()?, self.parameters.optional("PathPrefix")?.unwrap_or_default());
+        let ids = self.subject(kind).await?.record.linked(target).collect();
+        let mut linked = self.entities.by_ids(ids).await?;
+        linked.retain(|found| found.record.path.starts_with(prefix));
+        let linked = Items::page(linked, paging, position);
+        Ok(match target {
+            Group => linked.content("Groups", xml::entity),
+            _ => linked.content("AttachedPolicies", |writer, policy| {
+                writer.text("PolicyName", &policy.record.name);
+                writer.text("PolicyArn", &policy.arn());
+            }),
+        })
+    }
+
+    /// Lists the groups that have a policy attached, and then the users. A marker is `KIND/NAME`.
+    async fn list_attachments(&mut self) -> S3Result<Content> {
+        let (paging, prefix) = (self.parameters.paging()?, self.parameters.optional("PathPrefix")?.unwrap_or_default());
+        let only =
+            self.parameters.choice("EntityFilter", &["User", "Group", "Role", "LocalManagedPolicy", "AWSManagedPolicy"])?;
+        self.parameters.choice("PolicyUsageFilter", &["PermissionsPolicy"])?;
+        let (policy, mut all) = (self.subject(Policy).await?, Vec::new());
+        for kind in [Group, User].into_iter().filter(|kind| only.is_none_or(|only| only == xml::element(*kind))) {
+            let marker = paging.marker.and_then(|marker| marker.strip_prefix(kind.noun())?.strip_prefix('/'));
+            let is_wanted = |found: &Entity| found.record.path.starts_with(prefix);
+            all.extend(self.scan(kind, Some(policy.id), Paging { marker, ..paging }, is_wanted).await?);
+        }
+        let page = Items::page(all, paging, |found| format!("{}/{}", found.record.kind, position(found)));
+        Ok(Content::of(move |writer| {
+            for (name, kind) in [("PolicyGroups", Some(Group)), ("PolicyUsers", Some(User)), ("PolicyRoles", None)] {
+                xml::members(writer, name, page.items.iter().filter(|found| Some(found.record.kind) == kind), xml::name_and_id);
+            }
+            page.write_marker(writer);
+        }))
+    }
+
+    async fn list_documents(&mut self, kind: EntityKind) -> S3Result<Content> {
+        let paging = self.parameters.paging()?;
+        let EntityRecord { documents, .. } = self.subject(kind).await?.record;
+        if kind != Policy {
+            let page = Items::page(documents, paging, |inline| inline.name.to_ascii_lowercase());
+            return Ok(page.content("PolicyNames", |writer, inline| writer.content(&inline.name)));
+        }
+        // As on AWS, the newest comes first.
+        let descending = |version: &PolicyDocument| format!("{:08x}", !version.name[1..].parse::<u32>().unwrap_or(0));
+        Ok(Items::page(documents, paging, descending).content("Versions", xml::version))
+    }
+
+    async fn get_document(&mut self, kind: EntityKind) -> S3Result<Content> {
+        let wanted = self.parameters.required(if kind == Policy { "VersionId" } else { "PolicyName" })?;
+        let EntityRecord { name, documents, .. } = self.subject(kind).await?.record;
+        let found = documents.into_iter().find(|document| document.name.eq_ignore_ascii_case(wanted));
+        let found = found.ok_or_else(|| Refusal::Missing.because(format!("The {kind} {name} has no document {wanted:.128}.")))?;
+        Ok(Content::of(move |writer| {
+            if kind == Policy {
+                return xml::within(writer, "PolicyVersion", |writer| {
+                    xml::document(writer, "Document", &found);
+                    xml::version(writer, &found);
+                });
+            }
+            writer.text(&format!("{}Name", xml::element(kind)), &name);
+            writer.text("PolicyName", &found.name);
+            xml::document(writer, "PolicyDocument", &found);
+        }))
+    }
+
+    async fn list_tags(&mut self, kind: EntityKind) -> S3Result<Content> {
+        let paging = self.parameters.paging()?;
+        let tags = self.subject(kind).await?.record.tags;
+        Ok(Items::page(tags, paging, |(key, _)| key.clone()).content("Tags", xml::tag))
+    }
+}
+
+fn absent_or_unsupported(action: &str) -> S3Result<Content> {
+    if let Some((_, list)) = ABSENT_CREDENTIALS.iter().find(|(name, _)| *name == action) {
+        return Ok(Items::<()> { items: Vec::new(), marker: None }.content(list, |_, ()| {}));
+    }
+    let advice = if action.contains("Role") || action.contains("Provider") { " For roles, use `cairn admin role`." } else { "" };
+    let message =
+        format!("Cairn does not support the IAM action {action}. It has users, access keys, groups and policies.{advice}");
+    Err(S3Error::with_message(&code::INVALID_ACTION, message))
+}

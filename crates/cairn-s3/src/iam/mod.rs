@@ -1,0 +1,113 @@
+//! AWS's IAM API for users, groups, policies and access keys, on the S3 endpoint (A6, ADR 55).
+//!
+//! Requests and responses follow the IAM API reference, version 2010-05-08. STS has the same protocol, and reads the request.
+
+mod actions;
+mod keys;
+mod parameters;
+mod xml;
+
+use cairn_policy::{Decision, OwnKeyAction, Parameter, PlainContext, decide_own_keys};
+use cairn_store::administration::AdministrationError;
+use cairn_store::api::{AccessKey, GrantScope};
+use cairn_store::entities::{Entities, Refusal};
+use cairn_types::{AUDIT_LOG, WallTime};
+
+use self::parameters::Parameters;
+use self::xml::Content;
+use crate::auth::authorizer::key_facts;
+use crate::error::{S3Error, S3Result, code};
+use crate::http::query::Query;
+use crate::http::response::S3Response;
+use crate::sts::{Incoming, Remaining};
+
+pub(crate) const VERSION: &str = "2010-05-08";
+pub(crate) const NAMESPACE: &str = "https://iam.amazonaws.com/doc/2010-05-08/";
+/// The size limit of a request body. It fits the largest policy with its indentation, percent-encoded.
+pub(crate) const BODY_BYTES_MAX: usize = 256 << 10;
+
+/// An authorized request.
+struct Call<'a> {
+    entities: Entities<'a>,
+    key: &'a AccessKey,
+    parameters: Parameters<'a>,
+    now: WallTime,
+}
+
+impl From<AdministrationError> for S3Error {
+    fn from(error: AdministrationError) -> Self {
+        let code = match error {
+            AdministrationError::Store(error) => return error.into(),
+            AdministrationError::Entity(Refusal::Missing, _) | AdministrationError::NotFound(_) => &code::NO_SUCH_ENTITY,
+            AdministrationError::Entity(Refusal::Exists, _) | AdministrationError::Exists(_) => &code::ENTITY_ALREADY_EXISTS,
+            AdministrationError::Entity(Refusal::InUse, _) | AdministrationError::InUse(_) => &code::DELETE_CONFLICT,
+            AdministrationError::Entity(Refusal::Limit, _) => &code::LIMIT_EXCEEDED,
+            AdministrationError::Entity(Refusal::MalformedPolicy, _) => &code::MALFORMED_POLICY_DOCUMENT,
+            AdministrationError::Entity(Refusal::Invalid, _) | AdministrationError::Invalid(_) => &code::VALIDATION_ERROR,
+            AdministrationError::Entity(Refusal::Concurrent, _) => &code::CONCURRENT_MODIFICATION,
+            AdministrationError::DisabledByAdministrator => &code::ACCESS_DENIED,
+            AdministrationError::Secret(_) => return Self::new(&code::INTERNAL_ERROR).detail(error.to_string()),
+        };
+        Self::with_message(code, error.to_string())
+    }
+}
+
+/// Authorizes and executes a request that `key` has signed.
+pub(crate) async fn run(incoming: &Incoming<'_>, key: &AccessKey, form: &Query<'_>) -> S3Result<S3Response> {
+    let mut remaining = Remaining::new(incoming.request.query, form)?;
+    let action = remaining.action(VERSION)?;
+    let now = WallTime(u64::try_from(incoming.shared.clock.wall().as_millis()).unwrap_or(u64::MAX));
+    let entities = incoming.shared.store.credentials().entities(key.tenant);
+    let mut call = Call { entities, key, parameters: Parameters::new(action, remaining), now };
+    let logged = call.parameters.logged();
+    let outcome = match authorize(incoming, &call, action) {
+        Ok(()) => call.execute(action).await,
+        Err(denial) => Err(denial),
+    };
+    if !action.starts_with("Get") && !action.starts_with("List") {
+        let (request_id, caller, from) = (incoming.request_id.as_str(), key.signing_id(), incoming.info.client.address);
+        let (from, tenant_id) = (from.map(tracing::field::display), key.tenant.0);
+        match &outcome {
+            Ok(Content { created_key: access_key_id, .. }) => {
+                tracing::info!(target: AUDIT_LOG, request_id, from, caller, tenant_id, action, parameters = logged, access_key_id, "IAM: done");
+            }
+            Err(error) => {
+                let error = error.message();
+                tracing::warn!(target: AUDIT_LOG, request_id, from, caller, tenant_id, action, error, "IAM: not done");
+            }
+        }
+    }
+    Ok(crate::sts::result(NAMESPACE, action, incoming.request_id, outcome?.write))
+}
+
+/// A6. The handlers confine a user's key to its own user.
+fn authorize(incoming: &Incoming<'_>, call: &Call<'_>, action: &str) -> S3Result<()> {
+    let key = call.key;
+    let denied =
+        |why: &str| Err(S3Error::with_message(&code::ACCESS_DENIED, format!("Not authorized to perform iam:{action}. {why}")));
+    if key.session.is_some() {
+        return denied("Temporary credentials cannot call the IAM API.");
+    }
+    if key.user.is_none() {
+        let is_manager = key.manages_users || key.grants.iter().any(|grant| grant.scope == GrantScope::Store);
+        return if is_manager { Ok(()) } else { denied("Use a root key, or one from `cairn admin key create --manage-users`.") };
+    }
+    let Some(own) = OwnKeyAction::parse(action) else { return denied("A user can manage only their own access keys.") };
+    if key.expires.is_some() || key.scope.is_restricted() {
+        return denied("A key with a scope or an expiry cannot call the IAM API.");
+    }
+    let (client, headers) = (incoming.info.client, incoming.request.headers);
+    let header = |name: &str| Some((name.to_owned(), String::from_utf8_lossy(headers.get(name)?.as_bytes()).into_owned()));
+    let context = PlainContext {
+        source_ip: client.address,
+        is_secure: client.is_secure,
+        now_ms: call.now.0,
+        headers: ["referer", "user-agent"].into_iter().filter_map(header).collect(),
+        parameters: vec![(Parameter::Region, incoming.shared.config.region.clone())],
+        request_tags: Vec::new(),
+    };
+    match decide_own_keys(&key_facts(key, None), own, &context) {
+        Decision::Allow(_) => Ok(()),
+        _ => denied("The user's policies do not allow it."),
+    }
+}

@@ -1,0 +1,162 @@
+//! The changes that a user, a group or a managed policy can get, and its limits.
+
+use cairn_policy::{Policy, PolicyKind};
+use cairn_types::WallTime;
+use cairn_types::records::{EntityKind, EntityRecord, PolicyDocument, Tags};
+
+use super::administration::AdministrationResult;
+use super::entities::{Entities, Refusal};
+
+const GROUPS_MAX: usize = 10;
+const ATTACHED_MAX: usize = 20;
+const INLINE_MAX: usize = 100;
+const VERSIONS_MAX: usize = 5;
+/// The limit on the texts of an entity's inline policies or versions. A key's lookup reads all of them.
+const DOCUMENT_BYTES_MAX: usize = 64 << 10;
+const TAGS_MAX: usize = 50;
+const PATH_BYTES_MAX: usize = 512;
+const DESCRIPTION_CHARACTERS_MAX: usize = 1000;
+
+/// One change to an entity.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Edit {
+    /// Gives it another name.
+    Rename(String),
+    /// Gives it another path.
+    Move(String),
+    /// Enables or disables a user.
+    Enable(bool),
+    /// Adds it to the group, or attaches the policy, of this name. It is no error if that is already so.
+    Link(EntityKind, String),
+    /// The opposite of [`Edit::Link`].
+    Unlink(EntityKind, String),
+    /// Adds or replaces an inline policy: its name and its text.
+    PutInline(String, String),
+    /// Deletes an inline policy, or a version that is not the default.
+    DeleteDocument(String),
+    /// Adds a version to a managed policy: its text, and whether it becomes the default.
+    AddVersion(String, bool),
+    /// Makes this text the default version of a managed policy, and deletes the oldest versions if that needs room.
+    Update(String),
+    /// Makes an existing version the default.
+    SetDefault(String),
+    /// Adds or replaces tags.
+    Tag(Tags),
+    /// Removes the tags with these keys.
+    Untag(Vec<String>),
+}
+
+impl Entities<'_> {
+    pub(super) async fn apply(&self, record: &mut EntityRecord, edits: &[Edit], now: WallTime) -> AdministrationResult<()> {
+        for edit in edits {
+            let (Edit::Link(kind, name) | Edit::Unlink(kind, name)) = edit else {
+                apply(record, edit, now)?;
+                continue;
+            };
+            let link = (*kind, self.find(*kind, name).await?.id);
+            let is_linked = record.links.contains(&link);
+            match edit {
+                Edit::Link(..) => record.links.extend((!is_linked).then_some(link)),
+                _ if is_linked => record.links.retain(|other| *other != link),
+                _ => return Err(Refusal::Missing.because(format!("The {} {} has no {kind} {name}.", record.kind, record.name))),
+            }
+        }
+        Ok(())
+    }
+}
+
+fn apply(record: &mut EntityRecord, edit: &Edit, now: WallTime) -> AdministrationResult<()> {
+    let is_managed = record.kind == EntityKind::Policy;
+    let document = |name: &str, text: &str, is_in_effect| -> AdministrationResult<_> {
+        Policy::parse(text, PolicyKind::Identity).map_err(|error| Refusal::MalformedPolicy.because(error.to_string()))?;
+        let text = Policy::stored_text(text.trim_start_matches('\u{feff}'));
+        Ok(PolicyDocument { name: name.to_owned(), text, created: now, is_in_effect })
+    };
+    match edit {
+        Edit::Rename(name) => record.name.clone_from(name),
+        Edit::Move(path) => record.path.clone_from(path),
+        Edit::Enable(enabled) if record.kind == EntityKind::User => record.enabled = *enabled,
+        Edit::PutInline(name, text) if !is_managed => {
+            EntityKind::Policy.check_name(name).map_err(|why| Refusal::Invalid.because(why))?;
+            let new = document(name, text, true)?;
+            record.documents.retain(|old| !old.name.eq_ignore_ascii_case(name));
+            record.documents.push(new);
+        }
+        Edit::DeleteDocument(name) => {
+            let index = position(record, name)?;
+            if record.documents.remove(index).is_in_effect && is_managed {
+                return Err(Refusal::InUse.because("The default version cannot be deleted. Make another one the default first."));
+            }
+        }
+        Edit::AddVersion(text, is_default) if is_managed => {
+            record.last_version += 1;
+            let new = document(&format!("v{}", record.last_version), text, *is_default)?;
+            record.documents.iter_mut().for_each(|old| old.is_in_effect &= !is_default);
+            record.documents.push(new);
+        }
+        Edit::Update(text) if is_managed => {
+            if record.in_effect().all(|current| current.text != *text) {
+                apply(record, &Edit::AddVersion(text.clone(), true), now)?;
+            }
+            while record.documents.len() > VERSIONS_MAX || document_bytes(record) > DOCUMENT_BYTES_MAX {
+                record.documents.remove(0);
+            }
+        }
+        Edit::SetDefault(name) if is_managed => {
+            let default = position(record, name)?;
+            record.documents.iter_mut().enumerate().for_each(|(index, version)| version.is_in_effect = index == default);
+        }
+        Edit::Tag(tags) => {
+            for (key, value) in tags {
+                record.tags.retain(|(old, _)| !old.eq_ignore_ascii_case(key));
+                record.tags.push((key.clone(), value.clone()));
+            }
+        }
+        Edit::Untag(keys) => record.tags.retain(|(old, _)| !keys.iter().any(|key| key.eq_ignore_ascii_case(old))),
+        _ => return Err(Refusal::Invalid.because(format!("That change does not apply to a {}.", record.kind))),
+    }
+    Ok(())
+}
+
+fn position(record: &EntityRecord, name: &str) -> AdministrationResult<usize> {
+    let what = if record.kind == EntityKind::Policy { "version" } else { "inline policy" };
+    let found = record.documents.iter().position(|document| document.name.eq_ignore_ascii_case(name));
+    found.ok_or_else(|| Refusal::Missing.because(format!("The {} {} has no {what} {name:.128}.", record.kind, record.name)))
+}
+
+fn document_bytes(record: &EntityRecord) -> usize {
+    record.documents.iter().map(|document| document.text.len()).sum()
+}
+
+/// Checks everything about a record that does not depend on others.
+pub fn check_limits(record: &EntityRecord) -> AdministrationResult<()> {
+    let EntityRecord { kind, name, path, links, description, tags, .. } = record;
+    kind.check_name(name).map_err(|why| Refusal::Invalid.because(why))?;
+    let is_managed = *kind == EntityKind::Policy;
+    let is_path = path.starts_with('/') && path.ends_with('/') && path.bytes().all(|byte| byte.is_ascii_graphic());
+    let invalid = if !is_path || path.len() > PATH_BYTES_MAX {
+        Some(format!("A path must start and end with /, and have at most {PATH_BYTES_MAX} visible ASCII characters."))
+    } else if description.chars().count() > DESCRIPTION_CHARACTERS_MAX {
+        Some(format!("A description can have {DESCRIPTION_CHARACTERS_MAX} characters."))
+    } else if links.iter().any(|(target, _)| target >= kind) {
+        Some("Only a user can be in a group, and only a user or a group can have a policy attached.".to_owned())
+    } else if is_managed && record.in_effect().count() != 1 {
+        Some("A policy needs a document.".to_owned())
+    } else {
+        None
+    };
+    invalid.map_or(Ok(()), |why| Err(Refusal::Invalid.because(why)))?;
+    let limits = [
+        (record.linked(EntityKind::Group).count(), GROUPS_MAX, "groups"),
+        (record.linked(EntityKind::Policy).count(), ATTACHED_MAX, "attached policies"),
+        if is_managed {
+            (record.documents.len(), VERSIONS_MAX, "versions")
+        } else {
+            (record.documents.len(), INLINE_MAX, "inline policies")
+        },
+        (document_bytes(record), DOCUMENT_BYTES_MAX, "bytes of policy text"),
+        (tags.len(), TAGS_MAX, "tags"),
+    ];
+    let exceeded = limits.into_iter().find(|(count, max, _)| count > max);
+    exceeded.map_or(Ok(()), |(_, max, what)| Err(Refusal::Limit.because(format!("A {kind} can have {max} {what}."))))
+}

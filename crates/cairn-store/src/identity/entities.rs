@@ -1,0 +1,216 @@
+//! The users, groups and managed policies of a tenant (ADR 55). The IAM API, the admin API and imports all change them here.
+
+use cairn_catalog::{CatalogError, ChangeEntity, EntitySelection, FindEntities, KeysOf};
+use cairn_types::records::{EntityId, EntityKind, EntityRecord, KeyDetails, KeyOrigin, KeyOwner};
+use cairn_types::{TenantId, WallTime};
+
+use super::administration::{AccessKeyInfo, AdministrationError, AdministrationResult, Credentials, NewAccessKey};
+pub use super::edits::{Edit, check_limits};
+use crate::api::{AccessKey, Page};
+use crate::store::Store;
+pub use cairn_catalog::{FoundEntity as Entity, USER_KEYS_MAX};
+
+/// How often a change is repeated because another one came first. Terraform makes ten at a time.
+const ATTEMPTS_MAX: usize = 64;
+const PAGE: u32 = 1000;
+
+/// Why a request about an entity is refused. Each has its own code in the IAM API.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Refusal {
+    /// Something that the request names does not exist.
+    Missing,
+    /// The name is taken.
+    Exists,
+    /// Something else must be deleted or detached first.
+    InUse,
+    /// A limit is reached.
+    Limit,
+    /// A policy is invalid.
+    MalformedPolicy,
+    /// Another value is invalid.
+    Invalid,
+    /// The entity kept changing.
+    Concurrent,
+}
+
+impl Refusal {
+    /// Returns the error. The message consists of sentences.
+    pub fn because(self, message: impl Into<String>) -> AdministrationError {
+        AdministrationError::Entity(self, message.into())
+    }
+}
+
+/// The entities of one tenant. Every method reads the catalog, and not the cache.
+#[derive(Clone, Copy)]
+pub struct Entities<'a> {
+    pub(super) store: &'a Store,
+    pub(super) tenant: TenantId,
+}
+
+impl Store {
+    /// Returns the users, groups and managed policies of a tenant.
+    #[must_use]
+    pub fn entities_of(&self, tenant: TenantId) -> Entities<'_> {
+        Entities { store: self, tenant }
+    }
+}
+
+impl Entities<'_> {
+    async fn select(&self, selection: EntitySelection) -> AdministrationResult<Page<Entity>> {
+        let request = FindEntities { tenant: self.tenant, selection };
+        Ok(self.store.core.query(|catalog| catalog.entities(request.clone())).await?)
+    }
+
+    /// Returns the entity with this name, in any letter case.
+    pub async fn find(&self, kind: EntityKind, name: &str) -> AdministrationResult<Entity> {
+        kind.check_name(name).map_err(|why| Refusal::Invalid.because(why))?;
+        let found = self.select(EntitySelection::Named(kind, name.to_owned())).await?.entries.pop();
+        found.ok_or_else(|| Refusal::Missing.because(format!("The {kind} with name {name} cannot be found.")))
+    }
+
+    /// Returns those of the entities that exist.
+    pub async fn by_ids(&self, ids: Vec<EntityId>) -> AdministrationResult<Vec<Entity>> {
+        Ok(self.select(EntitySelection::Ids(ids)).await?.entries)
+    }
+
+    /// Lists entities by name: all of a kind, or those that link to one. It omits the built-in policies.
+    pub async fn list(
+        &self,
+        kind: EntityKind,
+        linked_to: Option<EntityId>,
+        after: Option<String>,
+        limit: u32,
+    ) -> AdministrationResult<Page<Entity>> {
+        self.select(EntitySelection::Page { kind, linked_to, after, limit }).await
+    }
+
+    /// Returns all pages of [`Self::list`].
+    pub async fn all(&self, kind: EntityKind, linked_to: Option<EntityId>) -> AdministrationResult<Vec<Entity>> {
+        let mut all: Vec<Entity> = Vec::new();
+        loop {
+            let page = self.list(kind, linked_to, all.last().map(|last| last.record.name.clone()), PAGE).await?;
+            all.extend(page.entries);
+            if !page.is_truncated {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// Returns the policies that every tenant has.
+    pub async fn built_in(&self) -> AdministrationResult<Vec<Entity>> {
+        self.by_ids(EntityId::built_in().map(|(id, _)| id).collect()).await
+    }
+
+    /// Creates an entity from a record and edits of it, in one commit.
+    pub async fn create(&self, mut record: EntityRecord, edits: &[Edit]) -> AdministrationResult<Entity> {
+        let now = record.created;
+        self.apply(&mut record, edits, now).await?;
+        let id = self.commit(None, Some(&record)).await?.ok_or_else(|| changing(record.kind, &record.name))?;
+        Ok(Entity { id, record, incoming_links: 0 })
+    }
+
+    /// Applies all edits to an entity in one commit, or none.
+    pub async fn edit(&self, kind: EntityKind, name: &str, edits: &[Edit], now: WallTime) -> AdministrationResult<Entity> {
+        for _ in 0..ATTEMPTS_MAX {
+            let old = self.find(kind, name).await?;
+            let mut record = old.record.clone();
+            self.apply(&mut record, edits, now).await?;
+            if record == old.record || self.commit(Some(&old), Some(&record)).await?.is_some() {
+                return Ok(Entity { record, ..old });
+            }
+        }
+        Err(changing(kind, name))
+    }
+
+    /// Replaces an entity, or with `None` deletes it, if it is still as it was read.
+    pub async fn replace(&self, old: &Entity, new: Option<&EntityRecord>) -> AdministrationResult<()> {
+        self.commit(Some(old), new).await?.map(drop).ok_or_else(|| changing(old.record.kind, &old.record.name))
+    }
+
+    /// Returns `None` if the entity or the target of a link has changed.
+    async fn commit(&self, old: Option<&Entity>, new: Option<&EntityRecord>) -> AdministrationResult<Option<EntityId>> {
+        let Some(EntityRecord { kind, name, .. }) = new.or(old.map(|old| &old.record)) else { return Ok(None) };
+        if old.is_some_and(|old| old.id.is_built_in()) {
+            return Err(Refusal::Invalid.because(format!("The policy {name} is built in, and cannot be changed.")));
+        }
+        new.map(check_limits).transpose()?;
+        let request = ChangeEntity { tenant: self.tenant, old: old.map(|old| (old.id, old.record.clone())), new: new.cloned() };
+        let _invalidate = crate::store::InvalidateOnDrop(&self.store.settings);
+        Err(match self.store.core.with_retries(|catalog| catalog.change_entity(request.clone())).await {
+            Ok(id) => return Ok(Some(id)),
+            Err(CatalogError::PreconditionFailed) => return Ok(None),
+            Err(CatalogError::Exists("access key")) => {
+                Refusal::Exists.because(format!("{name} is the ID of an access key, so policies would take the user for it."))
+            }
+            Err(CatalogError::Exists(_)) => Refusal::Exists.because(format!("A {kind} with name {name} already exists.")),
+            Err(CatalogError::InUse(_)) => Refusal::InUse.because(match kind {
+                EntityKind::User => format!("The user {name} has access keys. Delete them first."),
+                EntityKind::Group => format!("The group {name} has users. Remove them first."),
+                EntityKind::Policy => format!("The policy {name} is attached to users or groups. Detach it first."),
+            }),
+            Err(CatalogError::QuotaExceeded) => {
+                Refusal::Limit.because(format!("The tenant has {} of this kind ({kind}), which is the limit.", kind.count_max()))
+            }
+            Err(error) => error.into(),
+        })
+    }
+
+    /// Returns all keys of a user, by ID.
+    pub async fn keys(&self, user: EntityId) -> AdministrationResult<Vec<AccessKeyInfo>> {
+        let limit = u32::try_from(USER_KEYS_MAX).unwrap_or(u32::MAX);
+        Ok(self.store.list_access_keys(KeysOf::User(self.tenant, user), None, limit).await?.entries)
+    }
+
+    /// Returns a key of a user of this tenant. Any other key is reported as missing.
+    pub async fn key(&self, id: &str) -> AdministrationResult<AccessKeyInfo> {
+        let found = self.store.access_key_info(id).await?.filter(|key| key.tenant == self.tenant && key.user.is_some());
+        found.ok_or_else(|| missing_key(id))
+    }
+
+    /// Creates a key that has all permissions of a user.
+    pub async fn create_key(&self, user: &Entity, creator: String) -> AdministrationResult<(AccessKeyInfo, Credentials)> {
+        if user.incoming_links >= USER_KEYS_MAX {
+            return Err(Refusal::Limit.because(format!("A user can have {USER_KEYS_MAX} access keys.")));
+        }
+        let origin = KeyOrigin { creator: Some(creator), owner: Some(KeyOwner::User(user.id)), ..KeyOrigin::default() };
+        let (account, details) = (user.record.account, KeyDetails { origin, ..KeyDetails::default() });
+        let key = NewAccessKey { account, grants: Vec::new(), expires: None, description: String::new(), details };
+        let credentials = Credentials::generate(&*self.store.core.random);
+        Ok((self.store.import_access_key(key, &credentials).await?, credentials))
+    }
+
+    /// Returns a key that signs nothing, and for which every decision is that for a key of this user.
+    pub async fn key_like_those_of(&self, name: &str) -> AdministrationResult<AccessKey> {
+        let mut all = vec![self.find(EntityKind::User, name).await?];
+        if !all[0].record.enabled {
+            return Err(Refusal::InUse.because(format!("The user {name} is disabled, so all its requests are refused.")));
+        }
+        for kind in [EntityKind::Group, EntityKind::Policy] {
+            let ids: std::collections::BTreeSet<_> = all.iter().flat_map(|entity| entity.record.linked(kind)).collect();
+            all.extend(self.by_ids(ids.into_iter().collect()).await?);
+        }
+        let account = self.store.account(all[0].record.account).await?.ok_or(AdministrationError::NotFound("account"))?;
+        let user = self.store.settings.policies.user(&all)?;
+        Ok(AccessKey { user, ..AccessKey::new("", "", self.tenant, account.id, &account.name, Vec::new()) })
+    }
+
+    /// Enables or disables a key that [`Self::key`] has returned.
+    pub async fn set_key_state(&self, key: &AccessKeyInfo, enabled: bool, is_by_owner: bool) -> AdministrationResult<()> {
+        self.store.set_key_state(&key.access_key_id, enabled, is_by_owner).await.map(drop)
+    }
+
+    /// Deletes a key that [`Self::key`] has returned.
+    pub async fn delete_key(&self, key: &AccessKeyInfo) -> AdministrationResult<()> {
+        self.store.revoke_access_key(&key.access_key_id).await
+    }
+}
+
+/// The error for a key that does not exist, or that the caller may not know of.
+#[must_use]
+pub fn missing_key(id: &str) -> AdministrationError {
+    Refusal::Missing.because(format!("The access key with ID {id:.128} cannot be found."))
+}
+
+fn changing(kind: EntityKind, name: &str) -> AdministrationError {
+    Refusal::Concurrent.because(format!("Another request has changed the {kind} {name} or what it refers to. Try again."))
+}
