@@ -31,7 +31,7 @@ function findAccount(_context, login) {
 
 const provider = new Provider(issuer, {
   clients: [JSON.parse(client)],
-  claims: { profile: ["preferred_username"], email: ["email", "email_verified"], groups: ["groups"] },
+  claims: { profile: ["preferred_username"], email: ["email", "email_verified"], groups: ["groups", "hasgroups"] },
   conformIdTokenClaims: false,
   cookies: { keys: [randomUUID()] },
   features: { devInteractions: { enabled: false } },

@@ -134,11 +134,14 @@ class Policies(Importing):
             with self.subTest(seed=SEED, policy=json.dumps(statements), plan=plan[name]):
                 for kind, method, target, body in sent:
                     # An imported user's own permissions have their own comparison.
+                    is_public = False
                     for key in [None, *([READER, OUTSIDER, ROOT] if kind in ["s3:GetObject", "s3:PutObject"] else [])]:
                         theirs, ours = (send(url, key, method, f"/{name}{target}", body) for url in [source.url, self.url])
                         what = f"{key and key[0]} {method} {target}: MinIO {theirs}, Cairn {ours}"
                         allowed += key is None and ours < 300
-                        self.assertFalse(theirs == 403 and ours != 403, what)
+                        # A user may sign a request that MinIO serves without a signature.
+                        is_public |= key is None and theirs != 403
+                        self.assertFalse(theirs == 403 and ours != 403 and not is_public, what)
                         if ours == 403 and theirs != 403:
                             self.assertIsNone(key, what)
                             self.assertRegex(plan[name], f"lose this access.*{kind}\\b", what)

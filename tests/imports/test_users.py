@@ -112,6 +112,7 @@ CUSTOM = {
         allow("PutObject", Condition={"Bool": {"aws:SecureTransport": "true"}}),
         allow("ListAllMyBuckets"),
     ],
+    "hiding": [deny("ListBucket GetBucketLocation", "other/*")],
     "unknown": [allow("*"), deny("GetObject", "other/*", Condition={"StringEquals": {"aws:groups": "nobody"}})],
 }
 # The parent and the inline policy of each service account.
@@ -121,13 +122,14 @@ SERVICE_ACCOUNTS = {
     "of-root": (ROOT[0], [allow("*", "other/*"), allow("ListAllMyBuckets")]),
     "of-disabled": ("disabled", None),
 }
-KEYS = [*BUILT_IN, *CUSTOM, *SERVICE_ACCOUNTS, "member", "suspended", "disabled"]
+KEYS = [*BUILT_IN, *CUSTOM, *SERVICE_ACCOUNTS, "member", "suspended", "disabled", "both"]
 # What only MinIO allows, and a part of the note that must report it.
 NARROWED = {
     "writeonly": ({"put with tags"}, "upload with tags"),
     "member": ({"put with tags"}, "upload with tags"),
     "home": ({"list buckets"}, "ListBuckets"),
     "inherits": ({"list buckets"}, "ListBuckets"),
+    "both": ({"list buckets"}, "ListBuckets"),
     "unknown": ({"get other"}, "aws:groups"),
 }
 
@@ -243,7 +245,7 @@ class ImportUsers(unittest.TestCase):
     def create_users(cls) -> None:
         for name, statements in CUSTOM.items():
             cls.mc(f"policy create old {name}", cls.policy_file(statements))
-        own = {"member": "writeonly", "suspended": "readwrite", "disabled": "readwrite"}
+        own = {"member": "writeonly", "suspended": "readwrite", "disabled": "readwrite", "both": "readonly,hiding"}
         users = [*BUILT_IN, *CUSTOM, *own]
         # `user add` and `policy attach` each spend about half a second on a key derivation.
         with zipfile.ZipFile(cls.directory / "seed.zip", "w") as seed:
@@ -278,7 +280,14 @@ class ImportUsers(unittest.TestCase):
                 self.assertEqual(on_cairn - on_minio, set(), "access was widened")
                 self.assertEqual(on_minio - on_cairn, narrowed)
                 self.assertIn(note, " ".join(self.report[key]["notes"]))
-                self.assertEqual(self.report[key]["outcome"], "created" if on_minio else "skipped")
+                self.assertEqual(self.report[key]["outcome"], "created")
+
+    def test_the_structure_is_kept(self) -> None:
+        users = {user["name"]: user for user in json.loads(self.execute("cairn", "admin", "user", "list", "--json"))["items"]}
+        self.assertEqual((users["member"]["groups"], users["member"]["policies"]), (["readers"], ["writeonly"]))
+        self.assertEqual({name for name, user in users.items() if not user["enabled"]}, {"suspended", "disabled"})
+        self.assertEqual(users["home"]["usedByCount"], 2)
+        self.assertIn("${aws:username}", self.execute("cairn", "admin", "policy", "show", "home"))
 
     def test_a_dry_run_reports_the_same_and_changes_nothing(self) -> None:
         self.assertEqual(self.dry_run, self.report)

@@ -17,6 +17,7 @@ from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from counter import ANNOUNCE_COMMITS, Counter
+from iam import SESSION, busy_user
 from receivers import Changing, replication, versioned
 from servers import KEY, SECRET, ZONES, Cluster, Gateway, Postgres
 from sources import client, error_of
@@ -140,6 +141,10 @@ class Budgets(Changing):
                 self.changes_of_objects()
             if self.bucket in ("plain", "encrypted"):
                 self.listings()
+        iam = SESSION.client("iam", endpoint_url=self.url, aws_access_key_id=KEY, aws_secret_access_key=SECRET)
+        key = busy_user(iam, "busy", "plain")
+        self.bucket, self.user = "plain", client(self.url, key=(key["AccessKeyId"], key["SecretAccessKey"]))
+        self.expect("GetObject by a user in five groups", 1, Key="twice")
         operations = set(re.findall(r"^        (\w+): [A-Z]+ \w+ \[", OPERATIONS.read_text(), re.MULTILINE))
         self.assertGreater(len(operations), 60)
         self.assertEqual(operations - self.measured, set(), "these operations have no budget")

@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
+from iam import Caller, busy_user
 from tenants import Flood, Provider, Tenant
 
 OBJECTS, BUCKETS, DAYS = 1000, 10_000, 31
@@ -103,6 +104,22 @@ class Benchmark(Provider):
         ratios = [rate("--requests 10000000 --bytes 100GB") / rate("--none") for _ in range(COST_ROUNDS)]
         print(
             f"4 KiB GET under four limits that are not reached: {statistics.median(ratios):.3f} of the rate without", flush=True
+        )
+
+    def test_cost_of_a_user(self) -> None:
+        self.embedded()
+        tenant = self.tenant("acme")
+        key = busy_user(Caller(self.gateway, self.gateway.admin("key create --manage-users --tenant acme")).iam, "busy", "data")
+        plain, user = tenant.keys, {"AWS_ACCESS_KEY_ID": key["AccessKeyId"], "AWS_SECRET_ACCESS_KEY": key["SecretAccessKey"]}
+
+        def rate(keys: dict[str, str]) -> float:
+            tenant.keys = keys
+            result = self.load(tenant, f"--objects {OBJECTS} --connections 16 --seconds 1 get")
+            return result["requests"] / result["seconds"]
+
+        ratios = [rate(user) / rate(plain) for _ in range(COST_ROUNDS)]
+        print(
+            f"4 KiB GET by a user in five groups with ten policies: {statistics.median(ratios):.3f} of a plain key's", flush=True
         )
 
     def test_accuracy(self) -> None:

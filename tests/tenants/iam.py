@@ -1,0 +1,80 @@
+"""Clients of the IAM API, and policies for them."""
+
+import json
+from collections.abc import Callable
+from typing import Any
+
+import boto3
+from botocore.config import Config
+from botocore.exceptions import ClientError
+from servers import Gateway
+
+FULL_ACCESS = "arn:aws:iam::aws:policy/AmazonS3FullAccess"
+READ_ONLY = "arn:aws:iam::aws:policy/AmazonS3ReadOnlyAccess"
+# One session loads each service's model once.
+SESSION = boto3.session.Session(region_name="us-east-1")
+CONFIG = Config(retries={"total_max_attempts": 1}, request_checksum_calculation="when_required", parameter_validation=False)
+
+
+class Caller:
+    """The clients of one key. It takes a key of `cairn admin`, of the IAM API or of STS."""
+
+    def __init__(self, gateway: Gateway, key: dict[str, Any]) -> None:
+        key = {name.lower(): value for name, value in key.items()}
+        self.id, self.url = key["accesskeyid"], gateway.s3.meta.endpoint_url
+        self.credentials = {"aws_secret_access_key": key["secretaccesskey"], "aws_session_token": key.get("sessiontoken")}
+        self.s3, self.iam, self.sts = (self.client(service) for service in ["s3", "iam", "sts"])
+
+    def client(self, service: str, gateway: Gateway | None = None) -> Any:
+        url = gateway.s3.meta.endpoint_url if gateway else self.url
+        return SESSION.client(service, endpoint_url=url, config=CONFIG, aws_access_key_id=self.id, **self.credentials)
+
+    def read(self, key: str = "file", bucket: str = "data") -> str:
+        return outcome(self.s3.get_object, Bucket=bucket, Key=key)
+
+
+def outcome(request: Callable[..., Any], **arguments: Any) -> str:
+    try:
+        response = request(**arguments)
+    except ClientError as error:
+        assert error.response["ResponseMetadata"]["HTTPStatusCode"] < 500, error
+        return error.response["Error"]["Code"]
+    if "Body" in response:
+        response["Body"].read()
+    return "OK"
+
+
+def policy(*statements: dict[str, Any]) -> str:
+    return json.dumps({"Version": "2012-10-17", "Statement": statements})
+
+
+def allow(action: Any, resource: str = "*", **elements: Any) -> dict[str, Any]:
+    resource = resource if resource.startswith(("*", "arn:")) else f"arn:aws:s3:::{resource}"
+    return {"Effect": "Allow", "Action": action, "Resource": resource, **elements}
+
+
+def deny(action: Any, resource: str = "*", **elements: Any) -> dict[str, Any]:
+    return allow(action, resource, Effect="Deny", **elements)
+
+
+def manager(gateway: Gateway, tenant: str) -> Caller:
+    """Creates a tenant with the object data/file."""
+    gateway.admin(f"tenant create {tenant}")
+    caller = Caller(gateway, gateway.admin(f"key create --manage-users --tenant {tenant}"))
+    caller.s3.create_bucket(Bucket="data")
+    caller.s3.put_object(Bucket="data", Key="file", Body=b"x")
+    return caller
+
+
+def busy_user(iam: Any, name: str, bucket: str) -> dict[str, Any]:
+    """Creates a user in five groups with ten policies, of which only the last allows reading. Returns its key."""
+    iam.create_user(UserName=name)
+    for number in range(10):
+        group, own = (f"{name}-{number // 2}", bucket if number == 9 else f"other-{number}")
+        if number % 2 == 0:
+            iam.create_group(GroupName=group)
+            iam.add_user_to_group(GroupName=group, UserName=name)
+        statements = [allow(["s3:Get*", "s3:PutObject"], f"{own}/*"), allow("s3:ListBucket", own), deny("s3:*", f"{own}/hr/*")]
+        arn = iam.create_policy(PolicyName=f"{name}-{number}", PolicyDocument=policy(*statements))["Policy"]["Arn"]
+        iam.attach_group_policy(GroupName=group, PolicyArn=arn)
+    return iam.create_access_key(UserName=name)["AccessKey"]
