@@ -247,6 +247,8 @@ def partition() -> None:
         old.connect(True)
         healthy()
     assert not any(name.endswith("stuck") for name in old_directories(old))
+    journal = primary().run("sudo journalctl -u cairn-patroni")
+    assert "host.key` exited with 0" in journal and "Cannot read the leader lock" not in journal
 
 
 def long_outage() -> None:

@@ -168,6 +168,7 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "cairn-host",
         what: "the hosts' program finds gaps in the WAL, chooses the timeline to restore, and keeps a standby that may be needed",
+        needs: &[&provision::ETCD],
         after: &[],
         minutes_max: 2,
         run: e2e::hosts::unit,

@@ -5,9 +5,9 @@ use std::process::Command;
 use super::boto3::unittest_result;
 use super::fresh_directory;
 use super::release::upgrade::PREVIOUS;
-use crate::pages;
-use crate::provision::{AWS_CLI_1, BOTO3, CURL, DEBIAN_HOSTS, HAPROXY, NAMESPACES, SEAWEEDFS, Tool};
+use crate::provision::{AWS_CLI_1, BOTO3, CURL, DEBIAN_HOSTS, ETCD, HAPROXY, NAMESPACES, SEAWEEDFS, Tool};
 use crate::steps::{Context, Counts};
+use crate::{pages, ports};
 
 /// The tools of [`run`].
 pub const TOOLS: &[&Tool] = &[&NAMESPACES, &DEBIAN_HOSTS, &SEAWEEDFS, &HAPROXY, &CURL, &AWS_CLI_1, &BOTO3];
@@ -37,7 +37,9 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
 pub fn unit(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     let root = context.workspace.root();
     let mut command = Command::new("python3");
-    command.args(["-B", "-m", "unittest", "--verbose", "test_cairn_host"]).current_dir(root.join("tests/hosts"));
+    command.args(["-B", "-m", "unittest", "--verbose", "test_cairn_host", "test_holds_lock"]);
+    command.current_dir(root.join("tests/hosts")).env("CAIRN_TEST_ETCD", ETCD.program(&context.workspace.tools()));
+    command.env("CAIRN_TEST_PORTS", format!("{} {}", ports::port(), ports::port()));
     let ended = context.run(command.env("PYTHONPATH", root.join("crates/cairn/src/cluster/host")));
     unittest_result(ended, &std::fs::read_to_string(context.workspace.logs().join(format!("{}.log", context.name)))?)
 }

@@ -173,6 +173,7 @@ pub fn all(layout: &ClusterFile, secrets: &Secrets, output: &Path) -> Result<Fil
                 "patroni" => vec![
                     ("patroni.yml", render(include_str!("templates/patroni.yml"), &values)?),
                     ("create-database.sql", render(include_str!("templates/create-database.sql"), &values)?),
+                    ("holds_lock.py", include_str!("holds_lock.py").to_owned()),
                 ],
                 "seaweedfs" => vec![
                     ("security.toml", render(include_str!("templates/security.toml"), &values)?),

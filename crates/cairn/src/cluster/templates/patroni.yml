@@ -61,6 +61,11 @@ postgresql:
   data_dir: {{ data }}/data
   pgpass: {{ data }}/pgpass
   bin_dir: /usr/local/lib/cairn/postgresql
+  pre_promote: >-
+    /usr/bin/python3 -IS /etc/cairn/patroni/holds_lock.py {{ scheme }}://{{ host.address }}:2379 /service/cairn/leader {{ host.name }}
+{% if cluster.tls %}
+    /etc/cairn/patroni/ca.crt /etc/cairn/patroni/host.crt /etc/cairn/patroni/host.key
+{% endif %}
   basebackup: [checkpoint: fast]
   authentication:
 {% for purpose, role in [["superuser", "postgres"], ["replication", "replicator"], ["rewind", "rewinder"]] %}
