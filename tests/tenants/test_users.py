@@ -172,9 +172,27 @@ class Users(Provider):
         self.assertEqual([explained[name] for name in ["allowed", "policy", "group", "statement"]], [False, "p", "g", 2])
         self.assertEqual(explained["reason"], 'statement 2 of the policy p of the group g denies it (Sid "Hidden")')
         self.admin("key create --user u --tenant cli")
-        self.refused("user delete u --tenant cli", "has access keys")
-        self.refused("policy delete p --tenant cli", "Detach it first")
-        for command in ["user delete u --with-keys", "group delete g", "bucket delete data"]:
+        self.admin("user disable u --tenant cli")
+        self.assertEqual(self.gateway.admin("access explain data/other --user u --tenant cli")["reason"], "the user is disabled")
+        self.refused("user delete u --tenant cli", "--with-keys")
+        self.refused("policy delete p --tenant cli", "policy show p")
+        self.refused("user detach u p --tenant cli", "Its groups may have it")
+        self.refused("user show u", "Check the tenant")
+        # An update keeps the version to which the administrator has just gone back.
+        for number in range(2, 7):
+            (self.directory / "next.json").write_text(self.admin("policy get p v1 --tenant cli").replace("Hidden", f"S{number}"))
+            self.admin("policy set-default p v1 --tenant cli")
+            self.admin("policy update p next.json --tenant cli")
+        versions = self.gateway.admin("policy show p --tenant cli")["documents"]
+        self.assertEqual([version["name"] for version in versions], ["v1", "v3", "v4", "v5", "v6"])
+        # Neither of these would deny anything.
+        for document, message in [
+            (policy(deny("iam:CreateAcessKey")), 'did you mean "iam:CreateAccessKey"'),
+            (json.dumps({"Statement": deny("s3:*", "data/${aws:username}/*")}), 'needs "Version"'),
+        ]:
+            (self.directory / "next.json").write_text(document)
+            self.refused("user put-policy u no next.json --tenant cli", message)
+        for command in ["user rename u v", "user delete v --with-keys", "group delete g", "bucket delete data"]:
             self.admin(f"{command} --tenant cli")
         self.refused("tenant delete cli", "still has the policy p")
         self.admin("policy delete p --tenant cli")

@@ -3,6 +3,7 @@
 use cairn_store::administration::AdministrationError;
 use cairn_store::api::StoreError;
 use cairn_store::entities::Refusal;
+use cairn_types::records::EntityKind;
 use http::StatusCode;
 
 use cairn_admin_api::FailureCode;
@@ -75,7 +76,10 @@ impl From<AdministrationError> for ApiError {
                     Refusal::InUse | Refusal::Limit | Refusal::Concurrent => FailureCode::InUse,
                     Refusal::MalformedPolicy | Refusal::Invalid => FailureCode::Invalid,
                 };
-                Self::new(code, why)
+                // The store's sentences are those of the IAM API, which has no commands and no choice of tenant.
+                let missing = EntityKind::ALL.into_iter().find(|kind| why.starts_with(&format!("The {kind} with name")));
+                let advice = missing.map(|kind| format!(" Check the tenant, and see `cairn admin {kind} list`."));
+                Self::new(code, why + &advice.unwrap_or_default())
             }
             AdministrationError::DisabledByAdministrator => Self::new(FailureCode::Forbidden, error.to_string()),
             AdministrationError::Secret(error) => Self::new(FailureCode::Internal, error.to_string()),

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::path::PathBuf;
 
-use cairn_admin_api::{BucketFilter, Entity, EntityChange, EntityRemoval, InTenant, endpoints};
+use cairn_admin_api::{BucketFilter, Entity, EntityChange, EntityRemoval, Failure, FailureCode, InTenant, endpoints};
 use clap::{Args, Subcommand};
 
 use super::read_document;
@@ -34,6 +34,13 @@ pub enum UserCommand {
         /// Attach the managed policy of this name; repeat it for several policies
         #[arg(long, value_name = "POLICY")]
         attach: Vec<String>,
+    },
+    /// Give a user another name; a bucket policy that has the old one stops matching
+    Rename {
+        /// The user's name
+        name: String,
+        /// Its new name
+        new_name: String,
     },
     /// Stop all keys and temporary credentials of a user within a second
     Disable {
@@ -147,7 +154,7 @@ pub enum PolicyCommand {
         /// The policy (JSON); - is standard input
         file: PathBuf,
     },
-    /// Replace a policy's text within a second; the last five versions are kept
+    /// Replace a policy's text within a second; five versions are kept, among them the one that it replaces
     Update {
         /// The policy's name
         name: String,
@@ -168,6 +175,14 @@ pub enum PolicyCommand {
     Show {
         /// The policy's name
         name: String,
+    },
+    /// Print only a policy's text, in the form that `update` takes
+    Get {
+        /// The policy's name
+        name: String,
+        /// The version, such as v1 [default: the one in effect]
+        #[arg(value_name = "VERSION")]
+        version_id: Option<String>,
     },
     /// Delete a policy that is not attached
     Delete {
@@ -217,6 +232,7 @@ pub async fn user(client: &Client, output: Output, arguments: InOneTenant<UserCo
         UserCommand::Create { name, groups, attach } => {
             Request::Create(EntityChange { name: Some(name), join: groups, attach, ..none })
         }
+        UserCommand::Rename { name, new_name } => Request::Change(name, EntityChange { name: Some(new_name), ..none }),
         UserCommand::Disable { name } => Request::Change(name, EntityChange { enabled: Some(false), ..none }),
         UserCommand::Enable { name } => Request::Change(name, EntityChange { enabled: Some(true), ..none }),
         UserCommand::Delete { name, with_keys } => Request::Delete(name, with_keys),
@@ -253,6 +269,18 @@ pub async fn policy(client: &Client, output: Output, arguments: InOneTenant<Poli
         }
         PolicyCommand::List => Request::List,
         PolicyCommand::Show { name } => Request::Show(name),
+        PolicyCommand::Get { name, version_id } => {
+            let policy =
+                client.call(endpoints::GetEntity(POLICY.0.to_owned(), name, InTenant { tenant: arguments.tenant })).await?;
+            let wanted = version_id.as_deref().unwrap_or_else(|| default_version(&policy));
+            let version = policy.documents.iter().find(|version| version.name.eq_ignore_ascii_case(wanted)).ok_or_else(|| {
+                Failure::new(
+                    FailureCode::NotFound,
+                    format!("the policy has no version {wanted}; see `cairn admin policy show {}`", policy.name),
+                )
+            })?;
+            return output.result(version, || format!("{}\n", version.text.as_deref().unwrap_or_default().trim_end()));
+        }
         PolicyCommand::Delete { name } => Request::Delete(name, false),
     };
     send(client, output, arguments.tenant, POLICY, request).await
@@ -268,10 +296,14 @@ async fn send(client: &Client, output: Output, tenant: Option<String>, kind: Kin
         Request::Delete(name, with_keys) => {
             let removal = EntityRemoval { tenant, with_keys: with_keys.then(|| "true".to_owned()) };
             let done = client.call(endpoints::DeleteEntity(path, name.clone(), removal)).await?;
-            return output.result(&done, || format!("Deleted the {noun} {name}.\n"));
+            let keys = if with_keys { ", and revoked its keys" } else { "" };
+            return output.result(&done, || format!("Deleted the {noun} {name}{keys}.\n"));
         }
         Request::Show(name) => (client.call(endpoints::GetEntity(path, name, InTenant { tenant })).await?, true),
-        Request::Create(change) => (client.call(endpoints::CreateEntity(path, InTenant { tenant }, change)).await?, false),
+        Request::Create(change) => {
+            let entity = client.call(endpoints::CreateEntity(path, InTenant { tenant }, change)).await?;
+            return output.result(&entity, || format!("Created the {noun} {}.\n{}", entity.name, sentence(kind, &entity)));
+        }
         Request::Change(name, change) => {
             (client.call(endpoints::ChangeEntity(path, name, InTenant { tenant }, change)).await?, false)
         }

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use cairn_admin_api::{self as api, BucketFilter, Empty, EntityChange, EntityRemoval, InTenant, List, endpoints};
 use cairn_policy::exported_policy;
 use cairn_store::Store;
-use cairn_store::entities::{Edit, Entities, Entity};
+use cairn_store::administration::AdministrationError;
+use cairn_store::entities::{Edit, Entities, Entity, Refusal};
 use cairn_types::records::{EntityKind, EntityRecord};
 
 use super::directory::{default_account, find_tenant, iso8601, wall_time};
@@ -131,6 +132,14 @@ async fn delete(store: &Store, kind: EntityKind, name: &str, query: EntityRemova
             entities.delete_key(&key).await?;
         }
     }
-    entities.replace(&found, None).await?;
-    Ok(Empty {})
+    match entities.replace(&found, None).await {
+        Err(AdministrationError::Entity(Refusal::InUse, why)) => {
+            let advice = match kind {
+                EntityKind::User => "`--with-keys` revokes them.".to_owned(),
+                _ => format!("`cairn admin {kind} show {name}` names them."),
+            };
+            Err(Refusal::InUse.because(format!("{why} {advice}")).into())
+        }
+        deleted => Ok(deleted.map(|()| Empty {})?),
+    }
 }

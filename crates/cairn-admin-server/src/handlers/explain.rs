@@ -12,6 +12,7 @@ use cairn_policy::{Action, Context, Decision, Object, Parameter, PlainContext, R
 use cairn_s3::AccessRequest;
 use cairn_s3::auth::authorizer;
 use cairn_store::api::{AccessKey, Bucket, GetObject, GrantScope, ObjectHead, StoreError, StoreSettings as _, alias_bucket_id};
+use cairn_types::records::EntityKind;
 use cairn_types::{BucketName, ObjectKey, TenantId, VersionId, WallTime};
 
 use super::directory::find_tenant;
@@ -28,6 +29,13 @@ pub async fn explain(admin: &Admin, query: AccessQuery, is_confined: bool) -> Ap
     let action = action(&query)?;
     let mut context = NotingContext { values: plain_context(&query, admin)?, notes: RefCell::default() };
     let (access_key, tenant) = find_client(database, &query, WallTime(context.values.now_ms), is_confined).await?;
+    if let Some(name) = &query.user
+        && !database.store.entities_of(tenant).find(EntityKind::User, name).await?.record.enabled
+    {
+        let (action, code, reason) = (action.name().to_owned(), "user-disabled".to_owned(), "the user is disabled".to_owned());
+        let notes = Vec::new();
+        return Ok(AccessExplanation { allowed: false, action, code, reason, statement: None, policy: None, group: None, notes });
+    }
     let bucket_name = query.bucket.as_deref().unwrap_or_default();
     let bucket = find_bucket(database, tenant, bucket_name).await?.filter(|bucket| !is_confined || bucket.tenant == tenant);
     if action == Action::PutObject {

@@ -1,5 +1,6 @@
 //! The `iam:` actions with which a user manages their own keys. No other `iam:` action has an effect (A6).
 
+use super::message::quote;
 use super::pattern::{Pattern, PatternParser};
 use super::resource::split_arn;
 use super::text::{Budget, Text};
@@ -20,6 +21,14 @@ impl OwnKeyAction {
     }
 }
 
+/// Other `iam:` actions are accepted without effect, so a misspelt Deny would deny nothing.
+fn check_spelling(text: &str) -> Result<(), String> {
+    let lower = text.to_ascii_lowercase();
+    let Some(name) = lower.strip_prefix("iam:").filter(|name| !name.contains(['*', '?'])) else { return Ok(()) };
+    let meant = NAMES.iter().find(|known| (1..=2).contains(&strsim::osa_distance(name, &known.to_ascii_lowercase())));
+    meant.map_or(Ok(()), |meant| Err(format!("unknown action {}; did you mean \"iam:{meant}\"?", quote(text))))
+}
+
 /// What a statement says about these actions.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct OwnKeys {
@@ -35,6 +44,7 @@ impl OwnKeys {
         resources: &Selection<&str>,
         patterns: &mut PatternParser,
     ) -> Result<Option<Self>, String> {
+        actions.values.iter().try_for_each(|text| check_spelling(text))?;
         let globs: Vec<_> = actions.values.iter().map(|text| Pattern::glob(&text.to_ascii_lowercase())).collect();
         let is_covered = |name: &str| {
             let name = format!("iam:{}", name.to_ascii_lowercase());

@@ -29,6 +29,9 @@ pub(super) fn statements(text: &str, kind: PolicyKind, bucket: Option<&str>) -> 
     optional_string(&document, "Id").map_err(in_document)?;
     let has_variables = match optional_string(&document, "Version").map_err(in_document)? {
         Some("2012-10-17") => true,
+        None if kind == PolicyKind::Identity && text.contains("${") => {
+            return Err(in_document("a variable needs \"Version\": \"2012-10-17\", and is plain text without it".to_owned()));
+        }
         Some("2008-10-17") | None => false,
         Some(other) => {
             return Err(in_document(format!("Version must be \"2012-10-17\" or \"2008-10-17\", not {}", quote(other))));

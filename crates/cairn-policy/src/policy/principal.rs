@@ -106,7 +106,9 @@ impl Principal {
             && match credentials {
                 Credentials::All => key.user.is_none() || is_denied_to_it,
                 Credentials::Key(id) => {
-                    id == key.access_key_id || key.user.is_some_and(|user| id.rsplit('/').next() == Some(&user.name))
+                    let name = id.rsplit('/').next().unwrap_or(id);
+                    let is_named = |own: &str| name == own || is_denied_to_it && name.eq_ignore_ascii_case(own);
+                    id == key.access_key_id || key.user.is_some_and(|user| is_named(&user.name))
                 }
                 Credentials::Role(role, name) => {
                     key.role() == Some(role) && name.as_ref().is_none_or(|name| key.session.is_some_and(|own| own.name == *name))

@@ -36,7 +36,8 @@ pub enum Edit {
     DeleteDocument(String),
     /// Adds a version to a managed policy: its text, and whether it becomes the default.
     AddVersion(String, bool),
-    /// Makes this text the default version of a managed policy, and deletes the oldest versions if that needs room.
+    /// Makes this text the default version of a managed policy. If that needs room, it deletes the oldest versions, and the
+    /// previous default last.
     Update(String),
     /// Makes an existing version the default.
     SetDefault(String),
@@ -53,15 +54,30 @@ impl Entities<'_> {
                 apply(record, edit, now)?;
                 continue;
             };
-            let link = (*kind, self.find(*kind, name).await?.id);
-            let is_linked = record.links.contains(&link);
+            let found = self.find(*kind, name).await;
+            let is_linked = found.as_ref().is_ok_and(|found| record.links.contains(&(*kind, found.id)));
+            if !is_linked && matches!(edit, Edit::Unlink(EntityKind::Policy, _)) && position(record, name).is_ok() {
+                return Err(Refusal::Missing.because(format!("The policy {name} is inline. Delete it instead of detaching it.")));
+            }
+            let link = (*kind, found?.id);
             match edit {
                 Edit::Link(..) => record.links.extend((!is_linked).then_some(link)),
                 _ if is_linked => record.links.retain(|other| *other != link),
-                _ => return Err(Refusal::Missing.because(format!("The {} {} has no {kind} {name}.", record.kind, record.name))),
+                _ => return Err(Refusal::Missing.because(not_linked(record, *kind, name))),
             }
         }
         Ok(())
+    }
+}
+
+fn not_linked(record: &EntityRecord, kind: EntityKind, name: &str) -> String {
+    let (holder, is_in_group) = (format!("{} {}", record.kind, record.name), record.linked(EntityKind::Group).next().is_some());
+    match kind {
+        EntityKind::Policy if is_in_group => {
+            format!("The policy {name} is not attached to the {holder}. Its groups may have it.")
+        }
+        EntityKind::Policy => format!("The policy {name} is not attached to the {holder}."),
+        _ => format!("The {holder} is not in the group {name}."),
     }
 }
 
@@ -95,11 +111,14 @@ fn apply(record: &mut EntityRecord, edit: &Edit, now: WallTime) -> Administratio
             record.documents.push(new);
         }
         Edit::Update(text) if is_managed => {
-            if record.in_effect().all(|current| current.text != *text) {
+            let previous = record.in_effect().next().cloned();
+            if previous.as_ref().is_none_or(|previous| previous.text != *text) {
                 apply(record, &Edit::AddVersion(text.clone(), true), now)?;
             }
             while record.documents.len() > VERSIONS_MAX || document_bytes(record) > DOCUMENT_BYTES_MAX {
-                record.documents.remove(0);
+                let is_spared =
+                    record.documents.len() > 2 && previous.as_ref().is_some_and(|one| one.name == record.documents[0].name);
+                record.documents.remove(usize::from(is_spared));
             }
         }
         Edit::SetDefault(name) if is_managed => {
@@ -121,7 +140,11 @@ fn apply(record: &mut EntityRecord, edit: &Edit, now: WallTime) -> Administratio
 fn position(record: &EntityRecord, name: &str) -> AdministrationResult<usize> {
     let what = if record.kind == EntityKind::Policy { "version" } else { "inline policy" };
     let found = record.documents.iter().position(|document| document.name.eq_ignore_ascii_case(name));
-    found.ok_or_else(|| Refusal::Missing.because(format!("The {} {} has no {what} {name:.128}.", record.kind, record.name)))
+    found.ok_or_else(|| {
+        let names: Vec<_> = record.documents.iter().map(|document| document.name.as_str()).collect();
+        let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+        Refusal::Missing.because(format!("The {} {} has no {what} {name:.128}. It has {names}.", record.kind, record.name))
+    })
 }
 
 fn document_bytes(record: &EntityRecord) -> usize {

@@ -179,12 +179,10 @@ impl Entities<'_> {
         Ok((self.store.import_access_key(key, &credentials).await?, credentials))
     }
 
-    /// Returns a key that signs nothing, and for which every decision is that for a key of this user.
+    /// Returns a key that signs nothing, and for which every decision is that for a key of this user, while it is enabled.
     pub async fn key_like_those_of(&self, name: &str) -> AdministrationResult<AccessKey> {
         let mut all = vec![self.find(EntityKind::User, name).await?];
-        if !all[0].record.enabled {
-            return Err(Refusal::InUse.because(format!("The user {name} is disabled, so all its requests are refused.")));
-        }
+        all[0].record.enabled = true;
         for kind in [EntityKind::Group, EntityKind::Policy] {
             let ids: std::collections::BTreeSet<_> = all.iter().flat_map(|entity| entity.record.linked(kind)).collect();
             all.extend(self.by_ids(ids.into_iter().collect()).await?);

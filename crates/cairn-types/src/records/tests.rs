@@ -290,6 +290,7 @@ fn key_details() -> KeyDetails {
         expires_wall: Some(WallTime(6)),
         role: Some(RoleRecord { name: "n".to_owned(), issuer: "i".to_owned(), subjects, claims }),
         last_used: Some(WallTime(7)),
+        origin: KeyOrigin::default(),
     }
 }
 

@@ -48,6 +48,7 @@ fn session_of(command: &Command) -> Option<SessionId> {
         | Command::DeleteTenant(_)
         | Command::CreateAccount(_)
         | Command::DeleteAccount(_)
+        | Command::ChangeEntity(_)
         | Command::CreateAccessKey(_)
         | Command::UpdateAccessKey(_)
         | Command::DeleteAccessKey(_)
