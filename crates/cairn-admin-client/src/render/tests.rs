@@ -192,10 +192,10 @@ fn the_key_list_shows_permissions() {
     assert_eq!(
         keys(&[root, reader, gone]),
         "\
-ACCESS KEY ID  ACCESS              TENANT   ACCOUNT  CREATED (UTC)     EXPIRES           LAST USED         NOTE
-CAIRNX         everything (root)   default  root     2026-03-01 09:08  -                 -
-CAIRNX         photos (read only)  default  root     2026-03-01 09:08  2026-06-01 00:00  2026-03-02 10:11  for the web site
-CAIRNX         nothing (disabled)  default  root     2026-03-01 09:08  -                 -
+ACCESS KEY ID  ACCESS              TENANT   ACCOUNT  CREATED (UTC)     EXPIRES           LAST USED         CREATED BY  NOTE
+CAIRNX         everything (root)   default  root     2026-03-01 09:08  -                 -                 -
+CAIRNX         photos (read only)  default  root     2026-03-01 09:08  2026-06-01 00:00  2026-03-02 10:11  -           for the web site
+CAIRNX         nothing (disabled)  default  root     2026-03-01 09:08  -                 -                 -
 "
     );
     let many = key((0..5).map(|index| in_bucket(Some(&format!("b{index}")), Access::Write)).collect());

@@ -118,6 +118,8 @@ fn only_requests_reject_unknown_fields() {
             "Quota",
             "SetVersioning",
             "AcceptLosses",
+            "EntityChange",
+            "KeyState",
         ]
         .contains(&name.as_str());
         assert_eq!(schema["additionalProperties"] == Value::Bool(false), is_request, "{name}");

@@ -23,7 +23,7 @@ pub struct Person {
     /// The length of the session.
     pub seconds: u64,
     /// When the person was last removed before this session, in Unix milliseconds. Another removal ends the session.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub removed: Option<u64>,
 }
 
