@@ -73,6 +73,7 @@ class Users(PersonTest):
         self.sees("Copy the secret now")
         key = self.front().locator("pre").all_inner_texts()
         self.save("Done")
+        self.page.get_by_label("Groups to choose from").select_option(index=1)
         self.save("Join")
         self.check_page("user")
         self.assertEqual("", self.access(key))
@@ -118,7 +119,10 @@ class Users(PersonTest):
         self.as_person("ann", LEADS)
         self.assertEqual("write", self.access(own))
 
+        # The browser remembers the switch to shop.
+        self.page.evaluate("localStorage.clear()")
         self.as_person("boss", LEADS, path="/admin/people")
+        self.assertIn(account, self.page.locator("main").inner_text())
         self.assertRegex(self.row(account).inner_text(), r"tenant-admin\s+\S")
         self.check_page("people")
         self.click("Remove", self.row(account))

@@ -169,13 +169,15 @@ tests:
   - name: requests to the IAM API raise an alert only if none succeeds
     interval: 1m
     input_series:
-      - {series: 'cairn_s3_requests_total{job="cairn", namespace="broken", operation="Iam", status="4xx"}', values: 0+1x60}
-      - {series: 'cairn_s3_requests_total{job="cairn", namespace="working", operation="Iam", status="4xx"}', values: 0+1x60}
-      - {series: 'cairn_s3_requests_total{job="cairn", namespace="working", operation="Iam", status="2xx"}', values: 0+1x60}
+      - {series: 'cairn_s3_requests_total{job="cairn", operation="Iam", status="4xx"}', values: 0+1x120}
+      - {series: 'cairn_s3_requests_total{job="cairn", operation="Iam", status="2xx"}', values: 0+1x59 60+0x60}
     promql_expr_test:
-      - expr: count by (namespace) (ALERTS{alertname="CairnIamRequestsFailing", alertstate="firing"})
-        eval_time: 50m
-        exp_samples: [{labels: '{namespace="broken"}', value: 1}]
+      - expr: count(ALERTS{alertname="CairnIamRequestsFailing", alertstate="firing"})
+        eval_time: 1h
+        exp_samples: []
+      - expr: count(ALERTS{alertname="CairnIamRequestsFailing", alertstate="firing"})
+        eval_time: 2h
+        exp_samples: [{labels: '{}', value: 1}]
   - name: a backup that failed or is two days old raises an alert, and a store without backups does not
     interval: 1h
     input_series:

@@ -164,7 +164,7 @@ class Users(Provider):
         text = json.dumps(json.loads(policy(allow("s3:*"), deny("s3:GetObject", "data/file", Sid="Hidden"))), indent=2)
         (self.directory / "p.json").write_bytes(("\ufeff" + text.replace("\n", "\r\n")).encode())
         (self.directory / "typo.json").write_text(text.replace("GetObject", "GetObjekt"))
-        manager(self.gateway, "cli")
+        cli = manager(self.gateway, "cli")
         self.refused("policy create p typo.json --tenant cli", 'did you mean "s3:GetObject"? (line 11)')
         for command in ["policy create p p.json", "group create g --attach p", "user create u --group g"]:
             self.admin(f"{command} --tenant cli")
@@ -192,6 +192,8 @@ class Users(Provider):
         ]:
             (self.directory / "next.json").write_text(document)
             self.refused("user put-policy u no next.json --tenant cli", message)
+        cli.s3.delete_object(Bucket="data", Key="file")
+        self.admin(f"key revoke {cli.id}")
         for command in ["user rename u v", "user delete v --with-keys", "group delete g", "bucket delete data"]:
             self.admin(f"{command} --tenant cli")
         self.refused("tenant delete cli", "still has the policy p")

@@ -598,7 +598,7 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "monitoring",
         what: "promtool: each alert fires, and the chart's rules and dashboard use series that a gateway exports",
-        needs: &[&provision::PROMTOOL, &provision::HELM, &provision::MC],
+        needs: &[&provision::PROMTOOL, &provision::HELM, &provision::MC, &provision::CURL],
         minutes_max: 10,
         run: e2e::monitoring::run,
         ..SUITE

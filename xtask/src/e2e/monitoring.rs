@@ -84,6 +84,10 @@ fn scrape(suite: &mut Suite<'_, '_>, port: u16) -> anyhow::Result<String> {
     let script = r#"export SSL_CERT_FILE="$CA"
         mc alias set cairn "$ENDPOINT" "$AWS_ACCESS_KEY_ID" "$AWS_SECRET_ACCESS_KEY"
         mc mb cairn/photos; head -c 1M /dev/zero > photo; mc cp --quiet photo cairn/photos
+        for action in ListUsers ListRoles; do
+            curl -sS --cacert "$CA" --aws-sigv4 aws:amz:us-east-1:iam -u "$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY" \
+                -d "Action=$action&Version=2010-05-08" "$ENDPOINT/"
+        done
         cairn admin tenant set-quota default --size 1GiB"#;
     let programs = MC.program(&suite.context.workspace.tools()).with_file_name("");
     suite.output(

@@ -215,5 +215,8 @@ pub(super) fn add_listings(rules: &mut Rules, notes: &mut Notes) {
 
 fn policy(mut rules: Rules, notes: &mut Notes) -> Result<String, String> {
     add_listings(&mut rules, notes);
+    if rules.may_allow(Action::GetBucketLocation) && !rules.may_allow(Action::ListAllMyBuckets) {
+        notes.insert(super::rules::NO_BUCKET_LIST.to_owned());
+    }
     rules.into_policy(notes)
 }

@@ -8,6 +8,8 @@ use super::Notes;
 use crate::policy::Effect;
 use crate::{Action, Policy, PolicyKind};
 
+pub const NO_BUCKET_LIST: &str = "ListBuckets is denied, because Cairn would also name the buckets that the key cannot use.";
+
 /// The values of each condition key, by operator.
 pub(super) type Conditions = BTreeMap<String, BTreeMap<String, BTreeSet<String>>>;
 
@@ -128,7 +130,7 @@ impl Rules {
     /// Returns the text of the key policy, or why there is none.
     pub fn into_policy(mut self, notes: &mut Notes) -> Result<String, String> {
         if !self.may_allow(Action::ListAllMyBuckets) && self.may_allow(Action::ListBucket) {
-            notes.insert("ListBuckets is denied, because Cairn would also name the buckets that the key cannot use.".to_owned());
+            notes.insert(NO_BUCKET_LIST.to_owned());
         }
         if self.may_allow(Action::PutObject) && !self.may_allow(Action::PutObjectTagging) {
             notes.insert("An upload with tags is denied, because Cairn requires s3:PutObjectTagging for it.".to_owned());

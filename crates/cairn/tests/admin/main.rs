@@ -475,6 +475,6 @@ async fn requests_to_the_api_are_bounded_and_checked() {
         found["id"].as_str().unwrap().to_owned()
     };
     service.text(&format!("account delete {}", id_of("team-1")));
-    service.assert_fails(&format!("account delete {}", id_of("root")), 1, &["has keys or buckets"]);
+    service.assert_fails(&format!("account delete {}", id_of("root")), 1, &["has keys, buckets or users"]);
     assert_eq!(service.json("account list")["items"].as_array().unwrap().len(), 5);
 }
