@@ -233,8 +233,31 @@ pub fn size_in(range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<u64, Inval
     }
 }
 
+/// Refuses a rate whose unit is one of bits, or may be: networks are sold in `Mb/s`, and disks in `MB/s`.
+pub fn check_not_bits(text: &str) -> Result<(), InvalidValue> {
+    let text = text.trim();
+    let unit = text.trim_start_matches(|c: char| c.is_ascii_digit() || ".+ ".contains(c));
+    let rest = unit.strip_prefix(|c: char| PREFIXES.contains(c.to_ascii_uppercase())).filter(|_| unit != text);
+    let is_bits = rest.is_some_and(|rest| match rest.strip_prefix('i').unwrap_or(rest) {
+        "b" => unit.starts_with(char::is_uppercase),
+        "b/s" | "bps" | "bit" | "bit/s" => true,
+        _ => false,
+    });
+    if is_bits {
+        Err(expected("bytes per second with a capital B, such as 100MB/s; b means bits, of which a byte has 8"))
+    } else {
+        Ok(())
+    }
+}
+
 /// Returns a parser for bytes per second in `range`: a [`size`], optionally followed by `/s`.
 pub fn rate_in(range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<u64, InvalidValue> + Clone {
+    let parse = configured_rate_in(range);
+    move |text| check_not_bits(text).and_then(|()| parse(text))
+}
+
+/// Like [`rate_in`], but `Mb/s` is megabytes. A gateway must start with the options of an earlier release, and only warns.
+pub fn configured_rate_in(range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<u64, InvalidValue> + Clone {
     let parse = size_in(range);
     move |text| parse(text.trim().strip_suffix("/s").unwrap_or(text))
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use cairn_catalog::embedded::keyvalue::lsm_tree::LsmTreeOptions;
 use cairn_config::manual::{CompletionOptions, ManOptions};
 use cairn_config::value::{boolean, choice, count_in, duration, duration_in, format_duration, format_size};
-use cairn_config::value::{listen_address, rate_in, region, size, size_in};
+use cairn_config::value::{configured_rate_in, listen_address, region, size, size_in};
 use cairn_replica::compact::CompactionConfig;
 use cairn_replica::jobs::deletion::DeletionConfig;
 use cairn_replica::repair::RepairConfig;
@@ -296,12 +296,12 @@ pub struct ServeOptions {
     /// Bytes per second that each gateway copies to restore missing copies or to drain a server, per catalog database; 1MiB to
     /// 64GiB
     #[arg(id = "repair.rate", long = "repair-rate", env = "CAIRN_REPAIR_RATE", value_name = "SIZE")]
-    #[arg(default_value = format_size(RepairConfig::default().bytes_per_second), value_parser = rate_in(MIB..=64 * GIB))]
+    #[arg(default_value = format_size(RepairConfig::default().bytes_per_second), value_parser = configured_rate_in(MIB..=64 * GIB))]
     #[arg(help_heading = BACKGROUND, hide_short_help = true)]
     pub repair_rate: u64,
     /// Bytes per second that each gateway converts between replication and erasure coding, per catalog database; 1MiB to 64GiB
     #[arg(id = "erasure_coding.conversion_rate", long = "conversion-rate", env = "CAIRN_CONVERSION_RATE", value_name = "SIZE")]
-    #[arg(default_value = format_size(ConversionConfig::default().bytes_per_second), value_parser = rate_in(MIB..=64 * GIB))]
+    #[arg(default_value = format_size(ConversionConfig::default().bytes_per_second), value_parser = configured_rate_in(MIB..=64 * GIB))]
     #[arg(help_heading = BACKGROUND, hide_short_help = true)]
     pub conversion_rate: u64,
     /// Time in which the scrub reads every chunk once. Its rate follows from this, and is at least 16MiB per second; 1m to 3650d
@@ -312,12 +312,12 @@ pub struct ServeOptions {
     /// Fixed bytes per second that the scrub reads from all zones together, per catalog database; 1MiB to 64GiB. By default the
     /// rate follows from the period
     #[arg(id = "scrub.rate", long = "scrub-rate", env = "CAIRN_SCRUB_RATE", value_name = "SIZE")]
-    #[arg(value_parser = rate_in(MIB..=64 * GIB), help_heading = BACKGROUND, hide_short_help = true)]
+    #[arg(value_parser = configured_rate_in(MIB..=64 * GIB), help_heading = BACKGROUND, hide_short_help = true)]
     pub scrub_rate: Option<u64>,
     /// Bytes per second that the scrub reads from each zone's catalog files; 1MiB to 4000MiB. Embedded mode only
     #[arg(id = "scrub.catalog_rate", long = "scrub-catalog-rate", env = "CAIRN_SCRUB_CATALOG_RATE", value_name = "SIZE")]
     #[arg(default_value = format_size(LsmTreeOptions::default().scrub_bytes_per_second.into()))]
-    #[arg(value_parser = rate_in(MIB..=4000 * MIB), help_heading = BACKGROUND, hide_short_help = true)]
+    #[arg(value_parser = configured_rate_in(MIB..=4000 * MIB), help_heading = BACKGROUND, hide_short_help = true)]
     pub scrub_catalog_rate: u64,
     /// Time between the end of one scrub pass and the start of the next, for chunks and for the catalog; 1s to 365d. By default
     /// a tenth of the period, and at most 1d

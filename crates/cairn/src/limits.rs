@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use cairn_config::value::{boolean, count_in, duration_in, rate_in, size, size_in};
+use cairn_config::value::{boolean, configured_rate_in, count_in, duration_in, size, size_in};
 use cairn_s3::{Http2Limits, Limits};
 use clap::{ArgAction, Args};
 
@@ -74,7 +74,7 @@ pub struct LimitOptions {
     ///
     /// A slower client gradually uses up its body timeout. With 0, only a client that stalls completely times out.
     #[arg(id = "limits.min_body_rate", long = "min-body-rate", env = "CAIRN_MIN_BODY_RATE")]
-    #[arg(value_name = "SIZE", default_value = "512", value_parser = rate_in(0..=u64::MAX), hide_short_help = true)]
+    #[arg(value_name = "SIZE", default_value = "512", value_parser = configured_rate_in(0..=u64::MAX), hide_short_help = true)]
     pub min_body_rate: u64,
     /// Whether to offer HTTP/2 on TLS connections
     #[arg(id = "limits.http2", long = "http2", env = "CAIRN_HTTP2")]

@@ -36,6 +36,7 @@ pub struct AuditOptions {
 
 /// Returns bytes per second.
 fn parse_rate(text: &str) -> Result<u64, String> {
+    value::check_not_bits(text).map_err(|error| error.to_string())?;
     match value::size_or(text, 1 << 20).map_err(|error| error.to_string())? {
         bytes if (1..=1 << 40).contains(&bytes) => Ok(bytes),
         _ => Err("expected a size above 0 and at most 1TiB".to_owned()),

@@ -75,6 +75,11 @@ fn range_errors_state_the_range() {
     assert_eq!(count_in(1..=32_u32)("0").unwrap_err().to_string(), "expected a whole number from 1 to 32");
     assert_eq!(size_in(8 << 10..=1 << 20)("2MB").unwrap_err().to_string(), "expected a size from 8KiB to 1MiB");
     assert_eq!(rate_in(1..=1 << 20)("1 MiB/s"), Ok(1 << 20));
+    for text in ["1Mb/s", "1 Mb", "1mb/s", "1Mib/s", "1Mbps", " 1 Mbit/s"] {
+        assert!(rate_in(1..=1 << 20)(text).unwrap_err().to_string().contains("bits"), "{text}");
+    }
+    assert_eq!(["1mb", "1MB/s", "1M/s"].map(rate_in(1..=1 << 20)), [Ok(1_000_000), Ok(1_000_000), Ok(1_000_000)]);
+    assert_eq!(configured_rate_in(1..=1 << 20)("1Mb/s"), Ok(1_000_000));
     let parse = duration_in(Duration::from_millis(10)..=Duration::from_secs(60));
     assert_eq!(parse("61s").unwrap_err().to_string(), "expected a duration from 10ms to 1m");
     assert_eq!(parse("1m"), Ok(Duration::from_secs(60)));

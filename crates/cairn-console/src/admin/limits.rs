@@ -29,8 +29,7 @@ fn describe(RateLimit { requests_per_second: requests, bytes_per_second: bytes }
 /// Reads the form of a rate limit.
 pub fn rate(fields: &Fields) -> Outcome<RateLimit> {
     let bytes_per_second = fields.parsed("bandwidth", |text| {
-        // Networks are rated in bits, and sizes ignore the case of a unit.
-        if ["bps", "bit", "bit/s"].iter().any(|unit| text.ends_with(unit)) {
+        if cairn_config::value::check_not_bits(text).is_err() {
             return Err("enter bytes per second, such as 100 MiB/s, and not bits".to_owned());
         }
         size_with_unit(text.strip_suffix("/s").unwrap_or(text).trim_end())

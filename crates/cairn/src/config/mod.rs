@@ -44,7 +44,7 @@ pub struct Invocation {
     pub cli: Result<Cli, clap::Error>,
     /// The log format, as far as it can be determined even if `cli` is an error.
     pub log_format: LogFormat,
-    /// Messages about unknown variables.
+    /// Messages about unknown variables and ambiguous units.
     pub warnings: Vec<String>,
 }
 
@@ -57,7 +57,8 @@ impl Invocation {
     fn new(arguments: &[OsString], variables: &Variables) -> Self {
         let mut resolver = Resolver::new(arguments, variables);
         let cli = resolver.parse(None);
-        Self { cli, log_format: resolver.log_format(), warnings: variables.warnings(&Cli::command()) }
+        let log_format = resolver.log_format();
+        Self { cli, log_format, warnings: [variables.warnings(&Cli::command()), resolver.warnings].concat() }
     }
 }
 
@@ -113,11 +114,12 @@ struct Resolver<'a> {
     /// `log.format` of the configuration file, which is known even if the file has an error elsewhere.
     file_log_format: Option<String>,
     sources: Sources,
+    warnings: Vec<String>,
 }
 
 impl<'a> Resolver<'a> {
     fn new(arguments: &'a [OsString], variables: &'a Variables) -> Self {
-        Self { arguments, variables, file_log_format: None, sources: Sources::default() }
+        Self { arguments, variables, file_log_format: None, sources: Sources::default(), warnings: Vec::new() }
     }
 
     /// Without `file`, reads the one that the arguments or the variables name.
@@ -194,8 +196,14 @@ impl<'a> Resolver<'a> {
         for arg in declared.get_arguments().filter(|arg| arg.get_env().is_some()) {
             let (id, flag) = (arg.get_id().as_str(), format!("--{}", arg.get_long().unwrap_or_default()));
             if is_flag(matches, id) {
+                matches
+                    .get_raw(id)
+                    .into_iter()
+                    .flatten()
+                    .for_each(|value| self.warn_of_bits(arg, &flag, &value.to_string_lossy()));
                 self.sources.record(id, flag, matches.get_raw(id).into_iter().flatten().any(|value| !value.is_empty()));
             } else if let Some(Setting { name, value }) = self.setting(arg, matches)?.or_else(|| file.get(id).cloned()) {
+                self.warn_of_bits(arg, &name, &std::ffi::OsStr::new(&value).to_string_lossy());
                 self.sources.record(id, name, !value.is_empty());
                 command = command.mut_arg(id, |arg| arg.default_value(value).hide_default_value(true).required(false));
             } else {
@@ -208,6 +216,13 @@ impl<'a> Resolver<'a> {
             *subcommand = self.resolve(declared, std::mem::take(subcommand), matches, file)?;
         }
         Ok(command)
+    }
+
+    fn warn_of_bits(&mut self, arg: &Arg, name: &str, value: &str) {
+        let is_number = arg.get_value_parser().type_id() == std::any::TypeId::of::<u64>();
+        if is_number && cairn_config::value::check_not_bits(value).is_err() {
+            self.warnings.push(format!("{name}: {value} is read as bytes. If you mean bits, divide it by 8. Write B for bytes."));
+        }
     }
 
     /// Returns the first of the option's old flag, its variable and its old variable that is set.

@@ -197,6 +197,14 @@ fn unknown_variables_get_a_warning_unless_kubernetes_or_a_test_suite_sets_them()
 }
 
 #[test]
+fn a_rate_that_may_mean_bits_gets_a_warning() {
+    let invocation = invoke("serve", &[("CAIRN_REPAIR_RATE", "100Mb/s")], "");
+    assert!(invocation.cli.is_ok());
+    assert!(invocation.warnings.concat().starts_with("CAIRN_REPAIR_RATE: 100Mb/s is read as bytes"), "{:?}", invocation.warnings);
+    assert_eq!(invoke("serve --repair-rate 100MB/s", &[], "").warnings, [""; 0]);
+}
+
+#[test]
 fn admin_commands_find_the_data_directory_in_the_file() {
     let data = |line: &str, variables: &[(&str, &str)]| match command(line, variables, "data = \"/from-file\"\n")? {
         Command::Admin(options) => Ok::<_, String>(options.data.display().to_string()),
