@@ -76,10 +76,16 @@ class Tenants(BrowserTest):
         grants = {"grants": [{"scope": "tenant", "access": "read"}]}
         bodies = {"narrowKey": grants, "expireKey": {"seconds": 0}, "setVersioning": {"enabled": True}}
         bodies |= {"rewindBucket": {"to": "1s"}, "createKey": grants, "createBucket": {"name": "created"}}
-        queries, tested = {"getUsage": "from=today"}, 0
+        bodies |= {"setBucketConfig": {"document": "{}"}, "setPublicPrefixes": {"prefixes": [""]}}
+        bodies |= {"setKeyState": {"enabled": False}, "createEntity": {"name": "created"}}
+        self.gateway.admin("user", "create", "foreign-user", "--tenant=foreign")
+        queries, tested = {"getUsage": "from=today", "explainAccess": "bucket=own-data"}, 0
         for template, methods in call("GET", "/v1/openapi.json")[1]["paths"].items():
             name = "foreign" if template.startswith("/v1/tenants") else "foreign-data"
-            path = template.format_map(defaultdict(lambda: "any", name=name, accessKeyId=key, id=trashed))
+            template = template.replace("/iam/{kind}", "/iam/users")
+            path = template.format_map(
+                defaultdict(lambda: "any", name=name, accessKeyId=key, id=trashed, kind="cors", entity="foreign-user")
+            )
             for method, operation in methods.items():
                 if operation["operationId"] in ["getOpenapi", "createConsoleLink"]:
                     continue

@@ -18,6 +18,10 @@ crate::endpoint::endpoints! {
     SetTenantSizeQuota path(name: TENANT) body(SizeQuota) -> TenantLimits
         = post("/v1/tenants/{name}/size-quota", "set a tenant's size quota").fails(&[NotFound, InUse]);
 
+    /// Suspend or resume a tenant. Its data is kept and metered.
+    SetTenantState path(name: TENANT) body(NewTenantState) -> TenantLimits
+        = post("/v1/tenants/{name}/state", "suspend or resume a tenant").fails(&[NotFound, InUse]);
+
     /// Get a bucket's own rate limits. Those of its tenant apply too.
     GetBucketLimits path(name: BUCKET) query(InTenant) -> RateLimit
         = get("/v1/buckets/{name}/limits").fails(&[NotFound]).for_tenant(Selector::Query);
@@ -53,6 +57,12 @@ pub struct UsageHistory {
 pub struct BucketUsage {
     /// The tenant's name.
     pub tenant: String,
+    /// Tells the tenant from others that had or will have its name.
+    #[serde(default)]
+    pub tenant_id: u64,
+    /// Whether the tenant has been deleted.
+    #[serde(default)]
+    pub tenant_deleted: bool,
     /// The bucket's name. A bucket that was deleted and created again has two items.
     pub bucket: String,
     /// The periods with any usage, in ascending order.
@@ -138,6 +148,30 @@ pub struct TenantLimits {
     pub bytes_max: Option<u64>,
     /// The size of its buckets outside the trash, as counted for the quota.
     pub used_bytes: u64,
+    /// Whether it is suspended.
+    #[serde(default)]
+    pub state: TenantState,
+}
+
+/// What a tenant's clients and administrators may do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum TenantState {
+    /// Everything that their permissions allow.
+    #[default]
+    Active,
+    /// They can read, and change nothing.
+    ReadOnly,
+    /// Nothing. Its administrators can still read its usage and limits.
+    Suspended,
+}
+
+/// A request to suspend or resume a tenant.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct NewTenantState {
+    /// The state from now on.
+    pub state: TenantState,
 }
 
 /// Selects a page of the usage history.

@@ -6,35 +6,39 @@ use serde::{Deserialize, Serialize};
 crate::endpoint::endpoints! {
     /// Get one kind of a bucket's configuration as S3's XML document.
     GetBucketConfig path(name: BUCKET, kind: CONFIG_KIND) query(InTenant) -> BucketConfigDocument
-        = get("/v1/buckets/{name}/config/{kind}").fails(&[NotFound]);
+        = get("/v1/buckets/{name}/config/{kind}").fails(&[NotFound]).for_tenant(Selector::Query);
 
     /// Replace one kind of a bucket's configuration.
     SetBucketConfig path(name: BUCKET, kind: CONFIG_KIND) query(InTenant) body(SetBucketConfig) -> BucketConfigDocument
         = post("/v1/buckets/{name}/config/{kind}", "set a bucket's configuration")
-            .fails(&[NotFound, InUse]).body_up_to(DOCUMENT_BODY_BYTES_MAX);
+            .fails(&[NotFound, InUse]).body_up_to(DOCUMENT_BODY_BYTES_MAX).for_tenant(Selector::Query);
 
     /// Delete one kind of a bucket's configuration, if it has one.
     DeleteBucketConfig path(name: BUCKET, kind: CONFIG_KIND) query(InTenant) -> BucketConfigDocument
-        = delete("/v1/buckets/{name}/config/{kind}", "delete a bucket's configuration").fails(&[NotFound]);
+        = delete("/v1/buckets/{name}/config/{kind}", "delete a bucket's configuration")
+            .fails(&[NotFound]).for_tenant(Selector::Query);
 
     /// Get the prefixes under which a bucket's objects are public.
     GetPublicPrefixes path(name: BUCKET) query(InTenant) -> PublicPrefixes
-        = get("/v1/buckets/{name}/public-prefixes").fails(&[NotFound]);
+        = get("/v1/buckets/{name}/public-prefixes").fails(&[NotFound]).for_tenant(Selector::Query);
 
     /// Replace a bucket's public prefixes. A Deny or a block overrides them.
     SetPublicPrefixes path(name: BUCKET) query(InTenant) body(PublicPrefixes) -> PublicPrefixes
-        = post("/v1/buckets/{name}/public-prefixes", "set a bucket's public prefixes").fails(&[NotFound, InUse]);
+        = post("/v1/buckets/{name}/public-prefixes", "set a bucket's public prefixes")
+            .fails(&[NotFound, InUse]).for_tenant(Selector::Query);
 
     /// Delete all of a bucket's public prefixes.
     DeletePublicPrefixes path(name: BUCKET) query(InTenant) -> PublicPrefixes
-        = delete("/v1/buckets/{name}/public-prefixes", "delete a bucket's public prefixes").fails(&[NotFound]);
+        = delete("/v1/buckets/{name}/public-prefixes", "delete a bucket's public prefixes")
+            .fails(&[NotFound]).for_tenant(Selector::Query);
 
     /// End all anonymous access to a bucket, whatever grants it.
     MakeBucketPrivate path(name: BUCKET) query(BucketRemoval) body(Empty) -> Bucket
         = post("/v1/buckets/{name}/make-private", "make a bucket private").fails(&[NotFound]).for_tenant(Selector::Query);
 
     /// Get the Block Public Access settings of a bucket, a tenant or the service.
-    GetPublicAccessBlock query(BlockLevel) -> PublicAccessBlocks = get("/v1/public-access-block").fails(&[NotFound]);
+    GetPublicAccessBlock query(BlockLevel) -> PublicAccessBlocks
+        = get("/v1/public-access-block").fails(&[NotFound]).for_tenant(Selector::Query);
 
     /// Set the Block Public Access settings of a bucket, a tenant or the service.
     SetPublicAccessBlock query(BlockLevel) body(PublicAccessBlock) -> PublicAccessBlocks

@@ -133,6 +133,7 @@ logged_inputs! {
     timeline = "/unattested",
     bytes_per_second = "/bytesPerSecond",
     requests_per_second = "/requestsPerSecond",
+    state = "/state",
     settle_seconds = "/settleSeconds",
     configuration = "/configuration",
     directory = "/directory",

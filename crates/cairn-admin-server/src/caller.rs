@@ -40,6 +40,12 @@ impl Caller {
         if let Self::Network { credential: Credential::Person { id, .. }, .. } = self { Some(id) } else { None }
     }
 
+    /// The name of the caller's token, also if they have used it to sign in to the console.
+    pub fn token(&self) -> Option<&str> {
+        let Self::Network { credential: Credential::Token(name), .. } = self else { return None };
+        Some(name.strip_prefix("console:").unwrap_or(name))
+    }
+
     /// The caller as the creator of a key.
     pub fn name(&self) -> String {
         match self {

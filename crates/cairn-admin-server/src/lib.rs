@@ -24,6 +24,7 @@ mod probes;
 mod request;
 mod router;
 mod socket;
+mod standing;
 mod write_timeout;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -121,6 +122,8 @@ pub struct Admin {
     oidc_issuers: OnceLock<Vec<String>>,
     /// Set if the gateway serves the console.
     console: OnceLock<std::sync::Weak<dyn LinkIssuer>>,
+    /// The tokens of the network listener.
+    tokens: OnceLock<network::TokenSource>,
     /// Held during each mutation, so that what it has read is still true when it writes.
     changing: tokio::sync::Mutex<()>,
     slow_count: parking_lot::Mutex<Option<handlers::impact::Count>>,
@@ -142,6 +145,7 @@ impl Admin {
             backups: Backups::default(),
             oidc_issuers: OnceLock::new(),
             console: OnceLock::new(),
+            tokens: OnceLock::new(),
             changing: tokio::sync::Mutex::default(),
         })
     }

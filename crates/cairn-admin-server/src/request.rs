@@ -17,7 +17,7 @@ use crate::audit_log::log_refusal;
 use crate::authority::Authority;
 use crate::caller::Caller;
 use crate::error::{ApiError, ApiResult};
-use crate::{Admin, Database, connections};
+use crate::{Admin, Database, connections, standing};
 
 /// Replaces an empty path segment during routing. An empty name must reach its handler, but axum matches no empty parameter.
 const EMPTY_SEGMENT: &str = "\0";
@@ -60,7 +60,7 @@ impl Authorized {
 pub async fn authorize(request: Request, operation: &Operation) -> ApiResult<(RequestContext, Authorized)> {
     let (mut parts, body) = request.into_parts();
     // No handler runs unless a listener has attached an authenticated caller (K2).
-    let (Some(admin), Some(caller)) = (parts.extensions.remove(), parts.extensions.remove::<Caller>()) else {
+    let (Some(admin), Some(caller)) = (parts.extensions.remove::<Arc<Admin>>(), parts.extensions.remove::<Caller>()) else {
         return Err(ApiError::new(FailureCode::Unauthenticated, "the request was not authenticated"));
     };
     // axum routes HEAD to the GET handler, but HEAD is not part of the API.
@@ -91,6 +91,7 @@ pub async fn authorize(request: Request, operation: &Operation) -> ApiResult<(Re
     }
     let mut inputs = Inputs { path, query, body: parse_body(&body)? };
     authority.confine(operation, &mut inputs).inspect_err(log)?;
+    standing::check(&admin, &caller, authority.tenant().unwrap_or_default(), operation).await.inspect_err(log)?;
     Ok((RequestContext { admin, caller }, Authorized::new(operation, &inputs.path, inputs.query, inputs.body.to_string().into())))
 }
 

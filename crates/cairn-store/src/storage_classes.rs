@@ -154,10 +154,14 @@ impl Shared {
 }
 
 impl Core {
+    /// The catalog that holds the store settings.
+    pub(crate) fn first_catalog(&self) -> Option<&Arc<dyn Catalog>> {
+        if self.config.database == 0 { Some(&self.catalog) } else { self.classes.first.get() }
+    }
+
     /// The layouts, and whether any class has a setting.
     async fn layouts(&self) -> PortResult<(Layouts, bool)> {
-        let first = if self.config.database == 0 { Some(&self.catalog) } else { self.classes.first.get() };
-        let first = first.ok_or_else(|| PortError("the first catalog database is not open".to_owned()))?;
+        let first = self.first_catalog().ok_or_else(|| PortError("the first catalog database is not open".to_owned()))?;
         let kind = <StorageClassRecord as Registered<OfStore>>::KIND.number;
         let request = ListStoreSettings { kind, prefix: String::new(), after: None, limit: CLASSES as u32 };
         let page = with_timeout(self.config.catalog_deadline, first.list_store_settings(request)).await?;

@@ -1,6 +1,6 @@
 //! The options and the output of the commands that set and show limits.
 
-use cairn_admin_api::{RateLimit, SizeQuota, TenantLimits};
+use cairn_admin_api::{RateLimit, SizeQuota, TenantLimits, TenantState};
 use clap::Args;
 
 use crate::render::{bytes, number, row, table};
@@ -49,11 +49,20 @@ pub(super) fn of_bucket(name: &str, rate: RateLimit) -> String {
     table(&[&[row(["BUCKET", name])][..], &rate_lines(rate)].concat())
 }
 
+pub(super) fn state(state: TenantState) -> &'static str {
+    match state {
+        TenantState::Active => "active",
+        TenantState::ReadOnly => "read-only",
+        TenantState::Suspended => "suspended",
+    }
+}
+
 pub(super) fn of_tenant(limits: &TenantLimits) -> String {
     let quota = [
         line("Buckets", limits.buckets_max, number),
         line("Size", limits.bytes_max, bytes),
         row(["Size in use", &bytes(limits.used_bytes)]),
+        row(["State", state(limits.state)]),
     ];
     table(&[&[row(["TENANT", &limits.tenant])][..], &rate_lines(limits.rate), &quota].concat())
 }

@@ -1,6 +1,6 @@
 //! `cairn admin tenant`.
 
-use cairn_admin_api::{AdoptTenant, NewTenant, SizeQuota, TenantFilter, TenantQuota, endpoints};
+use cairn_admin_api::{AdoptTenant, NewTenant, NewTenantState, SizeQuota, TenantFilter, TenantQuota, TenantState, endpoints};
 use clap::Subcommand;
 
 use super::limits::{self, LimitOptions};
@@ -48,8 +48,23 @@ pub enum TenantCommand {
         #[command(flatten)]
         limits: LimitOptions,
     },
-    /// Show a tenant's rate limits and quota
+    /// Show a tenant's rate limits, quota and state
     ShowLimit {
+        /// The tenant's name
+        name: String,
+    },
+    /// Stop a tenant's keys, public buckets, websites and administrators within a second
+    ///
+    /// Its data is kept and metered, and its lifecycle rules pause.
+    Suspend {
+        /// The tenant's name
+        name: String,
+        /// Refuse only changes
+        #[arg(long)]
+        read_only: bool,
+    },
+    /// End a tenant's suspension; its lifecycle rules then expire what is due
+    Resume {
         /// The tenant's name
         name: String,
     },
@@ -60,6 +75,11 @@ pub enum TenantCommand {
         /// The tenant's name
         name: String,
     },
+}
+
+async fn set_state(client: &Client, output: Output, name: String, state: TenantState) -> ClientResult<()> {
+    let set = client.call(endpoints::SetTenantState(name, NewTenantState { state })).await?;
+    output.result(&set, || format!("The tenant {} is {}.\n", set.tenant, limits::state(set.state)))
 }
 
 /// Runs the command.
@@ -101,6 +121,10 @@ pub async fn run(client: &Client, output: Output, command: TenantCommand) -> Cli
             let found = client.call(endpoints::GetTenantLimits(name)).await?;
             output.result(&found, || limits::of_tenant(&found))
         }
+        TenantCommand::Suspend { name, read_only } => {
+            set_state(client, output, name, if read_only { TenantState::ReadOnly } else { TenantState::Suspended }).await
+        }
+        TenantCommand::Resume { name } => set_state(client, output, name, TenantState::Active).await,
         TenantCommand::List => output.list(client.list(endpoints::ListTenants(TenantFilter::default())).await?, render::tenants),
         TenantCommand::Delete { name } => {
             let done = client.call(endpoints::DeleteTenant(name.clone())).await?;

@@ -10,7 +10,7 @@ use crate::output::Output;
 use crate::render::{bytes, minute, number, row, table};
 use crate::{Client, ClientResult};
 
-/// The storage classes, which are the last columns of the CSV whether they are used or not.
+/// The storage classes, which are columns of the CSV whether they are used or not.
 const CLASSES: [&str; 8] = [
     "STANDARD",
     "REDUCED_REDUNDANCY",
@@ -66,14 +66,24 @@ struct Report {
 /// The usage of one tenant or bucket name.
 #[derive(Serialize)]
 struct Item {
-    tenant: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    bucket: Option<String>,
+    #[serde(flatten)]
+    subject: Subject,
     periods: Vec<UsagePeriod>,
 }
 
+/// Two tenants that had the same name are two customers.
+#[derive(Serialize, PartialEq, Eq, PartialOrd, Ord)]
+#[serde(rename_all = "camelCase")]
+struct Subject {
+    tenant: String,
+    tenant_id: u64,
+    tenant_deleted: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bucket: Option<String>,
+}
+
 /// The periods of each tenant and bucket, by their start.
-type Sums = BTreeMap<(String, Option<String>), BTreeMap<String, UsagePeriod>>;
+type Sums = BTreeMap<Subject, BTreeMap<String, UsagePeriod>>;
 
 /// Prints the history of one tenant, or of all.
 pub async fn run(client: &Client, output: Output, tenant: Option<String>, options: HistoryOptions) -> ClientResult<()> {
@@ -102,15 +112,15 @@ async fn fetch(client: &Client, tenant: Option<String>, options: &HistoryOptions
     loop {
         let page = client.call(endpoints::GetUsage(filter.clone())).await?;
         complete &= page.complete;
-        for BucketUsage { tenant, bucket, periods } in page.items {
-            let sum = sums.entry((tenant, Some(bucket).filter(|_| by == Grouping::Bucket))).or_default();
+        for BucketUsage { tenant, tenant_id, tenant_deleted, bucket, periods } in page.items {
+            let bucket = Some(bucket).filter(|_| by == Grouping::Bucket);
+            let sum = sums.entry(Subject { tenant, tenant_id, tenant_deleted, bucket }).or_default();
             for period in periods {
                 sum.entry(period.start.clone()).and_modify(|sum| sum.add(&period)).or_insert(period);
             }
         }
         if page.next.is_none() {
-            let items =
-                sums.into_iter().map(|((tenant, bucket), sum)| Item { tenant, bucket, periods: sum.into_values().collect() });
+            let items = sums.into_iter().map(|(subject, sum)| Item { subject, periods: sum.into_values().collect() });
             return Ok(Report { from: page.from, to: page.to, complete, items: items.collect() });
         }
         filter = UsageFilter { from: page.from, to: Some(page.to), after: page.next, ..filter };
@@ -118,11 +128,9 @@ async fn fetch(client: &Client, tenant: Option<String>, options: &HistoryOptions
 }
 
 impl Report {
-    /// Each period, with the names that it belongs to.
-    fn lines(&self) -> impl Iterator<Item = (impl Iterator<Item = &String>, &UsagePeriod)> {
-        self.items
-            .iter()
-            .flat_map(|item| item.periods.iter().map(|period| ([&item.tenant].into_iter().chain(&item.bucket), period)))
+    /// Each period, with what it belongs to.
+    fn lines(&self) -> impl Iterator<Item = (&Subject, &UsagePeriod)> {
+        self.items.iter().flat_map(|item| item.periods.iter().map(|period| (&item.subject, period)))
     }
 }
 
@@ -130,11 +138,14 @@ fn as_csv(report: &Report, by: Grouping) -> String {
     let names = if by == Grouping::Bucket { "tenant,bucket" } else { "tenant" };
     let mut header = vec![format!("{names},start,reads,writes,lists,deletes,bytes_in,bytes_out,byte_hours")];
     header.extend(CLASSES.map(|class| format!("byte_hours_{}", class.to_ascii_lowercase())));
-    let lines = report.lines().map(|(names, used)| {
+    header.push("tenant_id,tenant_deleted".to_owned());
+    let lines = report.lines().map(|(subject, used)| {
+        let names = [&subject.tenant].into_iter().chain(&subject.bucket);
         let mut cells: Vec<_> = names.map(|name| csv::cell(name)).chain([used.start.clone()]).collect();
         cells.extend([used.reads, used.writes, used.lists, used.deletes, used.bytes_in, used.bytes_out].map(|n| n.to_string()));
         cells.push(used.byte_hours.values().sum::<u128>().to_string());
         cells.extend(CLASSES.map(|class| used.byte_hours.get(class).unwrap_or(&0).to_string()));
+        cells.extend([subject.tenant_id.to_string(), subject.tenant_deleted.to_string()]);
         csv::line(&cells)
     });
     std::iter::once(csv::line(&header)).chain(lines).collect()
@@ -148,8 +159,9 @@ fn as_text(report: &Report, by: Grouping, step: Option<Step>) -> String {
     let mut header = if by == Grouping::Bucket { row(["TENANT", "BUCKET"]) } else { row(["TENANT"]) };
     header.extend(step.map(|_| "START".to_owned()));
     header.extend(row(["READS", "WRITES", "LISTS", "DELETES", "IN", "OUT", "GIB-HOURS"]));
-    let lines = report.lines().map(|(names, used)| {
-        let mut cells: Vec<_> = names.cloned().chain(step.map(|_| minute(&used.start))).collect();
+    let lines = report.lines().map(|(Subject { tenant, tenant_id, tenant_deleted, bucket }, used)| {
+        let mut cells = vec![if *tenant_deleted { format!("{tenant} (deleted, ID {tenant_id})") } else { tenant.clone() }];
+        cells.extend(bucket.clone().into_iter().chain(step.map(|_| minute(&used.start))));
         cells.extend([used.reads, used.writes, used.lists, used.deletes].map(number));
         cells.extend([bytes(used.bytes_in), bytes(used.bytes_out), gib_hours(used)]);
         cells

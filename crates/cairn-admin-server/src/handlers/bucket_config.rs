@@ -9,6 +9,7 @@ use cairn_types::records::OwnershipRecord;
 use super::buckets::find_with_settings;
 use super::directory::find_tenant;
 use crate::Database;
+use crate::caller::Caller;
 use crate::error::{ApiError, ApiResult};
 use crate::router::Routes;
 
@@ -18,11 +19,24 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             get(context.database()?, query.tenant.as_deref(), &name, &kind).await
         })
         .on(async |context, endpoints::SetBucketConfig(name, kind, query, body)| {
+            check_kind(&context.caller, &kind)?;
             set(context.database()?, query.tenant.as_deref(), &name, &kind, Some(&body.document)).await
         })
         .on(async |context, endpoints::DeleteBucketConfig(name, kind, query)| {
+            check_kind(&context.caller, &kind)?;
             set(context.database()?, query.tenant.as_deref(), &name, &kind, None).await
         })
+}
+
+/// For the other kinds, the S3 API makes further checks, such as of the bucket's ACL. A tenant must not get around those.
+fn check_kind(caller: &Caller, kind: &str) -> ApiResult<()> {
+    if caller.is_confined() && !["cors", "encryption", "lifecycle", "website"].iter().any(|open| open.eq_ignore_ascii_case(kind))
+    {
+        let message =
+            "a tenant administrator can change cors, encryption, lifecycle and website here; use an S3 client for others";
+        return Err(ApiError::new(FailureCode::Forbidden, message));
+    }
+    Ok(())
 }
 
 pub async fn get(database: &Database, tenant: Option<&str>, name: &str, kind: &str) -> ApiResult<BucketConfigDocument> {

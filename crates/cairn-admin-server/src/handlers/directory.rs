@@ -68,7 +68,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::CreateTenant(body)| create_tenant(&context.database()?.store, body).await)
         .on(async |context, endpoints::AdoptTenant(name, body)| adopt_tenant(&context.database()?.store, &name, body).await)
         .on(async |context, endpoints::SetTenantQuota(name, body)| limit_tenant(&context.database()?.store, &name, body).await)
-        .on(async |context, endpoints::DeleteTenant(name)| delete_tenant(context.database()?, &name).await)
+        .on(async |context, endpoints::DeleteTenant(name)| delete_tenant(&context.admin, &name).await)
         .on(async |context, endpoints::ListAccounts(query)| {
             let TenantFilter { tenant, after, limit } = query;
             list_accounts(&context.database()?.store, tenant.as_deref(), after.as_deref(), limit.0).await
@@ -193,7 +193,8 @@ pub async fn adopt_tenant(store: &Store, name: &str, request: AdoptTenant) -> Ap
 }
 
 /// Its accounts go with it, because keys and buckets create them without the caller's notice.
-pub async fn delete_tenant(database: &Database, name: &str) -> ApiResult<Empty> {
+pub async fn delete_tenant(admin: &crate::Admin, name: &str) -> ApiResult<Empty> {
+    let database = admin.database()?;
     let store = &database.store;
     let found = find_tenant(store, Some(name)).await?;
     if found.id == TenantId::DEFAULT {
@@ -204,6 +205,8 @@ pub async fn delete_tenant(database: &Database, name: &str) -> ApiResult<Empty> 
     if let Some(possession) = first_possession(database, found.id, &accounts).await? {
         return Err(in_use(&format!("still has {possession}. Nothing was changed.")));
     }
+    // Afterwards, a crash would leave tokens for the next tenant of this name.
+    crate::standing::retire_tokens(admin, &found).await?;
     let deletion = async {
         for account in &accounts {
             store.delete_account(account.id).await?;

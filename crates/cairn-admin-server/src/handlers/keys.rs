@@ -419,10 +419,13 @@ pub(super) fn stored_scope(scope: KeyScope) -> ApiResult<KeyScopeRecord> {
     Ok(record)
 }
 
-/// Rejects the two common ways to write a prefix that would match nothing.
+/// Rejects the common ways to write a prefix that would match nothing.
 fn check_prefix(prefix: &str) -> ApiResult<()> {
     if !(1..=PREFIX_BYTES_MAX).contains(&prefix.len()) || prefix.chars().any(char::is_control) {
         return Err(ApiError::invalid(format!("a prefix must have 1 to {PREFIX_BYTES_MAX} bytes and no control characters")));
+    }
+    if prefix.starts_with("s3://") || prefix.starts_with("arn:aws:s3:") {
+        return Err(ApiError::invalid("a prefix has no bucket: write s3://BUCKET/img/ as img/"));
     }
     if prefix.starts_with('/') || prefix.ends_with('*') {
         return Err(ApiError::invalid(format!(
@@ -581,7 +584,7 @@ mod tests {
         assert!(
             check(Some("é a/"), false, None) && check(None, true, Some("locks/")) && check(Some("a/"), true, Some("a/locks/"))
         );
-        for prefix in ["", "/a/", "a/*", "a\n", &"a".repeat(1025)] {
+        for prefix in ["", "/a/", "s3://b/a/", "a/*", "a\n", &"a".repeat(1025)] {
             assert!(!check(Some(prefix), false, None), "{prefix}");
         }
         assert!(!check(None, false, Some("locks/")));

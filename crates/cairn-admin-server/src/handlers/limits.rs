@@ -1,13 +1,13 @@
-//! The rate limits of tenants and buckets, and the quotas of tenants (ADR 45).
+//! The rate limits of tenants and buckets, and the quotas and suspensions of tenants (ADR 45, ADR 56).
 
-use cairn_admin_api::{RateLimit, TenantLimits, endpoints};
+use cairn_admin_api::{FailureCode, RateLimit, TenantLimits, TenantState, endpoints};
 use cairn_store::administration::Tenant;
 use cairn_store::api::{BucketConfigChange, SettingCondition, StoreError, StoreSettings as _};
 use cairn_types::codec::Record as _;
-use cairn_types::records::{RateLimitRecord, TenantLimitsRecord};
+use cairn_types::records::{RateLimitRecord, Suspension, TenantLimitsRecord};
 
 use super::buckets::find_with_settings;
-use super::directory::find_tenant;
+use super::directory::{find_tenant, has_format_4};
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
 use crate::router::Routes;
@@ -29,6 +29,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             let size = body.bytes;
             update(context.database()?, &name, |limits| TenantLimitsRecord { size, ..limits }).await
         })
+        .on(async |context, endpoints::SetTenantState(name, body)| set_state(context.database()?, &name, body.state).await)
         .on(async |context, endpoints::GetBucketLimits(name, query)| {
             let database = context.database()?;
             let tenant = find_tenant(&database.store, query.tenant.as_deref()).await?;
@@ -60,7 +61,25 @@ async fn of_tenant(database: &Database, tenant: &Tenant) -> ApiResult<TenantLimi
         buckets_max: tenant.buckets_max,
         bytes_max: limits.size,
         used_bytes: database.metering.tenant_size(tenant.id).await?,
+        state: match limits.suspension {
+            None => TenantState::Active,
+            Some(Suspension::ReadOnly) => TenantState::ReadOnly,
+            Some(Suspension::Full) => TenantState::Suspended,
+        },
     })
+}
+
+async fn set_state(database: &Database, name: &str, state: TenantState) -> ApiResult<TenantLimits> {
+    let suspension = match state {
+        TenantState::Active => None,
+        TenantState::ReadOnly => Some(Suspension::ReadOnly),
+        TenantState::Suspended => Some(Suspension::Full),
+    };
+    if suspension.is_some() && !has_format_4(&database.store).await? {
+        let message = "a tenant cannot be suspended until the upgrade is finalized. Run `cairn admin upgrade finalize`";
+        return Err(ApiError::new(FailureCode::InUse, message));
+    }
+    update(database, name, |limits| TenantLimitsRecord { suspension, ..limits }).await
 }
 
 async fn set_for_bucket(database: &Database, tenant: Option<&str>, name: &str, request: RateLimit) -> ApiResult<RateLimit> {

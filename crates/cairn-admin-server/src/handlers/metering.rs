@@ -46,7 +46,14 @@ async fn history(database: &Database, filter: UsageFilter) -> ApiResult<UsageHis
         is_of_tenant && filter.bucket.as_ref().is_none_or(|name| *name == found.bucket) && !found.periods.is_empty()
     };
     let (from, to) = (query.hours.start.start(), query.hours.end.start());
-    let items = page.entries.into_iter().filter(is_selected).map(|((tenant, _), found)| view(tenant, found)).collect();
+    let mut items: Vec<BucketUsage> = Vec::new();
+    for ((tenant, _), found) in page.entries.into_iter().filter(is_selected) {
+        let is_deleted = match items.last().filter(|last| last.tenant_id == tenant.0) {
+            Some(last) => last.tenant_deleted,
+            None => database.store.tenant(tenant).await?.is_none(),
+        };
+        items.push(view(tenant, is_deleted, found));
+    }
     Ok(UsageHistory { from: iso8601(from.0), to: iso8601(to.0), complete: to.after(SETTLING) <= now, items, next })
 }
 
@@ -59,7 +66,8 @@ fn parse(filter: &UsageFilter, now: WallTime) -> ApiResult<HistoryQuery> {
         whole.ok_or_else(|| ApiError::invalid(format!("invalid {name} {text:?}: usage is kept by full hours in UTC")))
     };
     let (start, present) = (hour("from", &filter.from, false)?, Hour(Hour::of(now).0 + 1));
-    let end = filter.to.as_ref().map(|to| hour("to", to, true)).transpose()?.unwrap_or(present);
+    let to = filter.to.as_ref().filter(|to| !to.trim().eq_ignore_ascii_case("now"));
+    let end = to.map(|to| hour("to", to, true)).transpose()?.unwrap_or(present);
     if start >= present {
         return Err(ApiError::invalid(format!("the range starts in the future; it is now {}", iso8601(now.0))));
     }
@@ -88,7 +96,7 @@ fn parse(filter: &UsageFilter, now: WallTime) -> ApiResult<HistoryQuery> {
     }))
 }
 
-fn view(tenant: TenantId, found: BucketHistory) -> BucketUsage {
+fn view(tenant: TenantId, tenant_deleted: bool, found: BucketHistory) -> BucketUsage {
     let period = |(hour, PeriodUsage { traffic, byte_hours }): (Hour, PeriodUsage)| {
         let Traffic { reads, writes, lists, deletes, bytes_in, bytes_out } = traffic;
         let classes = StorageClass::ALL.into_iter().zip(byte_hours).filter(|(_, byte_hours)| *byte_hours > 0);
@@ -97,6 +105,8 @@ fn view(tenant: TenantId, found: BucketHistory) -> BucketUsage {
     };
     BucketUsage {
         tenant: if found.tenant.is_empty() { TenantNames::unknown(tenant) } else { found.tenant },
+        tenant_id: tenant.0,
+        tenant_deleted,
         bucket: found.bucket,
         periods: found.periods.into_iter().map(period).collect(),
     }
@@ -121,6 +131,7 @@ mod tests {
             ("2027/02/01", Some(" 2027-02-28 "), "2027-02-01T00 2027-03-01T00"),
             ("2027-02-01T00:00:00.000Z", Some("2027-03-01T00:00:00.000Z"), "2027-02-01T00 2027-03-01T00"),
             ("2027-03-01 18:00", Some("2027-03-02T01:00+01:00"), "2027-03-01T18 2027-03-02T00"),
+            ("today", Some("Now"), "2027-03-10T00 2027-03-10T13"),
             ("Yesterday", None, "2027-03-09T00 2027-03-10T13"),
             ("2027-03", Some("2099-01"), "2027-03-01T00 2027-03-10T13"),
         ] {

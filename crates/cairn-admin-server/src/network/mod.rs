@@ -65,6 +65,9 @@ pub type CurrentTls = Box<dyn Fn() -> Arc<ServerConfig> + Send + Sync>;
 /// Serves the API until `stop` is true, then waits a limited time for running requests.
 pub(crate) async fn run(admin: Arc<Admin>, settings: Settings, listener: TcpListener, mut stop: watch::Receiver<bool>) {
     let Settings { tls, tokens, takes_certificates } = settings;
+    if let Some(tokens) = &tokens {
+        admin.tokens.get_or_init(|| tokens.clone());
+    }
     let server = Arc::new(Server {
         admin,
         tls,

@@ -2,7 +2,7 @@
 //!
 //! Only their SHA-256 hashes are kept. No salt or slow hash is needed, because a token must hold at least 32 random bytes.
 
-use cairn_admin_api::tokens::parse;
+use cairn_admin_api::tokens::{parse, tenant_of};
 use sha2::{Digest, Sha256};
 use subtle::{Choice, ConditionallySelectable, ConstantTimeEq};
 
@@ -30,6 +30,11 @@ impl Tokens {
     /// Returns the hash of the token with this name, which a console session is bound to (K4).
     pub fn hash_of(&self, name: &str) -> Option<[u8; 32]> {
         self.0.iter().find(|known| known.name == name).map(|known| known.hash)
+    }
+
+    /// Returns the hashes of the tokens that are confined to a tenant.
+    pub fn hashes_of_tenant(&self, tenant: &str) -> Vec<[u8; 32]> {
+        self.0.iter().filter(|known| tenant_of(&known.name).as_deref() == Some(tenant)).map(|known| known.hash).collect()
     }
 
     /// Returns the name of the token if it is accepted. Every hash is compared in constant time.

@@ -120,6 +120,7 @@ fn only_requests_reject_unknown_fields() {
             "AcceptLosses",
             "EntityChange",
             "KeyState",
+            "NewTenantState",
         ]
         .contains(&name.as_str());
         assert_eq!(schema["additionalProperties"] == Value::Bool(false), is_request, "{name}");

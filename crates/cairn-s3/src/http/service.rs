@@ -266,12 +266,15 @@ impl Shared {
     /// Charges an anonymous request that was allowed only by its handler, or that a website redirects.
     async fn charge_late(&self, parts: &Parts, info: &mut RequestInfo, outcome: S3Result<S3Response>) -> S3Result<S3Response> {
         let status = outcome.as_ref().map_or_else(|error| error.code().status, S3Response::status);
-        if info.bill.bucket.is_none() || !is_billed(status) {
+        if info.bill.bucket.is_none() || !(is_billed(status) || info.bill.has_error_document) {
             return outcome;
         }
         match info.bill.charge(self, info.key.as_deref()).await {
+            Err(error) if parts.method.is_safe() => {
+                info.bill.has_error_document = false;
+                Err(error)
+            }
             // A change has already been made.
-            Err(error) if parts.method.is_safe() => Err(error),
             _ => outcome,
         }
     }

@@ -8,6 +8,7 @@ use cairn_disk::Clock;
 use cairn_store::api::ObjectStore;
 use cairn_store::metering::Metering;
 use cairn_types::TenantId;
+use cairn_types::records::Suspension;
 use http::request::Parts;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -61,6 +62,16 @@ impl Shared {
     /// Counts a request against its party's share from now on.
     pub(crate) async fn assign(&self, permit: &RequestPermit, party: Party, parts: &Parts) -> S3Result<()> {
         permit.assign(party, !parts.method.is_safe()).await.map_err(|refused| self.slow_down(refused))
+    }
+
+    /// Refuses a request that the tenant's suspension covers (M4).
+    pub(crate) async fn check_suspension(&self, tenant: TenantId, is_change: bool) -> S3Result<()> {
+        let Some(metering) = self.metering.get() else { return Ok(()) };
+        match metering.tenant_limits(tenant).await?.suspension.filter(|suspension| suspension.refuses(is_change)) {
+            Some(Suspension::ReadOnly) => Err(S3Error::new(&code::ACCOUNT_PROBLEM)),
+            Some(Suspension::Full) => Err(S3Error::new(&code::ALL_ACCESS_DISABLED)),
+            None => Ok(()),
+        }
     }
 
     /// Counts a rejected request and returns its `SlowDown` error.

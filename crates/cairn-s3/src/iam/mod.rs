@@ -60,11 +60,14 @@ pub(crate) async fn run(incoming: &Incoming<'_>, key: &AccessKey, form: &Query<'
     let entities = incoming.shared.store.credentials().entities(key.tenant);
     let mut call = Call { entities, key, parameters: Parameters::new(action, remaining), now };
     let logged = call.parameters.logged();
-    let outcome = match authorize(incoming, &call, action) {
-        Ok(()) => call.execute(action).await,
-        Err(denial) => Err(denial),
+    let is_change = !action.starts_with("Get") && !action.starts_with("List");
+    let outcome = async {
+        authorize(incoming, &call, action)?;
+        incoming.shared.check_suspension(key.tenant, is_change).await?;
+        call.execute(action).await
     };
-    if !action.starts_with("Get") && !action.starts_with("List") {
+    let outcome = outcome.await;
+    if is_change {
         let (request_id, caller, from) = (incoming.request_id.as_str(), key.signing_id(), incoming.info.client.address);
         let (from, tenant_id) = (from.map(tracing::field::display), key.tenant.0);
         match &outcome {

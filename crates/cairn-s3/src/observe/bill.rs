@@ -21,6 +21,8 @@ pub(crate) struct Bill {
     throttle: Option<Throttle>,
     /// Whether a rate limit has refused the request.
     pub is_refused: bool,
+    /// Whether the response is a website's error document. Its owner has chosen it, so its bytes count even in a denial.
+    pub has_error_document: bool,
 }
 
 /// Whether a response is billed. A denial is not the owner's doing, and a server error is not a service.
@@ -52,8 +54,11 @@ impl Bill {
 
     /// Counts a request that has its response. Returns the meter for the bytes of that response.
     pub fn count(&self, shared: &Shared, kind: RequestKind, status: StatusCode, received: u64) -> Option<Arc<BucketMeter>> {
-        let meter = shared.metering.get()?.meter(self.bucket.as_deref().filter(|_| is_billed(status))?);
-        meter.count_request(kind, received);
+        let bucket = self.bucket.as_deref().filter(|_| is_billed(status) || self.has_error_document)?;
+        let meter = shared.metering.get()?.meter(bucket);
+        if is_billed(status) {
+            meter.count_request(kind, received);
+        }
         Some(meter)
     }
 }

@@ -109,7 +109,7 @@ impl<'a> ActiveRequest<'a> {
             line: self.line(status.as_u16(), error, &Completion { duration, received, sent: 0, outcome: "" }, is_stream),
             permit,
             meter: self.info.bill.count(self.shared, bill::kind_of(&self.parts.method, label), status, received),
-            pacer: self.info.bill.pacer().filter(|_| is_stream || status.is_success()),
+            pacer: self.info.bill.pacer().filter(|_| is_stream || status.is_success() || self.info.bill.has_error_document),
             is_complete: false,
         }
     }

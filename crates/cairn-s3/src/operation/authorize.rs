@@ -127,7 +127,7 @@ impl S3Call<'_> {
     }
 
     /// Whether the client may learn that the bucket exists, although this request may yet be denied.
-    fn knows_of(&self, bucket: &Bucket) -> bool {
+    pub(super) fn knows_of(&self, bucket: &Bucket) -> bool {
         match self.access_key().map(|key| (key.tenant, authorizer::key_facts(key, Some(bucket)).authority)) {
             Some((_, Authority::Grants(level))) => level >= Some(self.action().access()),
             Some((tenant, Authority::Account | Authority::User)) if tenant == bucket.tenant => true,

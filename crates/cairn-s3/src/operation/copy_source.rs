@@ -81,6 +81,9 @@ impl SourceObject {
             Decision::NeedsObject => drop(source.lookup(call).await?),
             Decision::Deny(reason) => return Err(call.denial(&request, Some(&values), reason)),
         }
+        if source.bucket.tenant != target.tenant {
+            call.shared.check_suspension(source.bucket.tenant, false).await?;
+        }
         source.name.version_id.as_deref().map(|text| parse_version_id(text, Some(&source.bucket))).transpose()?;
         call.check_owner(&source.bucket, "x-amz-source-expected-bucket-owner")?;
         if source.bucket.name.as_str() != source.name.bucket {

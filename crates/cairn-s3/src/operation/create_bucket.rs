@@ -43,6 +43,7 @@ pub(super) async fn run(call: &mut S3Call<'_>, info: &mut RequestInfo) -> S3Resu
     let NewBucket { location, tags } = parse_configuration(&document)?;
     call.authorization.body.get_or_init(|| Values { location: location.clone(), ..Values::default() });
     authorize(call).await?;
+    call.shared.check_suspension(call.tenant(), true).await?;
     info.bill.charge(call.shared, call.access_key()).await?;
     if let Some(location) = location.filter(|location| !is_accepted_location(call, location)) {
         // AWS returns a different error in us-east-1 than in other regions.

@@ -20,6 +20,7 @@ const PAGE: u32 = 1000;
 pub(super) async fn run(call: &S3Call<'_>, info: &mut RequestInfo) -> S3Result<S3Response> {
     call.require(Operation::ListBuckets.action(false), None, None)?;
     let Some(key) = call.access_key() else { return Err(S3Error::new(&code::ACCESS_DENIED)) };
+    call.shared.check_suspension(key.tenant, false).await?;
     info.bill.charge(call.shared, Some(key)).await?;
     let limit = match call.query.get_non_empty("max-buckets") {
         None => BUCKETS_MAX,

@@ -66,7 +66,15 @@ impl Visit<'_> {
         let Some(bucket) = self.shared.resolve_bucket(self.shared.default_tenant, name).await? else {
             return Err(denied("the bucket does not exist"));
         };
-        match bucket_website::configuration(&bucket)? {
+        let configuration = bucket_website::configuration(&bucket)?;
+        if let Err(error) = self.shared.check_suspension(bucket.tenant, false).await {
+            // Redirects stop too. Only a client that may read here learns the reason.
+            let is_redirect = matches!(configuration, Some(WebsiteRecord::RedirectAll { .. }));
+            let suffix = if let Some(WebsiteRecord::Site(site)) = configuration { &site.index_suffix } else { "index.html" };
+            let of_page = if is_redirect { None } else { self.fetch(&page_key(key, suffix), Read::Head).await.err() };
+            return Err(of_page.unwrap_or(error));
+        }
+        match configuration {
             Some(WebsiteRecord::Site(site)) => {
                 self.belongs_to(&bucket);
                 self.serve(site, key).await
@@ -109,6 +117,7 @@ impl Visit<'_> {
             return Ok(redirect);
         }
         *response.status_mut() = error.code().status;
+        self.info.bill.has_error_document = true;
         // These describe the error document and not the requested page.
         for name in [ETAG, LAST_MODIFIED, ACCEPT_RANGES] {
             response.headers_mut().remove(name);

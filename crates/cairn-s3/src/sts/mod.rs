@@ -63,11 +63,12 @@ pub(crate) struct Incoming<'a> {
 /// Authenticates and executes a request.
 pub(crate) async fn run(mut call: Incoming<'_>) -> S3Result<S3Response> {
     let (query, headers) = (call.request.query, call.request.headers);
-    let is_iam = auth::claimed_service(query, headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok())) == Some("iam");
+    let service = auth::claimed_service(query, headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()));
+    let (is_iam, is_sts) = (service == Some("iam"), service == Some("sts"));
     call.info.operation = Some(if is_iam { OperationLabel::Iam } else { OperationLabel::Sts });
     let body = call.read_body(if is_iam { iam::BODY_BYTES_MAX } else { BODY_BYTES_MAX }).await?;
     let form = parameters::parse_form(&body)?;
-    if form.get("Version").or(query.get("Version")).map_or(is_iam, |version| version == iam::VERSION) {
+    if form.get("Version").or(query.get("Version")).map_or(is_iam, |version| version == iam::VERSION && !is_sts) {
         call.info.operation = Some(OperationLabel::Iam);
         let key = call.authenticate("iam", &body).await?;
         return iam::run(&call, &key, &form).await;
@@ -192,6 +193,7 @@ impl Incoming<'_> {
         session: &SessionParameters<'_>,
         claims: Option<&Claims>,
     ) -> S3Result<S3Response> {
+        self.shared.check_suspension(parent.tenant, false).await?;
         session.check_policy()?;
         let request = NewSession {
             parent: Arc::clone(&parent),

@@ -2,18 +2,22 @@
 //!
 //! The job holds no state that matters: the catalog stores each bucket's cursor, and the commit decides every action (E1).
 
-use std::collections::VecDeque;
-use std::sync::{Arc, OnceLock};
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use cairn_catalog::{
-    ApplyLifecycle, Catalog, CatalogError, CatalogResult, LifecycleBucket, LifecycleBuckets, ListAfter, ScanLifecycle,
+    ApplyLifecycle, Catalog, CatalogError, CatalogResult, LifecycleBucket, LifecycleBuckets, ListAfter, ListStoreSettings,
+    ScanLifecycle,
 };
 use cairn_jobs::{Context, Job, JobError, Registration, Round};
 use cairn_replica::catalog_port::with_timeout;
+use cairn_types::codec::Record as _;
 use cairn_types::lifecycle::Day;
 use cairn_types::records::{LifecycleCounts, LifecycleCursor, LifecycleProgress, LifecycleRecord};
-use cairn_types::{BucketId, CatalogTime, WallTime};
+use cairn_types::records::{OfStore, Registered, TenantLimitsRecord};
+use cairn_types::{BucketId, CatalogTime, TenantId, WallTime};
 use tokio::time::Instant;
 
 use crate::api::StoreResult;
@@ -101,7 +105,9 @@ pub mod counters {
 pub(crate) fn job(core: &Arc<Core>) -> Registration {
     let (catalog, config, deadline) = (Arc::clone(&core.catalog), core.config.lifecycle.clone(), core.config.catalog_deadline);
     let LifecycleConfig { check_interval, actions_per_second, actions_max, .. } = config;
+    let core = Arc::downgrade(core);
     let create = move |context| Lifecycle {
+        core: core.clone(),
         catalog: Arc::clone(&catalog),
         context,
         config: config.clone(),
@@ -114,6 +120,7 @@ pub(crate) fn job(core: &Arc<Core>) -> Registration {
 }
 
 struct Lifecycle {
+    core: Weak<Core>,
     catalog: Arc<dyn Catalog>,
     context: Arc<Context>,
     config: LifecycleConfig,
@@ -187,7 +194,7 @@ impl Lifecycle {
     /// pages that it read.
     async fn due_buckets(&self) -> CatalogResult<(VecDeque<(BucketId, LifecycleProgress)>, u32)> {
         let (mut due, mut after, mut buckets, mut lag) = (VecDeque::new(), None, 0, Duration::ZERO);
-        let mut pages = 0;
+        let (mut pages, mut suspended) = (0, BTreeMap::new());
         loop {
             pages += 1;
             let listing = self.catalog.lifecycle_buckets(ListAfter { after, limit: BUCKETS_AT_ONCE });
@@ -198,6 +205,13 @@ impl Lifecycle {
             for bucket in page.entries.into_iter().filter(|bucket| bucket.record.trashed.is_none()) {
                 buckets += 1;
                 if let Some(late) = overdue(&bucket, self.config.day, now) {
+                    let tenant = bucket.record.tenant;
+                    if let Entry::Vacant(entry) = suspended.entry(tenant) {
+                        entry.insert(self.is_suspended(tenant).await?);
+                    }
+                    if suspended[&tenant] {
+                        continue;
+                    }
                     lag = lag.max(late);
                     let must_wait = is_paused || (is_starting && bucket.progress.configured <= first_time);
                     due.extend((!must_wait).then_some((bucket.id, bucket.progress)));
@@ -211,10 +225,26 @@ impl Lifecycle {
         }
     }
 
+    /// A suspended tenant can neither change its rules nor replace what they expire (M4).
+    async fn is_suspended(&self, tenant: TenantId) -> CatalogResult<bool> {
+        let first = self.core.upgrade().and_then(|core| core.first_catalog().cloned());
+        let first = first.ok_or_else(|| CatalogError::Unavailable("the first catalog database is not open".into()))?;
+        let (kind, name) = (<TenantLimitsRecord as Registered<OfStore>>::KIND.number, TenantLimitsRecord::name(tenant));
+        // The name sorts before all others that start with it.
+        let request = ListStoreSettings { kind, prefix: name.clone(), after: None, limit: 1 };
+        let found = with_timeout(self.deadline, first.list_store_settings(request)).await?.entries.pop();
+        let limits =
+            found.filter(|(found, _)| *found == name).map(|(_, value)| TenantLimitsRecord::decode(&value)).transpose()?;
+        Ok(limits.is_some_and(|limits| limits.suspension.is_some()))
+    }
+
     /// Advances one bucket's pass by a few commits.
     async fn turn(&self, bucket: BucketId, mut progress: LifecycleProgress) -> CatalogResult<LifecycleProgress> {
         let found = with_timeout(self.deadline, self.catalog.bucket(bucket)).await?.ok_or(CatalogError::NoSuchBucket)?;
         let rules = Arc::new(found.config.get::<LifecycleRecord>()?.ok_or(CatalogError::PreconditionFailed)?.clone());
+        if self.is_suspended(found.record.tenant).await? {
+            return Err(CatalogError::PreconditionFailed);
+        }
         let LifecycleConfig { day, rows_max, actions_max: targets_max, .. } = self.config;
         for _ in 0..BATCHES_PER_TURN {
             let from = progress.running.as_ref().map(|(_, cursor)| cursor.clone()).unwrap_or_default();

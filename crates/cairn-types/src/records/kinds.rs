@@ -16,7 +16,7 @@ use super::{DomainRecord, PublicBlockRecord, WebsiteRecord};
 use super::{EncryptionRecord, KeyRecord, MasterKeyRecord, ObjectEncryptionRecord, StoreEncryptionRecord};
 use super::{ImportRecord, LifecycleRecord, PausedJobRecord, RemoteRecord, StorageClassRecord};
 use super::{NotificationRecord, RateLimitRecord, ReplicaRecord, ReplicationRecord, TenantLimitsRecord};
-use super::{PeopleRecordedRecord, PersonRecord};
+use super::{PeopleRecordedRecord, PersonRecord, RetiredTokenRecord};
 use crate::StoreFormat;
 use crate::codec::{DecodeError, Field, Problem, Record};
 
@@ -69,6 +69,7 @@ register! { OfStore;
     6 => TenantLimitsRecord, "limiting a tenant's rate or size", V3;
     10 => PersonRecord, "the list of people", V4;
     11 => PeopleRecordedRecord, "the list of people", V4;
+    12 => RetiredTokenRecord, "retiring an admin token", V4;
     20 => KeyRecord, "server-side encryption", V2;
     21 => StoreEncryptionRecord, "server-side encryption", V2;
     22 => MasterKeyRecord, "managing the master key", V2;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::StorageClass;
-use crate::codec::{Field, Problem, fields, record};
+use crate::codec::{Field, Problem, fields, numbered, record};
 use crate::{TenantId, WallTime};
 
 /// An hour, counted from 1970 in UTC.
@@ -173,6 +173,32 @@ pub struct TenantLimitsRecord {
     pub rate: RateLimitRecord,
     /// The quota for the size of all its buckets.
     pub size: Option<u64>,
+    /// Set while the tenant is suspended. It needs store format 4.
+    pub suspension: Option<Suspension>,
+}
+
+/// What a suspended tenant has lost (M4).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Suspension {
+    /// Every change.
+    ReadOnly,
+    /// All access.
+    Full,
+}
+
+impl Suspension {
+    /// Whether a request is refused.
+    #[must_use]
+    pub fn refuses(self, is_change: bool) -> bool {
+        is_change || self == Self::Full
+    }
+}
+
+/// The store setting for an admin token whose tenant was deleted (K4). Its name is the token's SHA-256 hash.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RetiredTokenRecord {
+    /// The deleted tenant.
+    pub tenant: TenantId,
 }
 
 impl TenantLimitsRecord {
@@ -188,7 +214,10 @@ fields!(Meter { traffic, byte_hours });
 fields!(SizeSample { time, bytes });
 fields!(MeterRecord { tenant, bucket, periods, sample });
 fields!(RateLimitRecord { requests, bytes });
-fields!(TenantLimitsRecord { rate, size });
+fields!(TenantLimitsRecord { rate, size; suspension });
+numbered!(Suspension, "a suspension" { 1 => ReadOnly, 2 => Full });
+fields!(RetiredTokenRecord { tenant });
+record!(RetiredTokenRecord, "retired token");
 record!(MeterRecord, "meter");
 record!(ByClass, "bytes by storage class");
 record!(RateLimitRecord, "rate limit");
@@ -197,6 +226,7 @@ record!(TenantLimitsRecord, "tenant's limits");
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::codec::Record as _;
     use crate::records::tests::assert_encoding;
 
     /// Invariant 8: these bytes are store format 3.
@@ -213,6 +243,9 @@ mod tests {
         assert_encoding(&record, &[1, 1, b't', 1, b'b', 1, 23, 1, 2, 3, 4, 5, 6, 0b10_0001, 7, 9, 1, 8, 0]);
         let rate = RateLimitRecord { requests: Some(3), bytes: None };
         assert_encoding(&rate, &[1, 1, 3, 0]);
-        assert_encoding(&TenantLimitsRecord { rate, size: Some(4) }, &[1, 1, 3, 0, 1, 4]);
+        let limits = TenantLimitsRecord { rate, size: Some(4), suspension: None };
+        assert_encoding(&limits, &[1, 1, 3, 0, 1, 4]);
+        assert_eq!(TenantLimitsRecord { suspension: Some(Suspension::Full), ..limits }.encode()[..], [1, 1, 3, 0, 1, 4, 1, 2]);
+        assert_encoding(&RetiredTokenRecord { tenant: TenantId(5) }, &[1, 5]);
     }
 }

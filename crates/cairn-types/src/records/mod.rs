@@ -60,6 +60,7 @@ pub use lock::{
     VersionChange,
 };
 pub use metering::{ByClass, Hour, Meter, MeterRecord, RateLimitRecord, Resolution, SizeSample, TenantLimitsRecord, Traffic};
+pub use metering::{RetiredTokenRecord, Suspension};
 pub use public_names::{DomainRecord, PublicBlockRecord};
 pub use remote::{RemoteGrant, RemoteRecord, RemoteService, SealedSecret};
 pub use replication::{Candidate, ReplicaRecord, ReplicationRecord, ReplicationRule, ReplicationStatus};

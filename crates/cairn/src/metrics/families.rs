@@ -71,6 +71,8 @@ families! {
         "An estimate of the bucket's copies and shards in all zones. Only at /metrics/buckets.";
     TENANT_SIZE = "cairn_tenant_size_bytes" Gauge ["tenant"] "Bytes of the tenant's buckets. Only at /metrics/buckets.";
     TENANT_QUOTA = "cairn_tenant_quota_bytes" Gauge ["tenant"] "The tenant's size quota, if it has one. Only at /metrics/buckets.";
+    TENANT_SUSPENDED = "cairn_tenant_suspended" Gauge ["tenant"]
+        "1 if the tenant is suspended or read-only. Only at /metrics/buckets, for tenants with a bucket.";
     METERING_UNSAVED = "cairn_metering_unsaved_seconds" Gauge []
         "Age of the oldest request count that this gateway has not saved in the usage history.";
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use cairn_admin_server::{ApiResult, Database, TenantNames};
 use cairn_metrics::Exposition;
 
-use super::families::{BUCKET_PHYSICAL_SIZE, BUCKET_SIZE, TENANT_QUOTA, TENANT_SIZE};
+use super::families::{BUCKET_PHYSICAL_SIZE, BUCKET_SIZE, TENANT_QUOTA, TENANT_SIZE, TENANT_SUSPENDED};
 
 /// Returns the latest sample in Prometheus's text format.
 pub async fn collect(database: &Database) -> ApiResult<String> {
@@ -21,7 +21,7 @@ pub async fn collect(database: &Database) -> ApiResult<String> {
     }
     let (names, mut tenants) = (TenantNames::all(&database.store).await?, Vec::new());
     for (tenant, total) in totals {
-        tenants.push((names.known(tenant), total, database.metering.tenant_limits(tenant).await?.size));
+        tenants.push((names.known(tenant), total, database.metering.tenant_limits(tenant).await?));
     }
     for (family, is_physical) in [(&BUCKET_SIZE, false), (&BUCKET_PHYSICAL_SIZE, true)] {
         let mut samples = text.family(family);
@@ -35,8 +35,12 @@ pub async fn collect(database: &Database) -> ApiResult<String> {
         samples.sample(&[name], total);
     }
     let mut samples = text.family(&TENANT_QUOTA);
-    for (name, quota) in tenants.iter().filter_map(|(name, _, quota)| Some((name, (*quota)?))) {
+    for (name, quota) in tenants.iter().filter_map(|(name, _, limits)| Some((name, limits.size?))) {
         samples.sample(&[name], quota);
+    }
+    let mut samples = text.family(&TENANT_SUSPENDED);
+    for (name, _, limits) in &tenants {
+        samples.sample(&[name], u64::from(limits.suspension.is_some()));
     }
     Ok(text.finish())
 }
