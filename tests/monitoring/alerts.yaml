@@ -85,6 +85,8 @@ tests:
         values: 80+0x119 95+0x120
       - series: 'cairn_tenant_quota_bytes{job="cairn", tenant="acme"}'
         values: 100+0x240
+      - series: 'cairn_tenant_deletion_timestamp_seconds{job="cairn", tenant="acme"}'
+        values: 270000+0x240
       - series: 'cairn_s3_requests_total{job="cairn", operation="RateLimited", status="5xx"}'
         values: 0+6000x119 714000+0x120
       - series: 'cairn_console_sign_ons_total{job="cairn", result="succeeded"}'
@@ -156,6 +158,7 @@ tests:
           - {labels: '{alertname="CairnImportFailing"}', value: 1}
           - {labels: '{alertname="CairnUsageNotSaved"}', value: 1}
           - {labels: '{alertname="CairnTenantQuota"}', value: 1}
+          - {labels: '{alertname="CairnTenantDeletion"}', value: 1}
           - {labels: '{alertname="CairnSignOnFailing"}', value: 1}
           - {labels: '{alertname="CairnJobPaused"}', value: 1}
           - {labels: '{alertname="CairnJobStalled"}', value: 1}
@@ -166,6 +169,15 @@ tests:
           - {labels: '{alertname="CairnServerErrors"}', value: 1}
           - {labels: '{alertname="CairnDiskSlow"}', value: 1}
           - {labels: '{alertname="CairnFilesShort"}', value: 1}
+  - name: an overdue deletion raises an alert, and one that is a month away does not
+    interval: 1m
+    input_series:
+      - {series: 'cairn_tenant_deletion_timestamp_seconds{job="cairn", tenant="overdue"}', values: 60+0x60}
+      - {series: 'cairn_tenant_deletion_timestamp_seconds{job="cairn", tenant="later"}', values: 2592000+0x60}
+    promql_expr_test:
+      - expr: count by (tenant) (ALERTS{alertname="CairnTenantDeletion", alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{tenant="overdue"}', value: 1}]
   - name: requests to the IAM API raise an alert only if none succeeds
     interval: 1m
     input_series:

@@ -181,6 +181,10 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations: {summary: "The tenant {{ $labels.tenant }} has used more than 90 % of its quota."}
+      - alert: CairnTenantDeletion
+        expr: max by (namespace, job, tenant) (cairn_tenant_deletion_timestamp_seconds{job="cairn"}) - time() < 3 * 86400
+        labels: {severity: warning}
+        annotations: {summary: "The tenant {{ $labels.tenant }} will be deleted within three days, or its deletion is overdue."}
       - alert: CairnSignOnFailing
         expr: |
           increase(cairn_console_sign_ons_total{job="cairn", result="failed"}[1h]) > 0
