@@ -43,6 +43,45 @@ crate::endpoint::endpoints! {
     RestoreBucket path(id: TRASHED_BUCKET) query(TrashOwner) body(RestoreBucket) -> Bucket
         = post("/v1/trash/{id}/restore", "restore a bucket from the trash")
             .fails(&[NotFound, Exists, InUse, TooManyBuckets]).for_tenant(Selector::Query);
+
+    /// End a bucket's time in the trash. It cannot be restored afterwards, and its contents are deleted in the background.
+    PurgeTrashedBucket path(id: TRASHED_BUCKET) body(Empty) -> Empty
+        = post("/v1/trash/{id}/purge", "purge a bucket from the trash").fails(&[NotFound]);
+
+    /// Count the versions of a bucket that Object Lock protects. The items of all pages add up to the whole bucket.
+    ListLocks path(name: BUCKET) query(BucketFilter) -> List<Locks>
+        = get("/v1/buckets/{name}/locks").fails(&[NotFound]).for_tenant(Selector::Query);
+}
+
+/// The locked versions in a part of a bucket.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Locks {
+    /// The versions under a COMPLIANCE retention.
+    pub compliance: Retained,
+    /// The versions under a GOVERNANCE retention.
+    pub governance: Retained,
+    /// The number of versions under a legal hold.
+    pub legal_holds: u64,
+}
+
+/// Versions under a retention.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Retained {
+    /// Their number.
+    pub versions: u64,
+    /// The end of the longest retention, ISO 8601.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until: Option<String>,
+}
+
+impl Retained {
+    /// Adds other versions.
+    pub fn add(&mut self, other: Self) {
+        self.versions += other.versions;
+        self.until = self.until.take().max(other.until);
+    }
 }
 
 /// A request to create a bucket.
@@ -165,6 +204,12 @@ pub struct TrashedBucket {
     pub tenant: String,
     /// The deletion time, ISO 8601.
     pub deleted: String,
+    /// When its contents are deleted, ISO 8601.
+    #[serde(default)]
+    pub expires: String,
+    /// Until when its tenant's administrators can restore it, ISO 8601. Absent if a store administrator has deleted it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant_can_restore_until: Option<String>,
     /// The number of current objects.
     pub objects: u64,
     /// The size in bytes of all versions and incomplete multipart uploads.

@@ -1,6 +1,7 @@
 //! The usage history, and the limits of tenants and buckets.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -21,6 +22,14 @@ crate::endpoint::endpoints! {
     /// Suspend or resume a tenant. Its data is kept and metered.
     SetTenantState path(name: TENANT) body(NewTenantState) -> TenantLimits
         = post("/v1/tenants/{name}/state", "suspend or resume a tenant").fails(&[NotFound, InUse]);
+
+    /// Limit the retention that a tenant may set with Object Lock. Existing locks are kept.
+    SetTenantRetention path(name: TENANT) body(RetentionLimit) -> TenantLimits
+        = post("/v1/tenants/{name}/max-retention", "set a tenant's longest retention").fails(&[NotFound, InUse]);
+
+    /// Suspend a tenant, and delete it with everything that it has after a grace period. Resuming it undoes this until then.
+    TerminateTenant path(name: TENANT) body(NewTermination) -> TenantLimits
+        = post("/v1/tenants/{name}/terminate", "terminate a tenant").fails(&[NotFound, InUse]);
 
     /// Get a bucket's own rate limits. Those of its tenant apply too.
     GetBucketLimits path(name: BUCKET) query(InTenant) -> RateLimit
@@ -89,6 +98,15 @@ pub struct UsagePeriod {
     pub bytes_in: u64,
     /// Bytes of response bodies.
     pub bytes_out: u64,
+    /// Bytes of the request bodies that replication sent.
+    #[serde(default)]
+    pub bytes_replicated: u64,
+    /// The size over time of buckets in the trash.
+    #[serde(default)]
+    pub trash_byte_hours: u128,
+    /// The size over time of names, metadata and tags.
+    #[serde(default)]
+    pub metadata_byte_hours: u128,
 }
 
 impl UsagePeriod {
@@ -103,6 +121,9 @@ impl UsagePeriod {
         self.deletes += other.deletes;
         self.bytes_in += other.bytes_in;
         self.bytes_out += other.bytes_out;
+        self.bytes_replicated += other.bytes_replicated;
+        self.trash_byte_hours += other.trash_byte_hours;
+        self.metadata_byte_hours += other.metadata_byte_hours;
     }
 }
 
@@ -148,9 +169,61 @@ pub struct TenantLimits {
     pub bytes_max: Option<u64>,
     /// The size of its buckets outside the trash, as counted for the quota.
     pub used_bytes: u64,
+    /// The size of their names, metadata and tags.
+    #[serde(default)]
+    pub metadata_bytes: u64,
     /// Whether it is suspended.
     #[serde(default)]
     pub state: TenantState,
+    /// The longest retention that it may set, in days. Absent means no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention_days_max: Option<u32>,
+    /// Present if it is to be deleted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub termination: Option<Termination>,
+}
+
+/// The longest retention that a tenant may set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct RetentionLimit {
+    /// The limit in days, at most 36,500. With 0, the tenant can set no retention. Absent means no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub days: Option<u32>,
+}
+
+/// A request to end a tenant's contract. A later request replaces it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct NewTermination {
+    /// The grace period, at most ten years. Absent keeps the date of an earlier request, or else means 30 days.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grace_seconds: Option<u64>,
+    /// Also delete versions under a GOVERNANCE retention or a legal hold. Nothing lifts COMPLIANCE.
+    #[serde(default)]
+    pub lift_locks: bool,
+    /// Let the tenant read its data during the grace period.
+    #[serde(default)]
+    pub read_only: bool,
+}
+
+impl NewTermination {
+    /// The grace period if a request has none.
+    pub const GRACE_DEFAULT: Duration = Duration::from_hours(30 * 24);
+    /// The longest grace period.
+    pub const GRACE_MAX: Duration = Duration::from_hours(3650 * 24);
+}
+
+/// The end of a tenant's contract.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Termination {
+    /// The end of the grace period, ISO 8601.
+    pub due: String,
+    /// Whether GOVERNANCE retentions and legal holds are lifted.
+    pub lifts_locks: bool,
+    /// Whether the deletion has begun, so that it cannot be undone.
+    pub has_begun: bool,
 }
 
 /// What a tenant's clients and administrators may do.

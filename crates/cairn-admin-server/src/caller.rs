@@ -46,6 +46,12 @@ impl Caller {
         Some(name.strip_prefix("console:").unwrap_or(name))
     }
 
+    /// Whether the caller uses the console.
+    pub fn is_in_console(&self) -> bool {
+        self.person().is_some()
+            || matches!(self, Self::Network { credential: Credential::Token(name), .. } if name.starts_with("console:"))
+    }
+
     /// The caller as the creator of a key.
     pub fn name(&self) -> String {
         match self {

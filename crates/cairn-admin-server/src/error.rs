@@ -1,7 +1,7 @@
 //! The errors of the admin API, their HTTP statuses, and conversions from the store's errors.
 
 use cairn_store::administration::AdministrationError;
-use cairn_store::api::StoreError;
+use cairn_store::api::{LockRefusal, StoreError};
 use cairn_store::entities::Refusal;
 use cairn_types::records::EntityKind;
 use http::StatusCode;
@@ -100,6 +100,12 @@ impl From<StoreError> for ApiError {
                 format!("The change may or may not have taken effect ({why}). Check before you retry."),
             ),
             StoreError::UpgradeRequired(_) => Self::new(FailureCode::InUse, error.to_string()),
+            StoreError::ObjectLock(refusal @ LockRefusal::TooLong { .. }) => {
+                Self::invalid(format!("{refusal}; a store administrator can raise that limit. Nothing was changed."))
+            }
+            StoreError::QuotaExceeded => {
+                Self::new(FailureCode::InUse, "a quota is exceeded; delete versions, or ask for a higher quota")
+            }
             StoreError::Destination(why) => Self::invalid(format!("{why}. Nothing was changed.")),
             StoreError::BucketState(why) => Self::invalid(format!("{why}. Nothing was changed.")),
             other => Self::new(FailureCode::Internal, other.to_string()),

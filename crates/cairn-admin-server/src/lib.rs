@@ -25,6 +25,7 @@ mod request;
 mod router;
 mod socket;
 mod standing;
+mod tenant_deletion;
 mod write_timeout;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -44,6 +45,7 @@ pub use self::endpoints::{Endpoints, PublicUrl};
 pub use self::error::{ApiError, ApiResult};
 pub use self::handlers::backup::{Backups, backup_contents};
 pub use self::handlers::directory::TenantNames;
+pub use self::handlers::limits::terminations;
 use self::handlers::migration;
 pub use self::handlers::zones::status as zone_status;
 pub use self::listeners::Listeners;
@@ -194,9 +196,10 @@ impl Admin {
         }
     }
 
-    /// Records that the store is open.
-    pub fn opened(&self, database: Database) {
-        let _ = self.database.set(database);
+    /// Records that the store is open, and starts the job that deletes tenants.
+    pub fn opened(self: &Arc<Self>, database: Database) {
+        let store = &self.database.get_or_init(|| database).store;
+        store.jobs().start(tenant_deletion::job(self, store));
     }
 
     /// Records that the gateway is shutting down, which fails the readiness check.

@@ -14,6 +14,7 @@ use axum::body::{Body, HttpBody};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use cairn_admin_api::{Endpoint, FailureCode, Inputs, Method, Operation};
+use cairn_store::metering::within_limits;
 use futures::future::BoxFuture;
 use http::header::{ALLOW, SERVER};
 use http::{HeaderValue, Request, StatusCode, Uri};
@@ -136,11 +137,12 @@ async fn serve(operation: Operation, prepare: &Prepare, request: Request<Body>) 
         return Err(ApiError::new(FailureCode::Forbidden, message));
     }
     let Some(action) = operation.action else { return Ok(work.await?.response) };
+    let is_confined = caller.is_confined();
     let entry = Entry::new(&operation, action, caller, inputs);
     let mutation = async move {
         let database = admin.database()?;
         let mutation_guard = admin.changing.lock().await;
-        let outcome = work.await;
+        let outcome = within_limits(is_confined.then(|| database.metering.clone()), work).await;
         entry.log(outcome.as_ref().map(|done| done.access_key_id.clone()));
         drop(mutation_guard);
         if operation.removes_bucket {

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_types::records::{BucketRecord, ImportProgress, ImportedKeyRecord, LeaseRecord, QueueRecord, UsageRecord, VersionRow};
+use cairn_types::records::{
+    BucketRecord, ImportProgress, ImportedKeyRecord, LeaseRecord, QueueRecord, Size, UsageRecord, VersionRow,
+};
 use cairn_types::records::{MeterRecord, SizeSample};
 use cairn_types::{AccountId, BlobId, BucketId, BucketName, CatalogTime, ObjectKey, SessionId, StoreFormat, TenantId, UploadId};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
@@ -340,7 +342,7 @@ impl<Machine: Backend> DirectoryCatalog for BackendCatalog<Machine> {
         bucket_by_name = BucketByName(tenant: TenantId, name: BucketName) -> Option<FoundBucket>;
         list_buckets = ListBuckets(request: ListBuckets) -> Page<FoundBucket>;
         usage = Usage(bucket: BucketId) -> UsageRecord;
-        sizes = Sizes(buckets: Vec<BucketId>) -> Vec<u64>;
+        sizes = Sizes(buckets: Vec<BucketId>) -> Vec<Size>;
     }
 }
 

@@ -1,13 +1,14 @@
 //! Remotes: named outside services, which only an administrator can define.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_disk::Environment;
 use cairn_store::api::{ChangeStoreSetting, ObjectStore, Page, SettingCondition, StoreError, StoreResult, StoreSettings as _};
 use cairn_store::encryption::{DataKey, EncryptionMode, NewKey, WrappingKey};
+use cairn_store::metering::Metering;
 use cairn_store::{Databases, Store};
 use cairn_types::StoreFormat;
 use cairn_types::codec::Record as _;
@@ -30,6 +31,7 @@ pub struct Remotes {
     pub(crate) databases: Databases,
     pub(crate) environment: Environment,
     network: Arc<dyn Network>,
+    pub(crate) metering: OnceLock<Arc<Metering>>,
     /// Each remote, with the encoded record that it was made from.
     clients: Mutex<HashMap<String, (Bytes, Arc<Remote>)>>,
 }
@@ -90,11 +92,23 @@ impl Remotes {
         environment: &Environment,
         network: Arc<dyn Network>,
     ) -> Arc<Self> {
-        let remotes = Arc::new(Self { objects, databases, environment: environment.clone(), network, clients: Mutex::default() });
+        let remotes = Arc::new(Self {
+            objects,
+            databases,
+            environment: environment.clone(),
+            network,
+            metering: OnceLock::new(),
+            clients: Mutex::default(),
+        });
         for store in remotes.databases.all() {
             store.set_config_validator(Arc::<Self>::downgrade(&remotes));
         }
         remotes
+    }
+
+    /// Makes replication count towards the usage and the byte limits of its bucket and tenant (M5).
+    pub fn set_metering(&self, metering: Arc<Metering>) {
+        self.metering.get_or_init(|| metering);
     }
 
     pub(crate) fn store(&self, database: usize) -> StoreResult<&Arc<Store>> {

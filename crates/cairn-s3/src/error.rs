@@ -349,6 +349,9 @@ fn lock_error(refusal: LockRefusal) -> S3Error {
         LockRefusal::InThePast => {
             S3Error::invalid_argument("RetainUntilDate", "", "The retain until date must be in the future!")
         }
+        LockRefusal::TooLong { days_max } => S3Error::invalid_request(format!(
+            "The provider limits this account's retention periods to {days_max} days. That includes a bucket's default retention."
+        )),
         LockRefusal::Locked { .. } => {
             S3Error::with_message(&code::ACCESS_DENIED, "Access Denied because object protected by object lock.")
         }

@@ -41,5 +41,6 @@ pub use databases::Databases;
 pub use identity::{administration, entities, key_shares, secrets};
 pub use objects::import::StagedBody;
 pub use objects::lifecycle::{LifecycleConfig, LifecycleStatus};
+pub use objects::purge::{Purged, VERSIONS_PURGED};
 pub use objects::rewind::{Rewind, RewindAction, RewindStep, restoring_copy};
 pub use store::{ConfigValidator, Store, StoreParts, StoreStatus};

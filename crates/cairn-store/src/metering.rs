@@ -6,9 +6,10 @@
 //! - `sizes`: the job that samples the size of every bucket.
 //! - `history`: reads the saved usage.
 //! - `throttle`: the token buckets of the rate limits. `shares` divides each limit among the gateways.
-//! - `quota`: the quota for a tenant's size.
+//! - `limits`: checks each write against its tenant's limits. `quota` keeps the sizes for that.
 
 mod history;
+mod limits;
 mod quota;
 mod shares;
 mod sizes;
@@ -17,7 +18,7 @@ mod traffic;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use cairn_disk::Clock;
 use cairn_types::records::TenantLimitsRecord;
@@ -25,7 +26,9 @@ use cairn_types::{BucketId, StoreFormat, TenantId, WallTime};
 use parking_lot::Mutex;
 
 pub use self::history::{BucketHistory, HistoryQuery, PeriodUsage, Step};
-pub use self::quota::Reservation;
+pub(crate) use self::limits::{LimitedBody, Room};
+pub use self::limits::{row_bytes, within_limits};
+pub use self::quota::{Addition, REFUSAL_AGE_MAX, SizeLimit};
 pub use self::sizes::BucketSize;
 pub use self::throttle::{Pacer, Starved, Throttle};
 pub use self::traffic::{BucketMeter, RequestKind, UNSAVED_SECONDS};
@@ -39,11 +42,11 @@ pub struct Metering {
     clock: Arc<dyn Clock>,
     /// Identifies this process in the catalog.
     writer: u64,
-    /// Whether the store is known to have format 3. A format never falls (U1).
-    is_finalized: AtomicBool,
+    /// The format that the store is known to have. A format never falls (U1).
+    format: AtomicU32,
     meters: Mutex<BTreeMap<BucketId, Arc<BucketMeter>>>,
     limiters: shares::Limiters,
-    tenant_sizes: Mutex<BTreeMap<TenantId, Arc<quota::TenantSize>>>,
+    known_sizes: Mutex<BTreeMap<quota::Scope, Arc<quota::KnownSize>>>,
     /// The latest sample, while this gateway takes the samples.
     sizes: Mutex<Arc<[BucketSize]>>,
 }
@@ -58,10 +61,10 @@ impl Metering {
             databases: databases.clone(),
             clock,
             writer: u64::from_be_bytes(writer),
-            is_finalized: AtomicBool::new(false),
+            format: AtomicU32::new(0),
             meters: Mutex::default(),
             limiters: shares::Limiters::default(),
-            tenant_sizes: Mutex::default(),
+            known_sizes: Mutex::default(),
             sizes: Mutex::default(),
         });
         for job in [traffic::job, sizes::job, shares::job] {
@@ -77,10 +80,14 @@ impl Metering {
 
     /// Whether the store's format has a usage history (U1).
     pub async fn is_supported(&self) -> StoreResult<bool> {
-        if !self.is_finalized.load(Ordering::Relaxed) && self.databases.first().format_status().await?.format >= StoreFormat::V3 {
-            self.is_finalized.store(true, Ordering::Relaxed);
+        self.has_format(StoreFormat::V3).await
+    }
+
+    async fn has_format(&self, format: StoreFormat) -> StoreResult<bool> {
+        if self.format.load(Ordering::Relaxed) < format.0 {
+            self.format.fetch_max(self.databases.first().format_status().await?.format.0, Ordering::Relaxed);
         }
-        Ok(self.is_finalized.load(Ordering::Relaxed))
+        Ok(self.format.load(Ordering::Relaxed) >= format.0)
     }
 
     fn now(&self) -> WallTime {

@@ -167,6 +167,12 @@ impl Store {
         self.core.notes()
     }
 
+    /// The configuration that it was started with.
+    #[must_use]
+    pub fn config(&self) -> &StoreConfig {
+        &self.core.config
+    }
+
     /// The background jobs.
     #[must_use]
     pub fn jobs(&self) -> &Jobs {

@@ -12,8 +12,8 @@ use cairn_catalog::state::tables;
 use cairn_types::codec::Record;
 use cairn_types::records::{
     AbandonedRecord, BlobRecord, Body, BucketRecord, CompletedRecord, Extent, InlineId, ManifestId, ManifestRecord,
-    ObjectEncryptionRecord, PartRecord, UploadRecord, UsageRecord, VersionRecord, VersionRow, Versioning, ZoneRecord, ZoneSet,
-    encrypted_length,
+    ObjectEncryptionRecord, PartRecord, Size, UploadRecord, UsageRecord, VersionRecord, VersionRow, Versioning, ZoneRecord,
+    ZoneSet, encrypted_length,
 };
 use cairn_types::{BlobId, BucketId, Incarnation, VersionId, ZoneIndex};
 
@@ -68,6 +68,10 @@ fn rows(snapshot: &dyn Snapshot, table: cairn_catalog::embedded::keyvalue::Table
     snapshot.range(table, Bound::Unbounded, Bound::Unbounded).map(|row| row.expect("a row")).collect()
 }
 
+fn text_bytes(key: &[u8], version: &VersionRecord) -> u64 {
+    key.len() as u64 + Size::attributes(&version.details.metadata, &version.details.tags)
+}
+
 fn number(value: &[u8]) -> u64 {
     u64::from_be_bytes(value.try_into().expect("a number"))
 }
@@ -96,8 +100,11 @@ impl Checker {
             checker.keys.entry((bucket, name.to_vec())).or_default().null = Some(number(&value));
         }
         for (key, value) in rows(snapshot, tables::UPLOADS) {
-            let (bucket, _, upload) = tables::read_upload_key(&key).expect("a key");
-            checker.uploads.insert(ManifestId(upload), (bucket, UploadRecord::decode(&value).expect("an upload")));
+            let (bucket, name, upload) = tables::read_upload_key(&key).expect("a key");
+            let record = UploadRecord::decode(&value).expect("an upload");
+            checker.counted.entry(bucket).or_default().text_bytes +=
+                name.len() as u64 + Size::attributes(&record.attributes.metadata, &record.attributes.tags);
+            checker.uploads.insert(ManifestId(upload), (bucket, record));
         }
         for (key, value) in rows(snapshot, tables::PARTS) {
             let (owner, part_number) = tables::read_part_key(&key).expect("a key");
@@ -195,6 +202,7 @@ impl Checker {
                     self.expect(newest, || format!("{}'s current version is not the newest", describe()));
                     self.expect(version.summary.sequence <= self.sequence, || format!("{} is from the future", describe()));
                     counted.objects += 1;
+                    counted.text_bytes += text_bytes(name, version);
                     counted.object_bytes += version.summary.length;
                     self.count_version(version);
                 }
@@ -210,12 +218,14 @@ impl Checker {
                 let (own, id) = match row {
                     VersionRow::Version(version) => {
                         counted.noncurrent_versions += 1;
+                        counted.text_bytes += text_bytes(name, version);
                         counted.noncurrent_bytes += version.summary.length;
                         self.count_version(version);
                         (version.summary.sequence, version.summary.id)
                     }
                     VersionRow::Marker(marker) => {
                         counted.delete_markers += 1;
+                        counted.text_bytes += name.len() as u64;
                         (marker.sequence, marker.id)
                     }
                 };
@@ -354,7 +364,8 @@ impl Checker {
         for bucket in self.buckets.keys() {
             let usage = self.usage.get(bucket).copied().unwrap_or_default();
             let counted = self.counted.get(bucket).copied().unwrap_or_default();
-            if usage != counted {
+            // Rows from before format 4 are not counted.
+            if usage != (UsageRecord { text_bytes: usage.text_bytes.min(counted.text_bytes), ..counted }) {
                 self.violations.push(format!("{bucket:?} has {counted:?}, but records {usage:?}"));
             }
         }

@@ -87,25 +87,41 @@ pub trait Record: Sized {
 
 /// Implements [`Field`] for a struct. The order given here is the order on disk.
 ///
-/// A field after `;` was added by a later store format. It is omitted while it has its default value, so that older versions can
-/// read the record until then (U1). Such a struct must be the last part of its record.
+/// The fields after `;` were added by a later store format. They are omitted while all have their default values, so that older
+/// versions can read the record until then (U1). Such a struct must be the last part of its record.
+///
+/// With `..`, the other fields are left out and read as their defaults. The enclosing record stores them.
 macro_rules! fields {
-    ($type:ty { $($field:ident),* $(,)? $(; $added:ident)? }) => {
+    ($type:ty { $($field:ident),* $(,)? $(; $($added:ident),+)? } $(.. $rest:expr)?) => {
         impl $crate::codec::Field for $type {
             fn write(&self, out: &mut Vec<u8>) {
                 $($crate::codec::Field::write(&self.$field, out);)*
-                $($crate::codec::write_added(&self.$added, out);)?
+                $(if !($($crate::codec::is_default(&self.$added))&&+) {
+                    $($crate::codec::Field::write(&self.$added, out);)+
+                })?
             }
 
+            #[allow(unused_mut, reason = "only added fields are assigned")]
             fn read(from: &mut bytes::Bytes) -> Result<Self, $crate::codec::Problem> {
-                Ok(Self { $($field: $crate::codec::Field::read(from)?,)* $($added: $crate::codec::read_added(from)?)? })
+                let mut all = Self { $($field: $crate::codec::Field::read(from)?,)* $($($added: Default::default(),)+)? $(..$rest)? };
+                $(if !from.is_empty() {
+                    $(all.$added = $crate::codec::Field::read(from)?;)+
+                    if $($crate::codec::is_default(&all.$added))&&+ {
+                        return Err($crate::codec::Problem::Long);
+                    }
+                })?
+                Ok(all)
             }
         }
     };
 }
 
+pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
 pub(crate) fn write_added<T: Field + Default + PartialEq>(value: &T, out: &mut Vec<u8>) {
-    if *value != T::default() {
+    if !is_default(value) {
         value.write(out);
     }
 }
@@ -114,7 +130,7 @@ pub(crate) fn read_added<T: Field + Default + PartialEq>(from: &mut Bytes) -> Re
     if from.is_empty() {
         return Ok(T::default());
     }
-    Some(T::read(from)?).filter(|value| *value != T::default()).ok_or(Problem::Long)
+    Some(T::read(from)?).filter(|value| !is_default(value)).ok_or(Problem::Long)
 }
 
 /// Implements [`Record`] for a [`Field`] that has only format 1.

@@ -50,6 +50,7 @@ impl Services {
         let router: Arc<dyn ObjectStore> = if engines.catalog().is_shared() { shard(engines, &databases) } else { first.clone() };
         let imports = Imports::start(Remotes::new(router, databases.clone(), environment, Arc::new(TcpNetwork)));
         let metering = Metering::start(&databases, environment.clock.clone());
+        imports.remotes().set_metering(metering.clone());
         Self { databases, objects: imports.serving(), imports, metering }
     }
 

@@ -39,6 +39,11 @@ pub enum BucketCommand {
         #[arg(long = "as", value_name = "NAME")]
         new_name: Option<String>,
     },
+    /// Delete a bucket in the trash for good, before it expires
+    Purge {
+        /// The bucket's ID from `cairn admin bucket trash`
+        id: String,
+    },
     /// Return a versioned bucket to how it was at an earlier time
     ///
     /// It only adds versions and delete markers, copies no data, and can be undone by another rewind. A version that was deleted
@@ -116,6 +121,10 @@ pub async fn run(client: &Client, output: Output, command: BucketCommand) -> Cli
             let bucket = client.call(request).await?;
             output.result(&bucket, || render::buckets(std::slice::from_ref(&bucket)))
         }
+        BucketCommand::Purge { id } => {
+            let done = client.call(endpoints::PurgeTrashedBucket(id.clone(), Empty {})).await?;
+            output.result(&done, || format!("Purged {id}. Its contents are deleted in the background.\n"))
+        }
         BucketCommand::SetLimit { bucket, limits } => {
             let set = client.call(bucket.change(endpoints::SetBucketLimits, limits.request())).await?;
             output.result(&set, || limits::of_bucket(&bucket.name, set))
@@ -132,8 +141,13 @@ pub async fn run(client: &Client, output: Output, command: BucketCommand) -> Cli
 }
 
 fn trash(items: &[TrashedBucket]) -> String {
-    table_of(items, "The trash is empty.\n", ["BUCKET", "TENANT", "OBJECTS", "SIZE", "DELETED (UTC)", "ID"], |item| {
-        let (objects, size, deleted) = (number(item.objects), bytes(item.total_bytes), minute(&item.deleted));
-        row([&item.name, &item.tenant, &objects, &size, &deleted, &item.id])
-    })
+    table_of(
+        items,
+        "The trash is empty.\n",
+        ["BUCKET", "TENANT", "OBJECTS", "SIZE", "DELETED (UTC)", "EXPIRES (UTC)", "ID"],
+        |item| {
+            let (objects, size, deleted) = (number(item.objects), bytes(item.total_bytes), minute(&item.deleted));
+            row([&item.name, &item.tenant, &objects, &size, &deleted, &minute(&item.expires), &item.id])
+        },
+    )
 }

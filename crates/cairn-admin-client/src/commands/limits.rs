@@ -1,9 +1,9 @@
 //! The options and the output of the commands that set and show limits.
 
-use cairn_admin_api::{RateLimit, SizeQuota, TenantLimits, TenantState};
+use cairn_admin_api::{RateLimit, RetentionLimit, SizeQuota, TenantLimits, TenantState};
 use clap::Args;
 
-use crate::render::{bytes, number, row, table};
+use crate::render::{bytes, count, minute, number, row, table};
 
 /// The options of `set-limit`.
 #[derive(Debug, Clone, Args)]
@@ -29,6 +29,17 @@ fn requests_per_second(text: &str) -> Result<u64, cairn_config::value::InvalidVa
 pub(super) fn size_quota(text: &str) -> Result<SizeQuota, cairn_config::value::InvalidValue> {
     let size = Some(text).filter(|text| !text.trim().eq_ignore_ascii_case("none"));
     Ok(SizeQuota { bytes: size.map(cairn_config::value::size).transpose()? })
+}
+
+/// Parses whole days, or `none`.
+pub(super) fn retention_limit(text: &str) -> Result<RetentionLimit, String> {
+    const DAY: u64 = 86_400;
+    if text.trim().eq_ignore_ascii_case("none") {
+        return Ok(RetentionLimit { days: None });
+    }
+    let seconds = cairn_config::value::duration(text).ok().map(|period| period.as_secs());
+    let days = seconds.filter(|seconds| seconds.is_multiple_of(DAY)).and_then(|seconds| u32::try_from(seconds / DAY).ok());
+    days.map(|days| RetentionLimit { days: Some(days) }).ok_or_else(|| "expected whole days, such as 90d, or none".to_owned())
 }
 
 impl LimitOptions {
@@ -62,7 +73,13 @@ pub(super) fn of_tenant(limits: &TenantLimits) -> String {
         line("Buckets", limits.buckets_max, number),
         line("Size", limits.bytes_max, bytes),
         row(["Size in use", &bytes(limits.used_bytes)]),
+        row(["Metadata in use", &bytes(limits.metadata_bytes)]),
+        line("Longest retention", limits.retention_days_max.map(u64::from), |days| count(days, "day", "days")),
         row(["State", state(limits.state)]),
     ];
-    table(&[&[row(["TENANT", &limits.tenant])][..], &rate_lines(limits.rate), &quota].concat())
+    let deletion = limits.termination.iter().map(|termination| {
+        let when = if termination.has_begun { "begun".to_owned() } else { format!("after {} UTC", minute(&termination.due)) };
+        row(["Deletion", &when])
+    });
+    table(&[&[row(["TENANT", &limits.tenant])][..], &rate_lines(limits.rate), &quota, &deletion.collect::<Vec<_>>()].concat())
 }

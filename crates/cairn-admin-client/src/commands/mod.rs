@@ -30,6 +30,7 @@ pub mod rewind;
 pub mod role;
 pub mod storage_class;
 pub mod tenant;
+pub mod terminate;
 pub mod upgrade;
 pub mod usage;
 pub mod usage_history;

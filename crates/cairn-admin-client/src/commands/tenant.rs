@@ -1,6 +1,8 @@
 //! `cairn admin tenant`.
 
-use cairn_admin_api::{AdoptTenant, NewTenant, NewTenantState, SizeQuota, TenantFilter, TenantQuota, TenantState, endpoints};
+use cairn_admin_api::{
+    AdoptTenant, NewTenant, NewTenantState, RetentionLimit, SizeQuota, TenantFilter, TenantQuota, TenantState, endpoints,
+};
 use clap::Subcommand;
 
 use super::limits::{self, LimitOptions};
@@ -48,6 +50,14 @@ pub enum TenantCommand {
         #[command(flatten)]
         limits: LimitOptions,
     },
+    /// Limit the retention that a tenant may set with Object Lock; existing locks are kept
+    SetMaxRetention {
+        /// The tenant's name
+        name: String,
+        /// Whole days, such as 90d, or none
+        #[arg(value_parser = limits::retention_limit)]
+        period: RetentionLimit,
+    },
     /// Show a tenant's rate limits, quota and state
     ShowLimit {
         /// The tenant's name
@@ -63,11 +73,16 @@ pub enum TenantCommand {
         #[arg(long)]
         read_only: bool,
     },
-    /// End a tenant's suspension; its lifecycle rules then expire what is due
+    /// End a tenant's suspension, and undo its termination; its lifecycle rules then expire what is due
     Resume {
         /// The tenant's name
         name: String,
     },
+    /// Delete a tenant with everything that it has, after a grace period
+    ///
+    /// Without --apply, it only shows what would be deleted and what is locked. During the grace period the tenant is suspended,
+    /// and `cairn admin tenant resume` undoes the termination. The usage history is kept.
+    Terminate(super::terminate::TerminateArguments),
     /// List tenants
     List,
     /// Delete a tenant that has no buckets, keys or roles, and its accounts
@@ -79,7 +94,10 @@ pub enum TenantCommand {
 
 async fn set_state(client: &Client, output: Output, name: String, state: TenantState) -> ClientResult<()> {
     let set = client.call(endpoints::SetTenantState(name, NewTenantState { state })).await?;
-    output.result(&set, || format!("The tenant {} is {}.\n", set.tenant, limits::state(set.state)))
+    output.result(&set, || {
+        let deletion = if set.termination.is_some() { " It is still to be deleted." } else { "" };
+        format!("The tenant {} is {}.{deletion}\n", set.tenant, limits::state(set.state))
+    })
 }
 
 /// Runs the command.
@@ -117,6 +135,11 @@ pub async fn run(client: &Client, output: Output, command: TenantCommand) -> Cli
             let set = client.call(endpoints::SetTenantLimits(name, limits.request())).await?;
             output.result(&set, || limits::of_tenant(&set))
         }
+        TenantCommand::SetMaxRetention { name, period } => {
+            let set = client.call(endpoints::SetTenantRetention(name, period)).await?;
+            output.result(&set, || limits::of_tenant(&set))
+        }
+        TenantCommand::Terminate(arguments) => super::terminate::run(client, output, arguments).await,
         TenantCommand::ShowLimit { name } => {
             let found = client.call(endpoints::GetTenantLimits(name)).await?;
             output.result(&found, || limits::of_tenant(&found))

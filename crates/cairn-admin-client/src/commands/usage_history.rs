@@ -11,7 +11,7 @@ use crate::render::{bytes, minute, number, row, table};
 use crate::{Client, ClientResult};
 
 /// The storage classes, which are columns of the CSV whether they are used or not.
-const CLASSES: [&str; 8] = [
+pub const CLASSES: [&str; 8] = [
     "STANDARD",
     "REDUCED_REDUNDANCY",
     "STANDARD_IA",
@@ -138,7 +138,7 @@ fn as_csv(report: &Report, by: Grouping) -> String {
     let names = if by == Grouping::Bucket { "tenant,bucket" } else { "tenant" };
     let mut header = vec![format!("{names},start,reads,writes,lists,deletes,bytes_in,bytes_out,byte_hours")];
     header.extend(CLASSES.map(|class| format!("byte_hours_{}", class.to_ascii_lowercase())));
-    header.push("tenant_id,tenant_deleted".to_owned());
+    header.push("tenant_id,tenant_deleted,bytes_replicated,trash_byte_hours,metadata_byte_hours".to_owned());
     let lines = report.lines().map(|(subject, used)| {
         let names = [&subject.tenant].into_iter().chain(&subject.bucket);
         let mut cells: Vec<_> = names.map(|name| csv::cell(name)).chain([used.start.clone()]).collect();
@@ -146,6 +146,7 @@ fn as_csv(report: &Report, by: Grouping) -> String {
         cells.push(used.byte_hours.values().sum::<u128>().to_string());
         cells.extend(CLASSES.map(|class| used.byte_hours.get(class).unwrap_or(&0).to_string()));
         cells.extend([subject.tenant_id.to_string(), subject.tenant_deleted.to_string()]);
+        cells.extend([used.bytes_replicated.into(), used.trash_byte_hours, used.metadata_byte_hours].map(|n| n.to_string()));
         csv::line(&cells)
     });
     std::iter::once(csv::line(&header)).chain(lines).collect()
@@ -177,5 +178,7 @@ fn gib_hours(used: &UsagePeriod) -> String {
     };
     let others = used.byte_hours.iter().filter(|(class, _)| *class != CLASSES[0]);
     let others = others.map(|(class, byte_hours)| format!("{} in {class}", format(*byte_hours)));
+    let trash = (used.trash_byte_hours > 0).then(|| format!("{} more in the trash", format(used.trash_byte_hours)));
+    let others = others.chain(trash);
     std::iter::once(format(used.byte_hours.values().sum())).chain(others).collect::<Vec<_>>().join("; ")
 }

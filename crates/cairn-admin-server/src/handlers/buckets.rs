@@ -1,19 +1,23 @@
 //! Buckets, their settings and their usage.
 
+use std::sync::Arc;
+
+use cairn_catalog::ScanVersions;
 use cairn_s3::auth::authorizer;
 use cairn_store::Store;
 use cairn_store::administration as administered;
 use cairn_store::api::{self as stored, CreateBucket, ListBuckets, ObjectOwnership, StoreError, StoreSettings as _, Tags};
-use cairn_types::BucketName;
-use cairn_types::records::{OwnershipRecord, UsageRecord, WebsiteRecord};
+use cairn_store::metering::within_limits;
+use cairn_types::records::{LegalHold, MetadataQuotaRecord, OwnershipRecord, UsageRecord, VersionRow, WebsiteRecord};
+use cairn_types::{BucketName, TenantId};
 
-use super::directory::{default_account, find_account, find_tenant, iso8601};
+use super::directory::{default_account, find_account, find_tenant, has_format_4, iso8601, wall_time};
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
 use crate::router::Routes;
 use cairn_admin_api::{
-    Bucket, BucketFilter, BucketRemoval, DefaultRetention, Empty, FailureCode, List, NewBucket, ObjectLock, Quota, RetentionMode,
-    SetVersioning, Usage, Versioning, endpoints,
+    Bucket, BucketFilter, BucketRemoval, DefaultRetention, Empty, FailureCode, LIST_LIMIT_MAX, List, Locks, NewBucket,
+    ObjectLock, Quota, Retained, RetentionMode, SetVersioning, Usage, Versioning, endpoints,
 };
 
 /// The largest page of buckets. It is small because each bucket's usage takes a separate read.
@@ -36,6 +40,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::SetObjectLock(name, query, body)| {
             set_object_lock(context.database()?, query.tenant.as_deref(), &name, body).await
         })
+        .on(async |context, endpoints::ListLocks(name, query)| locks(context.database()?, &name, query).await)
         .on(async |context, endpoints::DeleteBucket(name, query)| delete(context.database()?, &name, &query).await)
 }
 
@@ -55,6 +60,20 @@ pub async fn find_with_settings(database: &Database, tenant: &administered::Tena
     }
     let cached = database.objects.bucket_by_id(entry.id).await?.ok_or(StoreError::NoSuchBucket)?;
     Ok(stored::Bucket { config: database.objects.bucket_config(entry.id).await?, ..stored::Bucket::clone(&cached) })
+}
+
+/// The names and IDs of all of a tenant's buckets outside the trash.
+pub(crate) async fn of_tenant(database: &Database, tenant: TenantId) -> ApiResult<Vec<Arc<stored::Bucket>>> {
+    let mut all = Vec::<Arc<stored::Bucket>>::new();
+    loop {
+        let after = all.last().map(|last| last.name.to_string());
+        let request = ListBuckets { tenant, prefix: String::new(), after, limit: LIST_LIMIT_MAX, with_owners: false };
+        let page = database.objects.list_buckets(request).await?;
+        all.extend(page.entries);
+        if !page.is_truncated {
+            return Ok(all);
+        }
+    }
 }
 
 /// Parses the name for a new or restored bucket.
@@ -99,6 +118,7 @@ pub async fn check_names_are_known(database: &Database) -> ApiResult<()> {
 pub async fn create(database: &Database, request: NewBucket) -> ApiResult<Bucket> {
     check_names_are_known(database).await?;
     let tenant = find_tenant(&database.store, request.tenant.as_deref()).await?;
+    super::limits::check_not_being_deleted(database, tenant.id).await?;
     let name = parse_new_name(&request.name)?;
     let owner = match &request.account {
         Some(account) => find_account(&database.store, &tenant, account).await?.id,
@@ -147,6 +167,10 @@ pub async fn set_versioning(database: &Database, tenant: Option<&str>, name: &st
 pub async fn set_quota(database: &Database, tenant: Option<&str>, name: &str, request: Quota) -> ApiResult<Bucket> {
     let found = find_bucket(&database.store, &find_tenant(&database.store, tenant).await?, name).await?;
     let Quota { objects, bytes } = request;
+    if bytes.is_some() && has_format_4(&database.store).await? {
+        let change = stored::BucketConfigChange::put(&MetadataQuotaRecord { counts_metadata: true });
+        database.objects.change_bucket_config(found.id, change).await?;
+    }
     database.objects.set_quota(found.id, stored::Quota { objects, bytes }).await?;
     get(database, tenant, name).await
 }
@@ -165,8 +189,35 @@ pub async fn set_object_lock(database: &Database, tenant: Option<&str>, name: &s
         Ok(stored::DefaultRetention { mode, period: stored::RetentionPeriod::Days(days) })
     });
     let lock = stored::LockConfiguration { default_retention: default_retention.transpose()? };
-    database.objects.set_object_lock(found.id, lock).await?;
+    // The operator sets it for tenants, and the tenant's writes would fail under a longer default (M5).
+    within_limits(Some(database.metering.clone()), database.objects.set_object_lock(found.id, lock)).await?;
     get(database, tenant, name).await
+}
+
+/// A position is `KEY:SEQUENCE`.
+async fn locks(database: &Database, name: &str, filter: BucketFilter) -> ApiResult<List<Locks>> {
+    let bucket = find_with_settings(database, &find_tenant(&database.store, filter.tenant.as_deref()).await?, name).await?;
+    if bucket.lock.is_none() {
+        return Ok(List { items: Vec::new(), next: None });
+    }
+    let after = filter.after.as_deref().map(super::changes::position).transpose()?;
+    let request = ScanVersions { bucket: bucket.id, prefix: String::new(), after, limit: filter.limit.0 };
+    let page = database.stores.get(bucket.id.database())?.scan_versions(request).await?;
+    let (mut found, now) = (Locks::default(), wall_time());
+    for lock in
+        page.entries.iter().filter_map(|(_, row)| if let VersionRow::Version(row) = row { row.details.lock } else { None })
+    {
+        found.legal_holds += u64::from(lock.legal_hold == LegalHold::On);
+        if let Some(retention) = lock.retention.filter(|retention| retention.until > now) {
+            let of_mode = match retention.mode {
+                stored::RetentionMode::Governance => &mut found.governance,
+                stored::RetentionMode::Compliance => &mut found.compliance,
+            };
+            of_mode.add(Retained { versions: 1, until: Some(iso8601(retention.until.0)) });
+        }
+    }
+    let next = page.entries.last().filter(|_| page.is_truncated).map(|(key, row)| format!("{key}:{}", row.position()));
+    Ok(List { items: vec![found], next })
 }
 
 /// Finds the bucket to delete. If the request has a creation time, a newer bucket with the same name does not match.

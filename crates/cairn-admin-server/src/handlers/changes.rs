@@ -66,9 +66,6 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::RewindBucket(name, query, body)| {
             let database = context.database()?;
             let bucket = find(database, query.tenant.as_deref(), &name).await?;
-            if body.apply && context.caller.is_confined() {
-                check_size_quota(database, &bucket).await?;
-            }
             Box::pin(rewind(database, &bucket, body)).await
         })
 }
@@ -82,7 +79,7 @@ fn object_key(text: &str) -> ApiResult<ObjectKey> {
 }
 
 /// Parses a position that consists of two parts.
-fn position<A: std::str::FromStr, B: std::str::FromStr>(text: &str) -> ApiResult<(A, B)> {
+pub(super) fn position<A: std::str::FromStr, B: std::str::FromStr>(text: &str) -> ApiResult<(A, B)> {
     let parsed = text.rsplit_once(':').and_then(|(first, second)| Some((first.parse().ok()?, second.parse().ok()?)));
     parsed.ok_or_else(|| ApiError::invalid("`after` must be the `next` value of the previous response"))
 }
@@ -183,17 +180,6 @@ async fn resolve(
     Ok(ResolvedEvents { events: Box::pin(database.imports.remotes().resolve_events(selection, resolution)).await? })
 }
 
-/// A rewind adds versions, which count towards the tenant's size.
-async fn check_size_quota(database: &Database, bucket: &Bucket) -> ApiResult<()> {
-    match database.metering.tenant_limits(bucket.tenant).await?.size {
-        Some(quota) if database.metering.tenant_size(bucket.tenant).await? >= quota => Err(ApiError::new(
-            FailureCode::InUse,
-            "the tenant has reached its size quota; delete versions, or ask for a higher quota",
-        )),
-        _ => Ok(()),
-    }
-}
-
 async fn rewind(database: &Database, bucket: &Bucket, request: RewindBucket) -> ApiResult<Rewind> {
     let (RewindBucket { to, prefix, apply, after, restart }, now) = (request, wall_time());
     let to = cairn_config::value::past_time(&to, Duration::from_millis(now.0));
@@ -206,9 +192,10 @@ async fn rewind(database: &Database, bucket: &Bucket, request: RewindBucket) -> 
     };
     let step = step.map_err(|error| match error {
         StoreError::PreconditionFailed => ApiError::new(FailureCode::InUse, "another rewind of this bucket is running"),
-        StoreError::QuotaExceeded => {
-            ApiError::new(FailureCode::InUse, "the bucket's quota is exceeded; raise it with `cairn admin bucket set-quota`")
-        }
+        StoreError::QuotaExceeded => ApiError::new(
+            FailureCode::InUse,
+            "the quota of the bucket or its tenant is exceeded; delete versions, or have it raised",
+        ),
         StoreError::BucketState(why) if to.0 < bucket.created_ms && !bucket.is_imported() => {
             ApiError::invalid(format!("{why}. The bucket was created at {}", iso8601(bucket.created_ms)))
         }

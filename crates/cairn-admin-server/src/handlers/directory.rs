@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use cairn_store::Store;
 use cairn_store::administration as administered;
 use cairn_store::api::{ListBuckets, Page};
-use cairn_types::records::EntityKind;
+use cairn_types::records::{EntityKind, OfStore, Registered};
 use cairn_types::{AccountId, AccountNumber, StoreFormat, TenantId};
 
 use crate::Database;
@@ -106,6 +106,18 @@ pub fn list<T, U>(page: Page<T>, position: impl Fn(&T) -> String, view: impl FnM
     List { items: page.entries.into_iter().map(view).collect(), next }
 }
 
+/// All settings of one kind whose names have this prefix. It reads the catalog, not the cache.
+pub(crate) async fn all_settings<T: Registered<OfStore>>(store: &Store, prefix: &str) -> ApiResult<Vec<(String, T)>> {
+    let mut all = Vec::<(String, T)>::new();
+    loop {
+        let page = store.list_settings(prefix, all.last().map(|(name, _)| name.clone()), LIST_LIMIT_MAX).await?;
+        all.extend(page.entries);
+        if !page.is_truncated {
+            return Ok(all);
+        }
+    }
+}
+
 // -- tenants --------------------------------------------------------------------------------------------------------------------
 
 /// Finds a tenant by name. `None` means the default tenant.
@@ -194,9 +206,12 @@ pub async fn adopt_tenant(store: &Store, name: &str, request: AdoptTenant) -> Ap
 
 /// Its accounts go with it, because keys and buckets create them without the caller's notice.
 pub async fn delete_tenant(admin: &crate::Admin, name: &str) -> ApiResult<Empty> {
-    let database = admin.database()?;
+    remove_tenant(admin, &find_tenant(&admin.database()?.store, Some(name)).await?).await
+}
+
+pub(crate) async fn remove_tenant(admin: &crate::Admin, found: &administered::Tenant) -> ApiResult<Empty> {
+    let (database, name) = (admin.database()?, found.name.as_str());
     let store = &database.store;
-    let found = find_tenant(store, Some(name)).await?;
     if found.id == TenantId::DEFAULT {
         return Err(ApiError::new(FailureCode::InUse, "the default tenant cannot be deleted"));
     }
@@ -206,7 +221,7 @@ pub async fn delete_tenant(admin: &crate::Admin, name: &str) -> ApiResult<Empty>
         return Err(in_use(&format!("still has {possession}. Nothing was changed.")));
     }
     // Afterwards, a crash would leave tokens for the next tenant of this name.
-    crate::standing::retire_tokens(admin, &found).await?;
+    crate::standing::retire_tokens(admin, found).await?;
     let deletion = async {
         for account in &accounts {
             store.delete_account(account.id).await?;

@@ -183,7 +183,7 @@ async fn stored_page(
 }
 
 /// Returns all keys and roles of a tenant, or of the store.
-pub(super) async fn all(database: &Database, tenant: Option<TenantId>) -> ApiResult<Vec<AccessKeyInfo>> {
+pub(crate) async fn all(database: &Database, tenant: Option<TenantId>) -> ApiResult<Vec<AccessKeyInfo>> {
     let (mut all, mut after) = (Vec::new(), None);
     loop {
         let page = stored_page(database, KeysOf::Store, tenant, after, api::LIST_LIMIT_MAX).await?;

@@ -97,11 +97,23 @@ fn parse(filter: &UsageFilter, now: WallTime) -> ApiResult<HistoryQuery> {
 }
 
 fn view(tenant: TenantId, tenant_deleted: bool, found: BucketHistory) -> BucketUsage {
-    let period = |(hour, PeriodUsage { traffic, byte_hours }): (Hour, PeriodUsage)| {
-        let Traffic { reads, writes, lists, deletes, bytes_in, bytes_out } = traffic;
+    let period = |(hour, PeriodUsage { traffic, byte_hours, trash_byte_hours, metadata_byte_hours }): (Hour, PeriodUsage)| {
+        let Traffic { reads, writes, lists, deletes, bytes_in, bytes_out, bytes_replicated } = traffic;
         let classes = StorageClass::ALL.into_iter().zip(byte_hours).filter(|(_, byte_hours)| *byte_hours > 0);
         let byte_hours = classes.map(|(class, byte_hours)| (class.name().to_owned(), byte_hours)).collect();
-        UsagePeriod { start: iso8601(hour.start().0), byte_hours, reads, writes, lists, deletes, bytes_in, bytes_out }
+        UsagePeriod {
+            start: iso8601(hour.start().0),
+            byte_hours,
+            reads,
+            writes,
+            lists,
+            deletes,
+            bytes_in,
+            bytes_out,
+            bytes_replicated,
+            trash_byte_hours,
+            metadata_byte_hours,
+        }
     };
     BucketUsage {
         tenant: if found.tenant.is_empty() { TenantNames::unknown(tenant) } else { found.tenant },

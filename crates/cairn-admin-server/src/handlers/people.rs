@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cairn_admin_api::{self as api, FailureCode, LIST_LIMIT_MAX, List, RemovedPerson, TenantFilter, endpoints};
+use cairn_admin_api::{self as api, FailureCode, List, RemovedPerson, TenantFilter, endpoints};
 use cairn_store::Store;
 use cairn_store::administration::AdministrationError;
 use cairn_store::api::{SettingCondition, StoreError, StoreSettings as _};
@@ -10,7 +10,7 @@ use cairn_types::TenantId;
 use cairn_types::codec::Record as _;
 use cairn_types::records::{PeopleRecordedRecord, PersonRecord};
 
-use super::directory::{TenantNames, accounts_where, iso8601, selected_tenant, wall_time};
+use super::directory::{TenantNames, accounts_where, all_settings, iso8601, selected_tenant, wall_time};
 use super::keys::{self, Names, shown_access};
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
@@ -57,14 +57,7 @@ pub(super) async fn change(
 
 /// The records of one tenant, or all. Each has its name, which [`tenant_of`] reads.
 async fn records(store: &Store, tenant: Option<TenantId>) -> ApiResult<Vec<(String, PersonRecord)>> {
-    let (prefix, mut all) = (prefix(tenant), Vec::<(String, PersonRecord)>::new());
-    loop {
-        let page = store.list_settings(&prefix, all.last().map(|(name, _)| name.clone()), LIST_LIMIT_MAX).await?;
-        all.extend(page.entries);
-        if !page.is_truncated {
-            return Ok(all);
-        }
-    }
+    all_settings(store, &prefix(tenant)).await
 }
 
 fn prefix(tenant: Option<TenantId>) -> String {
@@ -93,7 +86,7 @@ pub(super) async fn record_older_people(store: &Store) -> ApiResult<()> {
 }
 
 /// Deletes the records of a tenant that was deleted.
-pub(super) async fn forget_tenant(store: &Store, tenant: TenantId) -> ApiResult<()> {
+pub(crate) async fn forget_tenant(store: &Store, tenant: TenantId) -> ApiResult<()> {
     for (name, _) in records(store, Some(tenant)).await? {
         store.delete_setting::<PersonRecord>(&name, SettingCondition::None).await?;
     }
@@ -126,7 +119,7 @@ async fn list(store: &Store, filter: TenantFilter) -> ApiResult<List<api::Person
 }
 
 /// Revokes a key that may be gone already.
-pub(super) async fn revoke(store: &Store, id: &str) -> ApiResult<()> {
+pub(crate) async fn revoke(store: &Store, id: &str) -> ApiResult<()> {
     match store.revoke_access_key(id).await {
         Err(AdministrationError::NotFound(_)) => Ok(()),
         outcome => Ok(outcome?),

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use cairn_types::records::{
     AccessKeyRecord, AccountRecord, BucketConfig, BucketConfigChange, BucketRecord, EntityId, Grant, KeyDetails,
-    LockConfiguration, ObjectOwnership, PublicAccessBlock, Quota, Tags, TenantName, TenantRecord, UsageRecord, Versioning,
+    LockConfiguration, ObjectOwnership, PublicAccessBlock, Quota, Size, Tags, TenantName, TenantRecord, UsageRecord, Versioning,
 };
 use cairn_types::{AccountId, BucketId, BucketName, CatalogTime, TenantId, WallTime};
 
@@ -94,8 +94,8 @@ pub trait DirectoryCatalog {
     /// Returns the number and size of a bucket's objects, versions and uploads.
     fn usage(&self, bucket: BucketId) -> CatalogFuture<'_, UsageRecord>;
 
-    /// Returns [`UsageRecord::total_bytes`] for each bucket; 0 for one that does not exist.
-    fn sizes(&self, buckets: Vec<BucketId>) -> CatalogFuture<'_, Vec<u64>>;
+    /// Returns [`UsageRecord::size`] for each bucket; nothing for one that does not exist.
+    fn sizes(&self, buckets: Vec<BucketId>) -> CatalogFuture<'_, Vec<Size>>;
 }
 
 /// See [`crate::DirectoryCatalog::create_tenant`].

@@ -11,8 +11,9 @@
 
 use cairn_types::records::{
     AclRecord, BlobContent, BucketRecord, BucketTagsRecord, CorsRecord, EncryptionRecord, ImportRecord, Layout, LifecycleRecord,
-    LockConfiguration, ObjectEncryptionRecord, OfBucket, OfVersion, OwnershipRecord, PolicyRecord, PublicPrefixesRecord, Quota,
-    RateLimitRecord, Registered, ReplicaRecord, UploadHeadersRecord, UsageRecord, WebsiteRecord,
+    LockConfiguration, MetadataQuotaRecord, ObjectEncryptionRecord, OfBucket, OfVersion, OwnershipRecord, PolicyRecord,
+    PublicPrefixesRecord, Quota, RateLimitRecord, Registered, ReplicaRecord, TrashRecord, UploadHeadersRecord, UsageRecord,
+    WebsiteRecord,
 };
 
 use super::columns::VersionColumns;
@@ -32,6 +33,8 @@ pub(super) const BUCKET_KINDS: &[u8] = &[
     <EncryptionRecord as Registered<OfBucket>>::KIND.number,
     <ImportRecord as Registered<OfBucket>>::KIND.number,
     <RateLimitRecord as Registered<OfBucket>>::KIND.number,
+    <MetadataQuotaRecord as Registered<OfBucket>>::KIND.number,
+    <TrashRecord as Registered<OfBucket>>::KIND.number,
     subscribers::NOTIFICATIONS,
     subscribers::REPLICATION,
 ];
@@ -110,6 +113,7 @@ const _: fn(VersionColumns, UsageRecord) = |version, usage| {
         uploads: _,
         parts: _,
         part_bytes: _,
+        text_bytes: _,
     } = usage;
 };
 

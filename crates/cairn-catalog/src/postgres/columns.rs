@@ -23,8 +23,17 @@ pub(super) const SUMMARY: &str = "key, sequence, has_id, modified_ms, created_ms
 pub(super) const BLOB: &str = "key, refs, due_ms, remaining, missing, content";
 
 /// The usage columns after the key and the stripe, in the order of [`usage_fields`].
-pub(super) const USAGE: [&str; 8] =
-    ["objects", "object_bytes", "noncurrent_versions", "noncurrent_bytes", "delete_markers", "uploads", "parts", "part_bytes"];
+pub(super) const USAGE: [&str; 9] = [
+    "objects",
+    "object_bytes",
+    "noncurrent_versions",
+    "noncurrent_bytes",
+    "delete_markers",
+    "uploads",
+    "parts",
+    "part_bytes",
+    "text_bytes",
+];
 
 /// The format version of the `attributes` column. The fast path declines a version with any other.
 const ATTRIBUTES_FORMAT: u8 = 1;
@@ -278,7 +287,7 @@ pub(super) fn part_content(etag: ETag, checksum: Option<Checksum>, extents: Vec<
 }
 
 /// The values of the [`USAGE`] columns.
-pub(super) fn usage_fields(usage: &UsageRecord) -> [u64; 8] {
+pub(super) fn usage_fields(usage: &UsageRecord) -> [u64; 9] {
     [
         usage.objects,
         usage.object_bytes,
@@ -288,12 +297,24 @@ pub(super) fn usage_fields(usage: &UsageRecord) -> [u64; 8] {
         usage.uploads,
         usage.parts,
         usage.part_bytes,
+        usage.text_bytes,
     ]
 }
 
 /// The inverse of [`usage_fields`].
 pub(super) fn usage_record(
-    [objects, object_bytes, noncurrent_versions, noncurrent_bytes, delete_markers, uploads, parts, part_bytes]: [u64; 8],
+    [objects, object_bytes, noncurrent_versions, noncurrent_bytes, delete_markers, uploads, parts, part_bytes, text_bytes]: [u64;
+        9],
 ) -> UsageRecord {
-    UsageRecord { objects, object_bytes, noncurrent_versions, noncurrent_bytes, delete_markers, uploads, parts, part_bytes }
+    UsageRecord {
+        objects,
+        object_bytes,
+        noncurrent_versions,
+        noncurrent_bytes,
+        delete_markers,
+        uploads,
+        parts,
+        part_bytes,
+        text_bytes,
+    }
 }

@@ -189,8 +189,17 @@ impl FastPath<'_> {
         let placeholders = |from, to| (from..=to).map(|index: usize| format!("${index}")).collect::<Vec<_>>().join(", ");
         let (check, rest) = (placeholders(4, checked), placeholders(checked + 1, all.len()));
         // As an argument, the check runs first. It takes the locks and returns an empty list of them.
-        let mut text = format!("SELECT r.* FROM {function}($1, $2, $3, check_fast_path({check}), '{{}}', {rest}) r");
+        let check = format!("check_fast_path({check})");
+        let mut text = format!("SELECT r.* FROM {function}($1, $2, $3, {check}, '{{}}', {rest}) r");
         if let Some((key, version)) = change {
+            all.extend(parameters![signed(key.as_bytes().len() as u64)]);
+            // $9 to $11 are the keys of the bucket and the target, and $15 has the new attributes.
+            let key_bytes = all.len();
+            text = format!(
+                "SELECT r.* FROM replaced_text({check}, $9, $10, $11, ${key_bytes}) t, \
+                 LATERAL {function}($1, $2, $3, t.locks, '{{}}', {rest}) r, \
+                 LATERAL count_text(r.status, r.kept, $3, $9, ${key_bytes}, $15, t.bytes)"
+            );
             let (event, etag) = version.map(|(event, etag)| (event as i32, etag)).unzip();
             all.extend(parameters![bucket_key, key.as_bytes().to_vec(), event, [encode(&key), encode(&etag)].concat()]);
             let mut rest = placeholders(all.len() - 3, all.len());

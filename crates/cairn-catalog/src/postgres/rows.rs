@@ -85,7 +85,7 @@ fn read(layout: SqlShape, row: &Row) -> CatalogResult<(Bytes, Bytes)> {
         }
         SqlShape::Blobs => (key(0), blob_record(row, 0)?.encode()),
         SqlShape::Usage => {
-            let mut sums = [0; 8];
+            let mut sums = [0; USAGE.len()];
             for (index, sum) in sums.iter_mut().enumerate() {
                 *sum = unsigned(row.get::<_, i64>(index + 1).max(0));
             }
@@ -175,7 +175,7 @@ impl Fetches {
         let mut fetches = Vec::new();
         for (table, key) in points {
             if purpose == Purpose::Write && table == tables::USAGE {
-                cache.store(table, key, Some(usage_record([USAGE_BASE; 8]).encode()));
+                cache.store(table, key, Some(usage_record([USAGE_BASE; USAGE.len()]).encode()));
             } else if let (tables::META, Some(text)) = (table, number_text(&key, purpose)) {
                 let text = text.to_owned();
                 fetches.push(Fetch { wanted: FetchTarget::Number(key), layout: SqlShape::Meta, text, parameters: Vec::new() });

@@ -174,12 +174,12 @@ impl Statements {
 
     fn change_usage(&mut self, key: &[u8], usage: &UsageRecord, lane: i64, checks_quota: bool) {
         let deltas = usage_fields(usage).map(|number| signed(number.wrapping_sub(USAGE_BASE)));
-        if deltas == [0; 8] {
+        if deltas == [0; USAGE.len()] {
             return;
         }
         let changes = USAGE.map(|name| format!("{name} = usage_deltas.{name} + excluded.{name}")).join(", ");
         let text = format!(
-            "INSERT INTO usage_deltas (key, stripe, {}) VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10) \
+            "INSERT INTO usage_deltas (key, stripe, {}) VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11) \
              ON CONFLICT (key, stripe) DO UPDATE SET {changes}",
             USAGE.join(", ")
         );
@@ -188,7 +188,7 @@ impl Statements {
             parameters.push(Box::new(delta));
         }
         self.push(text, parameters);
-        let [objects, object_bytes, versions, version_bytes, _, _, _, part_bytes] = deltas;
+        let [objects, object_bytes, versions, version_bytes, _, _, _, part_bytes, _] = deltas;
         let bytes = object_bytes.saturating_add(version_bytes).saturating_add(part_bytes);
         if checks_quota && (objects > 0 || bytes > 0) {
             let parameters = parameters![key.to_vec(), objects.saturating_add(versions), objects, bytes];

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use cairn_types::records::{BucketRecord, ImportProgress, ImportedKeyRecord, LeaseRecord, QueueRecord, UsageRecord, VersionRow};
-use cairn_types::records::{EntityId, MeterRecord, SizeSample};
+use cairn_types::records::{EntityId, MeterRecord, Size, SizeSample};
 use cairn_types::{
     AccountId, BlobId, BucketId, BucketName, CatalogTime, ObjectKey, SessionId, StoreFormat, TenantId, UploadId, WallTime,
 };
@@ -178,7 +178,7 @@ operations! {
     BucketByName((TenantId, BucketName)) -> Option<FoundBucket>;
     ListBuckets(ListBuckets) -> Page<FoundBucket>;
     Usage(BucketId) -> UsageRecord;
-    Sizes(Vec<BucketId>) -> Vec<u64>;
+    Sizes(Vec<BucketId>) -> Vec<Size>;
     Meters(ListMeters) -> Page<(MeterKey, MeterRecord)>;
     Time(()) -> CatalogTime;
     Rows(ListRows) -> RowPage;

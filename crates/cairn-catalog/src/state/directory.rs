@@ -22,7 +22,7 @@ use crate::{
 };
 use cairn_types::records::{
     AccessKeyRecord, AccountRecord, BucketConfig, BucketConfigChange, BucketRecord, BucketTagsRecord, GrantScope, LockRefusal,
-    ManifestId, PublicAccessBlock, Quota, TenantRecord, Trashed, UsageRecord, Versioning,
+    ManifestId, PublicAccessBlock, Quota, Size, TenantRecord, Trashed, UsageRecord, Versioning,
 };
 
 /// The maximum length of an access key id, in characters (as on AWS).
@@ -386,8 +386,8 @@ pub(super) fn usage(reader: &(impl StateReader + ?Sized), id: BucketId) -> Catal
     Ok(record(reader, USAGE, &bucket_key(id))?.unwrap_or_default())
 }
 
-pub(super) fn sizes(reader: &(impl StateReader + ?Sized), ids: &[BucketId]) -> CatalogResult<Vec<u64>> {
-    ids.iter().map(|id| Ok(record::<UsageRecord>(reader, USAGE, &bucket_key(*id))?.unwrap_or_default().total_bytes())).collect()
+pub(super) fn sizes(reader: &(impl StateReader + ?Sized), ids: &[BucketId]) -> CatalogResult<Vec<Size>> {
+    ids.iter().map(|id| Ok(record::<UsageRecord>(reader, USAGE, &bucket_key(*id))?.unwrap_or_default().size())).collect()
 }
 
 /// The messages of AWS, verbatim.

@@ -124,7 +124,8 @@ fn update_version(
     version.details.tags = source.tags;
     versions::set_lock(transaction, bucket, &mut version, source.lock)?;
     if version != before {
-        versions::rewrite(transaction, bucket, key.as_bytes(), version, is_current);
+        let replaced = versions::text_bytes(key.as_bytes(), &before.details);
+        versions::rewrite(transaction, (bucket, key.as_bytes()), version, is_current, replaced)?;
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_types::codec::Record;
-use cairn_types::records::{ByClass, Hour, Kind, MeterRecord, Resolution, SizeSample};
+use cairn_types::records::{Hour, Kind, Meter, MeterRecord, Resolution, SizeSample};
 use cairn_types::{BucketId, CatalogTime, StoreFormat, TenantId, WallTime};
 
 use super::directory::{page, tenant};
@@ -18,12 +18,22 @@ use crate::{AddTraffic, CatalogResult, ExchangeDemand, ListMeters, MeterKey, Met
 
 /// What the history needs of the store's format (U1).
 pub(super) const KIND: Kind = Kind { number: 0, name: "usage metering", since: StoreFormat::V3 };
+/// What the usage of replication, the trash and metadata needs of it.
+const ADDED_KIND: Kind = Kind { since: StoreFormat::V4, ..KIND };
 /// The section with the last batch of each writer. The resolutions have the lower numbers.
 const WRITERS: u8 = 2;
 /// The most rows that one commit deletes.
 const PRUNED_MAX: usize = 2000;
 /// A gateway that has published no demand for this long has none.
 const DEMAND_AGE_MAX: Duration = Duration::from_secs(4);
+
+pub(super) fn kind_of_traffic(request: &AddTraffic) -> Kind {
+    if request.buckets.iter().any(|(_, traffic)| traffic.bytes_replicated > 0) { ADDED_KIND } else { KIND }
+}
+
+pub(super) fn kind_of_sizes(samples: &[(MeteredBucket, SizeSample)]) -> Kind {
+    if samples.iter().any(|(_, sample)| sample.other.trash > 0 || sample.other.metadata > 0) { ADDED_KIND } else { KIND }
+}
 
 fn day_key(section: u8, day: u64) -> Key {
     Key::of(&[section]).then(&(day as u32).to_be_bytes())
@@ -90,18 +100,23 @@ fn add_size(hours: &mut MeterRecord, day: &mut MeterRecord, sample: &SizeSample)
     let hour = Hour::of(sample.time);
     let previous = match hours.sample {
         Some(previous) if previous.time > sample.time => return,
-        Some(previous) if Hour::of(previous.time) == hour => previous.bytes,
-        _ => ByClass::default(),
+        Some(previous) if Hour::of(previous.time) == hour => previous,
+        _ => SizeSample::default(),
     };
     hours.sample = Some(*sample);
     let remaining = Hour::MILLISECONDS - (sample.time.0 - hour.start().0);
     let until_the_end = |bytes: u64| (u128::from(bytes) * u128::from(remaining) / u128::from(Hour::MILLISECONDS)) as u64;
-    let totals = hours.period(hour.of_day()).byte_hours.0.iter_mut().zip(&mut day.period(0).byte_hours.0);
-    for ((of_hour, of_day), (old, new)) in totals.zip(previous.0.into_iter().zip(sample.bytes.0)) {
+    let bytes = |sample: SizeSample| sample.bytes.0.into_iter().chain([sample.other.trash, sample.other.metadata]);
+    let totals = byte_hours(hours.period(hour.of_day())).zip(byte_hours(day.period(0)));
+    for ((of_hour, of_day), (old, new)) in totals.zip(bytes(previous).zip(bytes(*sample))) {
         let before = *of_hour;
         *of_hour = before.saturating_sub(until_the_end(old)).saturating_add(until_the_end(new));
         *of_day = of_day.saturating_sub(before).saturating_add(*of_hour);
     }
+}
+
+fn byte_hours(meter: &mut Meter) -> impl Iterator<Item = &mut u64> {
+    meter.byte_hours.0.iter_mut().chain([&mut meter.other_byte_hours.trash, &mut meter.other_byte_hours.metadata])
 }
 
 /// See [`crate::MeterCatalog::prune_meters`].

@@ -81,12 +81,21 @@ pub(super) fn import(transaction: &mut Transaction<'_>, request: ImportRows) -> 
     Ok(())
 }
 
-fn fields(usage: &mut UsageRecord) -> [&mut u64; 8] {
-    let UsageRecord { objects, object_bytes, noncurrent_versions, noncurrent_bytes, delete_markers, uploads, parts, part_bytes } =
-        usage;
-    [objects, object_bytes, noncurrent_versions, noncurrent_bytes, delete_markers, uploads, parts, part_bytes]
+fn fields(usage: &mut UsageRecord) -> [&mut u64; 9] {
+    let UsageRecord {
+        objects,
+        object_bytes,
+        noncurrent_versions,
+        noncurrent_bytes,
+        delete_markers,
+        uploads,
+        parts,
+        part_bytes,
+        text_bytes,
+    } = usage;
+    [objects, object_bytes, noncurrent_versions, noncurrent_bytes, delete_markers, uploads, parts, part_bytes, text_bytes]
 }
 
-fn values(mut usage: UsageRecord) -> [u64; 8] {
+fn values(mut usage: UsageRecord) -> [u64; 9] {
     fields(&mut usage).map(|value| *value)
 }

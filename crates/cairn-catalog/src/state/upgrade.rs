@@ -60,7 +60,9 @@ pub(crate) fn newest_kind(command: &Command) -> Option<Kind> {
         Command::ChangeStoreSetting(request) => request.change.value.as_ref().map(|_| request.change.kind),
         Command::UpdateQueue(request) => super::changes::kind_of(request),
         Command::SaveNoteEntries(_) => Some(super::notes::ENTRIES),
-        Command::AddTraffic(_) | Command::AddSizes(_) | Command::ExchangeDemand(_) => Some(super::metering::KIND),
+        Command::AddTraffic(request) => Some(super::metering::kind_of_traffic(request)),
+        Command::AddSizes(samples) => Some(super::metering::kind_of_sizes(samples)),
+        Command::ExchangeDemand(_) => Some(super::metering::KIND),
         Command::ConvertBlob(_) => Some(<StorageClassRecord as Registered<OfStore>>::KIND),
         _ => None,
     };

@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use cairn_types::codec::Record;
 use cairn_types::records::{
-    AbandonedRecord, Body, CompletedRecord, Extent, ManifestId, ManifestRecord, ObjectLock, PartRecord, UploadRecord,
+    AbandonedRecord, Body, CompletedRecord, Extent, ManifestId, ManifestRecord, ObjectLock, PartRecord, Size, UploadRecord,
     VersionRecord,
 };
 use cairn_types::{BucketId, ObjectKey, UploadId};
@@ -20,7 +20,7 @@ use super::tables::{
     upload_key,
 };
 use super::transaction::Transaction;
-use super::versions::{Target, change_usage, extents_of, manifest, source};
+use super::versions::{Target, change_usage, count_text, extents_of, manifest, source};
 use super::{WRITES_MAX, WRITES_SOFT_MAX};
 use crate::{
     CatalogError, CatalogResult, CompleteUpload, CopyPart, CreateUpload, FoundUpload, FoundUploadPart, ListedPart, PutPart, Reap,
@@ -76,8 +76,22 @@ pub(super) fn create(transaction: &mut Transaction<'_>, request: CreateUpload) -
     let number = transaction.next_sequence()?;
     let upload = UploadRecord { nonce, initiator: initiator.0, initiated: transaction.now(), attributes };
     transaction.put_record(UPLOADS, upload_key(bucket, key.as_bytes(), number), &upload);
+    count_text(transaction, bucket, 0, text_bytes(key.as_bytes(), &upload))?;
     change_usage(transaction, bucket, |usage| usage.uploads += 1)?;
     Ok(upload_id(nonce, number))
+}
+
+fn text_bytes(key: &[u8], upload: &UploadRecord) -> u64 {
+    key.len() as u64 + Size::attributes(&upload.attributes.metadata, &upload.attributes.tags)
+}
+
+/// Removes the row of an open upload.
+fn remove(transaction: &mut Transaction<'_>, bucket: BucketId, key: &[u8], owner: ManifestId) -> CatalogResult<()> {
+    let row = upload_key(bucket, key, owner.0);
+    let removed = record(transaction, UPLOADS, &row)?.map_or(0, |upload| text_bytes(key, &upload));
+    transaction.delete(UPLOADS, row);
+    count_text(transaction, bucket, removed, 0)?;
+    change_usage(transaction, bucket, |usage| usage.uploads = usage.uploads.saturating_sub(1))
 }
 
 /// See [`crate::UploadCatalog::upload`].
@@ -314,9 +328,8 @@ pub(super) fn close(
     let count = lengths.len() as u64;
     let manifest = ManifestRecord::new(lengths);
     transaction.put_record(MANIFESTS, owner_key(owner), &manifest);
-    transaction.delete(UPLOADS, upload_key(name.bucket, name.key.as_bytes(), owner.0));
+    remove(transaction, name.bucket, name.key.as_bytes(), owner)?;
     change_usage(transaction, name.bucket, |usage| {
-        usage.uploads = usage.uploads.saturating_sub(1);
         usage.parts = usage.parts.saturating_sub(count);
         usage.part_bytes = usage.part_bytes.saturating_sub(length);
     })?;
@@ -400,8 +413,7 @@ pub(super) fn abort(transaction: &mut Transaction<'_>, name: &UploadName) -> Cat
 
 /// Closes an upload and queues its parts for `reap`.
 pub(super) fn abandon(transaction: &mut Transaction<'_>, bucket: BucketId, key: &[u8], owner: ManifestId) -> CatalogResult<()> {
-    transaction.delete(UPLOADS, upload_key(bucket, key, owner.0));
-    change_usage(transaction, bucket, |usage| usage.uploads = usage.uploads.saturating_sub(1))?;
+    remove(transaction, bucket, key, owner)?;
     let due = transaction.now().catalog;
     transaction.put_record(ABANDONED, due_key(due, owner), &AbandonedRecord { bucket: Some(bucket) });
     Ok(())

@@ -14,8 +14,8 @@ use bytes::Bytes;
 use cairn_types::codec::Record;
 use cairn_types::records::{
     AbandonedRecord, AclRecord, Body, BucketRecord, Event, Extent, LegalHold, ManifestId, ManifestRecord, MarkerRecord,
-    ObjectLock, OfVersion, Registered, UsageRecord, VersionChange, VersionDetails, VersionRecord, VersionRow, VersionSummary,
-    Versioning,
+    ObjectLock, OfVersion, Registered, Size, UsageRecord, VersionChange, VersionDetails, VersionRecord, VersionRow,
+    VersionSummary, Versioning,
 };
 use cairn_types::{BucketId, CatalogTime, Now, ObjectKey, StoreFormat, VersionId, WallTime};
 use xxhash_rust::xxh3::xxh3_64;
@@ -165,6 +165,19 @@ pub(super) fn change_usage(
     Ok(())
 }
 
+/// What a row counts towards [`UsageRecord::text_bytes`].
+pub(super) fn text_bytes(key: &[u8], details: &VersionDetails) -> u64 {
+    key.len() as u64 + Size::attributes(&details.metadata, &details.tags)
+}
+
+/// Changes [`UsageRecord::text_bytes`]. Older gateways can neither read nor maintain it (U1).
+pub(super) fn count_text(transaction: &mut Transaction<'_>, bucket: BucketId, removed: u64, added: u64) -> CatalogResult<()> {
+    if removed == added || super::upgrade::format(transaction)? < StoreFormat::V4 {
+        return Ok(());
+    }
+    change_usage(transaction, bucket, |usage| usage.text_bytes = usage.text_bytes.saturating_sub(removed) + added)
+}
+
 pub(super) fn put(transaction: &mut Transaction<'_>, request: PutVersion) -> CatalogResult<Written> {
     let PutVersion { event, session, bucket, key, content, attributes, condition } = request;
     let settings = bucket_record(transaction, bucket)?;
@@ -307,6 +320,7 @@ pub(super) fn insert_current(
 ) -> CatalogResult<()> {
     let length = version.summary.length;
     set_lock(transaction, bucket, &mut version, lock)?;
+    count_text(transaction, bucket, 0, text_bytes(key, &version.details))?;
     transaction.put_record(CURRENT, current_key(bucket, key), &VersionRow::Version(version));
     change_usage(transaction, bucket, |usage| {
         usage.objects += 1;
@@ -325,17 +339,26 @@ pub(super) fn insert_marker(
         transaction.put(NULL_VERSIONS, current_key(bucket, key), number_value(marker.sequence));
     }
     transaction.put_record(NONCURRENT, noncurrent_key(bucket, key, marker.sequence), &VersionRow::Marker(marker));
+    count_text(transaction, bucket, 0, key.len() as u64)?;
     change_usage(transaction, bucket, |usage| usage.delete_markers += 1)
 }
 
-/// Stores a changed version in its place.
-pub(super) fn rewrite(transaction: &mut Transaction<'_>, bucket: BucketId, key: &[u8], version: VersionRecord, is_current: bool) {
+/// Stores a changed version in its place. `replaced` is its [`text_bytes`] before the change.
+pub(super) fn rewrite(
+    transaction: &mut Transaction<'_>,
+    (bucket, key): (BucketId, &[u8]),
+    version: VersionRecord,
+    is_current: bool,
+    replaced: u64,
+) -> CatalogResult<()> {
     let (table, row) = if is_current {
         (CURRENT, current_key(bucket, key))
     } else {
         (NONCURRENT, noncurrent_key(bucket, key, version.summary.sequence))
     };
+    count_text(transaction, bucket, replaced, text_bytes(key, &version.details))?;
     transaction.put_record(table, row, &VersionRow::Version(version));
+    Ok(())
 }
 
 /// Prepares for a new `null` version or marker: removes the existing one, and demotes a current version that has a real id.
@@ -435,6 +458,7 @@ pub(super) fn remove_current(
     let length = version.summary.length;
     transaction.delete(CURRENT, current_key(bucket, key));
     forget_id(transaction, bucket, key, version.summary.id);
+    count_text(transaction, bucket, text_bytes(key, &version.details), 0)?;
     change_usage(transaction, bucket, |usage| {
         usage.objects = usage.objects.saturating_sub(1);
         usage.object_bytes = usage.object_bytes.saturating_sub(length);
@@ -464,6 +488,7 @@ pub(super) fn remove_noncurrent(
     match row {
         VersionRow::Version(version) => {
             let length = version.summary.length;
+            count_text(transaction, bucket, text_bytes(key, &version.details), 0)?;
             change_usage(transaction, bucket, |usage| {
                 usage.noncurrent_versions = usage.noncurrent_versions.saturating_sub(1);
                 usage.noncurrent_bytes = usage.noncurrent_bytes.saturating_sub(length);
@@ -471,6 +496,7 @@ pub(super) fn remove_noncurrent(
             discard(transaction, version)
         }
         VersionRow::Marker(_) => {
+            count_text(transaction, bucket, key.len() as u64, 0)?;
             change_usage(transaction, bucket, |usage| usage.delete_markers = usage.delete_markers.saturating_sub(1))
         }
     }
@@ -503,6 +529,7 @@ pub(super) fn change(transaction: &mut Transaction<'_>, request: ChangeVersion) 
         VersionChange::LegalHold(_) => Some(Event::PutLegalHold),
         VersionChange::Attribute(change) => (change.kind == <AclRecord as Registered<OfVersion>>::KIND).then_some(Event::PutAcl),
     };
+    let replaced = text_bytes(key, &version.details);
     match change {
         VersionChange::Tags(tags) => version.details.tags = tags,
         VersionChange::Attribute(change) => version.details.metadata.attributes.apply(change),
@@ -515,7 +542,7 @@ pub(super) fn change(transaction: &mut Transaction<'_>, request: ChangeVersion) 
         log(transaction, bucket, key, event, changes::Subject::Changed(&version.summary))?;
     }
     let id = version.summary.id;
-    rewrite(transaction, bucket, key, version, is_current);
+    rewrite(transaction, (bucket, key), version, is_current, replaced)?;
     Ok(Changed { version_id: id, versioning: settings.versioning })
 }
 

@@ -117,6 +117,12 @@ impl Request {
         Self { body, ..request }.header("content-length", &*length).header("content-md5", &*digest)
     }
 
+    /// The length of the body.
+    #[must_use]
+    pub fn body_length(&self) -> u64 {
+        self.body.len() as u64
+    }
+
     /// Sets an XML body.
     pub fn document(self, document: &Element) -> Self {
         self.body(document.to_document())

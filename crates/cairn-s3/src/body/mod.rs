@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_digest::DigestThreads;
 use cairn_store::api::{BodyFailed, Digests, ObjectBody, ObjectBodyExt as _};
-use cairn_store::metering::{Pacer, Reservation, Starved};
+use cairn_store::metering::{Pacer, Starved};
 use cairn_types::{Checksum, ChecksumAlgorithm, ETag};
 use h2::RecvStream;
 use http_body::Body as _;
@@ -271,8 +271,6 @@ pub struct VerifiedBody<'a> {
     idle_timeout: Duration,
     idle: Option<Pin<Box<Sleep>>>,
     failure: Option<S3Error>,
-    /// The room under the tenant's quota. It grows with a body of unknown length.
-    reservation: Option<Reservation>,
 }
 
 impl<'a> VerifiedBody<'a> {
@@ -292,12 +290,6 @@ impl<'a> VerifiedBody<'a> {
             hashers.offload(digests);
         }
         self
-    }
-
-    /// Counts the body towards a tenant's quota until it is dropped.
-    #[must_use]
-    pub fn with_reservation(self, reservation: Option<Reservation>) -> Self {
-        Self { reservation, ..self }
     }
 
     /// Returns the declared checksum. A trailing checksum is available only after the body has been read.
@@ -340,7 +332,6 @@ impl<'a> VerifiedBody<'a> {
             idle_timeout,
             idle: None,
             failure: None,
-            reservation: None,
         }
     }
 
@@ -418,10 +409,7 @@ impl<'a> VerifiedBody<'a> {
     fn poll_plain(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, BodyFailed>>> {
         match ready!(self.poll_inbound(context)) {
             Err(failed) => Poll::Ready(Some(Err(failed))),
-            Ok(Some(bytes)) if self.received + bytes.len() as u64 <= self.length => {
-                let fits = self.reservation.as_mut().is_none_or(|room| room.grow_to(self.received + bytes.len() as u64));
-                Poll::Ready(Some(if fits { Ok(self.take(bytes)) } else { self.fail(S3Error::new(&code::QUOTA_EXCEEDED)) }))
-            }
+            Ok(Some(bytes)) if self.received + bytes.len() as u64 <= self.length => Poll::Ready(Some(Ok(self.take(bytes)))),
             Ok(None) if self.received == self.length || self.length_min.is_some_and(|least| self.received >= least) => {
                 self.at_end = true;
                 Poll::Ready(None)
@@ -603,7 +591,6 @@ impl ObjectBody for VerifiedBody<'_> {
         };
         let computed = ready!(hashers.poll_finish(context));
         self.hashers = None;
-        self.reservation.iter_mut().for_each(Reservation::mark_written);
         Poll::Ready(self.compare(&computed))
     }
 

@@ -1,10 +1,9 @@
-//! Makes an authorized request count against its tenant: its share of the gateway, its rate limits and its quota (M2).
+//! Makes an authorized request count against its tenant: its share of the gateway and its rate limits (M2).
 //! A suspension refuses it first (M4).
 
 use std::sync::Arc;
 
 use cairn_store::api::Bucket;
-use cairn_store::metering::Reservation;
 use http::StatusCode;
 
 use super::authorize::denied;
@@ -46,18 +45,5 @@ impl S3Call<'_> {
     /// Whether the handler decides each key of the request.
     fn is_batch(&self) -> bool {
         self.authorization.operation == Operation::DeleteObjects
-    }
-
-    /// Makes room for `bytes` under the quota of the bucket's tenant. Hold the result until the write has ended.
-    pub(super) async fn reserve(&self, bucket: &Bucket, bytes: u64) -> S3Result<Option<Reservation>> {
-        let Some(metering) = self.shared.metering.get() else { return Ok(None) };
-        Ok(metering.reserve(bucket.tenant, bytes).await?)
-    }
-
-    /// Like [`Self::reserve`], for data that is already stored.
-    pub(super) async fn reserve_copy(&self, bucket: &Bucket, bytes: u64) -> S3Result<Option<Reservation>> {
-        let mut reservation = self.reserve(bucket, bytes).await?;
-        reservation.iter_mut().for_each(Reservation::mark_written);
-        Ok(reservation)
     }
 }

@@ -82,11 +82,11 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Respon
         // Extended attributes describe one version, so they come from the request too.
         metadata.attributes.clone_from(&new_metadata.attributes);
         encryption.keep_key_arn(&mut metadata)?;
-        let _reservation = call.reserve_copy(bucket, head.length).await?;
         let outcome = Box::pin(async {
             let request = CopyObject {
                 source: source.version(&head),
                 etag: head.etag,
+                length: head.length,
                 bucket: bucket.id,
                 key: key.clone(),
                 metadata,

@@ -66,6 +66,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use cairn_store::api::{AccessKey, Bucket, ObjectStore, StoreError, on_behalf_of};
+use cairn_store::metering::within_limits;
 use cairn_types::records::Requester;
 use cairn_types::{ChecksumAlgorithm, ObjectKey, TenantId, UploadId, VersionId};
 use http::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
@@ -192,7 +193,8 @@ pub async fn run(incoming: Incoming<'_>) -> S3Result<S3Response> {
             access_key_id: call.access_key().map(|key| key.access_key_id.to_string()),
         })
     });
-    let outcome = on_behalf_of(requester, operation.dispatch(&mut call, info, cors_bucket)).await;
+    let metering = shared.metering.get().filter(|_| !parts.method.is_safe()).cloned();
+    let outcome = within_limits(metering, on_behalf_of(requester, operation.dispatch(&mut call, info, cors_bucket))).await;
     if let Some(change) = change {
         change.finish(&outcome);
     }
@@ -278,10 +280,9 @@ impl S3Call<'_> {
         self.authenticated.payload.is_streaming() || self.headers.contains_key(CONTENT_LENGTH)
     }
 
-    /// Returns the verified body of an object or part, which counts towards the quota of the bucket's tenant.
-    async fn object_body(
+    /// Returns the verified body of an object or part.
+    fn object_body(
         &mut self,
-        bucket: &Bucket,
         declared: DeclaredDigests,
         default_checksum: Option<ChecksumAlgorithm>,
     ) -> S3Result<VerifiedBody<'_>> {
@@ -302,8 +303,7 @@ impl S3Call<'_> {
         if declared.trailer.is_some() && !is_trailing {
             return Err(S3Error::new(&code::MALFORMED_TRAILER));
         }
-        let reservation = self.reserve(bucket, length_min.unwrap_or(length)).await?;
-        Ok(self.body(length, length_min, declared, true, default_checksum).with_reservation(reservation))
+        Ok(self.body(length, length_min, declared, true, default_checksum))
     }
 
     fn body(

@@ -247,10 +247,8 @@ async fn upload(
         idle_timeout: limits.body_idle_timeout,
     };
     let encryption = Encryption::of_write(&call, &bucket).await?;
-    let reservation = call.reserve(&bucket, form_length.saturating_sub(others_max)).await?;
     let location = location(&call, &key);
-    let mut body =
-        VerifiedBody::new(call.inbound, expectations).with_digest_threads(shared.digests.as_ref()).with_reservation(reservation);
+    let mut body = VerifiedBody::new(call.inbound, expectations).with_digest_threads(shared.digests.as_ref());
     let access_key_id = info.key.as_ref().map(|key| key.access_key_id.to_string());
     let signer = requester().map(|unsigned| Arc::new(Requester { access_key_id, ..Requester::clone(&unsigned) }));
     let outcome = on_behalf_of(signer, encryption.put_object(&*shared.store, request, &mut body)).await;

@@ -30,7 +30,6 @@ pub(super) async fn restore(call: &S3Call<'_>, bucket: &Bucket, condition: Write
         source.check_inherited_tags(call, bucket, &head)?;
     }
     acl::check_restored(call, bucket, &head.metadata).await?;
-    let _reservation = call.reserve_copy(bucket, head.length).await?;
     match call.store().copy_object(restoring_copy(bucket.id, key.clone(), head, condition)).await {
         Err(StoreError::SourceChanged) => Err(StoreError::NoSuchVersion.into()),
         copied => Ok(copied.map(|_| response::empty(StatusCode::OK))?),

@@ -34,8 +34,7 @@ pub(super) async fn run(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Re
     let shared = call.shared;
     // An upload created without an algorithm stores AWS's default checksum, whatever checksum the part is sent with.
     let mut body = call
-        .object_body(bucket, declared, Some(wanted.unwrap_or(DEFAULT_CHECKSUM)))
-        .await?
+        .object_body(declared, Some(wanted.unwrap_or(DEFAULT_CHECKSUM)))?
         .storing_checksum(wanted.unwrap_or(DEFAULT_CHECKSUM));
     let outcome = encryption::put_part(&*shared.store, key, UploadPart { upload: upload_name, part_number }, &mut body).await;
     let part = outcome.map_err(|error| body_or_store_error(&mut body, error))?;

@@ -34,7 +34,6 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Respon
             return Err(too_large(length, call.limits().put_bytes_max));
         }
         let key = encryption.part_key(call, &upload).await?;
-        let _reservation = call.reserve_copy(bucket, length).await?;
         let outcome = Box::pin(async {
             if !encryption.is_plaintext() || !head.encryption.is_plaintext() {
                 let mut body = source.body(call, &head, range, algorithm).await?;

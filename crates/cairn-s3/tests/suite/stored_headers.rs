@@ -39,6 +39,7 @@ async fn a_version_beyond_the_limit_is_read_and_copied() {
     let old = CopyObject {
         source: SourceVersion { bucket, key: "k".parse().unwrap(), version_id: head.version_id, sequence: head.sequence },
         etag: head.etag,
+        length: head.length,
         bucket,
         key: "old".parse().unwrap(),
         metadata: ObjectMetadata { content_disposition: Some(long.clone().into()), ..head.metadata },

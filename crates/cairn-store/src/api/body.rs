@@ -21,6 +21,11 @@ pub trait ObjectBody: Send {
     /// The size in bytes. It is an upper bound unless [`ObjectBody::has_exact_length`].
     fn length(&self) -> u64;
 
+    /// The same before encryption.
+    fn object_length(&self) -> u64 {
+        self.length()
+    }
+
     /// Whether [`ObjectBody::length`] is exact. In a POST Object upload, only the size of the whole form is known in advance.
     fn has_exact_length(&self) -> bool {
         true

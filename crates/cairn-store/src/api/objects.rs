@@ -132,6 +132,8 @@ pub struct CopyObject {
     pub source: SourceVersion,
     /// The ETag of that version.
     pub etag: ETag,
+    /// Its size, which a quota must have room for.
+    pub length: u64,
     /// The destination bucket.
     pub bucket: BucketId,
     /// The destination key.

@@ -133,6 +133,10 @@ impl ObjectBody for EncryptingBody<'_> {
         encrypted_length(self.plaintext.length())
     }
 
+    fn object_length(&self) -> u64 {
+        self.plaintext.length()
+    }
+
     fn has_exact_length(&self) -> bool {
         self.plaintext.has_exact_length()
     }

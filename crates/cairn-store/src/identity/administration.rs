@@ -11,7 +11,9 @@ use cairn_catalog::CatalogError;
 use cairn_catalog::state::tables;
 use cairn_disk::Random;
 use cairn_policy::{Policy, PolicyKind, Scope};
-use cairn_types::records::{Access, Grant, GrantScope, KeyDetails, KeyScopeRecord, TenantName, Trashed, UsageRecord};
+use cairn_types::records::{
+    Access, Grant, GrantScope, KeyDetails, KeyScopeRecord, TenantName, TrashRecord, Trashed, UsageRecord,
+};
 use cairn_types::{AccountId, AccountNumber, BucketId, BucketName, CatalogTime, TenantId, WallTime};
 use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
@@ -114,8 +116,10 @@ pub struct TrashedBucket {
     pub tenant: TenantId,
     /// The bucket's former name.
     pub name: BucketName,
-    /// The deletion time, in milliseconds since 1970.
-    pub since_ms: u64,
+    /// The deletion time.
+    pub since: cairn_types::Now,
+    /// The limits on its tenant's right to restore it. An unreadable record withholds it.
+    pub terms: TrashRecord,
 }
 
 /// An access key without its secret.
@@ -284,7 +288,9 @@ pub fn key_scope(record: &KeyScopeRecord) -> Result<Scope, String> {
 
 fn trashed(found: catalog::FoundBucket) -> Option<TrashedBucket> {
     let Trashed { tenant, name, since, is_over } = found.record.trashed?;
-    (!is_over).then_some(TrashedBucket { id: found.id, tenant, name, since_ms: since.wall.0 })
+    let withheld = TrashRecord { is_withheld: true, ..TrashRecord::default() };
+    let terms = found.config.get().map_or(withheld, |terms| terms.copied().unwrap_or_default());
+    (!is_over).then_some(TrashedBucket { id: found.id, tenant, name, since, terms })
 }
 
 /// Canonical ids are not secret. The tenant's creation time keeps them distinct between stores.
@@ -711,6 +717,16 @@ impl Store {
         let request = catalog::RestoreBucket { bucket, name };
         let found = self.administer(|catalog| catalog.restore_bucket(request.clone())).await?;
         Ok(found.into())
+    }
+
+    /// Returns a bucket that can be restored from the trash.
+    pub async fn trashed_bucket(&self, bucket: BucketId) -> StoreResult<Option<TrashedBucket>> {
+        Ok(self.core.query(|catalog| catalog.bucket(bucket)).await?.and_then(trashed))
+    }
+
+    /// Ends a bucket's time in the trash, so that its contents are deleted. Errors: [`AdministrationError::NotFound`].
+    pub async fn expire_trashed_bucket(&self, bucket: BucketId) -> AdministrationResult<()> {
+        self.administer(|catalog| catalog.mark_bucket_for_purge(bucket)).await
     }
 
     /// Lists the restorable buckets in the trash. `after` is the previous entry's name in the trash.

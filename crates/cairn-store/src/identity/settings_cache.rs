@@ -271,7 +271,10 @@ impl SettingsCache {
             return Ok(None);
         };
         let bucket = Arc::new(Bucket::from(found));
-        self.state.lock().buckets.insert(key, Entry { epoch: confirmed.epoch, value: Arc::clone(&bucket) });
+        let (entry, mut state) = (Entry { epoch: confirmed.epoch, value: Arc::clone(&bucket) }, self.state.lock());
+        // A write looks its limits up by the ID.
+        state.buckets_by_id.insert(bucket.id, entry.clone());
+        state.buckets.insert(key, entry);
         Ok(Some(bucket))
     }
 

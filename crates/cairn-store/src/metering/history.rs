@@ -75,6 +75,10 @@ pub struct PeriodUsage {
     pub traffic: Traffic,
     /// The byte-hours in the order of [`StorageClass::ALL`]. A year of a few petabytes exceeds 64 bits.
     pub byte_hours: [u128; StorageClass::ALL.len()],
+    /// The byte-hours in the trash.
+    pub trash_byte_hours: u128,
+    /// The byte-hours of names, metadata and tags.
+    pub metadata_byte_hours: u128,
 }
 
 /// The usage of one bucket.
@@ -99,6 +103,8 @@ impl BucketHistory {
             if query.hours.contains(&hour) {
                 let used = self.periods.entry(query.period(hour)).or_default();
                 used.traffic += meter.traffic;
+                used.trash_byte_hours += u128::from(meter.other_byte_hours.trash);
+                used.metadata_byte_hours += u128::from(meter.other_byte_hours.metadata);
                 for (sum, bytes) in used.byte_hours.iter_mut().zip(meter.byte_hours.0) {
                     *sum += u128::from(bytes);
                 }

@@ -1,118 +1,180 @@
-//! The quota for the size of all buckets of a tenant.
+//! The size quotas that a gateway checks: that of a tenant, and the part of a bucket's that bounds its metadata (M5).
 //!
-//! No commit can check it, because the buckets may be in several databases. A gateway adds its own writes to a size that it has
-//! read in the last seconds. Writes on several gateways at once can therefore exceed the quota.
+//! No commit can check a tenant's, because its buckets may be in several databases. A gateway adds its own writes to a size that
+//! it has read in the last seconds. Writes on several gateways at once can therefore exceed the quota.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog::ListRows;
 use cairn_catalog::state::tables;
+use cairn_types::records::{MetadataQuotaRecord, Size, TenantLimitsRecord};
 use cairn_types::{BucketId, TenantId};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Metering;
-use crate::api::{StoreError, StoreResult};
+use crate::api::{Bucket, StoreError, StoreResult};
 use crate::error::store_error;
 
 /// The age at which a write reads the size again.
 const AGE_MAX: Duration = Duration::from_secs(2);
 /// The same for a write that does not fit, so that a deletion makes room almost at once.
-const REFUSAL_AGE_MAX: Duration = Duration::from_millis(250);
+pub const REFUSAL_AGE_MAX: Duration = Duration::from_millis(250);
 /// How long a write waits for an additional database. It then uses that database's last known size.
 const ADDITIONAL_TIMEOUT: Duration = Duration::from_secs(1);
+/// Metadata counts only beyond this part of the quota, or beyond the minimum. Large objects can then fill the whole quota.
+const ALLOWANCE_DIVISOR: u64 = 100;
+const ALLOWANCE_MIN: u64 = 4096;
 
-/// What this gateway knows of a tenant's size.
+/// What a quota applies to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Scope {
+    Tenant(TenantId),
+    /// The commit checks the data.
+    Bucket(BucketId),
+}
+
+/// One size quota.
+#[derive(Debug, Clone, Copy)]
+pub struct SizeLimit {
+    scope: Scope,
+    bytes: u64,
+    counts_metadata: bool,
+}
+
+/// What a write adds.
+#[derive(Debug, Clone, Copy)]
+pub struct Addition {
+    /// `None` if it writes no object or part. Even an empty one needs some room.
+    pub data: Option<u64>,
+    /// See [`Size::metadata`].
+    pub metadata: u64,
+}
+
+impl Addition {
+    fn size(self) -> Size {
+        Size { data: self.data.unwrap_or(0), metadata: self.metadata }
+    }
+}
+
+impl From<Size> for Addition {
+    fn from(size: Size) -> Self {
+        Self { data: Some(size.data), metadata: size.metadata }
+    }
+}
+
+impl SizeLimit {
+    /// A tenant's quota, if it has one.
+    #[must_use]
+    pub fn of_tenant(tenant: TenantId, limits: &TenantLimitsRecord) -> Option<Self> {
+        Some(Self { scope: Scope::Tenant(tenant), bytes: limits.size?, counts_metadata: limits.counts_metadata })
+    }
+
+    pub(super) fn of_bucket(bucket: &Bucket) -> StoreResult<Option<Self>> {
+        let counts_metadata = bucket.config.get::<MetadataQuotaRecord>()?.is_some_and(|record| record.counts_metadata);
+        let bytes = bucket.quota.bytes.filter(|_| counts_metadata);
+        Ok(bytes.map(|bytes| Self { scope: Scope::Bucket(bucket.id), bytes, counts_metadata }))
+    }
+
+    /// Whether a write fits beside what is `used`.
+    #[must_use]
+    pub fn allows(self, used: Size, added: Addition) -> bool {
+        let (all, allowance) = (used.plus(added.size()), (self.bytes / ALLOWANCE_DIVISOR).max(ALLOWANCE_MIN));
+        let excess = if self.counts_metadata { all.metadata.saturating_sub(allowance) } else { 0 };
+        let data = added.data.filter(|_| matches!(self.scope, Scope::Tenant(_)));
+        data.is_none_or(|data| used.data.saturating_add(data.max(1)) <= self.bytes)
+            && (excess == 0 || all.data.saturating_add(excess) <= self.bytes)
+    }
+}
+
+/// What this gateway knows of the size of a [`Scope`].
 #[derive(Debug, Default)]
-pub(super) struct TenantSize {
+pub(super) struct KnownSize {
     state: Mutex<State>,
     refreshing: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// The bytes in each catalog database.
-    stored: Vec<u64>,
+    /// The size in each catalog database.
+    stored: Vec<Size>,
     read: Option<Instant>,
-    /// The bytes of this gateway's running writes.
-    running: u64,
-    /// The bytes of its writes that have ended since `stored` was read.
-    ended: u64,
+    /// The size of this gateway's running writes.
+    running: Size,
+    /// The size of its writes that have ended since `stored` was read.
+    ended: Size,
 }
 
-/// Counts a running write towards its tenant's quota.
+/// Counts a running write towards one quota.
 #[derive(Debug)]
 pub struct Reservation {
-    size: Arc<TenantSize>,
-    quota: u64,
-    bytes: u64,
+    known: Arc<KnownSize>,
+    limit: SizeLimit,
+    size: Size,
     is_written: bool,
 }
 
 impl Reservation {
-    /// Makes room for `bytes` in total. Returns whether they fit.
-    #[must_use]
-    pub fn grow_to(&mut self, bytes: u64) -> bool {
-        let more = bytes.saturating_sub(self.bytes);
-        let fits = more == 0 || self.size.state.lock().take(more, self.quota);
-        self.bytes += if fits { more } else { 0 };
+    /// Adds to the write if that fits.
+    fn take(&mut self, added: Addition) -> bool {
+        let mut state = self.known.state.lock();
+        let fits = self.limit.allows(state.stored.iter().copied().chain([state.running, state.ended]).sum(), added);
+        if fits {
+            (state.running, self.size) = (state.running.plus(added.size()), self.size.plus(added.size()));
+        }
         fits
     }
 
-    /// Records that the write may commit. Its bytes then count until the size is read again.
-    pub fn mark_written(&mut self) {
+    /// Makes room for this much data in total. Returns whether it fits.
+    pub(super) fn grow_to(&mut self, data: u64) -> bool {
+        data <= self.size.data || self.take(Addition { data: Some(data - self.size.data), metadata: 0 })
+    }
+
+    /// Records that the write may commit. It then counts until the size is read again.
+    pub(super) fn mark_written(&mut self) {
         self.is_written = true;
     }
 }
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        let mut state = self.size.state.lock();
-        state.running -= self.bytes;
-        state.ended += if self.is_written { self.bytes } else { 0 };
+        let mut state = self.known.state.lock();
+        state.running = state.running.minus(self.size);
+        if self.is_written {
+            state.ended = state.ended.plus(self.size);
+        }
     }
 }
 
-impl State {
-    /// Adds `bytes` to the running writes if they fit. Even an empty write needs some room.
-    fn take(&mut self, bytes: u64, quota: u64) -> bool {
-        let used = self.stored.iter().sum::<u64>() + self.running + self.ended;
-        let fits = used.saturating_add(bytes.max(1)) <= quota;
-        self.running += if fits { bytes } else { 0 };
-        fits
-    }
-}
-
-impl TenantSize {
+impl KnownSize {
     fn is_newer_than(&self, age: Duration) -> bool {
         self.state.lock().read.is_some_and(|read| read.elapsed() < age)
     }
 }
 
 impl Metering {
-    /// Makes room for a write under its tenant's quota, if there is one. Hold the result until the write has ended. Errors:
-    /// [`StoreError::QuotaExceeded`].
-    pub async fn reserve(&self, tenant: TenantId, bytes: u64) -> StoreResult<Option<Reservation>> {
-        let Some(quota) = self.tenant_limits(tenant).await?.size else { return Ok(None) };
-        let size = Arc::clone(self.tenant_sizes.lock().entry(tenant).or_default());
+    /// Makes room for a write. Hold the result until the write has ended. Errors: [`StoreError::QuotaExceeded`].
+    pub(super) async fn reserve(&self, limit: SizeLimit, added: Addition) -> StoreResult<Reservation> {
+        let known = Arc::clone(self.known_sizes.lock().entry(limit.scope).or_default());
+        let mut reservation = Reservation { known, limit, size: Size::default(), is_written: false };
         for age_max in [AGE_MAX, REFUSAL_AGE_MAX] {
-            if !size.is_newer_than(age_max) {
-                Box::pin(self.refresh(tenant, &size, age_max)).await?;
+            if !reservation.known.is_newer_than(age_max) {
+                Box::pin(self.refresh(limit.scope, &reservation.known, age_max)).await?;
             }
-            if size.state.lock().take(bytes, quota) {
-                return Ok(Some(Reservation { size, quota, bytes, is_written: false }));
+            if reservation.take(added) {
+                return Ok(reservation);
             }
         }
         Err(StoreError::QuotaExceeded)
     }
 
     /// The size of a tenant's buckets outside the trash.
-    pub async fn tenant_size(&self, tenant: TenantId) -> StoreResult<u64> {
-        Ok(self.read_tenant_size(tenant, &[]).await?.iter().sum())
+    pub async fn tenant_size(&self, tenant: TenantId) -> StoreResult<Size> {
+        Ok(self.read_tenant_size(tenant, &[]).await?.into_iter().sum())
     }
 
-    async fn refresh(&self, tenant: TenantId, size: &TenantSize, age_max: Duration) -> StoreResult<()> {
+    async fn refresh(&self, scope: Scope, size: &KnownSize, age_max: Duration) -> StoreResult<()> {
         // While one write reads the size, the others continue with the previous one.
         let _refreshing = match size.refreshing.try_lock() {
             Ok(guard) => guard,
@@ -121,15 +183,18 @@ impl Metering {
         };
         if !size.is_newer_than(age_max) {
             let (ended, known) = Some(size.state.lock()).map(|state| (state.ended, state.stored.clone())).unwrap_or_default();
-            let stored = self.read_tenant_size(tenant, &known).await?;
+            let stored = match scope {
+                Scope::Tenant(tenant) => self.read_tenant_size(tenant, &known).await?,
+                Scope::Bucket(bucket) => self.databases.get(bucket.database())?.sizes(&[bucket]).await?,
+            };
             let mut state = size.state.lock();
-            (state.stored, state.read, state.ended) = (stored, Some(Instant::now()), state.ended - ended);
+            (state.stored, state.read, state.ended) = (stored, Some(Instant::now()), state.ended.minus(ended));
         }
         Ok(())
     }
 
-    /// Returns the bytes in each database. An offline one has those in `known`, so that it affects only its own buckets.
-    async fn read_tenant_size(&self, tenant: TenantId, known: &[u64]) -> StoreResult<Vec<u64>> {
+    /// Returns the size in each database. An offline one has that in `known`, so that it affects only its own buckets.
+    async fn read_tenant_size(&self, tenant: TenantId, known: &[Size]) -> StoreResult<Vec<Size>> {
         let (buckets, mut sizes) = (self.buckets_of_tenant(tenant).await?, Vec::new());
         for (database, store) in self.databases.all().iter().enumerate() {
             let own: Vec<BucketId> = buckets.iter().copied().filter(|id| id.database() == database).collect();
@@ -137,7 +202,7 @@ impl Metering {
                 0 => Some(store.sizes(&own).await?),
                 _ => tokio::time::timeout(ADDITIONAL_TIMEOUT, store.sizes(&own)).await.ok().and_then(Result::ok),
             };
-            sizes.push(found.map_or(known.get(database).copied().unwrap_or(0), |found| found.iter().sum()));
+            sizes.push(found.map_or(known.get(database).copied().unwrap_or_default(), |found| found.into_iter().sum()));
         }
         Ok(sizes)
     }
@@ -158,6 +223,30 @@ impl Metering {
             if !page.is_truncated {
                 return Ok(ids);
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// M5.
+    #[test]
+    fn metadata_counts_only_beyond_its_allowance_and_only_in_a_new_quota() {
+        let new = SizeLimit { scope: Scope::Tenant(TenantId(1)), bytes: 1_000_000, counts_metadata: true };
+        let (old, of_bucket) =
+            (SizeLimit { counts_metadata: false, ..new }, SizeLimit { scope: Scope::Bucket(BucketId(1)), ..new });
+        for (used, data, metadata, expected) in [
+            ((0, 0), Some(1_000_000), 10_000, [true, true, true]),
+            ((0, 0), Some(1_000_000), 10_001, [false, true, false]),
+            ((1_000_000, 0), Some(0), 200, [false, false, true]),
+            ((1_000_000, 0), None, 200, [true, true, true]),
+            ((0, 1_009_900), Some(0), 100, [true, true, true]),
+            ((0, 1_009_900), None, 101, [false, true, false]),
+        ] {
+            let (used, added) = (Size { data: used.0, metadata: used.1 }, Addition { data, metadata });
+            assert_eq!([new, old, of_bucket].map(|limit| limit.allows(used, added)), expected, "{used:?} {added:?}");
         }
     }
 }

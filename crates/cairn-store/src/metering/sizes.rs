@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use cairn_catalog::{ListMeters, METERED_BUCKETS_MAX, MeteredBucket};
 use cairn_jobs::{Context, Counter, Job, JobError, Registration, Round};
-use cairn_types::records::{ByClass, Hour, Resolution, SizeSample};
-use cairn_types::{BucketId, WallTime};
+use cairn_types::records::{ByClass, Hour, OtherBytes, Resolution, Size, SizeSample};
+use cairn_types::{BucketId, StoreFormat, WallTime};
 
 use super::Metering;
 use crate::api::StoreResult;
@@ -29,6 +29,8 @@ pub struct BucketSize {
     pub bytes: ByClass,
     /// An estimate of their copies and shards.
     pub physical_bytes: u64,
+    /// Its metadata, and its data if it is in the trash.
+    pub other: OtherBytes,
 }
 
 impl Metering {
@@ -39,21 +41,26 @@ impl Metering {
     }
 }
 
-async fn read_sizes(store: &Store) -> StoreResult<Vec<BucketSize>> {
+/// Returns each bucket with whether it is in the trash.
+async fn read_sizes(store: &Store) -> StoreResult<Vec<(BucketSize, bool)>> {
     let mut buckets = buckets_of(store).await?;
-    // The first database also has the names of the other databases' buckets.
-    buckets.retain(|id, record| id.database() == store.core.config.database && record.trashed.is_none());
+    // The first database also has the names of the other databases' buckets. A bucket that is being purged is no service.
+    buckets.retain(|id, record| {
+        id.database() == store.core.config.database && record.trashed.as_ref().is_none_or(|trashed| !trashed.is_over)
+    });
     let (ids, classes): (Vec<_>, _) = (buckets.keys().copied().collect(), store.bucket_classes().await?);
-    let sizes = buckets.into_iter().zip(store.sizes(&ids).await?).map(|((id, record), total)| {
-        let (bytes, physical_bytes) = classes.divide(id, total);
-        BucketSize { bucket: MeteredBucket { tenant: record.tenant, id, name: record.name }, bytes, physical_bytes }
+    let sizes = buckets.into_iter().zip(store.sizes(&ids).await?).map(|((id, record), Size { data, metadata })| {
+        let (is_in_trash, trash) = (record.trashed.is_some(), if record.trashed.is_some() { data } else { 0 });
+        let (tenant, name) = record.trashed.map_or((record.tenant, record.name), |trashed| (trashed.tenant, trashed.name));
+        let ((bytes, physical_bytes), other) = (classes.divide(id, data - trash), OtherBytes { trash, metadata });
+        (BucketSize { bucket: MeteredBucket { tenant, id, name }, bytes, physical_bytes, other }, is_in_trash)
     });
     Ok(sizes.collect())
 }
 
 impl Store {
     /// The size of each of these buckets of this database.
-    pub async fn sizes(&self, buckets: &[BucketId]) -> StoreResult<Vec<u64>> {
+    pub async fn sizes(&self, buckets: &[BucketId]) -> StoreResult<Vec<Size>> {
         let mut sizes = Vec::new();
         for some in buckets.chunks(METERED_BUCKETS_MAX) {
             sizes.extend(self.core.query(|catalog| catalog.sizes(some.to_vec())).await?);
@@ -101,10 +108,13 @@ impl Sampler {
                 }
             }
         }
-        let (sizes, now): (Arc<[BucketSize]>, _) = (sizes.into(), metering.now());
-        *metering.sizes.lock() = Arc::clone(&sizes);
+        *metering.sizes.lock() = sizes.iter().filter(|(_, is_in_trash)| !is_in_trash).map(|(size, _)| size.clone()).collect();
+        let (mut sizes, now): (Vec<_>, _) = (sizes.into_iter().map(|(size, _)| size).collect(), metering.now());
         if !metering.is_supported().await? {
             return Ok(false);
+        }
+        if !metering.has_format(StoreFormat::V4).await? {
+            sizes.iter_mut().for_each(|size| size.other = OtherBytes::default());
         }
         let core = &metering.databases.first().core;
         let mut saved = match saved {
@@ -147,17 +157,17 @@ async fn load(first: &Store, hour: Hour) -> StoreResult<Saved> {
 /// Returns the samples that the catalog lacks, and adds them to `saved`.
 fn changes(saved: &mut Saved, sizes: &[BucketSize], offline: &[usize], now: WallTime) -> Vec<(MeteredBucket, SizeSample)> {
     let mut samples = Vec::new();
-    saved.retain(|_, (_, sample)| sample.bytes != ByClass::default());
+    saved.retain(|_, (_, sample)| (sample.bytes, sample.other) != Default::default());
     for (bucket, sample) in saved.values_mut().filter(|(_, sample)| Hour::of(sample.time) != Hour::of(now)) {
         sample.time = Hour::of(now).start();
         samples.push((bucket.clone(), *sample));
     }
     let known = saved.iter().filter(|(id, _)| !offline.contains(&id.database()));
-    let mut current: BTreeMap<_, _> = known.map(|(id, (bucket, _))| (*id, (bucket.clone(), ByClass::default()))).collect();
-    current.extend(sizes.iter().map(|size| (size.bucket.id, (size.bucket.clone(), size.bytes))));
-    for (id, (bucket, bytes)) in current {
-        if saved.get(&id).map(|(_, sample)| sample.bytes).unwrap_or_default() != bytes {
-            let changed = (bucket, SizeSample { time: now, bytes });
+    let mut current: BTreeMap<_, _> = known.map(|(id, (bucket, _))| (*id, (bucket.clone(), Default::default()))).collect();
+    current.extend(sizes.iter().map(|size| (size.bucket.id, (size.bucket.clone(), (size.bytes, size.other)))));
+    for (id, (bucket, (bytes, other))) in current {
+        if saved.get(&id).map(|(_, sample)| (sample.bytes, sample.other)).unwrap_or_default() != (bytes, other) {
+            let changed = (bucket, SizeSample { time: now, bytes, other });
             samples.push(changed.clone());
             saved.insert(id, changed);
         }
@@ -176,8 +186,12 @@ mod tests {
         let bucket = MeteredBucket { tenant: TenantId(1), id: BucketId(2), name: "photos".parse().unwrap() };
         let mut saved = Saved::new();
         let mut sample = |minute: u64, size: Option<u64>, offline: &[usize]| {
-            let sized =
-                |size| BucketSize { bucket: bucket.clone(), bytes: ByClass([size, 0, 0, 0, 0, 0, 0, 0]), physical_bytes: 0 };
+            let sized = |size| BucketSize {
+                bucket: bucket.clone(),
+                bytes: ByClass([size, 0, 0, 0, 0, 0, 0, 0]),
+                physical_bytes: 0,
+                other: OtherBytes::default(),
+            };
             let samples = changes(&mut saved, size.map(sized).as_slice(), offline, WallTime(minute * 60_000));
             samples.iter().map(|(_, sample)| (sample.time.0 / 60_000, sample.bytes.0[0])).collect::<Vec<_>>()
         };

@@ -115,6 +115,17 @@ impl Pacer {
         }
     }
 
+    /// Waits until the limit has paid for a body that is then sent at once.
+    pub async fn wait_for(&mut self, bytes: u64) -> Result<(), Starved> {
+        /// Other bodies get their turn after each piece.
+        const PIECE_BYTES: u64 = 64 << 10;
+        for start in (0..bytes).step_by(PIECE_BYTES as usize) {
+            std::future::poll_fn(|context| self.poll_ready(context)).await?;
+            self.moved(PIECE_BYTES.min(bytes - start) as usize);
+        }
+        Ok(())
+    }
+
     /// Whether it is delaying a piece.
     #[must_use]
     pub fn is_waiting(&self) -> bool {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use cairn_catalog::{AddTraffic, METERED_BUCKETS_MAX, MeteredBucket};
 use cairn_jobs::{Context, Counter, Job, JobError, Registration, Round};
 use cairn_replica::catalog_port::with_timeout;
+use cairn_types::StoreFormat;
 use cairn_types::records::{Hour, Traffic};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -54,6 +55,11 @@ impl BucketMeter {
     /// Counts a piece of a response body, so that a crash does not lose a long download.
     pub fn count_sent(&self, bytes: u64) {
         self.traffic.lock().bytes_out += bytes;
+    }
+
+    /// Counts the body of a request that replication has sent.
+    pub fn count_replicated(&self, bytes: u64) {
+        self.traffic.lock().bytes_replicated += bytes;
     }
 }
 
@@ -134,6 +140,8 @@ impl Saver {
         self.context.set(UNSAVED_SECONDS, since.elapsed().as_secs());
         if !metering.is_supported().await? {
             self.backlog.lock().waiting.clear();
+        } else if !metering.has_format(StoreFormat::V4).await? {
+            self.backlog.lock().waiting.values_mut().flat_map(BTreeMap::values_mut).for_each(|all| all.bytes_replicated = 0);
         }
         let (core, next_batch) = (&metering.databases.first().core, || self.backlog.lock().next_batch(metering.writer));
         while let Some(batch) = next_batch() {

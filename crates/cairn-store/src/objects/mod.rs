@@ -5,6 +5,7 @@ mod decrypt;
 pub(crate) mod import;
 pub(crate) mod lifecycle;
 pub(crate) mod parts;
+pub(crate) mod purge;
 mod read;
 pub(crate) mod reaper;
 pub(crate) mod rewind;
@@ -24,13 +25,14 @@ use tokio::time::Instant;
 use self::write::StoredBody;
 use crate::api::{
     AccessKey, Bucket, BucketConfig, BucketSetting, ChangeStoreSetting, ChangeVersion, Changed, CompleteUpload, CopyObject,
-    CopyPart, CreateBucket, CreateUpload, CredentialService, DeleteTarget, DeleteVersion, Deleted, FoundParts, FoundUpload,
-    FoundUploadPart, GetObject, Kind, ListBuckets, ListObjects, ListParts, ListUploads, ListVersions, ObjectBody, ObjectHead,
-    ObjectPage, ObjectPart, ObjectParts, ObjectStore, OpenObject, Page, PutObject, SourceVersion, StoreError, StoreResult,
-    UploadName, UploadPage, UploadPart, UploadState, VersionPage, Versioning, Written,
+    CopyPart, CreateBucket, CreateUpload, CredentialService, DeleteTarget, DeleteVersion, Deleted, Digests, FoundParts,
+    FoundUpload, FoundUploadPart, GetObject, Kind, ListBuckets, ListObjects, ListParts, ListUploads, ListVersions, ObjectBody,
+    ObjectHead, ObjectPage, ObjectPart, ObjectParts, ObjectStore, OpenObject, Page, PutObject, SourceVersion, StoreError,
+    StoreResult, UploadName, UploadPage, UploadPart, UploadState, VersionPage, Versioning, Written,
 };
 use crate::encryption::KeyService;
 use crate::error::store_error;
+use crate::metering::{LimitedBody, Room};
 use crate::store::Store;
 
 /// The catalog query for a GET or HEAD.
@@ -44,11 +46,21 @@ fn get_version(request: &GetObject, with_content: bool) -> catalog::GetVersion {
     }
 }
 
+/// The result of a deletion that had nothing to hide, and no room for a delete marker.
+const NOT_MARKED: Deleted = Deleted { version_id: None, is_delete_marker: false, changed: false };
+
 impl Store {
+    async fn take_body(&self, body: &mut dyn ObjectBody, room: Room) -> StoreResult<((StoredBody, Digests), Room)> {
+        let mut body = LimitedBody::new(body, room);
+        let stored = self.core.take_body(&mut body).await;
+        body.end(stored)
+    }
+
     async fn put(&self, request: PutObject, body: &mut dyn ObjectBody) -> StoreResult<Written> {
-        let (stored, digests) = self.core.take_body(body).await?;
-        let encryption = body.encryption();
         let PutObject { event, bucket, key, metadata, tags, condition, lock, storage_class } = request;
+        let room = self.admit_version(bucket, Some(LimitedBody::known_length(body)), (&key, &metadata, &tags), lock).await?;
+        let ((stored, digests), _room) = self.take_body(body, room).await?;
+        let encryption = body.encryption();
         let attributes =
             VersionAttributes { etag: digests.etag, checksum: digests.checksum, metadata, tags, storage_class, lock };
         let written = self.core.commit_body(stored, |catalog, session, content| {
@@ -104,7 +116,8 @@ impl Store {
 
     /// Copies a version from `from`. Within one database the data is shared; across databases it is copied.
     pub(crate) async fn copy(&self, from: &Self, request: CopyObject) -> StoreResult<Written> {
-        let CopyObject { source, etag, bucket, key, metadata, tags, checksum, condition, lock, storage_class } = request;
+        let CopyObject { source, etag, length, bucket, key, metadata, tags, checksum, condition, lock, storage_class } = request;
+        let _room = self.admit_version(bucket, Some(length), (&key, &metadata, &tags), lock).await?.written();
         let attributes = VersionAttributes { etag, checksum, metadata, tags, storage_class, lock };
         let by_reference = || {
             self.core.commit(|catalog, session| {
@@ -158,9 +171,10 @@ impl Store {
     }
 
     async fn put_part(&self, request: UploadPart, body: &mut dyn ObjectBody) -> StoreResult<FoundUploadPart> {
-        let (stored, digests) = self.core.take_body(body).await?;
-        let encryption = body.encryption();
         let UploadPart { upload, part_number } = request;
+        let room = self.admit_part(upload.bucket, LimitedBody::known_length(body)).await?;
+        let ((stored, digests), _room) = self.take_body(body, room).await?;
+        let encryption = body.encryption();
         let part = self.core.commit_body(stored, |catalog, session, content| {
             catalog.put_part(catalog::PutPart {
                 session,
@@ -177,6 +191,7 @@ impl Store {
     /// Like [`Store::copy`], for a part.
     pub(crate) async fn put_part_copy(&self, from: &Self, request: CopyPart) -> StoreResult<FoundUploadPart> {
         let CopyPart { upload, part_number, source, range, digests } = request;
+        let _room = self.admit_part(upload.bucket, range.end.saturating_sub(range.start)).await?.written();
         let by_reference = || {
             self.core.commit(|catalog, session| {
                 catalog.copy_part(catalog::CopyPart {
@@ -266,7 +281,16 @@ impl Store {
         self.change_settings(|catalog| catalog.create_bucket(request.clone())).await.map(|found| Arc::new(found.into()))
     }
 
-    async fn delete_some(&self, bucket: BucketId, targets: Vec<DeleteTarget>) -> StoreResult<Vec<StoreResult<Deleted>>> {
+    async fn delete_one(&self, mut request: DeleteVersion) -> StoreResult<Deleted> {
+        let (_room, unmarked) = self.admit_markers(request.bucket, std::slice::from_mut(&mut request.target)).await?;
+        match self.core.change(|catalog| catalog.delete_version(request.clone())).await {
+            Err(StoreError::NoSuchKey) if !unmarked.is_empty() => Ok(NOT_MARKED),
+            deleted => deleted,
+        }
+    }
+
+    async fn delete_some(&self, bucket: BucketId, mut targets: Vec<DeleteTarget>) -> StoreResult<Vec<StoreResult<Deleted>>> {
+        let (_room, unmarked) = self.admit_markers(bucket, &mut targets).await?;
         let at_once = self.core.catalog.limits().delete_count_max.max(1);
         let mut results = Vec::with_capacity(targets.len());
         for targets in targets.chunks(at_once) {
@@ -276,6 +300,11 @@ impl Store {
                 return Err(StoreError::OutcomeUnknown("the catalog returned the wrong number of results".to_owned()));
             }
             results.extend(deleted.into_iter().map(|result| result.map_err(store_error)));
+        }
+        for position in unmarked {
+            if results[position] == Err(StoreError::NoSuchKey) {
+                results[position] = Ok(NOT_MARKED);
+            }
         }
         Ok(results)
     }
@@ -351,6 +380,11 @@ impl ObjectStore for Store {
                 let stopping = || StoreError::Unavailable("the gateway is stopping".to_owned());
                 validator.upgrade().ok_or_else(stopping)?.validate(bucket, change).await?;
             }
+            if let BucketSetting::ObjectLock(lock) = setting
+                && let Some(limits) = self.limits(bucket).await?
+            {
+                limits.check_default_retention(lock)?;
+            }
             let request = catalog::ConfigureBucket { bucket, setting };
             self.change_settings(|catalog| catalog.configure_bucket(request.clone())).await.map(drop)
         })
@@ -385,11 +419,14 @@ impl ObjectStore for Store {
     }
 
     fn change_object(&self, request: ChangeVersion) -> BoxFuture<'_, StoreResult<Changed>> {
-        Box::pin(self.core.change(move |catalog| catalog.change_version(request.clone())))
+        Box::pin(async move {
+            let _room = self.admit_change(&request).await?;
+            self.core.change(|catalog| catalog.change_version(request.clone())).await
+        })
     }
 
     fn delete_object(&self, request: DeleteVersion) -> BoxFuture<'_, StoreResult<Deleted>> {
-        Box::pin(self.core.change(move |catalog| catalog.delete_version(request.clone())))
+        Box::pin(self.delete_one(request))
     }
 
     fn delete_objects(
@@ -415,6 +452,8 @@ impl ObjectStore for Store {
     fn create_upload(&self, request: CreateUpload) -> BoxFuture<'_, StoreResult<UploadId>> {
         Box::pin(async move {
             let CreateUpload { bucket, key, initiator, attributes } = request;
+            let row = (&key, &attributes.metadata, &attributes.tags);
+            let _room = self.admit_version(bucket, None, row, attributes.lock).await?.written();
             let nonce = self.core.random.next_u64().to_be_bytes();
             let request = catalog::CreateUpload { bucket, key, initiator, nonce, attributes };
             self.core.change(|catalog| catalog.create_upload(request.clone())).await

@@ -112,11 +112,12 @@ fn is_same(first: &VersionRecord, second: &VersionRecord) -> bool {
 /// The copy that makes a version current again, with its encryption, tags and ACL.
 #[must_use]
 pub fn restoring_copy(bucket: BucketId, key: ObjectKey, version: ObjectHead, condition: WriteCondition) -> CopyObject {
-    let ObjectHead { version_id, sequence, etag, metadata, tags, checksum, storage_class, .. } = version;
+    let ObjectHead { version_id, sequence, etag, length, metadata, tags, checksum, storage_class, .. } = version;
     let source = SourceVersion { bucket, key: key.clone(), version_id, sequence };
     CopyObject {
         source,
         etag,
+        length,
         bucket,
         key,
         metadata: metadata_of(&metadata),

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::{AddTraffic, CatalogError, ExchangeDemand, ListMeters, MeteredBucket};
-use cairn_types::records::{ByClass, Hour, Meter, Resolution, SizeSample, Traffic};
+use cairn_types::records::{ByClass, Hour, Meter, Resolution, Size, SizeSample, Traffic, Versioning};
 use cairn_types::{StoreFormat, WallTime};
 
-use super::World;
+use super::{World, attributes, uploads};
 
 const DAY: Duration = Duration::from_hours(24);
 
@@ -51,7 +51,7 @@ pub async fn weigh_sizes_by_time(world: &World<'_>) {
     let day = begin(world).await;
     for (minute, bytes) in [(30, 1000), (30, 1000), (45, 3000), (40, 9999), (60, 3000), (90, 0)] {
         let time = Hour::first_of(day).start().after(Duration::from_mins(minute));
-        let sample = SizeSample { time, bytes: ByClass([bytes, 0, 0, 0, 0, 0, 0, 0]) };
+        let sample = SizeSample { time, bytes: ByClass([bytes, 0, 0, 0, 0, 0, 0, 0]), ..SizeSample::default() };
         world.catalog.add_sizes(vec![(bucket(world), sample)]).await.unwrap();
     }
     assert_eq!(periods(world, Resolution::Hours, day, |meter| meter.byte_hours.0[0]).await, [(0, 1000), (1, 1500)]);
@@ -81,4 +81,34 @@ pub async fn forget_the_demand_of_a_silent_gateway(world: &World<'_>) {
     assert_eq!(exchange(1, b"one").await, Ok(Vec::new()));
     world.subject.pass(Duration::from_secs(10)).await;
     assert_eq!(exchange(2, b"two").await, Ok(Vec::new()));
+}
+
+/// M5: a quota bounds names, metadata and tags by this count.
+pub async fn count_the_text_of_each_row_from_format_4_on(world: &World<'_>) {
+    let text = async || world.catalog.usage(world.bucket).await.unwrap().text_bytes;
+    let row = |name: &str, number| name.len() as u64 + Size::attributes(&attributes(number).metadata, &Vec::new());
+    world.put("older", 1, "x").await;
+    assert_eq!(text().await, 0, "U1");
+    world.catalog.raise_format(StoreFormat::V4).await.unwrap();
+    world.delete("older", None).await.unwrap();
+    assert_eq!(text().await, 0);
+    world.put("name", 1, "x").await;
+    world.put("name", 1000, "x").await;
+    assert_eq!(text().await, row("name", 1000));
+    world.set_versioning(Versioning::Enabled).await;
+    let second = world.put("name", 20, "x").await.version_id;
+    let marker = world.delete("name", None).await.unwrap().version_id;
+    assert_eq!(text().await, row("name", 1000) + row("name", 20) + 4);
+    // The next write replaces the null version, which is noncurrent.
+    world.set_versioning(Versioning::Suspended).await;
+    world.put("name", 3, "x").await;
+    assert_eq!(text().await, row("name", 3) + row("name", 20) + 4);
+    world.delete("name", None).await.unwrap();
+    world.delete("name", marker).await.unwrap();
+    world.delete("name", Some(second)).await.unwrap();
+    assert_eq!(text().await, 4);
+    let upload = uploads::create(world, "large").await;
+    assert!(text().await > 4 + "large".len() as u64 + "test/upload".len() as u64);
+    world.catalog.abort_upload(upload).await.unwrap();
+    assert_eq!(text().await, 4);
 }

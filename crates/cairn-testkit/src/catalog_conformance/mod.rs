@@ -145,6 +145,7 @@ pub async fn run_all(make: &Make) {
         imports::commit_only_on_the_state_that_was_read;
         metering::count_each_batch_once;
         metering::weigh_sizes_by_time;
+        metering::count_the_text_of_each_row_from_format_4_on;
         metering::prune_only_what_is_too_old;
         metering::forget_the_demand_of_a_silent_gateway;
         notes::change_only_by_compare_and_swap;

@@ -5,8 +5,9 @@ use bytes::Bytes;
 use crate::codec::{Field, Problem, Record, fields, numbered, record, transparent, validated};
 use crate::ids::BucketId;
 use crate::object::{AccountId, BucketName, TenantId};
+use crate::records::Size;
 use crate::records::lock::{DefaultRetention, LockConfiguration, RetentionMode, RetentionPeriod};
-use crate::time::Now;
+use crate::time::{CatalogTime, Now};
 
 /// A tenant's name: 1 to 253 characters of `a-z`, `0-9`, `-` and `.`, starting and ending with a letter or digit, so that it can
 /// be part of a host name.
@@ -182,6 +183,15 @@ pub struct Trashed {
     pub is_over: bool,
 }
 
+/// The bucket configuration that limits its tenant's right to restore it from the trash (M6). Store administrators ignore it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub struct TrashRecord {
+    /// Whether a store administrator has deleted the bucket.
+    pub is_withheld: bool,
+    /// When the bucket will have been out of the trash for as long as it was in it. What remains shortens its next stay.
+    pub settled: CatalogTime,
+}
+
 /// A bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BucketRecord {
@@ -228,9 +238,19 @@ pub struct UsageRecord {
     pub parts: u64,
     /// Their bytes.
     pub part_bytes: u64,
+    /// The keys and the [`Size::attributes`] of all versions, delete markers and uploads. Commits maintain it from store format 4
+    /// on. Removing an older row subtracts what was never added, so it is a lower bound.
+    pub text_bytes: u64,
 }
 
 impl UsageRecord {
+    /// What the bucket holds.
+    #[must_use]
+    pub fn size(&self) -> Size {
+        let rows = self.objects + self.noncurrent_versions + self.delete_markers + self.uploads + self.parts;
+        Size { data: self.total_bytes(), metadata: rows * Size::ROW_BYTES + self.text_bytes }
+    }
+
     /// All bytes that count towards the bucket's quota.
     #[must_use]
     pub fn total_bytes(&self) -> u64 {
@@ -345,8 +365,10 @@ validated!(TenantName, "a tenant's name");
 fields!(Grant { scope, access });
 fields!(AccountRecord { tenant, name, created });
 fields!(Quota { objects, bytes });
+fields!(TrashRecord { is_withheld, settled });
+record!(TrashRecord, "terms of the trash");
 fields!(Trashed { tenant, name, since, is_over });
 fields!(PublicAccessBlock { block_public_acls, ignore_public_acls, block_public_policy, restrict_public_buckets });
-fields!(UsageRecord { objects, object_bytes, noncurrent_versions, noncurrent_bytes, delete_markers, uploads, parts, part_bytes });
+fields!(UsageRecord { objects, object_bytes, noncurrent_versions, noncurrent_bytes, delete_markers, uploads, parts, part_bytes; text_bytes });
 record!(AccountRecord, "account");
 record!(UsageRecord, "usage");

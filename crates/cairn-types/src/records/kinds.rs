@@ -15,8 +15,8 @@ use super::{BucketTagsRecord, CorsRecord, UploadHeadersRecord};
 use super::{DomainRecord, PublicBlockRecord, WebsiteRecord};
 use super::{EncryptionRecord, KeyRecord, MasterKeyRecord, ObjectEncryptionRecord, StoreEncryptionRecord};
 use super::{ImportRecord, LifecycleRecord, PausedJobRecord, RemoteRecord, StorageClassRecord};
+use super::{MetadataQuotaRecord, PeopleRecordedRecord, PersonRecord, RetiredTokenRecord, TrashRecord};
 use super::{NotificationRecord, RateLimitRecord, ReplicaRecord, ReplicationRecord, TenantLimitsRecord};
-use super::{PeopleRecordedRecord, PersonRecord, RetiredTokenRecord};
 use crate::StoreFormat;
 use crate::codec::{DecodeError, Field, Problem, Record};
 
@@ -51,6 +51,8 @@ register! { OfBucket;
     11 => NotificationRecord, "a notification configuration", V3;
     12 => ReplicationRecord, "a replication configuration", V3;
     13 => RateLimitRecord, "a rate limit", V3;
+    14 => MetadataQuotaRecord, "a quota for metadata", V4;
+    15 => TrashRecord, "the terms of the trash", V4;
 }
 
 register! { OfVersion;

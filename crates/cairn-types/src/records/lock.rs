@@ -200,6 +200,12 @@ pub enum LockRefusal {
     /// The retention date is in the past.
     #[error("the retention would end in the past")]
     InThePast,
+    /// The retention is longer than a store administrator allows the tenant (M5).
+    #[error("the tenant may set a retention of at most {days_max} days")]
+    TooLong {
+        /// The tenant's limit.
+        days_max: u32,
+    },
     /// The version is protected.
     #[error("the version is locked")]
     Locked {

@@ -1,10 +1,10 @@
-//! What buckets have used, and the limits on what they may use (ADR 45).
+//! What buckets have used (ADR 45).
 
 use bytes::Bytes;
 
 use super::StorageClass;
-use crate::codec::{Field, Problem, fields, numbered, record};
-use crate::{TenantId, WallTime};
+use crate::WallTime;
+use crate::codec::{Field, Problem, fields, is_default, read_added, record, write_added};
 
 /// An hour, counted from 1970 in UTC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -80,6 +80,8 @@ pub struct Traffic {
     pub bytes_in: u64,
     /// Bytes of response bodies.
     pub bytes_out: u64,
+    /// Bytes of the request bodies that replication sent. It needs store format 4.
+    pub bytes_replicated: u64,
 }
 
 impl std::ops::AddAssign for Traffic {
@@ -90,6 +92,7 @@ impl std::ops::AddAssign for Traffic {
         self.deletes += other.deletes;
         self.bytes_in += other.bytes_in;
         self.bytes_out += other.bytes_out;
+        self.bytes_replicated += other.bytes_replicated;
     }
 }
 
@@ -115,6 +118,15 @@ impl Field for ByClass {
     }
 }
 
+/// The stored bytes, or byte-hours, that belong to no storage class. They need store format 4.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub struct OtherBytes {
+    /// The data of a bucket in the trash.
+    pub trash: u64,
+    /// See [`super::Size::metadata`].
+    pub metadata: u64,
+}
+
 /// What a bucket used in one hour or day.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Meter {
@@ -122,6 +134,8 @@ pub struct Meter {
     pub traffic: Traffic,
     /// Its size over time.
     pub byte_hours: ByClass,
+    /// The rest of its size over time.
+    pub other_byte_hours: OtherBytes,
 }
 
 /// The size of a bucket at one time.
@@ -131,6 +145,8 @@ pub struct SizeSample {
     pub time: WallTime,
     /// The bytes of each class.
     pub bytes: ByClass,
+    /// The other bytes.
+    pub other: OtherBytes,
 }
 
 /// What a bucket used on one day. It has the names, because it outlives the bucket and the tenant.
@@ -155,73 +171,42 @@ impl MeterRecord {
         });
         &mut self.periods[index].1
     }
-}
 
-/// The rate limits of a bucket or a tenant, over all gateways. `None` means unlimited.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub struct RateLimitRecord {
-    /// Requests per second.
-    pub requests: Option<u64>,
-    /// Bytes of request and response bodies per second.
-    pub bytes: Option<u64>,
-}
-
-/// The store setting with the limits of a tenant.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub struct TenantLimitsRecord {
-    /// Its rate limits.
-    pub rate: RateLimitRecord,
-    /// The quota for the size of all its buckets.
-    pub size: Option<u64>,
-    /// Set while the tenant is suspended. It needs store format 4.
-    pub suspension: Option<Suspension>,
-}
-
-/// What a suspended tenant has lost (M4).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Suspension {
-    /// Every change.
-    ReadOnly,
-    /// All access.
-    Full,
-}
-
-impl Suspension {
-    /// Whether a request is refused.
-    #[must_use]
-    pub fn refuses(self, is_change: bool) -> bool {
-        is_change || self == Self::Full
+    /// What store format 4 has added: to each period, unless all have nothing, and to the sample.
+    fn added(&self) -> (Vec<(u64, OtherBytes)>, OtherBytes) {
+        let periods = self.periods.iter().map(|(_, meter)| (meter.traffic.bytes_replicated, meter.other_byte_hours));
+        let periods = Some(periods.collect::<Vec<_>>()).filter(|all| !all.iter().all(is_default));
+        (periods.unwrap_or_default(), self.sample.unwrap_or_default().other)
     }
 }
 
-/// The store setting for an admin token whose tenant was deleted (K4). Its name is the token's SHA-256 hash.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RetiredTokenRecord {
-    /// The deleted tenant.
-    pub tenant: TenantId,
-}
+impl Field for MeterRecord {
+    fn write(&self, out: &mut Vec<u8>) {
+        self.tenant.write(out);
+        self.bucket.write(out);
+        self.periods.write(out);
+        self.sample.write(out);
+        write_added(&self.added(), out);
+    }
 
-impl TenantLimitsRecord {
-    /// The name of a tenant's setting.
-    #[must_use]
-    pub fn name(tenant: TenantId) -> String {
-        tenant.0.to_string()
+    fn read(from: &mut Bytes) -> Result<Self, Problem> {
+        let (tenant, bucket) = Field::read(from)?;
+        let mut record = Self { tenant, bucket, periods: Field::read(from)?, sample: Field::read(from)? };
+        let added: (Vec<_>, _) = read_added(from)?;
+        for ((_, meter), own) in record.periods.iter_mut().zip(&added.0) {
+            (meter.traffic.bytes_replicated, meter.other_byte_hours) = *own;
+        }
+        record.sample.iter_mut().for_each(|sample| sample.other = added.1);
+        if record.added() == added { Ok(record) } else { Err(Problem::Long) }
     }
 }
 
-fields!(Traffic { reads, writes, lists, deletes, bytes_in, bytes_out });
-fields!(Meter { traffic, byte_hours });
-fields!(SizeSample { time, bytes });
-fields!(MeterRecord { tenant, bucket, periods, sample });
-fields!(RateLimitRecord { requests, bytes });
-fields!(TenantLimitsRecord { rate, size; suspension });
-numbered!(Suspension, "a suspension" { 1 => ReadOnly, 2 => Full });
-fields!(RetiredTokenRecord { tenant });
-record!(RetiredTokenRecord, "retired token");
+fields!(Traffic { reads, writes, lists, deletes, bytes_in, bytes_out }..Self::default());
+fields!(Meter { traffic, byte_hours }..Self::default());
+fields!(SizeSample { time, bytes }..Self::default());
+fields!(OtherBytes { trash, metadata });
 record!(MeterRecord, "meter");
 record!(ByClass, "bytes by storage class");
-record!(RateLimitRecord, "rate limit");
-record!(TenantLimitsRecord, "tenant's limits");
 
 #[cfg(test)]
 mod tests {
@@ -229,23 +214,22 @@ mod tests {
     use crate::codec::Record as _;
     use crate::records::tests::assert_encoding;
 
-    /// Invariant 8: these bytes are store format 3.
+    /// Invariant 8: the first bytes are store format 3.
     #[test]
-    fn meters_and_limits_keep_their_encoding() {
+    fn meters_keep_their_encoding() {
         let bytes = ByClass([7, 0, 0, 0, 0, 9, 0, 0]);
-        let traffic = Traffic { reads: 1, writes: 2, lists: 3, deletes: 4, bytes_in: 5, bytes_out: 6 };
-        let record = MeterRecord {
+        let traffic = Traffic { reads: 1, writes: 2, lists: 3, deletes: 4, bytes_in: 5, bytes_out: 6, bytes_replicated: 0 };
+        let mut record = MeterRecord {
             tenant: "t".to_owned(),
             bucket: "b".to_owned(),
-            periods: vec![(23, Meter { traffic, byte_hours: bytes })],
-            sample: Some(SizeSample { time: WallTime(8), bytes: ByClass::default() }),
+            periods: vec![(23, Meter { traffic, byte_hours: bytes, ..Meter::default() })],
+            sample: Some(SizeSample { time: WallTime(8), ..SizeSample::default() }),
         };
-        assert_encoding(&record, &[1, 1, b't', 1, b'b', 1, 23, 1, 2, 3, 4, 5, 6, 0b10_0001, 7, 9, 1, 8, 0]);
-        let rate = RateLimitRecord { requests: Some(3), bytes: None };
-        assert_encoding(&rate, &[1, 1, 3, 0]);
-        let limits = TenantLimitsRecord { rate, size: Some(4), suspension: None };
-        assert_encoding(&limits, &[1, 1, 3, 0, 1, 4]);
-        assert_eq!(TenantLimitsRecord { suspension: Some(Suspension::Full), ..limits }.encode()[..], [1, 1, 3, 0, 1, 4, 1, 2]);
-        assert_encoding(&RetiredTokenRecord { tenant: TenantId(5) }, &[1, 5]);
+        let released = [1, 1, b't', 1, b'b', 1, 23, 1, 2, 3, 4, 5, 6, 0b10_0001, 7, 9, 1, 8, 0];
+        assert_encoding(&record, &released);
+        (record.period(23).traffic.bytes_replicated, record.period(23).other_byte_hours.trash) = (10, 11);
+        record.sample.as_mut().unwrap().other.metadata = 12;
+        assert_eq!(record.encode(), [&released[..], &[1, 10, 11, 0, 0, 12]].concat());
+        assert_eq!(MeterRecord::decode(&record.encode()), Ok(record));
     }
 }

@@ -13,6 +13,7 @@ mod jobs;
 mod kinds;
 mod layout;
 mod lifecycle;
+mod limits;
 mod lock;
 mod metering;
 mod public_names;
@@ -37,7 +38,7 @@ pub use changes::{
 };
 pub use directory::{
     Access, AccountRecord, BucketRecord, Grant, GrantScope, InvalidTenantName, ObjectOwnership, PublicAccessBlock, Quota,
-    TenantName, TenantRecord, Trashed, UsageRecord, Versioning,
+    TenantName, TenantRecord, TrashRecord, Trashed, UsageRecord, Versioning,
 };
 pub use encryption::{
     DefaultEncryption, ENCRYPTED_FRAME_DATA_LENGTH, ENCRYPTED_FRAME_TAG_LENGTH, EncryptionMode, EncryptionRecord, KeyRecord,
@@ -55,12 +56,12 @@ pub use lifecycle::{
     FilterForm, KeyScan, LifecycleCounts, LifecycleCursor, LifecycleFilter, LifecyclePass, LifecycleProgress, LifecycleRecord,
     LifecycleRule, NoncurrentSchedule, Schedule,
 };
+pub use limits::{MetadataQuotaRecord, RateLimitRecord, RetiredTokenRecord, Size, Suspension, TenantLimitsRecord, Termination};
 pub use lock::{
     DefaultRetention, LegalHold, LockConfiguration, LockRefusal, ObjectLock, Retention, RetentionMode, RetentionPeriod,
     VersionChange,
 };
-pub use metering::{ByClass, Hour, Meter, MeterRecord, RateLimitRecord, Resolution, SizeSample, TenantLimitsRecord, Traffic};
-pub use metering::{RetiredTokenRecord, Suspension};
+pub use metering::{ByClass, Hour, Meter, MeterRecord, OtherBytes, Resolution, SizeSample, Traffic};
 pub use public_names::{DomainRecord, PublicBlockRecord};
 pub use remote::{RemoteGrant, RemoteRecord, RemoteService, SealedSecret};
 pub use replication::{Candidate, ReplicaRecord, ReplicationRecord, ReplicationRule, ReplicationStatus};

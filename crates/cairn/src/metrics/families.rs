@@ -71,6 +71,8 @@ families! {
         "An estimate of the bucket's copies and shards in all zones. Only at /metrics/buckets.";
     TENANT_SIZE = "cairn_tenant_size_bytes" Gauge ["tenant"] "Bytes of the tenant's buckets. Only at /metrics/buckets.";
     TENANT_QUOTA = "cairn_tenant_quota_bytes" Gauge ["tenant"] "The tenant's size quota, if it has one. Only at /metrics/buckets.";
+    TENANT_DELETION = "cairn_tenant_deletion_timestamp_seconds" Gauge ["tenant"]
+        "When the grace period of a terminated tenant ends. Only at /metrics/buckets.";
     TENANT_SUSPENDED = "cairn_tenant_suspended" Gauge ["tenant"]
         "1 if the tenant is suspended or read-only. Only at /metrics/buckets, for tenants with a bucket.";
     METERING_UNSAVED = "cairn_metering_unsaved_seconds" Gauge []

@@ -4,10 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use cairn_admin_server::{ApiResult, Database, TenantNames};
+use cairn_admin_server::{ApiResult, Database, TenantNames, terminations};
 use cairn_metrics::Exposition;
 
-use super::families::{BUCKET_PHYSICAL_SIZE, BUCKET_SIZE, TENANT_QUOTA, TENANT_SIZE, TENANT_SUSPENDED};
+use super::families::{BUCKET_PHYSICAL_SIZE, BUCKET_SIZE, TENANT_DELETION, TENANT_QUOTA, TENANT_SIZE, TENANT_SUSPENDED};
 
 /// Returns the latest sample in Prometheus's text format.
 pub async fn collect(database: &Database) -> ApiResult<String> {
@@ -41,6 +41,11 @@ pub async fn collect(database: &Database) -> ApiResult<String> {
     let mut samples = text.family(&TENANT_SUSPENDED);
     for (name, _, limits) in &tenants {
         samples.sample(&[name], u64::from(limits.suspension.is_some()));
+    }
+    let terminations = terminations(database).await?;
+    let mut samples = text.family(&TENANT_DELETION);
+    for (tenant, _, termination) in terminations {
+        samples.sample(&[&names.known(tenant)], termination.due.wall.0 / 1000);
     }
     Ok(text.finish())
 }

@@ -517,6 +517,7 @@ impl Client {
         let request = CopyObject {
             source: self.source(&from, &head),
             etag: head.etag,
+            length: head.length,
             bucket: self.handle.bucket(object_name),
             key: key(object_name),
             metadata: metadata(number),

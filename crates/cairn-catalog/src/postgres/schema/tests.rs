@@ -38,7 +38,7 @@ const BYTE_ACCESS: [&str; 17] = [
     "check_version(",
 ];
 
-/// The lines that address bytes. Comments, Rust's methods and the name of a WAL file do not count.
+/// The lines that address bytes. Comments, Rust's methods, the name of a WAL file and a stored number do not count.
 fn byte_access(text: &str) -> Vec<&str> {
     let is_access = |line: &&str| {
         let line = line.to_lowercase().replace(" (", "(");
@@ -47,6 +47,7 @@ fn byte_access(text: &str) -> Vec<&str> {
         };
         !["--", "//"].iter().any(|comment| line.starts_with(comment))
             && !line.contains("substr(pg_walfile_name(")
+            && !line.ends_with("('x' || encode(sequence, 'hex'))::bit(64)::bigint)")
             && BYTE_ACCESS.iter().any(|call| line.match_indices(call).any(is_call))
     };
     text.lines().map(str::trim).filter(is_access).collect()

@@ -9,6 +9,7 @@ use cairn_s3_wire::client::{ErrorResponse, Request, header};
 use cairn_s3_wire::text::date;
 use cairn_s3_wire::xml::{self, leaf, node};
 use cairn_store::api::{LegalHold, ObjectHead, RetentionMode};
+use cairn_store::metering::{BucketMeter, Throttle};
 use cairn_types::WallTime;
 use http::{HeaderMap, Method, StatusCode};
 use parking_lot::Mutex;
@@ -36,6 +37,10 @@ pub struct Destination {
     pub hides_etags: AtomicBool,
     /// Prefixes under which an upload has succeeded, so that no object has their name.
     pub directories: Mutex<HashSet<String>>,
+    /// The meter of the source bucket.
+    pub meter: Option<Arc<BucketMeter>>,
+    /// The rate limits of the source bucket and its tenant.
+    pub throttle: Throttle,
 }
 
 pub fn refused(ErrorResponse { status, code, message, .. }: ErrorResponse) -> RemoteError {
@@ -75,6 +80,8 @@ impl Destination {
             encrypts: OnceCell::new(),
             hides_etags: AtomicBool::new(false),
             directories: Mutex::default(),
+            meter: None,
+            throttle: Throttle::default(),
         }))
     }
 
@@ -82,8 +89,20 @@ impl Destination {
         Request::object(method, &self.bucket.name, key)
     }
 
+    /// Sends a request, and counts its body if the destination has answered with anything but a server error (M5).
     pub async fn send(&self, request: Request) -> RemoteResult<(HeaderMap, Bytes)> {
-        self.bucket.client.send_once(&request).await?.map_err(refused)
+        let response = self.bucket.client.send_once(&request).await?;
+        if let Some(meter) = self.meter.as_ref().filter(|_| !response.as_ref().is_err_and(|error| error.status.is_server_error()))
+        {
+            meter.count_replicated(request.body_length());
+        }
+        response.map_err(refused)
+    }
+
+    /// Waits until the source's limit on bytes allows this much more.
+    pub async fn pace(&self, bytes: u64) -> RemoteResult<()> {
+        let Some(mut pacer) = self.throttle.pacer() else { return Ok(()) };
+        pacer.wait_for(bytes).await.map_err(|starved| RemoteError::Busy(starved.to_string()))
     }
 
     /// The headers of a version, or of the current object. The inner error says whether a delete marker has that place.

@@ -19,8 +19,8 @@ use super::compare::Stored;
 use super::destination::{Destination, NULL, id_of};
 use super::headers::has_metadata;
 use super::history::{Kind, Row, candidate, expected_current, is_replaceable};
-use super::upload::{Data, SMALL_BYTES_MAX};
-use super::{Replication, Sender, changed, is_gone};
+use super::upload::{Data, SMALL_BYTES_MAX, part_length};
+use super::{FRESH, Replication, Sender, changed, is_gone};
 use crate::delivery::attempts::{Stalled, Turn};
 use crate::delivery::counters;
 use crate::delivery::worker::{COMMIT_RETRY_DELAY, Outcome, Work};
@@ -343,13 +343,21 @@ impl<'a> Attempt<'a> {
         let (sender, replication, key) = (self.sender, self.replication, &self.work.key);
         let (mut destination, fresh) = (self.destination().await?, &mut None);
         let remote = destination.remote.clone();
-        let mut _permit = None;
-        if row.version().is_some_and(|version| version.length > SMALL_BYTES_MAX) {
+        let (length, began) = (row.version().map_or(0, |version| version.length), Instant::now());
+        let mut permit = None;
+        if length > SMALL_BYTES_MAX {
             let head = replication.store.head_object(replication.request(key, row.id, Some(1))).await?;
             self.slot = None;
             let counted = sender.large.clone();
-            _permit = Some((counted, remote.uploads.admit_large(&head).await));
-            // That can take hours.
+            // The slow uploads of one bucket must not hold all permits of the remote.
+            let turn = if destination.throttle.pacer().is_some() { Some(sender.paced.lock().await) } else { None };
+            destination.pace(part_length(&head)).await?;
+            permit = Some((counted, turn, remote.uploads.admit_large(&head).await));
+        } else {
+            destination.pace(length).await?;
+        }
+        // That can take hours.
+        if permit.is_some() || began.elapsed() > FRESH {
             let current: &Arc<Replication> = fresh.insert(sender.current(replication.bucket.id, Instant::now()).await?);
             destination = sender.destination(current).await?;
             if current.rules != replication.rules || !Arc::ptr_eq(&destination.remote, &remote) {

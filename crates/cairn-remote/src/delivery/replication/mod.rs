@@ -99,12 +99,16 @@ impl Remotes {
         if !remote.record.allows(bucket.tenant, Some(&rules.bucket)) {
             return Err(not_allowed(&rules.remote));
         }
-        let destination = match Destination::connect(remote, self.s3_client(&rules.remote).await?, &rules.bucket).await? {
+        let mut destination = match Destination::connect(remote, self.s3_client(&rules.remote).await?, &rules.bucket).await? {
             Ok(destination) => destination,
             unsuitable => return Ok(unsuitable),
         };
         if self.is_itself(bucket, rules, &destination).await? {
             return Ok(Err(format!("the remote {} leads to this store, and a bucket cannot be its own replica", rules.remote)));
+        }
+        if let Some(metering) = self.metering.get() {
+            destination.throttle = metering.throttle(bucket.tenant, Some(bucket), false).await?;
+            destination.meter = Some(metering.meter(bucket));
         }
         Ok(Ok(destination))
     }
@@ -149,6 +153,8 @@ pub struct Sender<'a> {
     slots: Semaphore,
     /// Each large upload that runs or waits holds a clone.
     large: Arc<()>,
+    /// Held by the large upload that runs under a limit on bytes.
+    paced: tokio::sync::Mutex<()>,
     loaded: tokio::sync::Mutex<Option<Loaded>>,
     /// The last replica that was recorded, with its epoch.
     latest: Mutex<Option<(u64, ReplicaSample)>>,
@@ -160,6 +166,7 @@ impl<'a> Sender<'a> {
             worker,
             slots: Semaphore::new(KEYS_AT_ONCE),
             large: Arc::new(()),
+            paced: tokio::sync::Mutex::default(),
             loaded: tokio::sync::Mutex::default(),
             latest: Mutex::default(),
         }

@@ -71,7 +71,7 @@ fn permits(body_length: u64) -> u32 {
 }
 
 /// `head.part` is the version's first part, whose size the replica keeps if it can.
-fn part_length(head: &ObjectHead) -> u64 {
+pub(super) fn part_length(head: &ObjectHead) -> u64 {
     let least = head.length.div_ceil(PARTS_MAX);
     let own = head.part.as_ref().filter(|part| part.part_count > 1).map(|part| part.span.length);
     match own.filter(|length| (least.max(PART_BYTES_MIN)..=BODY_BYTES_MAX).contains(length)) {
@@ -122,7 +122,7 @@ impl Destination {
         request.header("x-amz-replication-status", self.marks_replicas.then_some("REPLICA"))
     }
 
-    /// Stores a new version, and returns its ID. A large one needs [`Uploads::admit_large`].
+    /// Stores a new version, and returns its ID. The caller has paced the first part. A large one needs [`Uploads::admit_large`].
     pub async fn upload(
         &self,
         key: &str,
@@ -189,8 +189,9 @@ impl Destination {
     ) -> RemoteResult<HeaderMap> {
         let mut parts = Vec::new();
         for index in 0..length.div_ceil(part_length) {
-            let headers =
-                self.upload_part(key, upload, index + 1, data.take(part_length.min(length - index * part_length)).await?).await?;
+            let length = part_length.min(length - index * part_length);
+            self.pace(if index == 0 { 0 } else { length }).await?;
+            let headers = self.upload_part(key, upload, index + 1, data.take(length).await?).await?;
             let etag = header(&headers, "etag").unwrap_or_default();
             parts.push(node("Part", [leaf("PartNumber", index + 1), leaf("ETag", etag)]));
         }

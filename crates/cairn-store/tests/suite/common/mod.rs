@@ -152,6 +152,7 @@ impl World {
         CopyObject {
             source,
             etag: self.store.head_object(lookup).await.map_or(md5(b""), |head| head.etag),
+            length: 0,
             bucket: self.bucket.id,
             key: key(to),
             metadata: ObjectMetadata::default(),

@@ -1,0 +1,140 @@
+//! `cairn admin tenant terminate`.
+
+use std::time::Duration;
+
+use cairn_admin_api::{BucketFilter, Failure, KeyFilter, Locks, NewTermination, Retained, TenantFilter, Termination, endpoints};
+use cairn_config::value::{duration_in, format_duration};
+use clap::Args;
+use serde::Serialize;
+
+use crate::output::Output;
+use crate::render::{bytes, count, minute, number, row, table_of};
+use crate::{Client, ClientResult};
+
+/// The arguments of the command.
+#[derive(Debug, Clone, Args)]
+pub struct TerminateArguments {
+    /// The tenant's name
+    name: String,
+    /// How long the termination can be undone, such as 14d [default: 30d, or the date that is already set]
+    #[arg(long, value_name = "DURATION", value_parser = duration_in(Duration::ZERO..=NewTermination::GRACE_MAX))]
+    grace: Option<Duration>,
+    /// Also delete versions under a GOVERNANCE retention or a legal hold; nothing lifts COMPLIANCE
+    #[arg(long)]
+    lift_locks: bool,
+    /// Let the tenant read its data during the grace period
+    #[arg(long)]
+    read_only: bool,
+    /// Suspend the tenant and start the grace period, instead of showing a preview
+    #[arg(long)]
+    apply: bool,
+}
+
+/// The output of the command.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Report {
+    tenant: String,
+    applied: bool,
+    buckets: Vec<Contents>,
+    keys: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    termination: Option<Termination>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Contents {
+    name: String,
+    in_trash: bool,
+    objects: u64,
+    total_bytes: u64,
+    locks: Locks,
+}
+
+/// Runs the command.
+pub async fn run(client: &Client, output: Output, arguments: TerminateArguments) -> ClientResult<()> {
+    let tenant = arguments.name.clone();
+    if tenant == "default" {
+        return Err(Failure::invalid("the default tenant cannot be deleted"));
+    }
+    let mut termination = client.call(endpoints::GetTenantLimits(tenant.clone())).await?.termination;
+    let buckets = contents(client, &tenant).await?;
+    let keys = client.list(endpoints::ListKeys(KeyFilter { tenant: Some(tenant.clone()), ..KeyFilter::default() })).await?.len();
+    if arguments.apply {
+        let TerminateArguments { grace, lift_locks, read_only, .. } = arguments;
+        let request = NewTermination { grace_seconds: grace.map(|grace| grace.as_secs()), lift_locks, read_only };
+        termination = client.call(endpoints::TerminateTenant(tenant.clone(), request)).await?.termination;
+    }
+    let report = Report { tenant, applied: arguments.apply, buckets, keys: keys as u64, termination };
+    output.result(&report, || as_text(&report, &arguments))
+}
+
+async fn contents(client: &Client, tenant: &str) -> ClientResult<Vec<Contents>> {
+    let (filter, mut all) = (|| BucketFilter::of(Some(tenant.to_owned())), Vec::new());
+    for bucket in client.list(endpoints::ListBuckets(filter())).await? {
+        let mut locks = Locks::default();
+        for part in client.list(endpoints::ListLocks(bucket.name.clone(), filter())).await? {
+            locks.compliance.add(part.compliance);
+            locks.governance.add(part.governance);
+            locks.legal_holds += part.legal_holds;
+        }
+        let (objects, total_bytes) = (bucket.usage.objects, bucket.usage.total_bytes);
+        all.push(Contents { name: bucket.name, in_trash: false, objects, total_bytes, locks });
+    }
+    for bucket in
+        client.list(endpoints::ListTrash(TenantFilter { tenant: Some(tenant.to_owned()), ..TenantFilter::default() })).await?
+    {
+        let (objects, total_bytes) = (bucket.objects, bucket.total_bytes);
+        all.push(Contents { name: bucket.name, in_trash: true, objects, total_bytes, locks: Locks::default() });
+    }
+    Ok(all)
+}
+
+fn as_text(report: &Report, arguments: &TerminateArguments) -> String {
+    let table = table_of(&report.buckets, "The tenant has no buckets.\n", ["BUCKET", "OBJECTS", "SIZE"], |bucket| {
+        let name = if bucket.in_trash { format!("{} (in the trash)", bucket.name) } else { bucket.name.clone() };
+        row([&name, &number(bucket.objects), &bytes(bucket.total_bytes)])
+    });
+    let keys = count(report.keys, "key", "keys");
+    let mut lines = vec![table, format!("The deletion includes its {keys}, and its users, roles, domains and encryption keys.")];
+    let liftable = match (arguments.lift_locks, report.termination.as_ref().is_some_and(|earlier| earlier.lifts_locks)) {
+        (true, _) => "will be deleted",
+        (false, true) => "will be deleted, unless you repeat --apply without --lift-locks",
+        (false, false) => "will be kept, unless you add --lift-locks",
+    };
+    for Contents { name, locks, .. } in &report.buckets {
+        let retained = |mode: &str, Retained { versions, until }: &Retained| {
+            (*versions, format!("a {mode} retention until {} UTC", minute(until.as_deref().unwrap_or_default())))
+        };
+        let held = (locks.legal_holds, "a legal hold".to_owned());
+        for ((versions, lock), fate) in [
+            (retained("COMPLIANCE", &locks.compliance), "will be kept until then"),
+            (retained("GOVERNANCE", &locks.governance), liftable),
+            (held, liftable),
+        ] {
+            lines.extend(
+                (versions > 0).then(|| format!("In {name}, {} under {lock} {fate}.", count(versions, "version", "versions"))),
+            );
+        }
+    }
+    let tenant = &report.tenant;
+    lines.extend(report.termination.as_ref().map(|termination| match termination {
+        Termination { has_begun: true, .. } => {
+            format!("The deletion of {tenant} has begun. It ends when no locked version is left.")
+        }
+        Termination { due, .. } => format!(
+            "The tenant {tenant} will be deleted after {} UTC. To undo this, run `cairn admin tenant resume {tenant}`.",
+            minute(due)
+        ),
+    }));
+    let state = if arguments.read_only { "read-only" } else { "suspended" };
+    if report.applied {
+        lines.push(format!("The tenant is now {state}."));
+    } else {
+        let grace = arguments.grace.or_else(|| report.termination.is_none().then_some(NewTermination::GRACE_DEFAULT));
+        let when = grace.map(|grace| format!(", and is deleted after {}", format_duration(grace))).unwrap_or_default();
+        lines.push(format!("Nothing was changed. With --apply, the tenant is {state}{when}."));
+    }
+    lines.join("\n") + "\n"
+}

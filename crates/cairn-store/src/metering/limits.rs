@@ -1,0 +1,229 @@
+//! Applies a tenant's size quotas and its longest retention where the store writes, whichever feature asks for the write (M5).
+//!
+//! The limits belong to the task. The S3 service and the admin API set them around a tenant's whole request. Jobs and the
+//! commands of store administrators run without them.
+
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_types::records::{Size, TenantLimitsRecord};
+use cairn_types::{BucketId, ObjectKey, ObjectMetadata};
+
+use super::Metering;
+use super::quota::{Addition, Reservation, SizeLimit};
+use crate::api::{
+    BodyFailed, Bucket, ChangeVersion, DeleteTarget, Digests, GetObject, LockConfiguration, LockRefusal, ObjectBody, ObjectLock,
+    ObjectStore as _, Retention, StoreError, StoreResult, Tags, VersionChange, Versioning, WriteCondition,
+};
+use crate::encryption::BodyEncryption;
+use crate::store::Store;
+
+/// How far a client's clock may be ahead when it computes a retain-until date. Signatures allow as much.
+const CLOCK_SKEW_MAX: Duration = Duration::from_mins(15);
+
+tokio::task_local! {
+    static METERING: Option<Arc<Metering>>;
+}
+
+/// Makes the writes of `work` obey the limits of their buckets' tenants. With `None`, they are exempt.
+pub fn within_limits<F: Future>(metering: Option<Arc<Metering>>, work: F) -> impl Future<Output = F::Output> {
+    METERING.scope(metering, work)
+}
+
+/// What a new version or upload adds besides its data.
+#[must_use]
+pub fn row_bytes(key: &ObjectKey, metadata: &ObjectMetadata, tags: &Tags) -> u64 {
+    Size::ROW_BYTES + key.as_bytes().len() as u64 + Size::attributes(metadata, tags)
+}
+
+/// The limits on the writes to one bucket.
+pub(crate) struct Limits {
+    metering: Arc<Metering>,
+    bucket: Arc<Bucket>,
+    tenant: TenantLimitsRecord,
+}
+
+/// The room of one write under each quota. Hold it until the write has ended.
+#[derive(Default)]
+pub(crate) struct Room(Vec<Reservation>);
+
+impl Room {
+    /// Records that the write may commit.
+    pub(crate) fn written(mut self) -> Self {
+        self.0.iter_mut().for_each(Reservation::mark_written);
+        self
+    }
+}
+
+impl Metering {
+    async fn room(&self, bucket: &Bucket, tenant: &TenantLimitsRecord, added: Addition) -> StoreResult<Room> {
+        let mut room = Room::default();
+        for limit in [SizeLimit::of_tenant(bucket.tenant, tenant), SizeLimit::of_bucket(bucket)?].into_iter().flatten() {
+            room.0.push(self.reserve(limit, added).await?);
+        }
+        Ok(room)
+    }
+
+    /// Whether the gateway would accept this much now. A commit may still refuse it for the bucket's own quota.
+    pub async fn has_room(&self, bucket: &Bucket, added: Addition) -> StoreResult<bool> {
+        match self.room(bucket, &self.tenant_limits(bucket.tenant).await?, added).await {
+            Err(StoreError::QuotaExceeded) => Ok(false),
+            room => room.map(|_| true),
+        }
+    }
+}
+
+impl Store {
+    /// Returns `None` if the task is exempt or the bucket has no limit. The commit reports a missing bucket.
+    pub(crate) async fn limits(&self, bucket: BucketId) -> StoreResult<Option<Limits>> {
+        let Some(metering) = METERING.try_with(Clone::clone).ok().flatten() else { return Ok(None) };
+        let Some(bucket) = self.settings.bucket_by_id(&self.core, bucket).await? else { return Ok(None) };
+        let tenant = metering.tenant_limits(bucket.tenant).await?;
+        let has_any = tenant.size.is_some() || tenant.retention_days_max.is_some() || bucket.quota.bytes.is_some();
+        Ok(has_any.then_some(Limits { metering, bucket, tenant }))
+    }
+
+    /// Admits a version or an upload.
+    pub(crate) async fn admit_version(
+        &self,
+        bucket: BucketId,
+        data: Option<u64>,
+        (key, metadata, tags): (&ObjectKey, &ObjectMetadata, &Tags),
+        lock: Option<ObjectLock>,
+    ) -> StoreResult<Room> {
+        let Some(limits) = self.limits(bucket).await? else { return Ok(Room::default()) };
+        match lock.and_then(|lock| lock.retention) {
+            Some(retention) => limits.check_retention(retention)?,
+            None => limits.check_default_retention(limits.bucket.lock.unwrap_or_default())?,
+        }
+        limits.room(Addition { data, metadata: row_bytes(key, metadata, tags) }).await
+    }
+
+    /// Admits a part of an upload.
+    pub(crate) async fn admit_part(&self, bucket: BucketId, data: u64) -> StoreResult<Room> {
+        let Some(limits) = self.limits(bucket).await? else { return Ok(Room::default()) };
+        limits.room(Addition { data: Some(data), metadata: Size::ROW_BYTES }).await
+    }
+
+    /// Admits a change of a version. One that adds nothing passes even a full quota, because it may take access away.
+    pub(crate) async fn admit_change(&self, request: &ChangeVersion) -> StoreResult<Room> {
+        let Some(limits) = self.limits(request.bucket).await? else { return Ok(Room::default()) };
+        if let VersionChange::Retention { retention: Some(retention), .. } = request.change {
+            limits.check_retention(retention)?;
+        }
+        let growth = |mut metadata: ObjectMetadata, mut tags: Tags| {
+            let before = Size::attributes(&metadata, &tags);
+            match &request.change {
+                VersionChange::Tags(new) => tags.clone_from(new),
+                VersionChange::Attribute(change) => metadata.attributes.apply(change.clone()),
+                VersionChange::Retention { .. } | VersionChange::LegalHold(_) => {}
+            }
+            Size::attributes(&metadata, &tags).saturating_sub(before)
+        };
+        let room = async |metadata| match metadata {
+            0 => Ok(Room::default()),
+            metadata => limits.room(Addition { data: None, metadata }).await.map(Room::written),
+        };
+        match room(growth(ObjectMetadata::default(), Tags::new())).await {
+            Err(StoreError::QuotaExceeded) => {
+                let ChangeVersion { bucket, key, version_id, .. } = request.clone();
+                let head = self.head_object(GetObject { bucket, key, version_id, part_number: None }).await?;
+                room(growth(head.metadata, head.tags)).await
+            }
+            admitted => admitted,
+        }
+    }
+
+    /// Admits the delete markers that these deletions may add. Without room, only an existing object gets one, which bounds
+    /// their number. Returns the positions of the deletions that [`StoreError::NoSuchKey`] then only leaves without effect.
+    pub(crate) async fn admit_markers(&self, bucket: BucketId, targets: &mut [DeleteTarget]) -> StoreResult<(Room, Vec<usize>)> {
+        let limits = self.limits(bucket).await?.filter(|limits| limits.bucket.versioning != Versioning::Unversioned);
+        let markers: Vec<_> = targets.iter_mut().enumerate().filter(|(_, target)| target.version_id.is_none()).collect();
+        let Some(limits) = limits.filter(|_| !markers.is_empty()) else { return Ok(Default::default()) };
+        let metadata = markers.iter().map(|(_, target)| Size::ROW_BYTES + target.key.as_bytes().len() as u64).sum();
+        match limits.room(Addition { data: None, metadata }).await {
+            Err(StoreError::QuotaExceeded) => {
+                let mut unconditional = Vec::new();
+                for (position, target) in markers {
+                    unconditional.extend((target.condition == WriteCondition::None).then_some(position));
+                    target.condition = std::mem::take(&mut target.condition).and(WriteCondition::Present);
+                }
+                Ok((Room::default(), unconditional))
+            }
+            room => Ok((room?.written(), Vec::new())),
+        }
+    }
+}
+
+impl Limits {
+    async fn room(&self, added: Addition) -> StoreResult<Room> {
+        Box::pin(self.metering.room(&self.bucket, &self.tenant, added)).await
+    }
+
+    fn check_retention(&self, retention: Retention) -> Result<(), LockRefusal> {
+        let period = retention.until.since(self.metering.now()).saturating_sub(CLOCK_SKEW_MAX);
+        self.check_days(period.as_secs().div_ceil(86_400))
+    }
+
+    pub(crate) fn check_default_retention(&self, lock: LockConfiguration) -> Result<(), LockRefusal> {
+        self.check_days(lock.default_retention.map_or(0, |default| default.period.days().into()))
+    }
+
+    fn check_days(&self, days: u64) -> Result<(), LockRefusal> {
+        let exceeded = self.tenant.retention_days_max.filter(|days_max| days > u64::from(*days_max));
+        exceeded.map_or(Ok(()), |days_max| Err(LockRefusal::TooLong { days_max }))
+    }
+}
+
+/// A body whose room grows as it arrives, because its length may be unknown.
+pub(crate) struct LimitedBody<'a> {
+    body: &'a mut dyn ObjectBody,
+    room: Room,
+    received: u64,
+    is_refused: bool,
+}
+
+impl<'a> LimitedBody<'a> {
+    /// The data that a body is known to have before it is read.
+    pub(crate) fn known_length(body: &dyn ObjectBody) -> u64 {
+        if body.has_exact_length() { body.object_length() } else { 0 }
+    }
+
+    pub(crate) fn new(body: &'a mut dyn ObjectBody, room: Room) -> Self {
+        Self { body, room, received: 0, is_refused: false }
+    }
+
+    /// Ends the body, with the result of storing it.
+    pub(crate) fn end<T>(self, stored: StoreResult<T>) -> StoreResult<(T, Room)> {
+        if self.is_refused { Err(StoreError::QuotaExceeded) } else { Ok((stored?, self.room.written())) }
+    }
+}
+
+impl ObjectBody for LimitedBody<'_> {
+    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, BodyFailed>>> {
+        let piece = ready!(self.body.poll_next(context));
+        if let Some(Ok(bytes)) = &piece {
+            self.received = self.body.encryption().map_or(self.received + bytes.len() as u64, |plaintext| plaintext.length);
+            self.is_refused |= !self.room.0.iter_mut().all(|reservation| reservation.grow_to(self.received));
+        }
+        Poll::Ready(if self.is_refused { Some(Err(BodyFailed)) } else { piece })
+    }
+
+    fn poll_finish(&mut self, context: &mut Context<'_>) -> Poll<Result<Digests, BodyFailed>> {
+        self.body.poll_finish(context)
+    }
+
+    fn length(&self) -> u64 {
+        self.body.length()
+    }
+
+    fn has_exact_length(&self) -> bool {
+        self.body.has_exact_length()
+    }
+
+    fn encryption(&self) -> Option<BodyEncryption> {
+        self.body.encryption()
+    }
+}

@@ -1,0 +1,136 @@
+//! Deletes the contents of a bucket, except for what Object Lock retains (K3). The trash and the deletion of a tenant use it.
+
+use std::time::Duration;
+
+use cairn_catalog::{
+    Catalog, CatalogError, CatalogResult, ChangeVersion, DeleteTarget, DeleteVersions, ListEntry, ListScope, ListUploads,
+    ListVersions, VersionPosition, WriteCondition,
+};
+use cairn_jobs::{Context, Counter};
+use cairn_replica::catalog_port::with_timeout;
+use cairn_types::BucketId;
+use cairn_types::records::{LockRefusal, VersionChange};
+
+use crate::api::StoreResult;
+use crate::error::store_error;
+use crate::store::Store;
+
+/// The page size for uploads.
+const UPLOADS_AT_ONCE: u32 = 100;
+/// The most pages of versions that are deleted from one bucket before the next bucket gets its turn.
+const PAGES_PER_TURN: u32 = 16;
+
+/// Versions and delete markers that were deleted.
+pub const VERSIONS_PURGED: Counter = Counter("versions_purged");
+
+/// How far a turn has come.
+#[derive(Debug, Clone)]
+pub enum Purged {
+    /// The next turn continues here.
+    Until(VersionPosition),
+    /// It has left locked versions, or the job is stopping.
+    Retained,
+    /// It has reached the end, and left nothing.
+    All,
+}
+
+pub(super) struct Purge<'a> {
+    pub catalog: &'a dyn Catalog,
+    pub context: &'a Context,
+    pub deadline: Duration,
+    /// Whether it bypasses governance retentions and removes legal holds.
+    pub lifts_locks: bool,
+}
+
+impl Store {
+    /// Deletes the uploads and some of the versions of a bucket, for a job.
+    pub async fn purge(
+        &self,
+        context: &Context,
+        bucket: BucketId,
+        after: Option<VersionPosition>,
+        lifts_locks: bool,
+    ) -> StoreResult<Purged> {
+        let purge = Purge { catalog: &*self.core.catalog, context, deadline: self.core.config.catalog_deadline, lifts_locks };
+        purge.turn(bucket, after).await.map_err(store_error)
+    }
+}
+
+impl Purge<'_> {
+    pub(super) async fn turn(&self, bucket: BucketId, mut after: Option<VersionPosition>) -> CatalogResult<Purged> {
+        self.abort_uploads(bucket).await?;
+        let limit = u32::try_from(self.catalog.limits().delete_count_max).unwrap_or(u32::MAX).max(1);
+        let (mut pages, mut has_retained) = (0, false);
+        while !self.context.should_stop() {
+            let scope = ListScope { bucket, prefix: String::new(), delimiter: None, limit };
+            let page = with_timeout(self.deadline, self.catalog.list_versions(ListVersions { scope, after })).await?;
+            let target = |entry: ListEntry<cairn_catalog::ListedVersion>| match entry {
+                ListEntry::Item(version) => Some(DeleteTarget {
+                    version_id: Some(version.row.version_id()),
+                    key: version.key,
+                    condition: WriteCondition::None,
+                    bypasses_governance: self.lifts_locks,
+                }),
+                ListEntry::Prefix(_) => None,
+            };
+            let targets: Vec<DeleteTarget> = page.entries.into_iter().filter_map(target).collect();
+            after = targets.last().and_then(|last| Some(VersionPosition::Version(last.key.clone(), last.version_id?)));
+            let count = targets.len();
+            let mut locked = self.delete(bucket, targets).await?;
+            if self.lifts_locks {
+                locked = self.delete(bucket, self.lift_holds(bucket, locked).await?).await?;
+            }
+            has_retained |= !locked.is_empty();
+            // Pages of locked versions do not count, or their buckets could keep the job busy for ever.
+            pages += u32::from(locked.len() < count);
+            self.context.advance(VERSIONS_PURGED, (count - locked.len()) as u64);
+            self.context.record_progress();
+            match &after {
+                _ if !page.is_truncated => return Ok(if has_retained { Purged::Retained } else { Purged::All }),
+                Some(next) if pages == PAGES_PER_TURN => return Ok(Purged::Until(next.clone())),
+                _ => {}
+            }
+        }
+        Ok(Purged::Retained)
+    }
+
+    async fn abort_uploads(&self, bucket: BucketId) -> CatalogResult<()> {
+        while !self.context.should_stop() {
+            let scope = ListScope { bucket, prefix: String::new(), delimiter: None, limit: UPLOADS_AT_ONCE };
+            let page = with_timeout(self.deadline, self.catalog.list_uploads(ListUploads { scope, after: None })).await?;
+            for entry in page.entries {
+                if let ListEntry::Item(upload) = entry {
+                    match with_timeout(self.deadline, self.catalog.abort_upload(upload.name)).await {
+                        Ok(()) | Err(CatalogError::NoSuchUpload) => self.context.record_progress(),
+                        Err(error) => return Err(error),
+                    }
+                }
+            }
+            if !page.is_truncated {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the versions that the catalog has kept, with the reason.
+    async fn delete(&self, bucket: BucketId, targets: Vec<DeleteTarget>) -> CatalogResult<Vec<(DeleteTarget, CatalogError)>> {
+        if targets.is_empty() {
+            return Ok(Vec::new());
+        }
+        let request = DeleteVersions { bucket, targets: targets.clone() };
+        let outcomes = with_timeout(self.deadline, self.catalog.delete_versions(request)).await?;
+        Ok(targets.into_iter().zip(outcomes).filter_map(|(target, outcome)| Some((target, outcome.err()?))).collect())
+    }
+
+    async fn lift_holds(&self, bucket: BucketId, locked: Vec<(DeleteTarget, CatalogError)>) -> CatalogResult<Vec<DeleteTarget>> {
+        for (DeleteTarget { key, version_id, .. }, refusal) in &locked {
+            if *refusal == CatalogError::ObjectLock(LockRefusal::Locked { until: None }) {
+                let change = VersionChange::LegalHold(false);
+                let request = ChangeVersion { bucket, key: key.clone(), version_id: *version_id, change, expected: None };
+                with_timeout(self.deadline, self.catalog.change_version(request)).await?;
+            }
+        }
+        Ok(locked.into_iter().map(|(target, _)| target).collect())
+    }
+}
