@@ -83,7 +83,7 @@ impl Job for Deletion {
                 match self.advance(&admin, tenant, limits, order).await {
                     Ok(more) => has_more |= more,
                     Err(error) => {
-                        self.context.record_error(format!("cannot delete the tenant with the ID {}: {error}", tenant.0))
+                        self.context.record_error(format!("cannot delete the tenant with the ID {}: {error}", tenant.0));
                     }
                 }
             }

@@ -123,7 +123,7 @@ pub async fn run(client: &Client, output: Output, command: BucketCommand) -> Cli
         }
         BucketCommand::Purge { id } => {
             let done = client.call(endpoints::PurgeTrashedBucket(id.clone(), Empty {})).await?;
-            output.result(&done, || format!("Purged {id}. Its contents are deleted in the background.\n"))
+            output.result(&done, || format!("Purged {id}. The deletion of its contents starts within ten minutes.\n"))
         }
         BucketCommand::SetLimit { bucket, limits } => {
             let set = client.call(bucket.change(endpoints::SetBucketLimits, limits.request())).await?;

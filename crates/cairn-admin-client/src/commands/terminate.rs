@@ -17,7 +17,7 @@ pub struct TerminateArguments {
     /// The tenant's name
     name: String,
     /// How long the termination can be undone, such as 14d [default: 30d, or the date that is already set]
-    #[arg(long, value_name = "DURATION", value_parser = duration_in(Duration::ZERO..=NewTermination::GRACE_MAX))]
+    #[arg(long, value_name = "DURATION", value_parser = grace)]
     grace: Option<Duration>,
     /// Also delete versions under a GOVERNANCE retention or a legal hold; nothing lifts COMPLIANCE
     #[arg(long)]
@@ -28,6 +28,14 @@ pub struct TerminateArguments {
     /// Suspend the tenant and start the grace period, instead of showing a preview
     #[arg(long)]
     apply: bool,
+}
+
+/// A month that is taken for a minute could not be undone.
+fn grace(text: &str) -> Result<Duration, String> {
+    if text.trim().strip_suffix(['m', 'M']).is_some_and(|count| count.trim().parse::<f64>().is_ok()) {
+        return Err("`m` could be minutes or months; give days, such as 30d, or seconds, such as 60s".to_owned());
+    }
+    duration_in(Duration::ZERO..=NewTermination::GRACE_MAX)(text).map_err(|error| error.to_string())
 }
 
 /// The output of the command.
@@ -133,8 +141,25 @@ fn as_text(report: &Report, arguments: &TerminateArguments) -> String {
         lines.push(format!("The tenant is now {state}."));
     } else {
         let grace = arguments.grace.or_else(|| report.termination.is_none().then_some(NewTermination::GRACE_DEFAULT));
-        let when = grace.map(|grace| format!(", and is deleted after {}", format_duration(grace))).unwrap_or_default();
+        let when = match grace {
+            None => String::new(),
+            Some(Duration::ZERO) => ", and is deleted at once".to_owned(),
+            Some(grace) => format!(", and is deleted after {}", format_duration(grace)),
+        };
         lines.push(format!("Nothing was changed. With --apply, the tenant is {state}{when}."));
     }
     lines.join("\n") + "\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_grace_period_is_never_guessed() {
+        assert_eq!(["0", "60s", "14d"].map(|text| grace(text).unwrap().as_secs()), [0, 60, 14 * 86_400]);
+        for text in ["1m", " 3 M ", "30", "9999d"] {
+            assert!(grace(text).is_err(), "{text}");
+        }
+    }
 }

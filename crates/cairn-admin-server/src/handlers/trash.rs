@@ -77,7 +77,7 @@ pub(super) async fn of_tenant(store: &Store, tenant: TenantId) -> ApiResult<Vec<
 }
 
 fn unknown(id: &str) -> ApiError {
-    ApiError::not_found(format!("there is no bucket {id:?} in the trash; `cairn admin bucket trash` lists the IDs"))
+    ApiError::not_found(format!("there is no bucket {id:?} in the trash; use an ID from `cairn admin bucket trash`"))
 }
 
 async fn find(store: &Store, id: &str) -> ApiResult<Found> {

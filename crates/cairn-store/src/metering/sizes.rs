@@ -114,7 +114,9 @@ impl Sampler {
             return Ok(false);
         }
         if !metering.has_format(StoreFormat::V4).await? {
-            sizes.iter_mut().for_each(|size| size.other = OtherBytes::default());
+            for size in &mut sizes {
+                size.other = OtherBytes::default();
+            }
         }
         let core = &metering.databases.first().core;
         let mut saved = match saved {
