@@ -302,7 +302,7 @@ class Move(BrowserTest):
         self.fill({"Destination folder": " /out"})
         self.sees("desk/out/")
         self.check_page("move")
-        self.apply("Move", "3 objects", "1 object (7 B) moved")
+        self.apply("Move", "2 objects (14 B) will be moved", "1 object (7 B) moved")
         for text in ["1 skipped", "This name exists already", "1 failed", "Access denied"]:
             self.sees(text)
         self.check_page("moved")

@@ -4,6 +4,7 @@
 // data-apply          the button that starts the operation, once a preview has found something to do
 // data-awaits-input   the form has no preview until the user changes a field
 // data-unpreviewed    a field that does not affect the preview
+// data-choices        a field whose list the gateway fills, with "buckets" or "folders"
 // data-next           in the server's report of a step: how to continue
 // data-while-running  a part of that report that goes when the work is interrupted
 // formaction          in that report: the operation that undoes this one, which gets its own preview
@@ -11,6 +12,9 @@
 import { fieldsOf, find, messageOf, notify, openPage, post } from "./page.js";
 
 const TYPING_PAUSE_MS = 300;
+
+/** @type {Operation | undefined} The operation of the dialog that was opened last. */
+let current;
 
 /** One opening of a dialog. */
 class Operation {
@@ -21,6 +25,8 @@ class Operation {
   isWorking = false;
   /** @type {string | null} The progress before a step that has failed. Confirming again continues there. */
   failedAt = null;
+  /** @type {Map<HTMLInputElement, string>} The last request for each field's list. */
+  listed = new Map();
 
   /** @param {HTMLDialogElement} dialog */
   constructor(dialog) {
@@ -53,7 +59,23 @@ class Operation {
     const name = this.form.elements.namedItem("name");
     if (name instanceof HTMLInputElement) name.value = this.selection[0][1].replace(/\/$/, "").split("/").at(-1) ?? "";
     this.reset();
+    this.offerChoices();
     if (!("awaitsInput" in this.form.dataset)) this.preview(0);
+  }
+
+  /** Lists the buckets, and the folders beside or in the one that is entered. @returns {void} */
+  offerChoices() {
+    const typed = fieldsOf(this.form);
+    const prefix = (typed.get("destination") ?? "").replace(/^[\s/]+/, "").replace(/[^/]*$/, "");
+    this.form.querySelectorAll("input").forEach(async (input) => {
+      const kind = input.dataset.choices;
+      const fields = new URLSearchParams(kind === "folders" ? { bucket: typed.get("bucket") ?? "", prefix } : {});
+      if (!kind || this.listed.get(input) === String(fields)) return;
+      this.listed.set(input, String(fields));
+      // Without a list, the user can still type a name.
+      const choices = await post(`/choices/${kind}`, fields).then((reply) => reply.choices ?? [], () => []);
+      if (this.listed.get(input) === String(fields)) input.list?.replaceChildren(...choices.map((name) => new Option("", name)));
+    });
   }
 
   /** @returns {URLSearchParams} */
@@ -75,6 +97,7 @@ class Operation {
     this.reset();
     const { signal } = this.run;
     await new Promise((resolve) => setTimeout(resolve, delay));
+    if (!signal.aborted) this.offerChoices();
     if (signal.aborted || this.form.querySelector(":is(input, select):invalid:not([data-unpreviewed] *)")) return;
     const changes = await this.steps(this.fields(), signal);
     if (this.apply && !signal.aborted) this.apply.disabled = !changes;
@@ -155,5 +178,10 @@ class Operation {
 document.addEventListener("click", ({ target }) => {
   const id = target instanceof Element && target.closest("[data-open]")?.getAttribute("data-open");
   const dialog = id && document.getElementById(id);
-  if (dialog instanceof HTMLDialogElement && "bulk" in dialog.dataset) new Operation(dialog);
+  if (dialog instanceof HTMLDialogElement && "bulk" in dialog.dataset) current = new Operation(dialog);
+});
+
+// This page sends the steps, so leaving it ends the work halfway.
+addEventListener("beforeunload", (event) => {
+  if (current?.isWorking) event.preventDefault();
 });

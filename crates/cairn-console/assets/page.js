@@ -14,6 +14,7 @@
  * @property {string} [upload]
  * @property {string} [etag]
  * @property {boolean} [exists]
+ * @property {string[]} [choices] The names that a field offers.
  */
 
 export const PROOF = `proof-${document.body.dataset.realm}`;
@@ -215,6 +216,14 @@ addEventListener("click", (event) => {
   if (!residence.isNeeded || opensTab || !(link instanceof HTMLAnchorElement) || link.origin !== location.origin) return;
   event.preventDefault();
   loadInPlace(link.href);
+});
+
+// After a sign-in in another tab, the same link could name an object of another tenant.
+addEventListener("click", ({ target }) => {
+  const link = target instanceof Element && target.closest("a[download]");
+  if (!(link instanceof HTMLAnchorElement) || link.protocol !== location.protocol || link.origin !== location.origin) return;
+  if (link.search.includes("&page_identity=")) return;
+  link.search += `&page_identity=${encodeURIComponent(document.body.dataset.identity ?? "")}`;
 });
 
 addEventListener("submit", (event) => {

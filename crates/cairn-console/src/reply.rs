@@ -79,7 +79,7 @@ impl Problem {
 
     /// The values of the error page, and the response to a form.
     pub fn describe(self) -> impl Values {
-        values! { error: templates::sentence(&self.message), status: self.status.as_u16() }
+        values! { error: templates::sentence(&without_options(&self.message)), status: self.status.as_u16() }
     }
 
     pub fn internal(error: impl std::fmt::Display) -> Self {
@@ -105,6 +105,39 @@ impl From<StoreError> for Problem {
     fn from(error: StoreError) -> Self {
         S3Error::from(error).into()
     }
+}
+
+/// What the console says in place of the admin API's advice for the command line.
+const REWORDED: [(&str, &str); 2] =
+    [("choose a new one with --as", "enter a new one"), ("`--with-keys` revokes them", "Revoke them first")];
+
+/// Removes the advice that names a command-line option, which nobody can follow in a browser.
+pub fn without_options(message: &str) -> String {
+    let mut text = REWORDED.iter().fold(message.to_owned(), |text, (advice, own)| text.replace(advice, own));
+    while let Some(at) = first_option(&text) {
+        let (before, after) = text.split_at(at);
+        let sentence = before.rfind(". ");
+        let end = at + after.find(". ").unwrap_or(after.len());
+        let parenthesis = before.rfind(" (").filter(|open| !before[*open..].contains(')')).zip(after.find(')'));
+        let clause = [before.rfind("; "), before.rfind(", or "), sentence].into_iter().flatten().max();
+        let removed = match (parenthesis, clause) {
+            (Some((open, close)), _) => open..at + close + 1,
+            (None, Some(start)) => start..end,
+            // The option is part of the cause, so its name stays as a word.
+            (None, None) => at..at + 2,
+        };
+        text.replace_range(removed, "");
+    }
+    text
+}
+
+/// Text in double quotes is the user's own.
+fn first_option(text: &str) -> Option<usize> {
+    text.match_indices("--").map(|(at, _)| at).find(|&at| {
+        (at == 0 || text[..at].ends_with([' ', '`', '(']))
+            && text[at + 2..].starts_with(|next: char| next.is_ascii_lowercase())
+            && text[..at].matches('"').count().is_multiple_of(2)
+    })
 }
 
 /// Turns a 404 into `None`.
@@ -147,5 +180,25 @@ pub fn with_type(content_type: &str, body: impl Into<Body>) -> HttpResponse {
 pub fn set(response: &mut HttpResponse, name: HeaderName, value: &str) {
     if let Ok(value) = HeaderValue::from_str(value) {
         response.headers_mut().insert(name, value);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::without_options;
+
+    #[test]
+    fn a_message_keeps_its_cause_and_loses_its_options() {
+        for (message, shown) in [
+            ("taken; choose a new one with --as. Nothing was restored.", "taken; enter a new one. Nothing was restored."),
+            ("It has keys. `--with-keys` revokes them.", "It has keys. Revoke them first."),
+            ("it uses a (--domain or --public-url); choose another", "it uses a; choose another"),
+            ("Too few. Add some, or repeat with --force. Nothing was changed", "Too few. Add some. Nothing was changed"),
+            ("It is blocked. Run `cairn admin unblock --tenant a --bucket b`.", "It is blocked"),
+            ("it needs --region", "it needs region"),
+            ("Cannot use \"a --b\" in photos--old", "Cannot use \"a --b\" in photos--old"),
+        ] {
+            assert_eq!(without_options(message), shown);
+        }
     }
 }

@@ -149,8 +149,11 @@ async fn route(visit: &mut Visit, body: Incoming, session: &mut Session) -> Outc
     }
     let is_overview = realm == Realm::Admin && visit.is_get() && segments.is_empty();
     let Some(identity) = sign_in::identify(visit, realm, is_overview).await? else { return signed_out(visit, realm) };
-    if visit.header("x-cairn-identity").is_some_and(|shown| shown != identity.owner.name()) {
-        let message = "This browser has since signed in with another key or account. Reload the page.";
+    // A person has another name in each tenant, so a tab acts only on the tenant that it shows. A download cannot set a header.
+    let shown = visit.header("x-cairn-identity").or_else(|| visit.fields.typed("page_identity"));
+    if shown.is_some_and(|shown| shown != identity.owner.name()) {
+        let message =
+            "This browser has since signed in with another key or account, or switched to another tenant. Reload the page.";
         return Err(Problem::new(StatusCode::CONFLICT, message));
     }
     let (viewer, key) = (identity.viewer(), identity.key.clone());
@@ -183,8 +186,8 @@ async fn single_sign_on(visit: &mut Visit, step: &str, body: Incoming) -> Outcom
 fn check_browser(visit: &Visit) -> Outcome<()> {
     if !visit.is_confidential() {
         return Err(Problem::forbidden(
-            "The console requires HTTPS, except on localhost. Start the gateway with --tls-cert and --tls-key, name your TLS \
-             proxy in --trusted-proxy, or use an SSH tunnel.",
+            "The console requires HTTPS, except on localhost. Give the gateway a TLS certificate, make your TLS proxy one of \
+             its trusted proxies, or use an SSH tunnel.",
         ));
     }
     let is_allowed = if visit.is_get() {
@@ -198,7 +201,7 @@ fn check_browser(visit: &Visit) -> Outcome<()> {
     } else {
         return Err(Problem::new(StatusCode::METHOD_NOT_ALLOWED, "This is the web console. S3 clients use the S3 address."));
     };
-    let message = "The request came from another origin. If a proxy changes the Host header, set --console-url.";
+    let message = "The request came from another origin. If a proxy changes the Host header, set the gateway's console URL.";
     if is_allowed { Ok(()) } else { Err(Problem::forbidden(message)) }
 }
 

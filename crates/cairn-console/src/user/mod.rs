@@ -4,6 +4,7 @@ mod access;
 mod archive;
 mod buckets;
 mod bulk;
+mod choices;
 mod content;
 mod folder;
 mod listing;
@@ -59,6 +60,8 @@ impl User<'_> {
             (true, [] | ["buckets"]) => buckets::list(self).await,
             (true, ["connect"]) => Ok(Reply::page("user/connect.html", &buckets::connect(self)?)),
             (false, ["buckets"]) => buckets::create(&self.bucket(self.visit.fields.required("name")?).await?).await,
+            (false, ["choices", "buckets"]) => Ok(choices::buckets(self).await),
+            (false, ["choices", "folders"]) => choices::folders(self).await,
             (true, ["buckets", name, rest @ ..]) => self.bucket(name).await?.get(rest).await,
             (false, ["buckets", name, rest @ ..]) => self.bucket(name).await?.post(rest).await,
             _ => Err(Problem::no_page()),

@@ -19,7 +19,7 @@ use tokio::sync::Semaphore;
 
 use super::rule_forms::{self, Form};
 use super::xml;
-use super::{InBucket, prefix, s3};
+use super::{InBucket, choices, prefix, s3};
 use crate::reply::{Outcome, Problem, Reply, optional};
 use crate::values::{Values, values};
 use crate::visit::Fields;
@@ -114,8 +114,10 @@ impl Rules {
         let edited =
             bucket.fields.count("edit")?.and_then(|index| rule((index as usize, document.children.get(index as usize)?)));
         let (found, endpoints) = (bucket.allowed(self.read), &bucket.user.visit.database()?.endpoints);
+        let names_remotes = matches!(self.subresource, "notification" | "replication") && bucket.offers(self.write, "");
+        let choices = if names_remotes { choices::remotes(bucket, self.subresource == "replication").await } else { None };
         Ok(values! {
-            rules, edited, settings: xml::to_value(&document), revision: revision(&text), document: text,
+            rules, edited, choices, settings: xml::to_value(&document), revision: revision(&text), document: text,
             urls: found.map(|found| endpoints.urls(&found.alias(), true)),
             needs_alias: found.is_some_and(|found| found.tenant != cairn_types::TenantId::DEFAULT),
             may: values! { edit: bucket.offers(self.write, ""), preview: may_preview(bucket) },

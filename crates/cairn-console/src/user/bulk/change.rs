@@ -5,18 +5,21 @@ use std::collections::HashMap;
 use cairn_admin_api::encode;
 use cairn_s3_wire::client::{self, ErrorResponse};
 use cairn_s3_wire::xml::{Element, leaf, node};
+use cairn_store::api::StoreError;
+use cairn_store::metering::REFUSAL_AGE_MAX;
 use futures::{StreamExt as _, stream};
 use http::{HeaderMap, Method, StatusCode};
 
 use super::Task;
+use super::occupants::{self, Occupant};
 use crate::reply::{Outcome, Problem};
 use crate::user::InBucket;
 use crate::user::listing::Entry;
 use crate::user::s3::{self, S3Request};
 
-const REQUESTS_AT_ONCE: usize = 16;
+pub const REQUESTS_AT_ONCE: usize = 16;
 /// What a copy would otherwise take from the bucket's defaults.
-const COPIED_HEADERS: [&str; 4] = [
+pub const COPIED_HEADERS: [&str; 4] = [
     "x-amz-server-side-encryption",
     "x-amz-server-side-encryption-aws-kms-key-id",
     "x-amz-storage-class",
@@ -40,6 +43,8 @@ pub enum Change {
     Copy(String, Existing),
     /// Copies the entry to a free key of the destination bucket, and then deletes it.
     Move(String),
+    /// Deletes the entry, if this key of the destination bucket still has an identical copy of it.
+    Finish(String),
 }
 
 /// Which object a copy may replace.
@@ -75,7 +80,32 @@ pub async fn apply(bucket: &InBucket<'_>, destination: &InBucket<'_>, tasks: &[T
         },
     };
     let outcomes: Vec<_> = tasks.iter().map(outcome).collect();
-    Ok(stream::iter(outcomes).buffered(REQUESTS_AT_ONCE).collect().await)
+    let mut outcomes: Vec<_> = stream::iter(outcomes).buffered(REQUESTS_AT_ONCE).collect().await;
+    Box::pin(repeat_refused_moves(bucket, destination, tasks, &mut outcomes)).await;
+    Ok(outcomes)
+}
+
+/// Repeats the moves that a quota has refused, one at a time, because each needs its room only until its original is deleted.
+async fn repeat_refused_moves(bucket: &InBucket<'_>, destination: &InBucket<'_>, tasks: &[Task], outcomes: &mut [Outcome<()>]) {
+    let refusal = Problem::from(StoreError::QuotaExceeded).message;
+    let is_refused = |outcome: &Outcome<()>| outcome.as_ref().is_err_and(|problem| problem.message == refusal);
+    let (mut too_large, mut has_waited) = (u64::MAX, false);
+    for (task, outcome) in tasks.iter().zip(outcomes) {
+        let size = task.entry.size.unwrap_or(0);
+        if !matches!(task.change, Change::Move(_)) || !is_refused(outcome) || size >= too_large {
+            continue;
+        }
+        *outcome = apply_one(bucket, destination, task).await;
+        if is_refused(outcome) && !has_waited {
+            // The gateway does not know yet that the last original is gone.
+            tokio::time::sleep(REFUSAL_AGE_MAX).await;
+            *outcome = apply_one(bucket, destination, task).await;
+        }
+        has_waited = is_refused(outcome);
+        if has_waited {
+            too_large = size;
+        }
+    }
 }
 
 fn subject(error: &Element) -> (&str, Option<&str>) {
@@ -111,11 +141,20 @@ async fn apply_one(bucket: &InBucket<'_>, destination: &InBucket<'_>, task: &Tas
         Change::Rewind(newest) => rewind(bucket, entry, *newest).await,
         Change::Move(key) => {
             let etag = copy((bucket, &entry.key, None), (destination, key), &Existing::None).await?;
-            let deleted = delete(bucket, &entry.key, (None, Some(&etag))).await;
-            deleted.map_err(|problem| Problem::new(ONLY_COPIED, format!("The original remains. {}", problem.message)))
+            delete_original(bucket, &entry.key, &etag).await
         }
+        // The plan may be minutes old.
+        Change::Finish(key) => match Box::pin(occupants::compare((bucket, &entry.key), (destination, key))).await {
+            Occupant::Copy(etag) => delete_original(bucket, &entry.key, &etag).await,
+            _ => Err(written_meanwhile()),
+        },
         other => other.foreseen(),
     }
+}
+
+async fn delete_original(bucket: &InBucket<'_>, key: &str, etag: &str) -> Outcome<()> {
+    let deleted = delete(bucket, key, (None, Some(etag))).await;
+    deleted.map_err(|problem| Problem::new(ONLY_COPIED, format!("The original remains. {}", problem.message)))
 }
 
 /// Without the ID, the request that aborts an upload would delete the object.

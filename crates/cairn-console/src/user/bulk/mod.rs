@@ -4,6 +4,8 @@
 //! page, so any gateway can do the next step. It grants nothing, because every task is an S3 request of the user (K4).
 
 mod change;
+mod occupants;
+mod space;
 mod transfer;
 mod undo;
 
@@ -54,6 +56,8 @@ enum Operation {
 enum Effect {
     // The operation's main effect on an object or a version.
     Changed,
+    // A move finds an identical copy at the destination, and only deletes the original.
+    Finished,
     // A rewind adds a delete marker.
     Hidden,
     // A delete marker is removed.
@@ -111,6 +115,15 @@ struct Progress {
     examples: Vec<String>,
     /// The first names that were skipped or have failed, with the reason.
     problems: Vec<(String, String)>,
+    /// The first folders at the destination that exist already.
+    #[serde(default)]
+    merged: Vec<String>,
+    /// Whether the key could not find out if a new name is free.
+    #[serde(default)]
+    has_unchecked_names: bool,
+    #[serde(default)]
+    #[schemars(skip)]
+    space: space::Space,
 }
 
 impl Progress {
@@ -150,6 +163,10 @@ struct Step<'a> {
 }
 
 impl Step<'_> {
+    fn continues(&self) -> bool {
+        !self.selection.is_finished(&self.progress.cursor) && (self.applies || self.progress.changes() < PREVIEW_MAX)
+    }
+
     async fn entries(&mut self) -> Outcome<Vec<Entry>> {
         self.selection.entries(self.bucket, &mut self.progress.cursor, self.limit).await
     }
@@ -193,7 +210,7 @@ pub async fn step(bucket: &InBucket<'_>, operation: &str) -> Outcome<impl Values
     let tasks = match (operation, &destination) {
         (Operation::Rewind, _) => Box::pin(undo::rewind(&mut step, only_prepares)).await?,
         _ if only_prepares => Vec::new(),
-        (_, Some(destination)) => destination.plan(&mut step).await?,
+        (_, Some(destination)) => Box::pin(destination.plan(&mut step)).await?,
         (Operation::Restore, _) => undo::restore(&mut step).await?,
         (Operation::Empty, _) if applies => step.empty().await?,
         (Operation::Zip, _) => step.entries().await?.into_iter().map(|entry| archived(bucket, entry)).collect(),
@@ -207,7 +224,11 @@ pub async fn step(bucket: &InBucket<'_>, operation: &str) -> Outcome<impl Values
     for (task, outcome) in tasks.iter().zip(outcomes) {
         step.progress.record(step.selection.relative(&task.entry.key), task, outcome);
     }
-    report(step, operation, destination.as_ref())
+    let space = match &destination {
+        Some(destination) if !applies && !step.continues() => Box::pin(destination.space(&step)).await?,
+        _ => None,
+    };
+    Ok(values! { space, ..report(step, operation, destination.as_ref())? })
 }
 
 fn select(bucket: &InBucket<'_>, operation: Operation) -> Outcome<Selection> {
@@ -241,10 +262,10 @@ fn archived(bucket: &InBucket<'_>, entry: Entry) -> Task {
 }
 
 fn report(step: Step<'_>, operation: Operation, destination: Option<&transfer::Destination<'_>>) -> Outcome<impl Values + use<>> {
+    let continues = step.continues();
     let Step { bucket, selection, progress, applies, .. } = step;
     let (changes, is_finished) = (progress.changes(), selection.is_finished(&progress.cursor));
     let link = if operation == Operation::Zip { Some(archive::link(bucket, &selection, changes)?) } else { None };
-    let continues = !is_finished && (applies || changes < PREVIEW_MAX);
     Ok(values! {
         operation, applies, changes, finished: is_finished,
         next: continues.then(|| json!(progress).to_string()), started: cairn_s3::text::date::iso8601_string(progress.started), link,

@@ -1,13 +1,20 @@
 //! Plans a copy, a move or a rename. None of them replaces an object.
 
+use cairn_policy::Action;
+use futures::{StreamExt as _, stream};
 use http::{Method, StatusCode};
 
-use super::change::{Change, Existing};
-use super::{Effect, Operation, Step, Task};
+use super::change::{Change, Existing, REQUESTS_AT_ONCE};
+use super::occupants::{self, Occupant};
+use super::{Effect, Operation, PROBLEMS_MAX, Step, Task};
 use crate::reply::{Outcome, Problem};
-use crate::user::listing::Entry;
+use crate::user::listing::{Entry, Kind, Query};
 use crate::user::selection::Selection;
 use crate::user::{InBucket, folder};
+use crate::values::Values;
+
+const TAKEN: &str = "This name exists already, and its object is not a copy of this one. Both stay as they are.";
+const SELECTED: &str = "Its new name belongs to another selected object. Move that one first.";
 
 /// Where the selection goes: the start `from` of each key becomes `to`.
 pub struct Destination<'a> {
@@ -15,6 +22,7 @@ pub struct Destination<'a> {
     from: String,
     to: String,
     keeps_source: bool,
+    is_source_bucket: bool,
 }
 
 impl<'a> Destination<'a> {
@@ -41,9 +49,10 @@ impl<'a> Destination<'a> {
         if bucket.request(Method::HEAD).send().await.is_err_and(|problem| problem.status == StatusCode::NOT_FOUND) {
             return Err(Problem::new(StatusCode::NOT_FOUND, format!("There is no bucket named {name}.")));
         }
-        let destination = Self { bucket, from, to, keeps_source: operation == Operation::Copy };
         // An alias is another name of the same bucket.
-        if destination.bucket.found.as_ref().map(|found| found.id) == source.found.as_ref().map(|found| found.id) {
+        let is_source_bucket = bucket.found.as_ref().map(|found| found.id) == source.found.as_ref().map(|found| found.id);
+        let destination = Self { bucket, from, to, keeps_source: operation == Operation::Copy, is_source_bucket };
+        if is_source_bucket {
             destination.check_overlap(selection)?;
         }
         Ok(Some(destination))
@@ -73,12 +82,52 @@ impl<'a> Destination<'a> {
     }
 
     pub async fn plan(&self, step: &mut Step<'_>) -> Outcome<Vec<Task>> {
-        let task = |entry: Entry| {
+        if !step.applies && !step.bucket.fields.has("progress") {
+            step.progress.merged = self.existing_folders(&step.selection).await;
+        }
+        let with_key = |entry: Entry| {
             let key = self.new_key(&entry.key);
-            let change = if self.keeps_source { Change::Copy(key, Existing::None) } else { Change::Move(key) };
-            Task { entry, effect: Effect::Changed, change }
+            (entry, key)
         };
-        Ok(step.entries().await?.into_iter().map(task).collect())
+        let moves: Vec<_> = step.entries().await?.into_iter().map(with_key).collect();
+        let occupants = occupants::find(step.bucket, &self.bucket, &moves).await;
+        step.progress.has_unchecked_names |= occupants.iter().any(|occupant| matches!(occupant, Occupant::Unknown));
+        let is_moved_too =
+            |key: &str| self.is_source_bucket && !self.keeps_source && step.selection.items.iter().any(|item| item.key == key);
+        let task = |((entry, key), occupant): ((Entry, String), Occupant)| {
+            let (effect, change) = match occupant {
+                _ if is_moved_too(&key) => (Effect::Skipped, Change::Refused(StatusCode::PRECONDITION_FAILED, SELECTED)),
+                Occupant::Other => (Effect::Skipped, Change::Refused(StatusCode::PRECONDITION_FAILED, TAKEN)),
+                Occupant::Copy(_) if self.keeps_source => (Effect::Unchanged, Change::Nothing),
+                Occupant::Copy(_) => (Effect::Finished, Change::Finish(key)),
+                _ if self.keeps_source => (Effect::Changed, Change::Copy(key, Existing::None)),
+                _ => (Effect::Changed, Change::Move(key)),
+            };
+            Task { entry, effect, change }
+        };
+        let tasks: Vec<_> = moves.into_iter().zip(occupants).map(task).collect();
+        step.progress.space.add(&tasks);
+        Ok(tasks)
+    }
+
+    /// The first folders into which a selected folder would be merged.
+    async fn existing_folders(&self, selection: &Selection) -> Vec<String> {
+        let existing = async |prefix: String| {
+            let listing = Query { kind: Kind::Objects, prefix: &prefix, has_folders: false }.page(&self.bucket, None, 1).await;
+            listing.is_ok_and(|listing| !listing.entries.is_empty()).then_some(prefix)
+        };
+        let folders = selection.items.iter().filter(|item| item.is_folder);
+        let lookups: Vec<_> = folders.map(|item| existing(self.new_key(&item.key))).collect();
+        let found: Vec<_> = stream::iter(lookups).buffered(REQUESTS_AT_ONCE).collect().await;
+        found.into_iter().flatten().take(PROBLEMS_MAX).collect()
+    }
+
+    /// The room that the previewed tasks need. Only a key that may write to the destination learns about its quotas.
+    pub async fn space(&self, step: &Step<'_>) -> Outcome<Option<impl Values + use<>>> {
+        if !step.selection.items.iter().any(|item| self.bucket.offers(Action::PutObject, &self.new_key(&item.key))) {
+            return Ok(None);
+        }
+        step.progress.space.check((!self.keeps_source).then_some(step.bucket), &self.bucket).await
     }
 }
 

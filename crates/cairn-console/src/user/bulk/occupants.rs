@@ -1,0 +1,109 @@
+//! Finds what already has the new names of a copy or a move, and tells an earlier copy from a conflict.
+
+use cairn_s3_wire::client::{self, ListingPage};
+use cairn_store::api::{GetObject, ObjectHead};
+use cairn_types::ObjectKey;
+use futures::{StreamExt as _, stream};
+use http::{HeaderMap, StatusCode};
+
+use super::change::{COPIED_HEADERS, REQUESTS_AT_ONCE};
+use crate::reply::{Outcome, Problem};
+use crate::user::InBucket;
+use crate::user::listing::{ENTRIES_MAX, Entry, Kind};
+use crate::user::s3::S3Request;
+
+/// With [`COPIED_HEADERS`] and the user's metadata, what a copy has in common with its source.
+const COMPARED_HEADERS: [&str; 8] = [
+    "etag",
+    "content-length",
+    "content-type",
+    "content-encoding",
+    "content-disposition",
+    "content-language",
+    "cache-control",
+    "expires",
+];
+
+/// What has the new name of an object.
+pub enum Occupant {
+    None,
+    /// An identical copy. It holds the ETag of both.
+    Copy(String),
+    /// An object that is not proven to be a copy.
+    Other,
+    /// The key can neither list nor read the name.
+    Unknown,
+}
+
+/// Returns the occupant of each entry's new key. One listing rules out most keys, and each of the others needs a request.
+pub async fn find(source: &InBucket<'_>, destination: &InBucket<'_>, moves: &[(Entry, String)]) -> Vec<Occupant> {
+    let keys = moves.iter().map(|(_, key)| key.as_str());
+    let (Some(first), Some(last)) = (keys.clone().min(), keys.max()) else { return Vec::new() };
+    let listing = list(destination, first, last).await.ok();
+    let occupant = async |(entry, key): &(Entry, String)| {
+        let covers = |page: &&ListingPage| !page.is_truncated || page.entries.last().is_some_and(|last| last.key >= *key);
+        let Some(page) = listing.as_ref().filter(covers) else {
+            return compare((source, &entry.key), (destination, key)).await;
+        };
+        match page.entries.binary_search_by(|listed| listed.key.cmp(key)).map(|at| &page.entries[at]) {
+            Err(_) => Occupant::None,
+            Ok(listed) if entry.etag.is_some() && listed.etag != entry.etag => Occupant::Other,
+            Ok(_) => match compare((source, &entry.key), (destination, key)).await {
+                Occupant::Unknown => Occupant::Other,
+                occupant => occupant,
+            },
+        }
+    };
+    let occupants: Vec<_> = moves.iter().map(occupant).collect();
+    stream::iter(occupants).buffered(REQUESTS_AT_ONCE).collect().await
+}
+
+/// Lists one page that starts just before `first`, under the prefix that it shares with `last`.
+async fn list(bucket: &InBucket<'_>, first: &str, last: &str) -> Outcome<ListingPage> {
+    let prefix: String = first.chars().zip(last.chars()).take_while(|(own, other)| own == other).map(|(own, _)| own).collect();
+    let before = first.char_indices().next_back().map(|(at, _)| &first[..at]).filter(|before| before.len() > prefix.len());
+    let limit = if first == last { 1 } else { ENTRIES_MAX };
+    let request = Kind::Objects.request(bucket.name, (&prefix, None), (None, None), limit).query("start-after", before);
+    let document = S3Request::new(bucket.user, request).parse(Kind::Objects.root()).await?;
+    ListingPage::read(&document).map_err(Problem::internal)
+}
+
+/// Reads both objects, and reports a copy only if deleting the source would lose nothing that a move keeps.
+pub async fn compare((source, key): (&InBucket<'_>, &str), (destination, new_key): (&InBucket<'_>, &str)) -> Occupant {
+    let theirs = match destination.head(new_key, None).await {
+        Ok(headers) => headers,
+        Err(problem) if problem.status == StatusCode::NOT_FOUND => return Occupant::None,
+        // An object under SSE-C.
+        Err(problem) if problem.status == StatusCode::BAD_REQUEST && new_key.len() <= ObjectKey::LENGTH_MAX => {
+            return Occupant::Other;
+        }
+        Err(_) => return Occupant::Unknown,
+    };
+    let Ok(own) = source.head(key, None).await else { return Occupant::Other };
+    let Some(etag) = client::header(&own, "etag").filter(|_| has_same_headers(&own, &theirs)) else { return Occupant::Other };
+    // S3 shows only whole seconds, and hides tags from some keys. The strict order keeps two opposite moves from each deleting
+    // the other's copy.
+    match (stored(source, key).await, stored(destination, new_key).await) {
+        (Some(own), Some(theirs))
+            if own.etag == theirs.etag && own.tags == theirs.tags && own.last_modified < theirs.last_modified =>
+        {
+            Occupant::Copy(etag.to_owned())
+        }
+        _ => Occupant::Other,
+    }
+}
+
+fn has_same_headers(own: &HeaderMap, theirs: &HeaderMap) -> bool {
+    let is_compared = |name: &&str| name.starts_with("x-amz-meta-") || COMPARED_HEADERS.contains(name);
+    let names = own.keys().chain(theirs.keys()).map(http::HeaderName::as_str).filter(is_compared);
+    // Where the source has none of these, a copy gets the default of its bucket.
+    let copied = COPIED_HEADERS.into_iter().filter(|name| own.contains_key(*name));
+    names.chain(copied).all(|name| own.get_all(name) == theirs.get_all(name))
+}
+
+/// The record of an object that the user has just read through S3 (K4).
+async fn stored(bucket: &InBucket<'_>, key: &str) -> Option<ObjectHead> {
+    let key = key.parse().ok()?;
+    let request = GetObject { bucket: bucket.found.as_ref()?.id, key, version_id: None, part_number: None };
+    bucket.user.visit.database().ok()?.objects.head_object(request).await.ok()
+}

@@ -1,0 +1,73 @@
+//! The room that a copy or a move needs while it runs, and whether the quotas have it.
+
+use cairn_store::api::Versioning;
+use cairn_store::metering::Addition;
+use cairn_types::records::Size;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::Task;
+use super::change::Change;
+use crate::reply::Outcome;
+use crate::user::InBucket;
+use crate::values::{Values, values};
+
+/// What the tasks that a preview has seen would write.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+pub struct Space {
+    objects: u64,
+    bytes: u64,
+    /// The names of the copies, as a quota counts them. A listing does not show their metadata and tags.
+    names: u64,
+    /// The originals whose copies exist. Deleting them makes room.
+    freed_objects: u64,
+    freed_bytes: u64,
+    /// The most that one copy exceeds the freed room by.
+    peak: u64,
+}
+
+impl Space {
+    pub fn add(&mut self, tasks: &[Task]) {
+        for task in tasks.iter().filter(|task| matches!(task.change, Change::Finish(_))) {
+            self.freed_objects = self.freed_objects.saturating_add(1);
+            self.freed_bytes = self.freed_bytes.saturating_add(task.entry.size.unwrap_or(0));
+        }
+        for task in tasks {
+            let (Change::Copy(key, _) | Change::Move(key)) = &task.change else { continue };
+            let size = task.entry.size.unwrap_or(0);
+            self.objects = self.objects.saturating_add(1);
+            self.bytes = self.bytes.saturating_add(size);
+            self.names = self.names.saturating_add(Size::ROW_BYTES + key.len() as u64);
+            self.peak = self.peak.max(size.saturating_sub(self.freed_bytes));
+        }
+    }
+
+    /// Returns the room that is needed, and the quota that lacks it. `source` is the bucket that loses the originals.
+    pub async fn check(&self, source: Option<&InBucket<'_>>, destination: &InBucket<'_>) -> Outcome<Option<impl Values + use<>>> {
+        let Some(bucket) = destination.found.as_deref().filter(|_| self.objects > 0) else { return Ok(None) };
+        let source = source.and_then(|source| source.found.as_deref()).filter(|source| source.tenant == bucket.tenant);
+        let is_within_bucket = source.is_some_and(|source| source.id == bucket.id);
+        // With versions, a deleted original keeps its room.
+        let is_temporary = source.is_some_and(|source| source.versioning == Versioning::Unversioned);
+        let (bytes, metadata) = if is_temporary { (self.peak, self.names / self.objects) } else { (self.bytes, self.names) };
+        let bucket_bytes = if is_within_bucket { bytes } else { self.bytes };
+        let bucket_objects = if is_within_bucket { u64::from(self.freed_objects == 0) } else { self.objects };
+
+        let database = destination.user.visit.database()?;
+        let usage = database.stores.get(bucket.id.database())?.usage(bucket.id).await?;
+        let exceeds =
+            |used: u64, added: u64, most: Option<u64>| added > 0 && most.is_some_and(|most| used.saturating_add(added) > most);
+        let needs_none = is_temporary && bytes == 0 && self.freed_objects > 0;
+        let (lacking, bytes) = if exceeds(usage.total_bytes(), bucket_bytes, bucket.quota.bytes) {
+            (Some("bucket"), bucket_bytes)
+        } else if exceeds(usage.objects, bucket_objects, bucket.quota.objects) {
+            (Some("objects"), bytes)
+        } else if needs_none || database.metering.has_room(bucket, Addition { data: Some(bytes), metadata }).await? {
+            (None, bytes)
+        } else {
+            (Some("size"), bytes)
+        };
+        let (temporary, keeps_versions) = (is_temporary && lacking.is_none(), source.is_some() && !is_temporary);
+        Ok(Some(values! { bytes, lacking, temporary, keeps_versions }))
+    }
+}
