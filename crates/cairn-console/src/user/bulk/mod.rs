@@ -94,6 +94,7 @@ impl Task {
 }
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent of each other")]
 struct Progress {
     #[schemars(skip)]
     cursor: Cursor,
