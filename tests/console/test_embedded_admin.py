@@ -68,6 +68,10 @@ class Administration(BrowserTest):
         gateway.key("--tenant=research", "--bucket=results", "--description=Kubernetes research/results (1234)")
         self.page.goto("/admin/keys?tenant=research")
         self.click("Create key")
+        for typed, offered in [("", ["*", "results"]), ("first, r", ["first, *", "first, results"])]:
+            self.fill({"Buckets": typed})
+            choices = self.page.locator("#create [name=buckets]").evaluate("input => [...input.list.options].map(o => o.value)")
+            self.assertEqual(offered, choices)
         self.fill({"Description": "<b>reports</b>", "Buckets": "results", "Expires": "90 days"})
         self.click("Create")
         self.sees("Copy the secret now")

@@ -1,11 +1,14 @@
 """A tenant administrator's token in the admin API and the console (K4), and the store administrator's pages about tenants."""
 
+import csv
 import functools
 import http.client
 import json
 import os
+import re
 import secrets
 import ssl
+import subprocess
 import threading
 import unittest
 from collections import defaultdict
@@ -14,10 +17,10 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from harness import CA, LONG, ROOT, BrowserTest, Gateway, Session, eventually
+from harness import BINARY, CA, LONG, ROOT, BrowserTest, Gateway, Session, eventually
 from playwright.sync_api import expect
 
-TOKENS = {tenant: secrets.token_hex(32) for tenant in ["own", "default", "missing", "hoarder", "collector", "mixed"]}
+TOKENS = {tenant: secrets.token_hex(32) for tenant in ["own", "default", "missing", "hoarder", "collector", "mixed", "purger"]}
 
 
 @functools.cache
@@ -58,6 +61,11 @@ def listed(*command: str) -> list[Any]:
 
 def foreign_state() -> list[list[Any]]:
     return [listed("key", "list", "--tenant=foreign"), listed("bucket", "list", "--tenant=foreign"), listed("bucket", "trash")]
+
+
+def usage_command(of: Gateway, first: str, last: str, by: str) -> bytes:
+    options = [f"--data={of.name}", f"--from={first}", f"--to={last}", f"--by={by}", "--output=csv"]
+    return subprocess.check_output([BINARY, "admin", "usage", *options], env={}, stderr=subprocess.DEVNULL)
 
 
 class Tenants(BrowserTest):
@@ -162,6 +170,101 @@ class Tenants(BrowserTest):
         self.gateway.admin("key", "revoke", key["accessKeyId"])
         self.save("Delete", self.row("chosen"), confirm=True)
         self.assertNotIn("chosen", self.names())
+
+    def test_the_tenants_page_shows_sizes_quotas_and_states(self) -> None:
+        self.gateway.tenant("paying", "files")
+        key = self.gateway.key("--tenant=paying", "--whole-tenant")
+        self.gateway.client(key["key"], key["secret"]).put_object(Bucket="files", Key="data", Body=bytes(3 << 20))
+        self.gateway.admin("tenant", "set-quota", "paying", "--size=10MiB", "--buckets=7")
+        for name, options in [("late", ["--read-only"]), ("unpaid", [])]:
+            self.gateway.admin("tenant", "create", name)
+            self.gateway.admin("tenant", "suspend", name, *options)
+        self.gateway.admin("tenant", "create", "leaving")
+        self.gateway.admin("tenant", "terminate", "leaving", "--apply")
+        self.sign_in_as_administrator()
+        self.follow("Tenants")
+        expect(self.row("leaving")).to_contain_text(re.compile(r"Suspended\s+To be deleted on \d{4}-\d\d-\d\d"))
+        expect(self.row("paying").get_by_role("cell")).to_contain_text(["Active", "3.0 MiB of 10.0 MiB", "7"])
+        expect(self.row("late")).to_contain_text("Read-only")
+        expect(self.row("unpaid")).to_contain_text("Suspended")
+        self.check_page("tenant-states")
+        self.page.goto("/admin/usage/limits?tenant=leaving")
+        self.sees("To be deleted on")
+        self.check_page("limits-of-leaving")
+
+    def download_usage(self, period: str | dict[str, str], by: str) -> tuple[str, bytes]:
+        """Submits the open dialog for a month or for dates, and returns the file's name and content."""
+        self.page.get_by_label("Period").select_option(period if isinstance(period, str) else "dates")
+        self.fill({} if isinstance(period, str) else period)
+        self.page.get_by_label("One line for each").select_option(by)
+        with self.page.expect_download() as download:
+            self.click("Download CSV")
+        return download.value.suggested_filename, download.value.path().read_bytes()
+
+    def test_the_usage_of_a_period_is_the_csv_of_the_command_line(self) -> None:
+        self.sign_in_as_administrator()
+        self.follow("Tenants")
+        self.click("Export usage")
+        month = self.page.get_by_label("Period").input_value()
+        expect(self.page.get_by_label("Period").locator(":checked")).to_have_text(f"Last month ({month})")
+        expect(self.page.get_by_label("First day")).to_be_hidden()
+        name, content = self.download_usage(month, "tenant")
+        self.assertEqual(usage_command(self.gateway, month, month, "tenant"), content)
+        self.assertRegex(name, rf"^cairn-usage-{month}(-incomplete)?\.csv$")
+        days = {"First day": f"{month}-01", "Last day": f"{month}-02"}
+        expected = (f"cairn-usage-{month}-01-to-{month}-02.csv", usage_command(self.gateway, *days.values(), "bucket"))
+        self.assertEqual(expected, self.download_usage(days, "bucket"))
+        self.check_page("export-usage")
+        self.fill({"First day": f"{month}-03"})
+        self.save("Download CSV")
+        self.sees("ends before it starts")
+
+    def test_the_exported_figures_are_those_of_the_command_line(self) -> None:
+        first = Gateway("billed", "--console-listen=127.0.0.1:0")
+        for bucket in ["007", "photos"]:
+            first.bucket(bucket, "a", "b")
+            first.read(bucket, "a")
+        # A gateway saves its counts when it stops.
+        first.stop()
+        billed = Gateway("billed", "--console-listen=127.0.0.1:0")
+        self.addCleanup(billed.stop)
+        session = Session(billed, {"link": billed.admin("console")["url"].split("#")[1]})
+
+        def agreed(by: str) -> list[dict[str, str]]:
+            """The byte-hours can grow between the two exports."""
+            response = session.send(f"/admin/tenants/usage.csv?period=dates&from=yesterday&to=today&by={by}")
+            self.assertIn("-incomplete.csv", response.headers["content-disposition"])
+            is_same = response.text.encode() == usage_command(billed, "yesterday", "today", by)
+            return list(csv.DictReader(response.text.splitlines())) if is_same else []
+
+        for by, expected in [("bucket", [("'007", "1"), ("photos", "1")]), ("tenant", [(None, "2")])]:
+            rows = eventually(functools.partial(agreed, by))
+            self.assertEqual(expected, [(row.get("bucket"), row["reads"]) for row in rows])
+
+    def test_a_store_administrator_purges_a_bucket_before_it_expires(self) -> None:
+        self.gateway.tenant("purger", "obsolete", "withheld")
+        trashed = call("POST", "/v1/buckets/obsolete/trash", {}, "purger")[1]
+        own = Session(self.gateway, {"token": TOKENS["purger"]})
+        page = own.send("/admin/trash").text
+        self.assertEqual([True, False], [trashed["expires"] in page, "Purge" in page])
+        self.assertEqual(403, own.send(f"/admin/trash/purge?id={trashed['id']}", {}).status)
+        self.assertEqual(404, own.send("/admin/tenants/usage.csv").status)
+
+        self.sign_in_as_administrator()
+        self.page.goto("/admin/usage?tenant=purger")
+        self.save("Move to trash", self.row("withheld"), confirm=True)
+        page = own.send("/admin/trash").text
+        self.assertEqual([1, 1], [page.count('data-open="restore-'), page.count("Only a store administrator can restore it")])
+        self.follow("Trash")
+        expect(self.row("obsolete")).to_contain_text(trashed["expires"][:10])
+        self.check_page("trash-expiry")
+        self.click("Purge", self.row("obsolete"))
+        self.sees("Delete obsolete of the tenant purger now")
+        self.click("Cancel")
+        self.assertIn(trashed["id"], [bucket["id"] for bucket in listed("bucket", "trash")])
+        self.save("Purge", self.row("obsolete"), confirm=True)
+        expect(self.row("obsolete")).to_have_count(0)
+        self.assertEqual(404, call("POST", f"/v1/trash/{trashed['id']}/restore", {}, "purger")[0])
 
     def test_a_quota_needs_a_unit(self) -> None:
         self.gateway.bucket("limited")

@@ -49,6 +49,7 @@ impl Administrator<'_> {
                 let request = api::RestoreBucket(id, TrashOwner::default(), RestoreBucket { name: name().ok() });
                 self.submit(request, "Bucket restored.").await
             }
+            ["trash", "purge"] => self.submit(api::PurgeTrashedBucket(id, Empty {}), "Bucket purged.").await,
             ["audit", "start"] => {
                 let bytes_per_second = fields.parsed("rate", rate_in(1 << 20..=1 << 40))?;
                 self.submit(api::StartAudit(NewAudit { bytes_per_second, ..NewAudit::default() }), "Audit started.").await

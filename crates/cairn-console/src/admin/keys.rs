@@ -1,13 +1,17 @@
 //! Lists, creates and narrows access keys.
 
 use cairn_admin_api::{Access, CreatedKey, Grant, Key, KeyFilter, KeyOwner, KeyScope, NarrowKey, NewKey, Scope, endpoints};
+use cairn_admin_server::Authority;
 use serde::Deserialize;
 use serde::de::value::{self, StrDeserializer};
 
-use super::Administrator;
+use super::{Administrator, buckets_of};
 use crate::reply::{Outcome, Problem, Reply};
 use crate::values::{Values, values};
 use crate::visit::Fields;
+
+/// The most buckets that a form offers. The name of any other can be typed.
+const CHOICES_MAX: u32 = 1000;
 
 /// The `NAMESPACE/NAME` of the Bucket resource that a key belongs to. The operator stores it in the description.
 pub fn resource(key: &Key) -> Option<&str> {
@@ -18,7 +22,18 @@ pub fn resource(key: &Key) -> Option<&str> {
 pub async fn page(administrator: &Administrator<'_>) -> Outcome<impl Values> {
     let filter = KeyFilter { tenant: Some(administrator.tenant().to_owned()), ..KeyFilter::default() };
     let (keys, pager) = administrator.page(endpoints::ListKeys(filter)).await?;
-    administrator.with_tenants(values! { rows: keys.into_iter().map(row).collect::<Vec<_>>(), ..pager }).await
+    let bucket_names = bucket_names(administrator).await;
+    administrator.with_tenants(values! { rows: keys.into_iter().map(row).collect::<Vec<_>>(), bucket_names, ..pager }).await
+}
+
+/// It never fails, because keys must be revocable while the buckets cannot be listed.
+async fn bucket_names(administrator: &Administrator<'_>) -> Vec<String> {
+    if let Authority::Member { .. } = administrator.authority {
+        // The admin API would refuse the request, and log it.
+        return Vec::new();
+    }
+    let buckets = administrator.list(buckets_of(administrator.tenant()), None, CHOICES_MAX).await;
+    buckets.into_iter().flat_map(|list| list.items).map(|bucket| bucket.name).collect()
 }
 
 fn row(key: Key) -> impl Values {

@@ -7,6 +7,7 @@ mod history;
 mod keys;
 mod limits;
 pub mod safety;
+mod tenants;
 #[cfg(test)]
 pub mod tests;
 pub mod traffic;
@@ -61,8 +62,9 @@ impl<'a> Administrator<'a> {
             (true, ["jobs"]) => Reply::page("admin/jobs.html", &self.jobs().await?),
             (true, ["queues"]) => Reply::page("admin/queues.html", &self.queues().await?),
             (true, ["tenants"]) if self.authority == Authority::Store => {
-                Reply::page("admin/tenants.html", &self.tenants().await?)
+                Reply::page("admin/tenants.html", &tenants::page(&self).await?)
             }
+            (true, ["tenants", "usage.csv"]) if self.authority == Authority::Store => tenants::export(&self).await?,
             (true, ["trash"]) => Reply::page("admin/trash.html", &self.trash().await?),
             (true, ["imports"]) => Reply::page("admin/imports.html", &self.imports().await?),
             (true, ["audit"]) => Reply::page("admin/audit.html", &self.audit().await?),
@@ -90,10 +92,6 @@ impl<'a> Administrator<'a> {
 
     async fn queues(&self) -> Outcome<impl Values> {
         self.table(endpoints::ListQueues(TenantFilter::default())).await
-    }
-
-    async fn tenants(&self) -> Outcome<impl Values> {
-        self.table(endpoints::ListTenants(TenantFilter::default())).await
     }
 
     async fn trash(&self) -> Outcome<impl Values> {

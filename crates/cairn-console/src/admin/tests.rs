@@ -1,13 +1,13 @@
-//! The pages of administrators, for the test of the templates.
+//! The pages of administrators, for the test of the templates, and a test of their wording.
 
-use super::{Administrator, history, keys, limits, safety, usage};
+use super::{Administrator, history, keys, limits, safety, tenants, usage};
 use crate::templates::tests::Pages;
 
 pub fn add_pages(pages: &mut Pages) {
     pages.add("admin/overview.html", safety::overview);
     pages.add("admin/jobs.html", Administrator::jobs);
     pages.add("admin/queues.html", Administrator::queues);
-    pages.add("admin/tenants.html", Administrator::tenants);
+    pages.add("admin/tenants.html", tenants::page);
     pages.add("admin/trash.html", Administrator::trash);
     pages.add("admin/imports.html", Administrator::imports);
     pages.add("admin/audit.html", Administrator::audit);
@@ -20,4 +20,14 @@ pub fn add_pages(pages: &mut Pages) {
     pages.add("admin/entity.html", Administrator::entity);
     pages.add("admin/people.html", Administrator::people);
     pages.add("admin/removed-person.html", Administrator::remove_person);
+}
+
+#[test]
+fn no_page_names_a_command_line_option() {
+    for entry in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/templates/admin")).unwrap() {
+        let path = entry.unwrap().path();
+        let text = std::fs::read_to_string(&path).unwrap();
+        let option = text.split("--").skip(1).find(|rest| rest.starts_with(char::is_alphabetic));
+        assert_eq!(option.and_then(|rest| rest.lines().next()), None, "{}", path.display());
+    }
 }
