@@ -310,6 +310,7 @@ class Quota(Store):
                     self.assertLessEqual(new.data, old.data)
                     self.assertLessEqual(new.metadata, old.metadata + new.margin_since(old))
 
+    @unittest.skipUnless(LONG, "needs --long")
     def test_embedded(self) -> None:
         self.contain(is_clustered=False)
 
