@@ -24,6 +24,8 @@ from botocore.credentials import Credentials
 ROW_BYTES = 128
 # The most that the encoding and the default headers add to a row, and that the encoding adds to a header or a tag.
 ROW_SLACK, PAIR_SLACK = 64, 4
+# The most that the wrapped data key of an encrypted version adds.
+DATA_KEY_SLACK = 128
 LISTINGS = {"versions", "uploads", "list-type"}
 VERSIONING = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
 
@@ -265,6 +267,7 @@ class Scene:
             tags = self.must("GET", key, tagging="", versionId=version).xml().iter("Tag")
             pairs = stored_pairs(headers) + [(tag.findtext("Key"), tag.findtext("Value")) for tag in tags]
             found.add(key, int(row.findtext("Size")), pairs)
+            found.slack += DATA_KEY_SLACK * any(name.lower() == "x-amz-server-side-encryption" for name in headers)
             found.current |= {key} if row.findtext("IsLatest") == "true" else set()
         for row in versions.iter("DeleteMarker"):
             found.add(row.findtext("Key"))

@@ -185,6 +185,10 @@ logged_inputs! {
     accept_shared_disks = "/acceptSharedDisks",
     accept_unhealthy_zones = "/acceptUnhealthyZones",
     accept_data_loss = "/acceptDataLoss",
+    max_retention_days = "/days",
+    grace_seconds = "/graceSeconds",
+    lift_locks = "/liftLocks",
+    read_only = "/readOnly",
 }
 
 impl Entry {

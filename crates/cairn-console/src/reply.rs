@@ -79,7 +79,7 @@ impl Problem {
 
     /// The values of the error page, and the response to a form.
     pub fn describe(self) -> impl Values {
-        values! { error: templates::sentence(&without_options(&self.message)), status: self.status.as_u16() }
+        values! { error: templates::sentence(&self.message), status: self.status.as_u16() }
     }
 
     pub fn internal(error: impl std::fmt::Display) -> Self {

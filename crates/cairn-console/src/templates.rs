@@ -71,8 +71,9 @@ pub fn asset(name: &str) -> Outcome {
     Ok(Reply::Raw(response))
 }
 
-/// Gives a message of the API a capital letter and a full stop.
+/// Gives a message of the API a capital letter and a full stop, and removes its advice for the command line.
 pub fn sentence(text: &str) -> String {
+    let text = crate::reply::without_options(text);
     let mut characters = text.trim().trim_end_matches('.').chars();
     format!("{}{}.", characters.next().unwrap_or(' ').to_uppercase(), characters.as_str())
 }

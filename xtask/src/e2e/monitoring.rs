@@ -88,7 +88,8 @@ fn scrape(suite: &mut Suite<'_, '_>, port: u16) -> anyhow::Result<String> {
             curl -sS --cacert "$CA" --aws-sigv4 aws:amz:us-east-1:iam -u "$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY" \
                 -d "Action=$action&Version=2010-05-08" "$ENDPOINT/"
         done
-        cairn admin tenant set-quota default --size 1GiB"#;
+        cairn admin tenant set-quota default --size 1GiB
+        cairn admin tenant create leaving; cairn admin tenant terminate leaving --apply"#;
     let programs = MC.program(&suite.context.workspace.tools()).with_file_name("");
     suite.output(
         page::shell(suite, &[&programs, &suite.context.cairn().with_file_name("")], script)
@@ -96,7 +97,8 @@ fn scrape(suite: &mut Suite<'_, '_>, port: u16) -> anyhow::Result<String> {
     )?;
     // A gateway omits the values that it could not read in time, which happens on a busy machine.
     let awaited = ["cairn_bucket_bytes{", "cairn_zone_free_bytes{", "cairn_repair_known 1", "cairn_catalog_needs_review 0"];
-    Ok(scrape_until(port, "/metrics", &awaited)? + &scrape_until(port, "/metrics/buckets", &["cairn_tenant_quota_bytes{"])?)
+    let of_tenants = ["cairn_tenant_quota_bytes{", "cairn_tenant_deletion_timestamp_seconds{"];
+    Ok(scrape_until(port, "/metrics", &awaited)? + &scrape_until(port, "/metrics/buckets", &of_tenants)?)
 }
 
 fn scrape_until(port: u16, path: &str, awaited: &[&str]) -> anyhow::Result<String> {

@@ -121,6 +121,8 @@ fn only_requests_reject_unknown_fields() {
             "EntityChange",
             "KeyState",
             "NewTenantState",
+            "NewTermination",
+            "RetentionLimit",
         ]
         .contains(&name.as_str());
         assert_eq!(schema["additionalProperties"] == Value::Bool(false), is_request, "{name}");

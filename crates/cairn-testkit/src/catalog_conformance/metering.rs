@@ -87,11 +87,9 @@ pub async fn forget_the_demand_of_a_silent_gateway(world: &World<'_>) {
 pub async fn count_the_text_of_each_row_from_format_4_on(world: &World<'_>) {
     let text = async || world.catalog.usage(world.bucket).await.unwrap().text_bytes;
     let row = |name: &str, number| name.len() as u64 + Size::attributes(&attributes(number).metadata, &Vec::new());
-    world.put("older", 1, "x").await;
+    let older = world.put("older", 1, "x").await.version_id;
     assert_eq!(text().await, 0, "U1");
     world.catalog.raise_format(StoreFormat::V4).await.unwrap();
-    world.delete("older", None).await.unwrap();
-    assert_eq!(text().await, 0);
     world.put("name", 1, "x").await;
     world.put("name", 1000, "x").await;
     assert_eq!(text().await, row("name", 1000));
@@ -111,4 +109,7 @@ pub async fn count_the_text_of_each_row_from_format_4_on(world: &World<'_>) {
     assert!(text().await > 4 + "large".len() as u64 + "test/upload".len() as u64);
     world.catalog.abort_upload(upload).await.unwrap();
     assert_eq!(text().await, 4);
+    // A row does not record whether it was counted, so its deletion subtracts its text, down to zero.
+    world.delete("older", Some(older)).await.unwrap();
+    assert_eq!(text().await, 0);
 }
