@@ -29,6 +29,15 @@ class Forms(TestCase):
         self.assertEqual(status, answer[0], answer[2])
         self.assertIn(f"<Code>{code}</Code>".encode(), answer[2])
 
+    def test_a_version_2_form_can_have_unsigned_fields_of_version_4(self):
+        fields = {"x-amz-algorithm": "AWS4-HMAC-SHA256", "x-amz-credential": "20260101/us-east-1/s3/aws4_request"}
+        conditions = [{name: value} for name, value in fields.items()]
+        form = self.s3.generate_presigned_post(self.bucket, "a", Fields=fields, Conditions=conditions)
+        self.assertIn("AWSAccessKeyId", form["fields"])
+        self.assert_refused(403, "SignatureDoesNotMatch", self.post(form, b"forged", signature="AAAA"))
+        self.assertEqual(204, self.post(form, b"draft")[0])
+        self.assertEqual(b"draft", self.get("a"))
+
     def test_files_are_uploaded(self):
         # Without a word about it, boto3 signs forms with version 2 for us-east-1.
         for signer in (None, client(signature_version="s3v4")):

@@ -1,4 +1,4 @@
-"""Requests that AWS no longer accepts, or never did: Signature Version 2 in a header, and uploads without a length."""
+"""Older and stricter clients: exact header names, Signature Version 2 in a header, and uploads without a length."""
 
 import base64
 import email.utils
@@ -10,8 +10,27 @@ import time
 import unittest
 import urllib.parse
 
+from botocore.exceptions import ClientError
 from service import ENDPOINT, MIB, TestCase, client, some_bytes
 from test_access import TLS, fetch
+
+
+class ExactClients(TestCase):
+    def test_header_names_are_spelled_as_on_aws(self) -> None:
+        """htslib and libs3 compare the names exactly."""
+        self.put("a", b"body", Metadata={"Colour": "teal"})
+        url = self.s3.generate_presigned_url("get_object", Params={"Bucket": self.bucket, "Key": "a"})
+        expected = {"Content-Length", "Content-Type", "ETag", "Last-Modified", "x-amz-meta-colour", "x-amz-request-id"}
+        self.assertLessEqual(expected, set(fetch(url)[1].keys()))
+
+    def test_a_batch_delete_with_a_control_character_has_a_response_that_boto3_can_parse(self) -> None:
+        self.put("scan\x10.png", b"body")
+        objects = [{"Key": "scan\x10.png"}]
+        with self.assertRaisesRegex(ClientError, "MalformedXML"):
+            self.s3.delete_objects(Bucket=self.bucket, Delete={"Objects": objects})
+        self.assertEqual(b"body", self.get("scan\x10.png"))
+        self.s3.delete_objects(Bucket=self.bucket, Delete={"Objects": objects, "Quiet": True})
+        self.assertEqual([], self.keys())
 
 
 class SignatureVersion2(TestCase):

@@ -6,6 +6,9 @@
 //! `cairn-admin-api` declares the endpoints, `handlers/` implements them, and `router.rs` connects them to HTTP. The binary
 //! supplies the running store as a [`Database`], and implements the traits in `backend.rs`.
 
+// The event macro in `audit_log.rs` recurses once for each field.
+#![recursion_limit = "256"]
+
 mod audit_log;
 mod authority;
 mod backend;

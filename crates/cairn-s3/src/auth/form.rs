@@ -31,8 +31,9 @@ impl Authenticator {
         now: u64,
     ) -> S3Result<Option<Arc<AccessKey>>> {
         let has = |names: &[&str]| names.iter().any(|name| fields.value(name).is_some());
-        let is_v4 = has(&["x-amz-algorithm", "x-amz-credential", "x-amz-signature"]);
         let is_v2 = has(&["awsaccesskeyid", "signature"]);
+        // Applications add the other fields of Version 4 to forms that boto3 then signs with Version 2.
+        let is_v4 = has(&["x-amz-signature"]) || (!is_v2 && has(&["x-amz-algorithm", "x-amz-credential"]));
         let policy = match fields.value("policy") {
             None if is_v4 || is_v2 => return Err(missing("policy")),
             None => return Ok(None),

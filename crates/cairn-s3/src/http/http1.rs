@@ -20,6 +20,7 @@ use super::client::TlsVersion;
 use super::response::{BodyError, ResponseBody};
 use super::service::S3Service;
 use super::slow_client::SlowClientTimer;
+use super::spelling;
 use super::transport::{Connection, Phases, Running, TimedStream, stopped};
 use crate::body::Inbound;
 
@@ -48,7 +49,8 @@ pub async fn serve(
             running.turn().await;
             let request = request.map(|incoming| Inbound::from_connection(incoming).with_running(running.clone()));
             let request = TlsVersion::attach(tls_version, request);
-            let response = service.respond(peer, request).await;
+            let mut response = service.respond(peer, request).await;
+            spelling::apply(&mut response);
             Ok::<_, Infallible>(response.map(|body| RunningBody::new(body, running)))
         }
     });

@@ -22,5 +22,6 @@ pub mod service;
 pub mod shared;
 pub mod slow_client;
 pub mod sources;
+mod spelling;
 pub mod target;
 pub(crate) mod transport;

@@ -139,6 +139,11 @@ pub fn parse_delete(document: &[u8]) -> S3Result<DeleteRequest> {
         Some(text) if text.eq_ignore_ascii_case("false") || text.is_empty() => false,
         Some(_) => return Err(reader::malformed()),
     };
+    // A literal control character is not valid XML. botocore sends one, but cannot parse a response that repeats its key. It
+    // would report a failure for objects that were deleted. A quiet response repeats no deleted key.
+    if !is_quiet && document.iter().any(|byte| *byte < b' ' && !b"\t\n\r".contains(byte)) {
+        return Err(reader::malformed());
+    }
     let targets: Vec<_> = root.children_named("Object").take(OBJECTS_MAX + 1).map(parse_object).collect::<Result<_, _>>()?;
     if targets.is_empty() || targets.len() > OBJECTS_MAX {
         return Err(reader::malformed());
