@@ -43,8 +43,8 @@ macro_rules! codes {
 
 codes! {
     ACCESS_DENIED = "AccessDenied", FORBIDDEN, "Access Denied";
-    ACCOUNT_PROBLEM = "AccountProblem", FORBIDDEN, "The provider has suspended this account, so it is read-only. Its data is kept.";
-    ALL_ACCESS_DISABLED = "AllAccessDisabled", FORBIDDEN, "The provider has suspended this account. Its data is kept.";
+    ACCOUNT_PROBLEM = "AccountProblem", FORBIDDEN, "The provider has suspended this account, so it is read-only.";
+    ALL_ACCESS_DISABLED = "AllAccessDisabled", FORBIDDEN, "The provider has suspended this account.";
     ACCESS_FORBIDDEN = "AccessForbidden", FORBIDDEN, "Access Forbidden";
     AUTHORIZATION_HEADER_MALFORMED = "AuthorizationHeaderMalformed", BAD_REQUEST, "The authorization header you provided is not valid.";
     AUTHORIZATION_QUERY_PARAMETERS_ERROR = "AuthorizationQueryParametersError", BAD_REQUEST,

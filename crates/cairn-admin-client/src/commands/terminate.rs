@@ -131,6 +131,7 @@ fn as_text(report: &Report, arguments: &TerminateArguments) -> String {
         Termination { has_begun: true, .. } => {
             format!("The deletion of {tenant} has begun. It ends when no locked version is left.")
         }
+        _ if report.applied && arguments.grace == Some(Duration::ZERO) => format!("The deletion of {tenant} begins now."),
         Termination { due, .. } => format!(
             "The tenant {tenant} will be deleted after {} UTC. To undo this, run `cairn admin tenant resume {tenant}`.",
             minute(due)
@@ -142,6 +143,7 @@ fn as_text(report: &Report, arguments: &TerminateArguments) -> String {
     } else {
         let grace = arguments.grace.or_else(|| report.termination.is_none().then_some(NewTermination::GRACE_DEFAULT));
         let when = match grace {
+            _ if report.termination.as_ref().is_some_and(|earlier| earlier.has_begun) => String::new(),
             None => String::new(),
             Some(Duration::ZERO) => ", and is deleted at once".to_owned(),
             Some(grace) => format!(", and is deleted after {}", format_duration(grace)),
