@@ -10,6 +10,7 @@ mod history;
 mod http;
 mod image;
 mod lab;
+mod manual;
 mod pages;
 #[path = "../../crates/cairn-testkit/src/ports.rs"]
 mod ports;
@@ -50,6 +51,8 @@ enum Task {
     Dist(dist::Arguments),
     /// Build a container image that holds only Cairn: target/image/cairn.tar, an OCI archive.
     Image,
+    /// Build the manual as a static site in target/manual, and check its links.
+    Manual,
     /// Run Kubernetes with the chart on this machine, and open a shell in it. Leaving the shell removes the cluster.
     Kubernetes(e2e::pods::Arguments),
     /// Run three datacentres on this machine and inject faults: networks, SeaweedFS, PostgreSQL, gateways.
@@ -104,6 +107,7 @@ fn run(command_line: CommandLine) -> anyhow::Result<ExitCode> {
         Task::Freeze(arguments) => e2e::release::freeze(&workspace?, &arguments),
         Task::Dist(arguments) => dist::run(&workspace?, &arguments),
         Task::Image => image::run(&workspace?),
+        Task::Manual => manual::run(&workspace?),
         Task::Test(arguments) if arguments.list => {
             runner::list();
             Ok(ExitCode::SUCCESS)

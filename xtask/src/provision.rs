@@ -376,6 +376,16 @@ pub const TYPESCRIPT: Tool = Tool { name: "typescript", recipe: Recipe::Npm { pr
 pub const SHELLCHECK: Tool =
     Tool { name: "shellcheck", recipe: Recipe::Conda { packages: &["shellcheck==0.11.0"], program: "shellcheck" } };
 
+/// actionlint, the linter for workflow files.
+pub const ACTIONLINT: Tool =
+    Tool { name: "actionlint", recipe: Recipe::Conda { packages: &["actionlint==1.7.12"], program: "actionlint" } };
+
+/// mdBook, which builds the manual, with its plugin for diagrams and a link checker.
+pub const MDBOOK: Tool = Tool {
+    name: "mdbook",
+    recipe: Recipe::Conda { packages: &["mdbook==0.5.2", "mdbook-mermaid==0.17.0", "lychee==0.23.0"], program: "mdbook" },
+};
+
 /// Error context for a tool that cannot be installed. The test command skips a suite that returns it, or fails the suite in CI.
 #[derive(Debug)]
 pub struct Unavailable(pub &'static str);

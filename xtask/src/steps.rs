@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 
 use crate::workspace::Workspace;
-use crate::{clock, e2e, image, lab, process, provision, style};
+use crate::{clock, e2e, image, lab, manual, process, provision, style};
 pub use fuzz::SECONDS_EACH as FUZZ_SECONDS;
 
 /// The defaults of a test suite.
@@ -63,7 +63,7 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "lint",
-        what: "ruff, mypy, eslint, go vet and shellcheck accept the files in other languages",
+        what: "ruff, mypy, eslint, go vet, shellcheck and actionlint accept the files in other languages",
         load: Load::Exclusive,
         after: &[],
         minutes_max: 30,
@@ -601,6 +601,14 @@ pub const STEPS: &[Step] = &[
         needs: &[&provision::PROMTOOL, &provision::HELM, &provision::MC, &provision::CURL],
         minutes_max: 10,
         run: e2e::monitoring::run,
+        ..SUITE
+    },
+    Step {
+        name: "manual",
+        what: "the manual builds as a site, its index leads to every page, and no link or anchor is broken",
+        needs: &[&provision::MDBOOK],
+        minutes_max: 10,
+        run: manual::check,
         ..SUITE
     },
     Step {

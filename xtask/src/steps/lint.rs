@@ -1,4 +1,4 @@
-//! Runs the usual linter on every Python, JavaScript, Go and shell file of the checkout.
+//! Runs the usual linter on every Python, JavaScript, Go, shell and workflow file of the checkout.
 //!
 //! Files are found by extension or by their `#!` line, so a new file needs no registration. The files in `tests/lint/exempt.txt`
 //! predate this suite and are not checked. A linter is installed only if it has files to check.
@@ -33,6 +33,7 @@ const LINTERS: &[Linter] = &[
     Linter { name: "tsc", applies_to: |file| is_javascript(file) && file.path.starts_with("crates/"), commands: tsc },
     Linter { name: "go vet", applies_to: |file| file.is("go"), commands: go_vet },
     Linter { name: "shellcheck", applies_to: is_shell, commands: shellcheck },
+    Linter { name: "actionlint", applies_to: |file| file.path.starts_with(".github/workflows/"), commands: actionlint },
 ];
 
 /// Runs each linter that has files, and counts it as one test. An unavailable linter does not stop the others or hide their
@@ -153,6 +154,11 @@ fn go_vet(context: &mut Context<'_>, files: &[&str]) -> anyhow::Result<Vec<Comma
 fn shellcheck(context: &mut Context<'_>, files: &[&str]) -> anyhow::Result<Vec<Command>> {
     let program = install(context, &provision::SHELLCHECK)?;
     Ok(vec![command(context, &program, &[], files)])
+}
+
+fn actionlint(context: &mut Context<'_>, files: &[&str]) -> anyhow::Result<Vec<Command>> {
+    let (program, shellcheck) = (install(context, &provision::ACTIONLINT)?, install(context, &provision::SHELLCHECK)?);
+    Ok(vec![command(context, &program, &[&format!("-shellcheck={}", shellcheck.display())], files)])
 }
 
 #[cfg(test)]

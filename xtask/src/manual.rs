@@ -1,0 +1,100 @@
+//! `cargo xtask manual`: builds the manual as a static site with mdBook, and checks its links.
+//!
+//! The site keeps the layout of the repository, so the same relative links work in both.
+
+mod admin_api;
+mod commands;
+mod sidebar;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode};
+
+use anyhow::Context as _;
+
+use crate::e2e::fresh_directory;
+use crate::provision::MDBOOK;
+use crate::steps::{Context, Counts};
+use crate::style::sources::Sources;
+use crate::workspace::Workspace;
+
+/// The text of each page, by its path from the root of the repository.
+type Pages = BTreeMap<String, String>;
+
+/// Builds the site and prints its path.
+pub fn run(workspace: &Workspace) -> anyhow::Result<ExitCode> {
+    let (mut context, log) = Context::of_command("manual", workspace, 60)?;
+    println!("building; the output is in {}", log.display());
+    MDBOOK.provide(&mut context).context("cannot install mdBook")?;
+    // The reference of commands comes from the binary, and the README's build is the one that is most likely to exist.
+    context.run(&mut workspace.cargo(&["build", "--locked", "--release", "--package", "cairn"]))?;
+    println!("open {}", build(&mut context)?.join("index.html").display());
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The test suite. It fails for a broken link or anchor, and for a page that the index does not lead to.
+pub fn check(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+    build(context).map(|_| Counts::ONE_PASSED)
+}
+
+/// Returns the directory of the site.
+fn build(context: &mut Context<'_>) -> anyhow::Result<PathBuf> {
+    let (root, target) = (context.workspace.root(), context.workspace.target());
+    let (book, site) = (target.join("xtask").join("manual"), target.join("manual"));
+    fresh_directory(&book)?;
+    let sources = Sources::read(root)?;
+    let mut pages: Pages =
+        sources.all().filter(|file| file.is("md")).map(|file| (file.path.clone(), file.text.clone())).collect();
+    let api = serde_json::from_slice(&std::fs::read(root.join("docs/reference/openapi.json"))?)?;
+    let generated = [
+        ("docs/reference/commands.md", commands::page(&context.cairn())?),
+        ("docs/reference/admin-api-routes.md", admin_api::page(&api)),
+    ];
+    let references = generated.each_ref().map(|(path, _)| *path);
+    pages.extend(generated.map(|(path, text)| (path.to_owned(), text)));
+    let summary = sidebar::summary(&mut pages, &references)?;
+    write(&book.join("src/SUMMARY.md"), summary.as_bytes())?;
+    for (path, text) in &pages {
+        write(&book.join("src").join(path), text.as_bytes())?;
+        for linked in links(path, text).filter(|linked| !pages.contains_key(linked) && root.join(linked).is_file()) {
+            write(&book.join("src").join(&linked), &std::fs::read(root.join(&linked))?)?;
+        }
+    }
+    for name in ["book.toml", "manual.css", "mermaid-init.js"] {
+        std::fs::copy(root.join("docs/site").join(name), book.join(name))?;
+    }
+
+    let programs = MDBOOK.program(&context.workspace.tools()).with_file_name("");
+    let tool = |name: &str| {
+        let mut command = Command::new(programs.join(name));
+        command.current_dir(&book).env("PATH", &programs);
+        command
+    };
+    context.run(tool("mdbook-mermaid").arg("install"))?;
+    context.run(tool("mdbook").args(["build", "--dest-dir"]).arg(&site))?;
+    let options = ["--offline", "--include-fragments", "--no-progress", "--index-files=index.html", "--root-dir"];
+    context.run(tool("lychee").args(options).arg(&site).arg(&site))?;
+    Ok(site)
+}
+
+fn write(path: &Path, contents: &[u8]) -> anyhow::Result<()> {
+    std::fs::create_dir_all(path.with_file_name(""))?;
+    std::fs::write(path, contents).with_context(|| format!("cannot write {}", path.display()))
+}
+
+/// The targets of the relative links in `text`, which is part of the page `path`, as paths from the root.
+fn links<'text>(path: &'text str, text: &'text str) -> impl Iterator<Item = String> + 'text {
+    let targets = text.split("](").skip(1).filter_map(|rest| rest.split([')', '#']).next());
+    targets.filter(|target| !target.is_empty() && !target.contains(':')).map(move |target| {
+        let mut parts: Vec<&str> = path.split('/').collect();
+        parts.pop();
+        for part in target.split('/') {
+            if part == ".." {
+                parts.pop();
+            } else {
+                parts.push(part);
+            }
+        }
+        parts.join("/")
+    })
+}
