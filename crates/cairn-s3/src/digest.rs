@@ -1,7 +1,7 @@
 //! SHA-1, SHA-256 and SHA-512 from aws-lc, which TLS already links.
 //!
 //! Every byte of a signed body goes through SHA-256. On CPUs without `sha_ni`, the `sha2` crate's portable code took more CPU
-//! time than the rest of the gateway together. aws-lc takes about half as long there (`docs/reference/performance.md`).
+//! time than the rest of the gateway together. aws-lc takes about half as long there.
 
 use aws_lc_rs::digest::{self, Context};
 

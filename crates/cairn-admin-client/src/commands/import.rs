@@ -35,9 +35,9 @@ pub struct Selection {
 /// The subcommands of `cairn admin import`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum ImportCommand {
-    /// Import the users of MinIO or SeaweedFS as access keys, with the same secrets
+    /// Import the users, groups, policies and keys of MinIO or SeaweedFS, with the same secrets
     ///
-    /// What cannot be translated exactly is narrowed or left out, and reported. An existing key is never changed.
+    /// What cannot be translated exactly is narrowed or left out, and reported. Only --sync changes what exists.
     Users(ImportUsers),
     /// Show what would move, how much, and what cannot; this changes nothing
     Plan {

@@ -85,7 +85,7 @@ pub enum TenantCommand {
     Terminate(super::terminate::TerminateArguments),
     /// List tenants
     List,
-    /// Delete a tenant that has no buckets, keys or roles, and its accounts
+    /// Delete a tenant that has no buckets, keys, roles, users, groups or policies, and its accounts
     Delete {
         /// The tenant's name
         name: String,

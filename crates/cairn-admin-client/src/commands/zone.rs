@@ -66,7 +66,7 @@ pub enum ZoneCommand {
     },
     /// Move all chunks off a SeaweedFS volume server, so that it can be turned off
     ///
-    /// Every chunk keeps three copies meanwhile. `cairn admin zone status` shows the progress.
+    /// Every chunk keeps all its copies or shards meanwhile. `cairn admin zone status` shows the progress.
     Drain {
         /// The zone's name
         name: String,
