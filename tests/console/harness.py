@@ -73,9 +73,9 @@ class Gateway:
         return self.client(ROOT["key"], ROOT["secret"])
 
     def client(self, key: str, secret: str) -> Any:
-        session = boto3.Session(key, secret, region_name="us-east-1")
+        options = {"aws_access_key_id": key, "aws_secret_access_key": secret, "region_name": "us-east-1"}
         config = Config(signature_version="s3v4", proxies={})
-        return session.client("s3", endpoint_url=self.announced("serves S3"), verify=CA, config=config)
+        return boto3.client("s3", endpoint_url=self.announced("serves S3"), verify=CA, config=config, **options)
 
     def admin(self, *arguments: str) -> Any:
         return json.loads(subprocess.check_output([BINARY, "admin", "--json", "--data", self.name, *arguments], env={}))

@@ -16,12 +16,15 @@ from servers import KEY, SECRET, ZONES, Cluster, Gateway, Machine, Postgres, eve
 
 LONG = "CAIRN_LONG" in os.environ
 CREDENTIALS = {"AWS_ACCESS_KEY_ID": KEY, "AWS_SECRET_ACCESS_KEY": SECRET}
+# A new session loads S3's model again, which takes a quarter of a second. A session is not thread-safe.
+SESSION, SESSION_LOCK = boto3.session.Session(region_name="us-east-1"), threading.Lock()
 
 
 def client(url: str, attempts: int = 1, key: tuple[str, str] = (KEY, SECRET), **options: Any) -> Any:
     config = Config(retries={"total_max_attempts": attempts}, request_checksum_calculation="when_required")
-    session = boto3.session.Session(*key, region_name="us-east-1")
-    return session.client("s3", endpoint_url=url, config=config, **options)
+    with SESSION_LOCK:
+        keys = {"aws_access_key_id": key[0], "aws_secret_access_key": key[1]}
+        return SESSION.client("s3", endpoint_url=url, config=config, **keys, **options)
 
 
 def error_of(request: Callable[[], Any]) -> tuple[int, str]:

@@ -23,8 +23,8 @@ from servers import KEY, SECRET, ZONES, Cluster, Gateway, Postgres
 from sources import client, error_of
 
 OPERATIONS = Path(__file__).parents[2] / "crates/cairn-s3/src/operation/table.rs"
-# A request is repeated for this long, until no background job adds to its count.
-SECONDS_MAX = 40
+# A request is repeated until no background job adds to its count. It fails after this time and this many attempts.
+SECONDS_MAX, ATTEMPTS_MIN = 40, 12
 MIB = 1 << 20
 PARTS = 20
 TAGS = {"TagSet": [{"Key": "team", "Value": "storage"}]}
@@ -67,7 +67,8 @@ class Budgets(Changing):
     def check(self, title: str, budget: int, prepare: Callable[[], Callable[[], Any]]) -> None:
         """`prepare` returns the request. The title starts with the operation's name."""
         best, deadline = sys.maxsize, time.monotonic() + SECONDS_MAX
-        while best > budget and time.monotonic() < deadline:
+        attempts = itertools.count()
+        while best > budget and (next(attempts) < ATTEMPTS_MIN or time.monotonic() < deadline):
             request = prepare()
             # A change of any setting makes the next request read its key and its bucket again.
             self.user.head_bucket(Bucket=self.bucket)

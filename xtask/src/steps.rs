@@ -80,15 +80,15 @@ pub const STEPS: &[Step] = &[
         run: dependencies::cargo_deny,
         ..SUITE
     },
+    // These wait for disks and timers half of the time, so two of them run at once.
     Step {
-        name: "unit",
-        what: "the unit tests of all crates",
-        when: When::Quick,
-        load: Load::Exclusive,
+        name: "integration",
+        what: "the integration tests of all crates that need no external tool",
         after: &[],
-        run: cargo::unit,
+        run: cargo::integration,
         ..SUITE
     },
+    Step { name: "unit", what: "the unit tests of all crates", when: When::Quick, after: &[], run: cargo::unit, ..SUITE },
     Step {
         name: "smoke",
         what: "the real binary stores, lists, returns and deletes objects",
@@ -98,17 +98,8 @@ pub const STEPS: &[Step] = &[
         ..SUITE
     },
     Step {
-        name: "integration",
-        what: "the integration tests of all crates that need no external tool",
-        load: Load::Exclusive,
-        after: &[],
-        run: cargo::integration,
-        ..SUITE
-    },
-    Step {
         name: "simulation",
         what: "the whole store on a simulated machine: acknowledged writes survive faults, and every fsync is needed",
-        load: Load::Exclusive,
         after: &[],
         run: cargo::simulation,
         ..SUITE
@@ -135,6 +126,16 @@ pub const STEPS: &[Step] = &[
         load: Load::Exclusive,
         minutes_max: 90,
         run: |context| trials::run(context, "crash"),
+        ..SUITE
+    },
+    Step {
+        name: "round-trips",
+        what: "every S3 operation stays within its budget of round trips to the catalog",
+        needs: e2e::own_servers::TOOLS,
+        // On a busy machine, every request lasts long enough to overlap a background query.
+        load: Load::Exclusive,
+        minutes_max: 15,
+        run: e2e::own_servers::round_trips,
         ..SUITE
     },
     Step {
@@ -323,14 +324,6 @@ pub const STEPS: &[Step] = &[
         ..SUITE
     },
     Step {
-        name: "round-trips",
-        what: "every S3 operation stays within its budget of round trips to the catalog",
-        needs: e2e::own_servers::TOOLS,
-        minutes_max: 15,
-        run: e2e::own_servers::round_trips,
-        ..SUITE
-    },
-    Step {
         name: "second-faults",
         what: "bad sectors, lost zones, full and unmounted disks: no last copy is given up, and no loss is reported as healthy",
         needs: e2e::own_servers::TOOLS,
@@ -357,16 +350,6 @@ pub const STEPS: &[Step] = &[
         ..SUITE
     },
     Step {
-        name: "patroni",
-        what: "Patroni hangs: gateways leave its primary before the leader lease expires, and no write is lost",
-        needs: &[&provision::POSTGRESQL, &provision::ETCD, &provision::PATRONI],
-        load: Load::Light,
-        after: &[],
-        minutes_max: 30,
-        run: cargo::patroni,
-        ..SUITE
-    },
-    Step {
         name: "e2e-kubernetes",
         what: "the chart, the operator and the COSI driver against a real Kubernetes API server: they yield working keys",
         needs: &[
@@ -389,6 +372,24 @@ pub const STEPS: &[Step] = &[
         ],
         minutes_max: 30,
         run: e2e::kubernetes,
+        ..SUITE
+    },
+    Step {
+        name: "e2e-console",
+        what: "Chromium uses the web console with several keys and as an administrator, in both deployment modes",
+        needs: e2e::console::TOOLS,
+        minutes_max: 30,
+        run: e2e::console::run,
+        ..SUITE
+    },
+    Step {
+        name: "patroni",
+        what: "Patroni hangs: gateways leave its primary before the leader lease expires, and no write is lost",
+        needs: &[&provision::POSTGRESQL, &provision::ETCD, &provision::PATRONI],
+        load: Load::Light,
+        after: &[],
+        minutes_max: 30,
+        run: cargo::patroni,
         ..SUITE
     },
     Step {
@@ -562,14 +563,6 @@ pub const STEPS: &[Step] = &[
         needs: &[&provision::CHROMIUM, &provision::PLAYWRIGHT],
         minutes_max: 10,
         run: e2e::browser,
-        ..SUITE
-    },
-    Step {
-        name: "e2e-console",
-        what: "Chromium uses the web console with several keys and as an administrator, in both deployment modes",
-        needs: e2e::console::TOOLS,
-        minutes_max: 30,
-        run: e2e::console::run,
         ..SUITE
     },
     Step {

@@ -43,7 +43,7 @@ const FAIL_OVER_SECONDS_MAX: f64 = 25.0;
 /// The limit for the median time from `kubectl apply` to `Ready`, in seconds.
 const READY_SECONDS_MAX: f64 = 3.0;
 
-/// Runs the scenarios. The groups `status`, `cozystack` and `faults` need `--long`.
+/// Runs the scenarios. The groups `status`, `cozystack`, `cosi`, `identity` and `faults` need `--long`.
 pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     with_schemes(context, &[Scheme::Https], scenarios)
 }
@@ -308,17 +308,17 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         ensure!(left.contains("ledger"), "the locked bucket was deleted: {left}");
         Ok(())
     })?;
-    suite.check("a standby finishes the buckets of a killed leader", |suite| leader_failover(&mut fixture, suite))?;
-    suite.check("the steady state writes only usage updates", |suite| steady_state(&mut fixture, suite))?;
     if suite.context.long {
+        suite.check("a standby finishes the buckets of a killed leader", |suite| leader_failover(&mut fixture, suite))?;
+        suite.check("the steady state writes only usage updates", |suite| steady_state(&mut fixture, suite))?;
         suite.check("a Bucket becomes ready within seconds", |suite| time_to_ready(&fixture, suite))?;
         status::scenarios(&fixture, suite)?;
         cozystack::scenarios(&fixture, suite)?;
+        cosi::scenarios(&fixture, suite)?;
     }
-    cosi::scenarios(&fixture, suite)?;
     configuration::scenarios(&mut fixture, suite)?;
-    identity::scenarios(&fixture, suite)?;
     if suite.context.long {
+        identity::scenarios(&fixture, suite)?;
         faults::scenarios(&mut fixture, suite)?;
     }
     chart::scenarios(&mut fixture, suite)?;

@@ -151,8 +151,9 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
             let title = format!("six gateways write to 8 volume slots of the {build} build without filling them");
             suite.check(&title, |suite| suite.six_gateways(weed))?;
         }
+        suite
+            .check("a sharded catalog spreads its buckets, copies between shards and passes the audit", Suite::sharded_catalog)?;
     }
-    suite.check("a sharded catalog spreads its buckets, copies between shards and passes the audit", Suite::sharded_catalog)?;
     let counts = suite.counts;
     drop(suite);
     drop(guard);

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use cairn_testkit::s3_client::{S3Request, path};
-use md5::{Digest, Md5};
 
 use crate::common::{ZONES, assert_contains, create_bucket, remove};
 use crate::connection::Connection;
@@ -160,8 +159,15 @@ pub fn replace(directory: &Path, by: &Path) {
     std::fs::rename(by, directory).unwrap();
 }
 
-/// Hashes every file under a directory, so that any changed byte or name shows. Sockets are skipped.
-pub fn contents(directory: &Path) -> BTreeMap<PathBuf, Option<[u8; 16]>> {
+/// The length without the zeros at the end. Files are preallocated, and this build compares blocks far faster than bytes.
+fn written(bytes: &[u8]) -> usize {
+    const ZEROS: [u8; 4096] = [0; 4096];
+    let blocks = bytes.chunks(ZEROS.len()).rposition(|block| *block != ZEROS[..block.len()]).map_or(0, |last| last + 1);
+    bytes[..bytes.len().min(blocks * ZEROS.len())].iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
+}
+
+/// The length and the written bytes of every file under a directory, so that any changed byte or name shows. Sockets are skipped.
+pub fn contents(directory: &Path) -> BTreeMap<PathBuf, Option<(usize, Vec<u8>)>> {
     let mut found = BTreeMap::new();
     for entry in std::fs::read_dir(directory).unwrap().map(Result::unwrap) {
         let kind = entry.file_type().unwrap();
@@ -169,7 +175,8 @@ pub fn contents(directory: &Path) -> BTreeMap<PathBuf, Option<[u8; 16]>> {
             found.insert(entry.path(), None);
             found.extend(contents(&entry.path()));
         } else if kind.is_file() {
-            found.insert(entry.path(), Some(Md5::digest(std::fs::read(entry.path()).unwrap()).into()));
+            let bytes = std::fs::read(entry.path()).unwrap();
+            found.insert(entry.path(), Some((bytes.len(), bytes[..written(&bytes)].to_vec())));
         }
     }
     found
@@ -177,7 +184,7 @@ pub fn contents(directory: &Path) -> BTreeMap<PathBuf, Option<[u8; 16]>> {
 
 /// The files below a directory.
 fn files(directory: &Path) -> Vec<PathBuf> {
-    contents(directory).into_iter().filter(|(_, digest)| digest.is_some()).map(|(path, _)| path).collect()
+    contents(directory).into_iter().filter(|(_, file)| file.is_some()).map(|(path, _)| path).collect()
 }
 
 /// Flips one bit per `run` bytes of every file under a directory, up to the file's last non-zero byte. Returns the number of
@@ -186,8 +193,8 @@ pub fn flip(directory: &Path, run: usize) -> usize {
     let mut flipped = 0;
     for file in files(directory) {
         let mut bytes = std::fs::read(&file).unwrap();
-        let written = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-        for piece in bytes[..written].chunks_exact_mut(run) {
+        let end = written(&bytes);
+        for piece in bytes[..end].chunks_exact_mut(run) {
             piece[run / 2] ^= 0x10;
             flipped += 1;
         }
@@ -199,13 +206,10 @@ pub fn flip(directory: &Path, run: usize) -> usize {
 /// Flips one bit in the middle of the fullest file under a directory. It picks a non-zero byte, because zeros may be padding
 /// between frames.
 pub fn flip_one_bit(directory: &Path) {
-    let written = |file: &PathBuf| {
-        let bytes = std::fs::read(file).unwrap();
-        bytes.iter().rposition(|byte| *byte != 0).unwrap_or_default()
-    };
-    let file = files(directory).into_iter().max_by_key(written);
+    let last = |file: &PathBuf| written(&std::fs::read(file).unwrap()).saturating_sub(1);
+    let file = files(directory).into_iter().max_by_key(last);
     let file = file.unwrap_or_else(|| panic!("there is no file below {}", directory.display()));
-    let (middle, mut bytes) = (written(&file) / 2, std::fs::read(&file).unwrap());
+    let (middle, mut bytes) = (last(&file) / 2, std::fs::read(&file).unwrap());
     *bytes[middle..].iter_mut().find(|byte| **byte != 0).unwrap() ^= 0x10;
     std::fs::write(&file, bytes).unwrap();
 }

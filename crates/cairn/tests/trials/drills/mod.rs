@@ -231,7 +231,7 @@ async fn a_batch_of_one_zone_only_comes_back_after_others() {
     fixture.assert_replicated(service, geneva).await;
 }
 
-/// Hashes of a zone's log files.
-fn newest_log_bytes(home: &TestDirectory, zone: usize) -> Vec<Option<[u8; 16]>> {
+/// The contents of a zone's log files.
+fn newest_log_bytes(home: &TestDirectory, zone: usize) -> Vec<Option<(usize, Vec<u8>)>> {
     contents(&home.zone(zone).join("log-0")).into_values().collect()
 }
