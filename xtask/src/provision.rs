@@ -376,6 +376,10 @@ pub const TYPESCRIPT: Tool = Tool { name: "typescript", recipe: Recipe::Npm { pr
 pub const SHELLCHECK: Tool =
     Tool { name: "shellcheck", recipe: Recipe::Conda { packages: &["shellcheck==0.11.0"], program: "shellcheck" } };
 
+/// samtools and libs3's program, which compare header names exactly.
+pub const SAMTOOLS: Tool =
+    Tool { name: "samtools", recipe: Recipe::Debian { packages: &["samtools", "libs3-2"], program: "/usr/bin/samtools" } };
+
 /// actionlint, the linter for workflow files.
 pub const ACTIONLINT: Tool =
     Tool { name: "actionlint", recipe: Recipe::Conda { packages: &["actionlint==1.7.12"], program: "actionlint" } };

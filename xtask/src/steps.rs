@@ -636,6 +636,14 @@ pub const STEPS: &[Step] = &[
         ..SUITE
     },
     Step {
+        name: "e2e-samtools",
+        what: "samtools and libs3, which compare header names exactly, write and read objects",
+        when: When::Long,
+        needs: e2e::guides::SAMTOOLS_TOOLS,
+        run: e2e::guides::samtools,
+        ..SUITE
+    },
+    Step {
         name: "e2e-sdk-go",
         what: "AWS SDK for Go 2: common operations, the transfer manager, checksums",
         when: When::Long,

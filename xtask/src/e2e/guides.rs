@@ -88,6 +88,14 @@ pub fn terraform(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     run(context, &[Guide { page: "tools/terraform.md", fixture: Some("terraform.sh"), ..PLAIN }], TERRAFORM_TOOLS)
 }
 
+/// The programs that the page about samtools and libs3 runs.
+pub const SAMTOOLS_TOOLS: &[&Tool] = &[&provision::AWS_CLI_1, &provision::SAMTOOLS];
+
+/// Runs the page about samtools and libs3.
+pub fn samtools(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+    run(context, &[Guide { page: "tools/samtools.md", ..PLAIN }], SAMTOOLS_TOOLS)
+}
+
 /// Runs the how-to guides.
 pub fn how_to(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     run(context, GUIDES, GUIDE_TOOLS)
