@@ -80,15 +80,15 @@ pub const STEPS: &[Step] = &[
         run: dependencies::cargo_deny,
         ..SUITE
     },
-    // These wait for disks and timers half of the time, so two of them run at once.
     Step {
-        name: "integration",
-        what: "the integration tests of all crates that need no external tool",
+        name: "unit",
+        what: "the unit tests of all crates",
+        when: When::Quick,
+        load: Load::Exclusive,
         after: &[],
-        run: cargo::integration,
+        run: cargo::unit,
         ..SUITE
     },
-    Step { name: "unit", what: "the unit tests of all crates", when: When::Quick, after: &[], run: cargo::unit, ..SUITE },
     Step {
         name: "smoke",
         what: "the real binary stores, lists, returns and deletes objects",
@@ -98,8 +98,17 @@ pub const STEPS: &[Step] = &[
         ..SUITE
     },
     Step {
+        name: "integration",
+        what: "the integration tests of all crates that need no external tool",
+        load: Load::Exclusive,
+        after: &[],
+        run: cargo::integration,
+        ..SUITE
+    },
+    Step {
         name: "simulation",
         what: "the whole store on a simulated machine: acknowledged writes survive faults, and every fsync is needed",
+        load: Load::Exclusive,
         after: &[],
         run: cargo::simulation,
         ..SUITE

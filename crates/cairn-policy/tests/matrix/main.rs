@@ -21,13 +21,12 @@ use serde_json::{Value, json};
 
 use case::{BUCKET, Case, Condition, Grant, KeyKind, OWNER, Patterns, Statement, Who};
 
-const CASES: u64 = 100_000;
-
 #[test]
 fn the_decision_agrees_with_the_naive_model() {
-    let replayed = cairn_seeds::replayed();
+    let (replayed, seeds) = (cairn_seeds::replayed(), cairn_seeds::range(20_000, 100_000));
+    let cases = seeds.end - seeds.start;
     let (mut disagreements, mut allowed, mut allowed_anonymously) = (Vec::new(), 0, 0);
-    for seed in cairn_seeds::range(CASES, CASES) {
+    for seed in seeds {
         let case = Case::generate(&mut ChaCha8Rng::seed_from_u64(seed));
         let (decision, expected) = (decision(&case), case.is_allowed());
         if decision.is_allowed() != expected {
@@ -37,7 +36,7 @@ fn the_decision_agrees_with_the_naive_model() {
         allowed_anonymously += u64::from(expected && case.key.is_none());
     }
     assert!(disagreements.is_empty(), "{} cases disagree:\n{}", disagreements.len(), disagreements.join("\n"));
-    let is_varied = (CASES / 10..CASES * 9 / 10).contains(&allowed) && allowed_anonymously > CASES / 50;
+    let is_varied = (cases / 10..cases * 9 / 10).contains(&allowed) && allowed_anonymously > cases / 50;
     assert!(is_varied || replayed.is_some(), "{allowed} cases are allowed, {allowed_anonymously} of them anonymous");
 }
 
