@@ -33,6 +33,7 @@ LOOKS = [("light", "light", 1280), ("dark", "dark", 1280), ("phone", "light", 37
 # The default run checks the accessibility of these pages. The long run checks every page in every look.
 MAIN_PAGES = {"sign-in", "create-bucket", "folder", "object", "access", "overview-degraded", "keys"}
 LONG = bool(SCREENSHOTS) or "CAIRN_LONG" in os.environ
+only_long = unittest.skipUnless(LONG, "the default run has a time limit")
 
 expect.set_options(timeout=WAIT_SECONDS * 1000)
 

@@ -4,7 +4,7 @@ import functools
 import os
 import socket
 
-from harness import CA, Gateway, eventually
+from harness import CA, Gateway, eventually, only_long
 from sso import PersonTest, Provider
 
 
@@ -29,6 +29,7 @@ class People(PersonTest):
     def gateway(self) -> Gateway:
         return deployment()[0]
 
+    @only_long
     def test_one_gateway_starts_a_sign_in_and_another_finishes_it(self) -> None:
         second = deployment()[1]
         self.page.route("**/sso/finish", lambda route: route.fulfill(response=route.fetch(url=f"{second}/sso/finish")))

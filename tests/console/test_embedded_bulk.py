@@ -7,7 +7,7 @@ import zipfile
 from datetime import UTC, datetime
 from zoneinfo import ZoneInfo
 
-from harness import LONG, ROOT, BrowserTest, Session, eventually
+from harness import LONG, ROOT, BrowserTest, Session, eventually, only_long
 from playwright.sync_api import Route, expect
 
 
@@ -18,6 +18,7 @@ class Undo(BrowserTest):
         listing = self.gateway.s3.list_object_versions(Bucket=bucket)
         return len(listing.get("Versions", []) + listing.get("DeleteMarkers", []))
 
+    @only_long
     def test_a_deleted_folder_is_restored_in_four_clicks(self) -> None:
         # Both sizes take more than one step.
         keys = [f"scans/{number:04}" for number in range(3000 if LONG else 260)]
@@ -349,6 +350,7 @@ class Uploads(BrowserTest):
         expect(self.page.get_by_label("Select first")).to_be_checked()
         self.sees("1 selected")
 
+    @only_long
     def test_an_upload_continues_on_other_pages_and_others_can_be_aborted(self) -> None:
         gateway, s3 = self.gateway, self.gateway.s3
         gateway.versioned_bucket("video", "raw/a")

@@ -6,7 +6,7 @@ import unittest
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
-from harness import LONG, ROOT, BrowserTest, fetch
+from harness import LONG, ROOT, BrowserTest, fetch, only_long
 from playwright.sync_api import expect
 
 
@@ -44,6 +44,7 @@ class Forms(BrowserTest):
             self.click("Publish")
             self.sees(f"No name starts with “{typed}”")
 
+    @only_long
     def test_add_and_edit_lifecycle_rules(self) -> None:
         s3 = self.gateway.s3
         self.gateway.bucket("journal", "logs/a")
@@ -70,6 +71,7 @@ class Forms(BrowserTest):
         self.click("Save rules", confirm=True)
         self.sees("would match nothing. Write “logs/”")
 
+    @only_long
     def test_a_tenant_s_cors_rule_works_at_the_alias(self) -> None:
         self.gateway.admin("tenant", "create", "studio")
         self.sign_in("/", self.gateway.key("--tenant=studio", "--whole-tenant"))

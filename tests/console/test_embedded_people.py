@@ -7,7 +7,7 @@ import unittest
 from collections import Counter
 from pathlib import Path
 
-from harness import LONG, Gateway, eventually, fetch
+from harness import LONG, Gateway, eventually, fetch, only_long
 from playwright.sync_api import expect
 from sso import PEOPLE, ROLES, PersonTest, Provider, aws
 
@@ -35,6 +35,7 @@ class People(PersonTest):
     def links(self) -> list[str]:
         return self.page.get_by_role("navigation", name="Main").get_by_role("link").all_inner_texts()
 
+    @only_long
     def test_a_person_creates_uses_narrows_and_revokes_a_key(self) -> None:
         self.page.goto("/")
         self.check_page("sso-sign-in")
@@ -147,6 +148,7 @@ class People(PersonTest):
         eventually(lambda: sign_ons(self.gateway)["refused"] >= 4)
         self.assertEqual(0, sign_ons(self.gateway)["failed"], "a client must not be able to raise the alert")
 
+    @only_long
     def test_a_wrong_client_secret_and_a_stopped_provider_count_as_failures(self) -> None:
         provider = Provider()
         options = [option.replace("=client-secret", "=old-secret") for option in provider.options()]

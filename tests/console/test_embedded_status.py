@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from botocore.exceptions import ClientError
-from harness import BINARY, BrowserTest, Gateway, eventually, fetch
+from harness import BINARY, BrowserTest, Gateway, eventually, fetch, only_long
 
 LISTENERS = ("--console-listen=127.0.0.1:0", "--health-listen=127.0.0.1:0", "--metrics-listen=127.0.0.1:0")
 
@@ -45,6 +45,7 @@ class Status(BrowserTest):
         self.addCleanup(gateway.stop)
         return gateway
 
+    @only_long
     def test_dates_are_wall_clock_time_after_two_days_of_downtime(self) -> None:
         self.start("weekend", wrapper=clock("-2d")).stop()
         gateway = self.start("weekend")

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from harness import BINARY, CA, LONG, ROOT, BrowserTest, Gateway, Session, eventually
+from harness import BINARY, CA, LONG, ROOT, BrowserTest, Gateway, Session, eventually, only_long
 from playwright.sync_api import expect
 
 TOKENS = {tenant: secrets.token_hex(32) for tenant in ["own", "default", "missing", "hoarder", "collector", "mixed", "purger"]}
@@ -150,6 +150,7 @@ class Tenants(BrowserTest):
             {"tenant", '"own"'}, {line.split(",")[0].lstrip("\ufeff") for line in session.send("/admin/usage.csv").text.split()}
         )
 
+    @only_long
     def test_a_key_is_created_in_the_chosen_tenant_which_can_be_deleted_afterwards(self) -> None:
         self.gateway.admin("tenant", "create", "chosen")
         self.sign_in_as_administrator()
@@ -219,6 +220,7 @@ class Tenants(BrowserTest):
         self.save("Download CSV")
         self.sees("ends before it starts")
 
+    @only_long
     def test_the_exported_figures_are_those_of_the_command_line(self) -> None:
         first = Gateway("billed", "--console-listen=127.0.0.1:0")
         for bucket in ["007", "photos"]:
@@ -266,6 +268,7 @@ class Tenants(BrowserTest):
         expect(self.row("obsolete")).to_have_count(0)
         self.assertEqual(404, call("POST", f"/v1/trash/{trashed['id']}/restore", {}, "purger")[0])
 
+    @only_long
     def test_a_quota_needs_a_unit(self) -> None:
         self.gateway.bucket("limited")
         self.sign_in_as_administrator()
@@ -401,6 +404,7 @@ class Tenants(BrowserTest):
             expect(plot.locator("rect:not(.slot)[height='100']")).to_have_count(1)
         self.check_page("history-bucket")
 
+    @only_long
     def test_jobs_pause_and_resume(self) -> None:
         self.sign_in_as_administrator()
         self.follow("Jobs")

@@ -6,7 +6,7 @@ import re
 from typing import Any
 
 from botocore.exceptions import ClientError
-from harness import Gateway, fetch
+from harness import Gateway, fetch, only_long
 from sso import PEOPLE, PersonTest, Provider
 
 STAFF, LEADS = "CN=All Staff,DC=example", "Lab Leads"
@@ -50,6 +50,7 @@ class Users(PersonTest):
     def listed(self, key: list[str]) -> dict[str, Any]:
         return next(found for found in self.gateway.admin("key", "list")["items"] if found["accessKeyId"] == key[0])
 
+    @only_long
     def test_a_tenant_administrator_gives_a_user_access_and_takes_it_away(self) -> None:
         self.as_person("lee", LEADS, path="/admin/users?kind=policies")
         statement = {"Effect": "Allow", "Action": "s3:ListBucket", "Resource": "arn:aws:s3:::results"}
@@ -132,6 +133,7 @@ class Users(PersonTest):
         self.assertEqual(["", "write"], [self.access(own), self.access(application)])
         self.assertNotIn(account, json.dumps(self.gateway.admin("person", "list")))
 
+    @only_long
     def test_a_store_administrator_is_named_in_their_keys_and_can_be_removed(self) -> None:
         self.as_person("sam", "storage")
         key = self.new_key("lab", "administer")
@@ -144,6 +146,7 @@ class Users(PersonTest):
         self.as_person("sam", "storage")
         self.assertEqual(303, fetch(self.gateway.url + "/admin/tenants", None, cookies).status)
 
+    @only_long
     def test_a_token_without_its_groups_is_explained(self) -> None:
         self.addCleanup(deployment()[0].people, PEOPLE)
         deployment()[0].people({"many": {"preferred_username": "many", "hasgroups": True}})
