@@ -177,7 +177,7 @@ fn copy_into(context: &mut Context<'_>, file: &str, directory: &Path) -> anyhow:
     context.run(Command::new("cp").arg(context.workspace.root().join(file)).arg(directory))
 }
 
-fn write(path: &Path, text: String) -> anyhow::Result<()> {
+pub fn write(path: &Path, contents: impl AsRef<[u8]>) -> anyhow::Result<()> {
     std::fs::create_dir_all(path.parent().context("the path has no parent")?)?;
-    std::fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
+    std::fs::write(path, contents).with_context(|| format!("cannot write {}", path.display()))
 }

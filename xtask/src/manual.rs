@@ -7,11 +7,12 @@ mod commands;
 mod sidebar;
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
 use anyhow::Context as _;
 
+use crate::dist::write;
 use crate::e2e::fresh_directory;
 use crate::provision::MDBOOK;
 use crate::steps::{Context, Counts};
@@ -53,11 +54,11 @@ fn build(context: &mut Context<'_>) -> anyhow::Result<PathBuf> {
     let references = generated.each_ref().map(|(path, _)| *path);
     pages.extend(generated.map(|(path, text)| (path.to_owned(), text)));
     let summary = sidebar::summary(&mut pages, &references)?;
-    write(&book.join("src/SUMMARY.md"), summary.as_bytes())?;
+    write(&book.join("src/SUMMARY.md"), summary)?;
     for (path, text) in &pages {
-        write(&book.join("src").join(path), text.as_bytes())?;
+        write(&book.join("src").join(path), text)?;
         for linked in links(path, text).filter(|linked| !pages.contains_key(linked) && root.join(linked).is_file()) {
-            write(&book.join("src").join(&linked), &std::fs::read(root.join(&linked))?)?;
+            write(&book.join("src").join(&linked), std::fs::read(root.join(&linked))?)?;
         }
     }
     for name in ["book.toml", "manual.css", "mermaid-init.js"] {
@@ -75,11 +76,6 @@ fn build(context: &mut Context<'_>) -> anyhow::Result<PathBuf> {
     let options = ["--offline", "--include-fragments", "--no-progress", "--index-files=index.html", "--root-dir"];
     context.run(tool("lychee").args(options).arg(&site).arg(&site))?;
     Ok(site)
-}
-
-fn write(path: &Path, contents: &[u8]) -> anyhow::Result<()> {
-    std::fs::create_dir_all(path.with_file_name(""))?;
-    std::fs::write(path, contents).with_context(|| format!("cannot write {}", path.display()))
 }
 
 /// The targets of the relative links in `text`, which is part of the page `path`, as paths from the root.
