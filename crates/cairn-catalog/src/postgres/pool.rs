@@ -11,7 +11,7 @@ use cairn_disk::Clock;
 use cairn_jobs::Runner;
 use cairn_types::{Now, WallTime};
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::Instant;
 use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
@@ -27,6 +27,9 @@ use crate::{CatalogError, CatalogResult};
 
 /// The delay before a failed connection attempt is retried.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
+/// The most connection attempts at once. Each costs the server a process and a TLS handshake, and ends when the lease does. One
+/// for each waiting request would keep an overloaded server too busy to renew the leases.
+const OPENINGS_MAX: usize = 4;
 /// An idle connection is closed after this long, because a firewall or NAT may have dropped it.
 const IDLE_MAX: Duration = Duration::from_mins(1);
 /// The same limit as for a client's clock.
@@ -61,6 +64,9 @@ pub(super) struct Pool {
     monitor: Arc<PrimaryMonitor>,
     /// Idle connections with the time of their last use, oldest first.
     idle: Mutex<Vec<(Instant, Connection)>>,
+    /// Wakes a request that waits for its turn to connect.
+    released: Notify,
+    openings: Semaphore,
     free: Arc<Semaphore>,
     clock: Arc<dyn Clock>,
     /// They keep the lease on the primary (P4), so none can be paused.
@@ -93,7 +99,8 @@ impl Pool {
         if is_probed || settings.replication == Replication::Required {
             jobs.start(outage::job(monitor.clone(), &settings, is_probed));
         }
-        Self { settings, monitor, idle: Mutex::default(), free, clock, jobs }
+        let openings = Semaphore::new(OPENINGS_MAX);
+        Self { settings, monitor, idle: Mutex::default(), released: Notify::new(), openings, free, clock, jobs }
     }
 
     /// Limits how far the server's wall clock is ahead of the gateway's. A client chooses a retain-until date by a clock that is
@@ -168,7 +175,7 @@ impl Pool {
             };
             let connection = match self.take_idle(&server, for_writing) {
                 Some(connection) => Ok(Ok(connection)),
-                None => tokio::time::timeout_at(until, Box::pin(self.connect(&server))).await,
+                None => tokio::time::timeout_at(until, Box::pin(self.reuse_or_connect(&server, for_writing))).await,
             };
             match connection {
                 Ok(Ok(connection)) => {
@@ -198,6 +205,21 @@ impl Pool {
             return Err(CatalogError::Unavailable("the caller has stopped waiting".to_owned()));
         }
         Ok(connection)
+    }
+
+    /// Waits for a turn to connect, unless another request releases a connection first.
+    async fn reuse_or_connect(&self, server: &Primary, for_writing: bool) -> Result<Connection, Failure> {
+        let mut turn = std::pin::pin!(self.openings.acquire());
+        loop {
+            tokio::select! {
+                biased;
+                () = self.released.notified() => {}
+                _turn = &mut turn => return self.connect(server).await,
+            }
+            if let Some(connection) = self.take_idle(server, for_writing) {
+                return Ok(connection);
+            }
+        }
     }
 
     /// Connects to exactly this server, even if another is closer. The attempt ends when the server becomes unusable, because a
@@ -245,6 +267,7 @@ impl Pool {
     pub(super) fn release(&self, taken: PooledConnection) {
         if taken.connection.is_open() {
             self.idle.lock().push((Instant::now(), taken.connection));
+            self.released.notify_one();
         }
     }
 

@@ -14,6 +14,7 @@ mod gateways;
 mod inspect;
 mod patroni;
 mod plans;
+mod pool;
 mod pooler;
 mod proxy;
 #[path = "../log/quota.rs"]
