@@ -40,7 +40,7 @@ groups:
         expr: sum by (namespace, job, instance, zone) (cairn_zone_state{job="cairn", state=~"voting|serving"}) == 0
         for: 5m
         labels: {severity: page}
-        annotations: {summary: "Zone {{ $labels.zone }} is offline; the other two hold the only copies."}
+        annotations: {summary: "Zone {{ $labels.zone }} does not vote or serve; the store depends on the other two."}
       - alert: CairnZoneLostItsMemory
         expr: changes(cairn_zone_incarnation{job="cairn"}[1h]) > 0
         labels: {severity: warning}
