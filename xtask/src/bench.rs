@@ -1,8 +1,8 @@
 //! `cargo xtask bench`: measures Cairn and its peers on the same disk. They take turns, so background noise affects all of them.
 //! Each figure is the median of the rounds, and each ratio is the median of the rounds' ratios.
 //!
-//! Each round starts the services on empty directories, which limits disk use. Before each measurement, dirty pages are flushed
-//! and the service is idle. Its CPU time is counted until it is idle again, which includes its deferred work.
+//! Before each measurement, dirty pages are flushed and the service is idle. Its CPU time is counted until it is idle again,
+//! which includes its deferred work.
 
 mod balancer;
 mod cases;
@@ -10,11 +10,13 @@ mod catalog;
 mod clusters;
 mod compaction;
 mod console;
+mod embedded;
 mod idle;
 mod lifecycle;
 mod machine;
 mod page_cache;
 mod peers;
+mod publish;
 mod report;
 mod round_trips;
 mod size;
@@ -29,23 +31,26 @@ use std::process::{Command, ExitCode};
 
 use anyhow::{Context as _, ensure};
 
-use crate::e2e::release::upgrade::PREVIOUS_BINARY;
+use crate::process;
 use crate::steps::Context;
 use crate::workspace::Workspace;
-use crate::{process, provision};
 use peers::{Peer, Service};
-use report::Results;
-use subject::{Endpoint as _, Subject};
+use subject::Endpoint as _;
 
 /// The time limit of a benchmark run.
 const HOURS_MAX: u64 = 3;
-/// The number of attempts to start a service, so that one port conflict does not end a long run.
-const STARTS_MAX: usize = 3;
 
 /// The options of `cargo xtask bench`.
 #[allow(clippy::struct_excessive_bools, reason = "command-line flags")]
-#[derive(clap::Args)]
+#[derive(Clone, clap::Args)]
 pub struct Arguments {
+    /// Measure both modes beside all peers, and rewrite the README's table, the performance page and its chart. Needs root.
+    #[arg(long, conflicts_with_all = ["only", "connections", "peers", "previous", "objects", "long", "unsigned", "json"])]
+    #[arg(conflicts_with_all = ["size", "compaction", "lifecycle", "clusters", "catalog"])]
+    publish: bool,
+    /// Rewrite those files from the run that --publish saved, and measure nothing.
+    #[arg(long, exclusive = true)]
+    render: bool,
     /// Measure only these operations: put, get, uncached, multipart, list, mixed. The first three take a size, as in put-4k: 4k,
     /// 64k, 256k, 1m or 10m.
     #[arg(long, value_name = "OPERATION", value_delimiter = ',')]
@@ -53,7 +58,7 @@ pub struct Arguments {
     /// The numbers of concurrent connections to measure.
     #[arg(long, value_name = "N", value_delimiter = ',', default_value = "16")]
     connections: Vec<usize>,
-    /// The services to measure: cairn, seaweedfs, minio, garage. Garage is built from source first, which takes long.
+    /// The services to measure: cairn, seaweedfs, minio, garage.
     ///
     /// These are variants of Cairn: previous (another binary), policy (a bucket policy of 20 statements), anonymous (the same
     /// policy, with GETs that have no credentials) and sse-s3 (default encryption).
@@ -64,13 +69,13 @@ pub struct Arguments {
     previous: Option<PathBuf>,
     /// The number of objects to list.
     #[arg(long, default_value_t = 3000, value_parser = clap::value_parser!(u64).range(1000..))]
-    #[arg(conflicts_with_all = ["size", "compaction", "write"])]
+    #[arg(conflicts_with_all = ["size", "compaction"])]
     objects: u64,
-    /// Also measure Garage. Set `CAIRN_BENCH_GARAGE` to a Garage binary to skip building it.
+    /// Also measure Garage. Set `CAIRN_BENCH_GARAGE` to a binary to measure another version.
     #[arg(long, conflicts_with_all = ["peers", "size", "compaction", "clusters"])]
     long: bool,
-    /// The duration of one measurement, in seconds.
-    #[arg(long, default_value_t = 2.0)]
+    /// The duration of one measurement, in seconds. With --publish the default is 1.
+    #[arg(long, default_value_t = 2.0, default_value_if("publish", "true", "1"))]
     seconds: f64,
     /// The number of rounds.
     #[arg(long, default_value_t = 3)]
@@ -88,14 +93,14 @@ pub struct Arguments {
     #[arg(long, value_name = "OBJECTS", value_delimiter = ',', conflicts_with = "compaction")]
     size: Vec<u64>,
     /// Measure the console's pages of one folder of each size, instead of S3 requests.
-    #[arg(long, requires = "size", conflicts_with_all = ["json", "write"])]
+    #[arg(long, requires = "size", conflicts_with_all = ["json"])]
     console: bool,
     /// Measure PUT and GET during segment compaction. No peer is measured.
     #[arg(long)]
     compaction: bool,
     /// Measure PUT and GET while lifecycle rules expire half of this many objects, and of a tenth. No peer is measured.
     #[arg(long, value_name = "OBJECTS", value_parser = clap::value_parser!(u64).range(100..))]
-    #[arg(conflicts_with_all = ["size", "compaction", "clusters", "long", "write"])]
+    #[arg(conflicts_with_all = ["size", "compaction", "clusters", "long"])]
     lifecycle: Option<u64>,
     /// Replace the gateway's limit on lifecycle actions per second.
     #[arg(long, value_name = "COUNT", requires = "lifecycle")]
@@ -117,22 +122,25 @@ pub struct Arguments {
     #[arg(long, requires = "clusters", group = "lab", conflicts_with_all = ["only", "json"])]
     traffic: bool,
     /// Run both labs on a SeaweedFS that syncs its index with each write, and set `skip_index_sync`. It is built first.
-    #[arg(long, requires = "clusters", conflicts_with = "write")]
+    #[arg(long, requires = "clusters")]
     recent_seaweedfs: bool,
     /// Measure how request costs grow with these numbers of versions in a PostgreSQL catalog, relative to the first. No peer is
     /// measured.
     #[arg(long, value_name = "VERSIONS", value_delimiter = ',', value_parser = clap::value_parser!(u64).range(200_000..))]
     #[arg(conflicts_with_all = ["size", "compaction", "clusters", "lifecycle", "long", "previous"])]
     catalog: Vec<u64>,
-    /// Write the table and the machine description between the markers in docs/reference/performance.md, or in
-    /// docs/operations/sizing.md for --traffic.
-    #[arg(long)]
+    /// Write the table of --traffic to docs/operations/sizing.md.
+    #[arg(long, requires = "traffic")]
     write: bool,
 }
 
 /// Runs the benchmark. The exit code is a failure if any request to Cairn failed or a target was missed.
 pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitCode> {
-    let cases = cases::select(&arguments.only, &arguments.connections)?;
+    if arguments.render {
+        return publish::render(workspace.root());
+    }
+    // Mistakes in the options are reported before the build.
+    cases::select(&arguments.only, &arguments.connections)?;
     let mut peers = arguments.peers.iter().map(|name| Peer::named(name)).collect::<anyhow::Result<Vec<_>>>()?;
     peers.extend(arguments.long.then_some(Peer::Garage));
     peers.extend(arguments.previous.is_some().then_some(Peer::Previous));
@@ -140,7 +148,7 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitC
     peers.extend((peers.len() > 1).then_some(Peer::Cairn));
     peers.sort_unstable();
     peers.dedup();
-    let previous = peers.contains(&Peer::Previous).then(|| previous_binary(arguments)).transpose()?;
+    peers.contains(&Peer::Previous).then(|| embedded::previous_binary(arguments)).transpose()?;
     ensure!(!peers.is_empty() && arguments.rounds > 0, "nothing to measure");
     let (mut context, log_path) = Context::of_command("bench", workspace, HOURS_MAX * 60)?;
     println!("building and installing the peers; the output is in {}", log_path.display());
@@ -149,6 +157,9 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitC
     for package in packages {
         let mut build = workspace.cargo(&["build", "--locked", "--release", "--package", package]);
         context.run(&mut build).with_context(|| format!("cannot build {package}"))?;
+    }
+    if arguments.publish {
+        return publish::run(&mut context, arguments);
     }
     if !arguments.size.is_empty() {
         return size::run(context, arguments);
@@ -177,32 +188,7 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitC
     if arguments.clusters {
         return clusters::run(context, arguments);
     }
-    if peers.contains(&Peer::SeaweedFs) {
-        provision::SEAWEEDFS_LARGE_DISK.provide(&mut context).context("cannot install SeaweedFS")?;
-    }
-    if peers.contains(&Peer::MinIo) {
-        provision::MINIO.provide(&mut context).context("cannot install MinIO")?;
-    }
-    if peers.contains(&Peer::Garage) {
-        peers::garage::provide(&mut context).context("cannot install Garage")?;
-    }
-    let scratch = workspace.target().join("bench");
-    crate::e2e::fresh_directory(&scratch)?;
-    let machine = machine::describe(&scratch)?;
-    println!("{machine}");
-    let mut results = Results::new(machine, peers.clone());
-    for round in 0..arguments.rounds {
-        let mut subjects = Vec::new();
-        for peer in &peers {
-            let service = start(&mut context, *peer, &scratch.join(peer.name()), previous.as_deref())?;
-            let subject = Subject::new(&mut context, service, arguments)?;
-            subject.endpoint.is_redundant(subject::WARM_UP_BYTES)?;
-            subjects.push(subject);
-        }
-        subject::run_round(&mut context, &mut subjects, &cases, round, &mut results)?;
-        subjects.into_iter().try_for_each(|subject| subject.endpoint.remove())?;
-    }
-    std::fs::remove_dir_all(&scratch).with_context(|| format!("cannot remove {}", scratch.display()))?;
+    let results = embedded::measure(&mut context, arguments, &peers)?;
     conclude(workspace, arguments, &results.markdown(), &results.json(), &targets::missed(&results, targets::on_one_machine))
 }
 
@@ -219,18 +205,7 @@ fn conclude(
         std::fs::write(path, format!("{json:#}\n")).with_context(|| format!("cannot write {}", path.display()))?;
     }
     if arguments.write {
-        let section = match arguments {
-            Arguments { balancer: true, .. } => "balancer",
-            Arguments { workloads: true, .. } => "workloads",
-            Arguments { idle: true, .. } => "idle",
-            Arguments { traffic: true, .. } => "traffic",
-            Arguments { previous: Some(_), .. } => "release",
-            Arguments { clusters: true, .. } => "clusters",
-            Arguments { catalog, .. } if !catalog.is_empty() => "catalog",
-            _ => "bench",
-        };
-        let page = if arguments.traffic { "docs/operations/sizing.md" } else { "docs/reference/performance.md" };
-        report::write_between_markers(&workspace.root().join(page), section, markdown)?;
+        report::write_between_markers(&workspace.root().join("docs/operations/sizing.md"), "traffic", markdown)?;
     }
     for target in missed {
         println!("missed: {target}");
@@ -238,22 +213,10 @@ fn conclude(
     Ok(if missed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// The absolute path of the binary of the peer `previous`.
-fn previous_binary(arguments: &Arguments) -> anyhow::Result<PathBuf> {
-    let path = arguments.previous.clone().or_else(|| std::env::var_os(PREVIOUS_BINARY).map(PathBuf::from));
-    let path = path.with_context(|| format!("the peer `previous` needs a binary: pass --previous or set {PREVIOUS_BINARY}"))?;
-    path.canonicalize().with_context(|| format!("cannot find the previous binary {}", path.display()))
-}
-
-fn start(context: &mut Context<'_>, peer: Peer, directory: &Path, previous: Option<&Path>) -> anyhow::Result<Service> {
-    for _ in 1..STARTS_MAX {
-        match Service::start(context, peer, directory, previous) {
-            // Another process may have taken the port in the meantime.
-            Err(error) => context.say(&format!("retrying: {error:#}"))?,
-            service => return service,
-        }
-    }
-    Service::start(context, peer, directory, previous)
+/// Empties the directory for the services' data, and returns it.
+fn fresh_scratch(context: &Context<'_>) -> anyhow::Result<PathBuf> {
+    let scratch = context.workspace.target().join("bench");
+    crate::e2e::fresh_directory(&scratch).map(|()| scratch)
 }
 
 fn load_generator(context: &Context<'_>) -> PathBuf {

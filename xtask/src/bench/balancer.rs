@@ -14,7 +14,7 @@ use anyhow::Context as _;
 use super::peers::Peer;
 use super::report::{Figure, Results, shown};
 use super::subject::{self, Endpoint, Subject};
-use super::{Arguments, cases, clusters, conclude, machine, targets};
+use super::{Arguments, cases, clusters, conclude, fresh_scratch, machine, targets};
 use crate::lab::guard::Guard;
 use crate::lab::life::{self, Lab};
 use crate::lab::plan::{Name, Place, ports};
@@ -37,33 +37,37 @@ struct Balancer {
 
 /// Runs the benchmark.
 pub fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Result<ExitCode> {
+    let results = measure(&mut context, arguments)?;
+    let missed = targets::missed(&results, targets::through_the_balancer);
+    conclude(context.workspace, arguments, &results.markdown_with(table), &results.json(), &missed)
+}
+
+/// Measures all rounds.
+pub fn measure(context: &mut Context<'_>, arguments: &Arguments) -> anyhow::Result<Results> {
     let cases = cases::select_for_balancer(&arguments.only, &arguments.connections)?;
     for tool in Programs::TOOLS.iter().copied().chain([&SEAWEEDFS_LARGE_DISK, &MINIO_GO_LOAD]) {
-        tool.provide(&mut context).with_context(|| format!("cannot install {}", tool.name))?;
+        tool.provide(context).with_context(|| format!("cannot install {}", tool.name))?;
     }
     let names: Vec<Name> = LABS.iter().map(|(_, name, _)| name.parse()).collect::<anyhow::Result<_>>()?;
     let remove_labs = || names.iter().try_for_each(|name| life::remove(name).map(drop));
     remove_labs()?;
     let guard = Guard::of(&names)?;
-    let scratch = context.workspace.target().join("bench");
-    crate::e2e::fresh_directory(&scratch)?;
-    let machine = machine::describe(&scratch)?;
+    let machine = machine::describe(&fresh_scratch(context)?)?;
     println!("{machine}");
     let mut results = Results::new(machine, LABS.map(|(peer, ..)| peer).to_vec());
     let mut subjects = Vec::new();
     for ((peer, _, weed), name) in LABS.into_iter().zip(&names) {
         let shape = Shape { stack: if peer == Peer::Cairn { Stack::Cairn } else { Stack::SeaweedFs }, ..Shape::default() };
-        let programs = Programs { weed: weed.program(&context.workspace.tools()), ..Programs::of(&context) };
+        let programs = Programs { weed: weed.program(&context.workspace.tools()), ..Programs::of(context) };
         Lab::up(name, shape, &programs, &context.workspace.logs().join("bench-lab"), &mut |line| println!("{line}"))?;
-        subjects.push(Subject::new(&mut context, Balancer { peer, lab: name.clone() }, arguments)?);
+        subjects.push(Subject::new(context, Balancer { peer, lab: name.clone() }, arguments)?);
     }
     for round in 0..arguments.rounds {
-        subject::run_round(&mut context, &mut subjects, &cases, round, &mut results)?;
+        subject::run_round(context, &mut subjects, &cases, round, &mut results)?;
     }
     remove_labs()?;
     drop(guard);
-    let missed = targets::missed(&results, targets::through_the_balancer);
-    conclude(context.workspace, arguments, &results.markdown_with(table), &results.json(), &missed)
+    Ok(results)
 }
 
 /// Each service's rate, and Cairn's ratios to the version of SeaweedFS that it leads by less.

@@ -16,7 +16,7 @@ use super::peers::Peer;
 use super::report::Results;
 use super::round_trips::RoundTrips;
 use super::subject::{self, Endpoint, Subject};
-use super::{Arguments, cases, conclude, load_generator, machine, targets};
+use super::{Arguments, cases, conclude, fresh_scratch, load_generator, machine, targets};
 use crate::lab::component::{self, Home};
 use crate::lab::guard::Guard;
 use crate::lab::life::{self, Lab};
@@ -59,9 +59,7 @@ impl Labs {
         }
         let names: Vec<Name> = names.iter().map(|name| name.parse()).collect::<anyhow::Result<_>>()?;
         names.iter().try_for_each(|name| life::remove(name).map(drop))?;
-        let scratch = context.workspace.target().join("bench");
-        crate::e2e::fresh_directory(&scratch)?;
-        let machine = machine::describe(&scratch)?;
+        let machine = machine::describe(&fresh_scratch(context)?)?;
         println!("{machine}");
         Ok(Self { _guard: Guard::of(&names)?, names, started: 0, weed, machine })
     }
@@ -97,26 +95,38 @@ impl Labs {
 /// Runs the benchmark.
 pub fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let cases = cases::select(&arguments.only, &arguments.connections)?;
-    let mut labs = Labs::new(&mut context, &["benchcairn", "benchstock"], arguments)?;
-    let mut results = Results::new(labs.machine.clone(), vec![Peer::Cairn, Peer::SeaweedFs]);
-    let mut subjects = Vec::new();
-    for peer in [Peer::Cairn, Peer::SeaweedFs] {
-        let lab = labs.bring_up(&context, shape(peer, arguments))?;
-        // Two of three datacentres have no primary, and they are the slower ones.
-        let zone = database::primary(lab.name())?.others().next().context("the lab has one datacentre")?;
-        subjects.push(Subject::new(&mut context, Gateway { peer, lab, zone, client: zone }, arguments)?);
-    }
-    for round in 0..arguments.rounds {
-        subject::run_round(&mut context, &mut subjects, &cases, round, &mut results)?;
-    }
-    subjects.retain(|subject| subject.endpoint.peer == Peer::Cairn);
-    life::remove(&labs.names[1])?;
-    let round_trips = RoundTrips::measure(&mut context, &mut subjects[0], &cases, arguments.rounds)?;
-    life::remove(&labs.names[0])?;
+    let (results, round_trips) =
+        measure(&mut context, arguments, |context, cairn| RoundTrips::measure(context, cairn, &cases, arguments.rounds))?;
     let (mut json, mut missed) = (results.json(), targets::missed(&results, targets::in_the_lab));
     json["round_trips"] = round_trips.json();
     missed.extend(round_trips.missed());
     conclude(context.workspace, arguments, &format!("{}\n{}", results.markdown(), round_trips.markdown()), &json, &missed)
+}
+
+/// Measures all rounds. Then `alone` gets Cairn's lab, while no other lab runs.
+pub fn measure<T>(
+    context: &mut Context<'_>,
+    arguments: &Arguments,
+    alone: impl FnOnce(&mut Context<'_>, &mut Subject<'_, Gateway>) -> anyhow::Result<T>,
+) -> anyhow::Result<(Results, T)> {
+    let cases = cases::select(&arguments.only, &arguments.connections)?;
+    let mut labs = Labs::new(context, &["benchcairn", "benchstock"], arguments)?;
+    let mut results = Results::new(labs.machine.clone(), vec![Peer::Cairn, Peer::SeaweedFs]);
+    let mut subjects = Vec::new();
+    for peer in [Peer::Cairn, Peer::SeaweedFs] {
+        let lab = labs.bring_up(context, shape(peer, arguments))?;
+        // Two of three datacentres have no primary, and they are the slower ones.
+        let zone = database::primary(lab.name())?.others().next().context("the lab has one datacentre")?;
+        subjects.push(Subject::new(context, Gateway { peer, lab, zone, client: zone }, arguments)?);
+    }
+    for round in 0..arguments.rounds {
+        subject::run_round(context, &mut subjects, &cases, round, &mut results)?;
+    }
+    subjects.retain(|subject| subject.endpoint.peer == Peer::Cairn);
+    life::remove(&labs.names[1])?;
+    let more = alone(context, &mut subjects[0])?;
+    life::remove(&labs.names[0])?;
+    Ok((results, more))
 }
 
 /// The lab of either system.

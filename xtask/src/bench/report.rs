@@ -98,8 +98,13 @@ impl Results {
         self.rounds.values().filter_map(|of_case| of_case.get(&peer)).flatten().map(|measured| measured.failed).sum()
     }
 
+    /// The measurements of each round.
+    pub fn rounds(&self, case: Case, peer: Peer) -> &[Measurement] {
+        self.rounds.get(&case).and_then(|of_case| of_case.get(&peer)).map_or(&[], Vec::as_slice)
+    }
+
     pub fn median(&self, case: Case, peer: Peer, figure: Figure) -> Option<f64> {
-        median(self.rounds.get(&case)?.get(&peer)?.iter().map(figure).collect())
+        median(self.rounds(case, peer).iter().map(figure).collect())
     }
 
     /// The peers that Cairn is compared with.
@@ -215,7 +220,8 @@ pub fn write_between_markers(path: &Path, section: &str, text: &str) -> anyhow::
     std::fs::write(path, changed).with_context(|| format!("cannot write {}", path.display()))
 }
 
-fn between_markers(document: &str, section: &str, text: &str) -> Option<String> {
+/// The document with another text between the markers of a section, or `None` if it lacks them.
+pub fn between_markers(document: &str, section: &str, text: &str) -> Option<String> {
     let [begin, end] = ["begin", "end"].map(|marker| format!("<!-- {section}: {marker} -->"));
     let (before, rest) = document.split_once(&begin)?;
     let (_, after) = rest.split_once(&end)?;

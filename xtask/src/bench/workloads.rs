@@ -2,7 +2,6 @@
 //!
 //! The labs are those of [`super::clusters`]. Every workload verifies what it reads.
 
-use std::fmt::Write as _;
 use std::net::SocketAddrV4;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -12,7 +11,7 @@ use anyhow::{Context as _, ensure};
 use super::cases::{KIB, MIB};
 use super::clusters::{self, Labs, client_command, erasure_code, load_command};
 use super::peers::Peer;
-use super::report::{median, shown};
+use super::publish::figures::{Row, Table, rounded};
 use super::{Arguments, conclude, report_of};
 use crate::lab::plan::{Name, Place, ports};
 use crate::provision::{AWS_CLI_1, DATA_LAKE, MINIO_GO_LOAD, RESTIC, Tool};
@@ -30,14 +29,14 @@ type Run = fn(&mut Client<'_, '_>) -> anyhow::Result<f64>;
 
 /// Each workload, and the least that Cairn's rate may be over SeaweedFS's. SeaweedFS keeps three copies in every case.
 const WORKLOADS: [(&str, Run, f64); 8] = [
-    ("1,000 random 64 KiB ranges of an object with 20 parts", |client| client.ranges("copies"), 1.3),
-    ("The same, erasure-coded", |client| client.ranges("coded"), 0.0),
-    ("A DuckDB query over 24 Parquet files", |client| client.duckdb("query"), 1.0),
-    ("`aws s3 cp` of 160 MiB, upload", |client| client.aws(&["large", "s3://bench/large"]), 1.0),
-    ("`aws s3 cp` of 160 MiB, download", |client| client.download("large"), 1.0),
-    ("The same, erasure-coded", |client| client.download("large-coded"), 0.0),
-    ("`restic backup` of 100 MiB", |client| client.backup(), 1.0),
-    ("`restic restore`", |client| client.restore(), 1.0),
+    ("1,000 ranges of 64 KiB", |client| client.ranges("copies"), 1.3),
+    ("1,000 ranges of 64 KiB, erasure-coded", |client| client.ranges("coded"), 0.0),
+    ("DuckDB query of 24 Parquet files", |client| client.duckdb("query"), 1.0),
+    ("AWS CLI upload of 160 MiB", |client| client.aws(&["large", "s3://bench/large"]), 1.0),
+    ("AWS CLI download", |client| client.download("large"), 1.0),
+    ("AWS CLI download, erasure-coded", |client| client.download("large-coded"), 0.0),
+    ("restic backup of 100 MiB", |client| client.backup(), 1.0),
+    ("restic restore", |client| client.restore(), 1.0),
 ];
 
 /// The programs in one lab's network of clients.
@@ -50,9 +49,21 @@ struct Client<'a, 'run> {
 }
 
 pub fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Result<ExitCode> {
-    let mut labs = Labs::new(&mut context, &["benchcairn", "benchstock"], arguments)?;
+    let (table, labs) = measure(&mut context, arguments)?;
+    let mut missed = Vec::new();
+    for ((title, _, target), row) in WORKLOADS.iter().zip(&table.rows) {
+        let below = row.ratios().map(|ratio| ratio.median).filter(|ratio| ratio < target);
+        missed.extend(below.map(|ratio| format!("{title}: the rate ratio is {ratio:.2}, and the target is {target}")));
+    }
+    let markdown = labs.finish(arguments, &table.markdown())?;
+    conclude(context.workspace, arguments, &markdown, &markdown.as_str().into(), &missed)
+}
+
+/// Measures all rounds. The labs run until the caller drops them.
+pub fn measure(context: &mut Context<'_>, arguments: &Arguments) -> anyhow::Result<(Table, Labs)> {
+    let mut labs = Labs::new(context, &["benchcairn", "benchstock"], arguments)?;
     for tool in [&AWS_CLI_1, &DATA_LAKE, &MINIO_GO_LOAD, &RESTIC] {
-        tool.provide(&mut context).with_context(|| format!("cannot install {}", tool.name))?;
+        tool.provide(context).with_context(|| format!("cannot install {}", tool.name))?;
     }
     let directory = context.workspace.target().join("bench");
     std::fs::create_dir(directory.join("files"))?;
@@ -60,37 +71,30 @@ pub fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Result<Ex
     (0..FILES.0).try_for_each(|number| random_file(&directory.join(format!("files/{number}")), FILES.1))?;
     let mut pair = Vec::new();
     for peer in [Peer::Cairn, Peer::SeaweedFs] {
-        let lab = labs.bring_up(&context, clusters::shape(peer, arguments))?;
-        Client { context: &mut context, lab: lab.name(), arguments, directory: directory.clone(), round: 0 }.prepare()?;
+        let lab = labs.bring_up(context, clusters::shape(peer, arguments))?;
+        Client { context, lab: lab.name(), arguments, directory: directory.clone(), round: 0 }.prepare()?;
         if peer == Peer::Cairn {
-            erasure_code(&context, &lab, "GLACIER", 2 * LARGE_BYTES)?;
+            erasure_code(context, &lab, "GLACIER", 2 * LARGE_BYTES)?;
         }
         pair.push(lab);
     }
-    let mut times = WORKLOADS.map(|_| [Vec::new(), Vec::new()]);
+    let mut rates = WORKLOADS.map(|_| [Vec::new(), Vec::new()]);
     for round in 0..arguments.rounds {
-        for ((title, run, _), times) in WORKLOADS.iter().zip(&mut times) {
+        for ((title, run, _), rates) in WORKLOADS.iter().zip(&mut rates) {
             for side in [round % 2, (round + 1) % 2] {
                 rustix::fs::sync();
                 let lab = pair[side].name();
-                let mut client = Client { context: &mut context, lab, arguments, directory: directory.clone(), round };
+                let mut client = Client { context, lab, arguments, directory: directory.clone(), round };
                 let took = run(&mut client).with_context(|| format!("{title} in the lab {lab}"))?;
                 println!("  {lab:<12}{took:8.0} ms  {title}");
-                times[side].push(took);
+                rates[side].push(rounded(1e3 / took));
             }
         }
     }
-    let mut table = "| Workload | Cairn, ms | SeaweedFS, ms | Rate over SeaweedFS | Range |\n|---|--:|--:|--:|--:|\n".to_owned();
-    let mut missed = Vec::new();
-    for ((title, _, target), [ours, theirs]) in WORKLOADS.iter().zip(times) {
-        let ratios: Vec<f64> = theirs.iter().zip(&ours).map(|(theirs, ours)| theirs / ours).collect();
-        let [least, most] = [f64::min, f64::max].map(|pick| shown(ratios.iter().copied().reduce(pick)));
-        let (ratio, ours, theirs) = (median(ratios).unwrap_or_default(), shown(median(ours)), shown(median(theirs)));
-        writeln!(table, "| {title} | {ours} | {theirs} | **{ratio:.2}** | {least} to {most} |")?;
-        missed.extend((ratio < *target).then(|| format!("{title}: the rate ratio is {ratio:.2}, and the target is {target}")));
-    }
-    let markdown = labs.finish(arguments, &table)?;
-    conclude(context.workspace, arguments, &markdown, &markdown.as_str().into(), &missed)
+    let rows = WORKLOADS.iter().zip(rates);
+    let rows =
+        rows.map(|((title, ..), [cairn, theirs])| Row { title: (*title).to_owned(), cairn, peers: vec![theirs], p99_ms: None });
+    Ok((Table { peers: vec![Peer::SeaweedFs.title().to_owned()], failed: Vec::new(), rows: rows.collect() }, labs))
 }
 
 fn random_file(path: &Path, bytes: u64) -> anyhow::Result<()> {

@@ -15,10 +15,10 @@ use crate::steps::Context;
 const RPC_SECRET: &str = "00000000000000000000000000000000000000000000000000000000ca112bec";
 /// Each node's declared capacity. It only weights the data distribution, and is the same for all.
 const CAPACITY: &str = "100GB";
-/// The absolute path of an existing Garage 2 binary. Building one takes longer than the benchmark.
+/// The absolute path of a Garage 2 binary to measure instead of the pinned one.
 const PROGRAM_VARIABLE: &str = "CAIRN_BENCH_GARAGE";
 
-/// Builds Garage if necessary and prints its version.
+/// Installs Garage if necessary and prints its version.
 pub fn provide(context: &mut Context<'_>) -> anyhow::Result<()> {
     if std::env::var_os(PROGRAM_VARIABLE).is_none() {
         provision::GARAGE.provide(context)?;

@@ -1,0 +1,68 @@
+//! The default benchmark: Cairn in embedded mode beside its peers, all on one machine.
+//!
+//! Each round starts the services on empty directories, which limits disk use.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+
+use super::peers::{Peer, Service, garage};
+use super::report::Results;
+use super::subject::{self, Subject};
+use super::{Arguments, cases, fresh_scratch, machine};
+use crate::e2e::release::upgrade::PREVIOUS_BINARY;
+use crate::provision;
+use crate::steps::Context;
+
+/// The number of attempts to start a service, so that one port conflict does not end a long run.
+const STARTS_MAX: usize = 3;
+
+/// Installs the peers and measures all rounds.
+pub fn measure(context: &mut Context<'_>, arguments: &Arguments, peers: &[Peer]) -> anyhow::Result<Results> {
+    let cases = cases::select(&arguments.only, &arguments.connections)?;
+    let previous = peers.contains(&Peer::Previous).then(|| previous_binary(arguments)).transpose()?;
+    if peers.contains(&Peer::SeaweedFs) {
+        provision::SEAWEEDFS_LARGE_DISK.provide(context).context("cannot install SeaweedFS")?;
+    }
+    if peers.contains(&Peer::MinIo) {
+        provision::MINIO.provide(context).context("cannot install MinIO")?;
+    }
+    if peers.contains(&Peer::Garage) {
+        garage::provide(context).context("cannot install Garage")?;
+    }
+    let scratch = fresh_scratch(context)?;
+    let machine = machine::describe(&scratch)?;
+    println!("{machine}");
+    let mut results = Results::new(machine, peers.to_vec());
+    for round in 0..arguments.rounds {
+        let mut subjects = Vec::new();
+        for peer in peers {
+            let service = start(context, *peer, &scratch.join(peer.name()), previous.as_deref())?;
+            let subject = Subject::new(context, service, arguments)?;
+            subject.endpoint.is_redundant(subject::WARM_UP_BYTES)?;
+            subjects.push(subject);
+        }
+        subject::run_round(context, &mut subjects, &cases, round, &mut results)?;
+        subjects.into_iter().try_for_each(|subject| subject.endpoint.remove())?;
+    }
+    std::fs::remove_dir_all(&scratch).with_context(|| format!("cannot remove {}", scratch.display()))?;
+    Ok(results)
+}
+
+/// The absolute path of the binary of the peer `previous`.
+pub fn previous_binary(arguments: &Arguments) -> anyhow::Result<PathBuf> {
+    let path = arguments.previous.clone().or_else(|| std::env::var_os(PREVIOUS_BINARY).map(PathBuf::from));
+    let path = path.with_context(|| format!("the peer `previous` needs a binary: pass --previous or set {PREVIOUS_BINARY}"))?;
+    path.canonicalize().with_context(|| format!("cannot find the previous binary {}", path.display()))
+}
+
+fn start(context: &mut Context<'_>, peer: Peer, directory: &Path, previous: Option<&Path>) -> anyhow::Result<Service> {
+    for _ in 1..STARTS_MAX {
+        match Service::start(context, peer, directory, previous) {
+            // Another process may have taken the port in the meantime.
+            Err(error) => context.say(&format!("retrying: {error:#}"))?,
+            service => return service,
+        }
+    }
+    Service::start(context, peer, directory, previous)
+}
