@@ -1,6 +1,7 @@
 //! `cargo xtask dist`: builds the tarball, the Debian package, the container image, the debug symbols and the chart archive,
 //! with their checksums.
 
+pub mod architecture;
 mod archives;
 mod licences;
 
@@ -16,6 +17,7 @@ use crate::process::capture;
 use crate::provision::{BUILDAH, HELM};
 use crate::steps::Context;
 use crate::workspace::Workspace;
+use architecture::Architecture;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The time limit of a command that builds the binary.
@@ -32,7 +34,10 @@ pub struct Arguments {
         default_value = "tarball,deb,image,symbols,chart"
     )]
     only: Vec<Package>,
-    /// Package this static binary instead of building one. It must run on this machine.
+    /// Build for this architecture instead of the machine's own. For ARM64, an x86-64 machine needs Debian's cross compiler.
+    #[arg(long, value_name = "ARCHITECTURE", ignore_case = true)]
+    arch: Option<Architecture>,
+    /// Package this static binary instead of building one.
     #[arg(long, value_name = "PATH")]
     binary: Option<PathBuf>,
 }
@@ -58,7 +63,9 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitC
             .with_context(|| format!("cannot install {} (`--only tarball,deb` works without it)", tool.name))?;
     }
     let output = workspace.target().join("dist");
-    build(&mut context, &arguments.only, arguments.binary.as_deref(), &output)?;
+    let architecture = arguments.arch.map_or_else(Architecture::native, Ok)?;
+    architecture.provide(&mut context)?;
+    build(&mut context, &arguments.only, arguments.binary.as_deref(), architecture, &output)?;
     for (name, bytes) in crate::e2e::tree::files(&output)? {
         println!("{:>7} KiB  {}", bytes.div_ceil(1024), output.join(name).display());
     }
@@ -66,26 +73,33 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitC
 }
 
 /// Replaces the contents of `output` with these packages and `SHA256SUMS`.
-pub fn build(context: &mut Context<'_>, packages: &[Package], binary: Option<&Path>, output: &Path) -> anyhow::Result<()> {
+pub fn build(
+    context: &mut Context<'_>,
+    packages: &[Package],
+    binary: Option<&Path>,
+    architecture: Architecture,
+    output: &Path,
+) -> anyhow::Result<()> {
     let staging = context.workspace.target().join("xtask").join("packaging");
-    let prefix = staging.join(format!("cairn-{VERSION}-linux-{}", std::env::consts::ARCH));
+    let prefix = staging.join(format!("cairn-{VERSION}-linux-{}", architecture.name()));
     fresh_directory(&staging)?;
     if packages.contains(&Package::Deb) {
-        archives::debian_architecture()?;
+        capture(Command::new("dpkg-deb").arg("--version"))
+            .context("the Debian package needs dpkg; install it, or use `--only tarball`")?;
     }
     if packages != [Package::Chart] {
-        install(context, binary, &prefix)?;
+        install(context, binary, architecture, &prefix)?;
     }
     fresh_directory(output)?;
     for package in Package::value_variants().iter().filter(|package| packages.contains(package)) {
         match package {
             Package::Tarball => archives::tarball(context, &prefix, output)?,
-            Package::Deb => archives::deb(context, &prefix, &staging.join("deb"), output)?,
+            Package::Deb => archives::deb(context, architecture, &prefix, &staging.join("deb"), output)?,
             Package::Image => {
-                let archive = output.join(format!("cairn-{VERSION}-image-{}.oci.tar", std::env::consts::ARCH));
-                image::build(context, &prefix, &archive)?;
+                let archive = output.join(format!("cairn-{VERSION}-image-{}.oci.tar", architecture.name()));
+                image::build(context, architecture, &prefix, &archive)?;
             }
-            Package::Symbols => context.run(Command::new("cp").arg(symbols_beside(&prefix)).arg(output))?,
+            Package::Symbols => context.run(Command::new("cp").arg(symbols_beside(&prefix, architecture)).arg(output))?,
             Package::Chart => {
                 let mut helm = Command::new(HELM.program(&context.workspace.tools()));
                 context.run(
@@ -100,33 +114,44 @@ pub fn build(context: &mut Context<'_>, packages: &[Package], binary: Option<&Pa
 
 /// Fills `prefix` like `/usr/local`: the stripped static binary, man pages, completions and licences. The binary's symbols go
 /// beside it.
-pub fn install(context: &mut Context<'_>, binary: Option<&Path>, prefix: &Path) -> anyhow::Result<()> {
+pub fn install(
+    context: &mut Context<'_>,
+    binary: Option<&Path>,
+    architecture: Architecture,
+    prefix: &Path,
+) -> anyhow::Result<()> {
     let binary = match binary {
         Some(binary) => binary.to_owned(),
-        None => compile(context)?,
+        None => compile(context, architecture)?,
     };
-    let headers = capture(Command::new("readelf").arg("--program-headers").arg(&binary))
+    let headers = capture(Command::new("readelf").args(["--file-header", "--program-headers"]).arg(&binary))
         .with_context(|| format!("cannot inspect the binary {}", binary.display()))?;
-    ensure!(!headers.contains("INTERP"), "{} is dynamically linked; omit --binary to build a static one", binary.display());
+    let (path, name) = (binary.display(), architecture.name());
+    ensure!(headers.contains(architecture.elf_machine()), "{path} is not for {name}; name its architecture with --arch");
+    ensure!(!headers.contains("INTERP"), "{path} is dynamically linked; omit --binary to build a static one");
     let (cairn, share) = (prefix.join("bin/cairn"), prefix.join("share"));
     fresh_directory(prefix)?;
     std::fs::create_dir(prefix.join("bin"))?;
-    let symbols = symbols_beside(prefix);
-    context.run(Command::new("objcopy").args(["--only-keep-debug", "--compress-debug-sections"]).args([&binary, &symbols]))?;
-    let mut strip = Command::new("objcopy");
+    let symbols = symbols_beside(prefix, architecture);
+    context.run(
+        Command::new(architecture.tool("objcopy"))
+            .args(["--only-keep-debug", "--compress-debug-sections"])
+            .args([&binary, &symbols]),
+    )?;
+    let mut strip = Command::new(architecture.tool("objcopy"));
     strip.args(["--strip-all", "--remove-section=.comment", "--remove-section=.gnu_debuglink", "--add-gnu-debuglink"]);
     context.run(strip.args([&symbols, &binary, &cairn]))?;
-    context.run(Command::new(&cairn).arg("man").arg(share.join("man/man1")))?;
+    context.run(architecture.command(&cairn).arg("man").arg(share.join("man/man1")))?;
     context.run(Command::new("gzip").args(["--best", "--no-name", "--recursive"]).arg(share.join("man")))?;
     for (shell, path) in [
         ("bash", "bash-completion/completions/cairn"),
         ("zsh", "zsh/site-functions/_cairn"),
         ("fish", "fish/vendor_completions.d/cairn.fish"),
     ] {
-        write(&share.join(path), capture(Command::new(&cairn).args(["completion", shell]))?)?;
+        write(&share.join(path), capture(architecture.command(&cairn).args(["completion", shell]))?)?;
     }
     let documents = share.join("doc/cairn");
-    write(&documents.join("copyright"), licences::text(context.workspace)?)?;
+    write(&documents.join("copyright"), licences::text(context.workspace, architecture)?)?;
     for file in [
         "README.md",
         "CHANGELOG.md",
@@ -142,15 +167,21 @@ pub fn install(context: &mut Context<'_>, binary: Option<&Path>, prefix: &Path) 
 }
 
 /// The file with the binary's symbols. The binary records its name, so that debuggers and backtraces find it.
-fn symbols_beside(prefix: &Path) -> PathBuf {
-    prefix.with_file_name(format!("cairn-{VERSION}-linux-{}.debug", std::env::consts::ARCH))
+fn symbols_beside(prefix: &Path, architecture: Architecture) -> PathBuf {
+    prefix.with_file_name(format!("cairn-{VERSION}-linux-{}.debug", architecture.name()))
 }
 
 /// Builds the static binary. It has its own target directory, because `target/dist` holds the packages.
-fn compile(context: &mut Context<'_>) -> anyhow::Result<PathBuf> {
+fn compile(context: &mut Context<'_>, architecture: Architecture) -> anyhow::Result<PathBuf> {
     let mut command = context.workspace.cargo(&["rustc", "--locked", "--profile=dist", "--package", "cairn", "--bin", "cairn"]);
-    let target = context.workspace.target().join("xtask").join("static");
+    let mut target = context.workspace.target().join("xtask").join("static");
     command.arg("--target-dir").arg(&target);
+    if !architecture.is_native() {
+        let triple = architecture.triple();
+        context.run(Command::new("rustup").args(["target", "add", &triple]).current_dir(context.workspace.root()))?;
+        command.args(["--target", &triple, "--config", &format!("target.{triple}.linker={:?}", architecture.tool("gcc"))]);
+        target.push(triple);
+    }
     context.run(command.args(["--", "-C", "target-feature=+crt-static"]))?;
     Ok(target.join("dist").join("cairn"))
 }

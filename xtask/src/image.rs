@@ -5,6 +5,7 @@ use std::process::{Command, ExitCode};
 
 use anyhow::{Context as _, ensure};
 
+use crate::dist::architecture::Architecture;
 use crate::e2e::{fresh_directory, random_token, wait_until_ready};
 use crate::process::{Running, Streams, capture};
 use crate::provision::BUILDAH;
@@ -43,13 +44,14 @@ fn buildah(context: &Context<'_>) -> Command {
 fn build_alone(context: &mut Context<'_>, binary: Option<&Path>) -> anyhow::Result<PathBuf> {
     let directory = context.workspace.target().join("image");
     let (prefix, archive) = (directory.join("prefix"), directory.join("cairn.tar"));
-    dist::install(context, binary, &prefix)?;
-    build(context, &prefix, &archive)?;
+    let architecture = Architecture::native()?;
+    dist::install(context, binary, architecture, &prefix)?;
+    build(context, architecture, &prefix, &archive)?;
     Ok(archive)
 }
 
 /// Builds the image from a prefix that [`dist::install`] has filled, and writes it as an OCI archive.
-pub fn build(context: &mut Context<'_>, prefix: &Path, archive: &Path) -> anyhow::Result<()> {
+pub fn build(context: &mut Context<'_>, architecture: Architecture, prefix: &Path, archive: &Path) -> anyhow::Result<()> {
     let copied = context.workspace.target().join("image").join("copied");
     fresh_directory(&copied)?;
     let files = [prefix.join("bin/cairn"), prefix.join("share/doc/cairn/copyright"), AUTHORITIES.into()];
@@ -58,7 +60,10 @@ pub fn build(context: &mut Context<'_>, prefix: &Path, archive: &Path) -> anyhow
         std::fs::remove_file(archive)?;
     }
     let mut command = buildah(context);
-    command.args(["build", "--tag", NAME, "--file"]).arg(context.workspace.root().join("Containerfile")).arg(&copied);
+    command
+        .args(["build", "--arch", architecture.package_name(), "--tag", NAME, "--file"])
+        .arg(context.workspace.root().join("Containerfile"))
+        .arg(&copied);
     context.run(&mut command)?;
     let mut command = buildah(context);
     command.args(["push", NAME, &format!("oci-archive:{}:{NAME}", archive.display())]);

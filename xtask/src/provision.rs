@@ -181,12 +181,8 @@ pub const MINIO_GO_LOAD: Tool = Tool {
     recipe: Recipe::GoProgram { project: "tests/bench/minio-go", program: "minio-go-load", others: &[] },
 };
 
-/// Garage as the source of an import. It only runs as a separate program.
-pub const GARAGE_SOURCE: Tool =
-    Tool { name: "garage-source", recipe: Recipe::Conda { packages: &["garage==2.2.0"], program: "garage" } };
-
-/// Garage, an optional peer in the benchmark. It takes a long time to build, so no test uses it.
-pub const GARAGE: Tool = Tool { name: "garage", recipe: Recipe::Cargo { package: "garage", version: "2.5.0" } };
+/// Garage, a peer in the benchmark and the source of an import. It only runs as a separate program.
+pub const GARAGE: Tool = Tool { name: "garage", recipe: Recipe::Conda { packages: &["garage==2.2.0"], program: "garage" } };
 
 /// Kubernetes. `kube-apiserver` and `kube-controller-manager` are in the same directory as `kubectl`.
 pub const KUBERNETES: Tool = Tool {
@@ -355,6 +351,15 @@ pub const NGINX: Tool = Tool { name: "nginx", recipe: Recipe::DebianFiles { pack
 /// buildah, which builds container images.
 pub const BUILDAH: Tool =
     Tool { name: "buildah", recipe: Recipe::Debian { packages: &["buildah"], program: "/usr/bin/buildah" } };
+
+/// The C compiler and binutils for ARM64, and QEMU to run their output.
+pub const ARM64_TOOLS: Tool = Tool {
+    name: "arm64-tools",
+    recipe: Recipe::Debian {
+        packages: &["gcc-aarch64-linux-gnu", "libc6-dev-arm64-cross", "qemu-user-static"],
+        program: "/usr/bin/aarch64-linux-gnu-gcc",
+    },
+};
 
 /// Network namespaces for the lab, which need root and kernel support.
 pub const NAMESPACES: Tool =

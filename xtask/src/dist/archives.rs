@@ -5,6 +5,7 @@ use std::process::Command;
 
 use anyhow::Context as _;
 
+use super::architecture::Architecture;
 use super::{VERSION, copy_into, git, normalize_modes, write};
 use crate::e2e::tree;
 use crate::process::capture;
@@ -25,14 +26,14 @@ pub fn tarball(context: &mut Context<'_>, prefix: &Path, output: &Path) -> anyho
     context.run(tar.arg(name).current_dir(parent))
 }
 
-/// Debian's name for this machine's architecture.
-pub fn debian_architecture() -> anyhow::Result<String> {
-    let name = capture(Command::new("dpkg").arg("--print-architecture"));
-    Ok(name.context("the Debian package needs dpkg; install it, or use `--only tarball`")?.trim().to_owned())
-}
-
 /// Assembles the package's files in the new directory `root`, and writes the package.
-pub fn deb(context: &mut Context<'_>, prefix: &Path, root: &Path, output: &Path) -> anyhow::Result<()> {
+pub fn deb(
+    context: &mut Context<'_>,
+    architecture: Architecture,
+    prefix: &Path,
+    root: &Path,
+    output: &Path,
+) -> anyhow::Result<()> {
     copy_into(context, "packaging/cairn.toml", &root.join("etc/cairn"))?;
     context.run(Command::new("cp").arg("--recursive").arg(prefix).arg(root.join("usr")))?;
     copy_into(context, "packaging/cairn.service", &root.join("usr/lib/systemd/system"))?;
@@ -46,7 +47,7 @@ pub fn deb(context: &mut Context<'_>, prefix: &Path, root: &Path, output: &Path)
         copy_into(context, &format!("packaging/debian/{name}"), &metadata)?;
     }
     let control = std::fs::read_to_string(context.workspace.root().join("packaging/debian/control"))?;
-    let (architecture, size) = (debian_architecture()?, files.values().map(|bytes| bytes.div_ceil(1024)).sum::<u64>());
+    let (architecture, size) = (architecture.package_name(), files.values().map(|bytes| bytes.div_ceil(1024)).sum::<u64>());
     // In Debian, a tilde sorts a pre-release before its release.
     let version = VERSION.replace('-', "~");
     write(

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 
+use super::architecture::Architecture;
 use crate::e2e::tree;
 use crate::process::capture;
 use crate::workspace::Workspace;
@@ -14,13 +15,13 @@ const RUNTIME: &str = "The binary contains the GNU C Library (LGPL-2.1-or-later)
                        library (MIT OR Apache-2.0), and these crates:";
 
 /// Cairn's licence, the list of crates in the binary, and each distinct licence file of those crates.
-pub fn text(workspace: &Workspace) -> anyhow::Result<String> {
+pub fn text(workspace: &Workspace, architecture: Architecture) -> anyhow::Result<String> {
     let linked = ["tree", "--locked", "--package=cairn", "--edges=normal,no-proc-macro", "--prefix=none", "--color=never"];
-    let linked = capture(&mut workspace.cargo(&linked))?;
+    let linked = capture(workspace.cargo(&linked).args(["--target", &architecture.triple()]))?;
     let linked: BTreeSet<&str> = linked.lines().collect();
     let mut text = format!("{}\n{RUNTIME}\n\n", std::fs::read_to_string(workspace.root().join("LICENSE"))?);
     let mut notices: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    let metadata = workspace.metadata(&["--filter-platform", &format!("{}-unknown-linux-gnu", std::env::consts::ARCH)])?;
+    let metadata = workspace.metadata(&["--filter-platform", &architecture.triple()])?;
     for package in metadata["packages"].as_array().context("cargo metadata lists no packages")? {
         let field = |name: &str| package[name].as_str().unwrap_or_default();
         // The lines of Cairn's own crates end with a path, so they do not match.

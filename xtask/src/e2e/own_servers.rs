@@ -15,7 +15,7 @@ use crate::steps::{Context, Counts};
 pub const TOOLS: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS];
 /// The tools of [`imports`].
 pub const IMPORT_TOOLS: &[&Tool] =
-    &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &MINIO, &MC, &RCLONE, &RESTIC, &DATA_LAKE, &provision::GARAGE_SOURCE];
+    &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &MINIO, &MC, &RCLONE, &RESTIC, &DATA_LAKE, &provision::GARAGE];
 /// The tools of [`changes`].
 pub const CHANGE_TOOLS: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &MINIO, &MC];
 /// The tools of [`vault`].

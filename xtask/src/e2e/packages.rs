@@ -9,6 +9,7 @@ use anyhow::{Context as _, ensure};
 use clap::ValueEnum as _;
 
 use super::{fresh_directory, tour};
+use crate::dist::architecture::Architecture;
 use crate::dist::{self, Package};
 use crate::pages;
 use crate::process::capture;
@@ -22,7 +23,13 @@ const PAGE: &str = "docs/getting-started/install.md";
 /// Builds all packages and tests them. The suite `image` runs the image.
 pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     let files = prepare(context)?;
-    dist::build(context, Package::value_variants(), dist::binary_to_test().as_deref(), &files.join("dist"))?;
+    dist::build(
+        context,
+        Package::value_variants(),
+        dist::binary_to_test().as_deref(),
+        Architecture::native()?,
+        &files.join("dist"),
+    )?;
     in_containers(context, &files, &["tarball", "debian", "debian_disks", "chart"])
 }
 

@@ -2,6 +2,7 @@
 //!
 //! This module runs the servers. The S3 and admin API requests are in the scripts of `tests/release`.
 
+pub mod arm64;
 mod freeze;
 pub mod gateway;
 pub mod names;

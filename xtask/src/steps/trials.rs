@@ -1,15 +1,23 @@
 //! The suites in `crates/cairn/tests/trials`, which test the real binary from outside.
 
+use std::path::Path;
+
 use super::cargo::{counted, tests};
 use super::{Context, Counts};
 use crate::e2e;
 
 /// Runs the tests of one module, one at a time.
 pub fn run(context: &mut Context<'_>, module: &str) -> anyhow::Result<Counts> {
+    let binary = context.cairn();
+    run_on(context, module, &binary)
+}
+
+/// Like [`run`], with another binary.
+pub fn run_on(context: &mut Context<'_>, module: &str, binary: &Path) -> anyhow::Result<Counts> {
     let mut command = tests(context, &["--test", "trials"])?;
     command.args(["--", "--nocapture", "--test-threads", "1", &format!("{module}::")]);
     if !e2e::service_is_there() {
-        command.env("CAIRN_TRIALS_BINARY", context.cairn());
+        command.env("CAIRN_TRIALS_BINARY", binary);
     }
     counted(context, &mut command)
 }
