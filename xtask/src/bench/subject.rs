@@ -70,6 +70,8 @@ impl<'run, E: Endpoint> Subject<'run, E> {
             subject.prepare(context, &["configure", "--subresource", subresource, "--document", document])?;
         }
         subject.fill(context, "warm-up/", 64 * KIB, WARM_UP_BYTES / (64 * KIB))?;
+        // A new service's background work would slow down the one that is measured first.
+        subject.endpoint.settled_cpu()?;
         Ok(subject)
     }
 
