@@ -64,12 +64,20 @@ fn move_store(checks: &mut Checks<'_, '_>, fixture: &Fixture, mode: Mode, direct
         gateway.finalize_upgrade()?;
         gateway.stop().map(|()| store)
     })?;
-    let lose =
-        |zone: &str| if mode == Mode::Embedded { std::fs::remove_dir_all(directory.join("data").join(zone)) } else { Ok(()) };
+    // Writes the expected snapshot, in which a rebuilt zone has its next incarnation.
+    let lose = |index: usize, zone: &str, recorded: &Path| -> anyhow::Result<()> {
+        let mut snapshot: serde_json::Value = serde_json::from_slice(&std::fs::read(recorded)?)?;
+        if mode == Mode::Embedded {
+            std::fs::remove_dir_all(directory.join("data").join(zone))?;
+            let incarnation = &mut snapshot["store"]["incarnations"][index];
+            *incarnation = (incarnation.as_u64().context("the snapshot has no incarnations")? + 1).into();
+        }
+        Ok(std::fs::write(directory.join("expected.json"), snapshot.to_string())?)
+    };
     checks.run("on ARM64, everything reads back, a full audit is clean and writes succeed", |context| {
-        lose("gland")?;
+        lose(1, "gland", &fixture.snapshot)?;
         let gateway = store.serve(context, arm64)?;
-        context.run(gateway.script(context, "snapshot.py").arg("verify").arg(&fixture.snapshot))?;
+        context.run(gateway.script(context, "snapshot.py").args(["verify", "expected.json"]))?;
         gateway.audit(fixture.coded_chunks())?;
         context.run(&mut gateway.script(context, "test_store.py"))?;
         context.run(gateway.script(context, "snapshot.py").args(["record", "changed.json"]))?;
@@ -77,9 +85,9 @@ fn move_store(checks: &mut Checks<'_, '_>, fixture: &Fixture, mode: Mode, direct
         gateway.stop()
     })?;
     checks.run("this machine's binary reads what ARM64 wrote, and a full audit is clean", |context| {
-        lose("geneva")?;
+        lose(0, "geneva", &directory.join("changed.json"))?;
         let gateway = store.serve(context, &native)?;
-        context.run(gateway.script(context, "snapshot.py").args(["verify", "changed.json"]))?;
+        context.run(gateway.script(context, "snapshot.py").args(["verify", "expected.json"]))?;
         gateway.audit(fixture.coded_chunks())?;
         gateway.stop()
     })
