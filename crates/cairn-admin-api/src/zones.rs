@@ -101,7 +101,7 @@ impl StoreStatus {
 }
 
 impl Zone {
-    /// Whether the zone is online, serves reads and writes, is not being rebuilt, and reports no problem with its volumes.
+    /// Whether the zone is online, serves reads and writes, is not being rebuilt, and reports no other problem.
     #[must_use]
     pub fn is_healthy(&self) -> bool {
         let is_online = self.phase.is_online() && self.chunks.is_some();
@@ -132,7 +132,7 @@ pub struct Zone {
     /// healthy again, and never deletes `diverged-N-M`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kept_aside: Vec<String>,
-    /// Problems with the zone's SeaweedFS volumes, such as missing or quarantined ones. One sentence each.
+    /// The zone's other problems, such as a missing SeaweedFS volume or master key share. One sentence each.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notices: Vec<String>,
     /// Whether the gateway sends writes to the zone.

@@ -168,6 +168,18 @@ impl ShareSupervisor {
         self.holders.lock().get(&id).map_or(0, |zones| zones.len())
     }
 
+    /// Reads the zones, and returns those that lack their share of a key. Fails unless all three can be read.
+    pub async fn zones_without_share(self: &Arc<Self>) -> std::io::Result<ZoneSet> {
+        let keys = self.keys.lock().await;
+        let supervisor = Arc::clone(self);
+        let read = async move { supervisor.read(&supervisor.all_directories()?).await };
+        let found = blocking(&self.environment, async { read.await.map_err(std::io::Error::other) }).await?;
+        let shared = keys.iter().map(MasterKey::id).filter(|id| !self.is_wrapped(*id));
+        let holders: Vec<ZoneSet> =
+            shared.map(|id| recover(&shares_of(&found, id)).map_or(ZoneSet::EMPTY, |key| key.zones)).collect();
+        Ok(ZoneIndex::ALL.into_iter().filter(|zone| holders.iter().any(|zones| !zones.contains(*zone))).collect())
+    }
+
     fn is_wrapped(&self, id: MasterKeyId) -> bool {
         self.file.get().is_some_and(|file| file.is_wrapped(id))
     }

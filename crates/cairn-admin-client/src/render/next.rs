@@ -98,6 +98,10 @@ pub fn step(zone: &Zone, status: &StoreStatus) -> Option<String> {
         ZonePhase::Voting | ZonePhase::Serving if is_needed && zone.rebuild.is_some() => {
             "is being rebuilt from the other zones. The rebuild cannot finish while data is unreadable.".to_owned()
         }
+        ZonePhase::Voting if zone.rebuild.is_none() && !zone.notices.is_empty() => {
+            "needs its shares of the master keys. Cairn checks them every few seconds. If this persists, check its disk."
+                .to_owned()
+        }
         ZonePhase::Voting | ZonePhase::Serving => {
             format!("is being rebuilt from the other zones: about {}% of its chunks are copied.{wait}", zone.rebuild?.percent)
         }

@@ -17,7 +17,7 @@ use crate::router::Routes;
 use crate::{Admin, Database};
 use cairn_admin_api::{self as api, DataState, ZonePhase, endpoints};
 
-/// The deadline for a zone to report its usage.
+/// The deadline for a zone to report its usage, or its shares of the master keys.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The deadline for the catalog to list under-replicated blobs.
@@ -40,6 +40,7 @@ pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
         let reason = (!additional.is_ready()).then(|| why_not_ready(admin, additional));
         merge(&mut status, number, status_of(admin, additional, reason).await);
     }
+    note_missing_shares(first, &mut status.zones).await;
     status.erasure_coding = super::storage_classes::erasure_coding(first).await;
     let total_bytes = largest_size(&status.zones);
     for zone in status.zones.iter_mut().filter(|zone| zone.rebuild.is_some()) {
@@ -56,6 +57,20 @@ pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
         (status.repair.bytes_left, status.repair.seconds_left) = (Some(bytes_left), bytes_left.checked_div(rate));
     }
     Ok(status)
+}
+
+/// A rebuilt zone is not healthy until it has its shares, because the loss of another zone would lose the master keys (K1).
+async fn note_missing_shares(database: &Database, zones: &mut [api::Zone]) {
+    // Shares are issued only while all three zones are online.
+    let are_online = zones.iter().all(|zone| zone.phase.is_online() && zone.chunks.is_some());
+    let Some(shares) = database.backend.key_shares.as_ref().filter(|_| are_online) else { return };
+    let (affected, notice) = match tokio::time::timeout(USAGE_TIMEOUT, shares.zones_without_share()).await {
+        Ok(Ok(lacking)) => (lacking, "it lacks its share of a master key"),
+        Ok(Err(_)) | Err(_) => (ZoneSet::ALL, "it is unknown whether it has its shares of the master keys"),
+    };
+    for index in affected.iter() {
+        zones[index.get()].notices.push(notice.to_owned());
+    }
 }
 
 /// A drain is done only if every database reports that.

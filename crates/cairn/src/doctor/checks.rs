@@ -275,7 +275,7 @@ fn disk_speed(location: &ZoneLocation) -> Finding {
                 "Zone {name}: wrote, synced and read 4 KiB. The sync took {}.{:02} ms (median) and at most {} ms.",
                 median / 1000,
                 median % 1000 / 10,
-                longest / 1000
+                longest.div_ceil(1000)
             );
             if latency.sync_median > SYNC_SLOW {
                 let means = "Every write waits until two zones have synced it.";
@@ -406,8 +406,8 @@ async fn service(data: &Path, options: &ServeOptions) -> Vec<Finding> {
     for zone in &status.zones {
         let is_healthy =
             zone.phase.is_online() && zone.chunks.is_some() && zone.takes_writes && zone.takes_reads && zone.rebuild.is_none();
-        findings.push(if let Some(volumes) = super::redundancy::volumes(zone).filter(|_| zone.phase.is_online()) {
-            volumes
+        findings.push(if let Some(notices) = super::redundancy::notices(zone).filter(|_| zone.phase.is_online()) {
+            notices
         } else if is_healthy {
             Finding::good("zoneState", format!("Zone {} is online and accepts reads and writes.", zone.name))
         } else {

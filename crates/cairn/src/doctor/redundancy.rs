@@ -85,12 +85,12 @@ pub(super) fn catalog_backups(first: &CatalogStatus) -> impl Iterator<Item = Fin
     })
 }
 
-/// The problems with a zone's SeaweedFS volumes, if it has any.
-pub(super) fn volumes(zone: &cairn_admin_api::Zone) -> Option<Finding> {
+/// The problems with a zone's SeaweedFS volumes or master key shares, if it has any.
+pub(super) fn notices(zone: &cairn_admin_api::Zone) -> Option<Finding> {
     let report = if zone.missing_volumes.is_empty() { Finding::warning } else { Finding::problem };
     let found = || format!("Zone {}: {}.", zone.name, zone.notices.join("; "));
     let remedy = "Do not take another zone offline until `cairn admin zone wait` succeeds.";
-    (!zone.notices.is_empty()).then(|| report("zoneState", found(), "Some copies in the zone may be unreadable.", remedy))
+    (!zone.notices.is_empty()).then(|| report("zoneState", found(), "The loss of another zone may lose data.", remedy))
 }
 
 /// Whether erasure-coded data survives the loss of a zone and one more disk.

@@ -119,6 +119,28 @@ async fn no_zone_holds_plaintext_and_objects_survive_the_loss_of_each_zone() {
     restarted.unwrap();
 }
 
+// K1, B16: an administrator erases the next disk as soon as the store is healthy.
+#[tokio::test]
+async fn a_zone_without_its_share_is_not_healthy() {
+    let service = filled().await;
+    // A directory in the place of its temporary file makes the write of a share fail.
+    let obstacles: Vec<_> = (2..200).map(|number| service.data.join(ZONES[0]).join(format!("key-share-{number}.new"))).collect();
+    obstacles.iter().try_for_each(std::fs::create_dir).unwrap();
+    service.text("zone wait --timeout 60s");
+    std::fs::remove_file(service.data.join(ZONES[0]).join("key-share-1")).unwrap();
+
+    let waited = service.run("zone wait --timeout 1s");
+    assert_eq!(waited.code, 1, "{waited:?}");
+    assert!(service.text("zone status").contains(&format!("{}: it lacks its share of a master key.", ZONES[0])));
+    assert_ne!(service.run(&format!("zone can-stop {}", ZONES[1])).code, 0);
+    service.text(&format!("zone can-stop {}", ZONES[0]));
+
+    obstacles.iter().try_for_each(std::fs::remove_dir).unwrap();
+    service.text("zone wait --timeout 60s");
+    let service = service.stop_and_restart(|data| std::fs::remove_dir_all(data.join(ZONES[1])).unwrap()).unwrap();
+    assert_intact(&service).await;
+}
+
 // C4, C5
 #[tokio::test]
 async fn a_rotation_survives_kill_9() {

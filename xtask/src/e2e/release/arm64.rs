@@ -10,9 +10,8 @@ use std::process::Command;
 use anyhow::{Context as _, ensure};
 use clap::ValueEnum as _;
 
-use super::gateway::Gateway;
 use super::store::{Mode, Store};
-use super::{Checks, Fixture, check_each_mode, wait_until};
+use super::{Checks, Fixture, check_each_mode};
 use crate::dist::architecture::Architecture;
 use crate::dist::{self, Package};
 use crate::e2e::{fresh_directory, tree};
@@ -77,7 +76,7 @@ fn move_store(checks: &mut Checks<'_, '_>, fixture: &Fixture, mode: Mode, direct
     };
     checks.run("on ARM64, everything reads back, a full audit is clean and writes succeed", |context| {
         lose(1, "gland", &fixture.snapshot)?;
-        let gateway = serve_rebuilt(context, &mut store, mode, arm64)?;
+        let gateway = store.serve(context, arm64)?;
         context.run(gateway.script(context, "snapshot.py").args(["verify", "expected.json"]))?;
         gateway.audit(fixture.coded_chunks())?;
         context.run(&mut gateway.script(context, "test_store.py"))?;
@@ -87,21 +86,9 @@ fn move_store(checks: &mut Checks<'_, '_>, fixture: &Fixture, mode: Mode, direct
     })?;
     checks.run("this machine's binary reads what ARM64 wrote, and a full audit is clean", |context| {
         lose(0, "geneva", &directory.join("changed.json"))?;
-        let gateway = serve_rebuilt(context, &mut store, mode, &native)?;
+        let gateway = store.serve(context, &native)?;
         context.run(gateway.script(context, "snapshot.py").args(["verify", "expected.json"]))?;
         gateway.audit(fixture.coded_chunks())?;
         gateway.stop()
     })
-}
-
-/// Starts a gateway. A rebuilt zone gets its share of each master key a moment after it is healthy.
-fn serve_rebuilt(context: &mut Context<'_>, store: &mut Store, mode: Mode, binary: &Path) -> anyhow::Result<Gateway> {
-    let gateway = store.serve(context, binary)?;
-    if mode == Mode::Embedded {
-        wait_until("every zone has its shares of the master keys", || {
-            let status = gateway.admin("master-key status")?;
-            Ok(status["masterKeys"].as_array().context("the status has no keys")?.iter().all(|key| key["shares"] == 3))
-        })?;
-    }
-    Ok(gateway)
 }

@@ -106,7 +106,8 @@ impl Gateway {
         wait_until("all zones are healthy", || {
             status = self.admin("zone status")?;
             let is_healthy = |zone: &Value| {
-                (zone["phase"] == "voting" || zone["phase"] == "serving")
+                // The notice of an embedded zone means that it still lacks a share of a master key.
+                ((zone["phase"] == "voting" && zone["notices"].is_null()) || zone["phase"] == "serving")
                     && zone["takesWrites"] == true
                     && zone["takesReads"] == true
             };
