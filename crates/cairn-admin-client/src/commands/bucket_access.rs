@@ -60,16 +60,16 @@ pub enum BucketAccessCommand {
     /// Let anonymous clients read the objects under a prefix; they cannot list them
     ///
     /// Prefixes that are already public stay public. A Deny in the bucket policy and Block Public Access override them.
+    #[command(group = clap::ArgGroup::new("what").required(true).args(["prefixes", "all"]))]
     Publish {
         /// The bucket.
         #[command(flatten)]
         bucket: BucketArguments,
         /// The start of the public keys, such as img/; can be repeated
-        #[arg(long = "prefix", value_name = "PREFIX", required_unless_present = "all")]
-        #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        #[arg(long = "prefix", value_name = "PREFIX", value_parser = clap::builder::NonEmptyStringValueParser::new())]
         prefixes: Vec<String>,
         /// Publish the whole bucket
-        #[arg(long, conflicts_with = "prefixes")]
+        #[arg(long)]
         all: bool,
     },
     /// Undo `publish`; the bucket's policy and ACLs are not changed

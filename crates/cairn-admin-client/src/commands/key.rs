@@ -5,7 +5,8 @@ use std::io::{self, BufRead, Read};
 use std::path::PathBuf;
 
 use cairn_admin_api::{
-    Access, Credentials, Failure, Grant, KeyFilter, KeyOwner, KeyScope, KeyState, NarrowKey, NewKey, Scope, Secret, endpoints,
+    Access, Credentials, Failure, Grant, Key, KeyFilter, KeyOwner, KeyScope, KeyState, NarrowKey, NewKey, Scope, Secret,
+    endpoints,
 };
 use cairn_config::file::{Cause, before_comment, decode};
 use clap::{ArgGroup, Args, Subcommand};
@@ -17,6 +18,8 @@ use crate::{Client, ClientResult, render};
 
 /// The size limit of a secret on standard input.
 const SECRET_BYTES_MAX: u64 = 4096;
+/// The account and the description of the root key that a gateway registers when it starts.
+const ROOT: &str = "root";
 
 /// The subcommands of `cairn admin key`.
 #[derive(Debug, Clone, Subcommand)]
@@ -259,7 +262,13 @@ pub async fn run(client: &Client, output: Output, command: KeyCommand) -> Client
         KeyCommand::Disable { access_key_id } => set_state(client, output, access_key_id, false).await,
         KeyCommand::Enable { access_key_id } => set_state(client, output, access_key_id, true).await,
         KeyCommand::Revoke { access_key_id } => {
+            // A caller who may not list these keys may not revoke them either.
+            let of_root = KeyFilter { account: Some(ROOT.to_owned()), ..KeyFilter::default() };
+            let keys = client.list(endpoints::ListKeys(of_root)).await.unwrap_or_default();
             let done = client.call(endpoints::RevokeKey(access_key_id.clone(), KeyOwner::default())).await?;
+            if let Some(key) = keys.iter().find(|key| key.access_key_id == access_key_id) {
+                warn_if_registered_at_start(output, key);
+            }
             output.result(&done, || format!("Revoked the key {access_key_id}.\n"))
         }
     }
@@ -267,12 +276,24 @@ pub async fn run(client: &Client, output: Output, command: KeyCommand) -> Client
 
 async fn set_state(client: &Client, output: Output, id: String, enabled: bool) -> ClientResult<()> {
     let key = client.call(endpoints::SetKeyState(id, KeyOwner::default(), KeyState { enabled })).await?;
+    if !enabled {
+        warn_if_registered_at_start(output, &key);
+    }
     let state = match (enabled, key.user_disabled) {
         (false, _) => "disabled",
         (true, false) => "enabled",
         (true, true) => "enabled, but its user is disabled",
     };
     output.result(&key, || format!("The key {} is {state}.\n", key.access_key_id))
+}
+
+fn warn_if_registered_at_start(output: Output, key: &Key) {
+    if key.description == ROOT && key.grants.iter().any(|grant| grant.scope == Scope::Store) {
+        output.remark(
+            "Warning: if an embedded server still has this key in root-credentials or CAIRN_ROOT_ACCESS_KEY_ID, its next start \
+             makes the key work again. Replace it there first (docs/how-to/keys-and-tenants.md).",
+        );
+    }
 }
 
 #[cfg(test)]

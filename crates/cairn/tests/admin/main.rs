@@ -357,6 +357,19 @@ async fn two_shares_recover_the_master_key_and_a_backup_restores_the_store() {
 }
 
 #[tokio::test]
+async fn revoking_the_root_key_warns_that_a_restart_brings_it_back() {
+    let mut service = Service::with_bucket("mine").await;
+    let other = service.key("--root").access_key_id;
+    for command in ["disable", "revoke"] {
+        let outcome = service.run(&format!("key {command} {}", service.root.access_key_id));
+        assert!(outcome.code == 0 && outcome.error.contains("its next start makes the key work again"), "{outcome:?}");
+        service = service.kill_and_restart();
+        assert_eq!(names_of_buckets(&service.root).await, ["mine"]);
+    }
+    assert_eq!(service.run(&format!("key revoke {other}")).error, "");
+}
+
+#[tokio::test]
 async fn zone_status_and_health_checks_explain_failures() {
     let service = Service::start();
     let healthy = service.health("/healthz").await;

@@ -30,7 +30,7 @@ async fn a_published_prefix_is_public_until_any_level_blocks_it() {
     let alias = alias(&service, "assets");
     let read = async |key| anonymous(&service, "s3.test", &path(&alias, key)).await;
     assert_eq!(read("img/a").await, 403);
-    service.assert_fails("bucket publish assets --tenant acme", 2, &["--prefix"]);
+    service.assert_fails("bucket publish assets --tenant acme", 2, &["--prefix", "--all"]);
     service.assert_fails("bucket publish assets --tenant acme --prefix img/*", 1, &["wildcard"]);
     let published = service.text("bucket publish assets --tenant acme --prefix img/");
     assert!(published.contains(&format!("https://store.example/{alias}/")), "{published}");
