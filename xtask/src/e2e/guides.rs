@@ -43,6 +43,7 @@ const GUIDES: &[Guide] = &[
     Guide { page: "how-to/encryption.md", ..PLAIN },
     Guide { page: "how-to/vault.md", fixture: Some("vault.sh"), ..PLAIN },
     Guide { page: "how-to/public-assets.md", ..PLAIN },
+    Guide { page: "data-protection.md", ..PLAIN },
     Guide { page: "tools/opentofu.md", ..PLAIN },
     Guide { page: "how-to/billing.md", ..PLAIN },
     Guide { page: "how-to/tenant-limits.md", ..PLAIN },
