@@ -255,5 +255,8 @@ class Zones(Scenario):
         self.restore("catalog-2", "catalog-3", point.isoformat().replace("+00:00", "Z"))
         self.assertEqual((self.readable("before"), self.readable("after")), (set(before), set()))
         kubectl("delete clusters.postgresql.cnpg.io catalog-2")
+        # The guide starts two gateways per zone. Two cores cannot carry the clients of six gateways beside the backup.
+        kubectl("scale deployment --replicas=1", *(f"cairn-{zone}" for zone in ZONES))
+        wait_for("one gateway per zone", lambda: len(get(f"pods --selector={release.GATEWAYS}")["items"]) == len(ZONES))
         with self.under_load("serve from the restored catalog"):
             self.write()
