@@ -1,6 +1,7 @@
 """Counts the round trips between datacentres that a gateway without the PostgreSQL primary would wait for."""
 
 import contextlib
+import re
 import socket
 import threading
 import time
@@ -18,17 +19,24 @@ CREATE CONSTRAINT TRIGGER announce AFTER UPDATE ON cairn.lanes INITIALLY DEFERRE
 """
 # Responses wait for this long during a count, so that a whole pipeline of statements arrives before them.
 DELAY_SECONDS = 0.003
+# The job that delivers changes polls every 40 ms, so it overlaps every slower request. No S3 request reads this table.
+# The messages Parse and Bind have a type, a length and the name of a statement. Bind has an empty portal name before that.
+PARSE_POLL = re.compile(rb"P.{4}(s\d+)\0SELECT key, value FROM changes ", re.DOTALL)
+BIND = re.compile(rb"B.{4}\0(s\d+)\0", re.DOTALL)
 
 
 class Connection:
-    """One connection of the gateway. Heartbeats have their own, which do not count."""
+    """One connection of the gateway. Heartbeats have their own, which do not count. Polls for changes do not count either."""
 
     def __init__(self, counter: "Counter") -> None:
         self.counter, self.has_response, self.has_commit, self.is_heartbeat = counter, True, False, False
+        self.polls: set[bytes] = set()
 
     def request(self, data: bytes) -> None:
         self.is_heartbeat |= b"beat(" in data
-        if self.has_response and not self.is_heartbeat:
+        self.polls.update(PARSE_POLL.findall(data))
+        is_poll = not self.polls.isdisjoint(BIND.findall(data))
+        if self.has_response and not self.is_heartbeat and not is_poll:
             self.counter.trips.append(time.monotonic())
             self.has_response = self.has_commit = False
 

@@ -25,6 +25,8 @@ from sources import client, error_of
 OPERATIONS = Path(__file__).parents[2] / "crates/cairn-s3/src/operation/table.rs"
 # A request is repeated until no background job adds to its count. It fails after this time and this many attempts.
 SECONDS_MAX, ATTEMPTS_MIN = 40, 12
+# A repetition waits for this long, so that the events of its own preparation are delivered before it.
+PAUSE_SECONDS = 0.3
 MIB = 1 << 20
 PARTS = 20
 TAGS = {"TagSet": [{"Key": "team", "Value": "storage"}]}
@@ -70,6 +72,8 @@ class Budgets(Changing):
         attempts = itertools.count()
         while best > budget and (next(attempts) < ATTEMPTS_MIN or time.monotonic() < deadline):
             request = prepare()
+            if best != sys.maxsize:
+                time.sleep(PAUSE_SECONDS)
             # A change of any setting makes the next request read its key and its bucket again.
             self.user.head_bucket(Bucket=self.bucket)
             # DeleteBucket ends with a second in which the caches of all gateways expire.
