@@ -4,7 +4,7 @@
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
@@ -30,7 +30,8 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     let directory = context.workspace.target().join("e2e").join(context.name);
     fresh_directory(&directory)?;
     let packages = directory.join("dist");
-    dist::build(context, Package::value_variants(), None, Architecture::Arm64, &packages)?;
+    let binary = std::env::var_os("CAIRN_TEST_ARM64_BINARY").map(PathBuf::from);
+    dist::build(context, Package::value_variants(), binary.as_deref(), Architecture::Arm64, &packages)?;
     let files = tree::files(&packages)?;
     let package = |suffix: &str| {
         let name = files.keys().find(|name| name.to_string_lossy().ends_with(suffix));
