@@ -121,6 +121,12 @@ class DataDirectory(unittest.TestCase):
         restore.check_data(self.machine)
         self.assertFalse(self.data.exists())
 
+    def test_the_socket_lock_from_before_a_power_cut_is_removed(self) -> None:
+        lock = self.machine.database / ".s.PGSQL.5432.lock"
+        lock.write_text("250\n")
+        restore.check_data(self.machine)
+        self.assertEqual((lock.exists(), (self.data / "base/1").exists()), (False, True))
+
     def test_a_host_with_the_lock_still_checks_before_it_stops_what_runs(self) -> None:
         machine = dataclasses.replace(self.machine, units=["cairn-etcd", "cairn"])
         states = {"cairn-etcd": "active", "cairn": "failed"}

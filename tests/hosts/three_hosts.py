@@ -381,6 +381,9 @@ def restore_to_a_time() -> None:
     primary()
     assert len(old_directories(off)) == len(before) + 1 and load.present() & set(keys) == {keys[0]}
     each(lambda host: host.run(block("stop-catalog")))
+    # After a power cut, the lock of the socket can name a process that has got the old server's ID.
+    one.run("sudo systemd-run --uid=postgres --unit=unrelated sleep 900")
+    one.run(f"sudo systemctl show --value -p MainPID unrelated | sudo -u postgres tee {DATABASE}/.s.PGSQL.5432.lock")
     restore(other, f"--time '{time.strftime('%F %T UTC', time.gmtime(times[1]))}'", others(other))
     assert load.present() & set(keys) == set(keys[:2])
     load.forget({keys[2]})

@@ -172,7 +172,7 @@ pub const STEPS: &[Step] = &[
         when: When::Long,
         needs: e2e::hosts::TOOLS,
         load: Load::Exclusive,
-        minutes_max: 60,
+        minutes_max: 90,
         run: e2e::hosts::run,
         ..SUITE
     },

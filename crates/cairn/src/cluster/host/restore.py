@@ -55,6 +55,10 @@ def is_complete(machine: Machine) -> bool:
 def check_data(machine: Machine) -> None:
     """Runs before Patroni. It must neither promote nor rewind a database from before a restore, and it refuses half a copy."""
     wait(lambda: etcd.check_own_member(machine), 10)
+    # A power cut leaves this file, and PostgreSQL does not start if another process of its user now has the ID in it.
+    # Patroni then runs crash recovery on a new copy, which makes the copy diverge from the primary.
+    for lock in machine.database.glob(".s.PGSQL.*.lock"):
+        lock.unlink()
     if not is_complete(machine):
         machine.set_data_aside("incomplete")
     elif is_from_before_restore(machine):
