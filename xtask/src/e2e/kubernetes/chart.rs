@@ -41,11 +41,15 @@ fn helm_install(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<
     fixture.shell(suite, &format!("helm install cairn chart --namespace {NAMESPACE} --values values.yaml")).map(drop)
 }
 
-/// Runs every scenario.
+/// Runs the scenarios. The upgrades of older charts and the catalog restore need `--long`.
 pub fn scenarios(fixture: &mut Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     manifests::scenarios(fixture, suite)?;
     suite.check("SeaweedFS pods are ready only while their zone can serve", |suite| probes::follow_the_zone(fixture, suite))?;
-    upgrade::scenarios(fixture, suite)?;
+    if suite.context.long {
+        upgrade::scenarios(fixture, suite)?;
+    } else {
+        upgrade::from_latest(fixture, suite)?;
+    }
     suite.check("a gateway serves with the chart's configuration, and keeps no data in its emptyDir", |suite| {
         gateway_pod(fixture, suite)
     })?;

@@ -13,13 +13,16 @@ const NAMESPACE: &str = "upgraded";
 const VARIABLES: &str =
     "RELEASE=clusters NAMESPACE=upgraded CHART=chart OLD=clusters-cairn-catalog NEW=catalog-2 TIME=2026-05-04T13:30:00Z";
 
+/// Upgrades the latest released chart.
+pub fn from_latest(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    suite.check("releases of chart 0.3.0 upgrade with their old values", |suite| from_later(fixture, suite, "0.3.0"))
+}
+
 /// Runs every scenario.
 pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     suite.check("releases of chart 0.1.0 upgrade with their old values", |suite| from_released(fixture, suite))?;
-    for version in ["0.2.0", "0.3.0"] {
-        let title = format!("releases of chart {version} upgrade with their old values");
-        suite.check(&title, |suite| from_later(fixture, suite, version))?;
-    }
+    suite.check("releases of chart 0.2.0 upgrade with their old values", |suite| from_later(fixture, suite, "0.2.0"))?;
+    from_latest(fixture, suite)?;
     suite.check("a new Cluster gets the pinned image, and an upgrade keeps an existing one's", |suite| images(fixture, suite))?;
     suite.check("the documented restore switches to a recovered catalog", |suite| restore(fixture, suite))?;
     suite.check("a CloudNativePG without failoverQuorum is refused", |suite| {
