@@ -7,6 +7,7 @@ from collections import deque
 from typing import Any
 from unittest import mock
 
+import installation
 import maintenance
 import restore
 import standby
@@ -144,6 +145,26 @@ class DataDirectory(unittest.TestCase):
             restore.check_others_are_stopped(machine, ["b"])
         with mock.patch("socket.create_connection"):
             self.assertRaisesRegex(Failure, "On b, run", restore.check_others_are_stopped, machine, ["b"])
+
+
+class VolumeGrowth(unittest.TestCase):
+    def resume(self, disks: int) -> list[str]:
+        """Returns the commands for the master. Its outputs are those of SeaweedFS 4.18 with one server that has no volume."""
+        outputs = {
+            "volume.list\n": "> Topology volumeSizeLimit:30000 MB hdd(volume:0/8 active:0 free:8 remote:0)\n",
+            "cluster.ps\n": "> * filers 0\n* volume servers 1\n  * data center: a\n    * rack: a\n      * 192.0.2.1:8080\n",
+            "help\n": "volume.growth.resume",
+        }
+        host, shell = Peer("a", "a", "192.0.2.1", "", disks), mock.Mock(side_effect=lambda _, text: outputs.get(text, ""))
+        with mock.patch.multiple(installation, weed_shell=shell, START_SECONDS=0):
+            installation.resume_volume_growth(Machine(host, [host], [], False, None))
+        return [call.args[1] for call in shell.call_args_list]
+
+    def test_a_server_without_volumes_is_counted(self) -> None:
+        self.assertIn("volume.growth.resume", self.resume(1)[-1])
+
+    def test_a_missing_server_is_reported(self) -> None:
+        self.assertRaisesRegex(Failure, "has 1 of the 2 volume servers", self.resume, 2)
 
 
 class Progress(unittest.TestCase):

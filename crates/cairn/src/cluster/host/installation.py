@@ -89,7 +89,9 @@ def resume_volume_growth(machine: Machine) -> None:
     expected = sum(host.disks for host in machine.hosts if host.zone == machine.own.zone)
 
     def check() -> None:
-        found = len(set(re.findall(r"DataNode (\S+:\d+)", weed_shell(machine, "volume.list\n"))))
+        # volume.list omits a server that has no volume yet.
+        count = re.search(r"\* volume servers (\d+)", weed_shell(machine, "cluster.ps\n"))
+        found = int(count[1]) if count else 0
         if found < expected:
             raise Failure(f"the SeaweedFS master has {found} of the {expected} volume servers of {machine.own.zone}")
 
