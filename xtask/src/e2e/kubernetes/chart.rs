@@ -41,7 +41,7 @@ fn helm_install(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<
     fixture.shell(suite, &format!("helm install cairn chart --namespace {NAMESPACE} --values values.yaml")).map(drop)
 }
 
-/// Runs the scenarios. The upgrades of older charts and the catalog restore need `--long`.
+/// Runs the scenarios. Without `--long`, it upgrades the latest chart and skips the rest of [`upgrade::scenarios`].
 pub fn scenarios(fixture: &mut Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     manifests::scenarios(fixture, suite)?;
     suite.check("SeaweedFS pods are ready only while their zone can serve", |suite| probes::follow_the_zone(fixture, suite))?;
