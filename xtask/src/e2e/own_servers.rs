@@ -26,8 +26,8 @@ pub const VAULT_LONG_TOOLS: &[&Tool] =
 /// The tools of [`change_faults`].
 pub const FAULT_TOOLS: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &MINIO, &MAVEN, &KAFKA];
 
-/// How many ports one test may use.
-const PORTS: usize = 64;
+/// How many ports one suite may use. The tests of `clustered-faults` run at once, and take five each.
+const PORTS: usize = 96;
 
 /// Backs up, restores and clones clustered stores.
 pub fn catalog_copies(context: &mut Context<'_>) -> anyhow::Result<Counts> {
