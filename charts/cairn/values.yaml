@@ -78,7 +78,8 @@ clusters:
   keepTcpWindows: auto
   # The SeaweedFS clusters that the chart runs.
   seaweedfs:
-    # SeaweedFS image. The start script and the probes need the BusyBox tools of the official image.
+    # SeaweedFS image. The start script and the probes need the BusyBox tools of the official image. Use 4.19 or
+    # later, because an older master can reuse a volume number after a restart.
     image: 'chrislusf/seaweedfs:4.48'
     # Volume servers per zone. It can never be lowered.
     volumeServers: 1

@@ -8,8 +8,8 @@ import unittest
 from pathlib import Path
 from typing import Any
 
-from servers import BUCKET, eventually
-from zones import SIZES, Concurrent, Server, Store
+from servers import BUCKET, ZONES, eventually
+from zones import SIZES, Concurrent, Server, Store, Zone, content
 
 LONG = unittest.skipUnless("CAIRN_LONG" in os.environ, "runs with --long")
 
@@ -239,6 +239,56 @@ class Volumes(Store):
             self.assertEqual(self.metric("cairn_chunks_without_copy", zone), 1, zone)
         self.gateway.s3.delete_object(Bucket=BUCKET, Key="replicated-0")
         self.assertEqual(self.gateways[1].run("zone wait --timeout 150s").returncode, 0)
+
+
+class VolumeNumbers(Store):
+    """A master restarts, and creates a volume on an empty server before the other servers connect (trap 13)."""
+
+    def test_the_master_of_cluster_init_does_not_reuse_a_number(self) -> None:
+        host = '[[hosts]]\nname = "{1}"\nzone = "{1}"\naddress = "10.0.{0}.10"\ndisks = ["/mnt/disk1"]\n'
+        hosts = "".join(host.format(*each) for each in enumerate(ZONES))
+        (self.directory / "cluster.toml").write_text(f'endpoints = ["s3.example.org"]\n{hosts}')
+        self.output("cairn cluster init cluster.toml")
+        unit = (self.directory / "cluster/hosts/geneva/units/cairn-master.service").read_text().replace("\\\n", " ")
+        command = next(line for line in unit.splitlines() if line.startswith("ExecStart=")).split()
+        # The test's address, ports and directory follow these options, and override them.
+        zone = Zone(self, "geneva", 1, command[command.index("master") + 1 :])
+        used = zone.servers[0]
+        zone.grow(used, "numbers")
+        zone.stop()
+        zone.start(servers=[])
+        empty = Server(zone)
+        zone.grow(empty, "numbers")
+        self.assertGreater(min(empty.volumes()), max(used.volumes()))
+
+    @LONG
+    def test_a_number_on_two_servers_loses_nothing_and_is_resolved_as_documented(self) -> None:
+        self.start(servers=1)
+        self.fill(replicated=8)
+        zone, used = self.geneva, self.geneva.servers[0]
+        collection = used.files()[0].stem.rsplit("_", 1)[0]
+        zone.stop()
+        shutil.rmtree(zone.directory)
+        zone.directory.mkdir()
+        zone.start(servers=[])
+        empty = Server(zone)
+        while not empty.volumes() >= used.volumes():
+            zone.grow(empty, collection)
+        self.gateway.s3.put_object(Bucket=BUCKET, Key="replicated-8", Body=content("replicated-8"))
+        self.keys.append("replicated-8")
+        used.start()
+        eventually("the status names a volume", lambda: "1 of 2 replicas of volume" in self.status_text())
+        self.fails("zone can-stop gland", "geneva is not healthy")
+        self.assert_readable()
+
+        empty.stop()
+        for volume in empty.volumes() & used.volumes():
+            self.assertEqual((empty.directory / f"{collection}_{volume}.idx").stat().st_size, 0)
+            for path in empty.directory.glob(f"{collection}_{volume}.*"):
+                path.rename(self.directory / path.name)
+        empty.start()
+        eventually("geneva has no notice", lambda: not self.state(zone).get("notices"))
+        self.assert_recovered()
 
 
 class Drains(Store):

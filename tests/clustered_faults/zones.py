@@ -20,6 +20,7 @@ MIB = 1 << 20
 SIZES = {"inline": 3_000, "replicated": 300_000, "multipart": 6 * MIB, "coded": 1_500_000}
 # Each SeaweedFS process has its own loopback address, so all of them share the first four ports.
 SHARED_PORTS, PORTS_PER_TEST = 4, 5
+MASTER_OPTIONS = ("-peers=none", "-telemetry=false", "-volumeSizeLimitMB=64")
 
 
 def content(key: str) -> bytes:
@@ -65,6 +66,9 @@ class Server(Process):
         """The data files that hold more than seals."""
         return sorted(path for path in self.directory.glob("*.dat") if path.stat().st_size > 100_000)
 
+    def volumes(self) -> set[int]:
+        return {int(path.stem.rsplit("_", 1)[-1]) for path in self.directory.glob("*.dat")}
+
     def checksums(self) -> dict[Path, str]:
         return {path: hashlib.sha256(path.read_bytes()).hexdigest() for path in self.files()}
 
@@ -72,16 +76,16 @@ class Server(Process):
 class Zone(Process):
     """A master and its volume servers."""
 
-    def __init__(self, store: "Store", name: str, servers: int) -> None:
+    def __init__(self, store: "Store", name: str, servers: int, options: Iterable[str] = MASTER_OPTIONS) -> None:
         super().__init__(store, name, store.shared_ports[:2])
-        self.address, self.servers = f"{self.http}.{self.ports[1]}", []
+        self.address, self.servers, self.options = f"{self.http}.{self.ports[1]}", [], options
         self.start()
         for _ in range(servers):
             Server(self)
 
-    def start(self) -> None:
-        self.spawn("master", f"-mdir={self.directory}", "-peers=none", "-telemetry=false", "-volumeSizeLimitMB=64")
-        for server in self.servers:
+    def start(self, servers: Iterable[Server] | None = None) -> None:
+        self.spawn("master", *self.options, f"-mdir={self.directory}")
+        for server in self.servers if servers is None else servers:
             server.start()
 
     def stop(self) -> None:
@@ -105,6 +109,11 @@ class Zone(Process):
         """Whether the master knows exactly the servers that run."""
         topology = self.request("/dir/status")
         return all((f'"{server.http}"' in topology) == (server.process.poll() is None) for server in self.servers)
+
+    def grow(self, server: Server, collection: str) -> None:
+        """Has the master create a volume on the only server that runs."""
+        before, path = server.volumes(), f"/vol/grow?count=1&collection={collection}"
+        eventually("the master creates a volume", lambda: server.volumes() != before or self.request(path))
 
     def find(self, data: bytes) -> list[tuple[Server, Path, int]]:
         """Where the zone stores these bytes."""
@@ -133,8 +142,11 @@ class Zone(Process):
 class Store(Machine):
     number = 0
 
-    def start(self, servers: int = 3, gateways: int = 1, is_sharded: bool = False) -> None:
+    def setUp(self) -> None:
+        super().setUp()
         self.shared_ports, self.addresses, self.keys = self.ports[:SHARED_PORTS], 0, []
+
+    def start(self, servers: int = 3, gateways: int = 1, is_sharded: bool = False) -> None:
         self.ports = self.ports[SHARED_PORTS + self.number * PORTS_PER_TEST :][:PORTS_PER_TEST]
         self.zones = [Zone(self, name, servers) for name in ZONES]
         self.geneva, self.gland, self.lucerne = self.zones
