@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from servers import BUCKET, ZONES, eventually
-from zones import SIZES, Concurrent, Server, Store, Zone, content
+from zones import SIZES, Concurrent, Process, Server, Store, Zone, content
 
 LONG = unittest.skipUnless("CAIRN_LONG" in os.environ, "runs with --long")
 
@@ -267,9 +267,8 @@ class VolumeNumbers(Store):
         self.fill(replicated=8)
         zone, used = self.geneva, self.geneva.servers[0]
         collection = used.files()[0].stem.rsplit("_", 1)[0]
-        zone.stop()
-        shutil.rmtree(zone.directory)
-        zone.directory.mkdir()
+        # Only the master loses its directory.
+        Process.erase(zone)
         zone.start(servers=[])
         empty = Server(zone)
         while not empty.volumes() >= used.volumes():
