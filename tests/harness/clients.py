@@ -1,0 +1,43 @@
+"""The root key of every server, and clients that use it."""
+
+import threading
+import urllib.request
+from collections.abc import Callable
+from typing import Any
+
+import boto3
+from botocore.config import Config
+from botocore.exceptions import ClientError
+
+KEY, SECRET = "CAIRNHARNESSROOTKEY0", "cairn-harness-secret".ljust(40, "0")
+CREDENTIALS = {"AWS_ACCESS_KEY_ID": KEY, "AWS_SECRET_ACCESS_KEY": SECRET}
+# A new session loads S3's model again, which takes a quarter of a second. A session is not thread-safe.
+SESSION, SESSION_LOCK = boto3.session.Session(region_name="us-east-1"), threading.Lock()
+
+
+def client(
+    url: str, attempts: int = 1, key: tuple[str, str] = (KEY, SECRET), service: str = "s3", ca: str | None = None, **options: Any
+) -> Any:
+    """`options` are those of botocore's `Config`. By default, the client sends only the checksums that S3 requires."""
+    defaults = {"retries": {"total_max_attempts": attempts}, "request_checksum_calculation": "when_required", "proxies": {}}
+    keys = {"aws_access_key_id": key[0], "aws_secret_access_key": key[1]}
+    with SESSION_LOCK:
+        return SESSION.client(service, endpoint_url=url, verify=ca, config=Config(**defaults | options), **keys)
+
+
+def error_of(request: Callable[[], Any]) -> tuple[int, str]:
+    """The status and the error code of a request that must fail."""
+    try:
+        request()
+    except ClientError as error:
+        return error.response["ResponseMetadata"]["HTTPStatusCode"], error.response["Error"]["Code"]
+    raise AssertionError("the request succeeded")
+
+
+def http_get(url: str, seconds: float = 60) -> str:
+    """The body of the response, or an empty string if the request fails."""
+    try:
+        with urllib.request.urlopen(url, timeout=seconds) as response:
+            return response.read().decode()
+    except OSError:
+        return ""

@@ -1,0 +1,104 @@
+"""SeaweedFS masters and volume servers, whose directories the tests copy, swap and erase."""
+
+import os
+import shutil
+import signal
+import tempfile
+from collections.abc import Iterable, Sequence
+
+from .clients import http_get
+from .sandbox import Sandbox, stop
+from .waiting import eventually
+
+ZONES = ["geneva", "gland", "lucerne"]
+MASTER_OPTIONS = ("-peers=none", "-telemetry=false", "-volumeSizeLimitMB=64")
+
+
+class Weed:
+    """A SeaweedFS process with the directory `name`. It keeps its ports when it starts again."""
+
+    def __init__(self, machine: Sandbox, name: str) -> None:
+        self.machine, self.name, self.directory = machine, name, machine.directory / name
+        self.port, self.grpc_port = machine.free_port(), machine.free_port()
+        self.http = f"127.0.0.1:{self.port}"
+        # SeaweedFS's notation for both ports.
+        self.address = f"{self.http}.{self.grpc_port}"
+        self.directory.mkdir(exist_ok=True)
+
+    def spawn(self, *arguments: str, prefix: str = "") -> None:
+        listen = ["-ip=127.0.0.1", f"-{prefix}port={self.port}", f"-{prefix}port.grpc={self.grpc_port}"]
+        self.process = self.machine.spawn(self.name, [os.environ["CAIRN_TEST_WEED"], "-logtostderr", *arguments, *listen])
+
+    def stop(self) -> None:
+        stop(self.process, signal.SIGKILL)
+
+    def erase(self) -> None:
+        self.stop()
+        shutil.rmtree(self.directory)
+        self.directory.mkdir()
+
+    def volumes(self) -> set[int]:
+        return {int(path.stem.rsplit("_", 1)[-1]) for path in self.directory.glob("*.dat")}
+
+
+class Master(Weed):
+    """A master in a process of its own."""
+
+    def __init__(self, machine: Sandbox, name: str, options: Iterable[str] = MASTER_OPTIONS) -> None:
+        super().__init__(machine, name)
+        self.options = options
+        self.start()
+
+    def start(self) -> None:
+        self.spawn("master", *self.options, f"-mdir={self.directory}")
+
+    def request(self, path: str, seconds: float = 30) -> str:
+        return http_get(f"http://{self.http}{path}", seconds)
+
+    def knows(self, server: "VolumeServer") -> bool:
+        return f'"{server.http}"' in self.request("/dir/status")
+
+    def is_up(self) -> bool:
+        return '"Url"' in self.request("/dir/status")
+
+
+class VolumeServer(Weed):
+    def __init__(self, master: Master, name: str, slots: int = 32) -> None:
+        super().__init__(master.machine, name)
+        self.master, self.slots = master, slots
+        self.start()
+
+    def start(self) -> None:
+        options = [f"-mserver={self.master.address}", f"-dir={self.directory}", f"-max={self.slots}", "-preStopSeconds=0"]
+        self.spawn("volume", *options)
+
+
+class Cluster(Master):
+    """A master and one volume server in one process. The directory has only the volumes. `more` are options of `weed server`."""
+
+    def __init__(self, machine: Sandbox, name: str, *more: str) -> None:
+        self.volume_port, self.volume_grpc_port, self.more = machine.free_port(), machine.free_port(), more
+        super().__init__(machine, name)
+
+    def start(self) -> None:
+        options = [f"-master.{option.removeprefix('-')}" for option in self.options]
+        options += [f"-master.dir={tempfile.mkdtemp(dir=self.machine.directory)}", f"-dir={self.directory}"]
+        options += [f"-volume.port={self.volume_port}", f"-volume.port.grpc={self.volume_grpc_port}"]
+        self.spawn("server", *options, "-volume.max=32", "-volume.preStopSeconds=0", *self.more, prefix="master.")
+
+    def snapshot(self, name: str) -> str:
+        shutil.copytree(self.directory, self.machine.directory / name)
+        return name
+
+    def swap_in(self, name: str) -> None:
+        """Continues at the same address with the volumes of a snapshot."""
+        self.erase()
+        shutil.copytree(self.machine.directory / name, self.directory, dirs_exist_ok=True)
+        self.start()
+
+
+def zone_tables(clusters: Sequence[Master]) -> str:
+    """Waits for the three clusters, and returns their part of a gateway's configuration."""
+    eventually("SeaweedFS runs", lambda: all(cluster.is_up() for cluster in clusters))
+    pairs = zip(ZONES, clusters, strict=True)
+    return "".join(f'[[zones]]\nname = "{zone}"\nmasters = ["{cluster.address}"]\n' for zone, cluster in pairs)

@@ -1,0 +1,17 @@
+"""Bounded waits."""
+
+import time
+from collections.abc import Callable
+from typing import TypeVar
+
+T = TypeVar("T")
+
+
+def eventually(what: str, condition: Callable[[], T], seconds: float = 120) -> T:
+    """Returns the first true value of `condition`. Many conditions start a process, so the interval grows to 2 s."""
+    started = time.monotonic()
+    while not (value := condition()):
+        elapsed = time.monotonic() - started
+        assert elapsed < seconds, f"timed out waiting until {what}"
+        time.sleep(min(0.1 + elapsed / 4, 2))
+    return value
