@@ -52,7 +52,8 @@ pub use service::{Keys, is_ready, random_token, service_is_there, wait_until_rea
 
 use crate::clock;
 use crate::process::{self, Streams};
-use crate::steps::{Context, Counts};
+use crate::results::{Outcome, Test};
+use crate::steps::Context;
 use service::{Scheme, Service};
 
 /// The amount of test data.
@@ -94,7 +95,6 @@ struct Suite<'suite, 'run> {
     /// The tools' `TMPDIR`. Chromium and Python's multiprocessing create Unix sockets there, whose paths are limited to 107
     /// bytes, so it cannot be below the checkout.
     temporary: TempDir,
-    counts: Counts,
 }
 
 impl Suite<'_, '_> {
@@ -103,19 +103,9 @@ impl Suite<'_, '_> {
     fn check(&mut self, what: &str, scenario: impl FnOnce(&mut Self) -> anyhow::Result<()>) -> anyhow::Result<()> {
         let started = clock::now();
         let result = scenario(self);
-        let took = started.elapsed().as_secs_f64();
-        let scheme = self.service.scheme();
-        match result {
-            Ok(()) => {
-                self.counts.passed += 1;
-                self.context.say(&format!("ok     {scheme} {what} ({took:.1} s)"))
-            }
-            Err(error) => {
-                self.counts.failed += 1;
-                self.context.say(&format!("FAILED {scheme} {what} ({took:.1} s): {error:#}"))?;
-                self.service.is_there().with_context(|| format!("{what}: {error:#}"))
-            }
-        }
+        let name = format!("{} {what}", self.service.scheme());
+        self.context.record(&Test::new(name, Outcome::of(&result)).timed(started.elapsed()))?;
+        result.or_else(|error| self.service.is_there().with_context(|| format!("{what}: {error:#}")))
     }
 
     /// Creates an empty scratch directory.
@@ -177,10 +167,7 @@ impl Suite<'_, '_> {
 }
 
 /// For each scheme, starts the server, runs the scenarios and stops the server.
-fn with_each_scheme(
-    context: &mut Context<'_>,
-    scenarios: fn(&mut Suite<'_, '_>) -> anyhow::Result<()>,
-) -> anyhow::Result<Counts> {
+fn with_each_scheme(context: &mut Context<'_>, scenarios: fn(&mut Suite<'_, '_>) -> anyhow::Result<()>) -> anyhow::Result<()> {
     with_schemes(context, &service::schemes_to_test(), scenarios)
 }
 
@@ -189,7 +176,7 @@ fn with_one_scheme(
     context: &mut Context<'_>,
     scheme: Scheme,
     scenarios: fn(&mut Suite<'_, '_>) -> anyhow::Result<()>,
-) -> anyhow::Result<Counts> {
+) -> anyhow::Result<()> {
     let mut schemes = service::schemes_to_test();
     if !context.long && schemes.contains(&scheme) {
         schemes = vec![scheme];
@@ -201,8 +188,8 @@ fn with_schemes(
     context: &mut Context<'_>,
     schemes: &[Scheme],
     scenarios: fn(&mut Suite<'_, '_>) -> anyhow::Result<()>,
-) -> anyhow::Result<Counts> {
-    schemes.iter().try_fold(Counts::default(), |counts, &scheme| Ok(counts.and(with_service(context, scheme, &[], scenarios)?)))
+) -> anyhow::Result<()> {
+    schemes.iter().try_for_each(|&scheme| with_service(context, scheme, &[], scenarios))
 }
 
 /// The issuer in the tokens of `tests/e2e/issuer.py`.
@@ -223,7 +210,7 @@ fn with_service(
     scheme: Scheme,
     options: &[&str],
     scenarios: impl FnOnce(&mut Suite<'_, '_>) -> anyhow::Result<()>,
-) -> anyhow::Result<Counts> {
+) -> anyhow::Result<()> {
     let scratch = context.workspace.target().join("e2e").join(context.name).join(scheme.to_string());
     fresh_directory(&scratch)?;
     std::fs::create_dir(scratch.join("home"))?;
@@ -233,22 +220,15 @@ fn with_service(
     }
     let mut service = Service::start(context, scheme, &scratch, options)?;
     let size = Size::of(context);
-    let mut suite = Suite {
-        context: &mut *context,
-        service: &mut service,
-        size,
-        scratch: scratch.clone(),
-        temporary,
-        counts: Counts::default(),
-    };
+    let failures = context.failures();
+    let mut suite = Suite { context: &mut *context, service: &mut service, size, scratch: scratch.clone(), temporary };
     scenarios(&mut suite)?;
-    let of_scenarios = suite.counts;
-    let counts = of_scenarios.and(service.stop(context)?);
+    service.stop(context)?;
     // Keep the files after a failure, except at full size, where the next scheme needs their 30 GiB.
-    if of_scenarios.failed == 0 || context.long {
+    if context.failures() == failures || context.long {
         std::fs::remove_dir_all(&scratch).with_context(|| format!("cannot remove {}", scratch.display()))?;
     }
-    Ok(counts)
+    Ok(())
 }
 
 /// Creates an empty directory, and removes any previous contents.

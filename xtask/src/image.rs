@@ -9,7 +9,7 @@ use crate::dist::architecture::Architecture;
 use crate::e2e::{fresh_directory, random_token, wait_until_ready};
 use crate::process::{Running, Streams, capture};
 use crate::provision::BUILDAH;
-use crate::steps::{Context, Counts};
+use crate::steps::Context;
 use crate::workspace::Workspace;
 use crate::{dist, ports};
 
@@ -71,7 +71,7 @@ pub fn build(context: &mut Context<'_>, architecture: Architecture, prefix: &Pat
 }
 
 /// Builds the image and runs Cairn in it as in a pod: as its own user, with only the image and a volume.
-pub fn check(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn check(context: &mut Context<'_>) -> anyhow::Result<()> {
     build_alone(context, dist::binary_to_test().as_deref())?;
     let mut from = buildah(context);
     let container = capture(from.args(["from", NAME]))?.trim().to_owned();
@@ -81,7 +81,7 @@ pub fn check(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     let served = serves(context, &container, &volume);
     let mut remove = buildah(context);
     context.run(remove.args(["rm", &container]))?;
-    served.map(|()| Counts { passed: 1, failed: 0 })
+    context.check("Cairn serves from the image", |_| served)
 }
 
 fn serves(context: &mut Context<'_>, container: &str, volume: &Path) -> anyhow::Result<()> {

@@ -16,6 +16,8 @@ mod pages;
 mod ports;
 mod process;
 mod provision;
+mod pytest;
+mod results;
 mod runner;
 mod steps;
 mod style;
@@ -23,10 +25,8 @@ mod workspace;
 
 use std::process::ExitCode;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Parser, Subcommand};
 
-use crate::runner::Mode;
-use crate::steps::When;
 use crate::workspace::Workspace;
 
 /// The project's own commands.
@@ -40,7 +40,9 @@ struct CommandLine {
 #[derive(Subcommand)]
 enum Task {
     /// Run the checks and test suites, and report the time of each.
-    Test(TestArguments),
+    Test(runner::Options),
+    #[command(hide = true)]
+    Step(runner::step_process::Arguments),
     /// Compare Cairn with stock SeaweedFS: throughput, latency and CPU time per request.
     Bench(bench::Arguments),
     /// Run coverage-guided fuzzing until each target has had its CPU time. Resumes the previous run.
@@ -57,32 +59,6 @@ enum Task {
     Kubernetes(e2e::pods::Arguments),
     /// Run three datacentres on this machine and inject faults: networks, SeaweedFS, PostgreSQL, gateways.
     Lab(lab::Arguments),
-}
-
-#[derive(Args)]
-#[expect(clippy::struct_excessive_bools, reason = "command-line flags")]
-struct TestArguments {
-    /// Run only the format and style checks, clippy, the unit tests and a smoke test.
-    #[arg(long, conflicts_with_all = ["long", "only"])]
-    quick: bool,
-    /// Run every suite at full size, one at a time. Sets `CAIRN_LONG=1` for the tests.
-    #[arg(long)]
-    long: bool,
-    /// Run only these suites and their prerequisites.
-    #[arg(long, value_name = "SUITE", value_delimiter = ',')]
-    only: Vec<String>,
-    /// With --only, skip the prerequisites and test the binary that is already built.
-    #[arg(long, requires = "only")]
-    no_build: bool,
-    /// With --long, the CPU time of coverage-guided fuzzing for each target.
-    #[arg(long, value_name = "SECONDS", default_value_t = steps::FUZZ_SECONDS)]
-    fuzz_seconds: u32,
-    /// Install the external tools of the selected suites and exit.
-    #[arg(long)]
-    install_tools: bool,
-    /// List the suites and exit.
-    #[arg(long)]
-    list: bool,
 }
 
 fn main() -> ExitCode {
@@ -108,20 +84,7 @@ fn run(command_line: CommandLine) -> anyhow::Result<ExitCode> {
         Task::Dist(arguments) => dist::run(&workspace?, &arguments),
         Task::Image => image::run(&workspace?),
         Task::Manual => manual::run(&workspace?),
-        Task::Test(arguments) if arguments.list => {
-            runner::list();
-            Ok(ExitCode::SUCCESS)
-        }
-        Task::Test(arguments) => {
-            let strict = std::env::var("CI").is_ok_and(|value| value == "true");
-            let when = match (arguments.quick, arguments.long) {
-                (true, _) => When::Quick,
-                (_, true) => When::Long,
-                _ => When::Default,
-            };
-            let mode = Mode { when, strict, fuzz_seconds: arguments.fuzz_seconds, is_built: arguments.no_build };
-            let action = if arguments.install_tools { runner::install_tools } else { runner::run };
-            action(&workspace?, mode, &arguments.only)
-        }
+        Task::Test(options) => runner::run(&workspace?, &options),
+        Task::Step(arguments) => runner::step_process::run(&workspace?, &arguments),
     }
 }

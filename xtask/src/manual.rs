@@ -15,7 +15,7 @@ use anyhow::Context as _;
 use crate::dist::write;
 use crate::e2e::fresh_directory;
 use crate::provision::MDBOOK;
-use crate::steps::{Context, Counts};
+use crate::steps::Context;
 use crate::style::sources::Sources;
 use crate::workspace::Workspace;
 
@@ -34,8 +34,8 @@ pub fn run(workspace: &Workspace) -> anyhow::Result<ExitCode> {
 }
 
 /// The test suite. It fails for a broken link or anchor, and for a page that the index does not lead to.
-pub fn check(context: &mut Context<'_>) -> anyhow::Result<Counts> {
-    build(context).map(|_| Counts::ONE_PASSED)
+pub fn check(context: &mut Context<'_>) -> anyhow::Result<()> {
+    context.check("the manual builds, and its links work", |context| build(context).map(drop))
 }
 
 /// Returns the directory of the site.

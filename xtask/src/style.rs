@@ -12,7 +12,8 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::steps::{Context, Counts};
+use crate::results::{Outcome, Test};
+use crate::steps::Context;
 use sources::Sources;
 
 /// The input of the checks.
@@ -45,19 +46,15 @@ const CHECKS: &[Check] = &[
 ];
 
 /// Runs every check on the files of the checkout.
-pub fn check(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn check(context: &mut Context<'_>) -> anyhow::Result<()> {
     let sources = Sources::read(context.workspace.root())?;
     let tree = Tree { sources, metadata: context.workspace.metadata(&["--no-deps"])? };
-    let mut counts = Counts::default();
     for (name, find) in CHECKS {
         let findings = find(&tree);
-        context.say(&format!("{} {name}", if findings.is_empty() { "ok    " } else { "FAILED" }))?;
-        for finding in &findings {
-            context.say(&format!("       {finding}"))?;
-        }
-        counts = counts.and(Counts::of(findings.is_empty()));
+        let outcome = if findings.is_empty() { Outcome::Passed } else { Outcome::Failed(findings.join("\n        ")) };
+        context.record(&Test::new(*name, outcome))?;
     }
-    Ok(counts)
+    Ok(())
 }
 
 /// Reports crates without `lints.workspace = true`, and a workspace that does not forbid unsafe code.

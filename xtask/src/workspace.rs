@@ -1,6 +1,5 @@
 //! Paths in the checkout. This tool writes its output below `target`.
 
-use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -48,20 +47,19 @@ impl Workspace {
         self.target.join("xtask").join("logs")
     }
 
-    /// A `cargo` command in the workspace root. It omits the package variables that `cargo run` set for this tool, because build
-    /// scripts that read them would trigger needless rebuilds.
+    /// The log of a step.
+    pub fn log(&self, step: &str) -> PathBuf {
+        self.logs().join(format!("{step}.log"))
+    }
+
+    /// The results of a step's tests.
+    pub fn results(&self, step: &str) -> PathBuf {
+        self.logs().join(format!("{step}.tests.jsonl"))
+    }
+
+    /// A `cargo` command in the workspace root.
     pub fn cargo(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| OsString::from("cargo")));
-        for (name, _) in std::env::vars_os() {
-            let set_by_cargo = name.to_str().is_some_and(|name| {
-                name.starts_with("CARGO_PKG_")
-                    || name.starts_with("CARGO_MANIFEST_")
-                    || matches!(name, "CARGO_BIN_NAME" | "CARGO_CRATE_NAME" | "CARGO_PRIMARY_PACKAGE")
-            });
-            if set_by_cargo {
-                command.env_remove(name);
-            }
-        }
+        let mut command = prerequisites::cargo();
         command.current_dir(&self.root).args(arguments);
         command
     }

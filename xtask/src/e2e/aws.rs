@@ -10,10 +10,10 @@ use super::service::Scheme;
 use super::tree::{self, MEDIUM, Random};
 use super::{Suite, with_one_scheme};
 use crate::provision::{AWS_CLI_1, AWS_CLI_2, Tool};
-use crate::steps::{Context, Counts};
+use crate::steps::Context;
 
 /// Version 1.
-pub fn first(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn first(context: &mut Context<'_>) -> anyhow::Result<()> {
     with_one_scheme(context, Scheme::Http, |suite| {
         if suite.service.scheme() == Scheme::Http {
             super::tour::scenarios(suite, &AWS_CLI_1.program(&suite.context.workspace.tools()))?;
@@ -23,7 +23,7 @@ pub fn first(context: &mut Context<'_>) -> anyhow::Result<Counts> {
 }
 
 /// Version 2.
-pub fn second(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn second(context: &mut Context<'_>) -> anyhow::Result<()> {
     with_one_scheme(context, Scheme::Https, |suite| scenarios(suite, &AWS_CLI_2))
 }
 

@@ -13,7 +13,7 @@ use super::service::Scheme;
 use super::{Suite, page, with_service};
 use crate::pages::{self, Block, Kind};
 use crate::provision::{self, Tool};
-use crate::steps::{Context, Counts};
+use crate::steps::Context;
 
 /// A page to run.
 struct Guide {
@@ -85,7 +85,7 @@ const DATA_LAKES: &[Guide] = &[
 pub const TERRAFORM_TOOLS: &[&Tool] = &[&provision::TERRAFORM_AWS, &provision::AWS_CLI_1];
 
 /// Runs the page about Terraform's AWS provider.
-pub fn terraform(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn terraform(context: &mut Context<'_>) -> anyhow::Result<()> {
     run(context, &[Guide { page: "tools/terraform.md", fixture: Some("terraform.sh"), ..PLAIN }], TERRAFORM_TOOLS)
 }
 
@@ -93,41 +93,40 @@ pub fn terraform(context: &mut Context<'_>) -> anyhow::Result<Counts> {
 pub const SAMTOOLS_TOOLS: &[&Tool] = &[&provision::AWS_CLI_1, &provision::SAMTOOLS];
 
 /// Runs the page about samtools and libs3.
-pub fn samtools(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn samtools(context: &mut Context<'_>) -> anyhow::Result<()> {
     run(context, &[Guide { page: "tools/samtools.md", ..PLAIN }], SAMTOOLS_TOOLS)
 }
 
 /// Runs the how-to guides.
-pub fn how_to(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn how_to(context: &mut Context<'_>) -> anyhow::Result<()> {
     run(context, GUIDES, GUIDE_TOOLS)
 }
 
 /// Runs the pages about database backups.
-pub fn backups(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn backups(context: &mut Context<'_>) -> anyhow::Result<()> {
     run(context, BACKUPS, BACKUP_TOOLS)
 }
 
 /// Runs the pages about data lakes.
-pub fn data_lakes(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn data_lakes(context: &mut Context<'_>) -> anyhow::Result<()> {
     run(context, DATA_LAKES, DATA_LAKE_TOOLS)
 }
 
-fn run(context: &mut Context<'_>, guides: &[Guide], tools: &[&Tool]) -> anyhow::Result<Counts> {
+fn run(context: &mut Context<'_>, guides: &[Guide], tools: &[&Tool]) -> anyhow::Result<()> {
     let only = std::env::var("CAIRN_GUIDE").unwrap_or_default();
     let installed = context.workspace.tools();
     let programs: Vec<PathBuf> = tools.iter().map(|tool| tool.program(&installed)).chain([context.cairn()]).collect();
-    let mut counts = Counts::default();
     for guide in guides.iter().filter(|guide| guide.page.contains(&only)) {
         let text = std::fs::read_to_string(context.workspace.root().join("docs").join(guide.page))?;
         let blocks = pages::blocks(&text).map_err(|(line, what)| anyhow!("docs/{}:{line}: {what}", guide.page))?;
         let fixture = guide.fixture.map(|name| context.workspace.root().join("tests/guides").join(name));
         let shell = Shell { programs: &programs, fixture };
-        counts = counts.and(with_service(context, Scheme::Http, guide.options, |suite| {
+        with_service(context, Scheme::Http, guide.options, |suite| {
             let outcome = suite.check(guide.page, |suite| shell.run_page(suite, &blocks));
             shell.call_fixture(suite, &["tear_down"]).and(outcome)
-        })?);
+        })?;
     }
-    Ok(counts)
+    Ok(())
 }
 
 /// Runs commands as if they were typed into one shell.

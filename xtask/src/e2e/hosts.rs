@@ -2,11 +2,11 @@
 
 use std::process::Command;
 
-use super::boto3::unittest_result;
 use super::fresh_directory;
 use super::release::upgrade::PREVIOUS;
 use crate::provision::{AWS_CLI_1, BOTO3, CURL, DEBIAN_HOSTS, ETCD, HAPROXY, NAMESPACES, SEAWEEDFS, Tool};
-use crate::steps::{Context, Counts};
+use crate::pytest::Selection;
+use crate::steps::Context;
 use crate::{pages, ports};
 
 /// The tools of [`run`].
@@ -15,7 +15,7 @@ const PAGES: [&str; 3] =
     ["docs/getting-started/three-datacentres.md", "docs/operations/hosts.md", "docs/operations/hosts-backup.md"];
 
 /// Follows the pages on three Debian 13 hosts.
-pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
     let (release, workspace) = (PREVIOUS.binary(context)?, context.workspace);
     let (files, tools) = (workspace.target().join("e2e").join(context.name), workspace.tools().canonicalize()?);
     fresh_directory(&files)?;
@@ -29,17 +29,16 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     run.args(["--net", "--mount", "--pid", "--mount-proc", "--kill-child"]).arg(python).arg("-B").arg(script).arg("run");
     run.current_dir(&files).env_clear().envs(std::env::vars().filter(|(name, _)| name == "CAIRN_TEST_SCENARIOS"));
     run.env("PATH", path).env("HOME", &files).env("AWS_EC2_METADATA_DISABLED", "true");
-    context.run(run.env("BINARY_UNDER_TEST", context.cairn()).env("RELEASED_BINARY", release))?;
-    Ok(Counts::ONE_PASSED)
+    run.env("BINARY_UNDER_TEST", context.cairn()).env("RELEASED_BINARY", release);
+    context.check("three hosts", |context| context.run(&mut run))
 }
 
 /// The unit tests of the program `cairn-host`.
-pub fn unit(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn unit(context: &mut Context<'_>) -> anyhow::Result<()> {
     let root = context.workspace.root();
-    let mut command = Command::new("python3");
-    command.args(["-B", "-m", "unittest", "--verbose", "test_cairn_host", "test_holds_lock"]);
+    let mut command = Command::new(BOTO3.program(&context.workspace.tools()));
     command.current_dir(root.join("tests/hosts")).env("CAIRN_TEST_ETCD", ETCD.program(&context.workspace.tools()));
     command.env("CAIRN_TEST_PORTS", format!("{} {}", ports::port(), ports::port()));
-    let ended = context.run(command.env("PYTHONPATH", root.join("crates/cairn/src/cluster/host")));
-    unittest_result(ended, &std::fs::read_to_string(context.workspace.logs().join(format!("{}.log", context.name)))?)
+    command.env("PYTHONPATH", root.join("crates/cairn/src/cluster/host"));
+    Selection::of(&["hosts/test_cairn_host.py", "hosts/test_holds_lock.py"]).run(context, &mut command)
 }

@@ -26,7 +26,7 @@ use super::service::Scheme;
 use super::{Suite, is_ready, with_schemes};
 use crate::pages::Kind;
 use crate::process::{Running, Streams, capture};
-use crate::steps::{Context, Counts};
+use crate::steps::Context;
 use crate::{clock, http, ports};
 
 /// Limits the suite to these comma-separated groups, which need no earlier scenario: `configuration`, `cosi`, `cozystack`,
@@ -44,12 +44,12 @@ const FAIL_OVER_SECONDS_MAX: f64 = 25.0;
 const READY_SECONDS_MAX: f64 = 3.0;
 
 /// Runs the scenarios. The groups `status`, `cozystack`, `cosi`, `identity` and `faults` need `--long`.
-pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
     with_schemes(context, &[Scheme::Https], scenarios)
 }
 
 /// Runs the Velero scenarios.
-pub fn velero(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn velero(context: &mut Context<'_>) -> anyhow::Result<()> {
     with_schemes(context, &[Scheme::Https], velero::scenarios)
 }
 

@@ -7,10 +7,10 @@ use super::service::Scheme;
 use super::tree::{self, MEDIUM, Random};
 use super::{Suite, plain, with_one_scheme};
 use crate::provision::MC;
-use crate::steps::{Context, Counts};
+use crate::steps::Context;
 
 /// Runs every scenario.
-pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
     with_one_scheme(context, Scheme::Http, scenarios)
 }
 

@@ -10,7 +10,7 @@ use super::service::Scheme;
 use super::{Suite, page, with_service};
 use crate::process::{Streams, capture};
 use crate::provision::{HELM, MC, PROMTOOL};
-use crate::steps::{Context, Counts};
+use crate::steps::Context;
 use crate::{http, ports};
 
 /// The labels of a gateway in the rules file, and in the release that this suite renders.
@@ -22,7 +22,7 @@ const OPERATOR: [&str; 2] = [r#"job="cairn-operator""#, r#"job="check-cairn-oper
 const COSI: [&str; 2] = [r#"job="cairn-cosi""#, r#"job="check-cairn-cosi-metrics", namespace="storage""#];
 
 /// Runs every scenario.
-pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
     let read = |path| std::fs::read_to_string(context.workspace.root().join(path));
     let (rules, cases) = (read("charts/cairn/files/alerts.yaml")?, read("tests/monitoring/alerts.yaml")?);
     let (runbooks, port) = (read("docs/operations/runbooks.md")?, ports::port());

@@ -12,13 +12,13 @@ use super::{Suite, boto3, certificate, with_schemes};
 use crate::pages::{self, Kind};
 use crate::process::{Running, Streams};
 use crate::provision::{BOTO3, NGINX};
-use crate::steps::{Context, Counts};
+use crate::steps::Context;
 use crate::{clock, ports};
 
 const GUIDE: &str = "docs/how-to/reverse-proxy.md";
 
 /// Runs the suite. The gateway serves plain HTTP, and nginx terminates TLS.
-pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
     with_schemes(context, &[Scheme::Http], scenarios)
 }
 

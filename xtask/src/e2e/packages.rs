@@ -14,14 +14,14 @@ use crate::dist::{self, Package};
 use crate::pages;
 use crate::process::capture;
 use crate::provision::{AWS_CLI_1, BUILDAH, HELM, NAMESPACES, SYSTEMD, Tool};
-use crate::steps::{Context, Counts};
+use crate::steps::Context;
 
 /// The tools of [`run`].
 pub const TOOLS: &[&Tool] = &[&NAMESPACES, &SYSTEMD, &AWS_CLI_1, &BUILDAH, &HELM];
 const PAGE: &str = "docs/getting-started/install.md";
 
 /// Builds all packages and tests them. The suite `image` runs the image.
-pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
     let files = prepare(context)?;
     dist::build(
         context,
@@ -34,7 +34,7 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
 }
 
 /// Installs the last commit with cargo. The build is not optimized, because other suites cover the release profile.
-pub fn cargo_install(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn cargo_install(context: &mut Context<'_>) -> anyhow::Result<()> {
     let (files, workspace) = (prepare(context)?, context.workspace);
     let commit = dist::git(workspace, &["rev-parse", "--short=12", "HEAD"]).context("the checkout is not a git repository")?;
     let url = format!("file://{}", workspace.root().display());
@@ -57,17 +57,14 @@ fn prepare(context: &Context<'_>) -> anyhow::Result<PathBuf> {
 }
 
 /// Runs each scenario in a container of its own.
-fn in_containers(context: &mut Context<'_>, files: &Path, scenarios: &[&str]) -> anyhow::Result<Counts> {
+fn in_containers(context: &mut Context<'_>, files: &Path, scenarios: &[&str]) -> anyhow::Result<()> {
     let tools = context.workspace.tools().canonicalize()?;
     let [aws, helm] = [&AWS_CLI_1, &HELM].map(|tool| tool.program(&tools).with_file_name(""));
     let path = format!("/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:{}:{}", aws.display(), helm.display());
-    let mut counts = Counts::default();
     for scenario in scenarios {
         let mut container = Command::new(context.workspace.root().join("tests/packages/container.sh"));
         container.args([files, &tools]).args(["bash", "scenarios.sh", scenario]).env_clear().env("PATH", &path);
-        let passed = context.run(&mut container).is_ok();
-        context.say(&format!("{} {scenario}", if passed { "ok    " } else { "FAILED" }))?;
-        counts = counts.and(Counts::of(passed));
+        context.check(scenario, |context| context.run(&mut container))?;
     }
-    Ok(counts)
+    Ok(())
 }

@@ -8,10 +8,10 @@ use std::process::{Command, ExitCode};
 use anyhow::{Context as _, anyhow};
 use clap::{Args, ValueEnum};
 
-use super::boto3::unittest_result;
 use super::release::upgrade::{FIRST, PREVIOUS, Release};
 use crate::provision::{self, Tool, Unavailable};
-use crate::steps::{Context, Counts};
+use crate::pytest::Selection;
+use crate::steps::Context;
 use crate::workspace::Workspace;
 
 /// The tools of a cluster with three nodes. boto3 comes first, so that `python` on the cluster's `PATH` has it.
@@ -43,9 +43,6 @@ pub const THREE_NODES: &[&Tool] = &[
 ];
 /// The tools of a cluster with one node.
 pub const ONE_NODE: &[&Tool] = THREE_NODES.split_at(12).0;
-
-/// Selects scenarios by parts of their names, separated by commas.
-const ONLY: &str = "CAIRN_TEST_SCENARIOS";
 
 /// The size of a cluster.
 #[derive(Clone, Copy, ValueEnum)]
@@ -91,31 +88,31 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitC
 }
 
 /// Uses a Bucket from a pod on one node, and runs the unit tests of the chart's backup reporter.
-pub fn one_node(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn one_node(context: &mut Context<'_>) -> anyhow::Result<()> {
     let command = cluster(context, Nodes::One)?;
-    scenarios(context, command, &["test_pods", "test_report_backup"])
+    scenarios(context, command, &["kubernetes/test_pods.py", "kubernetes/test_report_backup.py"])
 }
 
 /// Injects faults into three nodes under load.
-pub fn three_nodes(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn three_nodes(context: &mut Context<'_>) -> anyhow::Result<()> {
     let command = cluster(context, Nodes::Three)?;
-    scenarios(context, command, &["test_zones"])
+    scenarios(context, command, &["kubernetes/test_zones.py"])
 }
 
 /// Upgrades the first release on three nodes under load. That upgrade also restarts PostgreSQL.
-pub fn upgrade(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn upgrade(context: &mut Context<'_>) -> anyhow::Result<()> {
     upgrade_from(context, &FIRST)
 }
 
 /// Upgrades the latest release on three nodes under load.
-pub fn upgrade_latest(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn upgrade_latest(context: &mut Context<'_>) -> anyhow::Result<()> {
     upgrade_from(context, &PREVIOUS)
 }
 
-fn upgrade_from(context: &mut Context<'_>, release: &Release) -> anyhow::Result<Counts> {
+fn upgrade_from(context: &mut Context<'_>, release: &Release) -> anyhow::Result<()> {
     let mut command = cluster(context, Nodes::Three)?;
     command.arg("--previous").arg(release.binary(context)?).args(["--previous-version", release.version]);
-    scenarios(context, command, &["test_upgrade"])
+    scenarios(context, command, &["kubernetes/test_upgrade.py"])
 }
 
 fn tools(nodes: Nodes) -> &'static [&'static Tool] {
@@ -153,22 +150,15 @@ fn cluster(context: &Context<'_>, nodes: Nodes) -> anyhow::Result<Command> {
     Ok(command)
 }
 
-fn scenarios(context: &mut Context<'_>, mut cluster: Command, modules: &[&str]) -> anyhow::Result<Counts> {
-    // Daemons outlive the scenario that starts them.
-    cluster.args(["--", "python", "-Wignore::ResourceWarning", "-m", "unittest", "--verbose"]).args(modules);
-    let only = std::env::var(ONLY).unwrap_or_default().to_lowercase().replace('-', "_");
-    cluster.args(only.split(',').map(str::trim).filter(|name| !name.is_empty()).flat_map(|name| ["-k", name]));
-    let ended = context.run(&mut cluster);
-    let report = std::fs::read_to_string(context.workspace.logs().join(format!("{}.log", context.name)))?;
-    let counts = unittest_result(ended, &report)?;
+fn scenarios(context: &mut Context<'_>, mut cluster: Command, modules: &[&str]) -> anyhow::Result<()> {
+    Selection::of(modules).run(context, cluster.args(["--", "python"]))?;
     for entry in std::fs::read_dir(context.workspace.logs().join(context.name))? {
         let path = entry?.path();
-        if counts.failed == 0 && path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("history-")) {
+        if context.failures() == 0 && path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("history-")) {
             let report: crate::history::Report = serde_json::from_slice(&std::fs::read(&path)?)?;
             let requests = report.check().with_context(|| format!("{} is not linearizable", path.display()))?;
             context.say(&format!("measured: {requests} requests are linearizable"))?;
         }
     }
-    anyhow::ensure!(counts != Counts::default(), "{ONLY} matches no scenario of {modules:?} in tests/kubernetes");
-    Ok(counts)
+    Ok(())
 }

@@ -18,7 +18,8 @@ use anyhow::{Context as _, ensure};
 
 use crate::clock;
 use crate::provision::{BOTO3, FAKETIME, POSTGRESQL, SEAWEEDFS, Tool};
-use crate::steps::{Context, Counts};
+use crate::results::{Outcome, Test};
+use crate::steps::Context;
 use crate::workspace::Workspace;
 pub use freeze::{Arguments as FreezeArguments, run as freeze};
 use store::{Mode, Store};
@@ -62,14 +63,10 @@ impl Fixture {
 }
 
 /// Opens the store of every released format in both deployment modes with the current binary.
-pub fn stores(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn stores(context: &mut Context<'_>) -> anyhow::Result<()> {
     let workspace = context.workspace;
     let formats = (1..).take_while(|format| *format == 1 || Fixture::new(workspace, *format, Mode::Embedded).archive.exists());
-    let mut counts = Counts::default();
-    for format in formats {
-        counts = counts.and(check_each_mode(context, format, check_store)?);
-    }
-    Ok(counts)
+    formats.into_iter().try_for_each(|format| check_each_mode(context, format, check_store))
 }
 
 /// Runs `check` on the fixture of each deployment mode. The store's directory is kept only if the check fails.
@@ -77,23 +74,22 @@ fn check_each_mode(
     context: &mut Context<'_>,
     format: u32,
     check: impl Fn(&mut Checks<'_, '_>, &Fixture, Mode, &Path) -> anyhow::Result<()>,
-) -> anyhow::Result<Counts> {
+) -> anyhow::Result<()> {
     let workspace = context.workspace;
-    let mut counts = Counts::default();
     for mode in Mode::ALL {
         let name = format!("format-{format}-{}", mode.name());
         let directory = workspace.target().join("e2e").join(context.name).join(&name);
-        let mut checks = Checks { context, name: &name, passed: 0 };
+        let mut checks = Checks { context, name: &name };
         let result = check(&mut checks, &Fixture::new(workspace, format, mode), mode, &directory);
-        counts = counts.and(Counts { passed: checks.passed, failed: u64::from(result.is_err()) });
         match result {
             Ok(()) => std::fs::remove_dir_all(&directory)?,
             Err(error) => {
-                context.say(&format!("FAILED {name} {error:#}\nThe store and its logs are in {}", directory.display()))?;
+                let reason = format!("{error:#}\nThe store and its logs are in {}", directory.display());
+                context.record(&Test::new(name, Outcome::Failed(reason)))?;
             }
         }
     }
-    Ok(counts)
+    Ok(())
 }
 
 fn check_store(checks: &mut Checks<'_, '_>, fixture: &Fixture, mode: Mode, directory: &Path) -> anyhow::Result<()> {
@@ -140,19 +136,17 @@ fn check_store(checks: &mut Checks<'_, '_>, fixture: &Fixture, mode: Mode, direc
     })
 }
 
-/// Logs and counts a sequence of checks in which each depends on the one before.
+/// Records a sequence of checks in which each depends on the one before.
 struct Checks<'checks, 'run> {
     context: &'checks mut Context<'run>,
     name: &'checks str,
-    passed: u64,
 }
 
 impl Checks<'_, '_> {
     fn run<T>(&mut self, what: &'static str, check: impl FnOnce(&mut Context<'_>) -> anyhow::Result<T>) -> anyhow::Result<T> {
         let started = clock::now();
         let value = check(self.context).context(what)?;
-        self.passed += 1;
-        self.context.say(&format!("ok     {} {what} ({:.1} s)", self.name, started.elapsed().as_secs_f64()))?;
+        self.context.record(&Test::new(format!("{} {what}", self.name), Outcome::Passed).timed(started.elapsed()))?;
         Ok(value)
     }
 }

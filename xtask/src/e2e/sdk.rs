@@ -7,20 +7,21 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::Context as _;
 
 use super::page::Page;
 use super::service::{DOMAIN, Keys, Scheme};
 use super::tree;
 use super::{Suite, fresh_directory, with_each_scheme, with_one_scheme};
 use crate::process::Streams;
-use crate::provision::{SDK_JAVA, SDK_JAVASCRIPT, recipes};
-use crate::steps::{Context, Counts};
+use crate::provision::{NODE, SDK_JAVA, SDK_JAVASCRIPT, recipes};
+use crate::results::Test;
+use crate::steps::Context;
 
 /// The SDK for Go 2.
-pub fn go(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn go(context: &mut Context<'_>) -> anyhow::Result<()> {
     let program = context.workspace.target().join("e2e").join("sdk-go.test");
-    let mut build = recipes::go(&context.workspace.root().join("tests").join("sdk").join("go"));
+    let mut build = recipes::go(context, &context.workspace.root().join("tests").join("sdk").join("go"));
     build.args(["test", "-c", "-o"]).arg(&program);
     context.run(&mut build).context("the test program does not build")?;
     with_each_scheme(context, |suite| {
@@ -35,7 +36,7 @@ pub fn go(context: &mut Context<'_>) -> anyhow::Result<Counts> {
 }
 
 /// The SDK for Java 2.
-pub fn java(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn java(context: &mut Context<'_>) -> anyhow::Result<()> {
     let libraries = SDK_JAVA.program(&context.workspace.tools()).join("*");
     let classes = context.workspace.target().join("e2e").join("sdk-java");
     fresh_directory(&classes)?;
@@ -60,13 +61,13 @@ pub fn java(context: &mut Context<'_>) -> anyhow::Result<Counts> {
         }
         command.args(["-XX:+UseSerialGC", "-Xshare:auto", "--class-path", &class_path]);
         command.args(["org.junit.platform.console.ConsoleLauncher", "execute", "--disable-banner", "--disable-ansi-colors"]);
-        command.args(["--details=tree", "--fail-if-no-tests", "--scan-classpath"]).arg(&classes);
+        command.args(["--details=testfeed", "--fail-if-no-tests", "--scan-classpath"]).arg(&classes);
         run(suite, command, report::of_junit)
     })
 }
 
 /// The SDK for JavaScript 3.
-pub fn javascript(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn javascript(context: &mut Context<'_>) -> anyhow::Result<()> {
     with_one_scheme(context, Scheme::Https, |suite| {
         // Node resolves modules from the script's directory, so copy the scripts next to `node_modules`.
         let program = suite.directory("program")?;
@@ -78,7 +79,7 @@ pub fn javascript(context: &mut Context<'_>) -> anyhow::Result<Counts> {
             }
         }
         std::os::unix::fs::symlink(SDK_JAVASCRIPT.program(&workspace.tools()), program.join("node_modules"))?;
-        let mut command = suite.command(&in_path("node")?);
+        let mut command = suite.command(&NODE.program(&workspace.tools()));
         command.args(["--test", "--test-reporter=tap"]).current_dir(&program);
         if let Some(authority) = suite.service.certificate_authority() {
             command.env("NODE_EXTRA_CA_CERTS", authority);
@@ -87,8 +88,8 @@ pub fn javascript(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     })
 }
 
-/// Runs a test program with a directory tree, and counts its tests from its report.
-fn run(suite: &mut Suite<'_, '_>, mut command: Command, count: fn(&str) -> Option<Counts>) -> anyhow::Result<()> {
+/// Runs a test program with a directory tree, and records its tests from its report.
+fn run(suite: &mut Suite<'_, '_>, mut command: Command, parse: fn(&str) -> Vec<Test>) -> anyhow::Result<()> {
     let (tree, back) = (suite.directory("tree")?, suite.directory("back")?);
     tree::write(&tree, suite.size, 6)?;
     command
@@ -105,14 +106,10 @@ fn run(suite: &mut Suite<'_, '_>, mut command: Command, count: fn(&str) -> Optio
     let ended = suite.stream(&mut command, Streams::to_log(&File::create(&report)?)?);
     let text = String::from_utf8_lossy(&std::fs::read(&report)?).into_owned();
     suite.context.say(&text)?;
-    match (ended, count(&text)) {
-        (Err(error), None | Some(Counts { failed: 0, .. })) => return Err(error),
-        (_, None) => bail!("the report does not say how many tests ran"),
-        (_, Some(counts)) => {
-            ensure!(counts.passed + counts.failed > 0, "no test ran");
-            suite.counts = suite.counts.and(counts);
-        }
-    }
+    let scheme = suite.service.scheme();
+    let tests: Vec<Test> =
+        parse(&text).into_iter().map(|test| Test { name: format!("{scheme} {}", test.name), ..test }).collect();
+    suite.context.record_program(ended, &tests)?;
     suite.check("the downloaded tree is identical", |_| tree::same(&tree, &back))
 }
 
@@ -123,9 +120,5 @@ fn files_below(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
 
 /// Finds a program in this tool's `PATH`. The tests run with a different `PATH`.
 fn in_path(program: &str) -> anyhow::Result<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path)
-        .map(|directory| directory.join(program))
-        .find(|candidate| candidate.is_file())
-        .with_context(|| format!("{program} is not on PATH"))
+    prerequisites::on_path(program).with_context(|| format!("{program} is not on PATH"))
 }

@@ -14,7 +14,8 @@ use anyhow::{Context as _, bail};
 
 use super::certificate;
 use crate::process::{Running, Streams};
-use crate::steps::{Context, Counts};
+use crate::results::{Outcome, Test};
+use crate::steps::Context;
 use crate::{clock, http, ports};
 
 /// The domain for virtual-hosted-style requests.
@@ -168,23 +169,22 @@ impl Service {
     }
 
     /// Stops the server, and checks its exit status and its log.
-    pub fn stop(self, context: &mut Context<'_>) -> anyhow::Result<Counts> {
+    pub fn stop(self, context: &mut Context<'_>) -> anyhow::Result<()> {
         let Some(Started { mut running, log_path, .. }) = self.started else {
-            return Ok(Counts::default());
+            return Ok(());
         };
         let ended = running.stop()?;
         let log = String::from_utf8_lossy(&std::fs::read(&log_path)?).into_owned();
-        let mut counts = Counts::default();
         let verdicts = [
             ("it drains and exits cleanly on SIGTERM", ended.is_some_and(|status| status.success())),
             ("it has not panicked", !log.contains("panicked at")),
             ("its log holds no secret", !log.contains(Keys::SECRET_ACCESS_KEY)),
         ];
         for (what, holds) in verdicts {
-            context.say(&format!("{} {} {what}", if holds { "ok    " } else { "FAILED" }, self.scheme))?;
-            counts = counts.and(Counts::of(holds));
+            let outcome = if holds { Outcome::Passed } else { Outcome::Failed(format!("see {}", log_path.display())) };
+            context.record(&Test::new(format!("{} {what}", self.scheme), outcome))?;
         }
-        Ok(counts)
+        Ok(())
     }
 }
 

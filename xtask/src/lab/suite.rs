@@ -30,7 +30,8 @@ use super::{database, http, lose, namespaces, status, wire};
 use crate::clock;
 use crate::e2e::release::upgrade::{PREVIOUS, SECOND};
 use crate::provision;
-use crate::steps::{Context, Counts};
+use crate::results::{Outcome, Test};
+use crate::steps::Context;
 use database::Target;
 use gateways::Which;
 use remains::Run;
@@ -64,7 +65,7 @@ const STATEMENT_SECONDS_MAX: u64 = 10;
 ///
 /// # Errors
 /// If the lab does not start.
-pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
     let run = Run::begin()?;
     run.remove_of_others(context)?;
     // The labs are removed however this process ends.
@@ -76,7 +77,7 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     let lab = bring_up(context, &name, shape, &programs, &logs)?;
     // Scenarios selected by name run even if they belong to `--long`.
     let long = context.long || std::env::var_os(ONLY).is_some();
-    let mut suite = Suite { context, run, lab: Some(lab), counts: Counts::default(), logs };
+    let mut suite = Suite { context, run, lab: Some(lab), logs };
     suite.check("PostgreSQL has a primary, and commits wait for one of two standbys", Suite::quorum)?;
     suite.check("an embedded store migrates into the lab under load and loses nothing", Suite::migrate_in)?;
     suite.check("encrypted objects leave no plaintext in SeaweedFS, a dump or the WAL", Suite::no_plaintext)?;
@@ -154,10 +155,9 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
         suite
             .check("a sharded catalog spreads its buckets, copies between shards and passes the audit", Suite::sharded_catalog)?;
     }
-    let counts = suite.counts;
     drop(suite);
     drop(guard);
-    Ok(counts)
+    Ok(())
 }
 
 fn bring_up(
@@ -194,7 +194,6 @@ struct Suite<'suite, 'run> {
     context: &'suite mut Context<'run>,
     run: Run,
     lab: Option<Lab>,
-    counts: Counts,
     /// Where the lab's logs are copied after a failure.
     logs: PathBuf,
 }
@@ -217,13 +216,10 @@ impl Suite<'_, '_> {
         }
         let started = clock::now();
         let result = scenario(self);
-        let took = started.elapsed().as_secs_f64();
-        let failed = u64::from(result.is_err());
-        self.counts = self.counts.and(Counts { passed: 1 - failed, failed });
-        let Err(error) = result else {
-            return self.context.say(&format!("ok     {what} ({took:.1} s)"));
-        };
-        self.context.say(&format!("FAILED {what} ({took:.1} s): {error:#}"))?;
+        self.context.record(&Test::new(what, Outcome::of(&result)).timed(started.elapsed()))?;
+        if result.is_ok() {
+            return Ok(());
+        }
         if let Some(lab) = &self.lab {
             life::keep_logs(lab.name(), &self.logs)?;
             // Heal the lab for the next scenario.

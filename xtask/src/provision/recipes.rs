@@ -1,20 +1,19 @@
 //! Installs each kind of tool. Package managers inherit the machine's environment, which selects their registry and CA
 //! certificates.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, bail, ensure};
 
+use super::{GO, NODE, PLAYWRIGHT};
 use crate::e2e::fresh_directory;
 use crate::process;
 use crate::steps::Context;
 
 /// Makes Go build with the project's `go.mod` and `go.sum`, whatever `GOFLAGS` the machine sets.
 const GO_FLAGS: &str = "-mod=readonly -trimpath -buildvcs=false";
-
-/// The next step after a Go command has failed.
-pub const NEEDS_GO: &str = "this tool needs Go: https://go.dev/dl";
 
 /// Builds a Rust program with its published lock file.
 pub fn cargo(context: &mut Context<'_>, build: &Path, package: &str, version: &str) -> anyhow::Result<()> {
@@ -30,7 +29,7 @@ pub fn cargo(context: &mut Context<'_>, build: &Path, package: &str, version: &s
 pub fn python(context: &mut Context<'_>, environment: &Path, packages: &[&str]) -> anyhow::Result<()> {
     let mut create = Command::new("python3");
     create.args(["-m", "venv", "--clear"]).arg(environment);
-    context.run(&mut create).context("this tool needs python3 with the venv module (Debian: python3-venv)")?;
+    context.run(&mut create)?;
     let mut install = Command::new(environment.join("bin").join("python"));
     install.args(["-m", "pip", "install", "--disable-pip-version-check", "--no-input", "--progress-bar=off"]).args(packages);
     context.run(&mut install)
@@ -38,10 +37,6 @@ pub fn python(context: &mut Context<'_>, environment: &Path, packages: &[&str]) 
 
 /// Creates an environment with these conda-forge packages. Channels that the machine configures are ignored.
 pub fn conda(context: &mut Context<'_>, environment: &Path, packages: &[&str]) -> anyhow::Result<()> {
-    ensure!(
-        process::capture(Command::new("micromamba").arg("--version")).is_ok(),
-        "micromamba is not on PATH; install it (https://mamba.readthedocs.io) and run the command again"
-    );
     if environment.exists() {
         std::fs::remove_dir_all(environment).with_context(|| format!("cannot remove {}", environment.display()))?;
     }
@@ -54,7 +49,7 @@ pub fn conda(context: &mut Context<'_>, environment: &Path, packages: &[&str]) -
 /// builds in a second.
 pub fn go_modules(context: &mut Context<'_>, directory: &Path, manifests: &[String], packages: &[&str]) -> anyhow::Result<()> {
     copy(context, directory, manifests)?;
-    context.run(go(directory).arg("build").args(packages)).context(NEEDS_GO)
+    context.run(go(context, directory).arg("build").args(packages))
 }
 
 /// Builds the Go project that consists of these files. One command also builds `others`, so shared packages are compiled once.
@@ -62,7 +57,7 @@ pub fn go_program(context: &mut Context<'_>, directory: &Path, files: &[String],
     let programs = context.workspace.tools().join("bin");
     copy(context, directory, files)?;
     std::fs::create_dir_all(&programs)?;
-    let mut command = go(directory);
+    let mut command = go(context, directory);
     command
         .args(["build", "-ldflags", "-s -w", "-o"])
         // The trailing slash makes Go name each program after its package.
@@ -71,7 +66,7 @@ pub fn go_program(context: &mut Context<'_>, directory: &Path, files: &[String],
         .args(others)
         // The compiler runs as thousands of short processes, which gain little from garbage collection.
         .env("GOGC", "400");
-    context.run(&mut command).context(NEEDS_GO)
+    context.run(&mut command)
 }
 
 /// Builds a package of a downloaded Go module into a directory. `go install` would refuse a module with `replace` directives.
@@ -79,23 +74,25 @@ pub fn go_build(context: &mut Context<'_>, directory: &Path, source: &Path, pack
     fresh_directory(directory)?;
     let copy = directory.join("source");
     context.run(Command::new("cp").args(["--recursive", "--no-preserve=mode"]).arg(source).arg(&copy))?;
-    context.run(go(&copy).args(["build", "-ldflags", "-s -w", "-o", "../", package])).context(NEEDS_GO)?;
+    context.run(go(context, &copy).args(["build", "-ldflags", "-s -w", "-o", "../", package]))?;
     std::fs::remove_dir_all(&copy).with_context(|| format!("cannot remove {}", copy.display()))
 }
 
 /// A `go` command for the project in `directory`.
-pub fn go(directory: &Path) -> Command {
-    let mut command = Command::new("go");
+pub fn go(context: &Context<'_>, directory: &Path) -> Command {
+    let mut command = Command::new(GO.program(&context.workspace.tools()));
+    // The variable would name the files of another installation.
+    command.env_remove("GOROOT");
     command.current_dir(directory).env("GOFLAGS", GO_FLAGS).env("CGO_ENABLED", "0");
     command
 }
 
 /// Downloads a Go module, verifies its checksum and returns its read-only directory.
 pub fn go_source(context: &mut Context<'_>, module: &str, sum: &str) -> anyhow::Result<PathBuf> {
-    let mut command = Command::new("go");
-    command.args(["mod", "download", "-json", module]).current_dir(std::env::temp_dir());
+    let mut command = go(context, &std::env::temp_dir());
+    command.args(["mod", "download", "-json", module]);
     context.say(&process::shown(&command))?;
-    let output = process::capture(&mut command).context(NEEDS_GO)?;
+    let output = process::capture(&mut command)?;
     let download: serde_json::Value = serde_json::from_str(&output).context("cannot parse the output of go mod download")?;
     ensure!(download["Sum"] == sum, "the checksum of {module} is {}, expected {sum}", download["Sum"]);
     download["Dir"].as_str().map(PathBuf::from).context("go mod download reported no directory")
@@ -136,9 +133,44 @@ pub fn maven(context: &mut Context<'_>, directory: &Path, project: &str) -> anyh
 /// Installs the packages of an npm lock file without running their install scripts.
 pub fn npm(context: &mut Context<'_>, directory: &Path, manifests: &[String]) -> anyhow::Result<()> {
     copy(context, directory, manifests)?;
-    let mut command = Command::new("npm");
+    let mut command = Command::new(NODE.program(&context.workspace.tools()).with_file_name("npm"));
+    command.env("PATH", path_with_node(context));
     command.current_dir(directory).args(["ci", "--ignore-scripts", "--no-audit", "--no-fund", "--no-update-notifier"]);
-    context.run(&mut command).context("this tool needs Node 20 with npm: https://nodejs.org")
+    context.run(&mut command)
+}
+
+/// A `PATH` for scripts that start with `#!/usr/bin/env node`.
+pub fn path_with_node(context: &Context<'_>) -> OsString {
+    let mut path = NODE.program(&context.workspace.tools()).with_file_name("").into_os_string();
+    path.extend([":".into(), std::env::var_os("PATH").unwrap_or_default()]);
+    path
+}
+
+/// Makes `link` lead to a Chromium: Debian's for root, or else the first on `PATH`, or else the one that Playwright downloads.
+pub fn chromium(context: &mut Context<'_>, link: &Path) -> anyhow::Result<()> {
+    let directory = link.with_file_name("");
+    fresh_directory(&directory)?;
+    if can_install_debian_packages() {
+        debian(context, &["chromium"])?;
+    }
+    let installed = ["chromium", "chromium-browser", "google-chrome"].into_iter().find_map(prerequisites::on_path);
+    let program = installed.map_or_else(|| download_chromium(context, &directory), Ok)?;
+    std::os::unix::fs::symlink(program, link).with_context(|| format!("cannot create {}", link.display()))
+}
+
+fn download_chromium(context: &mut Context<'_>, directory: &Path) -> anyhow::Result<PathBuf> {
+    const PRINT_PATH: &str = "import playwright.sync_api as p\nwith p.sync_playwright() as p: print(p.chromium.executable_path)";
+    PLAYWRIGHT.provide(context)?;
+    let python = |arguments: &[&str]| {
+        let mut command = Command::new(PLAYWRIGHT.program(&context.workspace.tools()));
+        command.env("PLAYWRIGHT_BROWSERS_PATH", directory).args(arguments);
+        command
+    };
+    let mut print_path = python(&["-c", PRINT_PATH]);
+    context
+        .run(&mut python(&["-m", "playwright", "install", "--no-shell", "chromium"]))
+        .context("Playwright cannot download Chromium; install your distribution's package chromium")?;
+    Ok(process::capture(&mut print_path)?.trim().into())
 }
 
 /// Copies files of this repository into a directory.
@@ -152,14 +184,19 @@ fn copy(context: &Context<'_>, directory: &Path, files: &[String]) -> anyhow::Re
     Ok(())
 }
 
+/// Whether this is root on a system with Debian's packages.
+pub fn can_install_debian_packages() -> bool {
+    rustix::process::geteuid().is_root() && Path::new("/etc/debian_version").exists()
+}
+
 /// Installs those of the Debian packages that are missing.
 pub fn debian(context: &mut Context<'_>, packages: &[&str]) -> anyhow::Result<()> {
     let missing: Vec<&str> = packages.iter().copied().filter(|package| !is_installed(package)).collect();
     if missing.is_empty() {
         return context.say("already installed");
     }
-    if !rustix::process::geteuid().is_root() {
-        bail!("installing it needs root; run: sudo apt-get install {}", missing.join(" "));
+    if !can_install_debian_packages() {
+        bail!("installing it needs root on Debian; run: sudo apt-get install {}", missing.join(" "));
     }
     run_apt(context, apt(&["install", "--yes", "--no-install-recommends"]).args(&missing))
 }
@@ -185,7 +222,7 @@ fn run_apt(context: &mut Context<'_>, command: &mut Command) -> anyhow::Result<(
 
 fn apt(arguments: &[&str]) -> Command {
     let mut command = Command::new("apt-get");
-    command.args(arguments).env("DEBIAN_FRONTEND", "noninteractive");
+    command.args(["--option", "DPkg::Lock::Timeout=600"]).args(arguments).env("DEBIAN_FRONTEND", "noninteractive");
     command
 }
 

@@ -8,14 +8,13 @@ use std::process::Command;
 use anyhow::{bail, ensure};
 use serde_json::Value;
 
-use super::{Context, Counts};
+use super::{Context, libtest};
 use crate::{e2e, process, provision};
 
 /// Checks the formatting.
-pub fn format(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn format(context: &mut Context<'_>) -> anyhow::Result<()> {
     let mut command = context.workspace.cargo(&["fmt", "--all", "--check"]);
-    context.run(&mut command)?;
-    Ok(Counts::ONE_PASSED)
+    context.check("rustfmt reports no change", |context| context.run(&mut command))
 }
 
 /// Every target of every crate. `trials` is not a default test target, and cargo ignores `--test` beside `--tests`.
@@ -23,25 +22,25 @@ const EVERYTHING: &[&str] = &["--lib", "--bins", "--examples", "--test", "*"];
 
 /// Builds everything that the suites run, and fails on any warning. clippy-driver compiles the workspace's crates, so one build
 /// also lints them. A separate clippy run would have to compile all dependencies again.
-pub fn build(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn build(context: &mut Context<'_>) -> anyhow::Result<()> {
+    context.check("every target compiles without a warning", compile)
+}
+
+fn compile(context: &mut Context<'_>) -> anyhow::Result<()> {
     let mut command = tests(context, EVERYTHING)?;
     command.arg("--no-run");
     context.run(&mut command)?;
     let text = log_text(context)?;
-    let warned = text.lines().filter(|line| is_warning_summary(line)).count();
-    if warned > 0 {
-        // Repeat the location of each warning at the end of the log, which is the part that is shown.
-        let lines: Vec<&str> = text.lines().collect();
-        for pair in lines.windows(2).filter(|pair| pair[0].starts_with("warning: ") && pair[1].trim().starts_with("--> ")) {
-            context.say(&format!("FAILED {} {}", pair[0], pair[1].trim()))?;
-        }
-        bail!("{warned} targets have warnings");
+    if text.lines().any(is_warning_summary) {
+        let lines: Vec<&str> = text.lines().map(str::trim).collect();
+        let warnings = lines.windows(2).filter(|pair| pair[0].starts_with("warning: ") && pair[1].starts_with("--> "));
+        bail!("there are warnings:\n{}", warnings.map(|pair| pair.join(" ")).collect::<Vec<_>>().join("\n"));
     }
     if context.released && !e2e::service_is_there() {
         let mut command = context.workspace.cargo(&["build", "--locked", "--release", "--package", "cairn"]);
         context.run(&mut command)?;
     }
-    Ok(Counts::ONE_PASSED)
+    Ok(())
 }
 
 /// Whether this is cargo's summary line, such as "warning: `cairn` (lib) generated 1 warning". Cargo repeats it for cached
@@ -53,7 +52,7 @@ fn is_warning_summary(line: &str) -> bool {
 /// A command that runs these test targets and reuses the output of [`build`].
 pub fn tests(context: &Context<'_>, targets: &[&str]) -> anyhow::Result<Command> {
     // Always select the whole workspace. For fewer crates, cargo would rebuild dependencies with fewer features.
-    let mut command = context.workspace.cargo(&["test", "--locked", "--workspace", "--no-fail-fast"]);
+    let mut command = context.workspace.cargo(&["test", "--locked", "--workspace", "--no-fail-fast", libtest::RUNNER]);
     command.args(targets).env("RUSTC_WORKSPACE_WRAPPER", clippy()?);
     Ok(command)
 }
@@ -71,20 +70,20 @@ fn clippy() -> anyhow::Result<PathBuf> {
 }
 
 /// The tests inside the crates' own modules.
-pub fn unit(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn unit(context: &mut Context<'_>) -> anyhow::Result<()> {
     let mut command = tests(context, &["--lib", "--bins"])?;
-    counted(context, &mut command)
+    libtest::run(context, &mut command)
 }
 
 /// Test programs that other suites run in full.
 const IN_OTHER_SUITES: &[&str] = &["simulation", "targets", "trials"];
 
 /// Every other test program below a crate's `tests`. Tests that need an external tool are `#[ignore]`d there.
-pub fn integration(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn integration(context: &mut Context<'_>) -> anyhow::Result<()> {
     let metadata = context.workspace.metadata(&["--no-deps"])?;
     let targets: Vec<&str> = integration_tests(&metadata).into_iter().flat_map(|name| ["--test", name]).collect();
     let mut command = tests(context, &targets)?;
-    counted(context, &mut command)
+    libtest::run(context, &mut command)
 }
 
 fn integration_tests(metadata: &Value) -> BTreeSet<&str> {
@@ -98,18 +97,19 @@ fn integration_tests(metadata: &Value) -> BTreeSet<&str> {
 }
 
 /// Tests the SeaweedFS zone against real servers of this build.
-pub fn seaweedfs(context: &mut Context<'_>, build: &provision::Tool) -> anyhow::Result<Counts> {
+pub fn seaweedfs(context: &mut Context<'_>, build: &provision::Tool) -> anyhow::Result<()> {
     let mut command = tests(context, &["--test", "seaweedfs"])?;
     // The tests mostly wait for heartbeats.
     command.args(["--", "--ignored", "--skip=measures_", "--test-threads=4"]);
     command.env("CAIRN_WEED", build.program(&context.workspace.tools()));
-    counted(context, &mut command)
+    libtest::run(context, &mut command)
 }
 
 /// Simulates the whole store: as many seeds as fit in 20 s, or 2,000 in an optimized build with `--long`.
-pub fn simulation(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn simulation(context: &mut Context<'_>) -> anyhow::Result<()> {
     let mut command = if context.long {
-        let mut command = context.workspace.cargo(&["test", "--locked", "--package", "cairn", "--test", "simulation"]);
+        let mut command =
+            context.workspace.cargo(&["test", "--locked", "--package", "cairn", "--test", "simulation", libtest::RUNNER]);
         // Cargo.toml turns optimization off for each workspace crate, so override each one.
         let metadata = context.workspace.metadata(&["--no-deps"])?;
         for name in metadata["packages"].as_array().into_iter().flatten().filter_map(|package| package["name"].as_str()) {
@@ -120,21 +120,21 @@ pub fn simulation(context: &mut Context<'_>) -> anyhow::Result<Counts> {
         tests(context, &["--test", "simulation"])?
     };
     command.args(["--", "--nocapture"]).env("CAIRN_SIMULATION_SECONDS", "20");
-    counted(context, &mut command)
+    libtest::run(context, &mut command)
 }
 
 /// Tests the catalog against a real PostgreSQL. Measurements run only by hand, and tests with a million rows only with `--long`.
-pub fn postgres(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn postgres(context: &mut Context<'_>) -> anyhow::Result<()> {
     let mut chosen = vec!["--test-threads=4", "--skip=measures_", "--skip=patroni::"];
     if !context.long {
         chosen.push("--skip=long_");
     }
     let programs = programs_of(context, &provision::POSTGRESQL);
     on_postgres(context, &programs, &chosen)?;
-    // This test reads the binary's private metrics. The count covers the whole log, and so both commands.
+    // This test reads the binary's private metrics.
     let mut command = tests(context, &["--lib"])?;
     command.args(["--", "--ignored", "a_postgres_heartbeat"]).env("CAIRN_POSTGRES_PROGRAMS", programs);
-    counted(context, &mut command)
+    libtest::run(context, &mut command)
 }
 
 /// The tests of the SQL, and of each system view and function that the catalog reads.
@@ -142,7 +142,7 @@ const POSTGRES_CORE: &[&str] =
     &["conforms", "schema::", "inspect::", "fence::", "other_replication_clients", "after_a_promotion"];
 
 /// Tests the catalog against the version of PostgreSQL that the chart deploys.
-pub fn postgres_18(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn postgres_18(context: &mut Context<'_>) -> anyhow::Result<()> {
     // Under root the servers run as the user `postgres`, who may not be able to read the checkout.
     let copy = std::env::temp_dir().join(format!("cairn-postgresql-18-{}", std::process::id()));
     let installed = programs_of(context, &provision::POSTGRESQL_18).join("..");
@@ -162,11 +162,11 @@ fn programs_of(context: &Context<'_>, postgresql: &provision::Tool) -> PathBuf {
 }
 
 /// Runs the catalog tests that also need Patroni and etcd.
-pub fn patroni(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn patroni(context: &mut Context<'_>) -> anyhow::Result<()> {
     on_postgres(context, &programs_of(context, &provision::POSTGRESQL), &["patroni::"])
 }
 
-fn on_postgres(context: &mut Context<'_>, programs: &Path, chosen: &[&str]) -> anyhow::Result<Counts> {
+fn on_postgres(context: &mut Context<'_>, programs: &Path, chosen: &[&str]) -> anyhow::Result<()> {
     let tools = context.workspace.tools();
     let mut command = tests(context, &["--test", "postgres"])?;
     command
@@ -176,19 +176,7 @@ fn on_postgres(context: &mut Context<'_>, programs: &Path, chosen: &[&str]) -> a
         .env("CAIRN_PGBOUNCER_PROGRAM", provision::PGBOUNCER.program(&tools))
         .env("CAIRN_ETCD_PROGRAM", provision::ETCD.program(&tools))
         .env("CAIRN_PATRONI_PROGRAM", provision::PATRONI.program(&tools));
-    counted(context, &mut command)
-}
-
-/// Runs a cargo test command and counts its tests.
-pub fn counted(context: &mut Context<'_>, command: &mut Command) -> anyhow::Result<Counts> {
-    let ended = context.run(command);
-    let counts = libtest_counts(&log_text(context)?);
-    match ended {
-        // Cargo also fails when a test fails. Any other failure, such as a compile error, fails the whole step.
-        Err(_) if counts.failed > 0 => Ok(counts),
-        Err(error) => Err(error),
-        Ok(()) => Ok(counts),
-    }
+    libtest::run(context, &mut command)
 }
 
 /// The contents of the step's log so far.
@@ -197,19 +185,6 @@ fn log_text(context: &mut Context<'_>) -> anyhow::Result<String> {
     context.log.seek(SeekFrom::Start(0))?;
     context.log.read_to_string(&mut text)?;
     Ok(text)
-}
-
-/// Sums the lines `test result: ok. 3 passed; 0 failed; …` that libtest prints for each test program.
-fn libtest_counts(log: &str) -> Counts {
-    let number_before = |line: &str, word: &str| {
-        line.split(';')
-            .find_map(|part| part.trim().strip_suffix(word)?.trim().rsplit(' ').next()?.parse::<u64>().ok())
-            .unwrap_or(0)
-    };
-    log.lines()
-        .filter(|line| line.starts_with("test result: "))
-        .map(|line| Counts { passed: number_before(line, " passed"), failed: number_before(line, " failed") })
-        .fold(Counts::default(), Counts::and)
 }
 
 #[cfg(test)]

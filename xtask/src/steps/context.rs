@@ -1,4 +1,4 @@
-//! What a running step gets, and what it returns.
+//! What a running step gets: its settings, its log, and the file for the results of its tests.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -8,63 +8,52 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 
+use crate::results::{Outcome, Test};
 use crate::workspace::Workspace;
 use crate::{clock, process};
 
-/// The number of tests that passed and failed.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub struct Counts {
-    pub passed: u64,
-    pub failed: u64,
-}
-
-impl Counts {
-    /// The result of a successful step that is a single check.
-    pub const ONE_PASSED: Self = Self { passed: 1, failed: 0 };
-
-    /// The result of a single check.
-    pub fn of(passed: bool) -> Self {
-        Self { passed: u64::from(passed), failed: u64::from(!passed) }
-    }
-
-    /// The sum of both counts.
-    pub fn and(self, other: Self) -> Self {
-        Self { passed: self.passed + other.passed, failed: self.failed + other.failed }
-    }
-}
+/// Names the binary under test, instead of the one that the step `build` makes.
+const BINARY: &str = "CAIRN_TEST_BINARY";
 
 /// The settings and the log of a running step.
 pub struct Context<'run> {
     /// The name of the step.
     pub name: &'static str,
     pub workspace: &'run Workspace,
-    /// Whether to run at full size.
+    /// Whether to use full sizes and new seeds. It never decides whether a test or an assertion runs.
     pub long: bool,
     /// Whether to test the release binary. Otherwise tests use the debug binary, which needs no extra build.
     pub released: bool,
-    /// With `--long`, the CPU time of coverage-guided fuzzing for each target.
+    /// The CPU time of coverage-guided fuzzing for each target.
     pub fuzz_seconds: u32,
     pub deadline: Instant,
     /// Receives the step's output.
     pub log: File,
+    failures: usize,
 }
 
 impl<'run> Context<'run> {
-    /// The context of a command other than `test`, which uses the release binary. Also returns the path of the log that it
-    /// appends to.
-    pub fn of_command(name: &'static str, workspace: &'run Workspace, minutes_max: u64) -> anyhow::Result<(Self, PathBuf)> {
-        std::fs::create_dir_all(workspace.logs())?;
-        let path = workspace.logs().join(format!("{name}.log"));
-        let log = File::options().create(true).append(true).open(&path).context("cannot open the log")?;
+    /// A context that appends to the log of this name, at a small size and with the debug binary. Its time limit starts now.
+    pub fn new(name: &'static str, workspace: &'run Workspace, minutes_max: u64) -> anyhow::Result<Self> {
+        std::fs::create_dir_all(workspace.logs()).with_context(|| format!("cannot create {}", workspace.logs().display()))?;
+        let path = workspace.log(name);
+        let log = File::options().create(true).read(true).append(true).open(&path);
+        let log = log.with_context(|| format!("cannot open {}", path.display()))?;
         let deadline = clock::now() + Duration::from_secs(minutes_max * 60);
-        Ok((Self { name, workspace, long: false, released: true, fuzz_seconds: 0, deadline, log }, path))
+        Ok(Self { name, workspace, long: false, released: false, fuzz_seconds: 0, deadline, log, failures: 0 })
+    }
+
+    /// The context of a command other than `test`, which uses the release binary. Also returns the path of its log.
+    pub fn of_command(name: &'static str, workspace: &'run Workspace, minutes_max: u64) -> anyhow::Result<(Self, PathBuf)> {
+        Ok((Self { released: true, ..Self::new(name, workspace, minutes_max)? }, workspace.log(name)))
     }
 }
 
 impl Context<'_> {
     /// The path of the `cairn` binary under test.
     pub fn cairn(&self) -> PathBuf {
-        self.workspace.target().join(if self.released { "release" } else { "debug" }).join("cairn")
+        let built = || self.workspace.target().join(if self.released { "release" } else { "debug" }).join("cairn");
+        std::env::var_os(BINARY).and_then(|path| std::path::absolute(path).ok()).unwrap_or_else(built)
     }
 
     /// Writes a line to the step's log.
@@ -82,5 +71,41 @@ impl Context<'_> {
         }
         self.say(&format!("$ {}", process::shown(command)))?;
         process::run(command, &self.log, self.deadline)
+    }
+
+    /// Adds a test to the report and to the log.
+    pub fn record(&mut self, test: &Test) -> anyhow::Result<()> {
+        let Test { name, outcome, seconds } = test;
+        self.say(&match outcome {
+            Outcome::Passed => format!("ok      {name} ({seconds:.1} s)"),
+            Outcome::Failed(reason) => format!("FAILED  {name} ({seconds:.1} s): {reason}"),
+            Outcome::Skipped(reason) => format!("SKIPPED {name}: {reason}"),
+        })?;
+        self.failures += usize::from(matches!(outcome, Outcome::Failed(_)));
+        test.append_to(&self.workspace.results(self.name))
+    }
+
+    /// Runs a function and records it as a test. A failed test is no error, so the step continues.
+    pub fn check(&mut self, name: &str, test: impl FnOnce(&mut Self) -> anyhow::Result<()>) -> anyhow::Result<()> {
+        let started = clock::now();
+        let outcome = Outcome::of(&test(self));
+        self.record(&Test::new(name, outcome).timed(started.elapsed()))
+    }
+
+    /// Records the tests of a program that ended with `status`. A failure that no test explains, such as a crash, is an error. So
+    /// is a program that ran no test.
+    pub fn record_program(&mut self, status: anyhow::Result<()>, tests: &[Test]) -> anyhow::Result<()> {
+        let before = self.failures;
+        tests.iter().try_for_each(|test| self.record(test))?;
+        if self.failures == before {
+            status?;
+        }
+        anyhow::ensure!(!tests.is_empty(), "the program ran no test");
+        Ok(())
+    }
+
+    /// The number of tests that have failed in this step so far.
+    pub fn failures(&self) -> usize {
+        self.failures
     }
 }

@@ -9,7 +9,7 @@ use anyhow::{Context as _, ensure};
 use serde::Deserialize;
 use spdx::{Expression, ParseMode};
 
-use super::{Context, Counts};
+use super::Context;
 use crate::provision;
 
 /// The relevant parts of `deny.toml`.
@@ -52,7 +52,11 @@ struct Package {
 
 /// Checks every package that is built for a target in `deny.toml`. Known vulnerabilities are not checked, because their database
 /// is on a git host that a machine with only a registry cannot reach.
-pub fn check(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn check(context: &mut Context<'_>) -> anyhow::Result<()> {
+    context.check("every dependency is permitted", check_packages)
+}
+
+fn check_packages(context: &mut Context<'_>) -> anyhow::Result<()> {
     let text = std::fs::read_to_string(context.workspace.root().join("deny.toml")).context("cannot read deny.toml")?;
     let rules: Rules = toml::from_str(&text).context("deny.toml")?;
     let mut arguments = vec!["--all-features"];
@@ -69,7 +73,7 @@ pub fn check(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     }
     context.say(&format!("{} third-party packages", packages.iter().filter(|package| package.source.is_some()).count()))?;
     ensure!(faults.is_empty(), "{}", faults.join("\n"));
-    Ok(Counts::ONE_PASSED)
+    Ok(())
 }
 
 fn validate(package: &Package, rules: &Rules) -> anyhow::Result<()> {
@@ -87,11 +91,10 @@ fn is_allowed(expression: &str, allowed: &[String]) -> anyhow::Result<bool> {
 }
 
 /// Runs cargo-deny.
-pub fn cargo_deny(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn cargo_deny(context: &mut Context<'_>) -> anyhow::Result<()> {
     let mut command = Command::new(provision::CARGO_DENY.program(&context.workspace.tools()));
     command.current_dir(context.workspace.root()).args(["--locked", "--workspace", "check", "licenses", "bans", "sources"]);
-    context.run(&mut command)?;
-    Ok(Counts::ONE_PASSED)
+    context.check("cargo-deny accepts every dependency", |context| context.run(&mut command))
 }
 
 #[cfg(test)]

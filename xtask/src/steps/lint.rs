@@ -1,29 +1,41 @@
 //! Runs the usual linter on every Python, JavaScript, Go, shell and workflow file of the checkout.
 //!
 //! Files are found by extension or by their `#!` line, so a new file needs no registration. The files in `tests/lint/exempt.txt`
-//! predate this suite and are not checked. A linter is installed only if it has files to check.
+//! predate this suite and are not checked.
+
+#![expect(clippy::unnecessary_wraps, reason = "all linters have the same signature")]
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::Context as _;
-
-use super::{Context, Counts};
-use crate::process;
-use crate::provision::{self, Tool, Unavailable, recipes};
+use super::Context;
+use crate::provision::{self, Tool, recipes};
 use crate::style::sources::{SourceFile, Sources};
+
+/// The linters, and the runtimes that they need.
+pub const TOOLS: &[&Tool] = &[
+    &provision::RUFF,
+    &provision::MYPY,
+    &provision::ESLINT,
+    &provision::TYPESCRIPT,
+    &provision::GO,
+    &provision::SHELLCHECK,
+    &provision::ACTIONLINT,
+];
 
 /// The directory of the linters' configuration files.
 const CONFIGURATION: &str = "tests/lint";
 /// The exempt paths, one per line.
 const EXEMPT: &str = include_str!("../../../tests/lint/exempt.txt");
 
+/// Returns the commands that check these files.
+type Commands = fn(&Context<'_>, &[&str]) -> anyhow::Result<Vec<Command>>;
+
 struct Linter {
     name: &'static str,
     applies_to: fn(&SourceFile) -> bool,
-    /// Installs the linter and returns the commands that check these files.
-    commands: fn(&mut Context<'_>, &[&str]) -> anyhow::Result<Vec<Command>>,
+    commands: Commands,
 }
 
 const LINTERS: &[Linter] = &[
@@ -36,30 +48,21 @@ const LINTERS: &[Linter] = &[
     Linter { name: "actionlint", applies_to: |file| file.path.starts_with(".github/workflows/"), commands: actionlint },
 ];
 
-/// Runs each linter that has files, and counts it as one test. An unavailable linter does not stop the others or hide their
-/// findings.
-pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+/// Runs each linter that has files, and records it as one test.
+pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
     let sources = Sources::read(context.workspace.root())?;
-    let mut counts = Counts::default();
-    let mut setup_error = None;
     for linter in LINTERS {
         let files = linter.files(&sources);
-        if files.is_empty() {
-            continue;
-        }
-        match (linter.commands)(context, &files) {
-            Ok(mut commands) => {
-                let passed = commands.iter_mut().filter_map(|command| context.run(command).err()).count() == 0;
-                context.say(&format!("{} {} ({} files)", if passed { "ok    " } else { "FAILED" }, linter.name, files.len()))?;
-                counts = counts.and(Counts::of(passed));
-            }
-            Err(error) => setup_error = Some(error),
+        if !files.is_empty() {
+            context.check(&format!("{} accepts {} files", linter.name, files.len()), |context| {
+                // A finding of one command must not hide those of the next.
+                let results: Vec<_> =
+                    (linter.commands)(context, &files)?.iter_mut().map(|command| context.run(command)).collect();
+                results.into_iter().collect()
+            })?;
         }
     }
-    match setup_error {
-        Some(error) if counts.failed == 0 => Err(error),
-        _ => Ok(counts),
-    }
+    Ok(())
 }
 
 impl Linter {
@@ -92,34 +95,32 @@ fn is_shell(file: &SourceFile) -> bool {
     file.is("sh") || file.is("bash") || matches!(interpreter(file), Some("sh" | "bash" | "dash"))
 }
 
-/// Installs a linter and returns its path.
-fn install(context: &mut Context<'_>, tool: &Tool) -> anyhow::Result<PathBuf> {
-    tool.provide(context).context(Unavailable(tool.name))?;
-    Ok(tool.program(&context.workspace.tools()))
+fn path_of(context: &Context<'_>, tool: &Tool) -> PathBuf {
+    tool.program(&context.workspace.tools())
 }
 
 /// A command that checks these files, run in the root of the checkout.
 fn command(context: &Context<'_>, program: &Path, options: &[&str], files: &[&str]) -> Command {
     let mut command = Command::new(program);
-    command.current_dir(context.workspace.root()).args(options).args(files);
+    command.current_dir(context.workspace.root()).env("PATH", recipes::path_with_node(context)).args(options).args(files);
     command
 }
 
-fn ruff(context: &mut Context<'_>, files: &[&str]) -> anyhow::Result<Vec<Command>> {
-    let program = install(context, &provision::RUFF)?;
+fn ruff(context: &Context<'_>, files: &[&str]) -> anyhow::Result<Vec<Command>> {
+    let program = path_of(context, &provision::RUFF);
     let options = ["check", "--no-cache", "--config", &format!("{CONFIGURATION}/ruff.toml")];
     Ok(vec![command(context, &program, &options, files)])
 }
 
 /// One command for each file, because mypy rejects two scripts with the same module name.
-fn mypy(context: &mut Context<'_>, files: &[&str]) -> anyhow::Result<Vec<Command>> {
-    let program = install(context, &provision::MYPY)?;
+fn mypy(context: &Context<'_>, files: &[&str]) -> anyhow::Result<Vec<Command>> {
+    let program = path_of(context, &provision::MYPY);
     let cache = format!("--cache-dir={}", context.workspace.target().join("mypy").display());
     Ok(files.iter().map(|file| command(context, &program, &["--strict", "--ignore-missing-imports", &cache], &[file])).collect())
 }
 
-fn eslint(context: &mut Context<'_>, files: &[&str]) -> anyhow::Result<Vec<Command>> {
-    let modules = install(context, &provision::ESLINT)?;
+fn eslint(context: &Context<'_>, files: &[&str]) -> anyhow::Result<Vec<Command>> {
+    let modules = path_of(context, &provision::ESLINT);
     // Node resolves the configuration's imports from its own directory, so it must be next to the installed packages.
     let configuration = modules.with_file_name("eslint.config.mjs");
     std::fs::copy(context.workspace.root().join(CONFIGURATION).join("eslint.config.mjs"), &configuration)?;
@@ -127,16 +128,14 @@ fn eslint(context: &mut Context<'_>, files: &[&str]) -> anyhow::Result<Vec<Comma
     Ok(vec![command(context, &modules.join(".bin").join("eslint"), &options, files)])
 }
 
-fn tsc(context: &mut Context<'_>, files: &[&str]) -> anyhow::Result<Vec<Command>> {
-    let program = install(context, &provision::TYPESCRIPT)?.join(".bin").join("tsc");
+fn tsc(context: &Context<'_>, files: &[&str]) -> anyhow::Result<Vec<Command>> {
+    let program = path_of(context, &provision::TYPESCRIPT).join(".bin").join("tsc");
     let options = ["--allowJs", "--checkJs", "--noEmit", "--strict", "--skipLibCheck", "--target", "es2022"];
     Ok(vec![command(context, &program, &options, files)])
 }
 
 /// `go vet` checks whole packages, so it also sees the exempt files in the directory of a new one.
-fn go_vet(context: &mut Context<'_>, files: &[&str]) -> anyhow::Result<Vec<Command>> {
-    let version = process::capture(Command::new("go").arg("version"));
-    version.context(recipes::NEEDS_GO).context(Unavailable("go"))?;
+fn go_vet(context: &Context<'_>, files: &[&str]) -> anyhow::Result<Vec<Command>> {
     let root = context.workspace.root();
     let mut packages: BTreeMap<PathBuf, Vec<PathBuf>> = BTreeMap::new();
     for path in files.iter().map(|file| root.join(file)) {
@@ -144,20 +143,20 @@ fn go_vet(context: &mut Context<'_>, files: &[&str]) -> anyhow::Result<Vec<Comma
     }
     let commands = packages.into_iter().map(|(directory, files)| {
         let in_module = directory.ancestors().any(|parent| parent.join("go.mod").exists());
-        let mut command = recipes::go(&directory);
+        let mut command = recipes::go(context, &directory);
         command.arg("vet").args(if in_module { vec![PathBuf::from(".")] } else { files });
         command
     });
     Ok(commands.collect())
 }
 
-fn shellcheck(context: &mut Context<'_>, files: &[&str]) -> anyhow::Result<Vec<Command>> {
-    let program = install(context, &provision::SHELLCHECK)?;
+fn shellcheck(context: &Context<'_>, files: &[&str]) -> anyhow::Result<Vec<Command>> {
+    let program = path_of(context, &provision::SHELLCHECK);
     Ok(vec![command(context, &program, &[], files)])
 }
 
-fn actionlint(context: &mut Context<'_>, files: &[&str]) -> anyhow::Result<Vec<Command>> {
-    let (program, shellcheck) = (install(context, &provision::ACTIONLINT)?, install(context, &provision::SHELLCHECK)?);
+fn actionlint(context: &Context<'_>, files: &[&str]) -> anyhow::Result<Vec<Command>> {
+    let (program, shellcheck) = (path_of(context, &provision::ACTIONLINT), path_of(context, &provision::SHELLCHECK));
     Ok(vec![command(context, &program, &[&format!("-shellcheck={}", shellcheck.display())], files)])
 }
 

@@ -25,6 +25,8 @@ const FUZZ: &str = "cairn-fuzz";
 const LOAD: &str = "cairn-load";
 /// This tool, which tests the other crates through their public interfaces.
 const XTASK: &str = "xtask";
+/// The part of this tool that runs before the rest is compiled.
+const PREREQUISITES: &str = "prerequisites";
 
 fn layer(crate_name: &str) -> Option<usize> {
     LAYERS.iter().position(|layer| layer.contains(&crate_name))
@@ -35,7 +37,7 @@ pub fn upward_dependencies(metadata: &Value) -> Vec<String> {
     let mut findings = Vec::new();
     for package in packages(metadata) {
         let name = text(package, "name");
-        if !FOR_TESTS.contains(&name) && ![XTASK, LOAD].contains(&name) && layer(name).is_none() {
+        if !FOR_TESTS.contains(&name) && ![XTASK, PREREQUISITES, LOAD].contains(&name) && layer(name).is_none() {
             findings.push(format!("{name} has no layer; add it to xtask/src/style/layers.rs"));
             continue;
         }

@@ -17,7 +17,8 @@ use crate::dist::{self, Package};
 use crate::e2e::{fresh_directory, tree};
 use crate::process::capture;
 use crate::provision::{ARM64_TOOLS, BOTO3, BUILDAH, HELM, POSTGRESQL, SEAWEEDFS, Tool};
-use crate::steps::{Context, Counts, trials};
+use crate::results::{Outcome, Test};
+use crate::steps::{Context, trials};
 
 /// The tools of [`run`].
 pub const TOOLS: &[&Tool] = &[&ARM64_TOOLS, &BUILDAH, &HELM, &BOTO3, &POSTGRESQL, &SEAWEEDFS];
@@ -26,7 +27,7 @@ pub const TOOLS: &[&Tool] = &[&ARM64_TOOLS, &BUILDAH, &HELM, &BOTO3, &POSTGRESQL
 const FORMAT: u32 = 3;
 
 /// The test suite.
-pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
     let directory = context.workspace.target().join("e2e").join(context.name);
     fresh_directory(&directory)?;
     let packages = directory.join("dist");
@@ -41,6 +42,7 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     ensure!(debian.trim() == "arm64", "the Debian package is for {debian}");
     let image = capture(Command::new("grep").args(["-ao", r#""architecture":"[^"]*""#]).arg(package("-aarch64.oci.tar")?))?;
     ensure!(image.lines().all(|line| line.ends_with("\"arm64\"")), "the image has {image}");
+    context.record(&Test::new("the packages are for ARM64", Outcome::Passed))?;
 
     let mut tar = Command::new("tar");
     context.run(
@@ -50,10 +52,8 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
     let words = std::iter::once(command.get_program()).chain(command.get_args()).map(|word| format!("'{}' ", word.display()));
     std::fs::write(&emulated, format!("#!/bin/sh\nexec {}\"$@\"\n", words.collect::<String>()))?;
     std::fs::set_permissions(&emulated, Permissions::from_mode(0o755))?;
-    let smoke = trials::run_on(context, "smoke", &emulated)?;
-    let stores =
-        check_each_mode(context, FORMAT, |checks, fixture, mode, store| move_store(checks, fixture, mode, store, &emulated))?;
-    Ok(Counts::ONE_PASSED.and(smoke).and(stores))
+    trials::run_on(context, "smoke", &emulated)?;
+    check_each_mode(context, FORMAT, |checks, fixture, mode, store| move_store(checks, fixture, mode, store, &emulated))
 }
 
 /// Moves a store to ARM64 and back. An embedded store loses a zone with each move, so each side decodes the other's shards.

@@ -15,7 +15,7 @@ use crate::e2e::{Suite, certificate, with_schemes};
 use crate::ports;
 use crate::process::{Streams, capture};
 use crate::provision::{BOTO3, ETCD, KUBERNETES, POSTGRESQL, SEAWEEDFS, Tool};
-use crate::steps::{Context, Counts};
+use crate::steps::Context;
 
 /// The tools that the suite needs.
 pub const TOOLS: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &ETCD, &KUBERNETES];
@@ -38,7 +38,7 @@ const SCENARIOS: [(&str, Scenario); 4] = [
 ];
 
 /// Runs the suite. Names that work and are not released yet are listed in the log directory.
-pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
     with_schemes(context, &[Scheme::Https], |suite| {
         let mut observed = BTreeSet::new();
         for (what, scenario) in SCENARIOS {

@@ -7,7 +7,7 @@ use anyhow::{Context as _, bail, ensure};
 
 use super::store::{Mode, Store};
 use super::{Checks, Fixture, check_each_mode};
-use crate::steps::{Context, Counts};
+use crate::steps::Context;
 
 /// Names a binary of the previous release, which spares building it.
 pub const PREVIOUS_BINARY: &str = "CAIRN_PREVIOUS_BINARY";
@@ -78,22 +78,21 @@ impl Release {
 }
 
 /// Upgrades from each release in both deployment modes. A release may serve an older format that was never finalized.
-pub fn run(context: &mut Context<'_>) -> anyhow::Result<Counts> {
+pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
     let only = std::env::var(ONLY).ok();
     let releases = [FIRST, SECOND, PREVIOUS];
     let chosen: Vec<_> = releases.iter().filter(|release| only.as_ref().is_none_or(|only| only == release.version)).collect();
     ensure!(!chosen.is_empty(), "{ONLY} must be one of {}", releases.each_ref().map(|release| release.version).join(", "));
-    let mut counts = Counts::default();
     for release in chosen {
         let binary = release.binary(context)?;
         context.say(&format!("Upgrading from release {}", release.version))?;
         for format in 1..=release.format {
-            counts = counts.and(check_each_mode(context, format, |checks, fixture, mode, directory| {
+            check_each_mode(context, format, |checks, fixture, mode, directory| {
                 check(checks, fixture, mode, directory, release, &binary)
-            })?);
+            })?;
         }
     }
-    Ok(counts)
+    Ok(())
 }
 
 fn check(

@@ -1,0 +1,65 @@
+//! The suites on released formats, names and packages.
+
+use crate::steps::{SUITE, Step, Tier};
+use crate::{e2e, image, provision};
+
+pub const STEPS: &[Step] = &[
+    Step {
+        name: "image",
+        what: "the container image builds, and Cairn runs in it with only a volume",
+        tier: Tier::Release,
+        needs: &[&provision::BUILDAH],
+        needs_build: false,
+        run: image::check,
+        ..SUITE
+    },
+    Step {
+        name: "packages",
+        what: "the tarball, and the Debian package under systemd, install as documented and pass the README's tour",
+        tier: Tier::Release,
+        needs: e2e::packages::TOOLS,
+        needs_build: false,
+        run: e2e::packages::run,
+        ..SUITE
+    },
+    Step {
+        name: "arm64",
+        what: "the packages build for ARM64; under emulation, their binary passes the smoke test and opens stores from x86-64",
+        tier: Tier::Release,
+        needs: e2e::release::arm64::TOOLS,
+        run: e2e::release::arm64::run,
+        ..SUITE
+    },
+    Step {
+        name: "cargo-install",
+        what: "cargo installs the last commit from a git URL, and that binary passes the README's tour",
+        tier: Tier::Release,
+        needs: &[&provision::NAMESPACES, &provision::SYSTEMD, &provision::AWS_CLI_1],
+        needs_build: false,
+        run: e2e::packages::cargo_install,
+        ..SUITE
+    },
+    Step {
+        name: "release-stores",
+        what: "stores written by released binaries open in both deployment modes, and everything reads back",
+        needs: e2e::release::STORE_TOOLS,
+        run: e2e::release::stores,
+        ..SUITE
+    },
+    Step {
+        name: "upgrade",
+        what: "an upgraded store can be rolled back to each released binary until the upgrade is finalized",
+        tier: Tier::Release,
+        needs: e2e::release::STORE_TOOLS,
+        minutes_max: 60,
+        run: e2e::release::upgrade::run,
+        ..SUITE
+    },
+    Step {
+        name: "public-names",
+        what: "every released command, option, route, field, metric, Secret key, chart value and SQL name still works",
+        needs: e2e::release::names::TOOLS,
+        run: e2e::release::names::run,
+        ..SUITE
+    },
+];
