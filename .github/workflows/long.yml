@@ -19,7 +19,7 @@ jobs:
       - id: list
         shell: bash
         run: |
-          suites=$(cargo xtask test --list | jq -Rcn '[inputs | split(" ")[0] | select(endswith("-benchmark") | not)]')
+          suites=$(cargo xtask test --list | jq -Rcn '[inputs | split(" ")[0]]')
           echo "suites=$suites" >> "$GITHUB_OUTPUT"
 
   suite:
@@ -36,8 +36,10 @@ jobs:
       # The upgrade suites build released commits.
       - uses: actions/checkout@v4
         with: {fetch-depth: 0, persist-credentials: false}
+      # --long draws new seeds.
       - run: cargo xtask test --long --only "$SUITE"
-      - if: failure()
+      # The logs also have the figures of the benchmarks.
+      - if: always()
         uses: actions/upload-artifact@v4
         with:
           name: logs-${{ matrix.suite }}

@@ -41,6 +41,10 @@ pub fn run(workspace: &Workspace, options: &Options) -> anyhow::Result<ExitCode>
     let succeeded = if options.list {
         report::list(&steps, &left_out);
         true
+    } else if steps.is_empty() {
+        report::list(&steps, &left_out);
+        println!("there is no suite to run");
+        true
     } else if options.install_tools {
         install_all(workspace, &steps)?.is_empty()
     } else {
