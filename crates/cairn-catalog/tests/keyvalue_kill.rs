@@ -64,12 +64,10 @@ fn applied(index: u64) -> Position {
     Position { index, epoch: 1, checksum: u128::from(mix(index)) }
 }
 
-/// The process which gets killed; as a test of its own it does nothing.
 #[test]
+#[ignore = "not a test: the process that the test below kills"]
 fn writer_process() {
-    let Some(directory) = std::env::var_os(DIRECTORY) else {
-        return;
-    };
+    let directory = std::env::var_os(DIRECTORY).unwrap();
     let mut seed: u64 = std::env::var(SEED).unwrap().parse().unwrap();
     let store = open(Path::new(&directory));
     let persisting = store.clone();
@@ -120,27 +118,33 @@ fn check(store: &dyn KeyValue) -> u64 {
 
 #[test]
 fn a_kill_leaves_a_prefix_of_batches() {
-    let rounds = if std::env::var("CAIRN_LONG").is_ok_and(|value| value == "1") { 60 } else { 6 };
+    let rounds = cairn_testkit::seeds::size(6, 60);
     let parent = tempfile::tempdir().unwrap();
     let mut before = 0;
     let mut beyond = 0;
     for round in 0..rounds {
         let mut child = Command::new(std::env::current_exe().unwrap())
-            .args(["writer_process", "--exact", "--nocapture"])
+            .args(["writer_process", "--exact", "--ignored", "--nocapture"])
             .env(DIRECTORY, parent.path())
             .env(SEED, (round + 1).to_string())
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
         let output = BufReader::new(child.stdout.take().unwrap());
-        let reports = std::thread::spawn(move || {
+        let (report, reports) = std::sync::mpsc::channel();
+        std::thread::spawn(move || {
             let lines = output.lines().map_while(Result::ok);
-            lines.filter_map(|line| line.strip_prefix("persisted ")?.parse::<u64>().ok()).last()
+            lines
+                .filter_map(|line| line.rsplit_once("persisted ")?.1.parse::<u64>().ok())
+                .try_for_each(|index| report.send(index))
         });
+        // The delay starts with the first persist in every other round, so that a busy machine does not kill only startups.
+        let first = (round % 2 == 0).then(|| reports.recv_timeout(Duration::from_secs(120)));
         std::thread::sleep(Duration::from_millis(60 + mix(round) % 600));
         child.kill().unwrap();
         child.wait().unwrap();
-        let persisted = reports.join().unwrap().unwrap_or(before);
+        let first = first.map(|first| first.expect("the writer persists a batch"));
+        let persisted = reports.iter().last().or(first).unwrap_or(before);
         let found = check(&*open(parent.path()));
         assert!(found >= persisted, "round {round}: opened at batch {found}, but {persisted} was persisted");
         beyond = beyond.max(found - persisted);

@@ -64,8 +64,7 @@ fn run(seed: u64, setup: Setup) -> Outcome {
 
 /// The seeds of a test that runs one in `share` of the usual number.
 fn some_seeds(share: u64) -> std::ops::Range<u64> {
-    let given = std::env::var("CAIRN_SEEDS").ok().and_then(|text| text.parse::<u64>().ok());
-    cairn_testkit::seeds::range(given.unwrap_or(3).div_ceil(share), given.unwrap_or(100).div_ceil(share))
+    cairn_testkit::seeds::range(3_u64.div_ceil(share), 100_u64.div_ceil(share))
 }
 
 #[test]

@@ -1,9 +1,10 @@
-//! The seeds of all randomized tests. It is not part of the test kit, because the lowest crates need it too.
+//! The seeds and sizes of all tests. It is not part of the test kit, because the lowest crates need it too.
 //!
 //! | Environment | Seeds |
 //! |---|---|
 //! | Default | Fixed, so that a run fails only because of a change |
-//! | `CAIRN_LONG=1` | New in each process |
+//! | `CAIRN_LONG=1` | More, and new in each process |
+//! | `CAIRN_SEEDS=n` | That many |
 //! | `CAIRN_SEED=n` | Only that one |
 //!
 //! A test of the simulation itself, such as one that disables a rule, keeps the seeds that it is known to pass with.
@@ -15,9 +16,18 @@ use std::sync::LazyLock;
 use proptest::test_runner::{Config, RngSeed};
 
 /// Whether tests run at full size and with new seeds.
+fn is_long() -> bool {
+    std::env::var_os("CAIRN_LONG").is_some_and(|value| value == "1")
+}
+
+fn number(variable: &str) -> Option<u64> {
+    std::env::var(variable).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{variable} is not a number: {text}")))
+}
+
+/// Returns `long` with `CAIRN_LONG=1`, and otherwise `default`. A size must not decide whether a test or an assertion runs.
 #[must_use]
-pub fn is_long() -> bool {
-    std::env::var_os("CAIRN_LONG").is_some()
+pub fn size<T>(default: T, long: T) -> T {
+    if is_long() { long } else { default }
 }
 
 /// The seed in `CAIRN_SEED`.
@@ -26,7 +36,7 @@ pub fn is_long() -> bool {
 /// If it is not a number.
 #[must_use]
 pub fn replayed() -> Option<u64> {
-    std::env::var("CAIRN_SEED").ok().map(|text| text.parse().unwrap_or_else(|_| panic!("CAIRN_SEED is not a number: {text}")))
+    number("CAIRN_SEED")
 }
 
 /// Returns the seed of a test that needs one. It is printed, so that the output of a failed test has it.
@@ -40,9 +50,13 @@ pub fn first() -> u64 {
 }
 
 /// The seeds of a test that runs `default` times, or `long` times at full size. It must name the seed that fails.
+///
+/// # Panics
+/// If `CAIRN_SEEDS` is not a positive number.
 #[must_use]
 pub fn range(default: u64, long: u64) -> Range<u64> {
-    let (first, count) = (first(), if is_long() { long } else { default });
+    let (first, count) = (first(), number("CAIRN_SEEDS").unwrap_or(size(default, long)));
+    assert!(count > 0, "a test without seeds checks nothing");
     first..first + if replayed().is_some() { 1 } else { count }
 }
 

@@ -118,7 +118,7 @@ async fn migrate_to(source: Running, target: &Database) -> Running {
 
 /// U1: the target of a migration gets the source's format, so an upgrade that is not finalized can still be rolled back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn survives_restarts_and_migration_in_both_directions() {
     let (server, directory) = (server(), tempfile::tempdir().unwrap());
     let embedded = |name: &str| Database::Embedded(directory.path().join(name));
@@ -150,7 +150,7 @@ async fn survives_restarts_and_migration_in_both_directions() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn survives_a_restart_in_an_additional_database() {
     let (server, directory) = (server(), tempfile::tempdir().unwrap());
     let embedded = ["first", "shard"].map(|name| Database::Embedded(directory.path().join(name)));

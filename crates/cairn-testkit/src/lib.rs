@@ -6,6 +6,7 @@ pub mod exposition;
 pub mod faulty_zone;
 pub mod notes;
 pub mod ports;
+pub mod process;
 #[cfg(feature = "s3")]
 pub mod s3_client;
 pub mod sim_disk;

@@ -1,12 +1,13 @@
 //! Reserves loopback ports for programs that tests start, including across their restarts.
 //!
 //! A port found by binding to port 0 is ephemeral, so the kernel may give it to an outgoing connection or to the next caller.
-//! These ports are outside the ephemeral range. A file lock holds each one until this process exits, so concurrent test programs
-//! never share one.
+//! These ports are outside the ephemeral range. A file lock holds each one until this process exits, so one user's concurrent test
+//! programs never share one. The Python tests lock the same files, `$TMPDIR/cairn-test-ports-UID/PORT`.
 
 use std::fs::File;
 use std::net::{Ipv4Addr, TcpListener};
 use std::ops::Range;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -48,14 +49,15 @@ pub fn port() -> u16 {
 /// Locks a port's file, unless it is already locked.
 fn hold(port: u16) -> Option<File> {
     let path = directory().join(port.to_string());
-    // Another user's file cannot be opened, which makes the port theirs.
     let file = File::options().create(true).truncate(false).write(true).open(path).ok()?;
     file.try_lock().ok()?;
     Some(file)
 }
 
+/// Each user has a directory, because a user cannot create files in another's. Only the bind in [`port`] keeps users apart.
 fn directory() -> PathBuf {
-    let directory = std::env::temp_dir().join("cairn-test-ports");
+    let user = std::fs::metadata("/proc/self").expect("the owner of this process").uid();
+    let directory = std::env::temp_dir().join(format!("cairn-test-ports-{user}"));
     std::fs::create_dir_all(&directory).expect("a directory for locks");
     directory
 }

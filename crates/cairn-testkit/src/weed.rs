@@ -1,7 +1,7 @@
 //! Runs SeaweedFS clusters of real processes on loopback, for tests.
 //!
-//! `CAIRN_WEED` names the program, and `cargo xtask test` sets it. The processes get a clean environment and none of the
-//! machine's configuration. Dropping a cluster kills them.
+//! `CAIRN_WEED` names the program and `CAIRN_STRACE_PROGRAM` names strace. `cargo xtask test` sets both. The processes get only
+//! `PATH` from the environment, and none of the machine's configuration. Dropping a cluster kills them.
 
 use std::fmt::Write as _;
 use std::fs::File;
@@ -129,8 +129,9 @@ impl Weed {
             let mut wrapper = Vec::new();
             if plan.traces_syncs {
                 let filter = "--trace=fsync,fdatasync --inject=fsync,fdatasync:delay_enter=20ms --successful-only";
-                let strace = format!("strace --daemonize --follow-forks --decode-fds {filter} --output={data}.syncs");
-                wrapper.extend(strace.split(' ').map(str::to_owned));
+                let options = format!("--daemonize --follow-forks --decode-fds {filter} --output={data}.syncs");
+                wrapper.push(std::env::var("CAIRN_STRACE_PROGRAM").unwrap_or_else(|_| "strace".to_owned()));
+                wrapper.extend(options.split(' ').map(str::to_owned));
             }
             if let Some(disk) = &plan.small_disk {
                 let mount = format!("mount -t tmpfs -o size={}m tmpfs {data} && exec \"$@\"", disk.mib);
@@ -280,7 +281,7 @@ impl Weed {
             self.masters.iter().map(|master| format!("127.0.0.1:{}.{}", master.port, master.grpc)).collect();
         let mut command = Command::new(&self.program);
         command.args(["shell".to_owned(), format!("-master={}", masters.join(","))]);
-        command.env_clear().env("PATH", "/usr/bin:/bin").env("HOME", &self.directory).current_dir(&self.directory);
+        isolate(&mut command, &self.directory);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().expect("the shell");
         let script = format!("lock\n{}\nunlock\n", commands.join("\n"));
@@ -368,20 +369,22 @@ fn has_volume_flag(program: &Path, flag: &str) -> bool {
     String::from_utf8_lossy(&[help.stdout, help.stderr].concat()).contains(flag)
 }
 
+fn isolate(command: &mut Command, directory: &Path) {
+    let path = std::env::var_os("PATH").map(|path| ("PATH", path));
+    command.env_clear().envs(path).env("HOME", directory).current_dir(directory);
+}
+
 fn spawn(program: &Path, directory: &Path, node: &mut Node) {
     assert!(node.child.is_none(), "{} is already running", node.log);
     let log = File::options().create(true).append(true).open(directory.join(&node.log)).expect("a log file");
     let mut words = node.wrapper.iter().map(Path::new).chain([program]);
     let mut command = Command::new(words.next().unwrap_or(program));
+    isolate(&mut command, directory);
     command
         .args(words)
         .arg(node.kind)
         .args([format!("-port={}", node.port), format!("-port.grpc={}", node.grpc), "-ip=127.0.0.1".to_owned()])
         .args(&node.arguments)
-        .env_clear()
-        .env("PATH", "/usr/bin:/bin")
-        .env("HOME", directory)
-        .current_dir(directory)
         .stdin(Stdio::null())
         .stdout(log.try_clone().expect("a log file"))
         .stderr(log);
@@ -403,8 +406,7 @@ fn kill(node: &mut Node) {
 
 fn signal(node: &Node, signal: &str) {
     let child = node.child.as_ref().expect("a running process");
-    let sent = Command::new("kill").args([format!("-{signal}"), child.id().to_string()]).status();
-    assert!(sent.expect("kill").success(), "no signal could be sent");
+    assert!(crate::process::signal(child.id(), signal), "no signal could be sent");
 }
 
 /// Whether all threads of a process are stopped.

@@ -292,7 +292,7 @@ fn the_zones_that_wait_for_a_chosen_history_do_not_serve_without_it() {
 fn an_interrupted_choice_or_rebuild_loses_neither_history() {
     simulate(async {
         let (original, copy) = diverged_pair(5, 2).await;
-        let step = if std::env::var_os("CAIRN_LONG").is_some() { 1 } else { 3 };
+        let step = cairn_testkit::seeds::size(3, 1);
         for (operations, restored) in
             (1..100).step_by(step).flat_map(|operations| [(operations, &[0, 1][..]), (operations, &[1])])
         {

@@ -50,7 +50,7 @@ const PARTS: u32 = 5;
 
 /// Reapers do not wait for each other and skip each other's rows. A dead reaper's rows go to the next one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn reapers_share_their_queue() {
     let server = server();
     // A reaper that waited for the locked row would fail with this timeout.
@@ -102,7 +102,7 @@ async fn reapers_share_their_queue() {
 /// S2: a gateway with leases dies mid-work. The other gets its leases after the timeout and no sooner. The dead gateway's session
 /// is closed and commits nothing afterwards.
 #[test]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 fn the_work_of_a_dead_gateway_is_taken_over() {
     let server = server();
     let settings = server.settings("leases_of_the_dead");
@@ -165,7 +165,7 @@ fn the_work_of_a_dead_gateway_is_taken_over() {
 
 /// The lanes of closed connections expire. A gateway whose lanes expire while in use continues, and each write happens once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn unused_lanes_expire() {
     let server = server();
     let settings = server.migrated("expired_lanes").await;
@@ -216,7 +216,7 @@ async fn unused_lanes_expire() {
 
 /// S4: a session that opens while a view is taken does not count as closed. Otherwise its uncommitted chunks would be deleted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn a_newly_opened_session_never_counts_as_closed() {
     let server = server();
     let settings = server.migrated("just_opened").await;
@@ -253,7 +253,7 @@ async fn a_newly_opened_session_never_counts_as_closed() {
 /// Heartbeats of different gateways do not wait for each other. Each waits for the standbys, so in series they would outlast the
 /// lease.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn heartbeats_do_not_wait_for_each_other() {
     let server = server();
     let catalog = gateway(server.migrated("heartbeats").await);
@@ -271,9 +271,10 @@ async fn heartbeats_do_not_wait_for_each_other() {
 /// Retiring an incarnation locks out all writers of blobs. While it waits for a gateway that was paused mid-transaction, other
 /// writers continue.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn writers_do_not_queue_behind_a_blocked_exclusive_lock() {
-    let server = server();
+    // On the shared server, another test's wait could pass for that of the retirement.
+    let server = crate::server::Server::start();
     let settings = PostgresSettings { lock_wait_max: Duration::from_secs(60), ..server.migrated("stopped").await };
     let catalog = gateway(PostgresSettings { wait_max: Duration::from_secs(120), ..settings });
     let (bucket, session) = prepare(&catalog, Versioning::Unversioned).await;
@@ -303,7 +304,7 @@ async fn writers_do_not_queue_behind_a_blocked_exclusive_lock() {
 /// S1, P5: a catalog that has lost a session reuses its id. The first owner can neither commit under it, nor keep it open, nor
 /// close it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn a_reused_session_id_is_a_different_session() {
     let server = server();
     let settings = server.migrated("reused_id").await;

@@ -186,7 +186,7 @@ async fn serve_api(listener: TcpListener, response: Arc<Mutex<(u16, String)>>, r
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn no_gateway_takes_a_lease_while_votes_or_a_fence_may_exist() {
     let cluster = Cluster::start().await;
     let primary = cluster.primary();
@@ -240,7 +240,7 @@ async fn no_gateway_takes_a_lease_while_votes_or_a_fence_may_exist() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn a_primary_is_confirmed_only_while_it_has_no_successor() {
     let mut cluster = Cluster::start().await;
     cluster.expect("needs the verb `get`").await;

@@ -108,6 +108,10 @@ impl Subject for OnPostgres {
         self.advance(duration, duration).boxed()
     }
 
+    fn is_restorable(&self) -> bool {
+        true
+    }
+
     fn close(&self) -> BoxFuture<'_, ()> {
         assert_consistent(&self.catalog).boxed()
     }

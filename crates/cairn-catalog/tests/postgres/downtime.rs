@@ -21,7 +21,7 @@ async fn locked_bucket(world: &World<'_>) -> BucketId {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn a_lock_does_not_start_at_a_database_clock_that_is_ahead() {
     let subject = OnPostgres::new().await;
     let world = World::new(&subject).await;
@@ -33,7 +33,7 @@ async fn a_lock_does_not_start_at_a_database_clock_that_is_ahead() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn a_default_retention_lasts_its_period_after_downtime() {
     let subject = OnPostgres::new().await;
     let world = World::new(&subject).await;

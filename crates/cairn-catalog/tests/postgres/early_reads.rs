@@ -96,7 +96,7 @@ async fn assert_waits<T: std::fmt::Debug>(mut read: JoinHandle<T>, why: &str) {
 
 /// P10, U2: old rows and settings are served, until the membership is too old or an upgrade locks the gateway out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn old_rows_are_served_for_a_few_seconds() {
     let partition = Partition::prepare().await;
     partition.cut().await;
@@ -112,7 +112,7 @@ async fn old_rows_are_served_for_a_few_seconds() {
 
 /// P10: an acknowledged overwrite is on one standby only, or has not been replayed, and no probe has seen it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn an_overwritten_version_is_not_served() {
     let partition = Partition::prepare().await;
     let Cluster { standbys, catalog, .. } = &partition.cluster;
@@ -146,7 +146,7 @@ async fn an_overwritten_version_is_not_served() {
 
 /// P10, R3: the standbys show commits before the primary does, which other gateways still read.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn nothing_is_served_before_the_primary_has_shown_it() {
     let partition = Partition::prepare().await;
     let (other, bucket) = (partition.cluster.catalog.clone(), partition.cluster.bucket);
@@ -171,7 +171,7 @@ async fn nothing_is_served_before_the_primary_has_shown_it() {
 
 /// P10: the promoted standby commits, and the other one still follows the old primary.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn a_promotion_ends_early_reads() {
     let partition = Partition::prepare().await;
     let Cluster { standbys: [promoted, _], .. } = &partition.cluster;
@@ -188,7 +188,7 @@ async fn a_promotion_ends_early_reads() {
 
 /// P10: a standby has the highest position, but on a history that the primary does not share.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn a_diverged_standby_serves_nothing() {
     let mut partition = Partition::prepare().await;
     let Cluster { standbys: [diverged, _], .. } = &mut partition.cluster;

@@ -83,7 +83,7 @@ pub async fn verify(catalog: &PostgresCatalog, bucket: BucketId, written: &BTree
 
 /// The primary crashes and its synchronous standby takes over. Nothing is lost or duplicated, and the gateway keeps its session.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn a_primary_crash_loses_no_acknowledged_write() {
     fail_over(Server::crash).await;
 }
@@ -91,7 +91,7 @@ async fn a_primary_crash_loses_no_acknowledged_write() {
 /// The primary is cut off from its standby but still accepts connections and queries. It acknowledges nothing, so it gets no
 /// lease.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn an_isolated_primary_is_abandoned() {
     fail_over(|_| {}).await;
 }
@@ -189,7 +189,7 @@ impl Split {
 /// remaining standby still acknowledges commits that will be discarded. No gateway uses the old primary by then, so no
 /// acknowledged write is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn a_primary_without_patroni_is_abandoned_before_a_promotion() {
     let (split, settings) = Split::prepare().await;
     let witness = Arc::new(Scripted::default());
@@ -212,7 +212,7 @@ async fn a_primary_without_patroni_is_abandoned_before_a_promotion() {
 
 /// P4, without a witness: the gateway leaves a running primary as soon as it sees another server on a later timeline.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn a_later_timeline_on_any_host_ends_the_lease() {
     let (split, settings) = Split::prepare().await;
     // The new primary is farther away, so the old one would win every race.
@@ -241,7 +241,7 @@ async fn a_later_timeline_on_any_host_ends_the_lease() {
 /// P4: a primary crashes while a commit waits for its standby, and shows that commit after its restart. A failover could still
 /// undo it, so no gateway reads or acknowledges it until the standby has it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn a_restarted_primary_shows_nothing_that_its_standby_lacks() {
     let mut primary = Server::start();
     let settings = primary.migrated("catalog").await;
@@ -277,7 +277,7 @@ async fn a_restarted_primary_shows_nothing_that_its_standby_lacks() {
 /// P5: in an unfenced split brain, one gateway commits on the old primary after the promotion and later moves to the new one. The
 /// new primary's clock has kept running, so time reveals nothing. The gateway detects the loss, and garbage collection pauses.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn a_loss_is_detected_without_a_clock_rollback() {
     let (split, settings) = Split::prepare().await;
     let proxy = Proxy::start(split.old.socket());
@@ -309,7 +309,7 @@ async fn a_loss_is_detected_without_a_clock_rollback() {
 /// P5: a server is promoted while no gateway runs, so no gateway can attest that it is complete. Garbage collection pauses until
 /// a review, and everything else continues.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn an_unattested_timeline_needs_a_review() {
     let (split, settings) = Split::prepare().await;
     let before = gateway(settings.clone());
@@ -336,7 +336,7 @@ async fn an_unattested_timeline_needs_a_review() {
 /// P4: two standbys are promoted independently, and both are on timeline 2. A gateway that moves from one to the other accepts no
 /// more responses from the first, on any connection. It also reports that the second lacks the first one's commits (P5).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn two_servers_on_the_same_timeline_are_distinguished() {
     let (split, settings) = Split::prepare().await;
     let (one, other) = (&split.new, &split.remaining);
@@ -385,16 +385,16 @@ async fn two_servers_on_the_same_timeline_are_distinguished() {
 /// P3: the setting says that commits wait for standbys, but they do not, because the checkpointer has not applied it. The gateway
 /// refuses that server until it really waits for a standby.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn a_server_that_does_not_wait_for_standbys_is_refused() {
     let server = Server::start_strict();
     server.migrated("catalog").await;
     let strict = PostgresSettings { replication: Replication::Required, ..server.settings("catalog") };
     let observer = server.connect().await;
     let checkpointer = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'";
-    let pid = observer.query_one(checkpointer, &[]).await.expect("a process").get::<_, i32>(0).to_string();
-    let signal = |name: &str| assert!(std::process::Command::new("kill").args([name, &pid]).status().expect("kill").success());
-    signal("-STOP");
+    let pid = observer.query_one(checkpointer, &[]).await.expect("a process").get::<_, i32>(0).cast_unsigned();
+    let signal = |name: &str| assert!(cairn_testkit::process::signal(pid, name));
+    signal("STOP");
     observer.batch_execute("ALTER SYSTEM SET synchronous_standby_names = 'ANY 1 (*)'").await.expect("a setting");
     observer.batch_execute("SELECT pg_reload_conf()").await.expect("a reload");
     until_true(&observer, "SELECT current_setting('synchronous_standby_names') <> ''").await;
@@ -402,7 +402,7 @@ async fn a_server_that_does_not_wait_for_standbys_is_refused() {
     let impatient = gateway(PostgresSettings { wait_max: Duration::from_secs(4), ..strict.clone() });
     let tenant = || CreateTenant { name: "another".parse().expect("a name"), uid: None };
     assert_unavailable(&impatient.create_tenant(tenant()).await, "", "a server without a standby");
-    signal("-CONT");
+    signal("CONT");
     let _standby = server.standby();
     let strict = PostgresSettings { wait_max: Duration::from_secs(120), ..strict };
     let patient = gateway(strict.clone());
@@ -435,7 +435,7 @@ async fn a_server_that_does_not_wait_for_standbys_is_refused() {
 /// S2: during an outage no heartbeat commits, and afterwards catalog time jumps. Each session gets time for a new heartbeat
 /// before it is closed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn an_outage_closes_no_live_session() {
     let server = Server::start();
     let settings = PostgresSettings { wait_max: Duration::from_secs(120), ..server.migrated("outage").await };

@@ -183,7 +183,7 @@ fn random_setting(bucket: BucketId, random: &mut ChaCha8Rng) -> Command {
 
 /// `CAIRN_SEED` replays one seed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn agrees_with_the_state_machine() {
     let _server = crate::server::server();
     let (mut accepted, mut declined) = ([0; 4], 0);
@@ -259,7 +259,7 @@ async fn agrees_with_the_state_machine() {
 
 /// `Motto` stands for a kind that a later release adds. It has no effect, so comparing the rows would not show a wrong path.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn declines_exactly_what_it_does_not_know() {
     let twins = Twins::new().await;
     let [_, world, _] = twins.populate().await;
@@ -317,7 +317,7 @@ async fn declines_exactly_what_it_does_not_know() {
 
 /// N1: both paths add the same changes, in every versioning state.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn adds_the_changes_that_a_subscriber_selects() {
     let twins = Twins::new().await;
     let [world, ..] = twins.populate().await;

@@ -51,7 +51,7 @@ fn code<T: std::fmt::Debug>(result: Result<T, Error>) -> String {
 
 /// U2: the fence stops heartbeats, commits and new connections, and the format rises only after the lease (P4, R3) has expired.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn finalizing_locks_out_an_older_gateway_and_waits_for_its_lease() {
     let server = server();
     let catalog = gateway(server.migrated("fenced").await);
@@ -82,7 +82,7 @@ async fn finalizing_locks_out_an_older_gateway_and_waits_for_its_lease() {
 
 /// U2: a store of either released format rises to format 3 in one step, which locks out release 0.2.0.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn format_3_locks_out_a_format_2_gateway() {
     let server = server();
     let check = async |schema, from| {
@@ -108,7 +108,7 @@ async fn format_3_locks_out_a_format_2_gateway() {
 
 /// U2: a lane whose INSERT has not committed yet is invisible to the fence's DELETE, so the fence must wait for it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn the_fence_does_not_miss_a_gateway_that_is_connecting() {
     let server = server();
     let catalog = gateway(server.migrated("connecting").await);
@@ -126,7 +126,7 @@ async fn the_fence_does_not_miss_a_gateway_that_is_connecting() {
 
 /// U2: finalizing again restores a fence that a failover has lost, although the format is already raised.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn finalizing_again_restores_a_lost_fence() {
     let server = server();
     let catalog = gateway(server.migrated("unfenced").await);

@@ -18,7 +18,7 @@ use crate::server::{Server, server};
 
 /// Exactly one of the writers that race for a key through two gateways wins, with and without versioning.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn one_of_many_racing_writers_wins() {
     let server = server();
     for (schema, versioning) in [("racing_plain", Versioning::Unversioned), ("racing_versions", Versioning::Enabled)] {
@@ -45,7 +45,7 @@ async fn one_of_many_racing_writers_wins() {
 
 /// Eight writers increment a counter by compare-and-swap through two gateways, and no increment is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn no_conditional_write_is_lost() {
     let server = server();
     for (schema, versioning) in [("counter_plain", Versioning::Unversioned), ("counter_versions", Versioning::Suspended)] {
@@ -80,7 +80,7 @@ async fn no_conditional_write_is_lost() {
 /// Writers to one bucket do not wait for each other, because its usage is striped over many rows. With one row, their waits for
 /// the standbys would be serialized.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn writers_into_one_bucket_do_not_wait_for_each_other() {
     let server = server();
     let settings = server.migrated("stripes").await;
@@ -121,7 +121,7 @@ async fn writers_into_one_bucket_do_not_wait_for_each_other() {
 
 /// S2, P1: a closed session commits nothing, including writes that were in flight.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn nothing_commits_after_its_session_is_closed() {
     let server = server();
     let settings = server.migrated("closing").await;
@@ -159,7 +159,7 @@ async fn nothing_commits_after_its_session_is_closed() {
 /// P2: a connection is cut during a commit, before or after the server receives it. Every write returns, happens once, and
 /// matches its result.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn resolves_commits_whose_response_is_lost() {
     let server = server();
     // A fast path write is one message.
@@ -190,7 +190,7 @@ async fn resolves_commits_whose_response_is_lost() {
 /// A connection is silently dropped while heartbeats use another. Requests do not wait for TCP's timeout: a write is resolved, a
 /// read is retried, and the pool's slot is freed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn a_silently_dropped_connection_blocks_no_request() {
     let server = server();
     let settings = server.migrated("flow").await;
@@ -217,9 +217,10 @@ async fn a_silently_dropped_connection_blocks_no_request() {
 /// P2: a write is delayed in the network. Its gateway resolves it as not committed and retries. The delayed original is rejected
 /// when it arrives, so the write happens once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn refuses_a_commit_that_arrives_after_it_was_resolved() {
-    let server = server();
+    // The wait for an idle server must not see other tests' writes.
+    let server = Server::start();
     let settings = server.migrated("late").await;
     let proxy = Proxy::start(server.socket());
     let through = PostgresSettings { connection: proxy.connection(), ..settings.clone() };
@@ -248,9 +249,10 @@ async fn refuses_a_commit_that_arrives_after_it_was_resolved() {
 /// A gateway vanishes mid-transaction while its connection stays open. Its locks are released after ten seconds, the commit is
 /// resolved as not done, and others continue. Messages that arrive later change nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL, and waits for it"]
-async fn long_an_abandoned_transaction_releases_its_locks() {
-    let server = server();
+#[ignore = "suite: postgres"]
+async fn an_abandoned_transaction_releases_its_locks() {
+    // On the shared server, another test's transaction could pass for the abandoned one.
+    let server = Server::start();
     let settings = server.migrated("abandoned_transaction").await;
     let proxy = Proxy::start(server.socket());
     let through = PostgresSettings { connection: proxy.connection(), ..settings.clone() };
@@ -287,7 +289,7 @@ async fn long_an_abandoned_transaction_releases_its_locks() {
 
 /// P2 for a multi-statement transaction: each message is cut in turn, including the COMMIT.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn resolves_transactions_whose_response_is_lost() {
     let server = server();
     let settings = server.migrated("cut_transactions").await;
@@ -319,7 +321,7 @@ async fn resolves_transactions_whose_response_is_lost() {
 /// P2: a server that stops waiting for its standbys warns and then reports success. The write returns only after a later
 /// synchronous commit is acknowledged.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn does_not_take_a_local_commit_for_a_durable_one() {
     // A separate server, because it is made to wait for a standby that does not exist.
     let server = Arc::new(Server::start());
@@ -365,7 +367,7 @@ async fn does_not_take_a_local_commit_for_a_durable_one() {
 
 /// The backend's connections override the defaults of roles and databases.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn overrides_the_defaults_of_the_role() {
     let server = Arc::new(Server::start());
     let observer = server.connect().await;
@@ -396,7 +398,7 @@ async fn overrides_the_defaults_of_the_role() {
 /// P4, R1: a primary whose commits are not acknowledged still responds to queries, but no gateway uses it until it acknowledges
 /// again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn uses_no_primary_that_cannot_commit() {
     let server = Arc::new(Server::start());
     let settings = PostgresSettings { wait_max: Duration::from_secs(1), ..server.migrated("isolated").await };
@@ -425,7 +427,7 @@ async fn uses_no_primary_that_cannot_commit() {
 
 /// With TLS, a gateway connects only to a server whose certificate is trusted and matches the host name.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn verifies_the_server_certificate() {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
     let (certificate, key) = (made.cert.pem(), made.signing_key.serialize_pem());
@@ -452,7 +454,7 @@ async fn verifies_the_server_certificate() {
 
 /// A latency above the heartbeat interval does not cost the lease.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn slow_heartbeats_keep_the_lease() {
     let server = server();
     let settings = PostgresSettings { wait_max: Duration::from_secs(120), ..server.migrated("slow").await };
@@ -470,7 +472,7 @@ async fn slow_heartbeats_keep_the_lease() {
 /// A gateway holds writes back for five seconds on a new primary. Reads do not wait for that, even if the writers want every
 /// connection.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn writers_that_wait_for_a_new_primary_do_not_block_readers() {
     let server = server();
     let settings = PostgresSettings { connections_max: 1, ..server.migrated("new_primary").await };
@@ -505,7 +507,7 @@ async fn writers_that_wait_for_a_new_primary_do_not_block_readers() {
 
 /// A caller that stopped waiting may have sent a newer write since. The abandoned command must not start later and overwrite it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn an_abandoned_command_is_not_started() {
     let server = Arc::new(Server::start());
     let settings = PostgresSettings { wait_max: Duration::from_secs(120), ..server.migrated("impatient").await };

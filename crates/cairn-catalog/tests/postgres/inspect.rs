@@ -6,7 +6,7 @@ use crate::common::until;
 use crate::server::Server;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn reports_the_wal_limit_and_slots_that_retain_or_have_lost_wal() {
     let server = Server::start();
     let (settings, client) = (server.settings("inspected"), server.connect().await);

@@ -36,7 +36,7 @@ use self::server::server;
 
 /// R2: keys sort by their bytes even in a database with a linguistic collation.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn orders_keys_by_their_bytes_whatever_the_locale() {
     let server = server();
     let make =
@@ -63,7 +63,7 @@ async fn orders_keys_by_their_bytes_whatever_the_locale() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn conforms() {
     // Keeps the server running until the end.
     let _server = server();
@@ -72,7 +72,7 @@ async fn conforms() {
 
 /// A commit does not see concurrent commits, so a bucket may exceed its quota by at most those.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn concurrent_writers_exceed_a_quota_by_at_most_their_own_writes() {
     let subject = OnPostgres::new().await;
     concurrent_writes_respect_the_quota(&World::new(&subject).await, WRITERS).await;

@@ -4,13 +4,13 @@
 
 mod etcd;
 
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog::postgres::{ConnectionString, Patroni, PostgresSettings, Witness, migrate};
+use cairn_testkit::{ports, process};
 use cairn_types::records::Versioning;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -20,11 +20,6 @@ use crate::server::programs;
 
 /// The shortest lock TTL that Patroni accepts.
 const LOCK_SECONDS: u64 = 20;
-
-fn free_port(host: &str) -> u16 {
-    // The port is free now, and most likely still when it is used.
-    TcpListener::bind((host, 0)).and_then(|listener| listener.local_addr()).expect("a port").port()
-}
 
 pub fn tool(variable: &str, name: &str) -> PathBuf {
     std::env::var_os(variable).map_or_else(|| PathBuf::from(name), PathBuf::from)
@@ -53,8 +48,7 @@ impl Process {
     }
 
     fn signal(&self, name: &str) {
-        let sent = Command::new("kill").args([name, &self.0.id().to_string()]).status();
-        assert!(sent.expect("kill").success());
+        assert!(process::signal(self.0.id(), name));
     }
 }
 
@@ -121,9 +115,8 @@ impl Drop for Member {
         let _ = self.manager.0.kill();
         // The server outlives its Patroni.
         let file = self.directory.join("data/postmaster.pid");
-        let process = std::fs::read_to_string(file).ok().and_then(|text| text.lines().next().map(str::to_owned));
-        if let Some(process) = process {
-            let _ = Command::new("kill").args(["-QUIT", &process]).status();
+        if let Some(server) = std::fs::read_to_string(file).ok().and_then(|text| text.lines().next()?.parse().ok()) {
+            let _ = process::signal(server, "QUIT");
         }
     }
 }
@@ -132,12 +125,12 @@ impl Drop for Member {
 /// third keeps acknowledging the old primary's commits until it is repointed. No gateway uses the old primary once the lock has
 /// expired, and no acknowledged write is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL, etcd and Patroni, and takes a minute"]
+#[ignore = "suite: patroni"]
 async fn a_primary_whose_patroni_hangs_is_abandoned_before_its_lock_expires() {
     let home = tempfile::Builder::new().prefix("cairn-patroni-").tempdir().expect("a directory");
     let server = etcd::Server::start("http", &[]).await;
     let etcd = server.port;
-    let (port, api) = (free_port("127.0.0.2"), free_port("127.0.0.2"));
+    let (port, api) = (ports::port(), ports::port());
     let hosts = ["127.0.0.2", "127.0.0.3", "127.0.0.4"];
     let members = hosts.map(|host| Member::start(home.path(), host, port, api, etcd));
     let logs = || members.iter().map(|member| format!("{}: {}", member.host, member.log())).collect::<Vec<_>>().join("\n");
@@ -178,7 +171,7 @@ async fn a_primary_whose_patroni_hangs_is_abandoned_before_its_lock_expires() {
     assert!(witness.leader_lease_remaining(elsewhere).await.is_err(), "that server has no lock");
     assert_eq!(witness.is_strict().await, Some(true));
     until("the quorum in etcd", async || witness.next_election_consults(old.clone(), 2).await).await;
-    leader.manager.signal("-STOP");
+    leader.manager.signal("STOP");
     // The remaining time never grows again, and the gateway's lease ends before it runs out.
     let (mut last, mut responded) = (remaining, tokio::time::Instant::now());
     loop {

@@ -48,17 +48,13 @@ const BLOCKS_MAX: u64 = 1500;
 const EXPLAIN_OPTIONS: &str = "-c session_preload_libraries=auto_explain -c auto_explain.log_min_duration=0 -c auto_explain.log_analyze=on \
     -c auto_explain.log_buffers=on -c auto_explain.log_timing=off -c auto_explain.log_nested_statements=on -c enable_seqscan=on";
 
-/// At this size, a sequential scan costs more than a seek.
+/// From 20,000 rows on, a sequential scan costs more than a seek.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
-async fn seeks_in_tables_of_20_000_rows() {
-    seeks(20_000).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL and some minutes"]
-async fn long_seeks_in_tables_of_a_million_rows() {
-    seeks(1_000_000).await;
+#[ignore = "suite: postgres"]
+async fn seeks_in_large_tables() {
+    for rows in cairn_testkit::seeds::size(vec![20_000], vec![20_000, 1_000_000]) {
+        seeks(rows).await;
+    }
 }
 
 async fn seeks(rows: u32) {

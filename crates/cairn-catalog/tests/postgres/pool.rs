@@ -17,7 +17,7 @@ use crate::server::server;
 
 /// Each attempt costs the server a process. If every waiting request made one, an overloaded server would never recover.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn a_burst_opens_few_connections_at_once_and_shares_those_that_work() {
     const READS: usize = 24;
     const OPENINGS_MAX: usize = 4;

@@ -23,7 +23,7 @@ async fn start_behind(server: &Server, options: &str) -> CatalogResult<()> {
 
 /// P3.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL and PgBouncer"]
+#[ignore = "suite: pgbouncer"]
 async fn a_pooler_that_shares_sessions_is_refused() {
     let server = crate::server::server();
     for mode in ["transaction", "transaction\nserver_round_robin = 1\nmin_pool_size = 4", "statement"] {

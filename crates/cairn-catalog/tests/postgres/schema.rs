@@ -17,7 +17,7 @@ use crate::server::server;
 /// R2: a sequence cache would give a later version a lower number. P1: a non-volatile function would see the state from before
 /// its locks. No key is compared by locale.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn the_schema_has_the_properties_that_the_rules_need() {
     let server = server();
     server.migrated("schema_of_rules").await;
@@ -37,7 +37,7 @@ async fn the_schema_has_the_properties_that_the_rules_need() {
 
 /// P2: after a rejected statement, COMMIT rolls back and reports success.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn does_not_take_a_rolled_back_commit_for_one() {
     let server = server();
     let catalog = gateway(server.migrated("refusing").await);
@@ -64,7 +64,7 @@ async fn does_not_take_a_rolled_back_commit_for_one() {
 
 /// A dropped request happens completely or not at all, and leaves its connection clean.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn dropped_requests_leave_the_catalog_consistent() {
     let server = server();
     let catalog = gateway(server.migrated("dropped").await);
@@ -84,7 +84,7 @@ async fn dropped_requests_leave_the_catalog_consistent() {
 /// P5: any gateway that has seen a later state detects a rollback, whether from a restore or a lossy failover. Until an
 /// administrator has reviewed it, no session counts as closed and nothing is collected. No session id is reused.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn a_catalog_that_has_lost_commits_collects_nothing() {
     let server = server();
     let settings = server.migrated("rolled_back").await;
@@ -138,7 +138,7 @@ async fn a_catalog_that_has_lost_commits_collects_nothing() {
 
 /// The gateway's role needs to own only its schema.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn needs_no_superuser() {
     let server = server();
     let observer = server.connect().await;

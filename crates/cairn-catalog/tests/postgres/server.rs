@@ -13,19 +13,49 @@ use cairn_catalog::postgres::{ConnectionString, PostgresSettings, Replication, m
 pub struct Server {
     directory: tempfile::TempDir,
     process: Child,
+    /// Keeps the template for the servers of later tests.
+    _template: Arc<Template>,
 }
 
-static RUNNING: Mutex<Weak<Server>> = Mutex::new(Weak::new());
+/// A data directory that `initdb` has just written. Copying it takes a fraction of the CPU time of `initdb`. All copies have the
+/// same system identifier.
+struct Template {
+    _directory: tempfile::TempDir,
+    data: PathBuf,
+}
+
+impl Template {
+    fn shared() -> Arc<Self> {
+        static TEMPLATE: Mutex<Weak<Template>> = Mutex::new(Weak::new());
+        shared(&TEMPLATE, || {
+            let (directory, home) = Server::home();
+            let mut initdb = program(&home, "initdb");
+            initdb.args(["--auth=trust", "--username=cairn", "--encoding=UTF8", "--locale=C.UTF-8", "--no-sync"]);
+            assert!(initdb.arg("--pgdata=data").status().expect("initdb").success(), "initdb failed");
+            Self { _directory: directory, data: home.join("data") }
+        })
+    }
+
+    fn copy(&self) -> (tempfile::TempDir, PathBuf) {
+        let (directory, home) = Server::home();
+        let mut copy = unprivileged(&home, Path::new("cp"));
+        assert!(copy.arg("-a").arg(&self.data).arg("data").status().expect("cp").success(), "cp failed");
+        (directory, home)
+    }
+}
+
+/// Returns the value that other tests are using, or else makes one. A static would never be dropped.
+fn shared<T>(slot: &Mutex<Weak<T>>, make: impl FnOnce() -> T) -> Arc<T> {
+    let mut slot = slot.lock().unwrap_or_else(PoisonError::into_inner);
+    let value = slot.upgrade().unwrap_or_else(|| Arc::new(make()));
+    *slot = Arc::downgrade(&value);
+    value
+}
 
 /// The shared server, which is started if no other test is using it.
 pub fn server() -> Arc<Server> {
-    let mut running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(server) = running.upgrade() {
-        return server;
-    }
-    let server = Arc::new(Server::start());
-    *running = Arc::downgrade(&server);
-    server
+    static RUNNING: Mutex<Weak<Server>> = Mutex::new(Weak::new());
+    shared(&RUNNING, Server::start)
 }
 
 pub fn programs() -> PathBuf {
@@ -67,19 +97,22 @@ pub fn unprivileged(directory: &Path, path: &Path) -> Command {
 impl Server {
     /// A server for one test.
     pub fn start() -> Self {
-        let (directory, home) = Self::initdb();
+        let template = Template::shared();
+        let (directory, home) = template.copy();
         Self::serve(directory, &home, &[])
     }
 
     /// A server with `fsync` on, as production requires.
     pub fn start_strict() -> Self {
-        let (directory, home) = Self::initdb();
+        let template = Template::shared();
+        let (directory, home) = template.copy();
         Self::serve(directory, &home, &["-c", "fsync=on", "-c", "wal_level=logical"].map(str::to_owned))
     }
 
     /// A server that accepts only TLS on `127.0.0.1`, with this PEM certificate and key. Also returns its port.
     pub fn start_with_tls(certificate: &str, key: &str) -> (Self, u16) {
-        let (directory, home) = Self::initdb();
+        let template = Template::shared();
+        let (directory, home) = template.copy();
         let data = home.join("data");
         std::fs::write(data.join("pg_hba.conf"), "local all all trust\nhostssl all all 127.0.0.1/32 trust\n").expect("rules");
         for (name, text) in [("server.crt", certificate), ("server.key", key)] {
@@ -91,18 +124,9 @@ impl Server {
             let owner = std::os::unix::fs::MetadataExt::uid(&data.metadata().expect("a directory"));
             chown(&path, Some(owner), None).expect("an owner");
         }
-        // The port is free now, and most likely still when the server binds it.
-        let port = std::net::TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port").port();
+        let port = cairn_testkit::ports::port();
         let tls = ["-c", "ssl=on", "-c", &format!("port={port}"), "-c", "listen_addresses=127.0.0.1"].map(str::to_owned);
         (Self::serve(directory, &home, &tls), port)
-    }
-
-    fn initdb() -> (tempfile::TempDir, PathBuf) {
-        let (directory, home) = Self::home();
-        let mut initdb = program(&home, "initdb");
-        initdb.args(["--auth=trust", "--username=cairn", "--encoding=UTF8", "--locale=C.UTF-8", "--no-sync", "--pgdata=data"]);
-        assert!(initdb.status().expect("initdb").success(), "initdb failed");
-        (directory, home)
     }
 
     pub fn home() -> (tempfile::TempDir, PathBuf) {
@@ -122,7 +146,7 @@ impl Server {
         let log = std::fs::File::create(directory.path().join("log")).expect("a log");
         let process = Self::spawn(home, more, log);
         let port = more.iter().find_map(|option| option.strip_prefix("port=")).unwrap_or("5432");
-        let server = Self { directory, process };
+        let server = Self { directory, process, _template: Template::shared() };
         server.wait(home, port);
         server
     }

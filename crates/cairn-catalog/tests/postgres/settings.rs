@@ -30,7 +30,7 @@ pub fn new_key(number: u64) -> CreateAccessKey {
 /// revocation must never carry an earlier epoch. If it were dated to the heartbeat's return or to the call, a revoked key would
 /// work for longer.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn a_revoked_key_is_revoked_everywhere_within_a_second() {
     let server = server();
     let settings = server.migrated("revocation").await;

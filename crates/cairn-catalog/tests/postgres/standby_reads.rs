@@ -1,6 +1,5 @@
 //! Reads from the standbys while there is no usable primary (P6), and what a gateway does before it votes for a failover (P7).
 
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
@@ -10,6 +9,7 @@ use cairn_catalog::postgres::{
 };
 use cairn_catalog::prelude::*;
 use cairn_catalog::{CatalogError, CatalogResult, ListObjects, ListScope, WriteCondition};
+use cairn_testkit::process::signal;
 use cairn_types::records::Versioning;
 use cairn_types::{BucketId, SessionId};
 use futures::future::BoxFuture;
@@ -61,18 +61,18 @@ impl EarlyFailover for Manager {
 }
 
 /// Server processes that are suspended until this is dropped.
-pub struct Suspended(Vec<String>);
+pub struct Suspended(Vec<u32>);
 
 impl Suspended {
     pub async fn on(server: &Server, condition: &str) -> Self {
-        let (client, query) = (server.connect().await, format!("SELECT pid::text FROM pg_stat_activity WHERE {condition}"));
-        let mut processes = Vec::new();
+        let (client, query) = (server.connect().await, format!("SELECT pid::oid FROM pg_stat_activity WHERE {condition}"));
+        let mut processes: Vec<u32> = Vec::new();
         until(condition, async || {
             processes = client.query(&query, &[]).await.expect("processes").iter().map(|row| row.get(0)).collect();
             !processes.is_empty()
         })
         .await;
-        assert!(Command::new("kill").arg("-STOP").args(&processes).status().expect("kill").success());
+        assert!(processes.iter().all(|process| signal(*process, "STOP")));
         Self(processes)
     }
 
@@ -83,7 +83,9 @@ impl Suspended {
 
 impl Drop for Suspended {
     fn drop(&mut self) {
-        let _ = Command::new("kill").arg("-CONT").args(&self.0).status();
+        for process in &self.0 {
+            let _ = signal(*process, "CONT");
+        }
     }
 }
 
@@ -160,7 +162,7 @@ async fn assert_found(read: JoinHandle<CatalogResult<()>>) {
 
 /// P6, P7, R3, T1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn the_most_advanced_standby_serves_reads_after_a_crash() {
     let cluster = Cluster::start(2).await;
     let _behind = Suspended::receiver_of(&cluster.standbys[0]).await;
@@ -181,7 +183,7 @@ async fn the_most_advanced_standby_serves_reads_after_a_crash() {
 
 /// P6.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn reads_wait_for_replay() {
     let cluster = Cluster::start(2).await;
     let clients = [cluster.standbys[0].connect().await, cluster.standbys[1].connect().await];
@@ -200,7 +202,7 @@ async fn reads_wait_for_replay() {
 
 /// P6, P7: the witness refuses this gateway, as when Patroni is paused or etcd is unreachable, but the primary is running.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn standbys_serve_reads_only_while_nothing_commits() {
     let cluster = Cluster::start(2).await;
     cluster.manager.refuses_leases.store(true, Ordering::SeqCst);
@@ -221,7 +223,7 @@ async fn standbys_serve_reads_only_while_nothing_commits() {
 
 /// P6, P7: the other standby never follows the new primary, so only the new primary can show that it is in use.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn reads_continue_after_a_promotion_until_the_first_heartbeat() {
     let cluster = Cluster::start(2).await;
     cluster.primary.crash();
@@ -242,7 +244,7 @@ async fn reads_continue_after_a_promotion_until_the_first_heartbeat() {
 
 /// P6, P7, U2.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn an_unfinalized_upgrade_disables_standby_reads_and_votes() {
     let cluster = Cluster::start(1).await;
     assert!(cluster.catalog.machine().standby_reads_disabled().is_some_and(|reason| reason.contains("upgrade finalize")));
@@ -253,7 +255,7 @@ async fn an_unfinalized_upgrade_disables_standby_reads_and_votes() {
 
 /// P6: the standbys show a commit whose backend on the primary is stalled. The primary must not serve the earlier state again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn a_returning_primary_shows_what_was_read_from_a_standby() {
     let cluster = Cluster::start(2).await;
     let receivers = [Suspended::receiver_of(&cluster.standbys[0]).await, Suspended::receiver_of(&cluster.standbys[1]).await];
@@ -273,7 +275,7 @@ async fn a_returning_primary_shows_what_was_read_from_a_standby() {
 
 /// P7: a heartbeat passes the witness before the fence, and commits only after the lease has lapsed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn a_delayed_heartbeat_takes_no_lease_behind_a_fence() {
     let cluster = Cluster::start(2).await;
     let receivers = [Suspended::receiver_of(&cluster.standbys[0]).await, Suspended::receiver_of(&cluster.standbys[1]).await];
@@ -288,7 +290,7 @@ async fn a_delayed_heartbeat_takes_no_lease_behind_a_fence() {
 
 /// P6, P7: a backup tool and a logical subscriber count only if they can acknowledge commits. Another standby always counts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn other_replication_clients_do_not_disable_standby_reads() {
     let cluster = Cluster::start(2).await;
     let (primary, machine) = (&cluster.primary, cluster.catalog.machine());

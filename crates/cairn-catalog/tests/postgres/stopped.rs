@@ -18,11 +18,10 @@ const CONNECTION: &str = "CAIRN_TEST_GATEWAY_CONNECTION";
 const BUCKET: &str = "CAIRN_TEST_GATEWAY_BUCKET";
 const SCHEMA: &str = "stopped_process";
 
-/// The child process. It does nothing unless its variables are set.
 #[test]
-#[ignore = "is a process of another test"]
+#[ignore = "not a test: the gateway process that the test below pauses"]
 fn acts_as_a_gateway() {
-    let (Ok(connection), Ok(bucket)) = (std::env::var(CONNECTION), std::env::var(BUCKET)) else { return };
+    let [connection, bucket] = [CONNECTION, BUCKET].map(|name| std::env::var(name).expect(name));
     let bucket = BucketId(bucket.parse().expect("a number"));
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("a runtime");
     runtime.block_on(async {
@@ -80,8 +79,7 @@ impl Gateway {
     }
 
     fn signal(&self, name: &str) {
-        let sent = Command::new("kill").args([name, &self.process.id().to_string()]).status();
-        assert!(sent.expect("kill").success());
+        assert!(cairn_testkit::process::signal(self.process.id(), name));
     }
 }
 
@@ -95,7 +93,7 @@ impl Drop for Gateway {
 /// S2: a gateway is paused mid-write and its session is closed. After it resumes, none of its pending writes commits, and it gets
 /// `SessionClosed`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn a_paused_gateway_commits_nothing_after_its_session_is_closed() {
     let server = server();
     let closer = gateway(server.migrated(SCHEMA).await);
@@ -109,7 +107,7 @@ async fn a_paused_gateway_commits_nothing_after_its_session_is_closed() {
         }
         // Varies the point within a write.
         tokio::time::sleep(Duration::from_micros(round * 237)).await;
-        stopped.signal("-STOP");
+        stopped.signal("STOP");
         // Each write that it has sent either commits now or comes after the close.
         closer.close_session(session).await.expect("a close");
         let at_close = names(&closer, bucket).await;
@@ -117,7 +115,7 @@ async fn a_paused_gateway_commits_nothing_after_its_session_is_closed() {
             // Also outlasts its lease, so it resumes with responses that are too old (P4).
             tokio::time::sleep(Duration::from_millis(3500)).await;
         }
-        stopped.signal("-CONT");
+        stopped.signal("CONT");
         while stopped.process.try_wait().expect("a process").is_none() {
             assert_eq!(names(&closer, bucket).await, at_close, "round {round}");
             tokio::time::sleep(Duration::from_millis(50)).await;

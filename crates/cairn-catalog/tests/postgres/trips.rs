@@ -65,7 +65,7 @@ impl Trips {
 
 /// Catches regressions that read rows one by one or leave the fast path.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn operations_stay_within_their_round_trips() {
     let server = server();
     let settings = server.migrated("trips").await;
@@ -311,7 +311,7 @@ async fn versions(trips: &mut Trips, bucket: BucketId) {
 
 /// R1: concurrent lookups share statements, and each gets its own result.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn concurrent_lookups_share_round_trips() {
     const LOOKUPS: u64 = 320;
     let server = server();
@@ -337,7 +337,7 @@ async fn concurrent_lookups_share_round_trips() {
 /// B5: copies by reference race the deletion of their source, through two gateways. Every successful copy is intact, and every
 /// reference count is exact.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn copies_race_the_deletion_of_their_source() {
     let server = server();
     let settings = server.migrated("copies_race").await;

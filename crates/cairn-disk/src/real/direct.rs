@@ -90,7 +90,8 @@ mod tests {
         let data: Vec<u8> = (0..=250).cycle().take(300_001).collect();
         // The pages are still dirty when they are first read.
         file.write_all_at(&data, 0).unwrap();
-        let Some(direct) = reopen(&file, OFlags::RDONLY) else { return };
+        // On a file system without direct I/O, the same blocks are read through the page cache.
+        let direct = reopen(&file, OFlags::RDONLY).unwrap_or(file);
         for offset in [0, 1, 4095, 4096, 200_000, 300_000, 300_001, 400_000] {
             for length in [0, 1, 4096, 4097, 100_001, 3 << 20] {
                 let expected = &data[offset.min(data.len())..(offset + length).min(data.len())];

@@ -69,7 +69,7 @@ async fn body_must_match_declared_digests() {
 
 #[tokio::test]
 async fn digest_threads_verify_large_bodies() {
-    let Some(digests) = DigestThreads::start(Some(1)).unwrap() else { return };
+    let digests = DigestThreads::start(Some(1)).unwrap().expect("a CPU with SIMD instructions");
     let body: Vec<u8> = (0..1_000_000_u32).map(|at| (at ^ (at >> 8)) as u8).collect();
     let mut other = body.clone();
     other[999_999] ^= 1;

@@ -55,6 +55,10 @@ pub trait Subject: Send + Sync {
     fn starts_incarnations_on_request(&self) -> bool {
         true
     }
+    /// Whether the catalog can be restored separately from its zones. If not, it must refuse the record of a restore.
+    fn is_restorable(&self) -> bool {
+        false
+    }
     /// Starts a zone's next incarnation and returns once it is active. The backend chooses its number.
     fn retire(&self, zone: ZoneIndex) -> BoxFuture<'_, CatalogResult<ZoneView>> {
         Box::pin(async move {

@@ -25,13 +25,12 @@ pub async fn collects_nothing_until_a_review(world: &World<'_>) {
     let chunk = ChunkId { blob: BlobId { session: world.session, counter: u64::MAX }, ordinal: 0 };
     let copy = ChunkLocation { chunk, zone: ZoneIndex(0), replica: replica(1, "somewhere") };
     assert_eq!(catalog.are_referenced(vec![copy.clone()]).await, Ok(vec![false]));
-    match catalog.note_restored().await {
-        Err(CatalogError::Refused(_)) => {
-            assert!(matches!(catalog.note_reviewed(new).await, Err(CatalogError::Refused(_))));
-            return;
-        }
-        noted => noted.unwrap(),
+    if !world.subject.is_restorable() {
+        assert!(matches!(catalog.note_restored().await, Err(CatalogError::Refused(_))));
+        assert!(matches!(catalog.note_reviewed(new).await, Err(CatalogError::Refused(_))));
+        return;
     }
+    catalog.note_restored().await.unwrap();
     let restored = catalog.generations().await.unwrap();
     assert!(restored.has_unreviewed_loss() && restored.now > new.now, "{restored:?}");
     // The generation shows that earlier decisions are stale.

@@ -338,9 +338,8 @@ fn from_hexadecimal(text: &str) -> Bytes {
     (0..text.len() / 2).map(|position| u8::from_str_radix(&text[position * 2..position * 2 + 2], 16).unwrap()).collect()
 }
 
-/// Prints the fixture lines as this version writes them, for adding a record.
 #[test]
-#[ignore = "only prints"]
+#[ignore = "not a test: prints the fixture lines as this version writes them, for adding a record"]
 fn print_the_fixture() {
     for (name, encoded, _) in samples() {
         println!("{name} {}", hexadecimal(&encoded.unwrap_or_default()));

@@ -358,8 +358,7 @@ fn run(seed: u64, options: Options) -> Result<(u64, u64), String> {
     })
 }
 
-fn seeds(usual: u64) -> std::ops::Range<u64> {
-    let count = std::env::var("CAIRN_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(usual);
+fn seeds(count: u64) -> std::ops::Range<u64> {
     cairn_testkit::seeds::range(count, count)
 }
 

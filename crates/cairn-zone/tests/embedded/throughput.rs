@@ -1,4 +1,4 @@
-//! A benchmark on real files: `cargo test --release -p cairn-zone --test embedded measures_ -- --ignored --nocapture`.
+//! A write benchmark of the embedded engine on real files.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use cairn_zone::Zone;
 use cairn_zone::embedded::Settings;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "a measurement"]
+#[ignore = "suite: zone-benchmark"]
 async fn measures_writes_a_second() {
     for (length, count) in [(64 * 1024 + 4, 1600), (8 * 1024 * 1024, 32)] {
         for prewritten in [false, true] {

@@ -22,6 +22,7 @@ fn chart() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../charts/cairn")
 }
 
+/// The names of its tests start with `on_a_small_disk`, by which xtask skips them for a user who may not mount.
 fn small_cluster(directory: &Path, start_script: Option<PathBuf>) -> Weed {
     let small_disk = Some(SmallDisk { mib: DISK_MIB, start_script });
     Weed::start(directory, &Plan { volume_mib: VOLUME_MIB, volumes_max: 0, small_disk, ..Plan::default() })
@@ -29,7 +30,6 @@ fn small_cluster(directory: &Path, start_script: Option<PathBuf>) -> Weed {
 
 /// The test of a full zone shares only the start script with the chart. Any of these flags would make the two differ.
 #[test]
-#[ignore = "belongs to the tests that need the program weed: cargo xtask test --only seaweedfs"]
 fn the_chart_sets_capacity_only_through_the_start_script() {
     let template = std::fs::read_to_string(chart().join("templates/seaweedfs.yaml")).expect("the template");
     assert!(template.contains(START_SCRIPT));
@@ -40,7 +40,7 @@ fn the_chart_sets_capacity_only_through_the_start_script() {
 
 /// The lab suite runs this for two minutes with gateway processes under `--long`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
+#[ignore = "suite: seaweedfs"]
 async fn six_gateways_do_not_use_up_the_slots_of_an_almost_empty_cluster() {
     let directory = tempfile::tempdir().expect("a directory");
     // The smaller of SeaweedFS's stock sizes, and its default number of slots.
@@ -63,9 +63,27 @@ async fn six_gateways_do_not_use_up_the_slots_of_an_almost_empty_cluster() {
     assert!((1..=3).contains(&volumes.len()), "96 MB were written: {volumes:?}");
 }
 
+/// What starts the master's vacuum.
+enum Vacuum {
+    /// The test starts the same pass as the schedule does, with the master's own threshold.
+    Requested,
+    /// The master vacuums every 14 to 16 minutes, and no flag changes that.
+    Scheduled,
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
-async fn a_full_zone_configured_by_the_chart_gets_its_space_back() {
+#[ignore = "suite: seaweedfs"]
+async fn on_a_small_disk_a_full_zone_configured_by_the_chart_gets_its_space_back() {
+    fill_and_reclaim(Vacuum::Requested).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "suite: seaweedfs-vacuum"]
+async fn on_a_small_disk_the_masters_scheduled_vacuum_reclaims_a_full_zone() {
+    fill_and_reclaim(Vacuum::Scheduled).await;
+}
+
+async fn fill_and_reclaim(vacuum: Vacuum) {
     const CHUNK_BYTES: usize = 32 * 1024;
     let directory = tempfile::tempdir().expect("a directory");
     let mut weed = small_cluster(directory.path(), Some(chart().join(START_SCRIPT)));
@@ -94,13 +112,13 @@ async fn a_full_zone_configured_by_the_chart_gets_its_space_back() {
     for result in zone.delete(&deleted).await {
         result.expect("deleting from a full zone");
     }
-    // The master vacuums every 14 to 16 minutes, and no flag changes that. Only the long run waits for it. The default run
-    // starts the same pass, with the master's own threshold.
-    let mut timeout = Duration::from_secs(17 * 60);
-    if std::env::var_os("CAIRN_LONG").is_none() {
-        timeout = Duration::from_secs(120);
-        let _ = weed.ask_master("/vol/vacuum");
-    }
+    let timeout = match vacuum {
+        Vacuum::Requested => {
+            let _ = weed.ask_master("/vol/vacuum");
+            Duration::from_secs(120)
+        }
+        Vacuum::Scheduled => Duration::from_secs(17 * 60),
+    };
     let deadline = Instant::now() + timeout;
     // More than one volume's worth, so that a single vacuumed volume is not enough.
     let bytes_again = payload(2, 1 << 20);
@@ -133,8 +151,8 @@ pub fn overshoot_throttle(weed: &Weed, volume_mib: u32) -> impl AsyncFnMut() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
-async fn a_server_that_turns_its_whole_disk_into_slots_has_no_vacuum_reserve() {
+#[ignore = "suite: seaweedfs"]
+async fn on_a_small_disk_a_server_that_turns_its_whole_disk_into_slots_has_no_vacuum_reserve() {
     let directory = tempfile::tempdir().expect("a directory");
     let weed = small_cluster(directory.path(), None);
     let subject = TestZone::new(Cluster::new(weed.masters()), Settings::default()).await;

@@ -90,7 +90,7 @@ fn is_healthy(probed: &ProbeResult) -> bool {
 
 /// One of two servers is rolled back and gets writes at full speed as soon as it returns, with no probe in between.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
+#[ignore = "suite: seaweedfs"]
 async fn a_rolled_back_server_takes_no_writes_and_the_others_continue() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut weed = Weed::start(directory.path(), &Plan { volume_servers: 2, ..Plan::default() });
@@ -191,7 +191,7 @@ async fn a_rolled_back_server_takes_no_writes_and_the_others_continue() {
 
 /// A new cluster takes over all addresses of the first while writes continue.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
+#[ignore = "suite: seaweedfs"]
 async fn a_fresh_cluster_at_the_same_addresses_takes_nothing() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut weed = Weed::start(directory.path(), &Plan::default());
@@ -232,7 +232,7 @@ async fn a_fresh_cluster_at_the_same_addresses_takes_nothing() {
 
 /// A volume is converted to shards by `ec.encode`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
+#[ignore = "suite: seaweedfs"]
 async fn an_erasure_coded_volume_is_read_only() {
     // Use a memory file system, because `ec.encode` refuses an almost full disk.
     let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a directory");
@@ -273,7 +273,7 @@ async fn an_erasure_coded_volume_is_read_only() {
 
 /// A master that has lost its state reuses a volume number in our collection while the original's server is offline.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
+#[ignore = "suite: seaweedfs"]
 async fn a_reused_number_is_another_volume() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut weed = Weed::start(directory.path(), &Plan::default());
@@ -319,7 +319,7 @@ async fn a_reused_number_is_another_volume() {
 
 /// Recorded volumes survive vacuum and `volume.deleteEmpty` after all their chunks are deleted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
+#[ignore = "suite: seaweedfs"]
 async fn a_recorded_volume_is_never_empty() {
     let directory = tempfile::tempdir().expect("a directory");
     let weed = Weed::start(directory.path(), &Plan::default());

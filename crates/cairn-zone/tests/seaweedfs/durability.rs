@@ -14,7 +14,7 @@ use crate::zones::{TestZone, settings};
 /// Trap 1, observed in the system calls of every replica. On a recent server, this is the test of `skip_index_sync`. An older one
 /// must get its sync request in spite of the option.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
+#[ignore = "suite: seaweedfs"]
 async fn data_and_index_are_synced_before_each_acknowledgement() {
     for (volume_servers, replication, skip_index_sync) in [(1, "000", false), (1, "000", true), (2, "001", true)] {
         let directory = tempfile::tempdir().expect("a directory");
@@ -55,7 +55,7 @@ fn corrupt(weed: &Weed, marker: &[u8]) {
 
 /// Traps 16 and 17. Repair needs either an error that names corruption, or the bytes, which then fail verification (B1).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
+#[ignore = "suite: seaweedfs"]
 async fn a_corrupt_chunk_is_not_mistaken_for_an_offline_server() {
     let directory = tempfile::tempdir().expect("a directory");
     let weed = Weed::start(directory.path(), &Plan::default());

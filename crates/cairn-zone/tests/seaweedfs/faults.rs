@@ -76,7 +76,7 @@ async fn retry_until_ok<T, F: Future<Output = Result<T, ZoneError>>>(mut what: i
 /// Traps 4, 9 and 12: a killed or hung volume server is unavailable. Its chunks are not reported as missing, listings fail, and
 /// no acknowledged write is lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
+#[ignore = "suite: seaweedfs"]
 async fn an_offline_volume_server_loses_nothing() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut weed = Weed::start(directory.path(), &Plan::default());
@@ -120,7 +120,7 @@ async fn an_offline_volume_server_loses_nothing() {
 
 /// Traps 6 and 7: text, archives and images are returned unchanged.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
+#[ignore = "suite: seaweedfs"]
 async fn bytes_stay_as_they_are() {
     let directory = tempfile::tempdir().expect("a directory");
     let weed = Weed::start(directory.path(), &Plan::default());
@@ -145,7 +145,7 @@ async fn bytes_stay_as_they_are() {
 
 /// Traps 8 and 12: volumes become read-only or move to another server while in use.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
+#[ignore = "suite: seaweedfs"]
 async fn volumes_that_refuse_or_move_are_followed() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut weed = Weed::start(directory.path(), &Plan { volume_servers: 2, ..Plan::default() });
@@ -234,7 +234,7 @@ pub fn volumes_of(weed: &Weed, collection: &str) -> Vec<(u32, String)> {
 
 /// Trap 11: small volumes fill up, are vacuumed, and accept writes again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
+#[ignore = "suite: seaweedfs"]
 async fn fills_up_and_resumes_once_it_was_vacuumed() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut weed = Weed::start(directory.path(), &Plan { volume_mib: 2, volumes_max: 2, ..Plan::default() });
@@ -274,7 +274,7 @@ fn vacuumed(weed: &Weed) -> u32 {
 
 /// Trap 11: the zone matches a model while its volumes are vacuumed continuously.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
+#[ignore = "suite: seaweedfs"]
 async fn is_vacuumed_without_a_trace() {
     let directory = tempfile::tempdir().expect("a directory");
     let weed = Weed::start(directory.path(), &Plan::default());
@@ -303,7 +303,7 @@ async fn is_vacuumed_without_a_trace() {
 
 /// Trap 3: no write fails during a master failover.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
+#[ignore = "suite: seaweedfs"]
 async fn masters_fail_over_without_a_failed_write() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut weed = Weed::start(directory.path(), &Plan { masters: 3, ..Plan::default() });
@@ -330,7 +330,7 @@ async fn masters_fail_over_without_a_failed_write() {
 
 /// Trap 5: the gateway signs tokens for writes and reads. With wrong keys the zone is unavailable, not empty.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
+#[ignore = "suite: seaweedfs"]
 async fn tokens_are_signed() {
     let directory = tempfile::tempdir().expect("a directory");
     let security = "[jwt.signing]\nkey = \"for writes\"\n[jwt.signing.read]\nkey = \"for reads\"\n".to_owned();
@@ -367,7 +367,7 @@ fn certificate(issuer: &rcgen::Issuer<'_, rcgen::KeyPair>) -> (String, String) {
 
 /// Mutual TLS for gRPC and for chunks.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
+#[ignore = "suite: seaweedfs"]
 async fn masters_and_volume_servers_are_reached_over_tls() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut parameters = rcgen::CertificateParams::new(Vec::new()).expect("parameters");
@@ -422,7 +422,7 @@ async fn masters_and_volume_servers_are_reached_over_tls() {
 
 /// Trap 10: with two replicas inside the zone, a write reaches both, and reads survive the loss of either server.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
+#[ignore = "suite: seaweedfs"]
 async fn replicas_inside_the_zone_are_written_read_and_deleted() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut weed = Weed::start(directory.path(), &Plan { volume_servers: 2, ..Plan::default() });

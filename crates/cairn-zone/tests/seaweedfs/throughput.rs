@@ -1,5 +1,4 @@
-//! A write benchmark of the SeaweedFS engine, run by hand:
-//! `CAIRN_WEED=… cargo test --release -p cairn-zone --test seaweedfs measures_ -- --ignored --nocapture`.
+//! A write benchmark of the SeaweedFS engine.
 
 use std::time::Duration;
 
@@ -12,7 +11,7 @@ use futures::future::join_all;
 const SPAN: Duration = Duration::from_secs(1);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "a measurement"]
+#[ignore = "suite: zone-benchmark"]
 async fn measures_writes_a_second() {
     let directory = tempfile::tempdir().expect("a directory");
     let weed = Weed::start(directory.path(), &Plan::default());

@@ -28,7 +28,7 @@ async fn probe_until_serving(subject: &TestZone, unsupported: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program weed: cargo xtask test --only seaweedfs"]
+#[ignore = "suite: seaweedfs"]
 async fn a_leveldb_index_is_refused_for_a_new_zone_and_reported_for_one_with_data() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut weed = Weed::start(directory.path(), &Plan::default());

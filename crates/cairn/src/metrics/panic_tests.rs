@@ -176,7 +176,7 @@ async fn until(what: &str, condition: impl Fn() -> bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs PostgreSQL"]
+#[ignore = "suite: postgres"]
 async fn a_postgres_heartbeat_that_panics_restarts_and_raises_the_alert() {
     let (server, bug) = (server::server(), Arc::new(Bug::default()));
     let settings = server.settings("heartbeat");

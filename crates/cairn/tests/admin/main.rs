@@ -149,8 +149,11 @@ async fn a_revocation_takes_effect_within_a_second_and_survives_a_crash() {
     let printed = service.text(&format!("key revoke {}", key.access_key_id));
     assert_eq!(printed, format!("Revoked the key {}.\n", key.access_key_id));
     let revoked = tokio::time::Instant::now();
+    // The time at which a request was sent counts, because a busy machine can delay its response.
+    let mut sent_after = Duration::ZERO;
     while status(&key, &S3Request::new("GET", path("mine", "a"))).await != 403 {
-        assert!(revoked.elapsed() < Duration::from_secs(1));
+        assert!(sent_after < Duration::from_secs(1), "a request was served {sent_after:?} after the revocation");
+        sent_after = revoked.elapsed();
     }
     let response = key.send(&S3Request::new("PUT", path("mine", "b")).body("b")).await.unwrap();
     assert_eq!((response.status, response.code().as_str()), (403, "InvalidAccessKeyId"));
@@ -246,6 +249,28 @@ async fn keys_are_imported_shown_and_logged_without_their_secrets() {
     assert_eq!(status(&service.root.with_key("OLD=ONE+1", SECRETS[0]), &put).await, 403);
 }
 
+// K2: another user is rejected even if the file permissions let everyone in.
+#[tokio::test]
+#[ignore = "suite: other-user"]
+async fn another_user_may_not_administer() {
+    let service = Service::start();
+    let socket = service.data.join("admin.sock");
+    let outside = tempfile::tempdir().unwrap();
+    let binary = outside.path().join("cairn");
+    // `cp` does the copy. A file that this process writes cannot be executed while another thread forks (ETXTBSY).
+    copy(Path::new(CAIRN), &binary);
+    for open in [outside.path(), service.data.parent().unwrap(), &service.data, &socket] {
+        std::fs::set_permissions(open, std::fs::Permissions::from_mode(0o777)).unwrap();
+    }
+    let mut command = std::process::Command::new(binary);
+    command.args(["admin", "key", "create", "--root", "--data"]).arg(&service.data).uid(65534).gid(65534);
+    let outcome = Outcome::of(&mut command);
+    assert_eq!((outcome.code, outcome.output.as_str()), (1, ""));
+    assert_eq!(outcome.error, "cairn: user 65534 may not administer this gateway: only user 0 and root may\n");
+    assert_eq!(service.json("key list")["items"].as_array().unwrap().len(), 1);
+    assert!(service.log().contains("refused uid=65534"));
+}
+
 // K2: who may administer.
 #[tokio::test]
 async fn only_the_serving_user_and_root_reach_the_socket() {
@@ -253,24 +278,6 @@ async fn only_the_serving_user_and_root_reach_the_socket() {
     let socket = service.data.join("admin.sock");
     let mode = |path: &Path| std::fs::metadata(path).unwrap().permissions().mode() & 0o777;
     assert_eq!((mode(&service.data), mode(&socket)), (0o700, 0o600));
-
-    if rustix::process::geteuid().is_root() {
-        // Another user is rejected even if the file permissions let everyone in.
-        let outside = tempfile::tempdir().unwrap();
-        let binary = outside.path().join("cairn");
-        // `cp` does the copy. A file that this process writes cannot be executed while another thread forks (ETXTBSY).
-        copy(Path::new(CAIRN), &binary);
-        for open in [outside.path(), service.data.parent().unwrap(), &service.data, &socket] {
-            std::fs::set_permissions(open, std::fs::Permissions::from_mode(0o777)).unwrap();
-        }
-        let mut command = std::process::Command::new(binary);
-        command.args(["admin", "key", "create", "--root", "--data"]).arg(&service.data).uid(65534).gid(65534);
-        let outcome = Outcome::of(&mut command);
-        assert_eq!((outcome.code, outcome.output.as_str()), (1, ""));
-        assert_eq!(outcome.error, "cairn: user 65534 may not administer this gateway: only user 0 and root may\n");
-        assert_eq!(service.json("key list")["items"].as_array().unwrap().len(), 1);
-        assert!(service.log().contains("refused uid=65534"));
-    }
 
     // A stale socket is replaced, and a clean shutdown removes the socket.
     let service = service.kill_and_restart();

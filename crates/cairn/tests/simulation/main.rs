@@ -4,7 +4,7 @@
 //!
 //! Each seed runs the process several times under a mixed workload. A black-box checker verifies that every acknowledged write is
 //! intact and that no other write is partly visible (invariants 1 to 4). `CAIRN_SEED=n` runs one seed with a full trace,
-//! `CAIRN_LONG=1` runs 2,000 seeds, and `CAIRN_SIMULATION_SECONDS=n` runs as many as fit.
+//! `CAIRN_LONG=1` runs 2,000 new seeds, and `CAIRN_SEEDS=n` runs that many.
 
 mod body;
 mod copies;
@@ -21,23 +21,15 @@ mod workload;
 mod world;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use cairn_disk::{Clock, SystemClock};
 use parking_lot::Mutex;
 
-/// The number of seeds in a long run.
-const LONG: u64 = 2000;
+const SEEDS: u64 = 40;
+const LONG_SEEDS: u64 = 2000;
 
 /// Compaction must have moved a chunk within this many seeds.
 const SEEDS_TO_MOVE: u64 = 10;
-
-/// The wall-clock budget of a short run.
-fn seconds() -> Duration {
-    let given = std::env::var("CAIRN_SIMULATION_SECONDS").ok().and_then(|seconds| seconds.parse().ok());
-    Duration::from_secs(given.unwrap_or(8))
-}
 
 #[test]
 fn acknowledged_writes_are_intact_and_no_write_is_partial() {
@@ -48,17 +40,13 @@ fn acknowledged_writes_are_intact_and_no_write_is_partial() {
         println!("seed {seed}: {:?}", outcome.counts);
         return outcome.result.unwrap_or_else(|reason| panic!("seed {seed}: {reason}"));
     }
-    let (is_long, first) = (cairn_testkit::seeds::is_long(), cairn_testkit::seeds::first());
+    let seeds = Mutex::new(cairn_testkit::seeds::range(SEEDS, LONG_SEEDS));
+    let next_seed = || seeds.lock().next();
     let clock = SystemClock::new();
-    let next = AtomicU64::new(first);
     let failed: Mutex<BTreeMap<u64, String>> = Mutex::default();
     let counts: Mutex<BTreeMap<&'static str, u64>> = Mutex::default();
     let work = || {
-        loop {
-            let seed = next.fetch_add(1, Ordering::Relaxed);
-            if if is_long { seed >= first + LONG } else { clock.monotonic() > seconds() } || failed.lock().len() >= 10 {
-                return;
-            }
+        while let Some(seed) = next_seed().filter(|_| failed.lock().len() < 10) {
             let outcome = std::panic::catch_unwind(|| world::run(seed, None));
             let outcome = outcome.unwrap_or_else(|_| world::Outcome::panicked());
             for (what, count) in outcome.counts {

@@ -16,8 +16,9 @@ use crate::world;
 
 /// The most seeds that are tried before a mutation counts as undetected.
 const SEEDS: u64 = 400;
-/// The same limit for the exhaustive test.
-const SEEDS_PER_CLASS: u64 = 60;
+/// The same limit for the exhaustive test, which tries all these seeds for each redundant sync.
+const SEEDS_PER_CLASS: u64 = 4;
+const LONG_SEEDS_PER_CLASS: u64 = 60;
 
 fn file_name(path: &Path) -> &str {
     path.file_name().and_then(|name| name.to_str()).unwrap_or_default()
@@ -138,11 +139,8 @@ fn classify_sync(path: &Path, names: &[&str]) -> String {
 
 /// Disables each class of sync that a few seeds encounter. Undetected classes are printed for review.
 #[test]
+#[ignore = "suite: sync-mutations"]
 fn each_class_of_sync_is_disabled_in_turn() {
-    // This runs hundreds of seeds, which takes an hour in an unoptimized build.
-    if std::env::var_os("CAIRN_LONG").is_none() {
-        return;
-    }
     let met: Arc<Mutex<BTreeMap<String, u64>>> = Arc::default();
     for seed in 0..12 {
         let met = met.clone();
@@ -156,7 +154,7 @@ fn each_class_of_sync_is_disabled_in_turn() {
     for (what, count) in met.lock().iter() {
         let left_out = what.clone();
         let ignored: IsIgnored = Arc::new(move |path, names| classify_sync(path, names) == left_out);
-        let detected = first_failing_seed(&ignored, SEEDS_PER_CLASS);
+        let detected = first_failing_seed(&ignored, cairn_testkit::seeds::size(SEEDS_PER_CLASS, LONG_SEEDS_PER_CLASS));
         println!("{count:6} times in 12 seeds: {what}: {}", detected.as_deref().unwrap_or("NOT NOTICED"));
         detected_count += u64::from(detected.is_some());
     }

@@ -90,7 +90,7 @@ async fn download(client: S3Client, bodies: Bodies, object: u64, slow: Duration)
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sixty_four_uploads_and_slow_readers_fit_into_half_a_gigabyte() {
     let seed = seed::of_run("memory");
-    let blocks = if seed::is_long() { OBJECT_MIB_LONG } else { OBJECT_MIB_DEFAULT };
+    let blocks = seed::size(OBJECT_MIB_DEFAULT, OBJECT_MIB_LONG);
     let bodies = Bodies { block: seed::body(seed, 1, MIB), blocks };
     let home = TestDirectory::new("memory");
     let service = Service::start(&home).await;

@@ -113,7 +113,7 @@ async fn one_of_many_conditional_puts_wins() {
     let mut random = seed::random(seed, 1);
     let (_home, service, mut one, mut racers) = start("race-put").await;
     let start = tokio::time::Instant::now();
-    let rounds = if seed::is_long() { ROUNDS } else { PUT_ROUNDS_DEFAULT };
+    let rounds = seed::size(PUT_ROUNDS_DEFAULT, ROUNDS);
     for round in 0..rounds {
         let key = format!("key-{}", round % 8);
         let length = lengths(&mut random);
@@ -134,7 +134,7 @@ async fn one_of_many_conditional_puts_wins() {
 async fn one_of_many_conditional_completions_wins() {
     let seed = seed::of_run("race of uploads");
     let (_home, service, mut one, mut racers) = start("race-upload").await;
-    let rounds = if seed::is_long() { ROUNDS } else { UPLOAD_ROUNDS_DEFAULT };
+    let rounds = seed::size(UPLOAD_ROUNDS_DEFAULT, ROUNDS);
     let start = tokio::time::Instant::now();
     for round in 0..rounds {
         let key = format!("key-{}", round % 8);
@@ -174,7 +174,7 @@ async fn one_of_many_conditional_completions_wins() {
 async fn racing_overwrites_form_one_chain() {
     let seed = seed::of_run("race of overwrites");
     let (_home, service, mut one, mut racers) = start("race-chain").await;
-    let rounds = if seed::is_long() { ROUNDS / 10 } else { CHAIN_ROUNDS_DEFAULT };
+    let rounds = seed::size(CHAIN_ROUNDS_DEFAULT, ROUNDS / 10);
     let start = tokio::time::Instant::now();
     let mut links = 0;
     for round in 0..rounds {

@@ -1,6 +1,6 @@
 //! Derives a test's choices and bodies from one printed seed, so that a run can be repeated.
 
-pub use cairn_testkit::seeds::is_long;
+pub use cairn_testkit::seeds::size;
 use rand::{RngCore, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 

@@ -9,10 +9,11 @@ use cairn_catalog::postgres::{
     EarlyFailover, Endpoint, EtcdUser, Patroni, PatroniSettings, Primary, ServerInstance, TlsSettings, Witness,
 };
 use cairn_http::{Client, Limits, Origin};
+use cairn_testkit::ports;
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 
-use super::{Process, free_port, tool};
+use super::{Process, tool};
 use crate::common::until;
 
 /// One etcd member.
@@ -26,8 +27,8 @@ pub struct Server {
 impl Server {
     pub async fn start(scheme: &str, options: &[String]) -> Self {
         let directory = tempfile::Builder::new().prefix("cairn-etcd-").tempdir().expect("a directory");
-        let port = free_port("127.0.0.1");
-        let (url, peers) = (format!("{scheme}://127.0.0.1:{port}"), format!("http://127.0.0.1:{}", free_port("127.0.0.1")));
+        let port = ports::port();
+        let (url, peers) = (format!("{scheme}://127.0.0.1:{port}"), format!("http://127.0.0.1:{}", ports::port()));
         let mut command = Command::new(tool("CAIRN_ETCD_PROGRAM", "etcd"));
         command.args(["--name=one", "--data-dir=data"]).args(options).args([
             format!("--listen-client-urls={url}"),
@@ -111,7 +112,7 @@ async fn vote(voters: &[&Patroni], has_no_leases: bool) {
 
 /// P7.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs etcd"]
+#[ignore = "suite: patroni"]
 async fn the_lock_is_released_only_behind_an_unbroken_fence() {
     let etcd = Server::start("http", &[]).await;
     etcd.elect().await;
@@ -162,7 +163,7 @@ async fn the_lock_is_released_only_behind_an_unbroken_fence() {
 
 /// P4, P7.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs etcd"]
+#[ignore = "suite: patroni"]
 async fn a_pause_and_the_v2_api_are_explained() {
     let etcd = Server::start("http", &[]).await;
     let (geneva, gland) = (etcd.voter("geneva"), etcd.voter("gland"));
@@ -179,7 +180,7 @@ async fn a_pause_and_the_v2_api_are_explained() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs etcd"]
+#[ignore = "suite: patroni"]
 async fn a_user_with_a_password_reads_and_votes() {
     let etcd = Server::start("http", &["--auth-token-ttl=2".to_owned()]).await;
     etcd.elect().await;
@@ -210,7 +211,7 @@ async fn a_user_with_a_password_reads_and_votes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs etcd"]
+#[ignore = "suite: patroni"]
 async fn a_client_certificate_is_presented() {
     let directory = tempfile::tempdir().expect("a directory");
     let (cert, key) = (directory.path().join("cert"), directory.path().join("key"));

@@ -153,7 +153,7 @@ async fn work_per_probe(volumes: u32) -> [usize; 3] {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_work_of_a_probe_does_not_grow_with_the_zone() {
-    let volumes = if std::env::var_os("CAIRN_LONG").is_some() { 350_000 } else { 10_000 };
+    let volumes = cairn_testkit::seeds::size(10_000, 350_000);
     let (small, large) = (work_per_probe(200).await, work_per_probe(volumes).await);
     println!("requests, listed volumes and catalog bytes per probe: {small:?} with 200 volumes, {large:?} with {volumes}");
     assert!(small.iter().zip(large).all(|(small, large)| large > 0 && 2 * large <= 3 * small), "{small:?} and {large:?}");

@@ -34,8 +34,8 @@ use crate::service::{Service, TestDirectory, bytes_below};
 const CLIENTS: u64 = 24;
 /// Rounds in a long run.
 const ROUNDS_LONG: u64 = 200;
-/// How long the default run starts new rounds.
-const DEFAULT_DURATION: Duration = Duration::from_secs(30);
+/// Rounds in the default run.
+const ROUNDS_DEFAULT: u64 = 12;
 /// How long the load runs before the kill.
 const LOAD_MS: std::ops::Range<u64> = 20..1500;
 /// A store that grows beyond this is replaced with a new one.
@@ -218,10 +218,9 @@ async fn acknowledged_writes_survive_kills_and_a_lost_zone() {
     create_buckets(&service.root).await;
     let start = tokio::time::Instant::now();
     let rounds: Option<u64> = std::env::var("CAIRN_TRIALS_ROUNDS").ok().and_then(|text| text.parse().ok());
-    let rounds = rounds.or(seed::is_long().then_some(ROUNDS_LONG));
-    let is_due = |round: u64| rounds.map_or_else(|| start.elapsed() < DEFAULT_DURATION, |rounds| round < rounds);
+    let rounds = rounds.unwrap_or(seed::size(ROUNDS_DEFAULT, ROUNDS_LONG));
     let mut removals = 0;
-    while is_due(run.round) {
+    while run.round < rounds {
         let plan = Plan::draw(&mut run.random);
         let before = tokio::time::Instant::now();
         service = run.prepare(service, &plan).await;

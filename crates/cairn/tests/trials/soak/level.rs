@@ -44,14 +44,18 @@ pub fn quarters(samples: &[Sample], number: usize, percent: usize) -> Option<(f6
 /// Returns the two quarters' values. Fails if the measurement has not levelled off, was never taken, or ever exceeded its limit.
 pub fn evaluate(samples: &[Sample], number: usize, allowance: Allowance) -> Result<(f64, f64), String> {
     let (third, last) = quarters(samples, number, allowance.percent).ok_or("it was never measured")?;
-    let highest = samples.iter().filter_map(|sample| sample.numbers.get(number)).copied().fold(0.0, f64::max);
     if last > third * allowance.ratio + allowance.more {
         return Err(format!("{third:.1} in the third quarter and {last:.1} in the last"));
     }
-    if highest > allowance.most {
-        return Err(format!("{highest:.1} exceeds the limit of {}", allowance.most));
-    }
+    check_limit(samples, number, allowance.most)?;
     Ok((third, last))
+}
+
+/// Fails if the measurement was never taken, or ever exceeded `most`.
+pub fn check_limit(samples: &[Sample], number: usize, most: f64) -> Result<(), String> {
+    let values = samples.iter().filter_map(|sample| sample.numbers.get(number).copied());
+    let highest = values.filter(|value| !value.is_nan()).reduce(f64::max).ok_or("it was never measured")?;
+    if highest > most { Err(format!("{highest:.1} exceeds the limit of {most}")) } else { Ok(()) }
 }
 
 fn samples(value: impl Fn(f64) -> f64) -> Vec<Sample> {

@@ -5,7 +5,7 @@
 //! test samples the gateway from outside ([`sample`]). After the load it waits for garbage collection and reads everything back.
 //! Each zone's stored bytes must match the live data exactly, and the store's audit must be clean.
 //!
-//! The default run is too short for anything to level off. It checks only the absolute limits and the final state.
+//! Resource use needs an hour to level off. A second, short test checks only the absolute limits and the final state.
 
 mod client;
 mod level;
@@ -45,34 +45,11 @@ struct Plan {
     requests_per_second: f64,
     /// The garbage collection grace period in seconds.
     grace_s: u64,
-    /// Whether everything must have levelled off.
-    levels: bool,
 }
 
-impl Plan {
-    fn new() -> Self {
-        let seconds = std::env::var("CAIRN_TRIALS_SECONDS").ok().and_then(|text| text.parse().ok());
-        if seed::is_long() {
-            return Self {
-                load: Duration::from_secs(seconds.unwrap_or(3600)),
-                sample_interval: Duration::from_secs(20),
-                clients: 8,
-                keys: 190,
-                requests_per_second: 120.0,
-                grace_s: 60,
-                levels: true,
-            };
-        }
-        Self {
-            load: Duration::from_secs(seconds.unwrap_or(20)),
-            sample_interval: Duration::from_secs(1),
-            clients: 6,
-            keys: 12,
-            requests_per_second: 120.0,
-            grace_s: 10,
-            levels: false,
-        }
-    }
+/// The duration of the load, unless `CAIRN_TRIALS_SECONDS` sets another.
+fn load_seconds(usual: u64) -> Duration {
+    Duration::from_secs(std::env::var("CAIRN_TRIALS_SECONDS").ok().and_then(|text| text.parse().ok()).unwrap_or(usual))
 }
 
 /// The allowed growth of each measurement. Machines are noisy, and files grow and shrink by whole segments.
@@ -226,10 +203,42 @@ async fn verify_everything(plan: &Plan, home: &TestDirectory, service: &Service,
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn resource_use_stays_within_its_limits_and_the_data_is_intact() {
+    let plan = Plan {
+        load: load_seconds(seed::size(20, 120)),
+        sample_interval: Duration::from_secs(1),
+        clients: 6,
+        keys: 12,
+        requests_per_second: 120.0,
+        grace_s: 10,
+    };
+    let samples = run("soak", &plan).await;
+    for (number, name) in names().iter().enumerate() {
+        level::check_limit(&samples, number, allowance(name).most).unwrap_or_else(|what| panic!("{name}: {what}"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "suite: soak-hour"]
 async fn resource_use_levels_off_and_the_data_is_intact() {
-    let plan = Plan::new();
-    let world = Arc::new(World::new(seed::of_run("soak")));
-    let home = TestDirectory::new("soak");
+    let plan = Plan {
+        load: load_seconds(3600),
+        sample_interval: Duration::from_secs(20),
+        clients: 8,
+        keys: 190,
+        requests_per_second: 120.0,
+        grace_s: 60,
+    };
+    let samples = run("soak-hour", &plan).await;
+    for line in evaluate(&samples).unwrap_or_else(|growing| panic!("not level:\n{}", growing.join("\n"))) {
+        println!("soak: {line}");
+    }
+}
+
+/// Runs the load, checks the data before and after a restart, and returns the samples.
+async fn run(trial: &str, plan: &Plan) -> Vec<Sample> {
+    let world = Arc::new(World::new(seed::of_run(trial)));
+    let home = TestDirectory::new(trial);
     let grace = plan.grace_s.to_string();
     // A small cache fills within minutes, so that any further growth shows.
     let options = ["--metrics-listen", "127.0.0.1:0", "--garbage-grace-s", &grace, "--catalog-cache-mib", "32"];
@@ -237,7 +246,7 @@ async fn resource_use_levels_off_and_the_data_is_intact() {
     create_buckets(&service.root).await;
 
     let begun = tokio::time::Instant::now();
-    let (mut clients, samples) = load(&plan, &home, &service, &world).await;
+    let (mut clients, samples) = load(plan, &home, &service, &world).await;
     let wrong = std::mem::take(&mut *world.wrong.lock());
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     let counts = world.counts.lock().clone();
@@ -248,21 +257,11 @@ async fn resource_use_levels_off_and_the_data_is_intact() {
         counts.iter().map(|(what, count)| format!("{count} {what}")).collect::<Vec<_>>().join(", ")
     );
 
-    verify_everything(&plan, &home, &service, &mut clients).await;
-    let service = if plan.levels {
-        // A restart sweeps everything and must find nothing more to delete.
-        service.stop().await;
-        let service = Service::start_with(&home, &options).await;
-        verify_everything(&plan, &home, &service, &mut clients).await;
-        service
-    } else {
-        service
-    };
-
-    match evaluate(&samples) {
-        Ok(level) => level.iter().for_each(|line| println!("soak: {line}")),
-        Err(growing) if plan.levels => panic!("not level:\n{}", growing.join("\n")),
-        Err(_) => println!("soak: {} samples; only a long run can show whether usage levels off", samples.len()),
-    }
+    verify_everything(plan, &home, &service, &mut clients).await;
+    // A restart sweeps everything and must find nothing more to delete.
     service.stop().await;
+    let service = Service::start_with(&home, &options).await;
+    verify_everything(plan, &home, &service, &mut clients).await;
+    service.stop().await;
+    samples
 }
