@@ -8,7 +8,7 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
-from harness import BrowserTest, Gateway, Response, fetch
+from pages import BrowserTest, Gateway, Response, fetch
 
 PEOPLE: dict[str, dict[str, Any]] = {
     "reader": {"preferred_username": "reader@example.org", "groups": ["CN=All Staff,DC=example"]},

@@ -6,7 +6,7 @@ import secrets
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from harness import CA, ROOT, BrowserTest, Gateway, Session, eventually, fetch
+from pages import CA, ROOT, BrowserTest, Gateway, Session, eventually, fetch
 
 TOKENS = Path("tokens")
 

@@ -4,7 +4,7 @@ import functools
 import os
 import socket
 
-from harness import CA, Gateway, eventually, only_long
+from pages import CA, Gateway, eventually, only_long
 from sso import PersonTest, Provider
 
 

@@ -5,7 +5,7 @@ import json
 import socket
 import unittest
 
-from harness import ROOT, BrowserTest, Gateway, Session, embedded, fetch
+from pages import ROOT, BrowserTest, Gateway, Session, embedded, fetch
 from playwright.sync_api import expect
 
 HTML = "\"'><img src=x onerror=alert(1)>"

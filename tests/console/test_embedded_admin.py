@@ -5,7 +5,7 @@ import ctypes
 import unittest
 from pathlib import Path
 
-from harness import LONG, BrowserTest, Gateway, Session, eventually
+from pages import LONG, BrowserTest, Gateway, Session, eventually
 from playwright.sync_api import expect
 
 

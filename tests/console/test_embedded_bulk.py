@@ -7,7 +7,7 @@ import zipfile
 from datetime import UTC, datetime
 from zoneinfo import ZoneInfo
 
-from harness import LONG, ROOT, BrowserTest, Session, eventually, only_long
+from pages import LONG, ROOT, BrowserTest, Session, eventually, only_long
 from playwright.sync_api import Route, expect
 
 

@@ -6,7 +6,7 @@ import unittest
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
-from harness import LONG, ROOT, BrowserTest, fetch, only_long
+from pages import LONG, ROOT, BrowserTest, fetch, only_long
 from playwright.sync_api import expect
 
 

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from harness import LONG, ROOT, BrowserTest, Gateway, Session, eventually
+from pages import LONG, ROOT, BrowserTest, Gateway, Session, eventually
 from playwright.sync_api import expect
 
 MIB = 1 << 20

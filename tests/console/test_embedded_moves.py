@@ -6,7 +6,7 @@ import re
 import unittest
 from typing import Any
 
-from harness import LONG, ROOT, BrowserTest, Session, eventually
+from pages import LONG, ROOT, BrowserTest, Session, eventually
 from playwright.sync_api import Route, expect
 
 MIB = 1 << 20

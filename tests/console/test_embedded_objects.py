@@ -5,7 +5,7 @@ import random
 from pathlib import Path
 
 import av
-from harness import BrowserTest, eventually, fetch
+from pages import BrowserTest, eventually, fetch
 from playwright.sync_api import expect
 
 PICTURE = """<svg xmlns="http://www.w3.org/2000/svg" width="480" height="270"><script>localStorage.ran = 1</script>

@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 
 import av
-from harness import SCREENSHOTS, BrowserTest, Gateway, only_long
+from pages import SCREENSHOTS, BrowserTest, Gateway, only_long
 from playwright.sync_api import expect
 
 ZONES = ["geneva", "gland", "lucerne"]

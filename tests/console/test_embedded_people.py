@@ -7,7 +7,7 @@ import unittest
 from collections import Counter
 from pathlib import Path
 
-from harness import LONG, Gateway, eventually, fetch, only_long
+from pages import LONG, Gateway, eventually, fetch, only_long
 from playwright.sync_api import expect
 from sso import PEOPLE, ROLES, PersonTest, Provider, aws
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from botocore.exceptions import ClientError
-from harness import BINARY, BrowserTest, Gateway, eventually, fetch, only_long
+from pages import BINARY, BrowserTest, Gateway, eventually, fetch, only_long
 
 LISTENERS = ("--console-listen=127.0.0.1:0", "--health-listen=127.0.0.1:0", "--metrics-listen=127.0.0.1:0")
 

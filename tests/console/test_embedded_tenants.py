@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from harness import BINARY, CA, LONG, ROOT, BrowserTest, Gateway, Session, eventually, only_long
+from pages import BINARY, CA, LONG, ROOT, BrowserTest, Gateway, Session, eventually, only_long
 from playwright.sync_api import expect
 
 TOKENS = {tenant: secrets.token_hex(32) for tenant in ["own", "default", "missing", "hoarder", "collector", "mixed", "purger"]}

@@ -6,7 +6,7 @@ import re
 from typing import Any
 
 from botocore.exceptions import ClientError
-from harness import Gateway, fetch, only_long
+from pages import Gateway, fetch, only_long
 from sso import PEOPLE, PersonTest, Provider
 
 STAFF, LEADS = "CN=All Staff,DC=example", "Lab Leads"
