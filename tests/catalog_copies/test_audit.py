@@ -1,9 +1,8 @@
 """The audit in clustered mode: gateways share it, and it says what a restored catalog hides from it (P5, B12)."""
 
-import unittest
 from typing import Any
 
-from servers import BUCKET, ZONES, Cluster, Gateway, Machine, Postgres, eventually
+from harness import BUCKET, ZONES, Cluster, Gateway, Machine, Postgres, eventually
 
 KEYS = [f"object-{number}" for number in range(12)]
 # The three copies of an object take a second.
@@ -87,7 +86,3 @@ class Audit(Machine):
         self.assertNotIn("upload these objects again", result.stdout)
         audit = report(restored)
         self.assertEqual((audit["awaitsReview"], [each["key"] for each in audit["damagedObjects"]]), (True, KEYS[:1]))
-
-
-if __name__ == "__main__":
-    unittest.main()

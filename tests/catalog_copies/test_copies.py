@@ -1,20 +1,17 @@
 """The procedures and the table of docs/operations/clustered-backup.md (P5, P8)."""
 
-import os
 import re
 import time
-import unittest
 from concurrent.futures import ThreadPoolExecutor
 from copy import copy as duplicate
 from pathlib import Path
 
 from botocore.exceptions import ClientError
-from servers import BUCKET, ZONES, Cluster, Gateway, Machine, Postgres, body, eventually, zone_tables
+from harness import BUCKET, ZONES, Cluster, Gateway, Machine, Postgres, body, eventually, zone_tables
 
 PAGE = (Path(__file__).parents[2] / "docs/operations/clustered-backup.md").read_text()
 # A gateway observes the clusters for 30 s, and then deletes what is due within 5 s.
 UNTIL_DELETION = 40
-long = unittest.skipUnless(os.environ.get("CAIRN_LONG"), "runs with --long")
 
 
 def documented(block: str) -> str:
@@ -34,7 +31,7 @@ class Copies(Machine):
         self.live.s3.create_bucket(Bucket=BUCKET)
         self.live.put("before")
         # A snapshot with only one volume would leave a repair nowhere to write.
-        eventually("all volumes exist", lambda: all(len(list(one.volumes.glob("*.dat"))) >= 3 for one in self.clusters))
+        eventually("all volumes exist", lambda: all(len(list(one.directory.glob("*.dat"))) >= 3 for one in self.clusters))
 
     def serve(self, name: str, database: str, more: str = "") -> Gateway:
         return Gateway.on(self, name, database, self.clusters, more)
@@ -58,7 +55,7 @@ class Copies(Machine):
 
     def zones_with(self, key: str) -> int:
         """How many zones have ever stored the object."""
-        return sum(any(body(key) in file.read_bytes() for file in cluster.volumes.glob("*.dat")) for cluster in self.clusters)
+        return sum(any(body(key) in file.read_bytes() for file in cluster.directory.glob("*.dat")) for cluster in self.clusters)
 
     def test_backups_are_tested_and_restored(self) -> None:
         scratch = Postgres(self, "scratch")
@@ -139,7 +136,6 @@ class Copies(Machine):
         eventually("the zone is repaired", is_repaired)
         self.live.assert_intact(*keys)
 
-    @long
     def test_a_staging_zone_is_swapped_in(self) -> None:
         staging, clusters, _ = self.start_staging()
         # The clone runs for longer, so its seals look newer than the production catalog.
@@ -150,7 +146,6 @@ class Copies(Machine):
         self.live = self.serve("live", self.catalog)
         self.assert_repaired(1, "before", "live")
 
-    @long
     def test_an_old_snapshot_of_a_zone_is_swapped_in(self) -> None:
         snapshot = self.clusters[0].snapshot("snapshot")
         self.live.put("after")
@@ -159,7 +154,6 @@ class Copies(Machine):
         self.assert_repaired(0, "before", "after")
         self.assertFalse(self.live.admin("catalog status")["mayLack"])
 
-    @long
     def test_a_staging_catalog_is_swapped_in(self) -> None:
         staging, _, database = self.start_staging()
         self.live.stop()
@@ -174,7 +168,6 @@ class Copies(Machine):
         self.live.wait_for("serving")
         self.assert_undisturbed("before", "live")
 
-    @long
     def test_a_copy_starts_just_after_the_original(self) -> None:
         self.live.stop()
         database = self.postgres.create("copy", template="cairn")
@@ -185,7 +178,6 @@ class Copies(Machine):
         self.assert_read_only(copy)
         self.assert_undisturbed("before")
 
-    @long
     def test_two_zones_name_one_cluster(self) -> None:
         alias = duplicate(self.clusters[0])
         alias.address = alias.address.replace("127.0.0.1", "localhost")
@@ -196,7 +188,6 @@ class Copies(Machine):
         eventually("the third copy is made", lambda: self.live.admin("zone status")["repair"]["incompleteBlobs"] == 0)
         self.assert_undisturbed("before", "after")
 
-    @long
     def test_one_shard_is_restored_alone(self) -> None:
         def serve(second: str) -> Gateway:
             shard = f'[[additional_databases]]\nconnection = "{second}"\n'

@@ -5,7 +5,8 @@ import os
 import statistics
 import time
 
-from receivers import Changing
+from changes.receivers import Changing
+from harness import nginx
 
 ROUNDS, OBJECTS = 3, 20_000
 DELIVERY_SECONDS_MAX = 120
@@ -26,8 +27,8 @@ class Benchmark(Changing):
 
     def measure(self, mode: str) -> None:
         """The receiver is nginx, because one in Python would take most of the machine."""
-        port = self.ports.pop()
-        self.nginx(f"server {{ listen 127.0.0.1:{port}; return 204; }}")
+        port = self.free_port()
+        nginx(self, f"server {{ listen 127.0.0.1:{port}; return 204; }}")
         batches = {"single": 1, "batched": 100}
         self.s3.create_bucket(Bucket="plain")
         for name, events in batches.items():

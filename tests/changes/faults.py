@@ -7,18 +7,19 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-import sources
 from botocore.exceptions import BotoCoreError, ClientError
-from receivers import Changing, Kafka, contents, versioned
-from servers import FailingOver, Gateway, eventually
+from changes.receivers import Changing, Kafka, contents, versioned
+from harness import LONG, SEED, FailingOver, Minio, OtherCairn, client, eventually
 
 WRITERS = 4
+# The acknowledged writes between two faults.
+WRITES = 150 if LONG else 40
 
 
 class Faults(Changing):
     def write(self, bucket: str, writer: int) -> None:
         """Each writer has its own keys, and records the version IDs that were acknowledged."""
-        s3, choices = sources.client(self.url), random.Random(writer)
+        s3, choices = client(self.url), random.Random(f"{SEED} {writer}")
         for number in itertools.takewhile(lambda _: not self.stopping.is_set(), itertools.count()):
             request = {"Bucket": bucket, "Key": f"{writer}-{choices.randrange(5)}"}
             try:
@@ -34,7 +35,7 @@ class Faults(Changing):
             time.sleep(0.1)
 
     def survive(self, *faults: Callable[[], None]) -> None:
-        webhook, kafka, minio, cairn = self.webhook("hook"), Kafka(self), sources.minio(self), sources.cairn(self)
+        webhook, kafka, minio, cairn = self.webhook("hook"), Kafka(self), Minio(self), OtherCairn(self)
         self.refused(f"remote add events {kafka.options.replace('cairn', 'nobody')}", "Kafka at")
         self.refused(f"remote add evnets {kafka.options}", "no topic")
         self.admin(f"remote add events {kafka.options}")
@@ -63,7 +64,7 @@ class Faults(Changing):
         for fault in [lambda: None, *faults, outage, *faults[:1]]:
             fault()
             count = len(self.acknowledged)
-            eventually("writes continue", lambda count=count: len(self.acknowledged) > count + 150)
+            eventually("writes continue", lambda count=count: len(self.acknowledged) > count + WRITES)
         self.stopping.set()
         for writer in writers:
             writer.join()
@@ -94,10 +95,8 @@ class Faults(Changing):
         print(f"{sum(map(len, committed.values()))} changes arrived in order, as {len(records)} events", flush=True)
 
     def restart(self, script: str) -> None:
-        self.gateway.process.kill()
-        self.gateway.process.wait()
-        self.ports.append(self.url.rsplit(":", 1)[1])
-        self.use(Gateway(self, "new", script))
+        self.gateway.kill()
+        self.serve(script, self.gateway.port)
 
     def test_a_kafka_quota_repeats_no_event(self) -> None:
         self.embedded()

@@ -6,14 +6,12 @@ import http.server
 import json
 import os
 import re
-import threading
 import time
 import urllib.request
 from collections.abc import Callable
 from typing import Any
 
-from servers import KEY, SECRET, Gateway, Machine, eventually
-from sources import Importing, Source
+from harness import KEY, SECRET, GatewayTest, Machine, Minio, Source, eventually, serve_http
 
 
 class Webhook:
@@ -42,22 +40,14 @@ class Webhook:
                 self.send_header("Content-Length", "0")
                 self.end_headers()
 
-        class Server(http.server.ThreadingHTTPServer):
-            request_queue_size = 128
-
-        server = Server(("127.0.0.1", int(machine.ports.pop())), Handler)
-        server.handle_error = lambda *_: None
-        threading.Thread(target=server.serve_forever, daemon=True).start()
-        machine.addCleanup(server.server_close)
-        machine.addCleanup(server.shutdown)
-        self.url = f"http://127.0.0.1:{server.server_port}/events?token=private"
+        self.url = f"http://127.0.0.1:{serve_http(machine, Handler)}/events?token=private"
 
 
 class Kafka:
     """One broker with the topic `events`. Cairn uses its listener with TLS and SCRAM, and the tools use a plain one."""
 
     def __init__(self, machine: Machine) -> None:
-        self.machine, (self.secure, self.plain, controller) = machine, [f"127.0.0.1:{machine.ports.pop()}" for _ in range(3)]
+        self.machine, (self.secure, self.plain, controller) = machine, [machine.free_address() for _ in range(3)]
         self.java = f"java -Xmx512m -XX:TieredStopAtLevel=1 -cp '{os.environ['CAIRN_TEST_KAFKA']}/*'"
         machine.output(
             "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=kafka -days 2 -addext subjectAltName=IP:127.0.0.1"
@@ -88,7 +78,6 @@ listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config=org.apache.kafka.common.se
 
     def start(self) -> None:
         self.process = self.machine.spawn("kafka", ["sh", "-c", f"exec {self.java} kafka.Kafka kafka.properties"])
-        self.machine.addCleanup(self.process.kill)
 
     def stop(self) -> None:
         self.process.kill()
@@ -137,7 +126,7 @@ def in_days(days: int) -> str:
 EXISTING = {"ExistingObjectReplication": {"Status": "Enabled"}}
 
 
-class Changing(Importing):
+class Changing(GatewayTest):
     """A test with a gateway whose buckets send their changes to remotes."""
 
     def webhook(self, name: str, options: str = "") -> Webhook:
@@ -171,7 +160,7 @@ class Changing(Importing):
 
     def restricted_key(self, destination: Source, bucket: str) -> tuple[str, str]:
         """Creates a key at the destination with the policy that Cairn prints."""
-        kind = destination.command[0]
+        kind = "minio" if isinstance(destination, Minio) else "cairn"
         self.admin(f"replication policy {bucket} --kind {kind} > policy.json")
         if kind == "cairn":
             created = self.output(f"cairn admin --data other key create --bucket {bucket} --policy policy.json")
@@ -188,8 +177,8 @@ class Changing(Importing):
             return float(re.findall(rf"^{name} (.*)", page.read().decode(), re.MULTILINE)[0])
 
     def embedded_with_metrics(self, options: str = "") -> None:
-        address = f"127.0.0.1:{self.ports.pop()}"
-        self.use(Gateway(self, "new", f"cairn serve --data new --metrics-listen {address} {options}"))
+        address = self.free_address()
+        self.serve(f"cairn serve --data new --metrics-listen {address} {options}")
         self.metrics = address
 
     def queues(self, kind: str = "notification") -> dict[str, dict[str, Any]]:

@@ -1,12 +1,11 @@
 """Event notifications as an application and an administrator see them."""
 
 import re
-import unittest
 from typing import Any
 
-from receivers import Changing, versioned
-from servers import KEY, SECRET, eventually
-from sources import LONG, error_of
+import pytest
+from changes.receivers import Changing, versioned
+from harness import KEY, SECRET, error_of, eventually
 
 
 def summary(records: list[dict[str, Any]]) -> list[tuple[str, str]]:
@@ -15,13 +14,13 @@ def summary(records: list[dict[str, Any]]) -> list[tuple[str, str]]:
 
 
 class Notifications(Changing):
+    @pytest.mark.extended
     def test_embedded(self) -> None:
         self.embedded_with_metrics()
         self.events_and_filters()
         self.a_rejected_event()
         self.a_page_of_rejected_events()
         eventually("the alert ends", lambda: self.metric("cairn_events_set_aside") == 0)
-        self.mistakes()
         self.rules_of_mc()
         self.removal_of_a_remote()
         self.a_dead_destination()
@@ -32,7 +31,7 @@ class Notifications(Changing):
         self.assertNotIn("delivery", self.admin("job list"))
         self.assertEqual(self.queues()["live"]["pending"], 1)
 
-    @unittest.skipUnless(LONG, "needs --long")
+    @pytest.mark.extended
     def test_clustered(self) -> None:
         self.clustered()
         self.events_and_filters()
@@ -152,7 +151,9 @@ class Notifications(Changing):
         self.admin("bucket delete trashed")
         self.refused("remote remove trashed", "in the trash")
 
-    def mistakes(self) -> None:
+    def test_mistakes_and_the_remotes_of_other_tenants_are_refused(self) -> None:
+        self.embedded()
+        self.webhook("all")
         self.s3.create_bucket(Bucket="other")
         self.admin("tenant create acme")
         self.webhook("theirs", "--tenant acme")
@@ -164,7 +165,7 @@ class Notifications(Changing):
         self.refused("remote add new --webhook events.example/cairn", "https://")
         self.refused("remote add new --webhook http://127.0.0.1:1 --tenant acem", "there is no tenant")
         self.refused("remote add new --kafka kafka://127.0.0.1:1", "must look like")
-        self.assertIn("test event was not accepted", self.admin(f"remote add down --webhook http://127.0.0.1:{self.ports.pop()}"))
+        self.assertIn("test event was not accepted", self.admin(f"remote add down --webhook http://{self.free_address()}"))
         self.assertNotIn("private", self.admin("remote list"))
         self.notify("other", "all")
         self.refused("remote remove all", "the bucket other uses")

@@ -6,10 +6,8 @@ import re
 from pathlib import Path
 from typing import Any
 
-import sources
-from receivers import EXISTING, Changing, contents, in_days, replication, versioned, versions
-from servers import KEY, SECRET, eventually
-from sources import LONG, Source
+from changes.receivers import EXISTING, Changing, contents, in_days, replication, versioned, versions
+from harness import KEY, LONG, SECRET, SEED, Minio, OtherCairn, Source, client, eventually
 
 GUIDE = (Path(__file__).parents[2] / "docs/how-to/replication.md").read_text()
 BUCKET = "acme-photos"
@@ -20,10 +18,10 @@ METADATA = [{}, {"note": "a\tb"}, {"note": "two  spaces"}, {"a_b": "=?utf-8?q?x?
 
 class Recovery(Changing):
     def test_minio(self) -> None:
-        self.assertFalse(self.lose_and_recover(sources.minio(self)) & set(ORDINARY))
+        self.assertFalse(self.lose_and_recover(Minio(self)) & set(ORDINARY))
 
     def test_cairn(self) -> None:
-        self.assertFalse(self.lose_and_recover(sources.cairn(self)))
+        self.assertFalse(self.lose_and_recover(OtherCairn(self)))
 
     def change(self, choices: random.Random, key: str, number: int) -> None:
         s3, name = self.s3, {"Bucket": BUCKET, "Key": key}
@@ -65,7 +63,7 @@ class Recovery(Changing):
     def as_tenant(self) -> None:
         created = self.admin("key create --tenant acme --whole-tenant")
         key_id, secret = re.findall(r"^aws_\w+ = (.*)", created, re.MULTILINE)
-        self.s3 = sources.client(self.url, key=(key_id, secret))
+        self.s3 = client(self.url, key=(key_id, secret))
 
     def lose_and_recover(self, destination: Source) -> set[str]:
         """Returns the keys that have a failed version."""
@@ -81,9 +79,7 @@ class Recovery(Changing):
         self.admin(f"bucket config set {BUCKET} replication rules.json --tenant acme")
 
         # The ordinary keys come first, so that they win each conflict of names.
-        seed = random.randrange(1 << 32) if LONG else 1
-        print(f"seed {seed}", flush=True)
-        choices = random.Random(seed)
+        choices = random.Random(SEED)
         for keys in [ORDINARY, AWKWARD + choices.choices(ORDINARY + AWKWARD, k=800 if LONG else 100)]:
             for key in keys:
                 self.change(choices, key, choices.randrange(1 << 40))

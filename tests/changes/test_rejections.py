@@ -7,10 +7,8 @@ import threading
 from collections.abc import Callable
 from typing import Any
 
-import sources
-from receivers import EXISTING, Changing, contents, in_days, versioned, versions
-from servers import Machine, eventually
-from sources import LONG, Source
+from changes.receivers import EXISTING, Changing, contents, in_days, versioned, versions
+from harness import LONG, Machine, Minio, OtherCairn, Source, eventually, serve_http
 
 
 class Gate:
@@ -42,11 +40,7 @@ class Gate:
             def log_message(self, *_: Any) -> None:
                 pass
 
-        server = http.server.ThreadingHTTPServer(("127.0.0.1", int(machine.ports.pop())), Handler)
-        threading.Thread(target=server.serve_forever, daemon=True).start()
-        machine.addCleanup(server.server_close)
-        machine.addCleanup(server.shutdown)
-        self.url = f"http://127.0.0.1:{server.server_port}"
+        self.url = f"http://127.0.0.1:{serve_http(machine, Handler)}"
 
 
 class Rejections(Changing):
@@ -55,7 +49,7 @@ class Rejections(Changing):
 
     def test_minio(self) -> None:
         self.embedded()
-        minio = sources.minio(self)
+        minio = Minio(self)
         self.what_can_be_delivered(minio)
         self.names(minio)
         self.a_folder_object_among_existing_objects(minio)
@@ -63,7 +57,7 @@ class Rejections(Changing):
 
     def test_cairn(self) -> None:
         self.embedded_with_metrics()
-        other = sources.cairn(self)
+        other = OtherCairn(self)
         self.what_can_be_delivered(other)
         self.denied_keys(other)
 

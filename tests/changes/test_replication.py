@@ -4,13 +4,11 @@ import json
 import os
 import re
 import time
-import unittest
 from typing import Any
 
-import sources
-from receivers import Changing, contents, replication, versioned, versions
-from servers import ZONES, Cluster, Gateway, Postgres, eventually
-from sources import LONG, error_of
+import pytest
+from changes.receivers import Changing, contents, replication, versioned, versions
+from harness import ZONES, Cluster, Gateway, Minio, OtherCairn, Postgres, SeaweedS3, Source, error_of, eventually
 
 TAGS = [{"Key": "a b", "Value": "c=d"}]
 
@@ -21,7 +19,7 @@ class Replication(Changing):
 
     def test_minio_gets_objects_with_their_metadata_and_locks(self) -> None:
         self.embedded()
-        minio, s3 = sources.minio(self), self.s3
+        minio, s3 = Minio(self), self.s3
         versioned(s3, "data", ObjectLockEnabledForBucket=True)
         versioned(minio.s3, "copy", ObjectLockEnabledForBucket=True)
         minio.s3.create_bucket(Bucket="copy-plain")
@@ -89,8 +87,8 @@ class Replication(Changing):
         self.assertEqual(self.status_of("unreadable"), "COMPLETED")
 
     def test_a_lost_store_is_recovered_from_another_cairn(self) -> None:
-        self.use(Gateway(self, "new", "cairn serve --data new --lifecycle-day 1s"))
-        other, s3 = sources.cairn(self), self.s3
+        self.serve("cairn serve --data new --lifecycle-day 1s")
+        other, s3 = OtherCairn(self), self.s3
         versioned(s3, "data")
         versioned(other.s3, "data")
         self.admin(f"remote add far --s3 {other.url} --allow data --backlog-limit 100")
@@ -147,9 +145,9 @@ class Replication(Changing):
         self.embedded()
         self.move_in_and_replicate_back(other)
 
-    @unittest.skipUnless(LONG, "needs --long")
+    @pytest.mark.extended
     def test_the_old_store_stays_current_after_a_migration(self) -> None:
-        for start in [sources.minio, sources.seaweedfs]:
+        for start in [Minio, SeaweedS3]:
             with self.subTest(start.__name__):
                 self.output("rm -rf new")
                 self.embedded()
@@ -160,9 +158,8 @@ class Replication(Changing):
                 self.move_in_and_replicate_back(old)
                 self.gateway.stop()
 
-    @unittest.skipUnless(LONG, "needs --long")
     def test_every_database_replicates_and_compares_after_a_restore(self) -> None:
-        postgres, other, buckets = Postgres(self, "postgres"), sources.cairn(self), [f"data-{number}" for number in range(8)]
+        postgres, other, buckets = Postgres(self, "postgres"), OtherCairn(self), [f"data-{number}" for number in range(8)]
         second = postgres.create("second")
         shard = f'[[additional_databases]]\nconnection = "{second}"\n'
         self.use(Gateway.on(self, "new", postgres.create("first"), [Cluster(self, zone) for zone in ZONES], shard))
@@ -184,10 +181,10 @@ class Replication(Changing):
         for database in range(2):
             self.admin(f"catalog restored --database {database}")
 
-        def errors() -> list[str]:
-            return [queue["error"] or "" for queue in self.gateway.admin("replication status")["items"]]
+        def are_waiting() -> list[bool]:
+            return ["lost commits" in (queue["error"] or "") for queue in self.gateway.admin("replication status")["items"]]
 
-        eventually("replication waits for the review (P5)", lambda: all("lost commits" in error for error in errors()))
+        eventually("replication waits for the review (P5)", lambda: are_waiting() == [True] * len(buckets))
         self.assertEqual(contents(other.s3, buckets[0]), {"sealed": b"lost"})
         for command in re.findall(r"cairn admin (catalog reviewed .*)", self.gateway.run("catalog status").stdout):
             self.admin(command)
@@ -195,7 +192,7 @@ class Replication(Changing):
             self.admin(f"replication wait {bucket}")
             self.assertEqual(contents(other.s3, bucket), {"sealed": b"first"})
 
-    def move_in_and_replicate_back(self, other: sources.Source) -> None:
+    def move_in_and_replicate_back(self, other: Source) -> None:
         self.admin(f"remote add far --s3 {other.url} --allow data")
         for command in ["start", "switch", "wait"]:
             self.admin(f"import {command} far/data")

@@ -3,11 +3,11 @@
 import datetime
 import os
 import time
-import unittest
 from typing import Any
 
-from receivers import Changing, contents, versioned
-from sources import LONG
+import pytest
+from changes.receivers import Changing, contents, versioned
+from harness import LONG
 
 
 def now() -> str:
@@ -35,7 +35,6 @@ class Rewind(Changing):
         self.undo_and_redo()
         self.gaps_in_the_history()
 
-    @unittest.skipUnless(LONG, "needs --long")
     def test_clustered(self) -> None:
         self.clustered()
         self.undo_and_redo()
@@ -121,18 +120,19 @@ class Rewind(Changing):
         self.assertIn("may be incomplete", preview)
         self.assertIn("For 1 key,", preview)
 
-    @unittest.skipUnless(LONG, "needs --long")
-    def test_a_hundred_thousand_objects(self) -> None:
+    @pytest.mark.extended
+    def test_many_objects(self) -> None:
+        count = 100_000 if LONG else 2500
         self.embedded()
         versioned(self.s3, "data")
         load = f"{os.environ['CAIRN_TEST_LOAD']} --endpoint {self.url.removeprefix('http://')} --bucket data --connections 32"
-        self.output(f"{load} --objects 100000 --bytes 100 put")
+        self.output(f"{load} --objects {count} --bytes 100 put")
         before, to = self.listing(), now()
-        self.output(f"{load} --objects 60000 --bytes 70 put")
+        self.output(f"{load} --objects {count * 3 // 5} --bytes 70 put")
         self.delete([key for key, _, _ in before[::2]] + [key for key, _, size in self.listing() if size == 100])
         started = time.monotonic()
-        self.assertEqual(self.counts(f"--to {to} --apply"), [100_000, 0, 0])
-        print(f"rewound 100,000 keys in {time.monotonic() - started:.0f} s", flush=True)
-        self.assertEqual((len(before), self.listing()), (100_000, before))
+        self.assertEqual(self.counts(f"--to {to} --apply"), [count, 0, 0])
+        print(f"rewound {count:,} keys in {time.monotonic() - started:.0f} s", flush=True)
+        self.assertEqual((len(before), self.listing()), (count, before))
         # The load generator verifies every byte.
-        self.output(f"{load} --objects 100000 --bytes 100 get-each")
+        self.output(f"{load} --objects {count} --bytes 100 get-each")

@@ -3,11 +3,9 @@
 import contextlib
 from typing import Any
 
-import sources
 from botocore.exceptions import ClientError
-from receivers import EXISTING, Changing, contents, in_days, versioned, versions
-from servers import eventually
-from sources import Source, error_of
+from changes.receivers import EXISTING, Changing, contents, in_days, versioned, versions
+from harness import Minio, OtherCairn, Source, client, error_of, eventually
 
 
 class Verification(Changing):
@@ -17,7 +15,7 @@ class Verification(Changing):
 
     def test_cairn(self) -> None:
         self.embedded_with_metrics()
-        other = sources.cairn(self)
+        other = OtherCairn(self)
         self.pair(other, ObjectLockEnabledForBucket=True)
         self.damage(other)
         self.an_undelete(other)
@@ -97,7 +95,7 @@ class Verification(Changing):
         self.assertEqual(versions(other.s3, "data"), before)
 
         # Another URL, and then an empty server at the same URL. Neither needs a verification.
-        minio = sources.minio(self)
+        minio = Minio(self)
         versioned(minio.s3, "data", ObjectLockEnabledForBucket=True)
         self.admin(f"remote add far --s3 {minio.url} --replace --allow '*'")
         self.admin("replication wait data --no-verify")
@@ -113,7 +111,7 @@ class Verification(Changing):
 
     def test_minio(self) -> None:
         self.embedded()
-        minio = sources.minio(self)
+        minio = Minio(self)
         self.the_key_cannot_destroy_a_replica(minio)
 
         # Without versioning, a deletion after the switch leaves nothing that could be replicated.
@@ -144,7 +142,7 @@ class Verification(Changing):
                 for name, value in headers.items():
                     request.headers[name.replace("_", "-")] = value
 
-            s3 = sources.client(minio.url, key=key)
+            s3 = client(minio.url, key=key)
             s3.meta.events.register("before-sign.s3", change)
             return s3
 

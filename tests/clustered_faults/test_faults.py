@@ -4,22 +4,10 @@ import contextlib
 import os
 import shutil
 import time
-import unittest
 from pathlib import Path
-from typing import Any
 
-from servers import BUCKET, ZONES, eventually
-from zones import SIZES, Concurrent, Process, Server, Store, Zone, content
-
-LONG = unittest.skipUnless("CAIRN_LONG" in os.environ, "runs with --long")
-
-
-def is_skipped(test: unittest.TestCase) -> bool:
-    return getattr(getattr(test, test.id().rsplit(".", 1)[1]), "__unittest_skip__", False)
-
-
-def load_tests(_loader: unittest.TestLoader, found: Any, _pattern: str | None) -> unittest.TestSuite:
-    return Concurrent(test for suite in found for test in suite if not is_skipped(test))
+from clustered_faults.zones import SIZES, Server, Store, Zone, content
+from harness import BUCKET, ZONES, Master, eventually
 
 
 class Pairs(Store):
@@ -70,8 +58,7 @@ class Pairs(Store):
         self.replace(self.lucerne, "--accept-data-loss")
         eventually("lucerne is rebuilt", lambda: self.state(self.lucerne).get("chunks", {}).get("count", 0) >= 10 + 3 * 3)
         self.assert_readable()
-        if "CAIRN_LONG" in os.environ:
-            self.assert_recovered()
+        self.assert_recovered()
 
     def test_two_zones_are_offline_and_return(self) -> None:
         self.start()
@@ -110,6 +97,7 @@ class Pairs(Store):
         eventually("the loss is reported", lambda: self.status()["repair"]["chunksWithoutCopy"] > 0)
         eventually("lucerne is being rebuilt", lambda: self.state(self.lucerne)["phase"] == "serving")
         self.assertNotRegex(self.status_text(), r"No action is needed|left, about|Bring (the )?offline zones back")
+        self.assertTrue(checksums)
         self.assertEqual(stopped.checksums(), checksums)
 
         stopped.start()
@@ -139,6 +127,7 @@ class Pairs(Store):
         self.assertFalse(self.is_readable("replicated-0"))
 
         checksums = old.checksums()
+        self.assertTrue(checksums)
         old.start()
         eventually("the last copy is read", lambda: self.is_readable("replicated-0"))
         self.assert_recovered()
@@ -202,7 +191,6 @@ class Volumes(Store):
             self.succeeds(f"zone give-up-volume gland {self.missing(self.gland)}")
         self.assert_recovered()
 
-    @LONG
     def test_the_figures_cover_all_catalog_databases(self) -> None:
         self.start(servers=1, is_sharded=True)
         buckets: list[str] = []
@@ -232,7 +220,7 @@ class Volumes(Store):
         eventually("the loss is recorded", lambda: self.metric("cairn_chunks_without_copy") == 1)
         self.gateway.stop()
         self.gateways[0] = self.gateway = self.start_gateway("geneva")
-        for zone, gateway in zip(self.gateway_ports, self.gateways, strict=True):
+        for zone, gateway in zip(self.metrics, self.gateways, strict=True):
             gateway.wait_for("serving")
             self.assertEqual(gateway.run("zone wait --timeout 2s").returncode, 1, zone)
             self.assertEqual(self.doctor(zone).returncode, 1, zone)
@@ -252,7 +240,7 @@ class VolumeNumbers(Store):
         unit = (self.directory / "cluster/hosts/geneva/units/cairn-master.service").read_text().replace("\\\n", " ")
         command = next(line for line in unit.splitlines() if line.startswith("ExecStart=")).split()
         # The test's address, ports and directory follow these options, and override them.
-        zone = Zone(self, "geneva", 1, command[command.index("master") + 1 :])
+        zone = Zone(self, "geneva", 1, options=command[command.index("master") + 1 :])
         used = zone.servers[0]
         zone.grow(used, "numbers")
         zone.stop()
@@ -261,14 +249,13 @@ class VolumeNumbers(Store):
         zone.grow(empty, "numbers")
         self.assertGreater(min(empty.volumes()), max(used.volumes()))
 
-    @LONG
     def test_a_number_on_two_servers_loses_nothing_and_is_resolved_as_documented(self) -> None:
         self.start(servers=1)
         self.fill(replicated=8)
         zone, used = self.geneva, self.geneva.servers[0]
         collection = used.files()[0].stem.rsplit("_", 1)[0]
         # Only the master loses its directory.
-        Process.erase(zone)
+        Master.erase(zone)
         zone.start(servers=[])
         empty = Server(zone)
         while not empty.volumes() >= used.volumes():
@@ -349,7 +336,6 @@ class Drains(Store):
         self.assertIn("on its own disk", self.succeeds("zone wait --timeout 120s"))
         self.assert_readable()
 
-    @LONG
     def test_a_drain_waits_if_its_spare_server_fails(self) -> None:
         self.start()
         self.fill(coded=2)

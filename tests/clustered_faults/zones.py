@@ -1,90 +1,49 @@
-"""A clustered store whose masters and volume servers stop one by one, and a runner for several such stores at once."""
+"""A clustered store whose masters and volume servers stop one by one."""
 
 import hashlib
-import multiprocessing
-import os
+import itertools
 import random
-import shutil
 import subprocess
-import time
-import unittest
-import urllib.request
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
 from botocore.exceptions import BotoCoreError, ClientError
-from servers import BUCKET, ZONES, Gateway, Machine, Postgres, eventually
+from harness import BUCKET, ZONES, Gateway, Machine, Master, Postgres, VolumeServer, eventually, http_get
 
 MIB = 1 << 20
 SIZES = {"inline": 3_000, "replicated": 300_000, "multipart": 6 * MIB, "coded": 1_500_000}
-# Each SeaweedFS process has its own loopback address, so all of them share the first four ports.
-SHARED_PORTS, PORTS_PER_TEST = 4, 5
-MASTER_OPTIONS = ("-peers=none", "-telemetry=false", "-volumeSizeLimitMB=64")
 
 
 def content(key: str) -> bytes:
     return random.Random(key).randbytes(SIZES[key.split("-")[0]])
 
 
-class Process:
-    """A SeaweedFS process with its directory."""
-
-    def __init__(self, store: "Store", name: str, ports: list[str]) -> None:
-        store.addresses += 1
-        self.store, self.name, self.directory = store, name, store.directory / name
-        self.ip, self.ports = f"127.0.{store.number + 1}.{store.addresses}", ports
-        self.http = f"{self.ip}:{ports[0]}"
-        self.directory.mkdir()
-
-    def spawn(self, *arguments: str) -> None:
-        listen = [f"-ip={self.ip}", f"-port={self.ports[0]}", f"-port.grpc={self.ports[1]}"]
-        self.process = self.store.spawn(self.name, [os.environ["CAIRN_TEST_WEED"], "-logtostderr", *arguments, *listen])
-        self.store.addCleanup(self.process.kill)
-
-    def stop(self) -> None:
-        self.process.kill()
-        self.process.wait()
-
-    def erase(self) -> None:
-        self.stop()
-        shutil.rmtree(self.directory)
-        self.directory.mkdir()
-
-
-class Server(Process):
+class Server(VolumeServer):
     def __init__(self, zone: "Zone") -> None:
-        super().__init__(zone.store, f"{zone.name}-{zone.store.addresses + 1}", zone.store.shared_ports[2:])
-        self.zone = zone
+        super().__init__(zone, f"{zone.name}-{next(zone.numbers)}")
         zone.servers.append(self)
-        self.start()
-
-    def start(self) -> None:
-        self.spawn("volume", f"-mserver={self.zone.address}", f"-dir={self.directory}", "-max=32", "-preStopSeconds=0")
 
     def files(self) -> list[Path]:
         """The data files that hold more than seals."""
         return sorted(path for path in self.directory.glob("*.dat") if path.stat().st_size > 100_000)
 
-    def volumes(self) -> set[int]:
-        return {int(path.stem.rsplit("_", 1)[-1]) for path in self.directory.glob("*.dat")}
-
     def checksums(self) -> dict[Path, str]:
         return {path: hashlib.sha256(path.read_bytes()).hexdigest() for path in self.files()}
 
 
-class Zone(Process):
+class Zone(Master):
     """A master and its volume servers."""
 
-    def __init__(self, store: "Store", name: str, servers: int, options: Iterable[str] = MASTER_OPTIONS) -> None:
-        super().__init__(store, name, store.shared_ports[:2])
-        self.address, self.servers, self.options = f"{self.http}.{self.ports[1]}", [], options
-        self.start()
+    def __init__(self, machine: Machine, name: str, servers: int, **arguments: Any) -> None:
+        self.servers: list[Server] = []
+        self.numbers = itertools.count(1)
+        super().__init__(machine, name, **arguments)
         for _ in range(servers):
             Server(self)
 
     def start(self, servers: Iterable[Server] | None = None) -> None:
-        self.spawn("master", *self.options, f"-mdir={self.directory}")
+        super().start()
         for server in self.servers if servers is None else servers:
             server.start()
 
@@ -97,13 +56,6 @@ class Zone(Process):
         super().erase()
         for server in self.servers:
             server.erase()
-
-    def request(self, path: str) -> str:
-        try:
-            with urllib.request.urlopen(f"http://{self.http}{path}", timeout=30) as response:
-                return response.read().decode()
-        except OSError:
-            return ""
 
     def is_up(self) -> bool:
         """Whether the master knows exactly the servers that run."""
@@ -140,34 +92,27 @@ class Zone(Process):
 
 
 class Store(Machine):
-    number = 0
-
     def setUp(self) -> None:
         super().setUp()
-        self.shared_ports, self.addresses, self.keys = self.ports[:SHARED_PORTS], 0, []
+        self.keys: list[str] = []
 
     def start(self, servers: int = 3, gateways: int = 1, is_sharded: bool = False) -> None:
-        self.ports = self.ports[SHARED_PORTS + self.number * PORTS_PER_TEST :][:PORTS_PER_TEST]
         self.zones = [Zone(self, name, servers) for name in ZONES]
         self.geneva, self.gland, self.lucerne = self.zones
         postgres = Postgres(self, "postgres")
         self.database = postgres.create("cairn")
         self.additional = postgres.create("second") if is_sharded else None
         self.environment["CAIRN_CHUNK_CACHE_SIZE"] = "0"
-        self.gateway_ports = {zone: (self.ports.pop(), self.ports.pop()) for zone in ZONES[:gateways]}
-        self.gateways = [self.start_gateway(zone) for zone in self.gateway_ports]
+        self.metrics = {zone: self.free_address() for zone in ZONES[:gateways]}
+        self.gateways = [self.start_gateway(zone) for zone in self.metrics]
         self.gateway = self.gateways[0]
         self.gateway.wait_for("serving")
         self.gateway.s3.create_bucket(Bucket=BUCKET)
 
     def start_gateway(self, zone: str) -> Gateway:
-        port, metrics = self.gateway_ports[zone]
-        self.ports.append(port)
-        self.environment |= {"CAIRN_OWN_ZONE": zone, "CAIRN_METRICS_LISTEN": f"127.0.0.1:{metrics}"}
+        self.environment["CAIRN_OWN_ZONE"] = zone
         more = f'[[additional_databases]]\nconnection = "{self.additional}"\n' if self.additional else ""
-        gateway = Gateway.on(self, f"gateway-{zone}", self.database, self.zones, more)
-        del self.environment["CAIRN_METRICS_LISTEN"]
-        return gateway
+        return Gateway.on(self, f"gateway-{zone}", self.database, self.zones, more, CAIRN_METRICS_LISTEN=self.metrics[zone])
 
     def fill(self, **counts: int) -> None:
         """Stores objects of each kind, and waits until they are fully protected."""
@@ -221,8 +166,7 @@ class Store(Machine):
         return self.shell(f"cairn doctor --config gateway-{zone}.toml")
 
     def metric(self, sample: str, zone: str = "geneva") -> float | None:
-        with urllib.request.urlopen(f"http://127.0.0.1:{self.gateway_ports[zone][1]}/metrics", timeout=30) as response:
-            lines = response.read().decode().splitlines()
+        lines = http_get(f"http://{self.metrics[zone]}/metrics").splitlines()
         return next((float(line.split()[-1]) for line in lines if line.startswith(f"{sample} ")), None)
 
     def missing(self, zone: Zone) -> str:
@@ -234,7 +178,7 @@ class Store(Machine):
     def replace(self, zone: Zone, options: str = "") -> None:
         """Replaces an erased zone as soon as that is allowed, and starts its new cluster."""
         command = f"zone replace {zone.name} {options}"
-        eventually(f"{zone.name} can be replaced", lambda: self.gateway.run(command).returncode == 0 or time.sleep(2), 300)
+        eventually(f"{zone.name} can be replaced", lambda: self.gateway.run(command).returncode == 0, 300)
         self.succeeds(f"{command} --confirm")
         zone.start()
 
@@ -255,33 +199,3 @@ class Store(Machine):
         audit = self.gateway.admin("audit --settle-seconds 1")
         self.assertEqual([zone["absent"] + zone["damaged"] + zone["unread"] for zone in audit["zones"]], [0, 0, 0], audit)
         self.assert_readable()
-
-
-class Concurrent(unittest.TestSuite):
-    """Runs each test in its own process, because the tests mostly wait for the gateway's timers."""
-
-    def run(self, result: Any, debug: bool = False) -> Any:
-        context, running = multiprocessing.get_context("fork"), []
-        for number, test in enumerate(self):
-            test.number = number
-            reader, writer = context.Pipe(duplex=False)
-            running.append((test, reader, context.Process(target=self.run_one, args=(test, writer))))
-            running[-1][2].start()
-            writer.close()
-        for test, reader, process in running:
-            problems = reader.recv()
-            process.join()
-            result.startTest(test)
-            if problems:
-                result.addFailure(test, (AssertionError, AssertionError("\n".join(problems)), None))
-            else:
-                result.addSuccess(test)
-            result.stopTest(test)
-        return result
-
-    @staticmethod
-    def run_one(test: unittest.TestCase, writer: Any) -> None:
-        started, own = time.monotonic(), unittest.TestResult()
-        test.run(own)
-        print(f"{test.id()} took {time.monotonic() - started:.0f} s", flush=True)
-        writer.send([text for _, text in own.failures + own.errors])

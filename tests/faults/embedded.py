@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from botocore.exceptions import BotoCoreError, ClientError
-from servers import BUCKET, KEY, SECRET, ZONES, Gateway, Machine, eventually
+from harness import BUCKET, KEY, SECRET, ZONES, Gateway, Machine, eventually
 
 MIB = 1 << 20
 # An object that is just too large to be stored in the catalog.
@@ -63,16 +63,10 @@ def records(directory: Path) -> list[Record]:
 
 
 class Faults(Machine):
-    own_ports: list[str] | None = None
-
-    def setUp(self) -> None:
-        super().setUp()
-        self.ports = list(self.own_ports or self.ports)
-
     def mount(self, path: Path, mebibytes: int) -> None:
         path.mkdir(parents=True, exist_ok=True)
         if self.shell(f"mount -t tmpfs -o size={mebibytes}m,mode=700 tmpfs {path}").returncode:
-            self.skipTest("cannot mount a tmpfs")
+            self.skipTest("needs root: the test mounts a tmpfs, and this system allows no user namespace")
         self.addCleanup(self.output, f"umount {path}")
 
     def resize(self, path: Path, mebibytes: int) -> None:
@@ -92,7 +86,7 @@ class Store:
         self.data, self.disks = machine.directory / name, machine.directory / f"{name}-disks"
         self.zones = {zone: self.disks / zone for zone in ZONES}
         self.zone_options = " ".join(f"--zone {zone}={path}" for zone, path in self.zones.items())
-        self.port, self.metrics_port = machine.ports.pop(), machine.ports.pop()
+        self.port, self.metrics_port = machine.free_port(), machine.free_port()
         for path in self.zones.values():
             path.mkdir(parents=True)
             if mebibytes:
@@ -102,8 +96,8 @@ class Store:
         return f"cairn serve --data {self.name} {self.zone_options} --metrics-listen 127.0.0.1:{self.metrics_port} {options}"
 
     def start(self, options: str = "", grace: str = "1h") -> "Store":
-        self.machine.ports.append(self.port)
-        self.gateway = Gateway(self.machine, self.name, self.command(f"--garbage-grace-period {grace} {options}"))
+        command = self.command(f"--garbage-grace-period {grace} {options}")
+        self.gateway = Gateway(self.machine, self.name, command, port=self.port)
         self.s3 = self.gateway.s3
         return self
 
@@ -118,8 +112,7 @@ class Store:
         self.wait()
         # The catalog records the zones' positions within a second, and nothing shows when it has.
         time.sleep(2)
-        self.gateway.process.kill()
-        self.gateway.process.wait()
+        self.gateway.kill()
 
     def put_last_and_crash(self) -> None:
         # A late copy of an earlier object must not become a zone's last record.

@@ -3,8 +3,8 @@
 import time
 from pathlib import Path
 
-from embedded import ENCRYPTED, MIB, SMALL, Faults, Store, content
-from servers import ZONES, eventually
+from faults.embedded import ENCRYPTED, MIB, SMALL, Faults, Store, content
+from harness import ZONES, eventually
 
 FIXTURES = Path(__file__).parents[1] / "fixtures/retired-zones"
 SIZES = {

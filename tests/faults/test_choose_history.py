@@ -4,8 +4,8 @@ import json
 import shutil
 import subprocess
 
-from embedded import MIB, SMALL, Faults, Store, digests
-from servers import BUCKET, eventually
+from faults.embedded import MIB, SMALL, Faults, Store, digests
+from harness import BUCKET, eventually
 
 
 class ChooseHistory(Faults):

@@ -1,9 +1,10 @@
 """Conversion leaves space for clients, and no store hides its erasure-coded data (ADR 42)."""
 
+import re
 import shutil
 
-from embedded import MIB, SMALL, Faults, Store, content
-from servers import BUCKET, ZONES, Cluster, Gateway, Postgres, eventually
+from faults.embedded import MIB, SMALL, Faults, Store, content
+from harness import BUCKET, ZONES, Cluster, Gateway, Postgres, eventually
 
 SHORT = "MiB more free space"
 ERASURE_CODED = "--erasure-coded-class GLACIER --accept-shared-disks true"
@@ -46,7 +47,7 @@ class Space(Faults):
         self.assert_waits(gateway, "gland")
         gateway.put("after")
         self.resize(self.directory / "gland", 1024)
-        eventually("the object is converted", lambda: "1 blobs converted" in gateway.run("job list").stdout)
+        eventually("the object is converted", lambda: re.search(r"\b1 blobs converted", gateway.run("job list").stdout))
         self.assertNotIn(SHORT, gateway.run("storage-class list").stdout)
 
 

@@ -3,9 +3,9 @@
 import shutil
 import time
 
-from embedded import ENCRYPTED, MIB, SMALL, WATCH_SECONDS, Faults, Store, digests, records
-from retired_stores import thaw
-from servers import ZONES, eventually
+from faults.embedded import ENCRYPTED, MIB, SMALL, WATCH_SECONDS, Faults, Store, digests, records
+from faults.retired_stores import thaw
+from harness import ZONES, eventually
 
 
 class BadSectors(Faults):

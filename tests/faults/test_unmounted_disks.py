@@ -1,9 +1,10 @@
 """Disks that are not mounted do not become a new store (L9)."""
 
 import shutil
+import time
 
-from embedded import SMALL, Faults, Store
-from servers import ZONES, stop
+from faults.embedded import SMALL, Faults, Store
+from harness import ZONES, Gateway
 
 EMPTY = "are all empty or missing"
 
@@ -50,11 +51,12 @@ class UnmountedDisks(Faults):
         (store.zones["gland"] / "foreign").touch()
         self.assert_fails(store.failed_start(), "does not belong in a zone")
         (store.zones["gland"] / "foreign").unlink()
-        process = self.spawn("killed", ["sh", "-c", f"exec {store.command('--listen 127.0.0.1:0 --console-listen off')}"])
+        gateway = Gateway(self, store.name, store.command(), wait=False)
+        # The interval is short, so that the gateway is killed while it creates the store.
         while not any(store.disks.glob("*/identity")):
-            self.assertIsNone(process.poll())
-        process.kill()
-        stop(process)
+            self.assertIsNone(gateway.process.poll())
+            time.sleep(0.001)
+        gateway.kill()
         store.start().put("object", size=SMALL)
 
     def test_an_administrator_permits_one_new_store(self) -> None:

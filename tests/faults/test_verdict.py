@@ -2,8 +2,8 @@
 
 import re
 
-from embedded import MIB, SMALL, Faults, Store, records
-from servers import eventually
+from faults.embedded import MIB, SMALL, Faults, Store, records
+from harness import eventually
 
 WITHOUT_COPY = "cairn_chunks_without_copy"
 

@@ -8,18 +8,22 @@ xtask passes the programs in these variables. A suite needs only those of the se
 | CAIRN_TEST_POSTGRES_PROGRAMS | The directory of `postgres`, `initdb` and `psql` |
 | CAIRN_TEST_WEED | The `weed` program |
 | CAIRN_TEST_MINIO | The `minio` program |
+| CAIRN_TEST_NGINX | The `nginx` program |
 | CAIRN_TEST_DIRECTORY | The suite's directory, which keeps the servers' logs after the run |
 """
 
 from .clients import CREDENTIALS, KEY, SECRET, client, error_of, http_get
+from .failover import FailingOver
 from .gateway import BUCKET, Gateway, body
 from .minio import Minio
 from .postgres import Postgres
 from .sandbox import Machine, Sandbox, stop
 from .seaweedfs import ZONES, Cluster, Master, VolumeServer, Weed, zone_tables
 from .settings import BINARY, LONG, SEED, SUITE_DIRECTORY
-from .source import Source
+from .source import OtherCairn, SeaweedS3, Source
 from .waiting import eventually
+from .web import nginx, serve_http
+from .with_gateway import GatewayTest
 
 __all__ = [
     "BINARY",
@@ -32,12 +36,16 @@ __all__ = [
     "SUITE_DIRECTORY",
     "ZONES",
     "Cluster",
+    "FailingOver",
     "Gateway",
+    "GatewayTest",
     "Machine",
     "Master",
     "Minio",
+    "OtherCairn",
     "Postgres",
     "Sandbox",
+    "SeaweedS3",
     "Source",
     "VolumeServer",
     "Weed",
@@ -46,6 +54,8 @@ __all__ = [
     "error_of",
     "eventually",
     "http_get",
+    "nginx",
+    "serve_http",
     "stop",
     "zone_tables",
 ]

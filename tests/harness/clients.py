@@ -16,11 +16,11 @@ SESSION, SESSION_LOCK = boto3.session.Session(region_name="us-east-1"), threadin
 
 
 def client(
-    url: str, attempts: int = 1, key: tuple[str, str] = (KEY, SECRET), service: str = "s3", ca: str | None = None, **options: Any
+    url: str, attempts: int = 1, key: tuple[str, ...] = (KEY, SECRET), service: str = "s3", ca: str | None = None, **options: Any
 ) -> Any:
-    """`options` are those of botocore's `Config`. By default, the client sends only the checksums that S3 requires."""
+    """`key` may end with a session token. `options` go to botocore's `Config`. By default only required checksums are sent."""
     defaults = {"retries": {"total_max_attempts": attempts}, "request_checksum_calculation": "when_required", "proxies": {}}
-    keys = {"aws_access_key_id": key[0], "aws_secret_access_key": key[1]}
+    keys = dict(zip(["aws_access_key_id", "aws_secret_access_key", "aws_session_token"], key, strict=False))
     with SESSION_LOCK:
         return SESSION.client(service, endpoint_url=url, verify=ca, config=Config(**defaults | options), **keys)
 

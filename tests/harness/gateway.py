@@ -86,7 +86,7 @@ class Gateway:
         assert found, self.output()
         return found[1]
 
-    @property
+    @functools.cached_property
     def endpoint(self) -> str:
         return self.announced("serves S3")
 

@@ -1,4 +1,4 @@
-"""MinIO on one drive."""
+"""MinIO servers."""
 
 import os
 
@@ -13,9 +13,7 @@ CERTIFICATE = (
 
 
 class Minio(Source):
-    """Has the directory `name`. With `tls`, its certificate is in certs/public.crt."""
-
-    kind = "minio"
+    """`name` is its directory, or MinIO's pattern for several. With `tls`, its certificate is in certs/public.crt."""
 
     def __init__(self, machine: Sandbox, name: str = "minio", tls: bool = False, key: tuple[str, str] = (KEY, SECRET)) -> None:
         self.name = name
@@ -32,4 +30,4 @@ class Minio(Source):
             "MINIO_ROOT_PASSWORD": self.key[1],
             "MINIO_KMS_SECRET_KEY": "test:" + "A" * 43 + "=",
         }
-        self.process = self.machine.spawn(self.name, [os.environ["CAIRN_TEST_MINIO"], "server", *options], variables)
+        self.process = self.machine.spawn("minio", [os.environ["CAIRN_TEST_MINIO"], "server", *options], variables)

@@ -5,8 +5,8 @@ import time
 from collections import Counter
 from pathlib import Path
 
-import sources
-from sources import Importing
+from harness import Minio
+from imports.sources import Importing
 
 ROUNDS = 3
 # Twice what docs/reference/performance.md states.
@@ -30,7 +30,7 @@ class Benchmark(Importing):
 
     def test_speed(self) -> None:
         self.embedded()
-        source = sources.minio(self)
+        source = Minio(self)
         self.rclone_remotes(source)
         for bucket, count, size in [("small", 3000, 4096), ("large", 64, 10 << 20)]:
             self.fill(bucket, count, size)
@@ -38,7 +38,7 @@ class Benchmark(Importing):
             for tool in [*seconds] * ROUNDS:
                 self.gateway.stop()
                 self.output("rm -r new; sync")
-                self.embedded(self.port)
+                self.embedded(self.gateway.port)
                 self.admin(f"remote add old --s3 {source.url}")
                 started = time.monotonic()
                 if tool == "rclone":
@@ -53,7 +53,7 @@ class Benchmark(Importing):
     def test_memory(self) -> None:
         """In clustered mode, because the caches of an embedded catalog fill with the number of objects."""
         self.clustered()
-        source = sources.minio(self)
+        source = Minio(self)
         self.rclone_remotes(source)
         self.admin(f"remote add old --s3 {source.url}")
         counts, peaks = {"few": 2000, "many": 20_000}, {}

@@ -3,13 +3,13 @@
 import hashlib
 import json
 import os
-import unittest
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-import sources
-from sources import LONG, Importing, Source, error_of
+import pytest
+from harness import LONG, Minio, OtherCairn, SeaweedS3, Source, error_of
+from imports.sources import Importing
 
 AWKWARD = ["a b+c", "100%25 & <x>?y=#", "ünï/ço∂é 🪨", "quote'\"", "x" * 200 + "/" + "y" * 200, "log", "log-1", "log.txt"]
 # In directory order, `data/` comes before `data-old/`.
@@ -85,7 +85,7 @@ class Buckets(Importing):
         self.lock = {"ObjectLockEnabled": "Enabled", "Rule": retention}
         old.put_bucket_policy(Bucket="all", Policy=json.dumps({"Version": "2012-10-17", "Statement": [POLICY]}))
 
-    def check(self, source: Source, is_complete_s3: bool = True) -> None:
+    def check(self, source: Source, is_complete_s3: bool = True, uses_rclone: bool = False) -> None:
         old, new = source.s3, self.s3
         self.fill(old)
         if is_complete_s3:
@@ -130,9 +130,8 @@ class Buckets(Importing):
                 self.admin("job resume import")
                 self.assertIn("the source can be turned off", self.admin("import wait old"))
         self.assertEqual(self.status("all")["keys"], [])
-        self.rclone_remotes(source)
-        self.output("rclone check old:all new:all; rclone check --download old:plain new:plain")
-        self.assertNotIn("Skipped", self.shell("rclone sync --dry-run old:all new:all").stderr)
+        if uses_rclone:
+            self.compare_with_rclone(source)
 
         source.stop()
         self.assertEqual(contents(new, "all"), expected["all"])
@@ -145,6 +144,11 @@ class Buckets(Importing):
             self.assertEqual(len(self.gateway.admin("lifecycle status")["items"]), 1)
         self.admin("remote remove old")
         self.use_foreign_ids()
+
+    def compare_with_rclone(self, source: Source) -> None:
+        self.rclone_remotes(source)
+        self.output("rclone check old:all new:all; rclone check --download old:plain new:plain")
+        self.assertNotIn("Skipped", self.output("rclone sync --dry-run old:all new:all 2>&1"))
 
     def compare_listings(self, old: Any) -> None:
         versions = listing(old, "list_object_versions", "all")
@@ -170,29 +174,37 @@ class Buckets(Importing):
 
     def test_minio_to_embedded(self) -> None:
         self.embedded()
-        self.check(sources.minio(self))
+        self.check(Minio(self))
 
     def test_minio_to_clustered(self) -> None:
         self.clustered()
-        self.check(sources.minio(self))
+        self.check(Minio(self))
 
-    @unittest.skipUnless(LONG, "only with --long")
+    @pytest.mark.extended
+    def test_rclone_compares_minio_with_embedded(self) -> None:
+        self.embedded()
+        self.check(Minio(self), uses_rclone=True)
+
+    @pytest.mark.extended
+    def test_rclone_compares_minio_with_clustered(self) -> None:
+        self.clustered()
+        self.check(Minio(self), uses_rclone=True)
+
+    @pytest.mark.extended
     def test_seaweedfs(self) -> None:
         self.embedded()
-        self.check(sources.seaweedfs(self), is_complete_s3=False)
+        self.check(SeaweedS3(self), is_complete_s3=False, uses_rclone=True)
 
-    @unittest.skipUnless(LONG, "only with --long")
+    @pytest.mark.extended
     def test_cairn(self) -> None:
         self.embedded()
-        self.check(sources.cairn(self))
+        self.check(OtherCairn(self), uses_rclone=True)
 
-    @unittest.skipUnless(LONG, "only with --long")
     def test_seaweedfs_pages_skip_nothing(self) -> None:
-        self.check_pages(sources.seaweedfs(self))
+        self.check_pages(SeaweedS3(self))
 
-    @unittest.skipUnless(LONG, "only with --long")
     def test_minio_pages_skip_nothing(self) -> None:
-        self.check_pages(sources.minio(self))
+        self.check_pages(Minio(self))
 
     def check_pages(self, source: Source) -> None:
         """Both sources omit keys from a listing that resumes in `data/`."""
@@ -201,7 +213,9 @@ class Buckets(Importing):
         old.create_bucket(Bucket="pages")
         old.put_object(Bucket="pages", Key="log", Body=b"null")
         old.put_bucket_versioning(Bucket="pages", VersioningConfiguration={"Status": "Enabled"})
-        keys = [f"{start}{n:04}" for start in ["data/", "data-old/", "log-"] for n in range(1100)] + ["data.txt", "log"]
+        # A page has 1,000 entries.
+        counts = {"data/": 1100, "data-old/": 1100, "log-": 1100} if LONG else {"data/": 1010, "data-old/": 10, "log-": 10}
+        keys = [f"{start}{n:04}" for start, count in counts.items() for n in range(count)] + ["data.txt", "log"]
         with ThreadPoolExecutor(8) as pool:
             list(pool.map(lambda key: old.put_object(Bucket="pages", Key=key, Body=b""), keys))
         self.admin(f"remote add old --s3 {source.url}")

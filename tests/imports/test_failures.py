@@ -3,8 +3,8 @@
 import os
 import re
 
-import sources
-from sources import SECRET, Importing, Proxy, error_of
+from harness import SECRET, Minio, error_of
+from imports.sources import Importing, Proxy
 
 EMPTY = b"<ListVersionsResult><IsTruncated>false</IsTruncated></ListVersionsResult>"
 
@@ -12,7 +12,7 @@ EMPTY = b"<ListVersionsResult><IsTruncated>false</IsTruncated></ListVersionsResu
 class Failures(Importing):
     def test_mistakes_and_unreadable_objects(self) -> None:
         self.embedded()
-        source = sources.minio(self, tls=True)
+        source = Minio(self, tls=True)
         old, new = source.s3, self.s3
         old.create_bucket(Bucket="data", ObjectLockEnabledForBucket=True)
         old.put_object(Bucket="data", Key="secret", Body=b"older")
@@ -31,7 +31,8 @@ class Failures(Importing):
         self.refused("import start old", "there is no remote")
         self.admin(add)
         self.refused(add, "--replace")
-        self.assertEqual(self.shell(f"grep -rlF -e {SECRET} new --exclude=root*").stdout, "")
+        search = self.shell(f"grep -rlF -e {SECRET} new --exclude=root*")
+        self.assertEqual((search.returncode, search.stdout), (1, ""), search.stderr)
         self.refused("import start old/dtaa", "the source has no bucket")
         for command in ["switch", "wait", "cancel", "status"]:
             self.refused(f"import {command} old", "there is no import")
@@ -64,7 +65,7 @@ class Failures(Importing):
 
     def test_a_source_that_fails_lies_and_changes(self) -> None:
         self.embedded()
-        source = sources.minio(self)
+        source = Minio(self)
         old, new, proxy = source.s3, self.s3, Proxy(self, source)
         old.create_bucket(Bucket="data")
         for key in ["a", "b", "c", "folder/d", "large"]:
@@ -117,7 +118,7 @@ class Failures(Importing):
 
     def test_a_bucket_under_a_kms_key(self) -> None:
         self.embedded()
-        source = sources.minio(self)
+        source = Minio(self)
         old = source.s3
         old.create_bucket(Bucket="data")
         etag = old.put_object(Bucket="data", Key="a", Body=b"plain" * 9000)["ETag"]

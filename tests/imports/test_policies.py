@@ -2,19 +2,16 @@
 
 import http.client
 import json
-import os
 import random
 from typing import Any
 
-import sources
 from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
-from servers import KEY, SECRET
-from sources import LONG, Importing
+from harness import KEY, LONG, SECRET, SEED, Minio
+from imports.sources import Importing
 
-SEED = int(os.environ.get("CAIRN_SEED", random.getrandbits(48) if LONG else 0))
 KEYS = ["public/a", "private/a", "index"]
 OBJECT_ACTIONS = "s3:* s3:Get* s3:GetObject s3:GetObjectVersion s3:PutObject s3:DeleteObject s3:DeleteObjectVersion".split()
 OBJECT_ACTIONS += ["s3:GetObjectTagging", "s3:PutObjectTagging", "s3:*Object"]
@@ -96,7 +93,7 @@ def send(url: str, key: tuple[str, str] | None, method: str, target: str, body: 
 class Policies(Importing):
     def test_cairn_allows_no_request_that_minio_denies(self) -> None:
         self.embedded()
-        source, choices = sources.minio(self), random.Random(SEED)
+        source, choices = Minio(self), random.Random(SEED)
         old, buckets = source.s3, {}
         self.environment["MC_HOST_old"] = source.url.replace("://", f"://{KEY}:{SECRET}@")
         self.output(

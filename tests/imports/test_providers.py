@@ -6,12 +6,12 @@ import http.server
 import select
 import socket
 import ssl
-import threading
 from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 
-from servers import Machine
-from sources import Importing
+import pytest
+from harness import serve_http
+from imports.sources import Importing
 
 DATE, HTTP_DATE = "2024-01-01T00:00:0{}.000Z", "Mon, 01 Jan 2024 00:00:0{} GMT"
 PAGE = gzip.compress(b"page" * 100)
@@ -21,17 +21,6 @@ VERSIONS = {"again": [("v3", 3, b"new"), ("v2", 2, None), ("v1", 1, b"old")], "p
 
 def etag(data: bytes) -> str:
     return f'"{hashlib.md5(data).hexdigest()}"'
-
-
-def serve(machine: Machine, handler: type[http.server.BaseHTTPRequestHandler], context: ssl.SSLContext | None = None) -> int:
-    server = http.server.ThreadingHTTPServer(("127.0.0.1", int(machine.ports.pop())), handler)
-    if context:
-        server.socket = context.wrap_socket(server.socket, server_side=True)
-    server.handle_error = lambda *_: None
-    threading.Thread(target=server.serve_forever, daemon=True).start()
-    machine.addCleanup(server.server_close)
-    machine.addCleanup(server.shutdown)
-    return server.server_port
 
 
 class Provider(http.server.BaseHTTPRequestHandler):
@@ -120,8 +109,9 @@ class Providers(Importing):
                             return
                         other[ready[0]].sendall(data)
 
-        return serve(self, Proxy)
+        return serve_http(self, Proxy)
 
+    @pytest.mark.extended
     def test_a_virtual_hosted_service_behind_a_proxy(self) -> None:
         # By default, openssl marks a self-signed certificate as a CA.
         for name in ["own", "other"]:
@@ -131,7 +121,7 @@ class Providers(Importing):
             )
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(self.directory / "own.crt", self.directory / "own.key")
-        self.environment["HTTPS_PROXY"] = f"http://me:p%40ss@127.0.0.1:{self.tunnel_to(serve(self, Provider, context))}"
+        self.environment["HTTPS_PROXY"] = f"http://me:p%40ss@127.0.0.1:{self.tunnel_to(serve_http(self, Provider, context))}"
         self.embedded()
         self.refused("remote add old --s3 https://s3.example.test --remote-ca other.crt", "TLS with")
         self.refused("remote add old --s3 https://wrong.example.test --remote-ca own.crt", "not valid for name")

@@ -7,14 +7,13 @@ import os
 import random
 import threading
 import time
-import unittest
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import Any
 
-import sources
+import pytest
 from botocore.exceptions import BotoCoreError, ClientError
-from sources import LONG, Importing, client
+from harness import LONG, SEED, SUITE_DIRECTORY, Minio, client
+from imports.sources import Importing
 
 # The value that stands for a deleted key.
 ABSENT = 0
@@ -26,10 +25,6 @@ for _ in range(int(sys.argv[2])):
 print(deltalake.DeltaTable("s3://lake/table", storage_options=options).to_pyarrow_table().num_rows, flush=True)
 os._exit(0)  # PyArrow can abort while the interpreter shuts down.
 """
-# As in the Rust tests, the seed is new only with --long.
-SEED = int(os.environ.get("CAIRN_SEED", random.getrandbits(48) if LONG else 0))
-print(f"CAIRN_SEED={SEED}")
-random.seed(SEED)
 
 
 def etag(value: int) -> str:
@@ -76,8 +71,9 @@ class History:
 
 class Switch(Importing):
     def test_concurrent_clients_with_a_crash_and_an_outage(self) -> None:
+        random.seed(SEED)
         self.embedded()
-        source, keys = sources.minio(self), [f"key/{number:03}" for number in range(300 if LONG else 120)]
+        source, keys = Minio(self), [f"key/{number:03}" for number in range(300 if LONG else 120)]
         history, stopped = History(keys), threading.Event()
         source.s3.create_bucket(Bucket="data")
         source.s3.put_bucket_versioning(Bucket="data", VersioningConfiguration={"Status": "Enabled"})
@@ -112,9 +108,8 @@ class Switch(Importing):
             workers = [pool.submit(work, client(self.url)) for _ in range(4)]
             try:
                 time.sleep(seconds / 5)
-                self.gateway.process.kill()
-                self.gateway.process.wait()
-                self.embedded(self.port)
+                self.gateway.kill()
+                self.embedded(self.gateway.port)
                 time.sleep(seconds / 5)
                 source.stop()
                 time.sleep(seconds / 5)
@@ -130,12 +125,12 @@ class Switch(Importing):
         source.stop()
         recorded = [{"last": history.read(self.s3, key), "requests": history.requests[key]} for key in keys]
         report = {"pauses": {}, "failures": [], "verified": 0, "keys": recorded}
-        (Path.home() / "history.json").write_text(json.dumps(report))
+        (SUITE_DIRECTORY / "history.json").write_text(json.dumps(report))
 
-    @unittest.skipUnless(LONG, "only with --long")
+    @pytest.mark.extended
     def test_restic_and_delta_lake(self) -> None:
         self.embedded()
-        source = sources.minio(self)
+        source = Minio(self)
         source.s3.create_bucket(Bucket="lake")
         (self.directory / "delta.py").write_text(DELTA)
         self.environment["RESTIC_PASSWORD"] = "password"

@@ -1,26 +1,19 @@
-"""Imports the users of a real MinIO, and compares which requests both servers allow.
-
-`minio`, `mc` and `cairn` must be on PATH.
-"""
+"""Imports the users of a real MinIO, and compares which requests both servers allow."""
 
 import base64
 import hashlib
 import http.client
 import json
-import os
-import socket
-import subprocess
-import tempfile
+import shlex
 import time
 import unittest
 import zipfile
-from pathlib import Path
 from typing import Any
 
-import boto3
 from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
+from harness import Gateway, Minio, Sandbox, client
 
 ROOT = ("root-user", "root-secret")
 TAGS = "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>"
@@ -138,18 +131,12 @@ def secret(key: str) -> str:
     return f"secret of {key}"
 
 
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return listener.getsockname()[1]
-
-
 class Server:
     """An S3 server on loopback, with the buckets and objects that the requests use."""
 
     def __init__(self, port: int) -> None:
         self.port = port
-        url = f"http://127.0.0.1:{port}"
-        s3 = boto3.client("s3", "us-east-1", endpoint_url=url, aws_access_key_id=ROOT[0], aws_secret_access_key=ROOT[1])
+        s3 = client(f"http://127.0.0.1:{port}", key=ROOT)
         s3.create_bucket(Bucket="data", ObjectLockEnabledForBucket=True)
         s3.create_bucket(Bucket="other")
         s3.put_object(Bucket="other", Key="file", Body=b"x")
@@ -183,24 +170,12 @@ class Server:
 class ImportUsers(unittest.TestCase):
     @classmethod
     def setUpClass(cls) -> None:
-        cls.directory = Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
-        minio, cairn = free_port(), free_port()
-        cls.environment = {
-            "PATH": os.environ["PATH"],
-            "HOME": str(cls.directory),
-            "MINIO_UPDATE": "off",
-            "MINIO_BROWSER": "off",
-            "MINIO_ROOT_USER": ROOT[0],
-            "MINIO_ROOT_PASSWORD": ROOT[1],
-            "MC_HOST_old": f"http://{ROOT[0]}:{ROOT[1]}@127.0.0.1:{minio}",
-            "CAIRN_ROOT_ACCESS_KEY_ID": ROOT[0],
-            "CAIRN_ROOT_SECRET_ACCESS_KEY": ROOT[1],
-        }
-        cls.start("minio", "server", "--address", f"127.0.0.1:{minio}", "minio-data")
-        cls.start("cairn", "serve", "--listen", f"127.0.0.1:{cairn}", "--console-listen", "off")
-        cls.wait_for("mc", "admin", "policy", "list", "old")
-        cls.wait_for("cairn", "admin", "key", "list")
-        cls.minio, cls.cairn = Server(minio), Server(cairn)
+        cls.sandbox = Sandbox("ImportUsers")
+        cls.addClassCleanup(cls.sandbox.close)
+        cls.directory, minio = cls.sandbox.directory, Minio(cls.sandbox, key=ROOT)
+        cls.gateway = Gateway(cls.sandbox, "cairn", "cairn serve", key=ROOT)
+        cls.sandbox.environment["MC_HOST_old"] = minio.url.replace("//", f"//{ROOT[0]}:{ROOT[1]}@")
+        cls.minio, cls.cairn = Server(minio.port), Server(cls.gateway.port)
         cls.create_users()
         cls.mc("cluster iam export old --output users.zip")
         cls.dry_run = cls.import_users("users.zip", "--root-user", ROOT[0], "--dry-run")
@@ -208,29 +183,8 @@ class ImportUsers(unittest.TestCase):
         cls.report = cls.import_users("users.zip", "--root-user", ROOT[0])
 
     @classmethod
-    def start(cls, *command: str) -> None:
-        with open(cls.directory / f"{command[0]}.log", "wb") as log:
-            process = subprocess.Popen(command, cwd=cls.directory, env=cls.environment, stdout=log, stderr=log)
-        cls.addClassCleanup(process.wait)
-        cls.addClassCleanup(process.kill)
-
-    @classmethod
     def execute(cls, *command: str) -> str:
-        result = subprocess.run(command, cwd=cls.directory, env=cls.environment, capture_output=True, text=True, timeout=60)
-        assert result.returncode == 0, f"{command}: {result.stderr}"
-        return result.stdout
-
-    @classmethod
-    def wait_for(cls, *command: str) -> None:
-        deadline = time.monotonic() + 30
-        while True:
-            try:
-                cls.execute(*command)
-                return
-            except AssertionError as error:
-                logs = [path.read_text() for path in cls.directory.glob("*.log")]
-                assert time.monotonic() < deadline, (error, logs)
-                time.sleep(0.1)
+        return cls.sandbox.output(shlex.join(command))
 
     @classmethod
     def mc(cls, words: str, *arguments: str) -> None:
@@ -295,6 +249,7 @@ class ImportUsers(unittest.TestCase):
 
     def test_a_service_account_keeps_its_expiry(self) -> None:
         keys = {key["accessKeyId"]: key for key in json.loads(self.execute("cairn", "admin", "key", "list", "--json"))["items"]}
+        self.assertIsNotNone(keys["inline"]["expires"])
         self.assertEqual(keys["inline"]["expires"], self.report["inline"]["expires"])
 
     def test_a_later_export_changes_nothing(self) -> None:
@@ -317,11 +272,7 @@ class ImportUsers(unittest.TestCase):
 
     def test_no_output_has_a_secret(self) -> None:
         text = self.execute("cairn", "admin", "import", "users", "users.zip")
-        log = (self.directory / "cairn.log").read_text()
+        log = self.gateway.output()
         self.assertIn("--root-user", text)
         self.assertIn("key imported", log)
         self.assertNotIn(secret(""), text + log + json.dumps(self.report))
-
-
-if __name__ == "__main__":
-    unittest.main()

@@ -5,10 +5,10 @@ import urllib.error
 import urllib.request
 from typing import Any
 
-import sources
+import pytest
 from botocore.exceptions import ClientError
-from servers import eventually
-from sources import Importing, Source, error_of
+from harness import CREDENTIALS, Minio, SeaweedS3, Source, error_of, eventually
+from imports.sources import Garage, Importing
 
 SAFE = "the source can be turned off"
 
@@ -52,7 +52,7 @@ class Verdict(Importing):
 
     def test_the_verdict_covers_every_bucket_and_every_served_key(self) -> None:
         self.embedded()
-        source = sources.minio(self)
+        source = Minio(self)
         old, new = source.s3, self.s3
         fill(old, "files", "report", "report/2024.csv")
         self.assertEqual(keys_of(old, "files"), ["report"])
@@ -89,7 +89,7 @@ class Verdict(Importing):
 
     def test_objects_that_seaweedfs_lists_differently(self) -> None:
         self.embedded()
-        source, keys = sources.seaweedfs(self), ["plain", "report", "report/2024.csv", "scan\x1b1.pdf"]
+        source, keys = SeaweedS3(self), ["plain", "report", "report/2024.csv", "scan\x1b1.pdf"]
         fill(source.s3, "files", *keys)
         for command in [f"remote add old --s3 {source.url}", "import start old", "import switch old"]:
             self.admin(command)
@@ -104,7 +104,7 @@ class Verdict(Importing):
 
     def test_another_or_an_emptied_source_does_not_erase_the_copy(self) -> None:
         self.embedded()
-        source, other = sources.minio(self), sources.minio(self, "other")
+        source, other = Minio(self), Minio(self, "other")
         fill(source.s3, "files", "a", "b")
         fill(source.s3, "emptied", "a", "b")
         fill(other.s3, "files")
@@ -135,7 +135,7 @@ class Verdict(Importing):
 
     def test_the_copy_survives_the_death_of_the_source(self) -> None:
         self.embedded()
-        source, new = sources.minio(self), self.s3
+        source, new = Minio(self), self.s3
         for bucket in ["files", "cancelled", "purged"]:
             fill(source.s3, bucket, "a")
         self.copy(source)
@@ -158,7 +158,7 @@ class Verdict(Importing):
     def test_a_bucket_cannot_be_its_own_source(self) -> None:
         """Cairn takes over the source's address and key, while an import still reads from that address."""
         self.embedded()
-        source = sources.minio(self)
+        source = Minio(self)
         fill(source.s3, "files", "a")
         fill(self.s3, "unrelated", "x")
         self.copy(source)
@@ -166,16 +166,17 @@ class Verdict(Importing):
         self.admin("import switch old")
         source.stop()
         self.gateway.stop()
-        self.embedded(source.url.rsplit(":", 1)[1])
+        self.embedded(source.port)
         self.admin("job resume import")
         self.unsafe("leads to another server")
         self.refused("import confirm old", "cannot be its own source")
         self.assertEqual(error_of(lambda: read(self.s3, "files", "a"))[0], 503)
         self.assertEqual(read(self.s3, "unrelated", "x"), b"x")
 
+    @pytest.mark.extended
     def test_the_plan_names_what_applications_will_notice(self) -> None:
         self.embedded()
-        source = sources.minio(self)
+        source = Minio(self)
         old, new = source.s3, self.s3
         fill(old, "busy", "a")
         fill(old, "idle")
@@ -209,7 +210,7 @@ class Verdict(Importing):
 
     def test_a_remote_keeps_what_a_change_does_not_name(self) -> None:
         self.embedded()
-        source, new = sources.minio(self), self.s3
+        source, new = Minio(self), self.s3
         for s3, bucket in [(source.s3, "replica"), (new, "photos")]:
             fill(s3, bucket)
             s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
@@ -232,14 +233,15 @@ class Verdict(Importing):
         source.stop()
         self.assertEqual(change("set far --allow replica --disallow acme=acme-*"), (both[:1], []))
 
-        hook = f"http://127.0.0.1:{self.ports.pop()}"
+        hook = f"http://127.0.0.1:{self.free_port()}"
         self.assertEqual(change(f"add hook --webhook {hook} --tenant acme")[0], ["acme=None"])
         for _ in range(2):
             self.assertEqual(change(f"add hook --replace --webhook {hook}")[0], [])
 
+    @pytest.mark.extended
     def test_garage(self) -> None:
         self.embedded()
-        source, key = sources.garage(self)
+        source, key = Garage(self), dict(zip(CREDENTIALS, Garage.KEY, strict=True))
         old, keys = source.s3, ["a b+c", "data-old/1", "data/1", "folder/", "ünï"]
         fill(old, "files", "deleted", *keys)
         old.put_object(Bucket="files", Key="data/1", Body=b"typed", ContentType="a/b", Metadata={"color": "red"})

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from servers import Machine
+from harness import Machine
 
 MARK = b"a replicated commit"
 # A commit waits for one more round trip, to a standby. This makes the server announce each commit.
@@ -52,12 +52,12 @@ class Connection:
 class Counter:
     """A proxy in front of PostgreSQL. Background jobs can only add to a count, so the lowest of several is a request's own."""
 
-    def __init__(self, machine: Machine, server_port: str) -> None:
-        self.port, self.is_counting = machine.ports.pop(), False
+    def __init__(self, machine: Machine, server_port: int) -> None:
+        self.port, self.is_counting = machine.free_port(), False
         self.trips: list[float] = []
-        listener = socket.create_server(("127.0.0.1", int(self.port)))
+        listener = socket.create_server(("127.0.0.1", self.port))
         machine.addCleanup(listener.close)
-        threading.Thread(target=self.accept, args=(listener, int(server_port)), daemon=True).start()
+        threading.Thread(target=self.accept, args=(listener, server_port), daemon=True).start()
 
     def accept(self, listener: socket.socket, server_port: int) -> None:
         with contextlib.suppress(OSError):

@@ -16,11 +16,10 @@ from botocore import xform_name
 from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
-from counter import ANNOUNCE_COMMITS, Counter
-from iam import SESSION, busy_user
-from receivers import Changing, replication, versioned
-from servers import KEY, SECRET, ZONES, Cluster, Gateway, Postgres
-from sources import client, error_of
+from changes.receivers import Changing, replication, versioned
+from harness import KEY, SECRET, ZONES, Cluster, Gateway, Postgres, client, error_of
+from round_trips.counter import ANNOUNCE_COMMITS, Counter
+from tenants.iam import busy_user
 
 OPERATIONS = Path(__file__).parents[2] / "crates/cairn-s3/src/operation/table.rs"
 # A request is repeated until no background job adds to its count. It fails after this time and this many attempts.
@@ -60,11 +59,11 @@ class Budgets(Changing):
         clusters, postgres = [Cluster(self, zone) for zone in ZONES], Postgres(self, "postgres")
         self.counter, database = Counter(self, postgres.port), postgres.create("cairn")
         self.other = Gateway(self, "other", "cairn serve --data other")
-        self.use(Gateway.on(self, "new", database.replace(postgres.port, self.counter.port), clusters))
+        self.use(Gateway.on(self, "new", database.replace(str(postgres.port), str(self.counter.port)), clusters))
         self.output('psql "$DATABASE" -v ON_ERROR_STOP=1 -c "$SQL"', DATABASE=database, SQL=ANNOUNCE_COMMITS)
         self.webhook("hook")
         for name in ["old", "far"]:
-            self.admin(f"remote add {name} --s3 {self.other.s3.meta.endpoint_url} --allow '*'")
+            self.admin(f"remote add {name} --s3 {self.other.endpoint} --allow '*'")
 
     def check(self, title: str, budget: int, prepare: Callable[[], Callable[[], Any]]) -> None:
         """`prepare` returns the request. The title starts with the operation's name."""
@@ -123,7 +122,7 @@ class Budgets(Changing):
         self.other.s3.put_object(Bucket="imported", Key="old", Body=b"old")
         for step in ["start", "wait", "switch", "wait"]:
             self.gateway.run(f"import {step} old/imported")
-        self.assertEqual(self.status("imported")["phase"], "complete")
+        self.assertEqual(self.gateway.admin("import status old/imported")["items"][0]["phase"], "complete")
         for name in ["plain", "limited", "subscribed", "protected"]:
             self.s3.create_bucket(Bucket=name)
         versioned(self.s3, "encrypted")
@@ -146,7 +145,7 @@ class Budgets(Changing):
                 self.changes_of_objects()
             if self.bucket in ("plain", "encrypted"):
                 self.listings()
-        iam = SESSION.client("iam", endpoint_url=self.url, aws_access_key_id=KEY, aws_secret_access_key=SECRET)
+        iam = client(self.url, service="iam")
         key = busy_user(iam, "busy", "plain")
         self.bucket, self.user = "plain", client(self.url, key=(key["AccessKeyId"], key["SecretAccessKey"]))
         self.expect("GetObject by a user in five groups", 1, Key="twice")

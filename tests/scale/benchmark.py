@@ -15,8 +15,8 @@ import struct
 import time
 from pathlib import Path
 
-from servers import BUCKET, eventually
-from stores import Store, VolumeServer
+from harness import BUCKET, VolumeServer, eventually
+from scale.stores import Store, add_server
 
 COUNTS = [int(count) for count in os.environ.get("CAIRN_VOLUMES", "200 20000").split()]
 # A volume server keeps two files open for each volume.
@@ -69,7 +69,7 @@ def seal(
         "seal": first,
         "previous": None,
         "mark": mark,
-        "servers": [server.address],
+        "servers": [server.http],
         "copies": 1,
         "suspect": None,
     }
@@ -151,15 +151,15 @@ class Benchmark(Store):
         for done in range(0, max(COUNTS), VOLUMES_PER_SERVER):
             share = count * min(VOLUMES_PER_SERVER, max(COUNTS) - done) // max(COUNTS)
             servers.append(
-                server := VolumeServer(
+                server := add_server(
                     self.clusters[0], f"{self.name}-{done}", 3 * share
                 )
             )
             self.grow(server, collection, share)
-            connection = http.client.HTTPConnection(server.address)
+            connection = http.client.HTTPConnection(server.http)
             entries |= {
                 volume: seal(connection, server, collection, volume)
-                for volume in server.volumes()
+                for volume in sorted(server.volumes())
             }
         self.record(entries)
         time.sleep(6)
@@ -185,7 +185,7 @@ class Benchmark(Store):
         )
         gateway.stop()
         for process in [*servers, *self.clusters]:
-            process.process.kill()
+            process.stop()
         return figures
 
     def test_volumes(self) -> None:

@@ -6,8 +6,8 @@ import statistics
 import time
 from pathlib import Path
 
-from erasure_coding import Coded
-from servers import KEY, SECRET, eventually
+from harness import KEY, SECRET, Minio, eventually
+from scale.erasure_coding import Coded
 
 OBJECTS, BYTES, ROUNDS = 160, 10 << 20, 5
 
@@ -35,37 +35,15 @@ class Benchmark(Coded):
 
     def start_minio(self) -> str:
         """Nine directories with four parity shards, which is the same code."""
-        address = f"127.0.0.1:{self.ports.pop()}"
-        variables = {
-            "MINIO_UPDATE": "off",
-            "MINIO_BROWSER": "off",
-            "MINIO_CI_CD": "on",
-            "MINIO_STORAGE_CLASS_STANDARD": "EC:4",
-        }
-        command = [
-            os.environ["CAIRN_TEST_MINIO"],
-            "server",
-            "--address",
-            address,
-            "minio/{1...9}",
-        ]
-        self.spawn(
-            "minio",
-            command,
-            MINIO_ROOT_USER=KEY,
-            MINIO_ROOT_PASSWORD=SECRET,
-            **variables,
-        )
-        eventually(
-            "MinIO runs",
-            lambda: self.shell(f"curl -sf http://{address}/minio/health/cluster").returncode == 0,
-        )
-        return address
+        self.environment |= {"MINIO_CI_CD": "on", "MINIO_STORAGE_CLASS_STANDARD": "EC:4"}
+        url = Minio(self, "minio/{1...9}").url
+        eventually("MinIO runs", lambda: self.shell(f"curl -sf {url}/minio/health/cluster").returncode == 0)
+        return url.removeprefix("http://")
 
     def test_reads_and_conversion(self) -> None:
         self.environment["CAIRN_CONVERSION_RATE"] = "64GiB"
         gateway, minio = self.start_embedded(), self.start_minio()
-        cairn = gateway.s3.meta.endpoint_url.removeprefix("http://")
+        cairn = gateway.endpoint.removeprefix("http://")
         for address in (minio, cairn):
             self.rate(address, "create-bucket")
             os.sync()

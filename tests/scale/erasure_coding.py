@@ -5,17 +5,15 @@ import os
 import random
 import re
 import shutil
-import unittest
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
 from boto3.s3.transfer import TransferConfig
-from servers import BUCKET, ZONES, Gateway, Postgres, eventually, zone_tables
-from stores import Store, VolumeServer, master
+from harness import BUCKET, LONG, ZONES, Gateway, Postgres, eventually, zone_tables
+from scale.stores import Store, add_server, master
 
 MIB = 1 << 20
-LONG = "CAIRN_LONG" in os.environ
 SIZE = 1024 * MIB if LONG else 48 * MIB
 FAST = {
     "CAIRN_CONVERSION_RATE": "1GiB",
@@ -94,7 +92,7 @@ class Coded(Store):
 
         eventually(f"{size} bytes of {name} are erasure-coded", is_done, 240)
 
-    def wait_for_deletion(self, gateway: Gateway, limit: float) -> None:
+    def wait_for_deletion(self, gateway: Gateway, limit: float) -> int:
         def stored() -> int:
             return sum(zone["chunks"]["bytes"] for zone in gateway.admin("zone status")["zones"])
 
@@ -109,7 +107,7 @@ class Coded(Store):
 
     def start_servers(self) -> None:
         self.start_store()
-        self.servers = [[VolumeServer(cluster, f"{cluster.name}-{number}") for number in (2, 3)] for cluster in self.clusters]
+        self.servers = [[add_server(cluster, f"{cluster.name}-{number}") for number in (2, 3)] for cluster in self.clusters]
 
     def start_with_three_servers(self) -> Gateway:
         self.start_servers()
@@ -146,13 +144,9 @@ class Embedded(Coded):
         )
         stored = self.wait_for_deletion(gateway, 1.81 * size)
         zones = [self.directory / "embedded" / zone for zone in ZONES]
-        if LONG:
-            segments = [zone / "segments" for zone in zones]
-            eventually("the space is free", lambda: occupied(*segments) <= 1.9 * size, 300)
-            print(
-                f"embedded: {stored / size:.3f} stored, {occupied(*segments) / size:.3f} in segment files",
-                flush=True,
-            )
+        segments = [zone / "segments" for zone in zones]
+        eventually("the space is free", lambda: occupied(*segments) <= 1.9 * size, 300)
+        print(f"embedded: {stored / size:.3f} stored, {occupied(*segments) / size:.3f} in segment files", flush=True)
         self.assertIn(
             "do not survive the loss of a zone and that disk",
             gateway.run("zone status").stdout,
@@ -225,7 +219,6 @@ class Embedded(Coded):
         self.assert_whole(gateway)
 
 
-@unittest.skipUnless(LONG, "--long")
 class Clustered(Coded):
     def test_a_zone_and_a_volume_server_are_lost_and_repaired(self) -> None:
         gateway = self.start_with_three_servers()
@@ -240,7 +233,7 @@ class Clustered(Coded):
             "the old copies are deleted",
             lambda: self.sql("SELECT count(*) FROM blobs WHERE refs = 0") == "0",
         )
-        directories = [each.volumes for each in self.clusters] + [each.directory for zone in self.servers for each in zone]
+        directories = [each.directory for zone in [self.clusters, *self.servers] for each in zone]
 
         def is_vacuumed() -> bool:
             for cluster in self.clusters:
@@ -254,8 +247,7 @@ class Clustered(Coded):
         lost.stop()
         volumes = server.volumes()
         for each in [server, *self.servers[2]]:
-            each.process.kill()
-            shutil.rmtree(each.directory)
+            each.erase()
         self.assert_readable(gateway)
         eventually(
             "volumes are missing",
@@ -263,11 +255,10 @@ class Clustered(Coded):
         )
         for volume in volumes:
             gateway.run(f"zone give-up-volume geneva {volume}")
-        shutil.rmtree(lost.volumes)
-        lost.volumes.mkdir()
+        lost.erase()
         lost.start()
         for number in (4, 5):
-            VolumeServer(lost, f"lucerne-{number}")
+            add_server(lost, f"lucerne-{number}")
         eventually(
             "the zone is replaced",
             lambda: gateway.run("zone replace lucerne --confirm").returncode == 0,
@@ -289,7 +280,7 @@ class Clustered(Coded):
             "PROBLEM  ",
             self.shell(f"cairn doctor --config {gateway.name}.toml | grep erasure-coded").stdout,
         )
-        VolumeServer(self.clusters[0], "geneva-4")
+        add_server(self.clusters[0], "geneva-4")
         eventually(
             "the shards are spread",
             lambda: self.usage(gateway, "STANDARD")["sharedDiskBytes"] == 0,
@@ -313,7 +304,7 @@ class Clustered(Coded):
         gateway.wait_for("serving")
         self.wait_until_coded(gateway, "STANDARD", 24 * MIB)
         self.assertEqual(self.usage(gateway, "STANDARD")["sharedDiskBytes"], 0)
-        self.assertIn("0 blobs converted", gateway.run("job list").stdout)
+        self.assertRegex(gateway.run("job list").stdout, r"\b0 blobs converted")
         self.assert_whole(gateway)
 
     def test_a_moved_volume_is_noticed_and_its_shards_are_spread(self) -> None:
@@ -323,7 +314,8 @@ class Clustered(Coded):
         self.wait_until_coded(gateway, "STANDARD", 24 * MIB)
         gateway.run("job pause conversion")
         source, target = self.servers[0]
-        moves = [f"volume.move -source {source.grpc} -target {target.grpc} -volumeId {volume}" for volume in source.volumes()]
+        move = f"volume.move -source {source.address} -target {target.address}"
+        moves = [f"{move} -volumeId {volume}" for volume in source.volumes()]
         script = "\\n".join(["lock", *moves, "unlock"])
         self.output(f"printf '{script}\\n' | {os.environ['CAIRN_TEST_WEED']} shell -master={self.clusters[0].address}")
         eventually(

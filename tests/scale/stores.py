@@ -1,58 +1,22 @@
-"""Clustered stores with separate volume servers, for the tests and the benchmark of large stores."""
+"""Clustered stores with separate volume servers, for the tests of erasure coding and of large stores."""
 
 import json
-import os
-import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from servers import BUCKET, ZONES, Cluster, Gateway, Machine, Postgres, eventually
+from harness import BUCKET, ZONES, Cluster, Gateway, Machine, Postgres, VolumeServer, eventually
 
 
-class VolumeServer:
-    """A further volume server of a cluster."""
-
-    def __init__(self, cluster: Cluster, name: str, slots: int = 32) -> None:
-        machine, self.directory = cluster.machine, cluster.machine.directory / name
-        port, grpc = machine.ports.pop(), machine.ports.pop()
-        self.address, self.grpc = f"127.0.0.1:{port}", f"127.0.0.1:{port}.{grpc}"
-        self.directory.mkdir()
-        options = [
-            f"-port={port}",
-            f"-port.grpc={grpc}",
-            f"-mserver={cluster.address}",
-            f"-dir={self.directory}",
-            f"-max={slots}",
-        ]
-        command = [
-            os.environ["CAIRN_TEST_WEED"],
-            "-logtostderr",
-            "volume",
-            "-ip=127.0.0.1",
-            "-preStopSeconds=0",
-            *options,
-        ]
-        self.process = machine.spawn(name, command)
-        machine.addCleanup(self.process.kill)
-        eventually(
-            "the master knows the server",
-            lambda: (
-                cluster.is_up() and self.address in str(master(cluster, "/dir/status"))
-            ),
-        )
-
-    def volumes(self) -> list[int]:
-        return sorted(
-            int(path.stem.rsplit("_", 1)[1]) for path in self.directory.glob("*.dat")
-        )
+def add_server(cluster: Cluster, name: str, slots: int = 32) -> VolumeServer:
+    server = VolumeServer(cluster, name, slots)
+    eventually("the master knows the server", lambda: cluster.knows(server))
+    return server
 
 
 def master(cluster: Cluster, path: str) -> Any:
-    with urllib.request.urlopen(
-        f"http://127.0.0.1:{cluster.ports[0]}{path}", timeout=600
-    ) as response:
-        return json.load(response)
+    """Fails if the master refuses the request."""
+    return json.loads(cluster.request(path, 600))
 
 
 class Store(Machine):
@@ -100,5 +64,5 @@ class Store(Machine):
 
     def grow(self, server: VolumeServer, collection: str, count: int) -> None:
         for done in range(0, count, 1000):
-            query = f"collection={collection}&dataNode={server.address}&count={min(1000, count - done)}"
+            query = f"collection={collection}&dataNode={server.http}&count={min(1000, count - done)}"
             master(self.clusters[0], f"/vol/grow?{query}")

@@ -1,10 +1,9 @@
 """Drains, lost volumes and shared rebuilds on real SeaweedFS and PostgreSQL."""
 
-import shutil
 import time
 
-from servers import Cluster, eventually
-from stores import Store, VolumeServer
+from harness import LONG, Cluster, VolumeServer, eventually
+from scale.stores import Store, add_server
 
 
 class Repair(Store):
@@ -12,7 +11,7 @@ class Repair(Store):
         self, gateways: int = 1
     ) -> tuple[VolumeServer, list[str]]:
         self.start_store()
-        server = VolumeServer(self.clusters[0], "second")
+        server = add_server(self.clusters[0], "second")
         self.start_gateways(gateways)
         self.grow(server, self.collection(), 3)
         keys: list[str] = []
@@ -29,9 +28,9 @@ class Repair(Store):
         gateway = self.gateways[0]
         for command, message in [
             ("geneva 127.0.0.1:1", "It knows 127.0.0.1:"),
-            (f"genf {server.address}", "there is no zone"),
-            (f"geneva {server.address} --cancel", "is not being drained"),
-            (f"gland 127.0.0.1:{self.clusters[1].ports[2]}", "Add a server first"),
+            (f"genf {server.http}", "there is no zone"),
+            (f"geneva {server.http} --cancel", "is not being drained"),
+            (f"gland 127.0.0.1:{self.clusters[1].volume_port}", "Add a server first"),
         ]:
             result = gateway.run(f"zone drain {command}")
             self.assertEqual(
@@ -40,12 +39,12 @@ class Repair(Store):
         for option in ["", "--cancel", "", ""]:
             self.assertEqual(
                 gateway.run(
-                    f"zone drain geneva http://{server.address}/ {option}"
+                    f"zone drain geneva http://{server.http}/ {option}"
                 ).returncode,
                 0,
             )
         self.assertIn(
-            f"geneva: {server.address} is being drained",
+            f"geneva: {server.http} is being drained",
             gateway.run("zone status").stdout,
         )
 
@@ -58,8 +57,7 @@ class Repair(Store):
         self.assertIn(
             "is drained and can be turned off", gateway.run("zone status").stdout
         )
-        server.process.kill()
-        shutil.rmtree(server.directory)
+        server.erase()
         time.sleep(12)
         self.assertEqual(gateway.run("zone wait --timeout 30s").returncode, 0)
         gateway.assert_intact(*keys)
@@ -77,7 +75,7 @@ class Repair(Store):
             ),
         )
         volumes = server.volumes()
-        server.process.kill()
+        server.stop()
         eventually(
             "volumes are missing",
             lambda: "on no reachable server" in str(self.zone().get("notices")),
@@ -93,17 +91,17 @@ class Repair(Store):
 
     def test_three_gateways_rebuild_a_zone_together(self) -> None:
         self.start_store()
-        gateways = self.start_gateways(3, CAIRN_REPAIR_RATE="1MiB")
-        keys = [f"key-{number}" for number in range(1500)]
+        # At either size, the rebuild takes long enough for an estimate.
+        count, rate = (1500, "1MiB") if LONG else (375, "256KiB")
+        gateways = self.start_gateways(3, CAIRN_REPAIR_RATE=rate)
+        keys = [f"key-{number}" for number in range(count)]
         self.fill(keys)
         self.assertEqual(gateways[0].run("zone wait --timeout 60s").returncode, 0)
         before = [
             gateway.admin("zone status")["repair"]["copiesMade"] for gateway in gateways
         ]
         lost: Cluster = self.clusters[2]
-        lost.stop()
-        shutil.rmtree(lost.volumes)
-        lost.volumes.mkdir()
+        lost.erase()
         lost.start()
         eventually(
             "the zone is replaced",

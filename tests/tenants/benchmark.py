@@ -8,8 +8,9 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from iam import Caller, busy_user
-from tenants import Flood, Provider, Tenant
+from harness import nginx
+from tenants.iam import Caller, busy_user
+from tenants.provider import Flood, Provider, Tenant
 
 OBJECTS, BUCKETS, DAYS = 1000, 10_000, 31
 # One round of the cost varies by 6 %, which is more than the cost itself.
@@ -62,11 +63,11 @@ class Benchmark(Provider):
 
     def test_fairness_behind_nginx(self) -> None:
         self.embedded()
-        address = f"127.0.0.1:{self.ports.pop()}"
+        address = self.free_address()
         upstream = f"upstream cairn {{ server {self.url.removeprefix('http://')}; keepalive 300; keepalive_requests 1000000; }}"
         headers = 'proxy_set_header Connection ""; proxy_set_header Host $http_host;'
         location = f"proxy_pass http://cairn; proxy_http_version 1.1; proxy_buffering off; proxy_request_buffering off; {headers}"
-        self.nginx(f"{upstream} server {{ listen {address} backlog=1024; location / {{ {location} }} }}")
+        nginx(self, f"{upstream} server {{ listen {address} backlog=1024; location / {{ {location} }} }}")
         self.url = f"http://{address}"
         self.fairness("embedded, behind nginx")
 

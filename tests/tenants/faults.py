@@ -3,10 +3,11 @@
 import time
 from collections import Counter
 
-from servers import FailingOver, eventually
-from tenants import Connection, Flood, Provider, Tenant
+from harness import LONG, FailingOver, eventually
+from tenants.provider import Connection, Flood, Provider, Tenant
 
 LENGTH = 20_000
+WRITES = 100 if LONG else 30
 
 
 class Faults(Provider):
@@ -19,10 +20,10 @@ class Faults(Provider):
         reads = Flood([acme.url(gateway, "read") for gateway in gateways], pause=0.02)
         writes = Flood([acme.url(gateway, "written", "put_object") for gateway in gateways], bytes(LENGTH), pause=0.05)
         with reads, writes:
-            eventually("some counts are saved", lambda: self.traffic("--tenant acme")["writes"] > 100)
+            eventually("some counts are saved", lambda: self.traffic("--tenant acme")["writes"] > WRITES)
             store.fail_over()
             before = writes.count()
-            eventually("writes continue", lambda: writes.count() > before + 300)
+            eventually("writes continue", lambda: writes.count() > before + 3 * WRITES)
         read, written = reads.count(), writes.count() + 1
         expected = Counter(reads=read, writes=written, bytesOut=read * LENGTH, bytesIn=written * LENGTH)
         self.assert_traffic("--tenant acme", expected)
@@ -35,7 +36,7 @@ class Faults(Provider):
             self.assertEqual(connection.send()[0], 200)
             times.append(time.monotonic())
             time.sleep(0.02)
-        gateways[2].process.kill()
+        gateways[2].kill()
         self.opened(store.gateway("third"))
         time.sleep(10)
         saved = self.traffic("--tenant acme")["reads"] - read

@@ -2,18 +2,14 @@
 
 import json
 from collections.abc import Callable
+from functools import cached_property
 from typing import Any
 
-import boto3
-from botocore.config import Config
 from botocore.exceptions import ClientError
-from servers import Gateway
+from harness import Gateway, client
 
 FULL_ACCESS = "arn:aws:iam::aws:policy/AmazonS3FullAccess"
 READ_ONLY = "arn:aws:iam::aws:policy/AmazonS3ReadOnlyAccess"
-# One session loads each service's model once.
-SESSION = boto3.session.Session(region_name="us-east-1")
-CONFIG = Config(retries={"total_max_attempts": 1}, request_checksum_calculation="when_required", parameter_validation=False)
 
 
 class Caller:
@@ -21,13 +17,16 @@ class Caller:
 
     def __init__(self, gateway: Gateway, key: dict[str, Any]) -> None:
         key = {name.lower(): value for name, value in key.items()}
-        self.id, self.url = key["accesskeyid"], gateway.s3.meta.endpoint_url
-        self.credentials = {"aws_secret_access_key": key["secretaccesskey"], "aws_session_token": key.get("sessiontoken")}
-        self.s3, self.iam, self.sts = (self.client(service) for service in ["s3", "iam", "sts"])
+        self.id, self.url = key["accesskeyid"], gateway.endpoint
+        self.key = (self.id, key["secretaccesskey"], key.get("sessiontoken"))
+
+    # Most callers use one service, and a client is expensive to create.
+    s3 = cached_property(lambda self: self.client("s3"))
+    iam = cached_property(lambda self: self.client("iam"))
+    sts = cached_property(lambda self: self.client("sts"))
 
     def client(self, service: str, gateway: Gateway | None = None) -> Any:
-        url = gateway.s3.meta.endpoint_url if gateway else self.url
-        return SESSION.client(service, endpoint_url=url, config=CONFIG, aws_access_key_id=self.id, **self.credentials)
+        return client(gateway.endpoint if gateway else self.url, key=self.key, service=service, parameter_validation=False)
 
     def read(self, key: str = "file", bucket: str = "data") -> str:
         return outcome(self.s3.get_object, Bucket=bucket, Key=key)

@@ -7,10 +7,7 @@ from collections import Counter
 from typing import Any
 from urllib.parse import urlsplit
 
-import boto3
-from botocore.config import Config
-from servers import ZONES, Cluster, Gateway, Postgres, eventually
-from sources import Importing
+from harness import Gateway, GatewayTest, client, eventually
 
 TRAFFIC = ["reads", "writes", "lists", "deletes", "bytesIn", "bytesOut"]
 
@@ -26,9 +23,7 @@ class Tenant:
         self.s3.create_bucket(Bucket="data")
 
     def client(self, gateway: Gateway) -> Any:
-        config = Config(retries={"total_max_attempts": 1}, request_checksum_calculation="when_required", signature_version="s3v4")
-        session = boto3.session.Session(*self.keys.values(), region_name="us-east-1")
-        return session.client("s3", endpoint_url=gateway.s3.meta.endpoint_url, config=config)
+        return client(gateway.endpoint, key=tuple(self.keys.values()), signature_version="s3v4")
 
     def url(self, gateway: Gateway, key: str, operation: str = "get_object") -> str:
         return self.client(gateway).generate_presigned_url(operation, {"Bucket": "data", "Key": key})
@@ -82,13 +77,13 @@ class Flood:
         return (self.count() - before) / (time.monotonic() - started)
 
 
-class Provider(Importing):
+class Provider(GatewayTest):
     """A test with tenants."""
 
     def three_gateways(self) -> list[Gateway]:
-        clusters, self.database = ([Cluster(self, zone) for zone in ZONES], Postgres(self, "postgres").create("cairn"))
-        self.use(Gateway.on(self, "new", self.database, clusters))
-        return [self.gateway, *(self.opened(Gateway.on(self, name, self.database, clusters)) for name in ["second", "third"])]
+        self.clustered()
+        others = [Gateway.on(self, name, self.database, self.clusters) for name in ["second", "third"]]
+        return [self.gateway, *map(self.opened, others)]
 
     def opened(self, gateway: Gateway) -> Gateway:
         eventually("the gateway is ready", lambda: gateway.run("zone wait").returncode == 0)

@@ -4,7 +4,6 @@ The values are random. CAIRN_SEED repeats a long run, whose seed is in each fail
 """
 
 import io
-import os
 import random
 import re
 import secrets
@@ -16,13 +15,13 @@ from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from accounting import Call, Console, CountingProxy, Response, Scene, Stored
+import pytest
 from botocore.credentials import Credentials
-from receivers import Changing
-from servers import Gateway, eventually
-from sources import LONG
-from tenants import TRAFFIC
-from workloads import (
+from changes.receivers import Changing
+from harness import LONG, SEED, Gateway, eventually
+from tenants.accounting import Call, Console, CountingProxy, Response, Scene, Stored
+from tenants.provider import TRAFFIC
+from tenants.workloads import (
     CONSOLE,
     CONSOLE_ADDING,
     S3,
@@ -38,7 +37,6 @@ from workloads import (
     xml,
 )
 
-SEED = os.environ.get("CAIRN_SEED", secrets.token_hex(4) if LONG else "1")
 ADDING = [*S3_ADDING, *CONSOLE_ADDING]
 HOUR, REFERENCE_BYTES = 3600, 2_000_000
 ROUNDS = 4 if LONG else 1
@@ -64,7 +62,7 @@ class Customer:
         gateway.admin("tenant create acme")
         key = gateway.admin("key create --manage-users --tenant acme")
         self.gateway, self.key, self.sizes = gateway, Credentials(key["accessKeyId"], key["secretAccessKey"]), sizes
-        self.address, self.console = gateway.s3.meta.endpoint_url.removeprefix("http://"), Console(console, self.key)
+        self.address, self.console = gateway.endpoint.removeprefix("http://"), Console(console, self.key)
 
     def scene(self, bucket: str) -> Scene:
         return Scene(self, bucket, f"{SEED} {bucket}")
@@ -128,22 +126,21 @@ class Coverage(unittest.TestCase):
 class Store(Changing):
     """A test with the tenant `acme`."""
 
-    def open(self, is_clustered: bool = False, options: str = "") -> None:
-        console = f"127.0.0.1:{self.ports.pop()}"
+    def open_store(self, is_clustered: bool = False, options: str = "") -> None:
+        console = self.free_address()
         if is_clustered:
             self.clustered()
             self.gateway.stop()
         self.script = f"cairn serve {'--config new.toml' if is_clustered else '--data new'} --website-domain web.test"
-        self.use(Gateway(self, "new", f"{self.script} --console-listen {console} {options}"))
+        self.serve(f"{self.script} --console-listen {console} {options}")
         self.acme = Customer(self.gateway, console, [300, 5000, 70_000, *([1_500_000] if LONG else [])])
 
     def add_remotes(self) -> None:
         self.other = Gateway(self, "other", "cairn serve --data other")
-        eventually("the destination is open", lambda: self.other.run("bucket list").returncode == 0)
         for bucket in ["idle", "replica"]:
             self.other.s3.create_bucket(Bucket=bucket)
             self.other.s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
-        self.proxy = CountingProxy(self, self.other.s3.meta.endpoint_url.removeprefix("http://"))
+        self.proxy = CountingProxy(self, self.other.endpoint.removeprefix("http://"))
         self.admin(f"remote add far --s3 {self.proxy.url} --allow 'acme=*'")
         self.webhook("hook", "--tenant acme")
 
@@ -156,12 +153,13 @@ class Store(Changing):
         return self.subTest(name, seed=SEED)
 
 
+@pytest.mark.extended
 class Billing(Store):
     def replicate_some(self) -> Scene:
         """Replicates versions, a change of tags and a delete marker."""
         scene = self.acme.scene("replicated")
         scene.configured("replication", replication(scene, "replica"))
-        keys = [scene.put() for _ in range(3)] + ([scene.put(data=scene.data(17 << 20))] if LONG else [])
+        keys = [scene.put() for _ in range(3)] + [scene.put(data=scene.data(17 << 20))]
 
         def is_replicated() -> bool:
             return all(scene.must("HEAD", key).headers["x-amz-replication-status"] == "COMPLETED" for key in keys)
@@ -183,7 +181,7 @@ class Billing(Store):
 
     def bill(self, is_clustered: bool) -> None:
         """M5: whatever a feature sends or stores is in the usage export. M2: denials are free, but not their error documents."""
-        self.open(is_clustered)
+        self.open_store(is_clustered)
         first, last, trashed = map(self.acme.scene, ["first", "last", "trashed"])
         opened = time.time()
         first.put(data=bytes(REFERENCE_BYTES))
@@ -206,7 +204,7 @@ class Billing(Store):
         began = time.time()
         last.put(data=bytes(REFERENCE_BYTES))
         self.gateway.stop()
-        self.use(Gateway(self, "new", self.script))
+        self.serve(self.script)
         eventually("the sizes are sampled", lambda: self.export()["last"]["byteHours"])
         export, ended = self.export(), time.time()
 
@@ -257,11 +255,11 @@ class Billing(Store):
     def test_embedded(self) -> None:
         self.bill(is_clustered=False)
 
-    @unittest.skipUnless(LONG, "needs --long")
     def test_clustered(self) -> None:
         self.bill(is_clustered=True)
 
 
+@pytest.mark.extended
 class Quota(Store):
     def set_quota(self, size: int) -> None:
         self.admin(f"tenant set-quota acme --size {size}")
@@ -270,12 +268,10 @@ class Quota(Store):
 
     def contain(self, is_clustered: bool) -> None:
         """M5: with one gateway, the only margin is a delete marker over each existing object."""
-        self.open(is_clustered)
+        self.open_store(is_clustered)
         self.add_remotes()
         self.acme.sizes = [300, 5000]
-        # Only the long run includes the workloads that read, or that change only a bucket's configuration.
-        writes = "(Put|Post|Copy|Delete|Restore)Object|.*(Multipart|Upload)|POST (upload|folder|object|bulk)"
-        workloads = self.prepare([name for name in [*CONSOLE, *S3] if LONG or re.match(writes, name) or name in ADDING])
+        workloads = self.prepare([*CONSOLE, *S3])
         scenes = list({workload.scene for workload in workloads})
         before = dict(zip(scenes, each(Scene.stored, scenes), strict=True))
 
@@ -310,17 +306,15 @@ class Quota(Store):
                     self.assertLessEqual(new.data, old.data)
                     self.assertLessEqual(new.metadata, old.metadata + new.margin_since(old))
 
-    @unittest.skipUnless(LONG, "needs --long")
     def test_embedded(self) -> None:
         self.contain(is_clustered=False)
 
-    @unittest.skipUnless(LONG, "needs --long")
     def test_clustered(self) -> None:
         self.contain(is_clustered=True)
 
     def test_empty_objects_fill_a_quota_with_their_names_metadata_and_tags(self) -> None:
         """M5: a tenant cannot store its data in metadata. Deleting a version frees space."""
-        self.open()
+        self.open_store()
         scene, quota = self.acme.scene("notes").versioned(), 32 << 10
         self.set_quota(quota)
 
@@ -342,14 +336,14 @@ class Quota(Store):
 
 class Retention(Store):
     def open_with_administrator(self, options: str = "") -> None:
-        address = f"127.0.0.1:{self.ports.pop()}"
+        address = self.free_address()
         self.output(
             "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost -keyout key.pem"
             " -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE -out cert.pem"
             f"; umask 077; echo ci@acme {secrets.token_hex(32)} > tokens"
         )
         files = "--admin-api-token-file tokens --admin-api-tls-cert cert.pem --admin-api-tls-key key.pem"
-        self.open(options=f"--admin-api-listen {address} {files} {options}")
+        self.open_store(options=f"--admin-api-listen {address} {files} {options}")
         self.as_tenant = f"cairn admin --admin-endpoint https://{address} --ca-cert cert.pem --token-file tokens"
 
     def test_restoring_a_bucket_does_not_restart_its_time_in_the_trash(self) -> None:
@@ -384,7 +378,7 @@ class Retention(Store):
 
     def test_no_request_sets_a_retention_beyond_the_cap(self) -> None:
         """M5: the cap applies to every way of locking a version and is refused while a default retention exceeds it."""
-        self.open()
+        self.open_store()
         scene, older = self.acme.scene("locked").locked(), self.acme.scene("older").locked()
         older.configured("object-lock", default_retention(31))
         self.refused("tenant set-max-retention acme 30d", "the bucket older has a default retention of 31 days")

@@ -5,14 +5,11 @@ import io
 import json
 import secrets
 import time
-import unittest
-import urllib.request
 from collections import Counter
 
-from iam import Caller, manager, outcome
-from servers import Gateway, eventually
-from sources import LONG
-from tenants import Connection, Provider, Tenant
+from harness import eventually, http_get
+from tenants.iam import Caller, manager, outcome
+from tenants.provider import Connection, Provider, Tenant
 
 PAGE = 100_000
 DOCUMENTS = {
@@ -25,8 +22,7 @@ class Customers(Provider):
     def start(self, script: str) -> None:
         """Restarts the gateway with websites, metrics, short days and a token for acme."""
         self.gateway.stop()
-        self.api, self.metrics = (f"127.0.0.1:{self.ports.pop()}" for _ in range(2))
-        self.ports.append(self.url.rsplit(":", 1)[1])
+        self.api, self.metrics = (self.free_address() for _ in range(2))
         self.output(
             "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=admin -days 2 -keyout tls.key"
             " -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=critical,CA:FALSE -out tls.crt"
@@ -34,7 +30,7 @@ class Customers(Provider):
         self.new_token()
         options = f"--admin-api-listen {self.api} --admin-api-token-file tokens --admin-api-tls-cert tls.crt"
         options += f" --admin-api-tls-key tls.key --metrics-listen {self.metrics} --website-domain web.test --lifecycle-day 1s"
-        self.use(Gateway(self, "new", f"{script} {options}"))
+        self.serve(f"{script} {options}", self.gateway.port)
         for kind, document in DOCUMENTS.items():
             (self.directory / kind).write_text(json.dumps(document))
 
@@ -105,12 +101,11 @@ class Customers(Provider):
         self.assertEqual(acme.read("old"), "OK")
         self.admin("tenant resume acme")
         eventually("the rules run again", lambda: acme.read("old") == "NoSuchKey")
-        if LONG:
-            self.admin("tenant suspend acme")
-            sample = b'cairn_tenant_suspended{tenant="acme"} 1'
-            eventually("the metric shows it", lambda: sample in urllib.request.urlopen(f"http://{self.metrics}/metrics/buckets").read())
-            eventually("storage is metered", lambda: self.used("--tenant acme --bucket data")["byteHours"])
-            self.admin("tenant resume acme")
+        self.admin("tenant suspend acme")
+        sample = 'cairn_tenant_suspended{tenant="acme"} 1'
+        eventually("the metric shows it", lambda: sample in http_get(f"http://{self.metrics}/metrics/buckets"))
+        eventually("storage is metered", lambda: self.used("--tenant acme --bucket data")["byteHours"])
+        self.admin("tenant resume acme")
 
     def error_document(self) -> None:
         """M2: a denial is free, but not the bytes of the page that the owner has chosen for it."""
@@ -152,12 +147,10 @@ class Customers(Provider):
         self.embedded()
         self.customers("cairn serve --data new")
 
-    @unittest.skipUnless(LONG, "needs --long")
     def test_clustered(self) -> None:
         self.clustered()
         self.customers("cairn serve --config new.toml")
 
-    @unittest.skipUnless(LONG, "needs --long")
     def test_a_suspension_reaches_all_gateways_within_a_second(self) -> None:
         gateways = self.three_gateways()
         acme = Tenant(self.gateway, "acme")

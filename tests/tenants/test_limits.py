@@ -1,16 +1,16 @@
 """Rate limits and the quota of a tenant. The tests assert only bounds that a slow machine cannot break."""
 
 import time
-import unittest
 
-from servers import eventually
-from sources import LONG, error_of
-from tenants import Connection, Flood, Provider, Tenant
+import pytest
+from harness import error_of, eventually
+from tenants.provider import Connection, Flood, Provider, Tenant
 
 MIB = 1 << 20
 FORM = {"Content-Type": "multipart/form-data; boundary=b"}
 
 
+@pytest.mark.extended
 class Limits(Provider):
     def requests(self, acme: Tenant, other: Tenant) -> None:
         url = acme.url(self.gateway, "small")
@@ -87,7 +87,6 @@ class Limits(Provider):
         self.embedded()
         self.limit()
 
-    @unittest.skipUnless(LONG, "needs --long")
     def test_clustered(self) -> None:
         self.clustered()
         self.limit()

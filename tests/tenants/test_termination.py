@@ -2,15 +2,13 @@
 
 import csv
 import re
-import unittest
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
-from iam import FULL_ACCESS, Caller, allow, manager, outcome, policy
-from servers import body, eventually
-from sources import LONG
-from tenants import Provider
+from harness import body, eventually
+from tenants.iam import FULL_ACCESS, Caller, allow, manager, outcome, policy
+from tenants.provider import Provider
 
 GUIDE = (Path(__file__).parents[2] / "docs/how-to/customers.md").read_text()
 BLOCKS = dict(re.findall(r"<!-- run: (.*?) -->\n```sh\n(.*?)```", GUIDE, re.DOTALL))
@@ -191,7 +189,6 @@ class Termination(Provider):
         self.embedded()
         self.termination(is_clustered=False)
 
-    @unittest.skipUnless(LONG, "needs --long")
     def test_clustered(self) -> None:
         self.clustered()
         self.termination(is_clustered=True)

@@ -3,24 +3,21 @@
 import csv
 import io
 import json
-import unittest
 import urllib.request
 from collections import Counter
 
-import boto3
+import pytest
 from botocore import UNSIGNED
-from botocore.config import Config
-from servers import Gateway, eventually
-from sources import LONG, error_of
-from tenants import Connection, Provider, Tenant
+from harness import client, error_of, eventually
+from tenants.provider import Connection, Provider, Tenant
 
 
+@pytest.mark.extended
 class Usage(Provider):
     def restart(self, script: str) -> None:
         self.gateway.stop()
-        self.metrics = f"127.0.0.1:{self.ports.pop()}"
-        self.ports.append(self.url.rsplit(":", 1)[1])
-        self.use(Gateway(self, "new", f"{script} --metrics-listen {self.metrics} --website-domain web.test"))
+        self.metrics = self.free_address()
+        self.serve(f"{script} --metrics-listen {self.metrics} --website-domain web.test", self.gateway.port)
 
     def bill(self, script: str) -> None:
         """M2: allowed requests are billed, anonymous ones too, and denied ones are not."""
@@ -55,7 +52,7 @@ class Usage(Provider):
             expected.update(reads=1, bytesOut=1_000_000)
         self.assertEqual(Connection(acme.url(self.gateway, "private").replace("private", "forged")).send()[0], 403)
         self.assertEqual(error_of(lambda: self.s3.get_object(Bucket=alias, Key="private"))[0], 403)
-        anonymous = boto3.client("s3", "us-east-1", endpoint_url=self.url, config=Config(signature_version=UNSIGNED))
+        anonymous = client(self.url, signature_version=UNSIGNED, request_checksum_calculation="when_supported")
         batch = anonymous.delete_objects(Bucket=alias, Delete={"Objects": [{"Key": "private"}]})
         self.assertEqual([error["Code"] for error in batch["Errors"]], ["AccessDenied"])
         tagging = {"Bucket": alias, "Key": "private", "Tagging": {"TagSet": [{"Key": "k", "Value": ""}] * 2}}
@@ -89,7 +86,6 @@ class Usage(Provider):
         self.embedded()
         self.bill("cairn serve --data new")
 
-    @unittest.skipUnless(LONG, "needs --long")
     def test_clustered(self) -> None:
         self.clustered()
         self.bill("cairn serve --config new.toml")

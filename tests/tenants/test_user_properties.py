@@ -4,18 +4,16 @@ The model follows "Policy evaluation logic" in AWS's IAM User Guide, for a reque
 It shares no code with Cairn.
 """
 
-import os
 import random
 from collections import Counter
 from collections.abc import Callable
 from fnmatch import fnmatchcase
 from typing import Any
 
-from iam import FULL_ACCESS, Caller, allow, deny, manager, outcome, policy
-from sources import LONG
-from tenants import Provider
+from harness import LONG, SEED
+from tenants.iam import FULL_ACCESS, Caller, allow, deny, manager, outcome, policy
+from tenants.provider import Provider
 
-SEED = int(os.environ.get("CAIRN_SEED", "1"))
 USERS, GROUPS, POLICIES = (["ann", "bob", "cy"], ["g1", "g2", "g3"], ["p1", "p2", "p3", "p4"])
 KEYS = ["file", "ann/a", "bob/a", "secret/a"]
 ACTIONS = ["*", "s3:*", "s3:Get*", "s3:getobject", "s3:PutObject", "s3:*Object", "s3:List*", "s3:GetObjectTagging", "iam:*"]

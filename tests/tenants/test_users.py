@@ -2,14 +2,11 @@
 
 import json
 import time
-import unittest
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
-from iam import FULL_ACCESS, READ_ONLY, Caller, allow, deny, manager, outcome, policy
-from sources import LONG
-from tenants import Provider
+from tenants.iam import FULL_ACCESS, READ_ONLY, Caller, allow, deny, manager, outcome, policy
+from tenants.provider import Provider
 
 OWN_KEYS = allow("iam:*", "arn:aws:iam::*:user/${aws:username}")
 
@@ -32,7 +29,6 @@ class Users(Provider):
             with self.subTest(check.__name__):
                 check()
 
-    @unittest.skipUnless(LONG, "needs --long")
     def test_a_change_reaches_all_gateways_within_a_second(self) -> None:
         others = self.three_gateways()[1:]
         self.start()
@@ -90,7 +86,7 @@ class Users(Provider):
             self.assertEqual(outcome(limited.iam.create_access_key), "AccessDenied")
         listed = {key["accessKeyId"]: key for key in self.gateway.admin("key list --user own --tenant acme")["items"]}
         self.assertEqual((len(listed), listed[own.id]["createdBy"]), (3, f"key {self.acme.id}"))
-        self.assertRegex((Path.home() / "test_embedded-new.log").read_text(), "IAM: done.*CreateAccessKey.*" + own.id)
+        self.assertRegex(self.gateway.output(), "IAM: done.*CreateAccessKey.*" + own.id)
 
     def principals(self) -> None:
         self.acme.s3.create_bucket(Bucket="homes")

@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-from accounting import VERSIONING, Call, Scene
 from botocore.auth import S3SigV4PostAuth
 from botocore.awsrequest import AWSRequest
+from tenants.accounting import VERSIONING, Call, Scene
 
 CRATES = Path(__file__).parents[2] / "crates"
 TABLE = (CRATES / "cairn-s3/src/operation/table.rs").read_text()

@@ -1,16 +1,15 @@
 """A gateway logs in to a real Vault, which has a real Kubernetes API server review the service account's token."""
 
-import os
 import secrets
 
-from servers import Gateway, Machine, eventually, stop
-from vault_server import StartingGateway, Vault, assert_fails, put_encrypted, write_secret
+from harness import Gateway, Machine, eventually
+from vault.vault_server import StartingGateway, Vault, assert_fails, put_encrypted, write_secret
 
 
 class KubernetesAuth(Machine):
     def start_api_server(self) -> str:
-        port, token = self.ports.pop(), secrets.token_hex(16)
-        etcd, peer = (f"http://127.0.0.1:{self.ports.pop()}" for _ in range(2))
+        port, token = self.free_port(), secrets.token_hex(16)
+        etcd, peer = (f"http://{self.free_address()}" for _ in range(2))
         urls = [f"--listen-client-urls={etcd}", f"--advertise-client-urls={etcd}", f"--listen-peer-urls={peer}"]
         self.spawn("etcd", ["etcd", "--unsafe-no-fsync", "--data-dir=etcd", *urls])
         self.output(f"openssl genrsa -out accounts.pem 2048; echo {token},admin,admin,system:masters > tokens.csv")
@@ -19,7 +18,6 @@ class KubernetesAuth(Machine):
             --service-account-key-file=accounts.pem --service-account-signing-key-file=accounts.pem
             --service-account-issuer=https://kubernetes.default.svc --service-cluster-ip-range=10.0.0.0/24
             --endpoint-reconciler-type=none"""
-        self.environment["PATH"] = os.environ["PATH"]
         self.spawn("kube-apiserver", ["kube-apiserver", *options.split()])
         address = f"https://127.0.0.1:{port}"
         self.kubectl = f"kubectl --server={address} --certificate-authority=ca.pem --token={token}"
@@ -54,10 +52,10 @@ class KubernetesAuth(Machine):
         assert_fails(self, f"cairn serve {options}-typo", "invalid role name")
         write_secret(self, "jwt", self.token_of("other"))
         starting = StartingGateway(self, options)
-        starting.wait_for("service account name not authorized")
+        starting.wait_for_readiness("service account name not authorized")
         write_secret(self, "jwt", self.token_of("cairn-gateway"))
-        starting.wait_for("200 ready")
-        stop(starting.process)
+        starting.wait_for_readiness("200 ready")
+        starting.stop()
 
         # The mode of the token that Kubernetes mounts by default.
         (self.directory / "jwt").chmod(0o644)

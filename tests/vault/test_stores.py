@@ -2,8 +2,8 @@
 
 from pathlib import Path
 
-from servers import ZONES, Cluster, Gateway, Postgres, eventually, zone_tables
-from vault_server import StartingGateway, WithVault, assert_fails, files_with, put_encrypted, stored_as
+from harness import ZONES, Cluster, Gateway, Postgres, eventually, zone_tables
+from vault.vault_server import StartingGateway, WithVault, assert_fails, files_with, put_encrypted, stored_as
 
 FORMAT_2 = Path(__file__).parents[1] / "fixtures/format-2/embedded.tar.xz"
 
@@ -34,11 +34,11 @@ class Clustered(WithVault):
         self.assertEqual(stored_as(second), [("current", "wrapped", None), ("retired", "wrapped", None)])
         put_encrypted(second, "new")
         starting = StartingGateway(self, f"--data first --config cairn.toml {self.wrapped}")
-        starting.wait_for("cannot reach Vault")
+        starting.wait_for_readiness("cannot reach Vault")
         self.assertTrue(second.has("old") and second.has("new"))
         self.vault.start()
         self.vault.unseal()
-        starting.wait_for("200 ready")
+        starting.wait_for_readiness("200 ready")
         self.assertEqual(files_with(self, keys), [])
 
         self.vault.delete_key()

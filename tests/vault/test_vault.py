@@ -3,10 +3,9 @@
 import re
 import shutil
 import urllib.request
-from pathlib import Path
 
-from servers import eventually, stop
-from vault_server import StartingGateway, WithVault, assert_fails, files_with, put_encrypted, stored_as, write_secret
+from harness import eventually
+from vault.vault_server import StartingGateway, WithVault, assert_fails, files_with, put_encrypted, stored_as, write_secret
 
 
 class Embedded(WithVault):
@@ -34,20 +33,20 @@ class Embedded(WithVault):
 
         write_secret(self, "gateway-token", "expired")
         starting = StartingGateway(self, f"--data store {self.wrapped}")
-        starting.wait_for(f"cannot reach Vault at {self.vault.address}")
+        starting.wait_for_readiness(f"cannot reach Vault at {self.vault.address}")
         self.assertTrue(starting.get("/readyz").startswith("503 not ready: the gateway is waiting for Vault"))
         self.assertEqual(starting.get("/healthz"), "200 alive\n")
         self.assertIn("\ncairn_vault_waiting 1\n", starting.get("/metrics"))
         assert_fails(self, "cairn admin --data store zone status", "waiting for Vault")
         self.vault.start()
-        starting.wait_for("Vault is sealed")
+        starting.wait_for_readiness("Vault is sealed")
         self.vault.unseal()
-        starting.wait_for("permission denied")
+        starting.wait_for_readiness("permission denied")
         self.vault.issue_token("gateway")
-        starting.wait_for("200 ready")
+        starting.wait_for_readiness("200 ready")
         eventually("the gauge is 0", lambda: "\ncairn_vault_waiting 0\n" in starting.get("/metrics"))
-        stop(starting.process)
-        self.assertIn("waiting for Vault", (Path.home() / f"{self._testMethodName}-starting.log").read_text())
+        starting.stop()
+        self.assertIn("waiting for Vault", starting.output())
 
         assert_fails(self, "cairn backup --data restored restore backup --master-key-file exported", "no Vault is configured")
         self.output(f"cairn backup --data restored restore backup --master-key-file exported {self.vault.options()}")
@@ -58,7 +57,7 @@ class Embedded(WithVault):
 
     def test_the_running_gateway_wraps_its_key_again_after_vault_has_lost_the_transit_key(self) -> None:
         self.vault.master_key("add wrapped")
-        keys, port = self.vault.keys_of("wrapped"), self.ports.pop()
+        keys, port = self.vault.keys_of("wrapped"), self.free_port()
         gateway = self.serve(f"{self.wrapped} --metrics-listen 127.0.0.1:{port}")
         put_encrypted(gateway, "old")
         admin, other_server = "cairn admin --data store master-key", self.vault.options("admin")
@@ -101,7 +100,7 @@ class Embedded(WithVault):
         self.assertTrue(gateway.has("old"))
         self.output(f"{admin} export exported")
         new = (self.directory / "new").read_text()
-        eventually("the zones have the new ciphertext", lambda: all(copy.read_text() in new for copy in self.copies()))
+        eventually("all zones have the ciphertext", lambda: [copy.read_text() in new for copy in self.copies()] == [True] * 3)
         self.assertEqual(files_with(self, keys), [])
         self.assertEqual(files_with(self, [(self.directory / "admin-token").read_bytes()]), ["admin-token"])
 

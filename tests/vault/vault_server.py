@@ -3,16 +3,14 @@
 import base64
 import contextlib
 import json
-import os
 import socket
 import ssl
-import subprocess
 import urllib.error
 import urllib.request
 from pathlib import Path
 from typing import Any
 
-from servers import BUCKET, Gateway, Machine, body, eventually
+from harness import BUCKET, SUITE_DIRECTORY, Gateway, Machine, body, eventually
 
 CERTIFICATE = """
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=ca -keyout ca.key -out ca.pem
@@ -25,12 +23,12 @@ class Vault:
     """Has the transit key `cairn`. The token in the file `gateway-token` can only decrypt, and `admin-token` can also encrypt."""
 
     def __init__(self, machine: Machine) -> None:
-        port = machine.ports.pop()
+        port = machine.free_port()
         self.machine, self.port = machine, port
         self.address = f"https://127.0.0.1:{port}"
         machine.output(CERTIFICATE)
         listener = {"address": f"127.0.0.1:{port}", "tls_cert_file": "server.pem", "tls_key_file": "server.key"}
-        listener["cluster_address"] = f"127.0.0.1:{machine.ports.pop()}"
+        listener["cluster_address"] = machine.free_address()
         settings = {"storage": {"file": {"path": "vault-data"}}, "listener": {"tcp": listener}, "disable_mlock": True}
         (machine.directory / "vault.json").write_text(json.dumps(settings))
         self.token = ""
@@ -47,12 +45,12 @@ class Vault:
 
     def start(self) -> None:
         """Starts the server, which is then sealed."""
-        self.process = self.machine.spawn("vault", ["vault", "server", "-config=vault.json"], PATH=os.environ["PATH"])
+        self.process = self.machine.spawn("vault", ["vault", "server", "-config=vault.json"])
         eventually("Vault listens", self.is_listening)
 
     def is_listening(self) -> bool:
         with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", int(self.port))) == 0
+            return probe.connect_ex(("127.0.0.1", self.port)) == 0
 
     def unseal(self) -> None:
         self.call("sys/unseal", key=self.unseal_key)
@@ -118,7 +116,7 @@ def assert_fails(machine: Machine, script: str, *causes: str) -> None:
 def files_with(machine: Machine, keys: list[bytes]) -> list[str]:
     """The files of the test and its logs that hold a share, or one of the keys as bytes, hexadecimal digits or Base64."""
     forms = [form for key in keys for form in (key, key.hex().encode(), base64.b64encode(key))] + [b"CAIRNSHR"]
-    logs = Path.home().glob(f"{machine.id().rsplit('.', 1)[-1]}-*.log")
+    logs = SUITE_DIRECTORY.glob(machine.log("*").name)
     found = []
     for path in [*machine.directory.rglob("*"), *logs]:
         # A running server may remove a file during the scan.
@@ -129,14 +127,13 @@ def files_with(machine: Machine, keys: list[bytes]) -> list[str]:
     return sorted(found)
 
 
-class StartingGateway:
+class StartingGateway(Gateway):
     """A gateway that is not expected to be ready at once."""
 
     def __init__(self, machine: Machine, options: str) -> None:
-        self.health, self.metrics = machine.ports.pop(), machine.ports.pop()
-        listeners = f"--listen 127.0.0.1:0 --health-listen 127.0.0.1:{self.health} --metrics-listen 127.0.0.1:{self.metrics}"
-        script = f"exec cairn serve {options} {listeners} --console-listen off"
-        self.process: subprocess.Popen[bytes] = machine.spawn("starting", ["sh", "-ec", script])
+        self.health, self.metrics = machine.free_port(), machine.free_port()
+        listeners = f"--health-listen 127.0.0.1:{self.health} --metrics-listen 127.0.0.1:{self.metrics}"
+        super().__init__(machine, "starting", f"cairn serve {options} {listeners}", wait=False)
 
     def get(self, path: str) -> str:
         port = self.metrics if path == "/metrics" else self.health
@@ -148,7 +145,7 @@ class StartingGateway:
         except OSError:
             return ""
 
-    def wait_for(self, text: str) -> None:
+    def wait_for_readiness(self, text: str) -> None:
         eventually(f"/readyz has {text!r}", lambda: self.process.poll() is not None or text in self.get("/readyz"))
         assert self.process.poll() is None, "the gateway has exited"
 

@@ -1,151 +1,277 @@
 //! The Python suites that start their own servers.
+//!
+//! A directory's `test_*.py` files belong to its default suite, apart from the tests with the marker `extended`. Any other file
+//! with tests is named here. Most tests wait for the gateway's timers, so a suite has more workers than the machine has cores.
 
+use crate::e2e::own_servers::{all, extended, run, run_with_history, run_with_load, run_with_mounts, unmarked};
+use crate::provision::{
+    BOTO3, CURL, DATA_LAKE, ETCD, GARAGE, KAFKA, KUBERNETES, MAVEN, MC, MINIO, NGINX, POSTGRESQL, RCLONE, RESTIC, SEAWEEDFS,
+    Tool, VAULT,
+};
 use crate::steps::{BENCHMARK, Load, SUITE, Step, Tier};
-use crate::{e2e, provision};
+
+const CLUSTER: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS];
+const WITH_MINIO: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &MINIO, &MC];
+const WITH_NGINX: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &NGINX];
 
 pub const STEPS: &[Step] = &[
     Step {
-        name: "round-trips",
-        what: "every S3 operation stays within its budget of round trips to the catalog",
-        needs: e2e::own_servers::TOOLS,
-        // On a busy machine, every request lasts long enough to overlap a background query.
-        load: Load::Exclusive,
-        minutes_max: 15,
-        run: e2e::own_servers::round_trips,
-        ..SUITE
-    },
-    Step {
-        name: "import-benchmark",
-        what: "measures the speed of an import beside rclone's, and its memory for ten times the objects",
-        needs: e2e::own_servers::IMPORT_TOOLS,
-        run: e2e::own_servers::import_benchmark,
-        ..BENCHMARK
-    },
-    Step {
-        name: "change-benchmark",
-        what: "measures the rate of PUTs with a webhook beside that without one, and the latency of an event",
-        needs: &[&provision::BOTO3, &provision::POSTGRESQL, &provision::SEAWEEDFS, &provision::NGINX],
-        run: e2e::own_servers::change_benchmark,
-        ..BENCHMARK
-    },
-    Step {
-        name: "change-faults",
-        what: "every change reaches a webhook, Kafka, MinIO and Cairn under kill -9, a failover and outages",
-        tier: Tier::Release,
-        needs: e2e::own_servers::FAULT_TOOLS,
-        minutes_max: 20,
-        run: e2e::own_servers::change_faults,
-        ..SUITE
-    },
-    Step {
-        name: "tenant-benchmark",
-        what: "measures a quiet tenant's latency beside a flood, the accuracy and cost of limits, and the time to export a month",
-        needs: &[&provision::BOTO3, &provision::POSTGRESQL, &provision::SEAWEEDFS, &provision::NGINX],
-        minutes_max: 20,
-        run: e2e::own_servers::tenant_benchmark,
-        ..BENCHMARK
-    },
-    Step {
-        name: "metering-faults",
-        what: "three gateways meter a workload exactly through a failover, and lose at most 10 s to kill -9",
-        tier: Tier::Release,
-        needs: e2e::own_servers::TOOLS,
-        run: e2e::own_servers::metering_faults,
-        ..SUITE
-    },
-    Step {
-        name: "erasure-benchmark",
-        what: "measures the rate of erasure-coded reads beside MinIO's, and of conversion beside PUTs",
-        needs: e2e::own_servers::IMPORT_TOOLS,
-        run: e2e::own_servers::erasure_benchmark,
-        ..BENCHMARK
-    },
-    Step {
-        name: "volume-benchmark",
-        what: "measures a gateway's idle work and PUT latency with 20,000 SeaweedFS volumes beside those with 200",
-        needs: e2e::own_servers::TOOLS,
-        run: e2e::own_servers::volume_benchmark,
-        ..BENCHMARK
-    },
-    Step {
-        name: "large-repairs",
-        what: "a volume server is drained, another is lost, and three gateways rebuild a zone",
-        tier: Tier::Release,
-        needs: e2e::own_servers::TOOLS,
-        minutes_max: 20,
-        run: e2e::own_servers::large_repairs,
-        ..SUITE
-    },
-    Step {
         name: "catalog-copies",
-        what: "a catalog backup is tested and restored as documented without harm to the store; --long adds clones and shards",
-        needs: e2e::own_servers::TOOLS,
-        minutes_max: 30,
-        run: e2e::own_servers::catalog_copies,
-        ..SUITE
-    },
-    Step {
-        name: "second-faults",
-        what: "bad sectors, lost zones, full and unmounted disks: no last copy is given up, and no loss is reported as healthy",
-        needs: e2e::own_servers::TOOLS,
+        what: "restores, clones and swapped snapshots of a catalog or a zone do no harm to the store",
+        needs: CLUSTER,
+        seconds: 240,
+        cpu_seconds: 90,
         minutes_max: 20,
-        run: e2e::own_servers::second_faults,
-        ..SUITE
-    },
-    Step {
-        name: "vault",
-        what: "Vault wraps the master key: a store starts, rotates, outlasts an outage and moves back, with no key on its disks",
-        needs: e2e::own_servers::VAULT_TOOLS,
-        minutes_max: 20,
-        run: e2e::own_servers::vault,
-        ..SUITE
-    },
-    Step {
-        name: "vault-long",
-        what: "Vault in clustered mode, with the tokens of a real Kubernetes API server, and through an upgrade and a migration",
-        tier: Tier::Release,
-        needs: e2e::own_servers::VAULT_LONG_TOOLS,
-        minutes_max: 20,
-        run: e2e::own_servers::vault_long,
+        run: |context| run(context, all(&["catalog_copies"], 9)),
         ..SUITE
     },
     Step {
         name: "clustered-faults",
         what: "pairs of faults on SeaweedFS lose nothing that is left, and no command abandons data without consent",
-        needs: e2e::own_servers::TOOLS,
-        minutes_max: 15,
-        run: e2e::own_servers::clustered_faults,
+        needs: CLUSTER,
+        seconds: 420,
+        cpu_seconds: 200,
+        minutes_max: 20,
+        run: |context| run(context, all(&["clustered_faults"], 15)),
+        ..SUITE
+    },
+    Step {
+        name: "second-faults",
+        what: "bad sectors, lost zones, full and unmounted disks: no last copy is given up, and no loss is reported as healthy",
+        needs: CLUSTER,
+        seconds: 240,
+        cpu_seconds: 90,
+        minutes_max: 20,
+        run: |context| run_with_mounts(context, all(&["faults"], 5)),
         ..SUITE
     },
     Step {
         name: "erasure-coding",
-        what: "objects are converted, and survive a zone and a corrupt shard; --long adds 1 GiB, SeaweedFS and a catalog restore",
-        needs: e2e::own_servers::TOOLS,
+        what: "converted objects survive a zone and a disk, a migration and a catalog restore, in both modes",
+        needs: CLUSTER,
+        seconds: 360,
+        cpu_seconds: 80,
         minutes_max: 30,
-        run: e2e::own_servers::erasure_coding,
+        run: |context| run(context, all(&["scale/erasure_coding.py"], 6)),
+        ..SUITE
+    },
+    Step {
+        name: "vault",
+        what: "Vault wraps the master key through rotations, outages, an upgrade and a migration, with no key on the disks",
+        needs: &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &VAULT],
+        seconds: 150,
+        cpu_seconds: 30,
+        minutes_max: 20,
+        run: |context| run(context, all(&["vault"], 3)),
         ..SUITE
     },
     Step {
         name: "imports",
-        what: "buckets and users move in from MinIO while clients use them; --long adds SeaweedFS, Cairn, restic and Delta Lake",
-        needs: e2e::own_servers::IMPORT_TOOLS,
-        minutes_max: 20,
-        run: e2e::own_servers::imports,
+        what: "buckets and users move in from MinIO while clients use them, and no data is lost or access widened",
+        needs: WITH_MINIO,
+        seconds: 200,
+        cpu_seconds: 100,
+        minutes_max: 30,
+        run: |context| run_with_history(context, unmarked(&["imports"], 3)),
         ..SUITE
     },
     Step {
         name: "changes",
-        what: "notifications, replication with rejected keys, verify and recovery, and rewinds; --long adds clustered mode",
-        needs: e2e::own_servers::CHANGE_TOOLS,
+        what: "replicas are complete and verified, a lost store is recovered from one, and a rewind undoes damage",
+        needs: WITH_MINIO,
+        seconds: 150,
+        cpu_seconds: 80,
         minutes_max: 20,
-        run: e2e::own_servers::changes,
+        run: |context| run(context, unmarked(&["changes"], 4)),
         ..SUITE
     },
     Step {
         name: "tenants",
-        what: "the usage history, rate limits, quota and users of a tenant; --long adds clustered mode",
-        needs: e2e::own_servers::TOOLS,
-        run: e2e::own_servers::tenants,
+        what: "tenants are isolated, suspended and terminated, and their users get only what policies allow, in both modes",
+        needs: CLUSTER,
+        seconds: 150,
+        cpu_seconds: 80,
+        minutes_max: 20,
+        run: |context| run(context, unmarked(&["tenants"], 4)),
         ..SUITE
+    },
+    Step {
+        name: "round-trips",
+        what: "every S3 operation stays within its budget of round trips to the catalog",
+        tier: Tier::Extended,
+        paths: &[
+            "tests/harness/",
+            "tests/round_trips/",
+            "tests/changes/receivers.py",
+            "tests/tenants/iam.py",
+            "crates/cairn-catalog/src/postgres/",
+            "crates/cairn-s3/src/operation/",
+            "crates/cairn-store/src/objects/",
+        ],
+        needs: CLUSTER,
+        // On a busy machine, every request lasts long enough to overlap a background query.
+        load: Load::Exclusive,
+        seconds: 60,
+        cpu_seconds: 40,
+        minutes_max: 15,
+        run: |context| run(context, all(&["round_trips"], 1)),
+        ..SUITE
+    },
+    Step {
+        name: "large-repairs",
+        what: "a volume server is drained, another is lost, and three gateways rebuild a zone",
+        tier: Tier::Extended,
+        paths: &[
+            "tests/harness/",
+            "tests/scale/",
+            "crates/cairn-replica/src/jobs",
+            "crates/cairn-replica/src/volume_index.rs",
+            "crates/cairn-zone/src/seaweedfs/",
+        ],
+        needs: CLUSTER,
+        seconds: 240,
+        cpu_seconds: 60,
+        minutes_max: 20,
+        run: |context| run(context, all(&["scale/test_repair.py"], 3)),
+        ..SUITE
+    },
+    Step {
+        name: "vault-kubernetes",
+        what: "a gateway logs in to Vault with the token of a real Kubernetes API server",
+        tier: Tier::Extended,
+        paths: &["tests/harness/", "tests/vault/", "crates/cairn/src/master_key/"],
+        needs: &[&BOTO3, &VAULT, &KUBERNETES, &ETCD],
+        seconds: 40,
+        cpu_seconds: 15,
+        minutes_max: 20,
+        run: |context| run(context, all(&["vault/kubernetes_auth.py"], 1)),
+        ..SUITE
+    },
+    Step {
+        name: "imports-extended",
+        what: "imports from SeaweedFS, Garage, Cairn and imitated clouds, checked with rclone, restic and Delta Lake",
+        tier: Tier::Extended,
+        paths: &[
+            "tests/harness/",
+            "tests/imports/",
+            "crates/cairn-remote/src/client/",
+            "crates/cairn-remote/src/imports/",
+            "crates/cairn-store/src/objects/import.rs",
+            "crates/cairn-s3/src/xml/import.rs",
+            "crates/cairn-admin-client/src/commands/import",
+        ],
+        needs: &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &MINIO, &RCLONE, &RESTIC, &DATA_LAKE, &GARAGE],
+        seconds: 120,
+        cpu_seconds: 90,
+        minutes_max: 20,
+        run: |context| run(context, extended(&["imports"], 2)),
+        ..SUITE
+    },
+    Step {
+        name: "changes-extended",
+        what: "the formats, filters and backlogs of notifications, replication after a migration, and a large rewind",
+        tier: Tier::Extended,
+        paths: &[
+            "tests/harness/",
+            "tests/changes/",
+            "crates/cairn-remote/src/client/",
+            "crates/cairn-remote/src/delivery/",
+            "crates/cairn-s3/src/operation/bucket_notification.rs",
+            "crates/cairn-store/src/objects/rewind.rs",
+        ],
+        needs: WITH_MINIO,
+        seconds: 120,
+        cpu_seconds: 60,
+        minutes_max: 20,
+        run: |context| run_with_load(context, extended(&["changes"], 3)),
+        ..SUITE
+    },
+    Step {
+        name: "change-faults",
+        what: "every change reaches a webhook, Kafka, MinIO and Cairn under kill -9, a failover and outages",
+        tier: Tier::Extended,
+        paths: &["tests/harness/", "tests/changes/", "crates/cairn-remote/src/client/", "crates/cairn-remote/src/delivery/"],
+        needs: &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &MINIO, &MAVEN, &KAFKA],
+        seconds: 240,
+        cpu_seconds: 150,
+        minutes_max: 20,
+        run: |context| run(context, all(&["changes/faults.py"], 3)),
+        ..SUITE
+    },
+    Step {
+        name: "tenants-extended",
+        what: "every operation is billed and held to its quota and rate limit, in both modes",
+        tier: Tier::Extended,
+        paths: &[
+            "tests/harness/",
+            "tests/tenants/",
+            "tests/changes/receivers.py",
+            "crates/cairn-store/src/metering",
+            "crates/cairn-catalog/src/state/metering.rs",
+            "crates/cairn-catalog/src/state/quota.rs",
+            "crates/cairn-s3/src/observe/bill.rs",
+            "crates/cairn-s3/src/operation/",
+            "crates/cairn-s3/src/http/admission",
+            "crates/cairn-console/src/",
+        ],
+        needs: CLUSTER,
+        seconds: 120,
+        cpu_seconds: 90,
+        minutes_max: 20,
+        run: |context| run(context, extended(&["tenants"], 3)),
+        ..SUITE
+    },
+    Step {
+        name: "metering-faults",
+        what: "three gateways meter a workload exactly through a failover, and lose at most 10 s to kill -9",
+        tier: Tier::Extended,
+        paths: &[
+            "tests/harness/",
+            "tests/tenants/",
+            "crates/cairn-store/src/metering",
+            "crates/cairn-catalog/src/state/metering.rs",
+        ],
+        needs: CLUSTER,
+        seconds: 90,
+        cpu_seconds: 30,
+        minutes_max: 20,
+        run: |context| run(context, all(&["tenants/faults.py"], 1)),
+        ..SUITE
+    },
+    Step {
+        name: "import-benchmark",
+        what: "measures the speed of an import beside rclone's, and its memory for ten times the objects",
+        needs: &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &MINIO, &RCLONE],
+        run: |context| run(context, all(&["imports/benchmark.py"], 1)),
+        ..BENCHMARK
+    },
+    Step {
+        name: "change-benchmark",
+        what: "measures the rate of PUTs with a webhook beside that without one, and the latency of an event",
+        needs: WITH_NGINX,
+        run: |context| run_with_load(context, all(&["changes/benchmark.py"], 1)),
+        ..BENCHMARK
+    },
+    Step {
+        name: "tenant-benchmark",
+        what: "measures a quiet tenant's latency beside a flood, the accuracy and cost of limits, and the time to export a month",
+        needs: WITH_NGINX,
+        minutes_max: 20,
+        run: |context| run_with_load(context, all(&["tenants/benchmark.py"], 1)),
+        ..BENCHMARK
+    },
+    Step {
+        name: "erasure-benchmark",
+        what: "measures the rate of erasure-coded reads beside MinIO's, and of conversion beside PUTs",
+        needs: &[&BOTO3, &MINIO, &CURL],
+        run: |context| run_with_load(context, all(&["scale/erasure_benchmark.py"], 1)),
+        ..BENCHMARK
+    },
+    Step {
+        name: "volume-benchmark",
+        what: "measures a gateway's idle work and PUT latency with 20,000 SeaweedFS volumes beside those with 200",
+        needs: CLUSTER,
+        run: |context| run(context, all(&["scale/benchmark.py"], 1)),
+        ..BENCHMARK
     },
 ];
