@@ -1,5 +1,8 @@
 //! The steps that run cargo.
 
+mod ignored;
+pub mod servers;
+
 use std::collections::BTreeSet;
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
@@ -9,7 +12,8 @@ use anyhow::{bail, ensure};
 use serde_json::Value;
 
 use super::{Context, libtest};
-use crate::{e2e, process, provision};
+use crate::{e2e, process};
+pub use ignored::Ignored;
 
 /// Checks the formatting.
 pub fn format(context: &mut Context<'_>) -> anyhow::Result<()> {
@@ -96,87 +100,43 @@ fn integration_tests(metadata: &Value) -> BTreeSet<&str> {
         .collect()
 }
 
-/// Tests the SeaweedFS zone against real servers of this build.
-pub fn seaweedfs(context: &mut Context<'_>, build: &provision::Tool) -> anyhow::Result<()> {
-    let mut command = tests(context, &["--test", "seaweedfs"])?;
-    // The tests mostly wait for heartbeats.
-    command.args(["--", "--ignored", "--skip=measures_", "--test-threads=4"]);
-    command.env("CAIRN_WEED", build.program(&context.workspace.tools()));
-    libtest::run(context, &mut command)
-}
-
-/// Simulates the whole store: as many seeds as fit in 20 s, or 2,000 in an optimized build with `--long`.
+/// Simulates the whole store.
 pub fn simulation(context: &mut Context<'_>) -> anyhow::Result<()> {
-    let mut command = if context.long {
-        let mut command =
-            context.workspace.cargo(&["test", "--locked", "--package", "cairn", "--test", "simulation", libtest::RUNNER]);
-        // Cargo.toml turns optimization off for each workspace crate, so override each one.
-        let metadata = context.workspace.metadata(&["--no-deps"])?;
-        for name in metadata["packages"].as_array().into_iter().flatten().filter_map(|package| package["name"].as_str()) {
-            command.args(["--config", &format!("profile.dev.package.{name}.opt-level=2")]);
-        }
-        command
-    } else {
-        tests(context, &["--test", "simulation"])?
-    };
-    command.args(["--", "--nocapture"]).env("CAIRN_SIMULATION_SECONDS", "20");
-    libtest::run(context, &mut command)
+    let mut command = simulator(context)?;
+    libtest::run(context, command.args(["--", "--show-output"]))
 }
 
-/// Tests the catalog against a real PostgreSQL. Measurements run only by hand, and tests with a million rows only with `--long`.
-pub fn postgres(context: &mut Context<'_>) -> anyhow::Result<()> {
-    let mut chosen = vec!["--test-threads=4", "--skip=measures_", "--skip=patroni::"];
+/// Disables each class of sync in the simulation.
+pub fn sync_mutations(context: &mut Context<'_>) -> anyhow::Result<()> {
+    let mut command = simulator(context)?;
+    Ignored::of(context, &["sync-mutations"])?.run(context, &mut command, 1)
+}
+
+/// The command for the simulation. The thousands of seeds of `--long` repay an optimized build.
+fn simulator(context: &Context<'_>) -> anyhow::Result<Command> {
     if !context.long {
-        chosen.push("--skip=long_");
+        return tests(context, &["--test", "simulation"]);
     }
-    let programs = programs_of(context, &provision::POSTGRESQL);
-    on_postgres(context, &programs, &chosen)?;
-    // This test reads the binary's private metrics.
-    let mut command = tests(context, &["--lib"])?;
-    command.args(["--", "--ignored", "a_postgres_heartbeat"]).env("CAIRN_POSTGRES_PROGRAMS", programs);
-    libtest::run(context, &mut command)
-}
-
-/// The tests of the SQL, and of each system view and function that the catalog reads.
-const POSTGRES_CORE: &[&str] =
-    &["conforms", "schema::", "inspect::", "fence::", "other_replication_clients", "after_a_promotion"];
-
-/// Tests the catalog against the version of PostgreSQL that the chart deploys.
-pub fn postgres_18(context: &mut Context<'_>) -> anyhow::Result<()> {
-    // Under root the servers run as the user `postgres`, who may not be able to read the checkout.
-    let copy = std::env::temp_dir().join(format!("cairn-postgresql-18-{}", std::process::id()));
-    let installed = programs_of(context, &provision::POSTGRESQL_18).join("..");
-    context.run(Command::new("cp").args(["--archive", "--no-target-directory"]).arg(installed).arg(&copy))?;
-    let mut chosen = vec!["--test-threads=4", "--skip=measures_"];
-    if !context.long {
-        chosen.push("--skip=long_");
-        chosen.extend(POSTGRES_CORE);
+    let mut command =
+        context.workspace.cargo(&["test", "--locked", "--package", "cairn", "--test", "simulation", libtest::RUNNER]);
+    // In the usual directory, this build would block the other suites and replace their binary.
+    command.arg("--target-dir").arg(context.workspace.target().join("optimized"));
+    // Cargo.toml turns optimization off for each workspace crate, so override each one.
+    let metadata = context.workspace.metadata(&["--no-deps"])?;
+    for name in metadata["packages"].as_array().into_iter().flatten().filter_map(|package| package["name"].as_str()) {
+        command.args(["--config", &format!("profile.dev.package.{name}.opt-level=2")]);
     }
-    let counts = on_postgres(context, &copy.join("bin"), &chosen);
-    std::fs::remove_dir_all(copy)?;
-    counts
+    Ok(command)
 }
 
-fn programs_of(context: &Context<'_>, postgresql: &provision::Tool) -> PathBuf {
-    postgresql.program(&context.workspace.tools()).with_file_name("")
-}
-
-/// Runs the catalog tests that also need Patroni and etcd.
-pub fn patroni(context: &mut Context<'_>) -> anyhow::Result<()> {
-    on_postgres(context, &programs_of(context, &provision::POSTGRESQL), &["patroni::"])
-}
-
-fn on_postgres(context: &mut Context<'_>, programs: &Path, chosen: &[&str]) -> anyhow::Result<()> {
-    let tools = context.workspace.tools();
-    let mut command = tests(context, &["--test", "postgres"])?;
-    command
-        .args(["--", "--ignored"])
-        .args(chosen)
-        .env("CAIRN_POSTGRES_PROGRAMS", programs)
-        .env("CAIRN_PGBOUNCER_PROGRAM", provision::PGBOUNCER.program(&tools))
-        .env("CAIRN_ETCD_PROGRAM", provision::ETCD.program(&tools))
-        .env("CAIRN_PATRONI_PROGRAM", provision::PATRONI.program(&tools));
-    libtest::run(context, &mut command)
+/// Runs the tests that start a command as another user.
+pub fn other_user(context: &mut Context<'_>) -> anyhow::Result<()> {
+    let mut chosen = Ignored::of(context, &["other-user"])?;
+    if !rustix::process::geteuid().is_root() {
+        chosen.skip(context, "", "needs root, to run a command as another user")?;
+    }
+    let mut command = tests(context, &["--test", "admin"])?;
+    chosen.run(context, &mut command, 1)
 }
 
 /// The contents of the step's log so far.

@@ -1,15 +1,21 @@
 //! The suites that are written in Rust.
 
 use crate::provision;
-use crate::steps::{Load, SUITE, Step, Tier, cargo, fuzz, trials};
+use crate::steps::cargo::{self, servers};
+use crate::steps::{BENCHMARK, Load, SUITE, Step, Tier, fuzz, trials};
+
+const POSTGRES_PATHS: &[&str] = &["crates/cairn-catalog/src/postgres", "crates/cairn-catalog/tests/postgres"];
+const SEAWEEDFS_PATHS: &[&str] =
+    &["crates/cairn-zone/src/seaweedfs", "crates/cairn-zone/tests/seaweedfs", "crates/cairn-testkit/src/weed.rs"];
 
 pub const STEPS: &[Step] = &[
     Step {
         name: "unit",
         what: "the unit tests of all crates",
         tier: Tier::Quick,
-        load: Load::Exclusive,
         needs_build: false,
+        seconds: 160,
+        cpu_seconds: 200,
         run: cargo::unit,
         ..SUITE
     },
@@ -17,130 +23,65 @@ pub const STEPS: &[Step] = &[
         name: "smoke",
         what: "the real binary stores, lists, returns and deletes objects",
         tier: Tier::Quick,
+        seconds: 3,
+        cpu_seconds: 2,
         minutes_max: 5,
-        run: |context| trials::run(context, "smoke"),
+        run: |context| trials::run(context, 1),
         ..SUITE
     },
     Step {
         name: "integration",
         what: "the integration tests of all crates that need no external tool",
-        load: Load::Exclusive,
         needs_build: false,
+        seconds: 380,
+        cpu_seconds: 380,
         run: cargo::integration,
+        ..SUITE
+    },
+    Step {
+        name: "other-user",
+        what: "the admin socket rejects another user, whatever its file permissions",
+        seconds: 5,
+        cpu_seconds: 3,
+        minutes_max: 5,
+        run: cargo::other_user,
         ..SUITE
     },
     Step {
         name: "simulation",
         what: "the whole store on a simulated machine: acknowledged writes survive faults, and every fsync is needed",
-        load: Load::Exclusive,
         needs_build: false,
+        load: Load::Background,
+        seconds: 65,
+        cpu_seconds: 130,
         run: cargo::simulation,
         ..SUITE
     },
     Step {
-        name: "memory",
-        what: "64 uploads and 64 slow readers at once fit into 512 MiB",
-        load: Load::Exclusive,
-        minutes_max: 30,
-        run: |context| trials::run(context, "memory"),
-        ..SUITE
-    },
-    Step {
-        name: "crowd",
-        what: "normal clients are served beside 1,000 slow or idle connections, and in bursts of ten times the capacity",
-        load: Load::Exclusive,
-        minutes_max: 15,
-        run: |context| trials::run(context, "crowd"),
-        ..SUITE
-    },
-    Step {
-        name: "crash",
-        what: "kill -9 under load, with a zone removed in half of the rounds: no acknowledged write is lost",
-        load: Load::Exclusive,
-        minutes_max: 90,
-        run: |context| trials::run(context, "crash"),
-        ..SUITE
-    },
-    Step {
-        name: "seaweedfs",
-        what: "the SeaweedFS zone: conformance, and servers that crash, hang, move, fill up and fail over",
-        needs: &[&provision::SEAWEEDFS, &provision::STRACE],
-        minutes_max: 20,
-        needs_build: false,
-        run: |context| cargo::seaweedfs(context, &provision::SEAWEEDFS),
-        ..SUITE
-    },
-    Step {
-        name: "seaweedfs-large-disk",
-        what: "the seaweedfs suite on the large-disk build of SeaweedFS",
-        tier: Tier::Release,
-        needs: &[&provision::SEAWEEDFS_LARGE_DISK, &provision::STRACE],
-        minutes_max: 20,
-        needs_build: false,
-        run: |context| cargo::seaweedfs(context, &provision::SEAWEEDFS_LARGE_DISK),
-        ..SUITE
-    },
-    Step {
-        name: "seaweedfs-recent",
-        what: "the seaweedfs suite on a version of SeaweedFS that syncs its index with each write",
-        tier: Tier::Release,
-        needs: &[&provision::SEAWEEDFS_RECENT, &provision::STRACE],
-        minutes_max: 20,
-        needs_build: false,
-        run: |context| cargo::seaweedfs(context, &provision::SEAWEEDFS_RECENT),
-        ..SUITE
-    },
-    Step {
-        name: "patroni",
-        what: "Patroni hangs: gateways leave its primary before the leader lease expires, and no write is lost",
-        needs: &[&provision::POSTGRESQL, &provision::ETCD, &provision::PATRONI],
-        minutes_max: 30,
-        needs_build: false,
-        run: cargo::patroni,
-        ..SUITE
-    },
-    Step {
-        name: "postgres",
-        what: "the PostgreSQL catalog: conformance, concurrent gateways, lost responses, lost primaries",
-        needs: &[&provision::POSTGRESQL, &provision::PGBOUNCER],
-        needs_build: false,
-        run: cargo::postgres,
-        ..SUITE
-    },
-    Step {
-        name: "postgres-18",
-        what: "the postgres and patroni suites on the chart's version of PostgreSQL; only their core without --long",
-        tier: Tier::Release,
-        needs: &[&provision::POSTGRESQL_18, &provision::POSTGRESQL, &provision::PGBOUNCER, &provision::ETCD, &provision::PATRONI],
-        needs_build: false,
-        run: cargo::postgres_18,
-        ..SUITE
-    },
-    Step {
-        name: "drills",
-        what: "zones are emptied, swapped, restored, corrupted and removed: Cairn reports it and recovers",
-        minutes_max: 15,
-        run: |context| trials::run(context, "drills"),
+        name: "sync-mutations",
+        what: "the simulation notices when a class of fsync is disabled, and lists the classes that it does not notice",
+        tier: Tier::Extended,
+        paths: &[
+            "crates/cairn/tests/simulation",
+            "crates/cairn-testkit/src/sim_disk",
+            "crates/cairn-disk/",
+            "crates/cairn-zone/src/embedded",
+            "crates/cairn-catalog/src/embedded/log",
+        ],
+        load: Load::Background,
+        seconds: 120,
+        cpu_seconds: 120,
+        run: cargo::sync_mutations,
         ..SUITE
     },
     Step {
         name: "fuzz",
-        what: "parsers keep their invariants for mutated inputs; --long adds coverage-guided fuzzing",
+        what: "parsers keep their invariants for mutated inputs",
         needs_build: false,
+        load: Load::Background,
+        seconds: 60,
+        cpu_seconds: 60,
         run: fuzz::run,
-        ..SUITE
-    },
-    Step {
-        name: "soak",
-        what: "mixed load on a store of bounded size, then a clean audit; with --long, resource use levels off in an hour",
-        run: |context| trials::run(context, "soak"),
-        ..SUITE
-    },
-    Step {
-        name: "race",
-        what: "64 clients send the same conditional write, and exactly one succeeds",
-        minutes_max: 30,
-        run: |context| trials::run(context, "race"),
         ..SUITE
     },
     Step {
@@ -148,7 +89,180 @@ pub const STEPS: &[Step] = &[
         what: "libFuzzer runs each target, guided by coverage",
         tier: Tier::Release,
         needs_build: false,
+        seconds: 3000,
+        cpu_seconds: 3000,
         run: fuzz::by_coverage,
+        ..SUITE
+    },
+    Step {
+        name: "crash",
+        what: "kill -9 under load, with a zone removed in half of the rounds: no acknowledged write is lost",
+        seconds: 40,
+        cpu_seconds: 50,
+        minutes_max: 90,
+        run: |context| trials::run(context, 1),
+        ..SUITE
+    },
+    Step {
+        name: "drills",
+        what: "zones are emptied, swapped, restored, corrupted and removed: Cairn reports it and recovers",
+        seconds: 60,
+        cpu_seconds: 60,
+        minutes_max: 15,
+        run: |context| trials::run(context, 3),
+        ..SUITE
+    },
+    Step {
+        name: "race",
+        what: "64 clients send the same conditional write, and exactly one succeeds",
+        seconds: 60,
+        cpu_seconds: 60,
+        minutes_max: 30,
+        run: |context| trials::run(context, 1),
+        ..SUITE
+    },
+    Step {
+        name: "soak",
+        what: "mixed load on a store of bounded size, then a restart and a clean audit",
+        seconds: 60,
+        cpu_seconds: 60,
+        minutes_max: 20,
+        run: |context| trials::run(context, 1),
+        ..SUITE
+    },
+    Step {
+        name: "soak-hour",
+        what: "an hour of mixed load: the gateway's resource use and latencies level off",
+        tier: Tier::Release,
+        load: Load::Exclusive,
+        seconds: 3900,
+        cpu_seconds: 2400,
+        run: trials::soak_hour,
+        ..SUITE
+    },
+    Step {
+        name: "memory",
+        what: "64 uploads and 64 slow readers at once fit into 512 MiB",
+        tier: Tier::Extended,
+        paths: &[
+            "crates/cairn-s3/src",
+            "crates/cairn-replica/src/data_path",
+            "crates/cairn-digest/",
+            "crates/cairn-disk/",
+            "crates/cairn-zone/src/embedded",
+            "crates/cairn/src/limits.rs",
+            "crates/cairn/tests/trials/memory.rs",
+        ],
+        seconds: 60,
+        cpu_seconds: 60,
+        minutes_max: 30,
+        run: |context| trials::run(context, 1),
+        ..SUITE
+    },
+    Step {
+        name: "crowd",
+        what: "normal clients are served beside 1,000 slow or idle connections, and in bursts of ten times the capacity",
+        tier: Tier::Extended,
+        paths: &["crates/cairn-s3/src", "crates/cairn/src/limits.rs", "crates/cairn/tests/trials/crowd.rs"],
+        load: Load::Exclusive,
+        seconds: 60,
+        cpu_seconds: 60,
+        minutes_max: 15,
+        run: |context| trials::run(context, 1),
+        ..SUITE
+    },
+    Step {
+        name: "seaweedfs",
+        what: "the SeaweedFS zone: conformance, and servers that crash, hang, move, fill up and fail over",
+        needs: &[&provision::SEAWEEDFS, &provision::STRACE],
+        seconds: 60,
+        cpu_seconds: 60,
+        minutes_max: 20,
+        run: |context| servers::seaweedfs(context, &provision::SEAWEEDFS),
+        ..SUITE
+    },
+    Step {
+        name: "seaweedfs-large-disk",
+        what: "the seaweedfs suite on the large-disk build of SeaweedFS",
+        tier: Tier::Extended,
+        paths: SEAWEEDFS_PATHS,
+        needs: &[&provision::SEAWEEDFS_LARGE_DISK, &provision::STRACE],
+        seconds: 60,
+        cpu_seconds: 60,
+        minutes_max: 20,
+        run: |context| servers::seaweedfs(context, &provision::SEAWEEDFS_LARGE_DISK),
+        ..SUITE
+    },
+    Step {
+        name: "seaweedfs-recent",
+        what: "the seaweedfs suite on a version of SeaweedFS that syncs its index with each write",
+        tier: Tier::Release,
+        needs: &[&provision::SEAWEEDFS_RECENT, &provision::STRACE],
+        seconds: 60,
+        cpu_seconds: 60,
+        minutes_max: 20,
+        run: |context| servers::seaweedfs(context, &provision::SEAWEEDFS_RECENT),
+        ..SUITE
+    },
+    Step {
+        name: "seaweedfs-vacuum",
+        what: "on each build of SeaweedFS, the master's scheduled vacuum gives a full zone its space back",
+        tier: Tier::Release,
+        needs: servers::SEAWEEDFS_BUILDS,
+        seconds: 2900,
+        cpu_seconds: 120,
+        run: servers::seaweedfs_vacuum,
+        ..SUITE
+    },
+    Step {
+        name: "zone-benchmark",
+        what: "measures the write rate of the embedded and the SeaweedFS zone",
+        needs: &[&provision::SEAWEEDFS],
+        seconds: 600,
+        cpu_seconds: 900,
+        run: servers::zone_benchmark,
+        ..BENCHMARK
+    },
+    Step {
+        name: "postgres",
+        what: "the PostgreSQL catalog: conformance, concurrent gateways, lost responses, lost primaries",
+        needs: &[&provision::POSTGRESQL],
+        seconds: 60,
+        cpu_seconds: 60,
+        run: servers::postgres,
+        ..SUITE
+    },
+    Step {
+        name: "patroni",
+        what: "Patroni hangs: gateways leave its primary before the leader lease expires, and no write is lost",
+        needs: &[&provision::POSTGRESQL, &provision::ETCD, &provision::PATRONI],
+        seconds: 60,
+        cpu_seconds: 60,
+        minutes_max: 30,
+        run: servers::postgres,
+        ..SUITE
+    },
+    Step {
+        name: "pgbouncer",
+        what: "a gateway refuses a connection pooler that shares sessions",
+        tier: Tier::Extended,
+        paths: POSTGRES_PATHS,
+        needs: &[&provision::POSTGRESQL, &provision::PGBOUNCER],
+        seconds: 60,
+        cpu_seconds: 60,
+        minutes_max: 10,
+        run: servers::postgres,
+        ..SUITE
+    },
+    Step {
+        name: "postgres-18",
+        what: "the postgres and patroni suites on the chart's version of PostgreSQL",
+        tier: Tier::Extended,
+        paths: POSTGRES_PATHS,
+        needs: &[&provision::POSTGRESQL_18, &provision::ETCD, &provision::PATRONI],
+        seconds: 60,
+        cpu_seconds: 60,
+        run: servers::postgres_18,
         ..SUITE
     },
 ];
