@@ -82,36 +82,62 @@ pub struct BackendCatalog<Machine> {
 }
 
 /// Implements methods that each submit one [`Command`].
+///
+/// The body is in a function that is not generic. Otherwise each crate would compile it again for each backend that it uses.
 macro_rules! commands {
     ($($method:ident = $variant:ident ( $name:ident : $input:ty ) -> $output:ty;)*) => {
         $(fn $method(&self, $name: $input) -> CatalogFuture<'_, $output> {
-            let command = Command::$variant($name);
-            let submitted = self.admit(&command).map(|admitted| (admitted, self.machine.submit(command)));
-            Box::pin(async move {
-                let (_admitted, outcome) = submitted?;
-                match outcome.await? {
-                    Outcome::$variant(output) => Ok(output),
-                    _ => Err(wrong_variant(stringify!($method))),
-                }
-            })
+            fn submit<'a>(machine: &'a dyn Backend, writes: &Arc<RwLock<()>>, $name: $input) -> CatalogFuture<'a, $output> {
+                let command = Command::$variant($name);
+                let submitted = admit(writes, &command).map(|admitted| (admitted, machine.submit(command)));
+                Box::pin(async move {
+                    let (_admitted, outcome) = submitted?;
+                    match outcome.await? {
+                        Outcome::$variant(output) => Ok(output),
+                        _ => Err(wrong_variant(stringify!($method))),
+                    }
+                })
+            }
+            submit(&self.machine, &self.writes, $name)
         })*
     };
 }
 
-/// Implements methods that each run one [`Query`].
+/// Implements methods that each run one [`Query`]. As in `commands`, the body is not generic.
 macro_rules! queries {
     ($($method:ident = $variant:ident ( $($name:ident : $input:ty),* ) -> $output:ty;)*) => {
         $(fn $method(&self, $($name: $input),*) -> CatalogFuture<'_, $output> {
-            #[allow(unused_parens, clippy::double_parens, reason = "the arguments form a tuple of any length")]
-            let response = self.machine.query(Query::$variant(($($name),*)));
-            Box::pin(async move {
-                match response.await? {
-                    QueryResult::$variant(output) => Ok(output),
-                    _ => Err(wrong_variant(stringify!($method))),
-                }
-            })
+            fn query(machine: &dyn Backend, $($name: $input),*) -> CatalogFuture<'_, $output> {
+                #[allow(unused_parens, clippy::double_parens, reason = "the arguments form a tuple of any length")]
+                let response = machine.query(Query::$variant(($($name),*)));
+                Box::pin(async move {
+                    match response.await? {
+                        QueryResult::$variant(output) => Ok(output),
+                        _ => Err(wrong_variant(stringify!($method))),
+                    }
+                })
+            }
+            query(&self.machine, $($name),*)
         })*
     };
+}
+
+/// Rejects a command during a write freeze. Sessions, leases and notes are exempt.
+fn admit(writes: &Arc<RwLock<()>>, command: &Command) -> CatalogResult<Option<OwnedRwLockReadGuard<()>>> {
+    match command {
+        Command::OpenSession(_)
+        | Command::HeartbeatSession(_)
+        | Command::CloseSession(_)
+        | Command::CloseSilentSessions(_)
+        | Command::TakeLease(_)
+        | Command::ReleaseLease(_)
+        | Command::SaveNote(_)
+        | Command::SaveNoteEntries(_) => Ok(None),
+        _ => Arc::clone(writes)
+            .try_read_owned()
+            .map(Some)
+            .map_err(|_| CatalogError::Unavailable("writes are frozen because the store is being migrated".to_owned())),
+    }
 }
 
 /// The state machine always responds with the variant of the request's name, so this reports a bug.
@@ -128,24 +154,6 @@ impl<Machine: Backend> BackendCatalog<Machine> {
     /// The backend.
     pub fn machine(&self) -> &Machine {
         &self.machine
-    }
-
-    /// Rejects a command during a write freeze. Sessions, leases and notes are exempt.
-    fn admit(&self, command: &Command) -> CatalogResult<Option<OwnedRwLockReadGuard<()>>> {
-        match command {
-            Command::OpenSession(_)
-            | Command::HeartbeatSession(_)
-            | Command::CloseSession(_)
-            | Command::CloseSilentSessions(_)
-            | Command::TakeLease(_)
-            | Command::ReleaseLease(_)
-            | Command::SaveNote(_)
-            | Command::SaveNoteEntries(_) => Ok(None),
-            _ => Arc::clone(&self.writes)
-                .try_read_owned()
-                .map(Some)
-                .map_err(|_| CatalogError::Unavailable("writes are frozen because the store is being migrated".to_owned())),
-        }
     }
 
     queries! {
@@ -381,7 +389,7 @@ impl<Machine: Backend> MaintenanceCatalog for BackendCatalog<Machine> {
                 return Ok(());
             }
             let command = Command::RaiseFormat(format);
-            let _admitted = self.admit(&command)?;
+            let _admitted = admit(&self.writes, &command)?;
             self.machine.raise_fence(format).await?;
             // A failover that lost acknowledged commits (P5) may have undone the fence during the wait.
             if self.machine.fence().await?.oldest_allowed < format {

@@ -4,6 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::OnceLock;
 
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use tokio::task::{JoinError, JoinHandle};
 
 type EndProcess = Box<dyn Fn(&str) + Send + Sync>;
@@ -18,6 +19,11 @@ pub fn on_essential_panic(end_process: impl Fn(&str) + Send + Sync + 'static) {
 
 /// Spawns a task for one request, connection or operation. A panic fails only that.
 pub fn spawn_bounded<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+    spawn_boxed(Box::pin(work))
+}
+
+/// Tokio's task code is compiled once for each type of future, so all tasks with the same output share one type.
+fn spawn_boxed<T: Send + 'static>(work: BoxFuture<'static, T>) -> JoinHandle<T> {
     tokio::spawn(work)
 }
 
@@ -26,7 +32,7 @@ pub type BoundedTasks<T> = tokio::task::JoinSet<T>;
 
 /// Spawns a long-lived task that cannot be restarted alone. A panic ends the process.
 pub fn spawn_essential<T: Send + 'static>(name: &'static str, work: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
-    tokio::spawn(catch_panic(Box::pin(work)).map(move |result| result.unwrap_or_else(|panic| end_process(name, &panic))))
+    spawn_boxed(catch_panic(Box::pin(work)).map(move |result| result.unwrap_or_else(|panic| end_process(name, &panic))).boxed())
 }
 
 /// Like [`spawn_essential`], for a thread.

@@ -10,9 +10,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cairn_disk::Executor;
+use cairn_disk::{Environment, Executor};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{CatalogTime, Incarnation, Now, SessionId, StoreFormat, WallTime, ZoneIndex};
+use futures::future::BoxFuture;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
@@ -20,9 +21,9 @@ pub use self::permits::ReadSettings;
 use self::permits::{HangDetector, PendingRead, Progress, StorePermits};
 pub use self::reads::Unreadable;
 use self::reads::{MonitoredSnapshot, PointReadPool, ScanPool, is_point_read};
-use super::keyvalue::{KeyValue, KeyValueError, Write};
+use super::keyvalue::{KeyValue, KeyValueEngine, KeyValueError, Write};
 use super::log::outline::Change;
-use super::log::replicated::Replicated;
+use super::log::replicated::{Replicated, Settings, StartError, ZoneLocation};
 use super::log::sequencer::{Context, Machine, Unavailable};
 use super::log::writes::encoded_length;
 use crate::state::{Command, Outcome, Overlay, Query, QueryResult, run_query, sequence};
@@ -65,6 +66,18 @@ impl CatalogMachine {
     #[must_use]
     pub fn new(limits: Limits) -> Self {
         Self { limits }
+    }
+
+    /// Opens the log of this state machine ([`Replicated::open`]). This function is not generic and its future is boxed, so the
+    /// log is compiled in this crate and not in the caller's.
+    pub fn open_log(
+        self,
+        environment: Environment,
+        locations: [ZoneLocation; ZONE_COUNT],
+        settings: Settings,
+        engine: Arc<dyn KeyValueEngine>,
+    ) -> BoxFuture<'static, Result<Replicated<Self>, StartError>> {
+        Box::pin(Replicated::open(environment, locations, settings, engine, self))
     }
 
     /// The outer error is a failure of the key-value store. It leaves none of the command's writes in the batch.
@@ -141,31 +154,34 @@ pub struct LogMachine {
 
 impl LogMachine {
     /// Wraps an open log and records the zones' incarnations in the state if they are not there yet. Scans run on `executor`.
-    pub async fn new(
+    pub fn new(
         log: Arc<Replicated<CatalogMachine>>,
         limits: Limits,
         wait_max: Duration,
         reads: ReadSettings,
         executor: Arc<dyn Executor>,
-    ) -> CatalogResult<Self> {
-        let reads = reads.clamped();
-        let (scans, points) = (ScanPool::new(executor.clone(), reads), PointReadPool::new(executor, reads));
-        let machine = Self { log, limits, wait_max, reads, scans, points, has_free_space: Arc::new(AtomicBool::new(true)) };
-        for zone in ZoneIndex::ALL {
-            loop {
-                let incarnation = machine.log.incarnation(zone);
-                let retirement = Command::RetireIncarnation(RetireIncarnation { zone, incarnation, spares_last_copies: false });
-                match machine.send(retirement).await {
-                    // The zone's supervisor has just started a newer incarnation, and the same batch recorded it in the state.
-                    Err(CatalogError::Refused(_)) if machine.log.incarnation(zone) > incarnation => {}
-                    result => {
-                        result?;
-                        break;
+    ) -> BoxFuture<'static, CatalogResult<Self>> {
+        Box::pin(async move {
+            let reads = reads.clamped();
+            let (scans, points) = (ScanPool::new(executor.clone(), reads), PointReadPool::new(executor, reads));
+            let machine = Self { log, limits, wait_max, reads, scans, points, has_free_space: Arc::new(AtomicBool::new(true)) };
+            for zone in ZoneIndex::ALL {
+                loop {
+                    let incarnation = machine.log.incarnation(zone);
+                    let retirement =
+                        Command::RetireIncarnation(RetireIncarnation { zone, incarnation, spares_last_copies: false });
+                    match machine.send(retirement).await {
+                        // The zone's supervisor has just started a newer incarnation, and the same batch recorded it in the state.
+                        Err(CatalogError::Refused(_)) if machine.log.incarnation(zone) > incarnation => {}
+                        result => {
+                            result?;
+                            break;
+                        }
                     }
                 }
             }
-        }
-        Ok(machine)
+            Ok(machine)
+        })
     }
 
     /// The log.

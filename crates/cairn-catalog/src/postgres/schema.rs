@@ -8,6 +8,7 @@
 //! the state machine. Migration 7 is the only exception. `schema/tests.rs` enforces the rule, and pins the offsets that it reads.
 
 use cairn_types::StoreFormat;
+use futures::future::BoxFuture;
 
 use super::connection::{RawConnection, address, first, hosts, quoted, resolve_targets};
 use super::failure::{Failure, describe};
@@ -42,59 +43,64 @@ pub(super) fn first_version_of(format: StoreFormat) -> i32 {
 const LOCK: i64 = 0x6361_6972_6e00_0001;
 
 /// Creates or upgrades the schema. Errors: [`CatalogError::Refused`] if the schema is too new for this binary.
-pub async fn migrate(settings: &PostgresSettings) -> CatalogResult<()> {
-    let raw = open(settings).await.map_err(|failure| match failure {
-        Failure::Rejected(error) => error,
-        Failure::Retry(reason) | Failure::Unreachable(reason) | Failure::Unknown(reason) => CatalogError::Unavailable(reason),
-    })?;
-    let client = raw.client();
-    let failed = |error: tokio_postgres::Error| {
-        CatalogError::Unavailable(format!("cannot create or upgrade the catalog schema: {}", describe(&error)))
-    };
-    let schema = quoted(&settings.schema);
-    loop {
-        let begin = format!(
-            "BEGIN ISOLATION LEVEL READ COMMITTED; SELECT pg_advisory_xact_lock({LOCK}); CREATE SCHEMA IF NOT EXISTS {schema}; \
+pub fn migrate(settings: &PostgresSettings) -> BoxFuture<'_, CatalogResult<()>> {
+    Box::pin(async move {
+        let raw = open(settings).await.map_err(|failure| match failure {
+            Failure::Rejected(error) => error,
+            Failure::Retry(reason) | Failure::Unreachable(reason) | Failure::Unknown(reason) => CatalogError::Unavailable(reason),
+        })?;
+        let client = raw.client();
+        let failed = |error: tokio_postgres::Error| {
+            CatalogError::Unavailable(format!("cannot create or upgrade the catalog schema: {}", describe(&error)))
+        };
+        let schema = quoted(&settings.schema);
+        loop {
+            let begin = format!(
+                "BEGIN ISOLATION LEVEL READ COMMITTED; SELECT pg_advisory_xact_lock({LOCK}); CREATE SCHEMA IF NOT EXISTS {schema}; \
              CREATE TABLE IF NOT EXISTS {schema}.migrations (version integer PRIMARY KEY, oldest integer NOT NULL, \
              at timestamptz NOT NULL DEFAULT now())"
-        );
-        client.batch_execute(&begin).await.map_err(failed)?;
-        let query = "SELECT coalesce(max(version), 0), coalesce(max(oldest), 0) FROM migrations";
-        let known = client.query_one(query, &[]).await.map_err(failed)?;
-        let number = |column| usize::try_from(known.get::<_, i32>(column)).unwrap_or_default();
-        let (newest, oldest) = (number(0), number(1));
-        let Some((next, oldest_compatible)) = MIGRATIONS.get(newest) else {
-            client.batch_execute("ROLLBACK").await.map_err(failed)?;
-            if oldest > MIGRATIONS.len() {
-                return Err(CatalogError::Refused(format!(
-                    "the catalog schema has version {newest} and needs a Cairn that knows version {oldest}; this one knows {}. Use the same version as the other gateways",
-                    MIGRATIONS.len()
-                )));
+            );
+            client.batch_execute(&begin).await.map_err(failed)?;
+            let query = "SELECT coalesce(max(version), 0), coalesce(max(oldest), 0) FROM migrations";
+            let known = client.query_one(query, &[]).await.map_err(failed)?;
+            let number = |column| usize::try_from(known.get::<_, i32>(column)).unwrap_or_default();
+            let (newest, oldest) = (number(0), number(1));
+            let Some((next, oldest_compatible)) = MIGRATIONS.get(newest) else {
+                client.batch_execute("ROLLBACK").await.map_err(failed)?;
+                if oldest > MIGRATIONS.len() {
+                    return Err(CatalogError::Refused(format!(
+                        "the catalog schema has version {newest} and needs a Cairn that knows version {oldest}; this one knows {}. Use the same version as the other gateways",
+                        MIGRATIONS.len()
+                    )));
+                }
+                return Ok(());
+            };
+            // One message: a gateway that stalled before the COMMIT would hold table locks that block every other gateway.
+            let version = newest + 1;
+            let apply =
+                format!("{next} INSERT INTO migrations (version, oldest) VALUES ({version}, {oldest_compatible}); COMMIT");
+            client.batch_execute(&apply).await.map_err(failed)?;
+            if raw.has_warned() {
+                return Err(CatalogError::OutcomeUnknown("the database changed the schema without its standbys".to_owned()));
             }
-            return Ok(());
-        };
-        // One message: a gateway that stalled before the COMMIT would hold table locks that block every other gateway.
-        let version = newest + 1;
-        let apply = format!("{next} INSERT INTO migrations (version, oldest) VALUES ({version}, {oldest_compatible}); COMMIT");
-        client.batch_execute(&apply).await.map_err(failed)?;
-        if raw.has_warned() {
-            return Err(CatalogError::OutcomeUnknown("the database changed the schema without its standbys".to_owned()));
         }
-    }
+    })
 }
 
 /// Connects to the first server that is writable, durable and not known to be replaced.
-pub(super) async fn open(settings: &PostgresSettings) -> Result<RawConnection, Failure> {
-    let host = |host| async move {
-        let opening = async {
-            let targets = resolve_targets(settings, &host).await?;
-            first(targets.into_iter().map(|target| RawConnection::open_for_migration(settings, target))).await
+pub(super) fn open(settings: &PostgresSettings) -> BoxFuture<'_, Result<RawConnection, Failure>> {
+    Box::pin(async move {
+        let host = |host| async move {
+            let opening = async {
+                let targets = resolve_targets(settings, &host).await?;
+                first(targets.into_iter().map(|target| RawConnection::open_for_migration(settings, target))).await
+            };
+            opening.await.map_err(|failure| failure.at(&address(&host)))
         };
-        opening.await.map_err(|failure| failure.at(&address(&host)))
-    };
-    first(hosts(settings)?.into_iter().map(host)).await.map_err(|failure| match failure {
-        Failure::Unreachable(reasons) => Failure::Unreachable(format!("cannot reach a PostgreSQL primary: {reasons}")),
-        other => other,
+        first(hosts(settings)?.into_iter().map(host)).await.map_err(|failure| match failure {
+            Failure::Unreachable(reasons) => Failure::Unreachable(format!("cannot reach a PostgreSQL primary: {reasons}")),
+            other => other,
+        })
     })
 }
 

@@ -102,9 +102,7 @@ impl Engines {
     ) -> BoxFuture<'a, Result<Self, StartError>> {
         Box::pin(async move {
             let EngineSettings { key_value, log, limits, wait_max, reads, segments, supervision, free_bytes_min } = settings;
-            let machine = CatalogMachine::new(limits.clone());
-            // The future is large. Unboxed, every future that opens a store would contain it.
-            let log = Box::pin(Replicated::open(environment.clone(), locations.clone(), log, key_value, machine)).await;
+            let log = CatalogMachine::new(limits.clone()).open_log(environment.clone(), locations.clone(), log, key_value).await;
             let log = Arc::new(log?);
             let machine = LogMachine::new(log.clone(), limits, wait_max, reads, environment.executor.clone()).await;
             let catalog = match machine {

@@ -95,11 +95,13 @@ pub struct Opening {
 ///
 /// # Errors
 /// [`ZoneError::Offline`] if no master responds.
-pub async fn stores(environment: Environment, cluster: &Cluster) -> Result<BTreeSet<StoreId>, ZoneError> {
-    let no_owner = (StoreId(0), ZoneIndex(0), Incarnation(0));
-    let core = Core::new(environment, cluster, Settings::default(), Arc::new(record::MemoryRecordStore::default()), no_owner);
-    let listing = core.volumes.list_cluster().await?;
-    Ok(listing.collections.iter().filter_map(|name| self::core::store_of(&cluster.collection_prefix, name)).collect())
+pub fn stores(environment: Environment, cluster: &Cluster) -> BoxFuture<'_, Result<BTreeSet<StoreId>, ZoneError>> {
+    Box::pin(async move {
+        let no_owner = (StoreId(0), ZoneIndex(0), Incarnation(0));
+        let core = Core::new(environment, cluster, Settings::default(), Arc::new(record::MemoryRecordStore::default()), no_owner);
+        let listing = core.volumes.list_cluster().await?;
+        Ok(listing.collections.iter().filter_map(|name| self::core::store_of(&cluster.collection_prefix, name)).collect())
+    })
 }
 
 /// The volume that a locator refers to.
@@ -282,6 +284,6 @@ impl Zone for SeaweedZone {
 
     fn release_quarantine(&self, volume: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
         // Calls the inherent method, which takes precedence over the trait's.
-        Self::release_quarantine(self, volume).boxed()
+        Self::release_quarantine(self, volume)
     }
 }

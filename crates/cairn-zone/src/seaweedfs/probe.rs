@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use futures::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -59,8 +60,8 @@ impl SeaweedZone {
     /// # Errors
     /// [`ZoneError::Offline`] if no master responds or the record is unavailable. Nothing changes then, and writes stop after
     /// [`super::Settings::probe_age_max`]. [`ZoneError::Full`] if a new incarnation finds no free volume slot.
-    pub async fn probe(&self, sealing: bool) -> Result<ProbeResult, ZoneError> {
-        self.core.probe(if sealing { Renewal::Changed } else { Renewal::Nothing }).await
+    pub fn probe(&self, sealing: bool) -> BoxFuture<'_, Result<ProbeResult, ZoneError>> {
+        Box::pin(async move { self.core.probe(if sealing { Renewal::Changed } else { Renewal::Nothing }).await })
     }
 
     /// Probes with `sealing`, and renews one seal even if no volume has changed. Two such probes delete a seal that every earlier
@@ -68,20 +69,22 @@ impl SeaweedZone {
     ///
     /// # Errors
     /// As for [`SeaweedZone::probe`].
-    pub async fn probe_and_renew(&self) -> Result<ProbeResult, ZoneError> {
-        self.core.probe(Renewal::AtLeastOne).await
+    pub fn probe_and_renew(&self) -> BoxFuture<'_, Result<ProbeResult, ZoneError>> {
+        Box::pin(async move { self.core.probe(Renewal::AtLeastOne).await })
     }
 
     /// Waits for `interval`, or less after a server failure. Keeps the assigned volumes verified meanwhile.
-    pub async fn wait_for_next_probe(&self, interval: Duration) {
-        tokio::select! {
-            () = tokio::time::sleep(interval) => {}
-            () = async {
-                self.core.probe_requested.notified().await;
-                tokio::time::sleep(EARLY_PROBE_DELAY).await;
-            } => {}
-            () = self.core.renew_verifications() => {}
-        }
+    pub fn wait_for_next_probe(&self, interval: Duration) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            tokio::select! {
+                () = tokio::time::sleep(interval) => {}
+                () = async {
+                    self.core.probe_requested.notified().await;
+                    tokio::time::sleep(EARLY_PROBE_DELAY).await;
+                } => {}
+                () = self.core.renew_verifications() => {}
+            }
+        })
     }
 
     /// Probes at this interval, and earlier after a server failure. Never returns.

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use futures::future::BoxFuture;
+
 use super::SeaweedZone;
 use super::masters::too_few_replicas;
 use super::record::ClusterRecord;
@@ -19,29 +21,33 @@ impl SeaweedZone {
     ///
     /// # Errors
     /// [`ZoneError::Offline`] if the record cannot be updated.
-    pub async fn decommission(&self, volume: u32) -> Result<(), ZoneError> {
-        self.core.record_cache.update(|record| record.declare_lost(volume)).await?;
-        self.core.trust.distrust(volume);
-        self.core.assignments.avoid_volume(volume);
-        Ok(())
+    pub fn decommission(&self, volume: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
+        Box::pin(async move {
+            self.core.record_cache.update(|record| record.declare_lost(volume)).await?;
+            self.core.trust.distrust(volume);
+            self.core.assignments.avoid_volume(volume);
+            Ok(())
+        })
     }
 
     /// Quarantines volumes for a reason that the caller found. Skips volumes that are not in the cluster record.
     ///
     /// # Errors
     /// [`ZoneError::Offline`] if the record cannot be updated.
-    pub async fn quarantine(&self, volumes: &BTreeSet<u32>, why: &str) -> Result<(), ZoneError> {
-        for some in Vec::from_iter(volumes).chunks(VOLUMES_PER_UPDATE) {
-            let quarantine = |record: &mut ClusterRecord| {
-                for volume in some {
-                    if let Some(known) = record.volumes.edit(**volume) {
-                        known.quarantine.get_or_insert_with(|| why.to_owned());
+    pub fn quarantine<'a>(&'a self, volumes: &'a BTreeSet<u32>, why: &'a str) -> BoxFuture<'a, Result<(), ZoneError>> {
+        Box::pin(async move {
+            for some in Vec::from_iter(volumes).chunks(VOLUMES_PER_UPDATE) {
+                let quarantine = |record: &mut ClusterRecord| {
+                    for volume in some {
+                        if let Some(known) = record.volumes.edit(**volume) {
+                            known.quarantine.get_or_insert_with(|| why.to_owned());
+                        }
                     }
-                }
-            };
-            self.core.record_cache.update(quarantine).await?;
-        }
-        Ok(())
+                };
+                self.core.record_cache.update(quarantine).await?;
+            }
+            Ok(())
+        })
     }
 
     /// Releases a volume from quarantine, so that it takes writes again. The caller has verified that every chunk expected in it
@@ -49,67 +55,70 @@ impl SeaweedZone {
     ///
     /// # Errors
     /// [`ZoneError::Refused`] if the volume is not quarantined; [`ZoneError::Offline`] if it cannot be sealed or recorded.
-    pub async fn release_quarantine(&self, volume: u32) -> Result<(), ZoneError> {
-        let core = &self.core;
-        core.access().require_full_access()?;
-        let was_lost = core.volumes.is_declared_lost(volume);
-        let recorded = core.record_cache.load().await?;
-        let Some(known) = recorded.record.volumes.get(&volume).filter(|known| known.quarantine.is_some()) else {
-            return Err(ZoneError::Refused(format!("volume {volume} is not quarantined")));
-        };
-        if recorded.record.declared_lost.contains(&volume) {
-            if !was_lost {
-                return Err(ZoneError::Offline(format!("volume {volume} was declared lost after its copies were verified")));
+    pub fn release_quarantine(&self, volume: u32) -> BoxFuture<'_, Result<(), ZoneError>> {
+        Box::pin(async move {
+            let core = &self.core;
+            core.access().require_full_access()?;
+            let was_lost = core.volumes.is_declared_lost(volume);
+            let recorded = core.record_cache.load().await?;
+            let Some(known) = recorded.record.volumes.get(&volume).filter(|known| known.quarantine.is_some()) else {
+                return Err(ZoneError::Refused(format!("volume {volume} is not quarantined")));
+            };
+            if recorded.record.declared_lost.contains(&volume) {
+                if !was_lost {
+                    return Err(ZoneError::Offline(format!("volume {volume} was declared lost after its copies were verified")));
+                }
+                // Nothing references the volume any more, so only its entry in the list of lost volumes stays.
+                return core.record_cache.update(|record| record.volumes.set(volume, None)).await;
             }
-            // Nothing references the volume any more, so only its entry in the list of lost volumes stays.
-            return core.record_cache.update(|record| record.volumes.set(volume, None)).await;
-        }
-        let servers = core.volumes.look_up(volume).await?;
-        if servers.len() < known.copies {
-            return Err(ZoneError::Offline(too_few_replicas(volume, &servers, known.copies)));
-        }
-        let (first, latest) =
-            (core.sealed(volume, &servers, &known.first_seal).await, core.sealed(volume, &servers, &known.seal).await);
-        if first != Sealed::Everywhere && latest != Sealed::Everywhere {
-            return Err(ZoneError::Offline(format!("not all replicas of volume {volume} have its first seal")));
-        }
-        // A volume that a restored catalog does not know completely must stay listed, because its orphans may be needed (B12).
-        let is_damaged = match latest {
-            Sealed::Unreadable(_) => true,
-            Sealed::Nowhere => known.quarantine.as_deref() == Some(SEAL_MISSING) && !core.has_newer_seals(volume).await?,
-            Sealed::Everywhere | Sealed::Partly(..) => false,
-        };
-        if is_damaged && core.volumes.list_cluster().await?.volumes.get(&volume).is_some_and(|found| found.read_only) {
-            // It will never accept a seal or a deletion again (trap 28).
-            self.decommission(volume).await?;
-            return Err(ZoneError::Offline(format!(
-                "volume {volume} is corrupt and read-only, so its chunks move to other volumes"
-            )));
-        }
-        let marks = core.marks(volume, &servers).await?;
-        // A copy of the catalog that recorded one of these must not find the volume unchanged (P8). They are listed before the
-        // new seal is recorded, so none of them can become this catalog's latest seal.
-        let mut unrecorded = core.seals_in(volume).await?;
-        unrecorded.retain(|seal| *seal != known.first_seal && *seal != known.seal);
-        let fresh = core.trust.fresh(volume);
-        let seal = core.put_seal(volume, &servers).await?;
-        let released = core
-            .record_cache
-            .update(|record| {
-                let now = record.volumes.edit(volume).filter(|now| now.seal == known.seal && now.quarantine == known.quarantine);
-                now.map(|now| {
-                    now.take_seal(seal);
-                    now.mark = marks.iter().min().copied().unwrap_or(now.mark);
-                    now.quarantine = None;
+            let servers = core.volumes.look_up(volume).await?;
+            if servers.len() < known.copies {
+                return Err(ZoneError::Offline(too_few_replicas(volume, &servers, known.copies)));
+            }
+            let (first, latest) =
+                (core.sealed(volume, &servers, &known.first_seal).await, core.sealed(volume, &servers, &known.seal).await);
+            if first != Sealed::Everywhere && latest != Sealed::Everywhere {
+                return Err(ZoneError::Offline(format!("not all replicas of volume {volume} have its first seal")));
+            }
+            // A volume that a restored catalog does not know completely must stay listed, because its orphans may be needed (B12).
+            let is_damaged = match latest {
+                Sealed::Unreadable(_) => true,
+                Sealed::Nowhere => known.quarantine.as_deref() == Some(SEAL_MISSING) && !core.has_newer_seals(volume).await?,
+                Sealed::Everywhere | Sealed::Partly(..) => false,
+            };
+            if is_damaged && core.volumes.list_cluster().await?.volumes.get(&volume).is_some_and(|found| found.read_only) {
+                // It will never accept a seal or a deletion again (trap 28).
+                self.decommission(volume).await?;
+                return Err(ZoneError::Offline(format!(
+                    "volume {volume} is corrupt and read-only, so its chunks move to other volumes"
+                )));
+            }
+            let marks = core.marks(volume, &servers).await?;
+            // A copy of the catalog that recorded one of these must not find the volume unchanged (P8). They are listed before the
+            // new seal is recorded, so none of them can become this catalog's latest seal.
+            let mut unrecorded = core.seals_in(volume).await?;
+            unrecorded.retain(|seal| *seal != known.first_seal && *seal != known.seal);
+            let fresh = core.trust.fresh(volume);
+            let seal = core.put_seal(volume, &servers).await?;
+            let released = core
+                .record_cache
+                .update(|record| {
+                    let now =
+                        record.volumes.edit(volume).filter(|now| now.seal == known.seal && now.quarantine == known.quarantine);
+                    now.map(|now| {
+                        now.take_seal(seal);
+                        now.mark = marks.iter().min().copied().unwrap_or(now.mark);
+                        now.quarantine = None;
+                    })
                 })
-            })
-            .await?;
-        if released.is_none() {
-            let _ = core.remove(&[seal.fid(volume)]).await;
-            return Err(ZoneError::Offline(format!("the record of volume {volume} changed concurrently")));
-        }
-        core.trust.forget(&fresh);
-        let _ = core.remove(&unrecorded.iter().map(|seal| seal.fid(volume)).collect::<Vec<_>>()).await;
-        Ok(())
+                .await?;
+            if released.is_none() {
+                let _ = core.remove(&[seal.fid(volume)]).await;
+                return Err(ZoneError::Offline(format!("the record of volume {volume} changed concurrently")));
+            }
+            core.trust.forget(&fresh);
+            let _ = core.remove(&unrecorded.iter().map(|seal| seal.fid(volume)).collect::<Vec<_>>()).await;
+            Ok(())
+        })
     }
 }

@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use cairn_types::Locator;
+use futures::future::BoxFuture;
 
 use super::SeaweedZone;
 use super::copy_states::signature;
@@ -36,8 +37,15 @@ impl SeaweedZone {
     ///
     /// # Errors
     /// [`ZoneError::NotFound`] if no server returns the bytes. The zone was declared lost, so repair does not wait for it.
-    pub async fn read_retired(&self, locator: &Locator, offset: u64, length: usize) -> Result<Bytes, ZoneError> {
-        let (address, servers) = self.retired_servers(locator).ok_or(ZoneError::NotFound)?;
-        self.core.read_from_any(&servers, address, offset, length).await.map(joined).ok_or(ZoneError::NotFound)
+    pub fn read_retired<'a>(
+        &'a self,
+        locator: &'a Locator,
+        offset: u64,
+        length: usize,
+    ) -> BoxFuture<'a, Result<Bytes, ZoneError>> {
+        Box::pin(async move {
+            let (address, servers) = self.retired_servers(locator).ok_or(ZoneError::NotFound)?;
+            self.core.read_from_any(&servers, address, offset, length).await.map(joined).ok_or(ZoneError::NotFound)
+        })
     }
 }

@@ -12,6 +12,7 @@ use cairn_disk::zone_directory::{Identity, Inspection, ZoneDirectory, ZoneLock, 
 use cairn_disk::{Environment, Executor};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{Incarnation, StoreFormat, StoreId, ZoneIndex};
+use futures::future::BoxFuture;
 use tokio::sync::oneshot;
 
 use super::decide::majority;
@@ -53,44 +54,46 @@ fn hangs(limit: Duration) -> String {
 }
 
 /// Probes all zones, and returns which of them any zone recorded as mount points. Changes nothing.
-pub(super) async fn probe_all(
+pub(super) fn probe_all(
     locations: &[Location; ZONE_COUNT],
     locks: Locks,
     limit: Duration,
-) -> ([Probed; ZONE_COUNT], [bool; ZONE_COUNT]) {
-    let inspect = async |location: &Location| {
-        let (executor, location) = (location.environment.executor.clone(), location.clone());
-        let name = format!("probe {}", location.name());
-        bounded(&executor, &name, limit, Arc::default(), async move { location.inspect().await }).await
-    };
-    let [first, second, third] = locations;
-    let inspections: [_; ZONE_COUNT] = futures::join!(inspect(first), inspect(second), inspect(third)).into();
-    let mut mount_points = [false; ZONE_COUNT];
-    let mut stores = Vec::new();
-    for inspection in &inspections {
-        if let Some(Ok(Inspection::Identity(identity))) = inspection {
-            stores.push(identity.store);
-            for (known, recorded) in mount_points.iter_mut().zip(identity.mount_points) {
-                *known |= recorded;
+) -> BoxFuture<'_, ([Probed; ZONE_COUNT], [bool; ZONE_COUNT])> {
+    Box::pin(async move {
+        let inspect = async |location: &Location| {
+            let (executor, location) = (location.environment.executor.clone(), location.clone());
+            let name = format!("probe {}", location.name());
+            bounded(&executor, &name, limit, Arc::default(), async move { location.inspect().await }).await
+        };
+        let [first, second, third] = locations;
+        let inspections: [_; ZONE_COUNT] = futures::join!(inspect(first), inspect(second), inspect(third)).into();
+        let mut mount_points = [false; ZONE_COUNT];
+        let mut stores = Vec::new();
+        for inspection in &inspections {
+            if let Some(Ok(Inspection::Identity(identity))) = inspection {
+                stores.push(identity.store);
+                for (known, recorded) in mount_points.iter_mut().zip(identity.mount_points) {
+                    *known |= recorded;
+                }
             }
         }
-    }
-    let store = majority(&stores);
-    let [first_lock, second_lock, third_lock] = locks;
-    let probe = async |location: &Location, lock: Option<Arc<ZoneLock>>| {
-        let index = location.zone.get();
-        if inspections[index].is_none() {
-            return Probed::offline(hangs(limit));
-        }
-        let (executor, location) = (location.environment.executor.clone(), location.clone());
-        let (progress, was_mount_point) = (Arc::new(AtomicU64::new(0)), mount_points[index]);
-        let name = format!("probe {}", location.names[index]);
-        let seen = progress.clone();
-        let probing = async move { location.probe(store, was_mount_point, lock, &seen).await };
-        bounded(&executor, &name, limit, progress, probing).await.unwrap_or_else(|| Probed::offline(hangs(limit)))
-    };
-    let probed = futures::join!(probe(first, first_lock), probe(second, second_lock), probe(third, third_lock));
-    (probed.into(), mount_points)
+        let store = majority(&stores);
+        let [first_lock, second_lock, third_lock] = locks;
+        let probe = async |location: &Location, lock: Option<Arc<ZoneLock>>| {
+            let index = location.zone.get();
+            if inspections[index].is_none() {
+                return Probed::offline(hangs(limit));
+            }
+            let (executor, location) = (location.environment.executor.clone(), location.clone());
+            let (progress, was_mount_point) = (Arc::new(AtomicU64::new(0)), mount_points[index]);
+            let name = format!("probe {}", location.names[index]);
+            let seen = progress.clone();
+            let probing = async move { location.probe(store, was_mount_point, lock, &seen).await };
+            bounded(&executor, &name, limit, progress, probing).await.unwrap_or_else(|| Probed::offline(hangs(limit)))
+        };
+        let probed = futures::join!(probe(first, first_lock), probe(second, second_lock), probe(third, third_lock));
+        (probed.into(), mount_points)
+    })
 }
 
 /// Initializes a store (L8). Every zone is durably `Forming` before any is `Formed`, and all are `Formed` before anything is
