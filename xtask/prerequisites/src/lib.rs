@@ -10,6 +10,7 @@ struct Prerequisite {
     name: &'static str,
     /// A command that succeeds if it is installed.
     check: &'static [&'static str],
+    /// A command that installs it. Other distributions have a package of a similar name.
     install: &'static str,
     /// Whether `--quick` needs it.
     is_for_build: bool,
@@ -28,10 +29,18 @@ const PREREQUISITES: &[Prerequisite] = &[
         install: "rustup component add rustfmt",
         is_for_build: true,
     },
+    Prerequisite { name: "git", check: &["git", "--version"], install: "sudo apt-get install git", is_for_build: true },
+    Prerequisite { name: "xz", check: &["xz", "--version"], install: "sudo apt-get install xz-utils", is_for_build: false },
+    Prerequisite {
+        name: "OpenSSL",
+        check: &["openssl", "version"],
+        install: "sudo apt-get install openssl",
+        is_for_build: false,
+    },
     Prerequisite {
         name: "Python 3.11 or later, with venv",
         check: &["python3", "-c", "import ensurepip, sys, venv; sys.exit(sys.version_info < (3, 11))"],
-        install: "sudo apt-get install python3-venv    # Fedora: sudo dnf install python3",
+        install: "sudo apt-get install python3-venv",
         is_for_build: false,
     },
     Prerequisite {
