@@ -148,6 +148,15 @@ pub const POSTGRESQL: Tool = Tool {
 pub const POSTGRESQL_18: Tool =
     Tool { name: "postgresql-18", recipe: Recipe::Conda { packages: &["postgresql==18.6"], program: "pg_dump" } };
 
+/// A PostgreSQL with ICU collations, which conda-forge's version 15 lacks.
+pub const POSTGRESQL_ICU: Tool = Tool {
+    name: "postgresql-icu",
+    recipe: Recipe::DebianOrConda {
+        debian: &Recipe::Debian { packages: &["postgresql-15"], program: "/usr/lib/postgresql/15/bin/pg_dump" },
+        conda: &POSTGRESQL_18.recipe,
+    },
+};
+
 /// PgBouncer, a connection pooler that Cairn must recognize.
 pub const PGBOUNCER: Tool =
     Tool { name: "pgbouncer", recipe: Recipe::Debian { packages: &["pgbouncer"], program: "/usr/sbin/pgbouncer" } };

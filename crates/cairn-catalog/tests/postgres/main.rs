@@ -1,6 +1,6 @@
 //! The catalog on a real PostgreSQL: the conformance suite, and the cases that need several gateways on one database.
 //!
-//! The tests need PostgreSQL's programs. Run them with `cargo xtask test --only postgres`, or with `-- --ignored`.
+//! The tests need PostgreSQL's programs. Each names the suite of `cargo xtask test --only` that runs it.
 
 mod background;
 mod cloudnativepg;
@@ -36,7 +36,7 @@ use self::server::server;
 
 /// R2: keys sort by their bytes even in a database with a linguistic collation.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "suite: postgres"]
+#[ignore = "suite: postgres-collation"]
 async fn orders_keys_by_their_bytes_whatever_the_locale() {
     let server = server();
     let make =

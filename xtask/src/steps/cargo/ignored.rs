@@ -15,6 +15,7 @@ const SUITES: &[&str] = &[
     "patroni",
     "pgbouncer",
     "postgres",
+    "postgres-collation",
     "seaweedfs",
     "seaweedfs-vacuum",
     "soak-hour",

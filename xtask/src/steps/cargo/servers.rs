@@ -46,9 +46,9 @@ pub fn zone_benchmark(context: &mut Context<'_>) -> anyhow::Result<()> {
     Ignored::of(context, &["zone-benchmark"])?.run(context, &mut command, 1)
 }
 
-/// Runs the tests of the suite's own name against the default version of PostgreSQL.
-pub fn postgres(context: &mut Context<'_>) -> anyhow::Result<()> {
-    let programs = programs_of(context, &provision::POSTGRESQL);
+/// Runs the tests of the suite's own name against this build of PostgreSQL.
+pub fn postgres(context: &mut Context<'_>, build: &Tool) -> anyhow::Result<()> {
+    let programs = programs_of(context, build);
     on_postgres(context, &programs, &[context.name])
 }
 
@@ -58,7 +58,7 @@ pub fn postgres_18(context: &mut Context<'_>) -> anyhow::Result<()> {
     let copy = std::env::temp_dir().join(format!("cairn-postgresql-18-{}", std::process::id()));
     let installed = programs_of(context, &provision::POSTGRESQL_18).join("..");
     context.run(Command::new("cp").args(["--archive", "--no-target-directory"]).arg(installed).arg(&copy))?;
-    let result = on_postgres(context, &copy.join("bin"), &["postgres", "patroni"]);
+    let result = on_postgres(context, &copy.join("bin"), &["postgres", "postgres-collation", "patroni"]);
     std::fs::remove_dir_all(copy)?;
     result
 }

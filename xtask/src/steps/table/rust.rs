@@ -229,7 +229,17 @@ pub const STEPS: &[Step] = &[
         needs: &[&provision::POSTGRESQL],
         seconds: 60,
         cpu_seconds: 60,
-        run: servers::postgres,
+        run: |context| servers::postgres(context, &provision::POSTGRESQL),
+        ..SUITE
+    },
+    Step {
+        name: "postgres-collation",
+        what: "keys sort by their bytes in a database with a linguistic collation",
+        needs: &[&provision::POSTGRESQL_ICU],
+        seconds: 8,
+        cpu_seconds: 6,
+        minutes_max: 10,
+        run: |context| servers::postgres(context, &provision::POSTGRESQL_ICU),
         ..SUITE
     },
     Step {
@@ -239,7 +249,7 @@ pub const STEPS: &[Step] = &[
         seconds: 60,
         cpu_seconds: 60,
         minutes_max: 30,
-        run: servers::postgres,
+        run: |context| servers::postgres(context, &provision::POSTGRESQL),
         ..SUITE
     },
     Step {
@@ -251,7 +261,7 @@ pub const STEPS: &[Step] = &[
         seconds: 60,
         cpu_seconds: 60,
         minutes_max: 10,
-        run: servers::postgres,
+        run: |context| servers::postgres(context, &provision::POSTGRESQL),
         ..SUITE
     },
     Step {
