@@ -74,13 +74,19 @@ pub fn go_build(context: &mut Context<'_>, directory: &Path, source: &Path, pack
     fresh_directory(directory)?;
     let copy = directory.join("source");
     context.run(Command::new("cp").args(["--recursive", "--no-preserve=mode"]).arg(source).arg(&copy))?;
-    context.run(go(context, &copy).args(["build", "-ldflags", "-s -w", "-o", "../", package]))?;
+    // A published module can require a newer Go than conda-forge has, so the machine's own is preferred.
+    let program = prerequisites::on_path("go").unwrap_or_else(|| GO.program(&context.workspace.tools()));
+    context.run(go_at(&program, &copy).args(["build", "-ldflags", "-s -w", "-o", "../", package]))?;
     std::fs::remove_dir_all(&copy).with_context(|| format!("cannot remove {}", copy.display()))
 }
 
 /// A `go` command for the project in `directory`.
 pub fn go(context: &Context<'_>, directory: &Path) -> Command {
-    let mut command = Command::new(GO.program(&context.workspace.tools()));
+    go_at(&GO.program(&context.workspace.tools()), directory)
+}
+
+fn go_at(program: &Path, directory: &Path) -> Command {
+    let mut command = Command::new(program);
     // The variable would name the files of another installation.
     command.env_remove("GOROOT");
     command.current_dir(directory).env("GOFLAGS", GO_FLAGS).env("CGO_ENABLED", "0");
@@ -92,10 +98,14 @@ pub fn go_source(context: &mut Context<'_>, module: &str, sum: &str) -> anyhow::
     let mut command = go(context, &std::env::temp_dir());
     command.args(["mod", "download", "-json", module]);
     context.say(&process::shown(&command))?;
-    let output = process::capture(&mut command)?;
-    let download: serde_json::Value = serde_json::from_str(&output).context("cannot parse the output of go mod download")?;
+    // For a module that requires a newer Go, the command fails only after it has unpacked the files and computed their checksum.
+    let output = command.output().context("cannot start go")?;
+    let download: serde_json::Value = serde_json::from_slice(&output.stdout)
+        .with_context(|| format!("go mod download failed: {}", String::from_utf8_lossy(&output.stderr)))?;
+    ensure!(download["Sum"].is_string(), "cannot download {module}: {}", download["Error"]);
     ensure!(download["Sum"] == sum, "the checksum of {module} is {}, expected {sum}", download["Sum"]);
-    download["Dir"].as_str().map(PathBuf::from).context("go mod download reported no directory")
+    let cache = process::capture(go(context, &std::env::temp_dir()).args(["env", "GOMODCACHE"]))?;
+    Ok(download["Dir"].as_str().map_or_else(|| Path::new(cache.trim()).join(module), PathBuf::from))
 }
 
 /// Copies source files of a Go module into a directory.
