@@ -1,5 +1,6 @@
-"""Gateways, a browser and a plain HTTP client for the console's tests. The working directory holds the store's cairn.toml.
+"""Gateways, a browser and a plain HTTP client for the console's tests. The working directory holds the embedded stores.
 
+The suite `e2e-console` runs the tests that are marked `extended`, and `console-access` runs the others.
 With CAIRN_SCREENSHOTS=DIR, every page that is checked for accessibility is saved there: light and dark, wide and narrow.
 """
 
@@ -10,60 +11,38 @@ import json
 import os
 import re
 import secrets
-import shutil
 import ssl
 import subprocess
-import time
 import unittest
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlencode, urlsplit
 
-import boto3
-from botocore.config import Config
+import harness
+import pytest
+from harness import BINARY, Sandbox
 from playwright.sync_api import Browser, CDPSession, Locator, expect, sync_playwright
 
-BINARY, CA = os.environ["CAIRN_TEST_BINARY"], os.environ["CAIRN_TEST_CA"]
+CA = os.environ["CAIRN_TEST_CA"]
 SCREENSHOTS = os.environ.get("CAIRN_SCREENSHOTS")
 WAIT_SECONDS = 90
 ROOT = {"key": "CAIRNCONSOLEROOT0001", "secret": secrets.token_hex(16) + "+/=&"}
 LOOKS = [("light", "light", 1280), ("dark", "dark", 1280), ("phone", "light", 375), ("phone-dark", "dark", 375)]
-# The default run checks the accessibility of these pages. The long run checks every page in every look.
-MAIN_PAGES = {"sign-in", "create-bucket", "folder", "object", "access", "overview-degraded", "keys"}
-LONG = bool(SCREENSHOTS) or "CAIRN_LONG" in os.environ
-only_long = unittest.skipUnless(LONG, "the default run has a time limit")
+SANDBOX = Sandbox("console", Path.cwd())
+extended = pytest.mark.extended
 
 expect.set_options(timeout=WAIT_SECONDS * 1000)
 
 
-def eventually(probe: Callable[[], Any]) -> Any:
-    deadline = time.monotonic() + WAIT_SECONDS
-    while not (found := probe()):
-        assert time.monotonic() < deadline, "the condition never became true"
-        time.sleep(0.05)
-    return found
+class Gateway(harness.Gateway):
+    """A gateway with Cairn's own defaults, except for the S3 port. `wrapper` is a command that executes the gateway."""
 
-
-class Gateway:
-    def __init__(self, name: str, *options: str, wrapper: tuple[str, ...] = ()) -> None:
-        self.name, self.log = name, Path(f"{name}.log")
-        command = [*wrapper, BINARY, "serve", "--config=cairn.toml", f"--data={name}", "--listen=127.0.0.1:0", *options]
-        variables = {"CAIRN_ROOT_ACCESS_KEY_ID": ROOT["key"], "CAIRN_ROOT_SECRET_ACCESS_KEY": ROOT["secret"]}
-        with self.log.open("w") as log:
-            self.process = subprocess.Popen(command, env=variables, stdout=log, stderr=log)
-        atexit.register(self.stop)
-        eventually(lambda: "Press Ctrl-C" in self.log.read_text() or self.process.poll() is not None)
-
-    def stop(self) -> int:
-        self.process.terminate()
-        return self.process.wait(WAIT_SECONDS)
-
-    def announced(self, words: str) -> str:
-        found = re.search(rf"{words} at (\S+)", self.log.read_text())
-        assert found, self.log.read_text()
-        return found[1]
+    def __init__(self, name: str, *options: str, wrapper: Sequence[str] = (), sandbox: Sandbox = SANDBOX, **more: Any) -> None:
+        command = [*wrapper, BINARY, "serve", f"--data={name}", *options]
+        unset = {"CAIRN_CONSOLE_LISTEN": None, "CAIRN_GARBAGE_GRACE_PERIOD": None}
+        super().__init__(sandbox, name, command, key=(ROOT["key"], ROOT["secret"]), **unset | more)
 
     @property
     def url(self) -> str:
@@ -74,12 +53,12 @@ class Gateway:
         return self.client(ROOT["key"], ROOT["secret"])
 
     def client(self, key: str, secret: str) -> Any:
-        options = {"aws_access_key_id": key, "aws_secret_access_key": secret, "region_name": "us-east-1"}
-        config = Config(signature_version="s3v4", proxies={})
-        return boto3.client("s3", endpoint_url=self.announced("serves S3"), verify=CA, config=config, **options)
+        return harness.client(self.endpoint, attempts=5, key=(key, secret), ca=CA, signature_version="s3v4")
 
     def admin(self, *arguments: str) -> Any:
-        return json.loads(subprocess.check_output([BINARY, "admin", "--json", "--data", self.name, *arguments], env={}))
+        """Takes separate arguments, and fails if the command does."""
+        command = [BINARY, "admin", "--json", "--data", self.name, *arguments]
+        return json.loads(subprocess.check_output(command, cwd=self.machine.directory, env={}))
 
     def key(self, *options: str) -> dict[str, str]:
         created = self.admin("key", "create", *options)
@@ -111,6 +90,26 @@ class Gateway:
     def keys(self, bucket: str) -> list[str]:
         pages = self.s3.get_paginator("list_objects_v2").paginate(Bucket=bucket)
         return [entry["Key"] for page in pages for entry in page.get("Contents", [])]
+
+
+def clock(time: str) -> dict[str, str]:
+    """The variables that set a gateway's wall clock. The program faketime would stay the gateway's parent."""
+    library = subprocess.check_output([os.environ["CAIRN_TEST_FAKETIME"], "-m", "-f", "+0", "printenv", "LD_PRELOAD"], text=True)
+    return {
+        "LD_PRELOAD": library.strip(),
+        "FAKETIME": time,
+        "FAKETIME_DONT_FAKE_MONOTONIC": "1",
+        "NO_FAKE_STAT": "1",
+        "TZ": "UTC",
+    }
+
+
+def with_own_mounts(script: str) -> list[str]:
+    """A wrapper that runs the script and then the gateway in a new mount namespace. Skips the test if that is not permitted."""
+    unshare = ["unshare", "--mount", *(["--map-root-user"] if os.geteuid() else [])]
+    if subprocess.run([*unshare, "mount", "-t", "tmpfs", "none", "."], capture_output=True, check=False).returncode:
+        raise unittest.SkipTest("mounting a file system needs root or a user namespace")
+    return [*unshare, "sh", "-ec", f'{script}; exec "$@"', "sh"]
 
 
 @functools.cache
@@ -160,13 +159,29 @@ class Session:
 def browser() -> Browser:
     playwright = sync_playwright().start()
     atexit.register(playwright.stop)
-    return playwright.chromium.launch(executable_path=shutil.which("chromium"))
+    # Without a GPU, Chromium would emulate one.
+    return playwright.chromium.launch(executable_path=os.environ["CAIRN_TEST_CHROMIUM"], args=["--disable-gpu"])
+
+
+def is_extended(test: Callable[..., None]) -> bool:
+    return extended.mark in getattr(test, "pytestmark", [])
+
+
+def extended_twin(test: Callable[[Any], None]) -> Callable[[Any], None]:
+    return extended(functools.wraps(test)(lambda self: test(self)))
 
 
 class BrowserTest(unittest.TestCase):
     """A test with a fresh browser profile. An exception in a script or a violation of the page's policy fails it."""
 
     time_zone = "UTC"
+
+    def __init_subclass__(cls) -> None:
+        """`check_page` is too slow for the default suite, so each of its tests that calls it has a twin in the extended suite."""
+        super().__init_subclass__()
+        for name, test in list(vars(cls).items()):
+            if name.startswith("test_") and "check_page" in test.__code__.co_names and not is_extended(test):
+                setattr(cls, f"{name}_accessibly", extended_twin(test))
 
     @property
     def gateway(self) -> Gateway:
@@ -264,14 +279,14 @@ class BrowserTest(unittest.TestCase):
     def names(self) -> list[str]:
         return self.page.locator("tbody .name").all_text_contents()
 
-    def check_page(self, name: str, every_look: bool = False) -> None:
-        """Fails if axe-core finds a serious problem, or if the page is wider than the window."""
-        if not LONG and name not in MAIN_PAGES:
+    def check_page(self, name: str) -> None:
+        """Fails if axe-core finds a serious problem, or if the page is wider than the window. Only extended tests check."""
+        if not is_extended(getattr(self, self._testMethodName)):
             return
         if not self.page.evaluate("'axe' in window"):
             script = Path(os.environ["CAIRN_TEST_AXE"]).read_text()
             self.page.context.new_cdp_session(self.page).send("Runtime.evaluate", {"expression": script})
-        for look, scheme, width in reversed(LOOKS if every_look or LONG else LOOKS[:1]):
+        for look, scheme, width in reversed(LOOKS):
             self.page.emulate_media(color_scheme=scheme)
             self.page.set_viewport_size({"width": width, "height": 760})
             if SCREENSHOTS:

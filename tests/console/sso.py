@@ -1,14 +1,14 @@
 """A real OpenID Connect provider, gateways that trust it, and the steps of signing in."""
 
-import atexit
 import json
 import os
 import secrets
 import subprocess
+import tempfile
 from pathlib import Path
 from typing import Any
 
-from pages import BrowserTest, Gateway, Response, fetch
+from pages import SANDBOX, BrowserTest, Gateway, Response, fetch
 
 PEOPLE: dict[str, dict[str, Any]] = {
     "reader": {"preferred_username": "reader@example.org", "groups": ["CN=All Staff,DC=example"]},
@@ -27,31 +27,36 @@ store-admin   *     groups  storage\r
 
 
 class Provider:
+    """Has a directory of its own, because gateways read the roles and the client secret again for each sign-in."""
+
     def __init__(self, *tls_files: str) -> None:
+        self.directory = Path(tempfile.mkdtemp(prefix="provider-", dir=SANDBOX.directory))
+        self.roles, self.secret_file, self.log = (self.directory / name for name in ["roles", "client-secret", "log"])
         self.people(PEOPLE)
-        self.roles, self.secret = Path("roles"), secrets.token_hex(16) + "+/&"
         self.roles.write_text(ROLES)
-        Path("client-secret").touch(0o600)
-        Path("client-secret").write_text(self.secret + "\n")
-        command = ["node", Path(__file__).with_name("provider.mjs"), *tls_files]
-        with Path("provider.log").open("a") as log:
-            self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True)
-        atexit.register(self.process.communicate)
+        self.secret = secrets.token_hex(16) + "+/&"
+        self.secret_file.touch(0o600)
+        self.secret_file.write_text(self.secret + "\n")
+        command = [os.environ["CAIRN_TEST_NODE"], Path(__file__).with_name("provider.mjs"), *tls_files]
+        with self.log.open("w") as log:
+            pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": log}
+            self.process = subprocess.Popen(command, cwd=self.directory, text=True, **pipes)
+        SANDBOX.addCleanup(self.process.communicate)
         self.url = self.process.stdout.readline().strip()
-        assert self.url.startswith("http"), Path("provider.log").read_text()
+        assert self.url.startswith("http"), self.log.read_text()
 
     def people(self, people: dict[str, dict[str, Any]]) -> None:
-        Path("people.json").write_text(json.dumps(people))
+        (self.directory / "people.json").write_text(json.dumps(people))
 
     def options(self) -> list[str]:
-        client = ["--sso-client-id=cairn", "--sso-client-secret-file=client-secret", "--sso-scopes=profile,email,groups"]
+        client = ["--sso-client-id=cairn", f"--sso-client-secret-file={self.secret_file}", "--sso-scopes=profile,email,groups"]
         return ["--console-listen=127.0.0.1:0", f"--sso-issuer={self.url}", f"--sso-roles-file={self.roles}", *client]
 
     def register(self, *gateways: Gateway) -> None:
         uris = [f"{gateway.url}/sso/callback" for gateway in gateways]
         client = {"client_id": "cairn", "client_secret": self.secret, "redirect_uris": uris}
         print(json.dumps(client), file=self.process.stdin, flush=True)
-        assert "ready\n" in self.process.stdout, Path("provider.log").read_text()
+        assert "ready\n" in self.process.stdout, self.log.read_text()
 
 
 def aws(gateway: Gateway, key: list[str], *arguments: str) -> subprocess.CompletedProcess[str]:

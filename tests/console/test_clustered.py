@@ -1,4 +1,4 @@
-"""Two gateways of a clustered store, with TLS and admin tokens."""
+"""Gateways of a clustered store, with TLS, admin tokens and single sign-on."""
 
 import functools
 import os
@@ -6,9 +6,27 @@ import secrets
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from pages import CA, ROOT, BrowserTest, Gateway, Session, eventually, fetch
+from harness import ZONES, Cluster, Postgres, Sandbox, eventually, zone_tables
+from pages import CA, ROOT, BrowserTest, Gateway, Session, extended, fetch
+from sso import PersonTest, Provider
 
-TOKENS = Path("tokens")
+STORE = Sandbox("console-clustered")
+TOKENS = STORE.directory / "tokens"
+CERTIFICATE, KEY = os.environ["CAIRN_TEST_CERT"], os.environ["CAIRN_TEST_KEY"]
+
+
+def setUpModule() -> None:
+    clusters = [Cluster(STORE, zone) for zone in ZONES]
+    catalog = f'[postgresql]\nconnection = "{Postgres(STORE, "postgres").create("cairn")}"\nreplication = "waived"\n'
+    (STORE.directory / "cairn.toml").write_text(f'master_key_file = "{STORE.master_key}"\n{catalog}{zone_tables(clusters)}')
+
+
+def tearDownModule() -> None:
+    STORE.close()
+
+
+def start_gateway(name: str, *options: str) -> Gateway:
+    return Gateway(name, "--config=cairn.toml", f"--tls-cert={CERTIFICATE}", f"--tls-key={KEY}", *options, sandbox=STORE)
 
 
 def replace_token() -> str:
@@ -20,9 +38,22 @@ def replace_token() -> str:
 @functools.cache
 def gateways() -> list[Gateway]:
     replace_token()
-    options = ["--tls-cert", os.environ["CAIRN_TEST_CERT"], "--tls-key", os.environ["CAIRN_TEST_KEY"]]
-    options += ["--console-listen=127.0.0.1:0", "--admin-api-listen=127.0.0.1:0", f"--admin-api-token-file={TOKENS}"]
-    return [Gateway(name, *options) for name in ["first", "second"]]
+    options = ["--console-listen=127.0.0.1:0", "--admin-api-listen=127.0.0.1:0", f"--admin-api-token-file={TOKENS}"]
+    return [start_gateway(name, *options) for name in ["first", "second"]]
+
+
+@functools.cache
+def sso_gateways() -> tuple[Gateway, Gateway, str]:
+    """The gateway at the console's URL, another one, and the address of the other one's console."""
+    provider = Provider(CERTIFICATE, KEY)
+    options = [f"--sso-ca-file={CA}", *provider.options()]
+    first = start_gateway("sso-first", *options)
+    provider.register(first)
+    address = STORE.free_address()
+    options.remove("--console-listen=127.0.0.1:0")
+    second = start_gateway("sso-second", *options, f"--console-listen={address}", f"--console-url={first.url}")
+    first.tenant("lab", "results")
+    return first, second, f"https://{address}"
 
 
 class Clustered(BrowserTest):
@@ -30,6 +61,7 @@ class Clustered(BrowserTest):
     def gateway(self) -> Gateway:
         return gateways()[0]
 
+    @extended
     def test_an_upload_and_the_overview(self) -> None:
         self.page.goto("/admin")
         self.fill({"Or use an admin token": replace_token()})
@@ -75,7 +107,7 @@ class Clustered(BrowserTest):
         sessions[0].send("/sign-out", {})
         first.admin("key", "revoke", key["key"])
         replace_token()
-        eventually(lambda: statuses() == {303})
+        eventually("every session has ended", lambda: statuses() == {303})
         self.assertEqual(403, sessions[0].send("/admin/sign-in", unused).status)
 
         form = {"link": first.admin("console")["url"].split("#")[1]}
@@ -84,3 +116,20 @@ class Clustered(BrowserTest):
                 lambda url: fetch(f"{url}/admin/sign-in", form, {"origin": url}).status, [first.url, second.url] * 2
             )
         self.assertEqual([200, 403, 403, 403], sorted(results))
+
+
+class People(PersonTest):
+    @property
+    def gateway(self) -> Gateway:
+        return sso_gateways()[0]
+
+    def test_one_gateway_starts_a_sign_in_and_another_finishes_it(self) -> None:
+        _, other, second = sso_gateways()
+        self.page.route("**/sso/finish", lambda route: route.fulfill(response=route.fetch(url=f"{second}/sso/finish")))
+        self.sign_on("lead", "/admin/keys")
+        self.assertEqual([False, True], ["console: authenticated" in each.output() for each in [self.gateway, other]])
+        key = self.create_key("*", "administer")
+        self.assertIn(key[0], self.send("/admin/keys", url=second).text)
+        self.assertEqual(200, self.send("/buckets/results", url=second).status)
+        self.gateway.admin("key", "revoke", self.page.locator("body").get_attribute("data-identity"))
+        eventually("the session has ended", lambda: self.send("/buckets/results", url=second).status == 303)

@@ -5,7 +5,7 @@ import json
 import socket
 import unittest
 
-from pages import ROOT, BrowserTest, Gateway, Session, embedded, fetch
+from pages import ROOT, BrowserTest, Gateway, Session, embedded, extended, fetch
 from playwright.sync_api import expect
 
 HTML = "\"'><img src=x onerror=alert(1)>"
@@ -55,6 +55,8 @@ class Pages(BrowserTest):
             self.assertEqual(key is reader, "secretcontent" in session.send(f"{url}/zip?object=secret").text)
             self.assertEqual(key is reader, "<bdi>secret" in session.send(f"{url}/search", {"search": "secret"}).text)
         self.assertEqual((["secret", "team/a"], b"content"), (gateway.keys("shared"), gateway.read("shared", "secret")))
+        # A permitted change has the text that the refused ones lack.
+        self.assertIn("<strong>1 ", Session(gateway, ROOT).send(f"{url}/bulk/copy", form).text)
 
     def test_names_and_metadata_stay_text(self) -> None:
         names = sorted([HTML, "=SUM(A1)", "{{ 7 }}", "..", " a&b=c%20?#+ ", "line\nbreak\x01"])
@@ -156,7 +158,7 @@ class Requests(unittest.TestCase):
         statuses = [fetch(url, {**ROOT, "secret": "wrong"}, remote("192.0.2.1")).status for _ in range(20)]
         self.assertEqual(([403] * 10, True), (statuses[:10], 429 in statuses))
         self.assertEqual(200, fetch(url, ROOT, remote("192.0.2.2")).status)
-        self.assertNotIn(ROOT["secret"], embedded().log.read_text())
+        self.assertNotIn(ROOT["secret"], embedded().output())
 
     def test_policies_see_the_address_and_transport_of_the_browser(self) -> None:
         gateway = embedded()
@@ -170,17 +172,19 @@ class Requests(unittest.TestCase):
         for headers, status in [({}, 403), (remote("192.0.2.9"), 403), (remote("192.0.2.8"), 200)]:
             self.assertEqual(status, session.send("/buckets/office/content?key=a", None, headers).status)
 
+    @extended
     def test_a_taken_port_stops_the_gateway_only_if_it_was_chosen(self) -> None:
-        chosen = Gateway("second", "--console-listen=" + embedded().url.removeprefix("http://"))
+        chosen = Gateway("second", "--console-listen=" + embedded().url.removeprefix("http://"), wait=False)
+        self.assertFalse(chosen.wait_until_started())
         self.assertEqual(1, chosen.stop())
-        self.assertIn("--console-listen", chosen.log.read_text())
+        self.assertIn("--console-listen", chosen.output())
         with contextlib.ExitStack() as stack:
             try:
                 stack.enter_context(socket.create_server(("127.0.0.1", 9002)))
                 expected = "starting without the console"
             except OSError:
                 # Another suite's gateway has the port, and may release it at any moment.
-                expected = "Press Ctrl-C"
+                expected = "starting without the console|The console is at http://127.0.0.1:9002"
             default = Gateway("second")
-        self.assertIn(expected, default.log.read_text())
+        self.assertRegex(default.output(), expected)
         self.assertEqual(0, default.stop())

@@ -2,10 +2,10 @@
 
 import csv
 import ctypes
-import unittest
 from pathlib import Path
 
-from pages import LONG, BrowserTest, Gateway, Session, eventually
+from harness import eventually
+from pages import BrowserTest, Gateway, Session, extended
 from playwright.sync_api import expect
 
 
@@ -28,7 +28,7 @@ class Administration(BrowserTest):
             self.gateway.s3.put_object(Bucket="backups", Key="during", Body=bytes(1 << 20))
             expect(zone).to_contain_text("Rejected")
             self.sees("Yes, with less redundancy")
-            self.check_page("overview-degraded", every_look=True)
+            self.check_page("overview-degraded")
         finally:
             exchange(b"data/gland", b"unplugged")
         self.sees("Yes, it has three copies")
@@ -38,7 +38,7 @@ class Administration(BrowserTest):
         self.sees("expired or was already used")
         self.check_page("admin-sign-in")
 
-    @unittest.skipUnless(LONG, "it waits for the catalog to time out")
+    @extended
     def test_the_overview_opens_while_two_zones_are_lost(self) -> None:
         gateway = Gateway("broken", "--console-listen=127.0.0.1:0")
         self.addCleanup(gateway.process.kill)
@@ -81,8 +81,8 @@ class Administration(BrowserTest):
         self.check_page("keys")
         self.assertEqual(200, session.send("/buckets/results").status)
         self.save("Revoke", self.row("<b>reports</b>"), confirm=True)
-        eventually(lambda: session.send("/buckets/results").status == 303)
-        self.assertRegex(gateway.log.read_text(), "console:uid .*revokeKey")
+        eventually("the session has ended", lambda: session.send("/buckets/results").status == 303)
+        self.assertRegex(gateway.output(), "console:uid .*revokeKey")
 
         self.page.goto("/admin/usage?tenant=research")
         self.sees("Operator: research/results")

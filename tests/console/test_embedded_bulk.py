@@ -2,12 +2,12 @@
 
 import json
 import time
-import unittest
 import zipfile
 from datetime import UTC, datetime
 from zoneinfo import ZoneInfo
 
-from pages import LONG, ROOT, BrowserTest, Session, eventually, only_long
+from harness import LONG, eventually
+from pages import ROOT, BrowserTest, Session, extended
 from playwright.sync_api import Route, expect
 
 
@@ -18,7 +18,6 @@ class Undo(BrowserTest):
         listing = self.gateway.s3.list_object_versions(Bucket=bucket)
         return len(listing.get("Versions", []) + listing.get("DeleteMarkers", []))
 
-    @only_long
     def test_a_deleted_folder_is_restored_in_four_clicks(self) -> None:
         # Both sizes take more than one step.
         keys = [f"scans/{number:04}" for number in range(3000 if LONG else 260)]
@@ -44,7 +43,6 @@ class Undo(BrowserTest):
         expect(self.button("Restore")).to_be_disabled()
         self.check_page("restore")
 
-    @unittest.skipUnless(LONG, "it writes more than two steps of objects")
     def test_work_continues_after_a_failure_and_can_be_stopped(self) -> None:
         self.gateway.bucket("scratch", *[f"tmp/{number:03}" for number in range(760)])
         self.sign_in("/buckets/scratch")
@@ -55,7 +53,7 @@ class Undo(BrowserTest):
         self.page.route("**/bulk/delete", lambda route: steps.append(route))
 
         def step(number: int) -> Route:
-            eventually(lambda: self.page.wait_for_timeout(10) or len(steps) > number)
+            eventually("the page has sent the step", lambda: self.page.wait_for_timeout(10) or len(steps) > number)
             return steps[number]
 
         self.click("Delete")
@@ -100,7 +98,6 @@ class Undo(BrowserTest):
         self.undo("2 objects (", "B) restored")
         self.assertEqual(["may/a", "may/b"], self.gateway.keys("minutes"))
 
-    @unittest.skipUnless(LONG, "it waits for the clock several times")
     def test_undo_rewind_and_empty(self) -> None:
         gateway, s3 = self.gateway, self.gateway.s3
         gateway.bucket("ledger", "d/null")
@@ -201,7 +198,7 @@ class Undo(BrowserTest):
 class Find(BrowserTest):
     time_zone = "Asia/Kolkata"
 
-    @unittest.skipUnless(LONG, "it opens many pages")
+    @extended
     def test_page_sort_select_and_search(self) -> None:
         self.gateway.bucket("logs", "days/deep/Zürich Report.PDF", *[f"days/{number:03}" for number in range(103)])
         self.gateway.put("logs", "days/101", body=bytes(5000))
@@ -267,7 +264,7 @@ class Move(BrowserTest):
         expected = dict.fromkeys(["d/__/__/up", "d/_/root", "d/c__w", "d/été", "d/été (folder)/b"], b"content")
         self.assertEqual({**expected, "d/": b"", "d/empty/": b"", "d/zero": b""}, files)
 
-    @unittest.skipUnless(LONG, "it waits for the limit")
+    @extended
     def test_a_rate_limit_only_slows_a_move_down(self) -> None:
         names = [f"{number:02}" for number in range(20)]
         self.gateway.bucket("metered", *[f"a/{name}" for name in names])
@@ -331,6 +328,7 @@ class Move(BrowserTest):
 
 
 class Uploads(BrowserTest):
+    @extended
     def test_text_gets_a_charset_and_the_list_keeps_its_selection(self) -> None:
         self.gateway.bucket("texts", "first")
         self.sign_in("/buckets/texts")
@@ -350,7 +348,7 @@ class Uploads(BrowserTest):
         expect(self.page.get_by_label("Select first")).to_be_checked()
         self.sees("1 selected")
 
-    @only_long
+    @extended
     def test_an_upload_continues_on_other_pages_and_others_can_be_aborted(self) -> None:
         gateway, s3 = self.gateway, self.gateway.s3
         gateway.versioned_bucket("video", "raw/a")
@@ -361,7 +359,7 @@ class Uploads(BrowserTest):
         self.sign_in("/buckets/video?prefix=raw/")
         self.limit_uploads(20_000)
         self.upload("long.bin", bytes(9 << 20))
-        eventually(lambda: s3.list_multipart_uploads(Bucket="video").get("Uploads"))
+        eventually("the upload has started", lambda: s3.list_multipart_uploads(Bucket="video").get("Uploads"))
         self.follow("Buckets")
         self.page.wait_for_url(gateway.url + "/")
         self.fill({"Bucket name": "elsew"})

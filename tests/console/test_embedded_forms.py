@@ -1,12 +1,11 @@
 """The forms of a bucket's configuration do what the user meant, or say what is wrong."""
 
 import json
-import threading
-import unittest
-from http.server import BaseHTTPRequestHandler, HTTPServer
+from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 
-from pages import LONG, ROOT, BrowserTest, fetch, only_long
+from harness import serve_http
+from pages import ROOT, SANDBOX, BrowserTest, extended, fetch
 from playwright.sync_api import expect
 
 
@@ -44,7 +43,6 @@ class Forms(BrowserTest):
             self.click("Publish")
             self.sees(f"No name starts with “{typed}”")
 
-    @only_long
     def test_add_and_edit_lifecycle_rules(self) -> None:
         s3 = self.gateway.s3
         self.gateway.bucket("journal", "logs/a")
@@ -71,7 +69,7 @@ class Forms(BrowserTest):
         self.click("Save rules", confirm=True)
         self.sees("would match nothing. Write “logs/”")
 
-    @only_long
+    @extended
     def test_a_tenant_s_cors_rule_works_at_the_alias(self) -> None:
         self.gateway.admin("tenant", "create", "studio")
         self.sign_in("/", self.gateway.key("--tenant=studio", "--whole-tenant"))
@@ -92,6 +90,7 @@ class Forms(BrowserTest):
         preflight = fetch(self.page.locator(".copyable pre").inner_text() + "a", None, headers, method="OPTIONS")
         self.assertEqual(headers["origin"], preflight.headers["access-control-allow-origin"])
 
+    @extended
     def test_a_kms_key_must_exist_and_a_link_follows_its_validity(self) -> None:
         self.gateway.bucket("sealed", "a")
         self.sign_in("/buckets/sealed/settings")
@@ -111,7 +110,7 @@ class Forms(BrowserTest):
         self.page.get_by_label("Valid for").select_option("7 days")
         self.sees("X-Amz-Expires=604800&")
 
-    @unittest.skipUnless(LONG, "it opens many pages and waits for replication")
+    @extended
     def test_website_notifications_and_replication(self) -> None:
         gateway, s3, name = self.gateway, self.gateway.s3, {"Bucket": "blog"}
         gateway.versioned_bucket("blog", "posts/index.html")
@@ -128,11 +127,7 @@ class Forms(BrowserTest):
         self.save("Turn off", confirm=True)
         self.assertRaises(s3.exceptions.ClientError, s3.get_bucket_website, **name)
 
-        receiver = HTTPServer(("127.0.0.1", 0), Webhook)
-        threading.Thread(target=receiver.serve_forever, daemon=True).start()
-        self.addCleanup(receiver.server_close)
-        self.addCleanup(receiver.shutdown)
-        gateway.admin("remote", "add", "indexer", f"--webhook=http://127.0.0.1:{receiver.server_port}")
+        gateway.admin("remote", "add", "indexer", f"--webhook=http://127.0.0.1:{serve_http(SANDBOX, Webhook)}")
         self.follow("Notifications")
         self.click("Add rule")
         self.fill({"Name": "pages", "Prefix": "posts/*", "Suffix": "*.html", "Destination": "unknown"})

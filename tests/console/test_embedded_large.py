@@ -1,31 +1,34 @@
-"""The gateway's memory during a ZIP of 5 GiB and a search in a million names, and cancelling both."""
+"""The gateway's memory during a ZIP and a search, and cancelling both. The full sizes are 5 GiB and a million names."""
 
 import contextlib
 import http.client
+import json
 import os
 import re
 import threading
 import time
-import unittest
 import zipfile
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from urllib.parse import urlencode
 
-from pages import LONG, ROOT, BrowserTest, Gateway, Session, eventually
-from playwright.sync_api import expect
+from harness import LONG, eventually
+from pages import ROOT, BrowserTest, Gateway, Session, extended
+from playwright.sync_api import Route, expect
 
 MIB = 1 << 20
 # The limit that docs/how-to/console.md states for the whole gateway, with a small catalog cache.
 HEAP_MAX = 256 * MIB
-NAMES = 1_000_000
+# A search reads this many names for each request, and pauses after each million.
+STEP, MILLION = 5_000, 1_000_000
+NAMES = MILLION if LONG else 3 * STEP
 
 
 def start_gateway(console: str = "127.0.0.1:0") -> Gateway:
     return Gateway("large", f"--console-listen={console}", "--catalog-cache-size=16MiB")
 
 
-@unittest.skipUnless(LONG, "it takes minutes")
 class Large(BrowserTest):
     @property
     def gateway(self) -> Gateway:
@@ -61,6 +64,7 @@ class Large(BrowserTest):
         print(f"{name}: {samples[0] // MIB} MiB before, at most {max(samples) // MIB} MiB, {time.monotonic() - start:.0f} s")
         self.assertLess(max(samples), HEAP_MAX)
 
+    @extended
     def test_a_zip_of_5_gib(self) -> None:
         s3, name, source = self.gateway.s3, {"Bucket": "disks", "Key": "all/image"}, {"Bucket": "disks", "Key": "block"}
         self.gateway.bucket("disks")
@@ -74,12 +78,16 @@ class Large(BrowserTest):
         for number in range(14):
             s3.copy_object(Bucket="disks", Key=f"all/rest-{number}", CopySource=source)
 
-        with self.bounded_memory("ZIP of 5 GiB"), Path("all.zip").open("w+b") as sparse:
+        # The part of the folder that is read to its end. Both sizes exceed HEAP_MAX.
+        selection, size = ("", 5 << 30) if LONG else ("".join(f"&object=rest-{number}" for number in range(5)), 320 * MIB)
+
+        with self.bounded_memory(f"ZIP of {size // MIB} MiB"), Path("all.zip").open("w+b") as sparse:
             session = Session(self.gateway, ROOT)
 
-            def start() -> http.client.HTTPResponse:
+            def start(selection: str = "") -> http.client.HTTPResponse:
                 connection = http.client.HTTPConnection(self.gateway.url.removeprefix("http://"))
-                connection.request("GET", "/buckets/disks/zip?prefix=all/", headers={**session.headers, "connection": "close"})
+                headers = {**session.headers, "connection": "close"}
+                connection.request("GET", f"/buckets/disks/zip?prefix=all/{selection}", headers=headers)
                 return connection.getresponse()
 
             def has_free_slot() -> bool:
@@ -97,9 +105,9 @@ class Large(BrowserTest):
             self.assertEqual("canceled", download.value.failure())
             for other in others:
                 other.close()
-            eventually(has_free_slot)
+            eventually("a slot is free", has_free_slot)
 
-            with start() as response:
+            with start(selection) as response:
                 zeros = bytes(MIB)
                 while piece := response.read(MIB):
                     if piece == zeros:
@@ -107,9 +115,10 @@ class Large(BrowserTest):
                     else:
                         sparse.write(piece)
         with zipfile.ZipFile("all.zip") as archive:
-            self.assertEqual(5 << 30, sum(file.file_size for file in archive.infolist()))
+            self.assertEqual(size, sum(file.file_size for file in archive.infolist()))
             self.assertIsNone(archive.testzip())
 
+    @extended
     def test_a_search_in_a_million_names(self) -> None:
         # Delete markers are the only names that S3 writes by the thousand, and a search reads them like objects.
         self.gateway.versioned_bucket("haystack", "zz/The Needle.txt")
@@ -122,19 +131,33 @@ class Large(BrowserTest):
         with ThreadPoolExecutor(2) as pool:
             list(pool.map(mark, range(0, NAMES, 1000)))
         with self.bounded_memory(f"Search in {NAMES:,} names"):
-            requests = []
-            self.page.on("request", lambda request: request.url.endswith("/search") and requests.append(request))
+            steps: list[Route] = []
+
+            def forward(route: Route) -> None:
+                steps.append(route)
+                fields = route.request.post_data_json
+                if len(steps) == 3:
+                    # The page keeps the count of names, so a smaller bucket can reach the pause too.
+                    progress = json.loads(fields["progress"])
+                    progress["names"] += MILLION - NAMES
+                    route.continue_(post_data=urlencode(fields | {"progress": json.dumps(progress)}))
+                elif len(steps) != 2:
+                    route.continue_()
+
+            self.page.route("**/search", forward)
             self.page.goto("/buckets/haystack?versions=on&match=part&search=needle")
-            self.sees("0 matches in")
+            self.sees(f"0 matches in {STEP:,} names")
+            eventually("the second step is held", lambda: self.page.wait_for_timeout(10) or len(steps) == 2)
             self.check_page("searching")
             self.click("Stop")
+            steps[1].continue_()
             expect(self.button("Continue")).to_be_visible()
-            sent = len(requests)
             self.page.wait_for_timeout(2000)
-            self.assertEqual(sent, len(requests))
+            self.assertEqual(2, len(steps))
+            self.sees(f"0 matches in {STEP:,} names")
             self.click("Continue")
-            expect(self.page.locator("#search")).to_contain_text(f"0 matches in {NAMES:,} names", timeout=600_000)
+            expect(self.page.locator("#search")).to_contain_text(f"0 matches in {MILLION:,} names", timeout=600_000)
             self.click("Continue")
-            self.sees(f"1 match in {NAMES + 1:,} names. The search is complete.")
+            self.sees(f"1 match in {MILLION + 1:,} names. The search is complete.")
         self.page.goto("/buckets/haystack?versions=on&match=part&search=hay")
         self.sees("1,000 matches in 2,000 names. More names match")

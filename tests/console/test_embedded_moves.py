@@ -3,10 +3,10 @@
 import html
 import json
 import re
-import unittest
 from typing import Any
 
-from pages import LONG, ROOT, BrowserTest, Session, eventually
+from harness import eventually
+from pages import ROOT, BrowserTest, Session, extended
 from playwright.sync_api import Route, expect
 
 MIB = 1 << 20
@@ -21,13 +21,16 @@ def bulk(session: Session, bucket: str, operation: str, /, **form: str) -> str:
 class Moves(BrowserTest):
     def choices(self, label: str, expected: list[str]) -> None:
         options = self.front().locator(f"#{self.front().get_by_label(label).get_attribute('list')} option")
-        eventually(lambda: options.evaluate_all("options => options.map(option => option.value)") == expected)
+        eventually(
+            "the choices are offered", lambda: options.evaluate_all("options => options.map(option => option.value)") == expected
+        )
 
     def tenant(self, name: str, *buckets: str) -> tuple[dict[str, str], Any]:
         self.gateway.tenant(name, *buckets)
         key = self.gateway.key(f"--tenant={name}", "--whole-tenant")
         return key, self.gateway.client(key["key"], key["secret"])
 
+    @extended
     def test_the_preview_names_conflicts_and_merged_folders(self) -> None:
         self.gateway.bucket("drafts", "new/one", "new/two")
         self.gateway.put("drafts", "old/one", body=b"another")
@@ -67,13 +70,14 @@ class Moves(BrowserTest):
         self.assertIn("1 object (7 B) copied", bulk(session, "halfway", "copy", **form))
         self.assertIn("1 name needs no change", bulk(session, "halfway", "copy", **form))
 
+    @extended
     def test_a_move_is_promised_only_if_the_quota_has_room_for_it(self) -> None:
         key, s3 = self.tenant("movers", "reels")
         for name, size in [("large", 3 * MIB), *[(f"clips/{number}", MIB) for number in range(3)]]:
             s3.put_object(Bucket="reels", Key=name, Body=bytes(size))
         self.gateway.admin("tenant", "set-quota", "movers", "--size=7MiB")
         session = Session(self.gateway, key)
-        eventually(lambda: "quota" in bulk(session, "reels", "rename", object="large", name="huge"))
+        eventually("the quota applies", lambda: "quota" in bulk(session, "reels", "rename", object="large", name="huge"))
         self.sign_in("/buckets/reels", key)
         self.select("large")
         self.click("Rename")
@@ -91,23 +95,29 @@ class Moves(BrowserTest):
 
         # The copy of an interrupted move has filled the quota.
         copy = {"prefix": "cuts/", "object": "0", "bucket": "reels", "destination": "final", "apply": "on"}
-        eventually(lambda: "MiB) copied" in bulk(session, "reels", "copy", **copy))
+        eventually("the copy fits", lambda: "MiB) copied" in bulk(session, "reels", "copy", **copy))
         self.assertIn("will be renamed", bulk(session, "reels", "rename", folder="cuts/", name="final"))
         bulk(session, "reels", "rename", folder="cuts/", name="final", apply="on")
         names = [entry["Key"] for entry in s3.list_objects_v2(Bucket="reels")["Contents"]]
         self.assertEqual(["final/0", "final/1", "final/2", "large"], names)
 
         s3.put_bucket_versioning(Bucket="reels", VersioningConfiguration={"Status": "Enabled"})
-        eventually(lambda: "cannot be renamed" in bulk(session, "reels", "rename", folder="final/", name="cuts"))
+        eventually(
+            "the rename is refused", lambda: "cannot be renamed" in bulk(session, "reels", "rename", folder="final/", name="cuts")
+        )
 
+    @extended
     def test_the_quota_of_the_destination_bucket_must_hold_everything(self) -> None:
         self.gateway.bucket("roomy", "a/1", "a/2")
         self.gateway.bucket("cramped")
         session = Session(self.gateway, ROOT)
         for quota, reason in [("--size=10B", "no room for 14 B"), ("--objects=1", "too few objects")]:
             self.gateway.admin("bucket", "set-quota", "cramped", quota)
-            eventually(lambda reason=reason: reason in bulk(session, "roomy", "move", folder="a/", bucket="cramped"))
+            eventually(
+                "the quota applies", lambda reason=reason: reason in bulk(session, "roomy", "move", folder="a/", bucket="cramped")
+            )
 
+    @extended
     def test_a_destination_is_picked_and_leaving_the_page_asks_first(self) -> None:
         key, s3 = self.tenant("pickers", "inbox", "outbox")
         for bucket, name in [("inbox", "letter"), ("inbox", "spam/a"), ("outbox", "sent/may/a")]:
@@ -124,13 +134,13 @@ class Moves(BrowserTest):
         held: list[Route] = []
         self.page.route("**/bulk/move", lambda route: held.append(route))
         self.click("Move")
-        eventually(lambda: self.page.wait_for_timeout(10) or held)
+        eventually("the move has started", lambda: self.page.wait_for_timeout(10) or held)
         self.page.once("dialog", lambda question: question.dismiss())
         with self.page.expect_event("dialog") as question:
             self.page.evaluate("setTimeout(() => location.assign('/'))")
         self.assertEqual("beforeunload", question.value.type)
         held[0].continue_()
-        eventually(lambda: self.page.wait_for_timeout(10) or len(held) > 1)
+        eventually("the move continues", lambda: self.page.wait_for_timeout(10) or len(held) > 1)
         held[1].continue_()
         self.sees("1 object (4 B) moved")
         self.page.on("dialog", lambda question: self.errors.append(question.type) or question.accept())
@@ -161,7 +171,7 @@ class Moves(BrowserTest):
         self.sees("switched to another tenant. Reload the page.")
         expect(self.button("Delete")).to_be_disabled()
 
-    @unittest.skipUnless(LONG, "it writes more objects than one listing holds")
+    @extended
     def test_a_conflict_is_found_beyond_the_first_listing(self) -> None:
         self.gateway.bucket("crowded", "a/0", "a/z", "a/zz")
         self.gateway.put("crowded", "b/z", *[f"b/m{number}" for number in range(1001)], body=b"other")

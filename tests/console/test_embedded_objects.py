@@ -5,7 +5,8 @@ import random
 from pathlib import Path
 
 import av
-from pages import BrowserTest, eventually, fetch
+from harness import LONG, eventually
+from pages import BrowserTest, fetch
 from playwright.sync_api import expect
 
 PICTURE = """<svg xmlns="http://www.w3.org/2000/svg" width="480" height="270"><script>localStorage.ran = 1</script>
@@ -37,11 +38,13 @@ class Objects(BrowserTest):
         self.save("Create")
         self.sees("No objects here")
 
-        large = random.Random(1).randbytes(100 << 20)
+        # A part has 8 MiB.
+        parts = 13 if LONG else 2
+        large = random.Random(1).randbytes((8 * parts - 4) << 20)
         self.upload("large.bin", large)
         self.sees("Files: 1 uploaded")
         self.assertTrue(self.gateway.read("photos", "large.bin") == large)
-        self.assertRegex(self.gateway.s3.head_object(Bucket="photos", Key="large.bin")["ETag"], '-13"')
+        self.assertRegex(self.gateway.s3.head_object(Bucket="photos", Key="large.bin")["ETag"], f'-{parts}"')
         drag = {"x": 600, "y": 400, "data": {"items": [], "files": [str(write_album())], "dragOperationsMask": 1}}
         mouse = self.page.context.new_cdp_session(self.page)
         for step in ["dragEnter", "dragOver", "drop"]:
@@ -49,7 +52,7 @@ class Objects(BrowserTest):
         self.sees("Files: 4 uploaded")
         self.page.locator("#pick-folder").set_input_files("album/notes")
         expect(self.page.locator("tbody .name")).to_have_text(["album/", "notes/", "large.bin"])
-        self.check_page("folder", every_look=True)
+        self.check_page("folder")
 
         self.page.goto("/buckets/photos/object?key=album/alps.svg")
         expect(self.page.locator(".preview img")).to_have_js_property("naturalWidth", 480)
@@ -84,7 +87,7 @@ class Objects(BrowserTest):
         self.page.unroute_all()
         self.limit_uploads(20_000)
         self.upload("slow.bin", bytes(17 << 20))
-        eventually(lambda: self.gateway.s3.list_multipart_uploads(Bucket="inbox").get("Uploads"))
+        eventually("the upload has started", lambda: self.gateway.s3.list_multipart_uploads(Bucket="inbox").get("Uploads"))
         self.check_page("uploading")
         self.click("Cancel")
         self.sees("1 cancelled")

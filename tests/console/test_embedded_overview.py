@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 
 import av
-from pages import SCREENSHOTS, BrowserTest, Gateway, only_long
+from pages import SCREENSHOTS, BrowserTest, Gateway, extended, with_own_mounts
 from playwright.sync_api import expect
 
 ZONES = ["geneva", "gland", "lucerne"]
@@ -19,8 +19,8 @@ TRAFFIC_SECONDS = 315 if SCREENSHOTS else 25
 
 def gateway_with_three_disks() -> Gateway:
     """The overview shows the zones' paths, and warns if they share a disk. These mounts exist only in the gateway's namespace."""
-    mounts = [f"/bin/mount --mkdir -t tmpfs -o size=2g none /srv/{name}" for name in ["", *ZONES]]
-    wrapper = ("/usr/bin/unshare", "--mount", "/bin/sh", "-c", " && ".join([*mounts, 'exec "$@"']), "sh")
+    mounts = [f"mkdir -p /srv/{name}; mount -t tmpfs -o size=2g none /srv/{name}" for name in ["", *ZONES]]
+    wrapper = with_own_mounts("; ".join(mounts))
     return Gateway("overview", "--console-listen=127.0.0.1:0", *(f"--zone={name}=/srv/{name}" for name in ZONES), wrapper=wrapper)
 
 
@@ -54,13 +54,13 @@ def with_palette(png: bytes) -> bytes:
     return b"".join(map(bytes, encoder.encode(graph.pull()) + encoder.encode(None)))
 
 
-@only_long
 class Overview(BrowserTest):
     @classmethod
     def setUpClass(cls) -> None:
         cls.gateway = gateway_with_three_disks()
         cls.addClassCleanup(cls.gateway.stop)
 
+    @extended
     def test_the_overview_shows_three_healthy_zones_and_recent_traffic(self) -> None:
         for name in BUCKETS:
             self.gateway.bucket(name)

@@ -3,11 +3,11 @@
 import functools
 import json
 import re
-import unittest
 from collections import Counter
 from pathlib import Path
 
-from pages import LONG, Gateway, eventually, fetch, only_long
+from harness import eventually
+from pages import Gateway, fetch
 from playwright.sync_api import expect
 from sso import PEOPLE, ROLES, PersonTest, Provider, aws
 
@@ -35,7 +35,6 @@ class People(PersonTest):
     def links(self) -> list[str]:
         return self.page.get_by_role("navigation", name="Main").get_by_role("link").all_inner_texts()
 
-    @only_long
     def test_a_person_creates_uses_narrows_and_revokes_a_key(self) -> None:
         self.page.goto("/")
         self.check_page("sso-sign-in")
@@ -63,10 +62,10 @@ class People(PersonTest):
         self.save("Revoke", self.row(key[0]), confirm=True)
         self.assertIn("InvalidAccessKeyId", aws(self.gateway, key, "s3", "ls", "s3://results").stderr)
 
-        log = self.gateway.log.read_text()
+        log = self.gateway.output()
         for pattern in ["PutObject.*access_key_id=.?writer@example.org~", 'person="writer@example.org~.*revokeKey']:
             self.assertRegex(log, pattern)
-        eventually(lambda: sign_ons(self.gateway)["succeeded"] > 0)
+        eventually("the sign-on is counted", lambda: sign_ons(self.gateway)["succeeded"] > 0)
         for secret in [key[1], deployment()[0].secret]:
             self.assertNotIn(secret, log)
 
@@ -117,12 +116,11 @@ class People(PersonTest):
         self.sees("Read-only in lab")
         self.assertEqual(403, self.send("/buckets", {"name": "new"}).status)
 
-    @unittest.skipUnless(LONG, "the default run signs in with the other roles")
     def test_a_store_administrator_needs_no_tenant(self) -> None:
         self.sign_on("on-call")
         self.sees("Is my data safe?")
         self.assertEqual(200, self.send("/admin/tenants/quota?id=shop", {"buckets": "5"}).status)
-        self.assertRegex(self.gateway.log.read_text(), 'person="on-call~.*setTenantQuota')
+        self.assertRegex(self.gateway.output(), 'person="on-call~.*setTenantQuota')
         self.assertEqual(303, self.send("/buckets/results").status)
 
     def test_no_role_a_cancelled_login_and_a_foreign_response_open_nothing(self) -> None:
@@ -145,40 +143,36 @@ class People(PersonTest):
         attempts = [form | {"attempt": other["attempt"]}, form | {"attempt": other["attempt"], "state": state}]
         self.assertEqual([403, 403], [fetch(f"{url}/sso/finish", form, {"origin": url}).status for form in attempts])
         self.assertEqual([], self.page.context.cookies(url))
-        eventually(lambda: sign_ons(self.gateway)["refused"] >= 4)
+        eventually("the refusals are counted", lambda: sign_ons(self.gateway)["refused"] >= 4)
         self.assertEqual(0, sign_ons(self.gateway)["failed"], "a client must not be able to raise the alert")
 
-    @only_long
     def test_a_wrong_client_secret_and_a_stopped_provider_count_as_failures(self) -> None:
         provider = Provider()
-        options = [option.replace("=client-secret", "=old-secret") for option in provider.options()]
-        Path("old-secret").touch(0o600)
-        Path("old-secret").write_text("expired")
-        gateway = Gateway("misconfigured", "--metrics-listen=127.0.0.1:0", *options)
+        provider.secret_file.write_text("expired")
+        gateway = Gateway("misconfigured", "--metrics-listen=127.0.0.1:0", *provider.options())
         self.addCleanup(gateway.stop)
         provider.register(gateway)
         self.log_in("reader", gateway.url)
         self.sees("did not confirm the sign-in")
-        self.assertIn("invalid_client", gateway.log.read_text())
+        self.assertIn("invalid_client", gateway.output())
         provider.process.kill()
         provider.process.wait()
         started = json.loads(fetch(f"{gateway.url}/sso/start", {}, {"origin": gateway.url}).text)
         form = {"attempt": started["attempt"], "state": re.search("state=(\\w+)", started["location"])[1]}
         for code, status in [("any", 503), ("a\0b", 403)]:
             self.assertEqual(status, fetch(f"{gateway.url}/sso/finish", form | {"code": code}, {"origin": gateway.url}).status)
-        eventually(lambda: sign_ons(gateway) == Counter(failed=2, refused=1))
+        eventually("the failures are counted", lambda: sign_ons(gateway) == Counter(failed=2, refused=1))
 
-    @unittest.skipUnless(LONG, "it waits for a session to end")
     def test_a_person_who_is_removed_at_the_provider_is_out_when_the_session_ends(self) -> None:
         provider = Provider()
-        gateway = Gateway("short", "--sso-session-length=8s", *provider.options())
+        gateway = Gateway("short", "--sso-session-length=15s", *provider.options())
         self.addCleanup(gateway.stop)
         provider.register(gateway)
-        self.addCleanup(provider.people, PEOPLE)
         self.sign_on("on-call", gateway.url + "/admin/tenants")
         cookies = {"cookie": "; ".join(f"{cookie['name']}={cookie['value']}" for cookie in self.page.context.cookies())}
+        self.assertEqual(200, fetch(gateway.url + "/admin/tenants", None, cookies).status)
         provider.people({"on-call": {"preferred_username": "on-call"}})
-        eventually(lambda: fetch(gateway.url + "/admin/tenants", None, cookies).status == 303)
+        eventually("the session has ended", lambda: fetch(gateway.url + "/admin/tenants", None, cookies).status == 303)
         self.page.reload()
         self.click("Sign in with your organization")
         expect(self.page.locator("#sso-result")).to_contain_text("has no role")

@@ -7,15 +7,10 @@ from pathlib import Path
 from typing import Any
 
 from botocore.exceptions import ClientError
-from pages import BINARY, BrowserTest, Gateway, eventually, fetch, only_long
+from harness import BINARY, eventually
+from pages import BrowserTest, Gateway, clock, extended, fetch, with_own_mounts
 
 LISTENERS = ("--console-listen=127.0.0.1:0", "--health-listen=127.0.0.1:0", "--metrics-listen=127.0.0.1:0")
-
-
-def clock(offset: str) -> tuple[str, ...]:
-    """Runs a gateway whose wall clock is off by `offset`. Unlike faketime itself, env does not stay as its parent."""
-    library = subprocess.check_output(["faketime", "-m", "-f", "+0", "printenv", "LD_PRELOAD"], text=True).strip()
-    return ("/usr/bin/env", f"LD_PRELOAD={library}", f"FAKETIME={offset}", "FAKETIME_DONT_FAKE_MONOTONIC=1", "NO_FAKE_STAT=1")
 
 
 def error_of(operation: Any, **parameters: Any) -> dict[str, str] | None:
@@ -40,14 +35,13 @@ def metric(gateway: Gateway, name: str) -> float:
 
 
 class Status(BrowserTest):
-    def start(self, name: str, *options: str, wrapper: tuple[str, ...] = ()) -> Gateway:
-        gateway = Gateway(name, *LISTENERS, *options, wrapper=wrapper)
+    def start(self, name: str, *options: str, **more: Any) -> Gateway:
+        gateway = Gateway(name, *LISTENERS, *options, **more)
         self.addCleanup(gateway.stop)
         return gateway
 
-    @only_long
     def test_dates_are_wall_clock_time_after_two_days_of_downtime(self) -> None:
-        self.start("weekend", wrapper=clock("-2d")).stop()
+        self.start("weekend", **clock("-2d")).stop()
         gateway = self.start("weekend")
         s3, plain, kept = gateway.s3, {"Bucket": "vault", "Key": "plain"}, {"Bucket": "vault", "Key": "kept"}
         s3.create_bucket(Bucket="vault", ObjectLockEnabledForBucket=True)
@@ -62,7 +56,7 @@ class Status(BrowserTest):
         # The lag does not postpone a lock on a new version.
         soon = datetime.now(UTC).replace(microsecond=0) + timedelta(seconds=5)
         brief = s3.put_object(**plain, ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=soon)["VersionId"]
-        eventually(lambda: code_of(s3.delete_object, **plain, VersionId=brief) is None)
+        eventually("the lock has ended", lambda: code_of(s3.delete_object, **plain, VersionId=brief) is None)
         self.assertGreaterEqual(datetime.now(UTC), soon)
 
         rule = {"DefaultRetention": {"Mode": "COMPLIANCE", "Days": 1}}
@@ -88,28 +82,29 @@ class Status(BrowserTest):
         version = gateway.s3.put_object(**name, ObjectLockMode="COMPLIANCE", ObjectLockRetainUntilDate=until)["VersionId"]
         gateway.stop()
         # A request is valid for 15 minutes.
-        error = error_of(self.start("ahead", wrapper=clock("+10m")).s3.delete_object, **name, VersionId=version)
+        error = error_of(self.start("ahead", **clock("+10m")).s3.delete_object, **name, VersionId=version)
         assert error
         self.assertEqual("AccessDenied", error["Code"])
         self.assertRegex(error["Message"], "its clock was changed.* The lock ends in about [0-9]+ minutes")
 
+    @extended
     def test_the_reserve_for_deletions_is_reported_everywhere(self) -> None:
         disk = Path("disk").absolute()
         disk.mkdir()
         # The file system exists only in the gateway's mount namespace.
-        script = '/bin/mount -t tmpfs -o size=4g none "$0" && exec "$@"'
-        mount = ("/usr/bin/unshare", "--mount", "/bin/sh", "-c", script, str(disk))
+        mount = with_own_mounts("mount -t tmpfs -o size=4g none disk")
         gateway = self.start("full", *(f"--zone={name}={disk / name}" for name in ["a", "b", "c"]), wrapper=mount)
         gateway.bucket("photos", "first")
         ready = gateway.announced("Health is").replace("/healthz", "/readyz")
 
         def resize(size: int) -> None:
-            remount = ["mount", "-o", f"remount,size={size}", disk]
-            subprocess.check_call(["nsenter", "--mount", f"--target={gateway.process.pid}", *remount])
+            remount = ["mount", "--options-mode=ignore", "-o", f"remount,size={size}", disk]
+            user = ["--user", "--preserve-credentials"] if os.geteuid() else []
+            subprocess.check_call(["nsenter", "--mount", *user, f"--target={gateway.process.pid}", *remount])
 
         usage = os.statvfs(f"/proc/{gateway.process.pid}/root{disk}")
         resize((usage.f_blocks - usage.f_bfree) * usage.f_frsize + (200 << 20))
-        eventually(lambda: code_of(gateway.s3.put_object, Bucket="photos", Key="second") == "InsufficientStorage")
+        eventually("PUTs fail", lambda: code_of(gateway.s3.put_object, Bucket="photos", Key="second") == "InsufficientStorage")
         status = gateway.admin("zone", "status")
         self.assertEqual([False, True, False], [status["ready"], status["zones"][0]["isFull"], status["zones"][0]["takesWrites"]])
         self.assertIn("Writes are REJECTED: too little free space in a, b, c (the last 256 MiB", zone_status(gateway))
@@ -123,8 +118,9 @@ class Status(BrowserTest):
         self.sees("Writes are rejected")
         self.sees("reserved for deletions")
         resize(4 << 30)
-        eventually(lambda: "Writes are accepted." in zone_status(gateway))
+        eventually("writes are accepted", lambda: "Writes are accepted." in zone_status(gateway))
 
+    @extended
     def test_the_console_names_a_damaged_object_and_shows_a_rebuild(self) -> None:
         gateway, body = self.start("lost"), os.urandom(100_000)
         gateway.bucket("photos")

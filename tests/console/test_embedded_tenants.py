@@ -9,15 +9,15 @@ import re
 import secrets
 import ssl
 import subprocess
-import threading
-import unittest
 from collections import defaultdict
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from datetime import UTC, datetime, timedelta
+from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from pages import BINARY, CA, LONG, ROOT, BrowserTest, Gateway, Session, eventually, only_long
+from harness import BINARY, eventually, serve_http
+from pages import CA, ROOT, SANDBOX, BrowserTest, Gateway, Session, clock, extended
 from playwright.sync_api import expect
 
 TOKENS = {tenant: secrets.token_hex(32) for tenant in ["own", "default", "missing", "hoarder", "collector", "mixed", "purger"]}
@@ -117,7 +117,7 @@ class Tenants(BrowserTest):
         self.assertNotIn(ROOT["key"], json.dumps(call("GET", "/v1/keys?limit=1", tenant="default")))
         self.assertEqual(404, call("DELETE", f"/v1/keys/{ROOT['key']}", tenant="default")[0])
         self.assertEqual(404, call("GET", "/v1/usage?from=today", tenant="missing")[0])
-        self.assertRegex(self.gateway.log.read_text(), 'administration: forbidden.*token="ci@own".*setQuota')
+        self.assertRegex(self.gateway.output(), 'administration: forbidden.*token="ci@own".*setQuota')
 
     def test_a_tenant_administrator_works_within_the_quota(self) -> None:
         self.page.goto("/admin")
@@ -150,7 +150,6 @@ class Tenants(BrowserTest):
             {"tenant", '"own"'}, {line.split(",")[0].lstrip("\ufeff") for line in session.send("/admin/usage.csv").text.split()}
         )
 
-    @only_long
     def test_a_key_is_created_in_the_chosen_tenant_which_can_be_deleted_afterwards(self) -> None:
         self.gateway.admin("tenant", "create", "chosen")
         self.sign_in_as_administrator()
@@ -169,9 +168,11 @@ class Tenants(BrowserTest):
         self.click("Delete", self.row("chosen"), confirm=True)
         self.sees(f"still has the key {key['accessKeyId']}")
         self.gateway.admin("key", "revoke", key["accessKeyId"])
+        self.assertIn("chosen", self.names())
         self.save("Delete", self.row("chosen"), confirm=True)
         self.assertNotIn("chosen", self.names())
 
+    @extended
     def test_the_tenants_page_shows_sizes_quotas_and_states(self) -> None:
         self.gateway.tenant("paying", "files")
         key = self.gateway.key("--tenant=paying", "--whole-tenant")
@@ -202,25 +203,47 @@ class Tenants(BrowserTest):
             self.click("Download CSV")
         return download.value.suggested_filename, download.value.path().read_bytes()
 
+    @extended
     def test_the_usage_of_a_period_is_the_csv_of_the_command_line(self) -> None:
-        self.sign_in_as_administrator()
+        month = f"{datetime.now(UTC).replace(day=1) - timedelta(days=1):%Y-%m}"
+        for day, bucket, writes in [("01", "early", 2), ("03", "later", 3)]:
+            past = Gateway("monthly", "--console-listen=127.0.0.1:0", **clock(f"@{month}-{day} 12:00:00"))
+            # The gateway would refuse the date in an S3 client's signature.
+            session = Session(past, ROOT)
+            self.assertEqual(200, session.send("/buckets", {"name": bucket}).status)
+            for number in range(writes):
+                self.assertEqual(200, session.send(f"/buckets/{bucket}/upload?key={number}", {"some": "data"}).status)
+            # A gateway saves its counts when it stops.
+            past.stop()
+        monthly = Gateway("monthly", "--console-listen=127.0.0.1:0")
+        self.addCleanup(monthly.stop)
+        self.page.goto(monthly.admin("console")["url"], wait_until="commit")
+        self.page.wait_for_url("**/admin")
         self.follow("Tenants")
         self.click("Export usage")
-        month = self.page.get_by_label("Period").input_value()
+        self.assertEqual(month, self.page.get_by_label("Period").input_value())
         expect(self.page.get_by_label("Period").locator(":checked")).to_have_text(f"Last month ({month})")
         expect(self.page.get_by_label("First day")).to_be_hidden()
-        name, content = self.download_usage(month, "tenant")
-        self.assertEqual(usage_command(self.gateway, month, month, "tenant"), content)
+
+        def agreed(period: str | dict[str, str], first: str, last: str, by: str) -> tuple[str, list[dict[str, str]]] | None:
+            """The gateway can add the byte-hours of its downtime between the two exports."""
+            name, content = self.download_usage(period, by)
+            is_same = content == usage_command(monthly, first, last, by)
+            return (name, list(csv.DictReader(content.decode("utf-8-sig").splitlines()))) if is_same else None
+
+        name, rows = eventually("both exports of the month agree", lambda: agreed(month, month, month, "tenant"))
+        self.assertEqual([("default", "5")], [(row["tenant"], row["writes"]) for row in rows])
         self.assertRegex(name, rf"^cairn-usage-{month}(-incomplete)?\.csv$")
         days = {"First day": f"{month}-01", "Last day": f"{month}-02"}
-        expected = (f"cairn-usage-{month}-01-to-{month}-02.csv", usage_command(self.gateway, *days.values(), "bucket"))
-        self.assertEqual(expected, self.download_usage(days, "bucket"))
+        name, rows = eventually("both exports of two days agree", lambda: agreed(days, *days.values(), "bucket"))
+        self.assertEqual([("early", "2")], [(row["bucket"], row["writes"]) for row in rows])
+        self.assertEqual(f"cairn-usage-{month}-01-to-{month}-02.csv", name)
         self.check_page("export-usage")
         self.fill({"First day": f"{month}-03"})
         self.save("Download CSV")
         self.sees("ends before it starts")
 
-    @only_long
+    @extended
     def test_the_exported_figures_are_those_of_the_command_line(self) -> None:
         first = Gateway("billed", "--console-listen=127.0.0.1:0")
         for bucket in ["007", "photos"]:
@@ -240,7 +263,7 @@ class Tenants(BrowserTest):
             return list(csv.DictReader(response.text.splitlines())) if is_same else []
 
         for by, expected in [("bucket", [("'007", "1"), ("photos", "1")]), ("tenant", [(None, "2")])]:
-            rows = eventually(functools.partial(agreed, by))
+            rows = eventually("both exports agree", functools.partial(agreed, by))
             self.assertEqual(expected, [(row.get("bucket"), row["reads"]) for row in rows])
 
     def test_a_store_administrator_purges_a_bucket_before_it_expires(self) -> None:
@@ -268,7 +291,7 @@ class Tenants(BrowserTest):
         expect(self.row("obsolete")).to_have_count(0)
         self.assertEqual(404, call("POST", f"/v1/trash/{trashed['id']}/restore", {}, "purger")[0])
 
-    @only_long
+    @extended
     def test_a_quota_needs_a_unit(self) -> None:
         self.gateway.bucket("limited")
         self.sign_in_as_administrator()
@@ -296,7 +319,6 @@ class Tenants(BrowserTest):
         )
         self.assertEqual(["own"], [usage["tenant"] for usage in run("usage")["tenants"]])
 
-    @unittest.skipUnless(LONG, "it creates many accounts")
     def test_no_page_of_keys_ends_with_another_tenants_key(self) -> None:
         # With this many accounts, the gateway scans the keys of all tenants.
         for number in range(33):
@@ -309,7 +331,7 @@ class Tenants(BrowserTest):
             self.assertIn(page.get("next"), [None, *seen])
         self.assertEqual([key["accessKeyId"] for key in listed("key", "list", "--tenant=own")], seen)
 
-    @unittest.skipUnless(LONG, "the default run checks the bucket quota")
+    @extended
     def test_a_restore_must_fit_in_the_size_quota(self) -> None:
         key = call("POST", "/v1/keys", {"grants": [{"scope": "tenant", "access": "administer"}]})[1]
         s3 = self.gateway.client(key["accessKeyId"], key["secretAccessKey"])
@@ -323,8 +345,12 @@ class Tenants(BrowserTest):
         self.addCleanup(self.gateway.admin, "tenant", "set-quota", "own", "--size=1GB")
         self.gateway.admin("tenant", "set-quota", "own", "--size=1kB")
         rewind = {"to": "1s", "apply": True}
-        eventually(lambda: "reached its size quota" in call("POST", "/v1/buckets/large/rewind", rewind)[1].get("message", ""))
+        eventually(
+            "the quota refuses a rewind",
+            lambda: "reached its size quota" in call("POST", "/v1/buckets/large/rewind", rewind)[1].get("message", ""),
+        )
 
+    @extended
     def test_the_trash_of_a_tenant_holds_no_more_than_its_size_quota(self) -> None:
         self.gateway.tenant("hoarder", "first", "second", "empty")
         key = self.gateway.key("--tenant=hoarder", "--whole-tenant")
@@ -339,7 +365,7 @@ class Tenants(BrowserTest):
         self.assertIn("trash would be larger than its size quota", trash("second", "3kB")[1]["message"])
         self.assertEqual(200, trash("second", "4kB")[0])
 
-    @unittest.skipUnless(LONG, "it creates a thousand keys and buckets")
+    @extended
     def test_a_tenant_administrator_gets_a_thousand_keys_and_buckets_in_the_trash(self) -> None:
         self.gateway.tenant("collector")
         grants = {"grants": [{"scope": "tenant", "access": "read"}]}
@@ -359,7 +385,7 @@ class Tenants(BrowserTest):
         page = Session(self.gateway, {"token": TOKENS["mixed"]}).send("/admin/keys").text
         self.assertEqual([True, False], [f"narrow?id={key}" in page for key in keys.values()])
 
-    @unittest.skipUnless(LONG, "it submits many forms")
+    @extended
     def test_limits_are_edited_without_losing_the_others(self) -> None:
         self.gateway.tenant("metered", "videos")
         self.sign_in_as_administrator()
@@ -383,7 +409,7 @@ class Tenants(BrowserTest):
             self.sees(text)
         self.check_page("limits")
 
-    @unittest.skipUnless(LONG, "it waits for the gateway to save its counts")
+    @extended
     def test_usage_over_time_is_plotted(self) -> None:
         self.gateway.bucket("plotted")
         self.gateway.s3.put_object(Bucket="plotted", Key="data", Body=bytes(3 << 20))
@@ -392,7 +418,8 @@ class Tenants(BrowserTest):
         self.follow("Usage")
         self.follow("Over time")
         eventually(
-            lambda: self.page.reload() and "3.0 MiB" in "".join(self.row("plotted").locator("td:last-child").all_inner_texts())
+            "the download is counted",
+            lambda: self.page.reload() and "3.0 MiB" in "".join(self.row("plotted").locator("td:last-child").all_inner_texts()),
         )
         self.check_page("history")
         self.follow("plotted")
@@ -404,7 +431,7 @@ class Tenants(BrowserTest):
             expect(plot.locator("rect:not(.slot)[height='100']")).to_have_count(1)
         self.check_page("history-bucket")
 
-    @only_long
+    @extended
     def test_jobs_pause_and_resume(self) -> None:
         self.sign_in_as_administrator()
         self.follow("Jobs")
@@ -414,7 +441,6 @@ class Tenants(BrowserTest):
         self.save("Resume", self.row("lifecycle"))
         expect(self.row("lifecycle")).not_to_contain_text("Paused")
 
-    @unittest.skipUnless(LONG, "it waits for a delivery to fail")
     def test_a_queue_shows_its_backlog_to_its_tenant_only(self) -> None:
         class Receiver(BaseHTTPRequestHandler):
             status = 204
@@ -425,13 +451,8 @@ class Tenants(BrowserTest):
                 self.send_header("content-length", "0")
                 self.end_headers()
 
-        server = ThreadingHTTPServer(("127.0.0.1", 0), Receiver)
-        threading.Thread(target=server.serve_forever, daemon=True).start()
-        self.addCleanup(server.server_close)
-        self.addCleanup(server.shutdown)
-        remote = self.gateway.admin(
-            "remote", "add", "events", f"--webhook=http://127.0.0.1:{server.server_port}/", "--tenant=default"
-        )
+        webhook = f"--webhook=http://127.0.0.1:{serve_http(SANDBOX, Receiver)}/"
+        remote = self.gateway.admin("remote", "add", "events", webhook, "--tenant=default")
         self.gateway.bucket("watched")
         rule = {"QueueArn": remote["arn"], "Events": ["s3:ObjectCreated:*"]}
         self.gateway.s3.put_bucket_notification_configuration(

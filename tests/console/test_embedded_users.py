@@ -6,7 +6,7 @@ import re
 from typing import Any
 
 from botocore.exceptions import ClientError
-from pages import Gateway, fetch, only_long
+from pages import Gateway, fetch
 from sso import PEOPLE, PersonTest, Provider
 
 STAFF, LEADS = "CN=All Staff,DC=example", "Lab Leads"
@@ -50,7 +50,6 @@ class Users(PersonTest):
     def listed(self, key: list[str]) -> dict[str, Any]:
         return next(found for found in self.gateway.admin("key", "list")["items"] if found["accessKeyId"] == key[0])
 
-    @only_long
     def test_a_tenant_administrator_gives_a_user_access_and_takes_it_away(self) -> None:
         self.as_person("lee", LEADS, path="/admin/users?kind=policies")
         statement = {"Effect": "Allow", "Action": "s3:ListBucket", "Resource": "arn:aws:s3:::results"}
@@ -126,6 +125,7 @@ class Users(PersonTest):
         self.assertIn(account, self.page.locator("main").inner_text())
         self.assertRegex(self.row(account).inner_text(), r"tenant-admin\s+\S")
         self.check_page("people")
+        self.assertIn(account, json.dumps(self.gateway.admin("person", "list")))
         self.click("Remove", self.row(account))
         self.click("Remove")
         self.sees("They made these keys for others")
@@ -133,7 +133,6 @@ class Users(PersonTest):
         self.assertEqual(["", "write"], [self.access(own), self.access(application)])
         self.assertNotIn(account, json.dumps(self.gateway.admin("person", "list")))
 
-    @only_long
     def test_a_store_administrator_is_named_in_their_keys_and_can_be_removed(self) -> None:
         self.as_person("sam", "storage")
         key = self.new_key("lab", "administer")
@@ -146,7 +145,6 @@ class Users(PersonTest):
         self.as_person("sam", "storage")
         self.assertEqual(303, fetch(self.gateway.url + "/admin/tenants", None, cookies).status)
 
-    @only_long
     def test_a_token_without_its_groups_is_explained(self) -> None:
         self.addCleanup(deployment()[0].people, PEOPLE)
         deployment()[0].people({"many": {"preferred_username": "many", "hasgroups": True}})
