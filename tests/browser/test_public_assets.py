@@ -7,7 +7,6 @@ import io
 import json
 import os
 import random
-import shutil
 import unittest
 from urllib.parse import urlsplit
 
@@ -81,7 +80,7 @@ class Browser(unittest.TestCase):
     def setUpClass(cls) -> None:
         create_buckets()
         playwright = cls.enterClassContext(sync_playwright())
-        cls.browser = cls.enterClassContext(playwright.chromium.launch(executable_path=shutil.which("chromium")))
+        cls.browser = cls.enterClassContext(playwright.chromium.launch(executable_path=os.environ["CAIRN_TEST_CHROMIUM"]))
 
     def setUp(self) -> None:
         self.page = self.enterContext(self.browser.new_page())

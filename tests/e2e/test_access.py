@@ -109,7 +109,7 @@ class Hosts(TestCase):
         super().setUp()
         domain = os.environ.get("CAIRN_TEST_DOMAIN")
         if not domain:
-            raise unittest.SkipTest("the service has no domain")
+            raise unittest.SkipTest("not applicable: the service has no domain")
         resolve, service = socket.getaddrinfo, urllib.parse.urlsplit(ENDPOINT).hostname
 
         def to_service(host, *arguments, **more):

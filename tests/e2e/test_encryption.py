@@ -193,7 +193,7 @@ class Objects(EncryptionCase):
         self.assertEqual([], self.keys())
 
 
-@unittest.skipUnless(ACCEPTS_CUSTOMER_KEYS, "SSE-C needs TLS or loopback")
+@unittest.skipUnless(ACCEPTS_CUSTOMER_KEYS, "not applicable: SSE-C needs TLS or loopback")
 class CustomerKeys(EncryptionCase):
     def test_every_read_needs_the_right_key(self) -> None:
         for data in (b"", b"data"):
@@ -248,7 +248,7 @@ class BucketDefaults(EncryptionCase):
             self.assert_error(400, code, self.configure, ApplyServerSideEncryptionByDefault=default)
         self.assert_error(400, "MalformedXML", self.configure)
 
-    @unittest.skipUnless(ACCEPTS_CUSTOMER_KEYS, "SSE-C needs TLS or loopback")
+    @unittest.skipUnless(ACCEPTS_CUSTOMER_KEYS, "not applicable: SSE-C needs TLS or loopback")
     def test_customer_keys_can_be_blocked(self) -> None:
         self.put("before", b"data", **CUSTOMER)
         self.configure(BlockedEncryptionTypes={"EncryptionType": ["SSE-C"]})

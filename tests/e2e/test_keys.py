@@ -52,7 +52,7 @@ def allow(action: str, resource: str) -> str:
     return json.dumps({"Version": "2012-10-17", "Statement": [statement]})
 
 
-@unittest.skipUnless(CAIRN, "needs the admin socket of the service")
+@unittest.skipUnless(CAIRN, "not applicable: an external service has no admin socket")
 class KeyTestCase(TestCase):
     def new_key(self, *options: str) -> Any:
         key = admin("key", "create", *options)

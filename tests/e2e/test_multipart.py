@@ -4,7 +4,6 @@ import hashlib
 import io
 import os
 import tempfile
-import unittest
 
 from boto3.s3.transfer import TransferConfig
 from service import LONG, MIB, TestCase, some_bytes
@@ -155,9 +154,9 @@ class TransferManager(TestCase):
                 with open(self.path("down"), "rb") as file:
                     self.assertTrue(body == file.read(), "the bytes are not the same")
 
-    @unittest.skipUnless(LONG, "only at full size")
-    def test_a_file_whose_length_no_32_bit_number_counts(self):
-        length, piece = 6 * 1024 * MIB, 16 * MIB
+    def test_a_large_file(self):
+        # The full size does not fit a 32-bit length.
+        length, piece = (6 * 1024 if LONG else 32) * MIB, 16 * MIB
         sent, received = hashlib.sha256(), hashlib.sha256()
         with open(self.path("up"), "wb") as file:
             for number in range(length // piece):

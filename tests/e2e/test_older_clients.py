@@ -92,7 +92,7 @@ class ChunkedTransferEncoding(TestCase):
                     self.s3.complete_multipart_upload(Bucket=self.bucket, Key="a", UploadId=upload, MultipartUpload=parts)
                     self.assertEqual(body + b"!", self.get("a"))
 
-    @unittest.skipIf(TLS, "the test closes one direction of a plain connection")
+    @unittest.skipIf(TLS, "not applicable: the test closes one direction of a plain connection")
     def test_a_body_without_its_end_is_not_stored(self) -> None:
         url = urllib.parse.urlsplit(self.url("put_object"))
         for rest in ["Transfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n", "\r\n"]:

@@ -2,6 +2,7 @@
 
 import filecmp
 import os
+import ssl
 import tempfile
 import urllib.request
 
@@ -44,9 +45,8 @@ class Page(TestCase):
         # page: presign
         url = s3.generate_presigned_url("get_object", Params={"Bucket": bucket, "Key": "notes/first"}, ExpiresIn=3600)
         # page end
-        if url.startswith("http:"):
-            with urllib.request.urlopen(url) as answer:
-                self.assertEqual(b"some text", answer.read())
+        with urllib.request.urlopen(url, context=ssl.create_default_context(cafile=os.environ.get("AWS_CA_BUNDLE"))) as answer:
+            self.assertEqual(b"some text", answer.read())
 
         # page: condition
         try:

@@ -11,7 +11,7 @@ mod certificate;
 pub mod console;
 pub mod guides;
 pub mod hosts;
-mod kubernetes;
+pub mod kubernetes;
 mod mc;
 pub mod monitoring;
 mod nginx;
@@ -38,9 +38,8 @@ use anyhow::{Context as _, bail};
 use tempfile::TempDir;
 
 pub use aws::{first as aws_first, second as aws_second};
-pub use boto3::run as boto3;
+pub use boto3::{over_http as boto3, over_https as boto3_https};
 pub use browser::run as browser;
-pub use kubernetes::{run as kubernetes, velero};
 pub use mc::run as mc;
 pub use nginx::run as nginx;
 pub use plain::NEEDS as PLAIN;
@@ -50,10 +49,10 @@ pub use s3cmd::run as s3cmd;
 pub use sdk::{go as sdk_go, java as sdk_java, javascript as sdk_javascript};
 pub use service::{Keys, is_ready, random_token, service_is_there, wait_until_ready};
 
-use crate::clock;
 use crate::process::{self, Streams};
 use crate::results::{Outcome, Test};
 use crate::steps::Context;
+use crate::{clock, pytest};
 use service::{Scheme, Service};
 
 /// The amount of test data.
@@ -95,12 +94,40 @@ struct Suite<'suite, 'run> {
     /// The tools' `TMPDIR`. Chromium and Python's multiprocessing create Unix sockets there, whose paths are limited to 107
     /// bytes, so it cannot be below the checkout.
     temporary: TempDir,
+    /// The scenarios that run. Most suites run all, because each of theirs needs the earlier ones.
+    selected: Selected,
+    /// The number of scenarios that have run.
+    checked: usize,
+}
+
+/// Selects scenarios by parts of their names. The default selects all.
+#[derive(Default)]
+struct Selected(Vec<String>);
+
+impl Selected {
+    /// The names in [`pytest::ONLY`].
+    fn from_environment() -> Self {
+        let only = std::env::var(pytest::ONLY).unwrap_or_default();
+        Self(only.split(',').map(Self::normalize).filter(|part| !part.is_empty()).collect())
+    }
+
+    fn includes(&self, name: &str) -> bool {
+        self.0.is_empty() || self.0.iter().any(|part| Self::normalize(name).contains(part))
+    }
+
+    fn normalize(name: &str) -> String {
+        name.trim().to_lowercase().replace(['-', '_'], " ")
+    }
 }
 
 impl Suite<'_, '_> {
     /// Runs a scenario and counts it as a test. A failed scenario does not stop the later ones. Returns an error only if the
     /// server is down.
     fn check(&mut self, what: &str, scenario: impl FnOnce(&mut Self) -> anyhow::Result<()>) -> anyhow::Result<()> {
+        if !self.selected.includes(what) {
+            return Ok(());
+        }
+        self.checked += 1;
         let started = clock::now();
         let result = scenario(self);
         let name = format!("{} {what}", self.service.scheme());
@@ -171,19 +198,6 @@ fn with_each_scheme(context: &mut Context<'_>, scenarios: fn(&mut Suite<'_, '_>)
     with_schemes(context, &service::schemes_to_test(), scenarios)
 }
 
-/// Like [`with_each_scheme`], but uses only `scheme` except with `--long`.
-fn with_one_scheme(
-    context: &mut Context<'_>,
-    scheme: Scheme,
-    scenarios: fn(&mut Suite<'_, '_>) -> anyhow::Result<()>,
-) -> anyhow::Result<()> {
-    let mut schemes = service::schemes_to_test();
-    if !context.long && schemes.contains(&scheme) {
-        schemes = vec![scheme];
-    }
-    with_schemes(context, &schemes, scenarios)
-}
-
 fn with_schemes(
     context: &mut Context<'_>,
     schemes: &[Scheme],
@@ -221,7 +235,15 @@ fn with_service(
     let mut service = Service::start(context, scheme, &scratch, options)?;
     let size = Size::of(context);
     let failures = context.failures();
-    let mut suite = Suite { context: &mut *context, service: &mut service, size, scratch: scratch.clone(), temporary };
+    let mut suite = Suite {
+        context: &mut *context,
+        service: &mut service,
+        size,
+        scratch: scratch.clone(),
+        temporary,
+        selected: Selected::default(),
+        checked: 0,
+    };
     scenarios(&mut suite)?;
     service.stop(context)?;
     // Keep the files after a failure, except at full size, where the next scheme needs their 30 GiB.

@@ -8,13 +8,13 @@ use super::page::Page;
 use super::plain;
 use super::service::Scheme;
 use super::tree::{self, MEDIUM, Random};
-use super::{Suite, with_one_scheme};
+use super::{Suite, with_each_scheme};
 use crate::provision::{AWS_CLI_1, AWS_CLI_2, Tool};
 use crate::steps::Context;
 
 /// Version 1.
 pub fn first(context: &mut Context<'_>) -> anyhow::Result<()> {
-    with_one_scheme(context, Scheme::Http, |suite| {
+    with_each_scheme(context, |suite| {
         if suite.service.scheme() == Scheme::Http {
             super::tour::scenarios(suite, &AWS_CLI_1.program(&suite.context.workspace.tools()))?;
         }
@@ -24,7 +24,7 @@ pub fn first(context: &mut Context<'_>) -> anyhow::Result<()> {
 
 /// Version 2.
 pub fn second(context: &mut Context<'_>) -> anyhow::Result<()> {
-    with_one_scheme(context, Scheme::Https, |suite| scenarios(suite, &AWS_CLI_2))
+    with_each_scheme(context, |suite| scenarios(suite, &AWS_CLI_2))
 }
 
 /// The prefix of every command.
@@ -110,8 +110,8 @@ fn files(suite: &mut Suite<'_, '_>, page: &Page) -> anyhow::Result<()> {
         page.run(suite, "copy and move")?;
         let mut get = page.shell(suite, &format!("{AWS} s3 cp --no-progress 's3://first/moved here' moved.mp4"));
         suite.output(&mut get)?;
-        let mut left = page.shell(suite, &format!("{AWS} s3 ls s3://first/copied/here"));
-        ensure!(suite.output(&mut left).is_err(), "what was moved is still there");
+        let mut left = page.shell(suite, &format!("{AWS} s3api head-object --bucket first --key copied/here"));
+        suite.fails_with(&mut left, "(404)")?;
         check_download(&suite.scratch.join("moved.mp4"))
     })?;
     suite.check("keeps an object's metadata", |suite| {

@@ -2,15 +2,23 @@
 
 use std::path::Path;
 
-use super::service::{DOMAIN, Keys, schemes_to_test};
+use anyhow::ensure;
+
+use super::service::{DOMAIN, Keys, Scheme, external_scheme};
 use super::{Suite, TRUST_ISSUER, with_service};
-use crate::provision::{BOTO3, Tool};
+use crate::provision::{BOTO3, CHROMIUM, Tool};
 use crate::pytest::Selection;
 use crate::steps::Context;
 
-/// Runs every test.
-pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
-    schemes_to_test().into_iter().try_for_each(|scheme| with_service(context, scheme, TRUST_ISSUER, scenarios))
+/// Runs every test over HTTP, or over the scheme of an external service.
+pub fn over_http(context: &mut Context<'_>) -> anyhow::Result<()> {
+    with_service(context, external_scheme().unwrap_or(Scheme::Http), TRUST_ISSUER, scenarios)
+}
+
+/// Runs every test over HTTPS, where boto3 sends checksums in trailers.
+pub fn over_https(context: &mut Context<'_>) -> anyhow::Result<()> {
+    ensure!(external_scheme() != Some(Scheme::Http), "CAIRN_TEST_ENDPOINT must be an https URL for this suite");
+    with_service(context, Scheme::Https, TRUST_ISSUER, scenarios)
 }
 
 fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
@@ -33,6 +41,7 @@ pub(super) fn run_tests(
         .env("AWS_ACCESS_KEY_ID", Keys::ACCESS_KEY_ID)
         .env("AWS_SECRET_ACCESS_KEY", Keys::SECRET_ACCESS_KEY)
         .env("AWS_DEFAULT_REGION", "us-east-1")
+        .env("CAIRN_TEST_CHROMIUM", CHROMIUM.program(&workspace.tools()))
         .env("CAIRN_TEST_DOMAIN", DOMAIN);
     // An external service has no admin socket here.
     if suite.scratch.join("data").exists() {

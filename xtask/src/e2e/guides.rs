@@ -2,7 +2,7 @@
 //!
 //! Shell variables carry over from block to block. `cairn admin` and the S3 clients are set up for the gateway's root key. A page
 //! that needs more, such as a database to back up, has a fixture: a shell script in `tests/guides` that defines `set_up`,
-//! `after NAME` (called after each block) and `tear_down`. `CAIRN_GUIDE=TEXT` runs only the pages whose paths contain the text.
+//! `after NAME` (called after each block) and `tear_down`. `CAIRN_TEST_SCENARIOS` selects pages by parts of their paths.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,7 +10,7 @@ use std::process::Command;
 use anyhow::{Context as _, anyhow, ensure};
 
 use super::service::Scheme;
-use super::{Suite, page, with_service};
+use super::{Selected, Suite, page, with_service};
 use crate::pages::{self, Block, Kind};
 use crate::provision::{self, Tool};
 use crate::steps::Context;
@@ -113,10 +113,10 @@ pub fn data_lakes(context: &mut Context<'_>) -> anyhow::Result<()> {
 }
 
 fn run(context: &mut Context<'_>, guides: &[Guide], tools: &[&Tool]) -> anyhow::Result<()> {
-    let only = std::env::var("CAIRN_GUIDE").unwrap_or_default();
+    let selected = Selected::from_environment();
     let installed = context.workspace.tools();
     let programs: Vec<PathBuf> = tools.iter().map(|tool| tool.program(&installed)).chain([context.cairn()]).collect();
-    for guide in guides.iter().filter(|guide| guide.page.contains(&only)) {
+    for guide in guides.iter().filter(|guide| selected.includes(guide.page)) {
         let text = std::fs::read_to_string(context.workspace.root().join("docs").join(guide.page))?;
         let blocks = pages::blocks(&text).map_err(|(line, what)| anyhow!("docs/{}:{line}: {what}", guide.page))?;
         let fixture = guide.fixture.map(|name| context.workspace.root().join("tests/guides").join(name));

@@ -3,15 +3,14 @@
 use anyhow::{Context as _, ensure};
 
 use super::page::Page;
-use super::service::Scheme;
 use super::tree::{self, MEDIUM, Random};
-use super::{Suite, plain, with_one_scheme};
+use super::{Suite, plain, with_each_scheme};
 use crate::provision::MC;
 use crate::steps::Context;
 
 /// Runs every scenario.
 pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
-    with_one_scheme(context, Scheme::Http, scenarios)
+    with_each_scheme(context, scenarios)
 }
 
 fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::service::Scheme;
 use super::{Suite, page, with_service};
 use crate::process::{Streams, capture};
-use crate::provision::{HELM, MC, PROMTOOL};
+use crate::provision::{CURL, HELM, MC, PROMTOOL};
 use crate::steps::Context;
 use crate::{http, ports};
 
@@ -90,9 +90,9 @@ fn scrape(suite: &mut Suite<'_, '_>, port: u16) -> anyhow::Result<String> {
         done
         cairn admin tenant set-quota default --size 1GiB
         cairn admin tenant create leaving; cairn admin tenant terminate leaving --apply"#;
-    let programs = MC.program(&suite.context.workspace.tools()).with_file_name("");
+    let [mc, curl] = [MC, CURL].map(|tool| tool.program(&suite.context.workspace.tools()).with_file_name(""));
     suite.output(
-        page::shell(suite, &[&programs, &suite.context.cairn().with_file_name("")], script)
+        page::shell(suite, &[&mc, &suite.context.cairn().with_file_name(""), &curl], script)
             .env("CAIRN_DATA", suite.scratch.join("data")),
     )?;
     // A gateway omits the values that it could not read in time, which happens on a busy machine.

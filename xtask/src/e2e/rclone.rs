@@ -5,15 +5,14 @@ use std::path::Path;
 use anyhow::ensure;
 
 use super::page::Page;
-use super::service::Scheme;
 use super::tree::{self, MEDIUM, Random};
-use super::{Suite, with_one_scheme};
+use super::{Suite, with_each_scheme};
 use crate::provision::RCLONE;
 use crate::steps::Context;
 
 /// Runs every scenario.
 pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
-    with_one_scheme(context, Scheme::Http, scenarios)
+    with_each_scheme(context, scenarios)
 }
 
 /// The changes that a sync would make, one line per file.
@@ -65,9 +64,9 @@ fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         page.run(suite, "move")?;
         let mut check = page.shell(suite, "rclone check --download photos/odd 'cairn:second/moved odd'");
         suite.output(&mut check)?;
-        let mut left = page.shell(suite, "rclone lsf --recursive --files-only cairn:second/photos/odd");
-        let left = suite.output(&mut left).unwrap_or_default();
-        ensure!(left.is_empty(), "files are left where they were: {left}");
+        let mut left = page.shell(suite, "rclone lsf --recursive --files-only cairn:second/photos");
+        let left = suite.output(&mut left)?;
+        ensure!(!left.is_empty() && !left.lines().any(|name| name.starts_with("odd/")), "the source has the files {left}");
         Ok(())
     })?;
     suite.check("purges the bucket", |suite| {

@@ -3,15 +3,14 @@
 use anyhow::{Context as _, ensure};
 
 use super::page::Page;
-use super::service::Scheme;
 use super::tree::{self, Random};
-use super::{Suite, postgresql, with_one_scheme};
+use super::{Suite, postgresql, with_each_scheme};
 use crate::provision::RESTIC;
 use crate::steps::Context;
 
 /// Runs every scenario.
 pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
-    with_one_scheme(context, Scheme::Https, scenarios)
+    with_each_scheme(context, scenarios)
 }
 
 /// Backs up the tree and returns restic's summary.

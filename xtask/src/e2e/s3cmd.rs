@@ -3,15 +3,14 @@
 use anyhow::ensure;
 
 use super::page::Page;
-use super::service::Scheme;
 use super::tree::{self, MEDIUM, Random};
-use super::{Suite, plain, with_one_scheme};
+use super::{Suite, plain, with_each_scheme};
 use crate::provision::S3CMD;
 use crate::steps::Context;
 
 /// Runs every scenario.
 pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
-    with_one_scheme(context, Scheme::Https, scenarios)
+    with_each_scheme(context, scenarios)
 }
 
 fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
@@ -103,7 +102,9 @@ fn files(suite: &mut Suite<'_, '_>, page: &Page) -> anyhow::Result<()> {
         ensure!(tree::same_bytes(&film, &back)?, "the downloaded contents differ");
         std::fs::remove_file(back)?;
         let mut left = page.shell(suite, "s3cmd ls s3://archive/copied.mp4");
-        expect_no_output(&suite.output(&mut left)?)
+        let left = suite.output(&mut left)?;
+        ensure!(left.is_empty(), "the source of the move remains: {left}");
+        Ok(())
     })?;
     suite.check("presigns a URL", |suite| {
         let url = page.run(suite, &format!("share over {}", suite.service.scheme()))?;

@@ -10,9 +10,9 @@ use std::process::Command;
 use anyhow::Context as _;
 
 use super::page::Page;
-use super::service::{DOMAIN, Keys, Scheme};
+use super::service::{DOMAIN, Keys};
 use super::tree;
-use super::{Suite, fresh_directory, with_each_scheme, with_one_scheme};
+use super::{Suite, fresh_directory, with_each_scheme};
 use crate::process::Streams;
 use crate::provision::{NODE, SDK_JAVA, SDK_JAVASCRIPT, recipes};
 use crate::results::Test;
@@ -68,7 +68,7 @@ pub fn java(context: &mut Context<'_>) -> anyhow::Result<()> {
 
 /// The SDK for JavaScript 3.
 pub fn javascript(context: &mut Context<'_>) -> anyhow::Result<()> {
-    with_one_scheme(context, Scheme::Https, |suite| {
+    with_each_scheme(context, |suite| {
         // Node resolves modules from the script's directory, so copy the scripts next to `node_modules`.
         let program = suite.directory("program")?;
         let workspace = suite.context.workspace;

@@ -73,13 +73,15 @@ pub fn service_is_there() -> bool {
     std::env::var_os("CAIRN_TEST_ENDPOINT").is_some()
 }
 
+/// The scheme of the external service, if there is one.
+pub fn external_scheme() -> Option<Scheme> {
+    let endpoint = std::env::var("CAIRN_TEST_ENDPOINT").ok()?;
+    Some(if endpoint.starts_with("https:") { Scheme::Https } else { Scheme::Http })
+}
+
 /// Both schemes, or only the scheme of the external service.
 pub fn schemes_to_test() -> Vec<Scheme> {
-    match std::env::var("CAIRN_TEST_ENDPOINT") {
-        Ok(endpoint) if endpoint.starts_with("https:") => vec![Scheme::Https],
-        Ok(_) => vec![Scheme::Http],
-        Err(_) => vec![Scheme::Http, Scheme::Https],
-    }
+    external_scheme().map_or_else(|| vec![Scheme::Http, Scheme::Https], |scheme| vec![scheme])
 }
 
 impl Service {

@@ -43,8 +43,7 @@ pub fn scenario(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<
         let mut fields = BufReader::new(stream).split(b',').map_while(Result::ok);
         Ok(fields.any(|field| String::from_utf8_lossy(&field).contains("cat.jpg")))
     })?;
-    let mut listing = replica.aws(suite, "s3api list-objects-v2 --bucket acme-photos")?;
-    Fixture::until("the replica has the object", || Ok(crate::process::capture(&mut listing)?.contains("img/cat.jpg")))?;
+    Fixture::until("the replica has the object", || Ok(key.list(suite, "acme-photos")? == ["img/cat.jpg"]))?;
 
     photos.apply(suite, &json!({ "versioning": true }), "Applied")?;
     ensure!(!photos.has(suite, "notification")? && !photos.has(suite, "replication")?, "a configuration remains");

@@ -9,8 +9,9 @@ use serde_json::Value;
 
 use super::super::{Suite, fresh_directory, is_ready};
 use super::cluster::ISSUER;
-use super::fixture::{AS_INSTALLED, Fixture, Launch, READY, bucket, decode};
-use super::{manifests, probes, upgrade};
+use super::fixture::{AS_INSTALLED, Fixture, Key, Launch, READY, bucket, decode};
+use super::manifests;
+use super::s3::BODY;
 use crate::ports;
 use crate::process::{Running, Streams, capture};
 
@@ -41,31 +42,25 @@ fn helm_install(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<
     fixture.shell(suite, &format!("helm install cairn chart --namespace {NAMESPACE} --values values.yaml")).map(drop)
 }
 
-/// Runs the scenarios. Without `--long`, it upgrades the latest chart and skips the rest of [`upgrade::scenarios`].
-pub fn scenarios(fixture: &mut Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    manifests::scenarios(fixture, suite)?;
-    suite.check("SeaweedFS pods are ready only while their zone can serve", |suite| probes::follow_the_zone(fixture, suite))?;
-    if suite.context.long {
-        upgrade::scenarios(fixture, suite)?;
-    } else {
-        upgrade::from_latest(fixture, suite)?;
-    }
+/// Runs the scenarios of the chart's permissions and of data loss.
+pub fn access(fixture: &mut Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     suite.check("a gateway serves with the chart's configuration, and keeps no data in its emptyDir", |suite| {
         gateway_pod(fixture, suite)
     })?;
     suite.check("an operator limited to two namespaces reconciles only those", |suite| namespaced_operator(fixture, suite))?;
     suite.check("buckets survive an uninstall and a reinstall", |suite| {
-        let before = fixture.key(suite, "default", "my-data-credentials")?;
+        let before = fixture.default_key(suite, "my-data")?;
+        before.put(suite, "my-data/note")?.ok()?;
         fixture.stop_operator()?;
         fixture.shell(suite, &format!("helm uninstall cairn --namespace {NAMESPACE} --wait --timeout 60s"))?;
-        suite.output(&mut fixture.aws(suite, &before, "s3 ls s3://my-data"))?;
+        before.reads(suite, "my-data/note")?;
         helm_install(fixture, suite)?;
         fixture.start_operator(suite)?;
         fixture.apply(suite, "default", &bucket("after", &Value::Null))?;
         fixture.shell(suite, &format!("{READY}/after"))?;
         let after = fixture.key(suite, "default", "my-data-credentials")?;
         ensure!(after.id == before.id, "the key was replaced");
-        suite.output(&mut fixture.aws(suite, &after, "s3 ls s3://my-data")).map(drop)
+        after.reads(suite, "my-data/note")
     })
 }
 
@@ -150,24 +145,17 @@ fn gateway_pod(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<(
     let key = fixture.shell(suite, &format!("{administer} --output json key create --whole-tenant"))?;
     let key: Value = serde_json::from_str(&key)?;
     let field = |name: &str| key[name].as_str().unwrap_or_default().to_owned();
-    let aws = |fixture: &Fixture, suite: &Suite<'_, '_>, text: &str| {
-        let mut command = fixture.command(suite, &format!("aws --endpoint-url http://127.0.0.1:{s3} s3 {text}"));
-        command
-            .env("AWS_ACCESS_KEY_ID", field("accessKeyId"))
-            .env("AWS_SECRET_ACCESS_KEY", field("secretAccessKey"))
-            .env("AWS_DEFAULT_REGION", "us-east-1");
-        command
-    };
-    suite.output(&mut aws(fixture, suite, "mb s3://kept"))?;
-    suite.output(&mut aws(fixture, suite, "cp note s3://kept/note"))?;
+    let info = serde_json::json!({ "endpoint": format!("http://127.0.0.1:{s3}") });
+    let key = Key { id: field("accessKeyId"), secret: field("secretAccessKey"), info };
+    key.request(suite, "PUT", "kept", &[])?.ok()?;
+    key.put(suite, "kept/note")?.ok()?;
     drop(running);
     // The emptyDir volume is lost with the pod.
     std::fs::remove_dir_all(pod.join("var/lib/cairn"))?;
     std::fs::create_dir(pod.join("var/lib/cairn"))?;
     let running = start(suite)?;
-    let found = suite.output(&mut aws(fixture, suite, "cp s3://kept/note -"))?;
-    ensure!(found == "to be kept", "{found}");
-    let inline = fixture.command(suite, "grep -rq 'to be kept' pod/zones").status()?;
+    key.reads(suite, "kept/note")?;
+    let inline = fixture.command(suite, &format!("grep -rq '{BODY}' pod/zones")).status()?;
     ensure!(inline.code() == Some(1), "the new store holds the object in plaintext");
     drop(running);
     // An upgrade keeps the generated Secrets, and cannot change the mode.
@@ -207,10 +195,7 @@ fn namespaced_operator(fixture: &mut Fixture, suite: &mut Suite<'_, '_>) -> anyh
     // The namespace loses its Role before its Bucket is finalized.
     let key = fixture.key(suite, "two", "my-data-credentials")?;
     fixture.shell(suite, "kubectl delete namespace two --timeout=60s")?;
-    ensure!(
-        !fixture.aws(suite, &key, "s3 ls s3://my-data").output()?.status.success(),
-        "a key of a deleted namespace still works"
-    );
+    key.expect_revoked(suite)?;
     let unseen = fixture.get(suite, "three", &format!("{group} my-data"))?;
     ensure!(unseen["status"].is_null() && unseen["metadata"]["finalizers"].is_null(), "{unseen}");
     running.stop()?;

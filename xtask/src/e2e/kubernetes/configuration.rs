@@ -10,15 +10,14 @@ use serde_json::{Value, json};
 use super::super::{Suite, wait_until_ready};
 use super::chart::{WEBSITE_DOMAIN, gateway_variables};
 use super::faults::crash_until_done;
-use super::fixture::{AS_INSTALLED, Fixture, Launch, bucket, condition, message, page};
+use super::fixture::{AS_INSTALLED, Fixture, Key, Launch, bucket, condition, message, page};
+use super::s3::{BODY, Response, get_anonymously};
 use crate::pages::Kind;
 use crate::ports;
 use crate::process::{Running, Streams};
 
 /// The gateway's `--lifecycle-day`.
 const DAY: Duration = Duration::from_millis(500);
-/// The contents of every object.
-const BODY: &str = "an asset";
 /// The page whose commands these scenarios run.
 const PAGE: &str = "how-to/bucket-features-on-kubernetes.md";
 
@@ -28,20 +27,23 @@ pub fn configure_gateway(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow
     // The store exists already, so CAIRN_ENCRYPT_NEW_STORE must have no effect.
     variables.retain(|(name, _)| !matches!(name.as_str(), "CAIRN_CONFIG" | "CAIRN_DATA"));
     variables.push(("CAIRN_LIFECYCLE_DAY".to_owned(), format!("{}ms", DAY.as_millis())));
-    std::fs::write(suite.scratch.join("asset"), BODY)?;
     suite.service.restart_with(variables)
 }
 
-/// Runs every scenario.
-pub fn scenarios(fixture: &mut Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    suite.check("fields that exceed their limits are refused with the cause", |suite| invalid(fixture, suite))?;
+/// Runs the scenarios of public access, of prefixes and of expiry.
+pub fn access(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     suite.check("public, cors, website and objectOwnership are applied and removed", |suite| web(fixture, suite))?;
     suite.check("a block keeps a bucket private, and the condition's command lifts it", |suite| block(fixture, suite))?;
     suite.check("a user with a prefix reaches only that prefix", |suite| prefix(fixture, suite))?;
     suite.check("lifecycle and encryption are applied and removed", |suite| archive(fixture, suite))?;
-    suite.check("notifications and replication are applied and removed", |suite| super::changes::scenario(fixture, suite))?;
     suite.check("retained, restored and adopted buckets are private and expire nothing", |suite| released(fixture, suite))?;
-    suite.check("a recreated namespace does not inherit the public URL", |suite| recreated(fixture, suite))?;
+    suite.check("a recreated namespace does not inherit the public URL", |suite| recreated(fixture, suite))
+}
+
+/// Runs the other scenarios.
+pub fn scenarios(fixture: &mut Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    suite.check("fields that exceed their limits are refused with the cause", |suite| invalid(fixture, suite))?;
+    suite.check("notifications and replication are applied and removed", |suite| super::changes::scenario(fixture, suite))?;
     // These scenarios start their own operators, and the main one watches all namespaces.
     fixture.stop_operator()?;
     suite.check("a field is removed even if the operator crashed right after applying it", |suite| crash(fixture, suite))?;
@@ -95,15 +97,20 @@ impl<'a> Subject<'a> {
         self.fixture.shell(suite, &format!("kubectl -n {0} delete s3b {0} --timeout=60s", self.name)).map(drop)
     }
 
-    /// Builds an `aws` command with the default user's key.
-    pub fn aws(self, suite: &Suite<'_, '_>, text: &str) -> anyhow::Result<std::process::Command> {
-        let key = self.fixture.key(suite, self.name, &format!("{}-credentials", self.name))?;
-        Ok(self.fixture.aws(suite, &key, text))
+    /// Returns the default user's key.
+    fn key(self, suite: &Suite<'_, '_>) -> anyhow::Result<Key> {
+        self.fixture.key(suite, self.name, &format!("{}-credentials", self.name))
     }
 
-    /// Uploads [`BODY`], and returns the response. `key` can be followed by options.
-    pub fn put(self, suite: &mut Suite<'_, '_>, key: &str) -> anyhow::Result<String> {
-        suite.output(&mut self.aws(suite, &format!("s3api put-object --bucket {} --body asset --key {key}", self.name))?)
+    /// Uploads [`BODY`], and returns the response's headers.
+    pub fn put(self, suite: &Suite<'_, '_>, name: &str) -> anyhow::Result<String> {
+        Ok(self.key(suite)?.put(suite, &format!("{}/{name}", self.name))?.ok()?.headers)
+    }
+
+    /// Uploads [`BODY`] with the ACL `public-read`.
+    fn put_public(self, suite: &Suite<'_, '_>, name: &str) -> anyhow::Result<()> {
+        let options = ["--data-binary", BODY, "--header", "x-amz-acl: public-read"];
+        self.key(suite)?.request(suite, "PUT", &format!("{}/{name}", self.name), &options)?.ok().map(drop)
     }
 
     /// Runs `cairn admin` in the namespace's tenant.
@@ -117,20 +124,25 @@ impl<'a> Subject<'a> {
         Ok(found["document"].is_string())
     }
 
-    /// Polls an anonymous GET until it has this status, and returns its headers and body in lowercase.
-    fn expect(self, suite: &Suite<'_, '_>, url: &str, header: &str, status: u16) -> anyhow::Result<String> {
-        let authority = suite.service.certificate_authority().context("the service has no CA certificate")?;
-        let mut command = suite.command("wget".as_ref());
-        command.args(["-qSO-", "--tries=1", "--max-redirect=0", "--content-on-error", "--header", header, url]);
-        command.arg("--ca-certificate").arg(authority);
-        let mut response = String::new();
+    /// Polls an anonymous GET until it has this status.
+    fn expect(self, suite: &Suite<'_, '_>, url: &str, header: &str, status: u16) -> anyhow::Result<Response> {
+        let mut last = None;
         Fixture::until(&format!("{url} of {} returns {status}", self.name), || {
-            let output = command.output()?;
-            response = String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).to_lowercase();
-            ensure!(response.contains(&format!("http/1.1 {status} ")), "{response}");
+            let response = last.insert(get_anonymously(suite, url, header)?);
+            ensure!(response.status == status, "{response:?}");
             Ok(true)
         })?;
-        Ok(response)
+        last.context("no request was sent")
+    }
+
+    /// Fails unless a page of the origin [`ORIGIN`] may read the object.
+    fn expect_shared(self, suite: &Suite<'_, '_>, url: &str) -> anyhow::Result<()> {
+        let response = self.expect(suite, url, ORIGIN, 200)?;
+        ensure!(
+            response.headers.contains("access-control-allow-origin: https://app.example") && response.body == BODY,
+            "{response:?}"
+        );
+        Ok(())
     }
 }
 
@@ -186,6 +198,15 @@ fn invalid(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Publishes a prefix with the commands of the page, which need wget.
+pub fn documented_prefix(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    let assets = Subject::new(fixture, suite, "assets")?;
+    let logo = url(&assets.apply(suite, &json!({}), "Applied")?, "img/logo.png")?;
+    assets.put(suite, "img/logo.png")?;
+    run_documented(fixture, suite, "assets", "publish a prefix")?;
+    assets.expect_shared(suite, &logo)
+}
+
 fn web(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let assets = Subject::new(fixture, suite, "assets")?;
     let private = assets.apply(suite, &json!({}), "Applied")?;
@@ -194,9 +215,9 @@ fn web(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     }
     let logo = url(&private, "img/logo.png")?;
     assets.expect(suite, &logo, ORIGIN, 403)?;
-    run_documented(fixture, suite, "assets", "publish a prefix")?;
-    let response = assets.expect(suite, &logo, ORIGIN, 200)?;
-    ensure!(response.contains("access-control-allow-origin: https://app.example") && response.ends_with(BODY), "{response}");
+    let cors = json!([{ "allowedOrigins": ["https://app.example"], "allowedMethods": ["GET", "HEAD"] }]);
+    assets.apply(suite, &json!({ "public": { "prefixes": ["img/"] }, "cors": cors }), "Applied")?;
+    assets.expect_shared(suite, &logo)?;
     for hidden in ["private", "?list-type=2"] {
         assets.expect(suite, &url(&private, hidden)?, ORIGIN, 403)?;
     }
@@ -211,10 +232,10 @@ fn web(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let host = website.strip_prefix("https://").and_then(|rest| rest.split('/').next()).context(website.to_owned())?;
     ensure!(host.contains(&format!(".{WEBSITE_DOMAIN}:")), "{website}");
     let (host, root) = (format!("Host: {host}"), suite.service.endpoint().to_owned());
-    ensure!(assets.expect(suite, &format!("{root}/img/"), &host, 200)?.ends_with(BODY), "the index document differs");
-    ensure!(assets.expect(suite, &format!("{root}/private"), &host, 403)?.ends_with(BODY), "the error document differs");
-    ensure!(!assets.expect(suite, &logo, ORIGIN, 200)?.contains("access-control"), "the CORS rule remains");
-    assets.put(suite, "avatar --acl public-read")?;
+    ensure!(assets.expect(suite, &format!("{root}/img/"), &host, 200)?.body == BODY, "the index document differs");
+    ensure!(assets.expect(suite, &format!("{root}/private"), &host, 403)?.body == BODY, "the error document differs");
+    ensure!(!assets.expect(suite, &logo, ORIGIN, 200)?.headers.contains("access-control"), "the CORS rule remains");
+    assets.put_public(suite, "avatar")?;
     assets.expect(suite, &url(&found, "avatar")?, ORIGIN, 200)?;
 
     // The operator did not set this rule.
@@ -264,18 +285,18 @@ fn prefix(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     shared.apply(suite, &json!({ "users": { "web": { "prefix": "é +&/" } } }), "Applied")?;
     let narrow = fixture.key(suite, "shared", "shared-web-credentials")?;
     ensure!(!fixture.permanent_keys(suite, "shared.test")?.contains(&wide.id), "the key without a prefix remains");
-    suite.output(&mut fixture.aws(suite, &narrow, "s3 cp asset 's3://shared/é +&/asset'"))?;
-    suite.fails_with(&mut fixture.aws(suite, &narrow, "s3 cp asset s3://shared/asset"), "AccessDenied")?;
+    narrow.put(suite, "shared/%C3%A9%20%2B%26/asset")?.ok()?;
+    narrow.put(suite, "shared/asset")?.refused("AccessDenied")?;
     shared.apply(suite, &json!({ "users": { "web": {} } }), "Applied")?;
     let again = fixture.key(suite, "shared", "shared-web-credentials")?;
-    suite.output(&mut fixture.aws(suite, &again, "s3 cp asset s3://shared/asset")).map(drop)
+    again.put(suite, "shared/asset")?.ok().map(drop)
 }
 
 fn archive(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let logs = Subject::new(fixture, suite, "logs")?;
     run_documented(fixture, suite, "logs", "expire and encrypt")?;
     let kept = logs.put(suite, "app/kept")?;
-    ensure!(kept.contains("AES256") && kept.contains("expiry-date"), "{kept}");
+    ensure!(kept.contains("x-amz-server-side-encryption: aes256") && kept.contains("expiry-date"), "{kept}");
     logs.admin(suite, "kms create archive")?;
     let mut spec = json!({ "public": { "prefixes": [""] } });
     let mut with_rules = spec.clone();
@@ -284,15 +305,14 @@ fn archive(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let found = logs.apply(suite, &with_rules, "Applied")?;
     let response = logs.put(suite, "tmp/old")?;
     ensure!(response.contains("aws:kms"), "{response}");
-    let mut versions = logs.aws(suite, "s3api list-object-versions --bucket logs")?;
+    let key = logs.key(suite)?;
     Fixture::until("only the object under the prefix has expired, with its delete marker", || {
-        let listed = crate::process::capture(&mut versions)?;
-        Ok(listed.contains("app/kept") && !listed.contains("tmp/old"))
+        Ok(key.get(suite, "logs?versions=")?.ok()?.elements("Key") == ["app/kept"])
     })?;
     spec["lifecycle"] = json!([]);
     logs.apply(suite, &spec, "Applied")?;
     let response = logs.put(suite, "tmp/new")?;
-    ensure!(!response.contains("ServerSideEncryption") && !response.contains("expiry-date"), "{response}");
+    ensure!(!response.contains("x-amz-server-side-encryption") && !response.contains("expiry-date"), "{response}");
     sleep(DAY * 4);
     logs.expect(suite, &url(&found, "tmp/new")?, ORIGIN, 200).map(drop)
 }
@@ -306,7 +326,7 @@ fn released(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> 
     kept.apply(suite, &spec, "Applied")?;
     let keys = ["img/logo.png", "avatar"];
     kept.put(suite, keys[0])?;
-    kept.put(suite, "avatar --acl public-read")?;
+    kept.put_public(suite, "avatar")?;
     for (policy, is_finalized) in [("Retain", true), ("Delete", true), ("Retain", false)] {
         spec["deletionPolicy"] = policy.into();
         let found = kept.apply(suite, &spec, "Applied")?;
@@ -346,9 +366,9 @@ fn recreated(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()>
         brand.expect(suite, &logo, ORIGIN, 200)?;
         urls.push(logo);
         match urls.as_slice() {
-            [old, _] => brand.expect(suite, old, ORIGIN, 403)?,
-            _ => fixture.shell(suite, "kubectl delete namespace brand --timeout=60s")?,
-        };
+            [old, _] => drop(brand.expect(suite, old, ORIGIN, 403)?),
+            _ => drop(fixture.shell(suite, "kubectl delete namespace brand --timeout=60s")?),
+        }
     }
     Ok(())
 }
@@ -400,7 +420,7 @@ fn unfinalized(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<(
     spec["users"] = json!({ "web": { "prefix": "web/" } });
     fixture.apply(suite, "early", &bucket("early", &spec))?;
     Fixture::until("the user's prefix is reported", || Ok(condition(&early.get(suite)?, "Ready").1 == "UpgradeRequired"))?;
-    ensure!(fixture.key(suite, "early", "early-web-credentials").is_err(), "the user got a key without its prefix");
+    ensure!(fixture.is_absent(suite, "early", "secret early-web-credentials")?, "the user got a key without its prefix");
     fixture.shell(suite, "cairn admin --data old/data upgrade finalize")?;
     early.touch(suite, "finalized")?;
     // A bucket that was created in format 1 may have its block on.

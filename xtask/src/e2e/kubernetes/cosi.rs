@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::Command;
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
@@ -14,10 +14,11 @@ use super::super::Suite;
 use super::chart::NAMESPACE;
 use super::fixture::{self, AS_INSTALLED, Fixture, Key, Launch};
 use super::manifests::{Manifests, expect};
+use super::s3::Response;
 use crate::pages::Kind;
 use crate::process::{Running, capture};
 use crate::provision::{COSI_CRDS, COSI_PROTO, GRPCURL};
-use crate::{http, ports};
+use crate::{clock, http, ports};
 
 const API_VERSION: &str = "objectstorage.k8s.io/v1alpha1";
 const DRIVER_NAME: &str = "cairn.objectstorage.k8s.io";
@@ -36,6 +37,8 @@ struct Cosi<'a> {
     socket: PathBuf,
     metrics_port: u16,
     driver: Option<Running>,
+    /// When the driver was last started.
+    started: Instant,
 }
 
 /// A provisioned bucket.
@@ -46,23 +49,61 @@ struct Bucket {
     request: Value,
 }
 
-/// Runs every scenario.
-pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+/// A driver that keeps running until it has deleted the Secrets of two deleted accesses.
+pub struct Sweeps {
+    _driver: Running,
+    started: Instant,
+    /// The accounts whose Secrets must remain.
+    kept: BTreeSet<String>,
+}
+
+impl Sweeps {
+    /// Waits for two sweeps, and checks which Secrets remain.
+    pub fn check(self, fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
+        sleep(Duration::from_secs(110).saturating_sub(self.started.elapsed()));
+        Fixture::until("only the Secrets of the remaining accesses exist", || {
+            let found = accounts_with_secrets(fixture, suite)?;
+            ensure!(found == self.kept, "found {found:?}, expected {:?}", self.kept);
+            Ok(true)
+        })
+    }
+}
+
+/// Returns the accounts for which the driver has a Secret.
+fn accounts_with_secrets(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<BTreeSet<String>> {
+    let secrets = fixture.get(suite, NAMESPACE, "secrets --selector cosi.cairn/driver")?;
+    let account = |secret: &Value| secret["metadata"]["labels"]["cosi.cairn/account"].as_str().map(str::to_owned);
+    secrets["items"].as_array().into_iter().flatten().map(account).collect::<Option<_>>().context("a Secret has no account")
+}
+
+impl Bucket {
+    fn upload(&self, suite: &Suite<'_, '_>, key: &Key) -> anyhow::Result<Response> {
+        key.put(suite, &format!("{}/photo", self.name))
+    }
+}
+
+/// Runs every scenario. The caller checks the sweeps later.
+pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<Option<Sweeps>> {
     let socket = suite.temporary.path().join("cosi.sock");
-    let mut cosi = Cosi { fixture, socket, metrics_port: ports::port(), driver: None };
+    let mut cosi = Cosi { fixture, socket, metrics_port: ports::port(), driver: None, started: clock::now() };
     let mut provisioned = None;
     suite.check("a COSI claim and an access give a working key, and the same one again", |suite| {
         cosi.install(suite)?;
         provisioned = Some(cosi.first_bucket(suite)?);
         Ok(())
     })?;
-    let Some((bucket, key)) = provisioned else { return Ok(()) };
-    suite.check("a COSI key stops working when its access is revoked or deleted", |suite| cosi.revocation(suite, &bucket))?;
-    suite.check("another namespace can neither use nor delete a COSI bucket", |suite| {
-        cosi.other_namespace(suite, &bucket, &key)
+    let first = || provisioned.as_ref().context("the first COSI scenario has not passed");
+    let mut deleted = None;
+    suite.check("a COSI key stops working when its access is revoked or deleted", |suite| {
+        deleted = Some(cosi.revocation(suite, &first()?.0)?);
+        Ok(())
     })?;
-    suite.check("a deleted COSI bucket goes to the trash, and a locked one stays", |suite| cosi.deletion(suite, &bucket))?;
-    suite.check("the guide's values give the classes that Cozystack's bucket chart names", |suite| {
+    suite.check("another namespace can neither use nor delete a COSI bucket", |suite| {
+        let (bucket, key) = first()?;
+        cosi.other_namespace(suite, bucket, key)
+    })?;
+    suite.check("a deleted COSI bucket goes to the trash, and a locked one stays", |suite| cosi.deletion(suite, &first()?.0))?;
+    suite.check("the COSI guide's values give the classes that Cozystack's bucket chart names", |suite| {
         let values = "--values chart/ci/directories-values.yaml --values cozystack-values.yaml --set admin.tlsSecret=admin";
         let manifests = Manifests::render(fixture, suite, values)?;
         for (kind, suffix) in [("BucketClass", "-lock"), ("BucketAccessClass", "-readonly")] {
@@ -73,7 +114,9 @@ pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result
         let admitted = "/spec/ingress/1/from/1/podSelector/matchLabels/app.kubernetes.io~1component";
         expect(manifests.get("NetworkPolicy", "")?, admitted, "cosi")
     })?;
-    suite.check("invalid COSI calls are refused with the cause, and counted", |suite| cosi.refusals(suite, &bucket))
+    suite.check("invalid COSI calls are refused with the cause, and counted", |suite| cosi.refusals(suite, &first()?.0))?;
+    let (Some(driver), Some(deleted)) = (cosi.driver, deleted) else { return Ok(None) };
+    Ok(Some(Sweeps { _driver: driver, started: cosi.started, kept: &accounts_with_secrets(fixture, suite)? - &deleted }))
 }
 
 /// Installs COSI's CRDs, with the annotation that its kustomization adds and that a group under `k8s.io` needs.
@@ -112,6 +155,7 @@ impl Cosi<'_> {
         let overrides = [("--socket", socket.as_str()), ("--listen", listen.as_str())];
         let launch = Launch { release: (NAMESPACE, "cairn-cosi"), overrides: &overrides, ..AS_INSTALLED };
         self.driver = Some(self.fixture.launch(suite, &launch)?);
+        self.started = clock::now();
         Fixture::until("the driver responds", || {
             Ok(self.call(suite, "Identity/DriverGetInfo", &json!({}))?["name"] == DRIVER_NAME)
         })
@@ -195,10 +239,6 @@ impl Cosi<'_> {
         Ok(Key { id: text("accessKeyID")?, secret: text("accessSecretKey")?, info })
     }
 
-    fn upload(&self, suite: &Suite<'_, '_>, key: &Key, bucket: &Bucket) -> Command {
-        self.fixture.aws(suite, key, &format!("s3 cp photos.yaml s3://{}/photo", bucket.name))
-    }
-
     fn first_bucket(&mut self, suite: &mut Suite<'_, '_>) -> anyhow::Result<(Bucket, Key)> {
         let bucket = self.provision(suite, &self.fixture.get(suite, OWNER, "bucketclaim photos")?)?;
         let request = self.request_for(suite, &self.fixture.get(suite, OWNER, "bucketaccess photos-web")?, &bucket)?;
@@ -207,7 +247,7 @@ impl Cosi<'_> {
         self.driver = None;
         self.start(suite)?;
         ensure!(self.grant(suite, &request)?.info == key.info, "a repeated grant returned another key");
-        suite.output(&mut self.upload(suite, &key, &bucket))?;
+        bucket.upload(suite, &key)?.ok()?;
         let mut narrower = request;
         narrower["parameters"]["accessPolicy"] = "readonly".into();
         self.refuses(suite, GRANT, &narrower, "has other permissions")?;
@@ -222,23 +262,25 @@ impl Cosi<'_> {
         Ok(())
     }
 
-    fn revocation(&mut self, suite: &mut Suite<'_, '_>, bucket: &Bucket) -> anyhow::Result<()> {
+    /// Returns the accounts of the accesses that it has deleted.
+    fn revocation(&mut self, suite: &mut Suite<'_, '_>, bucket: &Bucket) -> anyhow::Result<BTreeSet<String>> {
         let request = self.access(suite, OWNER, "reader", "cairn-readonly", bucket)?;
         let reader = self.grant(suite, &request)?;
-        suite.fails_with(&mut self.upload(suite, &reader, bucket), "AccessDenied")?;
-        let mut download =
-            self.fixture.aws(suite, &reader, &format!("s3api get-object --bucket {} --key photo copy", bucket.name));
-        suite.output(&mut download)?;
+        bucket.upload(suite, &reader)?.refused("AccessDenied")?;
+        reader.reads(suite, &format!("{}/photo", bucket.name))?;
         for _ in 0..2 {
             self.call(suite, REVOKE, &json!({ "bucketId": bucket.id, "accountId": request["name"] }))?;
         }
         // R3 allows a gateway this long.
         sleep(Duration::from_secs(1));
-        suite.fails_with(&mut download, "InvalidAccessKeyId")?;
+        reader.expect_revoked(suite)?;
 
+        let mut deleted = BTreeSet::new();
         // The sidecar does not revoke an access whose claim is gone.
         for (name, is_running) in [("watched", true), ("missed", false)] {
-            let key = self.grant(suite, &self.access(suite, OWNER, name, "cairn", bucket)?)?;
+            let request = self.access(suite, OWNER, name, "cairn", bucket)?;
+            let key = self.grant(suite, &request)?;
+            deleted.extend(request["name"].as_str().map(str::to_owned));
             self.driver.take_if(|_| !is_running);
             let hold = r#"--type=merge -p '{"metadata":{"finalizers":["cosi.objectstorage.k8s.io/bucketaccess-protection"]}}'"#;
             let script = format!(
@@ -252,14 +294,9 @@ impl Cosi<'_> {
                 Ok(!self.fixture.permanent_keys(suite, &format!("{OWNER}.test"))?.contains(&key.id))
             })?;
         }
-        let secrets = || anyhow::Ok(self.fixture.get(suite, NAMESPACE, "secrets --selector cosi.cairn/driver")?["items"].clone());
-        ensure!(secrets().is_ok_and(|items| items[3].is_object()), "a Secret was deleted together with its key");
-        if suite.context.long {
-            // Two sweeps pass. The Secrets of the two remaining BucketAccesses stay.
-            sleep(Duration::from_secs(110));
-            Fixture::until("the Secrets are deleted", || secrets().map(|items| items[1].is_object() && items[2].is_null()))?;
-        }
-        Ok(())
+        let found = accounts_with_secrets(self.fixture, suite)?;
+        ensure!(found.len() == 4 && found.is_superset(&deleted), "a Secret was deleted together with its key: {found:?}");
+        Ok(deleted)
     }
 
     fn other_namespace(&self, suite: &mut Suite<'_, '_>, bucket: &Bucket, key: &Key) -> anyhow::Result<()> {
@@ -294,7 +331,7 @@ impl Cosi<'_> {
         let locked = self.provision(suite, &self.create(suite, OWNER, "BucketClaim", "ledger", &spec)?)?;
         self.refuses(suite, CREATE, &json!({ "name": locked.name }), "AlreadyExists")?;
         let key = self.grant(suite, &self.access(suite, OWNER, "clerk", "cairn-ssd", &locked)?)?;
-        suite.output(&mut self.upload(suite, &key, &locked))?;
+        locked.upload(suite, &key)?.ok()?;
         // The operator's resource of the same name neither adopts the bucket nor deletes it.
         let resource = format!("buckets.apps.cozystack.io/{}", bucket.name);
         self.fixture.apply(suite, OWNER, &fixture::bucket(&bucket.name, &Value::Null))?;

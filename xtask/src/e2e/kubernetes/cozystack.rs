@@ -11,6 +11,7 @@ const NAMESPACE: &str = "cozy";
 
 /// Runs every scenario.
 pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    fixture.shell(suite, &format!("kubectl create namespace {NAMESPACE}"))?;
     suite.check("each user's Cozystack Secrets hold its key and are removed with it", |suite| lifetime(fixture, suite))?;
     suite.check("defaultUser: false leaves only the keys of the listed users", |suite| without_default_user(fixture, suite))?;
     suite.check("a collision of Cozystack Secret names leaves every Bucket ready", |suite| collisions(fixture, suite))
@@ -45,7 +46,6 @@ fn secret_names(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<
 }
 
 fn lifetime(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    fixture.shell(suite, &format!("kubectl create namespace {NAMESPACE}"))?;
     let found = apply(fixture, suite, "photos", &["reader", "writer"])?;
     ensure!(condition(&found, "CozystackSecretsReady").0 == "True", "{found}");
     let in_step = |suite: &Suite<'_, '_>, user: &str| {
@@ -90,22 +90,22 @@ fn without_default_user(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow:
 
     apply(suite, true)?;
     let rotated = fixture.key(suite, NAMESPACE, "reports-credentials")?;
-    suite.output(&mut fixture.aws(suite, &rotated, "s3api put-object --bucket reports --key report"))?;
+    rotated.put(suite, "reports/report")?.ok()?;
     let rotate = "annotate buckets.apps.cozystack.io/reports apps.cozystack.io/rotate-credentials=1";
     fixture.shell(suite, &format!("kubectl --namespace {NAMESPACE} {rotate}"))?;
     Fixture::until("the key is rotated", || Ok(fixture.key(suite, NAMESPACE, "reports-credentials")?.id != rotated.id))?;
     let current = fixture.key(suite, NAMESPACE, "reports-credentials")?;
 
-    // A key that was rotated out is still valid, so it must be revoked too.
+    // A key that was rotated out is still valid, so it must be revoked too. A wait would let it expire instead.
     apply(suite, false)?;
     for key in [&rotated, &current] {
-        Fixture::until("the key is revoked", || Ok(!fixture.aws(suite, key, "s3 ls s3://reports").output()?.status.success()))?;
+        key.expect_revoked(suite)?;
     }
     for name in ["reports-credentials", "bucket-reports"] {
-        ensure!(fixture.get(suite, NAMESPACE, &format!("secret {name}")).is_err(), "the Secret {name} remains");
+        ensure!(fixture.is_absent(suite, NAMESPACE, &format!("secret {name}"))?, "the Secret {name} remains");
     }
     let reader = fixture.key(suite, NAMESPACE, "reports-reader-credentials")?;
-    ensure!(suite.output(&mut fixture.aws(suite, &reader, "s3 ls s3://reports"))?.contains("report"), "the object is gone");
+    reader.reads(suite, "reports/report")?;
 
     std::fs::write(suite.scratch.join("resource.json"), bucket("no-user", &json!({ "defaultUser": false })).to_string())?;
     suite.fails_with(&mut fixture.command(suite, "kubectl apply -f resource.json"), "at least one entry in users")?;

@@ -18,23 +18,30 @@ const WRITES_MAX: u64 = 40;
 /// The limit for one run of an operator with a failpoint, in seconds.
 const RUN_SECONDS_MAX: u64 = 60;
 
-/// Runs every scenario.
-pub fn scenarios(fixture: &mut Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    // These scenarios start their own operators, and the main one watches all namespaces.
-    fixture.stop_operator()?;
-    suite
-        .check("an operator recovers from a crash before any write, and leaks no key", |suite| crash_recovery(fixture, suite))?;
-    suite.check("two concurrent operators converge", |suite| concurrent_operators(fixture, suite))?;
-    suite.check("a group with an aggregated API server is refused, and another group works", |suite| groups(fixture, suite))?;
-    suite.check("clusters have separate buckets, and a replacement cluster can adopt them", |suite| clusters(fixture, suite))?;
-    suite.check("a Bucket whose endpoint does not respond is not ready", |suite| unreachable_endpoint(fixture, suite))?;
-    fixture.start_operator(suite)?;
-    suite.check("a revoked key and a deleted bucket are recreated", |suite| deleted_in_gateway(fixture, suite))?;
-    suite.check("an immutable Secret is replaced with the same key", |suite| immutable(fixture, suite))?;
+/// Runs the scenarios after which a key could be left valid, or reach another's bucket.
+pub fn access(fixture: &mut Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     suite.check("restored Secrets get new keys, and the source's key stays valid", |suite| restored(fixture, suite))?;
     suite.check("new Buckets wait for an offline gateway, but a terminating namespace does not", |suite| {
         gateway_outage(fixture, suite)
     })?;
+    // These scenarios start their own operators, and the main one watches all namespaces.
+    fixture.stop_operator()?;
+    suite
+        .check("an operator recovers from a crash before any write, and leaks no key", |suite| crash_recovery(fixture, suite))?;
+    suite.check("clusters have separate buckets, and a replacement cluster can adopt them", |suite| clusters(fixture, suite))?;
+    fixture.start_operator(suite)
+}
+
+/// Runs the other scenarios.
+pub fn scenarios(fixture: &mut Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    // These scenarios start their own operators, and the main one watches all namespaces.
+    fixture.stop_operator()?;
+    suite.check("two concurrent operators converge", |suite| concurrent_operators(fixture, suite))?;
+    suite.check("a group with an aggregated API server is refused, and another group works", |suite| groups(fixture, suite))?;
+    suite.check("a Bucket whose endpoint does not respond is not ready", |suite| unreachable_endpoint(fixture, suite))?;
+    fixture.start_operator(suite)?;
+    suite.check("a revoked key and a deleted bucket are recreated", |suite| deleted_in_gateway(fixture, suite))?;
+    suite.check("an immutable Secret is replaced with the same key", |suite| immutable(fixture, suite))?;
     suite.check("the operator continues after an API server restart", |suite| api_server_restart(fixture, suite))?;
     suite.check("concurrent edits converge on the last one, and keep the key", |suite| edits(fixture, suite))?;
     suite.check("a ResourceQuota and the tenant's bucket limit are enforced", |suite| bucket_limits(fixture, suite))
@@ -130,7 +137,7 @@ fn crash_recovery(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Resul
     ensure!(fixture.permanent_keys(suite, TENANT)? == after, "after rotation, the valid keys differ from those in the Secrets");
     for name in names {
         let key = fixture.key(suite, "steps", name)?;
-        suite.output(&mut fixture.aws(suite, &key, "s3 ls s3://walk"))?;
+        key.list(suite, "walk")?;
     }
     fixture.shell(suite, "kubectl --namespace steps delete buckets.apps.cozystack.io/walk --wait=false")?;
     let deleted = crash_until_done(fixture, suite, "steps", "deleting", |suite| {
@@ -197,7 +204,7 @@ fn groups(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let output = fixture.shell(suite, "kubectl --namespace grouped apply -f resource.json")?;
     ensure!(output.contains("unchanged"), "{output}");
     let key = fixture.key(suite, "grouped", "elsewhere-credentials")?;
-    suite.output(&mut fixture.aws(suite, &key, "s3 ls s3://elsewhere"))?;
+    key.list(suite, "elsewhere")?;
     drop(running);
     let service = serde_json::json!({
         "apiVersion": "apiregistration.k8s.io/v1",
@@ -235,9 +242,9 @@ fn clusters(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> 
         let mut operator = fixture.launch(suite, &Launch { overrides: &overrides, as_admin: true, ..AS_INSTALLED })?;
         fixture.shell(suite, &format!("{READY}/my-data --namespace alike"))?;
         let key = fixture.key(suite, "alike", "my-data-credentials")?;
-        let listed = suite.output(&mut fixture.aws(suite, &key, "s3 ls s3://my-data"))?;
-        ensure!(listed.split_whitespace().last().unwrap_or_default() == sees, "{cluster} sees: {listed}");
-        suite.output(&mut fixture.aws(suite, &key, &format!("s3 cp note s3://my-data/{cluster}")))?;
+        let listed = key.list(suite, "my-data")?;
+        ensure!(listed.join(",") == sees, "{cluster} sees: {listed:?}");
+        key.put(suite, &format!("my-data/{cluster}"))?.ok()?;
         keys.push(key);
         operator.stop()?;
         // The cluster is lost without any cleanup in the gateway.
@@ -247,13 +254,9 @@ fn clusters(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> 
                kubectl delete namespace alike --timeout=60s"#,
         )?;
     }
-    let listed = suite.output(&mut fixture.aws(suite, &keys[1], "s3 ls s3://my-data"))?;
-    ensure!(listed.lines().count() == 1 && listed.contains("south"), "{listed}");
-    ensure!(
-        !fixture.aws(suite, &keys[0], "s3 ls s3://my-data").output()?.status.success(),
-        "the lost cluster's key still works after the adoption"
-    );
-    Ok(())
+    let listed = keys[1].list(suite, "my-data")?;
+    ensure!(listed == ["south"], "{listed:?}");
+    keys[0].expect_revoked(suite).context("the lost cluster's key after the adoption")
 }
 
 /// A Bucket is ready only when its endpoint responds, not when the bucket exists.
@@ -279,18 +282,18 @@ fn deleted_in_gateway(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::R
     for vanishes in ["key revoke KEY", "bucket delete fleeting --tenant default.test"] {
         let before = fixture.key(suite, "default", "fleeting-credentials")?;
         fixture.shell(suite, &format!("cairn admin --data data {}", vanishes.replace("KEY", &before.id)))?;
-        ensure!(!fixture.aws(suite, &before, "s3 ls s3://fleeting").output()?.status.success(), "the old key still works");
+        ensure!(matches!(before.get(suite, "fleeting")?.status, 403 | 404), "the old key still works");
         fixture.shell(suite, &format!("kubectl annotate --overwrite buckets.apps.cozystack.io fleeting looked={}", before.id))?;
         Fixture::until("a new key can access the bucket", || {
             let now = fixture.key(suite, "default", "fleeting-credentials")?;
-            Ok(now.id != before.id && fixture.aws(suite, &now, "s3 ls s3://fleeting").output()?.status.success())
+            Ok(now.id != before.id && now.list(suite, "fleeting").is_ok())
         })?;
     }
     Ok(())
 }
 
 fn immutable(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    let before = fixture.key(suite, "default", "my-data-credentials")?;
+    let before = fixture.default_key(suite, "my-data")?;
     let uid = |suite: &Suite<'_, '_>| -> anyhow::Result<Value> {
         Ok(fixture.get(suite, "default", "secret my-data-credentials")?["metadata"]["uid"].clone())
     };
@@ -302,12 +305,13 @@ fn immutable(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()>
     let found = fixture.get(suite, "default", "secret my-data-credentials")?;
     ensure!(found["immutable"] == true && found["data"]["endpoint"] != "ZWxzZXdoZXJl", "{found}");
     ensure!(fixture.key(suite, "default", "my-data-credentials")?.id == before.id, "the key was replaced");
-    suite.output(&mut fixture.aws(suite, &before, "s3 ls s3://my-data")).map(drop)
+    before.list(suite, "my-data").map(drop)
 }
 
 /// Some backup tools strip owner references, and others restore stale ones.
 fn restored(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    let source = fixture.key(suite, "default", "my-data-credentials")?;
+    let source = fixture.default_key(suite, "my-data")?;
+    source.put(suite, "my-data/note")?.ok()?;
     for (namespace, keeps_owner) in [("restored", false), ("stale", true)] {
         fixture.shell(suite, &format!("kubectl create namespace {namespace}"))?;
         for name in ["my-data-credentials", "bucket-my-data"] {
@@ -322,10 +326,10 @@ fn restored(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> 
         fixture.shell(suite, &format!("{READY}/my-data --namespace {namespace}"))?;
         let key = fixture.key(suite, namespace, "my-data-credentials")?;
         ensure!(key.id != source.id, "{namespace}: the Secret still holds the source's key");
-        let listed = suite.output(&mut fixture.aws(suite, &key, "s3 ls s3://my-data"))?;
-        ensure!(listed.is_empty(), "{namespace}: the key lists the source's objects: {listed}");
+        let listed = key.list(suite, "my-data")?;
+        ensure!(listed.is_empty(), "{namespace}: the key lists the source's objects: {listed:?}");
     }
-    suite.output(&mut fixture.aws(suite, &source, "s3 ls s3://my-data/note")).map(drop)
+    source.reads(suite, "my-data/note")
 }
 
 fn gateway_outage(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
@@ -334,7 +338,7 @@ fn gateway_outage(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Resul
     fixture.shell(suite, &format!("{READY}/my-data --namespace leaving"))?;
     let key = fixture.key(suite, "leaving", "my-data-credentials")?;
     std::fs::write(suite.scratch.join("resource.json"), bucket("patient", &Value::Null).to_string())?;
-    suite.output(&mut fixture.aws(suite, &key, "s3 cp note s3://my-data/note"))?;
+    key.put(suite, "my-data/note")?.ok()?;
     let mut apply = fixture.command(suite, "kubectl apply -f resource.json; kubectl delete namespace leaving --timeout=60s");
     let mut get = fixture.cluster.kubectl(suite, "get buckets.apps.cozystack.io patient -o json");
     suite.service.away(|| {
@@ -345,9 +349,7 @@ fn gateway_outage(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Resul
         })
     })?;
     fixture.shell(suite, &format!("{READY}/patient"))?;
-    Fixture::until("the deleted namespace's key is revoked", || {
-        Ok(!fixture.aws(suite, &key, "s3 ls s3://my-data").output()?.status.success())
-    })?;
+    key.wait_until_revoked(suite)?;
     Fixture::until("its bucket is in the trash and its cleanup record is gone", || {
         let trash = fixture.shell(suite, "cairn admin --data data bucket trash")?;
         let notes = fixture.get(suite, super::chart::NAMESPACE, "configmaps --selector apps.cozystack.io/ended-bucket")?;
@@ -361,7 +363,7 @@ fn is_of_vault(note: &Value) -> bool {
 }
 
 fn api_server_restart(fixture: &mut Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    let before = fixture.key(suite, "default", "my-data-credentials")?;
+    let before = fixture.default_key(suite, "my-data")?;
     fixture.cluster.restart_api_server(suite)?;
     if let Some(operator) = &mut fixture.operator
         && let Some(status) = operator.ended()?
@@ -377,7 +379,7 @@ fn api_server_restart(fixture: &mut Fixture, suite: &mut Suite<'_, '_>) -> anyho
 }
 
 fn edits(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    let before = fixture.key(suite, "default", "later-credentials")?;
+    let before = fixture.default_key(suite, "later")?;
     fixture.shell(
         suite,
         r#"for number in 1 2 3 4 5 6 7 8 9 10; do

@@ -164,19 +164,36 @@ impl Fixture {
         Ok(serde_json::from_str(&capture(&mut command)?)?)
     }
 
+    /// Whether the API server has no such resource. Any other failure is an error.
+    pub fn is_absent(&self, suite: &Suite<'_, '_>, namespace: &str, what: &str) -> anyhow::Result<bool> {
+        let text = format!("--namespace {namespace} get {what} --ignore-not-found --output name");
+        Ok(capture(&mut self.cluster.kubectl(suite, &text))?.is_empty())
+    }
+
+    /// Returns the key of a Bucket in the namespace `default`. Creates the Bucket unless an earlier scenario has.
+    pub fn default_key(&self, suite: &mut Suite<'_, '_>, name: &str) -> anyhow::Result<Key> {
+        let secret = format!("{name}-credentials");
+        self.key(suite, "default", &secret).or_else(|_| {
+            self.apply(suite, "default", &bucket(name, &Value::Null))?;
+            self.shell(suite, &format!("{READY}/{name}"))?;
+            self.key(suite, "default", &secret)
+        })
+    }
+
     /// Polls until the condition holds. An error counts as not yet.
     pub fn until(what: &str, mut holds: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
-        let deadline = clock::now() + Duration::from_secs(TIMEOUT_SECONDS);
+        let started = clock::now();
         loop {
             let outcome = holds();
             if matches!(outcome, Ok(true)) {
                 return Ok(());
             }
-            if clock::now() >= deadline {
+            if started.elapsed().as_secs() >= TIMEOUT_SECONDS {
                 let why = outcome.err().map(|error| format!(" ({error:#})")).unwrap_or_default();
                 bail!("timed out after {TIMEOUT_SECONDS} s waiting until {what}{why}");
             }
-            sleep(Duration::from_millis(200));
+            // Most conditions start kubectl, so the interval grows.
+            sleep((started.elapsed() / 4).clamp(Duration::from_millis(200), Duration::from_secs(1)));
         }
     }
 

@@ -50,6 +50,7 @@ impl Pod {
 fn tokens(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     // The gateway must then rely on the chart's binding.
     fixture.shell(suite, "kubectl delete clusterrolebinding system:service-account-issuer-discovery")?;
+    std::fs::write(suite.scratch.join("asset"), "an asset")?;
     let uploads = Subject::new(fixture, suite, "uploads")?;
     run_documented(fixture, suite, "uploads", "allow a service account")?;
     run_documented(fixture, suite, "uploads", "start a pod")?;

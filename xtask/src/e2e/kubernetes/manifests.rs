@@ -117,8 +117,9 @@ const REFUSED: &[(&str, &str)] = &[
     ("ingress.hosts=null", "ingress.hosts"),
 ];
 
-/// Runs every scenario. The first one installs the CRDs that the chart's other scenarios need.
+/// Installs the CRDs that the chart's resources need, and runs every scenario.
 pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    install_crds(fixture, suite)?;
     suite.check("the API server accepts the manifests of every example values file", |suite| examples(fixture, suite))?;
     suite.check("no upgrade or eviction restarts two zones, and vacuum has a reserve", |suite| seaweedfs(fixture, suite))?;
     suite.check("timeouts follow the wait for a primary", |suite| primary_wait(fixture, suite))?;
@@ -196,7 +197,7 @@ pub fn expect(resource: &Value, pointer: &str, expected: impl Into<Value>) -> an
     Ok(())
 }
 
-fn examples(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+fn install_crds(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let tools = suite.context.workspace.tools();
     for crds in [&CLOUDNATIVEPG, &PROMETHEUS_OPERATOR] {
         fixture.shell(suite, &format!("kubectl apply --server-side -f {}", crds.program(&tools).display()))?;
@@ -206,8 +207,15 @@ fn examples(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> 
     for name in ["shop", "billing"] {
         fixture.apply(suite, "default", &json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": name } }))?;
     }
+    Ok(())
+}
+
+fn examples(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let files: Vec<_> = std::fs::read_dir(suite.scratch.join("chart").join("ci"))?.collect::<Result<_, _>>()?;
     ensure!(files.len() >= 4, "only {} example values files", files.len());
+    for (example, ..) in EXPECTED {
+        ensure!(files.iter().any(|file| file.file_name().to_string_lossy().starts_with(example)), "no values file for {example}");
+    }
     for file in files {
         let file = file.file_name().display().to_string();
         fixture.shell(suite, &format!("helm lint --strict chart --values chart/ci/{file}"))?;

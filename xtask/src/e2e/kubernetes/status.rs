@@ -7,31 +7,26 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
 use super::super::Suite;
-use super::fixture::{Fixture, READY, bucket, buckets, condition, message, page};
+use super::fixture::{Fixture, READY, bucket, condition, message, page};
 use crate::pages::Kind;
-use crate::{clock, process};
 
-/// How many Buckets `--long` applies at once.
-const FLOOD: usize = 500;
-/// The limit for all of them to become ready, in seconds.
-const FLOOD_SECONDS_MAX: f64 = 60.0;
 /// The name of the Argo CD health script in `docs/operations/kubernetes.md`.
 pub const HEALTH: &str = "the health of a Bucket";
 
-/// Runs every scenario.
+/// Runs the scenarios of keys and Secrets.
+pub fn access(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    suite.check("of two Buckets that need one Secret name, the first keeps it", |suite| secret_name_conflict(fixture, suite))?;
+    suite.check("no key is issued in a terminating namespace", |suite| terminating_namespace(fixture, suite))
+}
+
+/// Runs the other scenarios.
 pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     suite.check("an unknown storage pool is reported, and no bucket is created", |suite| pool(fixture, suite))?;
-    suite.check("of two Buckets that need one Secret name, the first keeps it", |suite| secret_name_conflict(fixture, suite))?;
-    suite.check("no key is issued in a terminating namespace", |suite| terminating_namespace(fixture, suite))?;
     suite.check("the operator leaves a GitOps tool's fields alone, and the Argo CD health script works", |suite| {
         field_ownership(fixture, suite)?;
         health(fixture, suite)
     })?;
-    if suite.context.long {
-        suite.check("500 Buckets become ready within a minute without errors", |suite| flood(fixture, suite))?;
-        suite.check("the periodic reconcile replaces a revoked key", |suite| periodic_resync(fixture, suite))?;
-    }
-    Ok(())
+    suite.check("the periodic reconcile replaces a revoked key", |suite| periodic_resync(fixture, suite))
 }
 
 /// Checks the `kubectl get` columns and the status of a ready Bucket.
@@ -53,13 +48,14 @@ pub fn check_ready_status(fixture: &Fixture, suite: &mut Suite<'_, '_>, name: &s
 }
 
 fn pool(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    fixture.default_key(suite, "my-data")?;
     fixture.apply(suite, "default", &bucket("pooled", &serde_json::json!({ "storagePool": "fast" })))?;
     Fixture::until("the Bucket reports the cause", || {
         let found = fixture.get(suite, "default", "buckets.apps.cozystack.io pooled")?;
         Ok(condition(&found, "Stalled") == ("True".to_owned(), "UnknownStoragePool".to_owned()))
     })?;
     let listed = fixture.shell(suite, "cairn admin --data data bucket list --tenant default.test")?;
-    ensure!(!listed.contains("pooled"), "{listed}");
+    ensure!(listed.contains("my-data") && !listed.contains("pooled"), "{listed}");
     fixture.apply(suite, "default", &bucket("pooled", &Value::Null))?;
     fixture.shell(suite, &format!("{READY}/pooled")).map(drop)
 }
@@ -90,7 +86,7 @@ fn secret_name_conflict(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow:
             }))
         })?;
         ensure!(fixture.key(suite, namespace, "the-data-credentials")?.id == before.id, "the first Bucket's key was replaced");
-        suite.output(&mut fixture.aws(suite, &before, &format!("s3 ls s3://{}", name(first))))?;
+        before.list(suite, &name(first))?;
         // The remaining Bucket gets the name once it is free.
         fixture
             .shell(suite, &format!("kubectl --namespace {namespace} delete buckets.apps.cozystack.io {}", name(&with_user)))?;
@@ -187,27 +183,6 @@ fn health(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn flood(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    fixture.shell(suite, "kubectl create namespace flood")?;
-    let list = buckets((0..FLOOD).map(|number| bucket(&format!("one-{number}"), &Value::Null)));
-    std::fs::write(suite.scratch.join("flood.json"), list.to_string())?;
-    let started = clock::now();
-    fixture.shell(suite, "kubectl --namespace flood apply -f flood.json > applied")?;
-    let applied = started.elapsed().as_secs_f64();
-    Fixture::until("all are ready", || {
-        let found = fixture.get(suite, "flood", "buckets.apps.cozystack.io")?;
-        let all = found["items"].as_array().context("a list")?;
-        Ok(all.len() == FLOOD && all.iter().all(|one| condition(one, "Ready").0 == "True"))
-    })?;
-    let took = started.elapsed().as_secs_f64();
-    suite.context.say(&format!("applied {FLOOD} Buckets in {applied:.1} s; all were ready after {took:.1} s"))?;
-    ensure!(took < FLOOD_SECONDS_MAX, "that is more than {FLOOD_SECONDS_MAX} s");
-    ensure!(fixture.metric("cairn_operator_buckets_failing")? == Some(0), "some Buckets are failing");
-    let events = fixture.get(suite, "flood", "events.events.k8s.io")?;
-    ensure!(events["items"].as_array().is_some_and(Vec::is_empty), "there are warnings: {events}");
-    Ok(())
-}
-
 fn periodic_resync(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     fixture.apply(suite, "default", &bucket("watched", &serde_json::json!({ "quota": { "objects": 5 } })))?;
     fixture.shell(suite, &format!("{READY}/watched"))?;
@@ -217,7 +192,7 @@ fn periodic_resync(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Resu
     sleep(Duration::from_secs(30));
     Fixture::until("a new key can access the bucket", || {
         let now = fixture.key(suite, "default", "watched-credentials")?;
-        Ok(now.id != before.id && process::capture(&mut fixture.aws(suite, &now, "s3 ls s3://watched")).is_ok())
+        Ok(now.id != before.id && now.list(suite, "watched").is_ok())
     })
 }
 

@@ -21,7 +21,6 @@ pub fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     };
     let mut server = None;
     suite.check("Velero installs with the key from a Bucket's Secret", |suite| {
-        std::fs::write(suite.scratch.join("note"), "to be kept")?;
         fixture.shell(
             suite,
             "kubectl create namespace shop && kubectl --namespace shop create configmap prices --from-literal=tea=3",
@@ -47,7 +46,7 @@ pub fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     })?;
     suite.check("a namespace restored under another name gets a new bucket", |suite| {
         let source = fixture.key(suite, "shop", "orders-credentials")?;
-        suite.output(&mut fixture.aws(suite, &source, "s3 cp note s3://orders/note"))?;
+        source.put(suite, "orders/note")?.ok()?;
         fixture.shell(suite, &lines("restore")?)?;
         ensure!(phase(suite, "restores.velero.io again")? == "Completed", "the phase is not Completed");
         let found = fixture.get(suite, "shop-again", "configmap prices")?;
@@ -55,9 +54,9 @@ pub fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         fixture.shell(suite, &format!("{READY}/orders --namespace shop-again"))?;
         let again = fixture.key(suite, "shop-again", "orders-credentials")?;
         ensure!(again.id != source.id, "the restored Secret still holds the source's key");
-        let listed = suite.output(&mut fixture.aws(suite, &again, "s3 ls s3://orders"))?;
-        ensure!(listed.is_empty(), "{listed}");
-        suite.output(&mut fixture.aws(suite, &source, "s3 ls s3://orders/note")).map(drop)
+        let listed = again.list(suite, "orders")?;
+        ensure!(listed.is_empty(), "{listed:?}");
+        source.reads(suite, "orders/note")
     })?;
     suite.check("Velero backs up on a schedule", |suite| {
         fixture.shell(suite, &lines("schedule")?)?;
@@ -66,9 +65,9 @@ pub fn scenarios(suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     })?;
     suite.check("a deleted backup leaves nothing in the bucket", |suite| {
         fixture.shell(suite, &lines("delete")?)?;
-        Fixture::until("the backup is gone", || Ok(phase(suite, "backups.velero.io first").is_err()))?;
+        Fixture::until("the backup is gone", || fixture.is_absent(suite, "velero", "backups.velero.io first"))?;
         let key = fixture.key(suite, "velero", "backups-credentials")?;
-        let left = suite.output(&mut fixture.aws(suite, &key, "s3 ls --recursive s3://backups"))?;
+        let left = key.list(suite, "backups")?.join("\n");
         ensure!(!left.contains("backups/first/") && left.contains("backups/second/"), "{left}");
         Ok(())
     })?;

@@ -37,7 +37,7 @@ class HostsTest {
 
     @Test
     void bucketsAreFoundByTheirHosts() {
-        assumeTrue(DOMAIN != null, "the service has no domain");
+        assumeTrue(DOMAIN != null, "not applicable: the service has no domain");
         Set<String> hosts = new ConcurrentSkipListSet<>();
         try (S3Client byPath = S3Client.create();
                 Bucket made = new Bucket(byPath);
@@ -68,7 +68,7 @@ class HostsTest {
     /** One that is made, filled and removed without being named in a path at all. */
     @Test
     void bucketsAreMadeByTheirHosts() {
-        assumeTrue(DOMAIN != null, "the service has no domain");
+        assumeTrue(DOMAIN != null, "not applicable: the service has no domain");
         Set<String> hosts = new ConcurrentSkipListSet<>();
         for (RequestChecksumCalculation mode : new RequestChecksumCalculation[] {
             RequestChecksumCalculation.WHEN_SUPPORTED, RequestChecksumCalculation.WHEN_REQUIRED

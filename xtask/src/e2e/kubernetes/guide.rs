@@ -1,0 +1,44 @@
+//! The commands of the pages about Kubernetes.
+
+use anyhow::{Context as _, ensure};
+
+use super::super::Suite;
+use super::fixture::{self, Fixture};
+use super::{configuration, status};
+use crate::pages::Kind;
+
+/// Runs the shell blocks of the Kubernetes pages verbatim.
+pub fn scenario(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    let blocks =
+        [fixture::page(suite, "getting-started/kubernetes.md")?, fixture::page(suite, "operations/kubernetes.md")?].concat();
+    let authority = suite.service.certificate_authority().context("the service has no CA certificate")?.to_path_buf();
+    let (key, old) = (fixture.default_key(suite, "my-data")?, fixture.default_key(suite, "old-data")?);
+    old.put(suite, "old-data/of/old")?.ok()?;
+    for (remote, key) in [("OLD", &old), ("NEW", &key)] {
+        let values = [
+            ("ENDPOINT", suite.service.endpoint()),
+            ("ACCESS_KEY_ID", key.id.as_str()),
+            ("SECRET_ACCESS_KEY", key.secret.as_str()),
+        ];
+        let lines: String = values.map(|(name, value)| format!("RCLONE_CONFIG_{remote}_{name}='{value}'\n")).concat();
+        std::fs::write(suite.scratch.join(format!("{}.env", remote.to_lowercase())), lines)?;
+    }
+    // A reader types later blocks into the same shell, so they inherit the settings.
+    let (mut settings, mut ran) = (String::new(), 0);
+    for block in blocks {
+        match block.kind {
+            Kind::Run(name) if name.starts_with("settings") => settings.push_str(&block.text),
+            // `pods-zones` has the nodes for a drain.
+            Kind::Run(name) if name != status::HEALTH && name != "drain a node" => {
+                suite.context.say(&format!("running the block {name:?}"))?;
+                let mut command = fixture.command(suite, &format!("{settings}{}", block.text));
+                suite.output(command.env("RCLONE_CA_CERT", &authority))?;
+                ran += 1;
+            }
+            _ => {}
+        }
+    }
+    ensure!(ran == 2 && !settings.is_empty(), "{ran} blocks were run");
+    key.reads(suite, "my-data/of/old")?;
+    configuration::documented_prefix(fixture, suite)
+}
