@@ -2,6 +2,7 @@
 
 mod layers;
 mod pages;
+mod profiles;
 mod rules;
 mod rust;
 pub mod sources;
@@ -33,6 +34,7 @@ const CHECKS: &[Check] = &[
     ("a property test takes its seed from cairn-seeds", |tree| rust::unseeded_properties(&tree.sources)),
     ("dependencies between crates point downwards", |tree| layers::upward_dependencies(&tree.metadata)),
     ("every crate inherits the workspace's lints, which forbid unsafe code", missing_lints),
+    ("the profile of the packages optimizes every crate", |tree| profiles::unoptimized(&tree.sources)),
     ("tasks and threads start through cairn-jobs", |tree| tasks::bare_spawns(&tree.sources)),
     ("a cited rule exists", |tree| rules::unknown(&tree.sources)),
     ("every rule is cited by a test or listed as untested", |tree| rules::untested(&tree.sources)),
