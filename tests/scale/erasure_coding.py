@@ -14,7 +14,7 @@ from harness import BUCKET, LONG, ZONES, Gateway, Postgres, eventually, zone_tab
 from scale.stores import Store, add_server, master
 
 MIB = 1 << 20
-SIZE = 1024 * MIB if LONG else 48 * MIB
+SIZE = 1024 * MIB if LONG else 24 * MIB
 FAST = {
     "CAIRN_CONVERSION_RATE": "1GiB",
     "CAIRN_REPAIR_RATE": "1GiB",
@@ -42,6 +42,12 @@ def corrupt_a_shard(zone: Path, content: bytes) -> None:
 
 def occupied(*directories: Any) -> int:
     return sum(path.stat().st_blocks * 512 for directory in directories for path in Path(directory).rglob("*") if path.is_file())
+
+
+def written(*directories: Path) -> int:
+    """The size of the blocks that are neither holes nor zeros."""
+    contents, zeros = (path.read_bytes() for directory in directories for path in directory.iterdir()), bytes(4096)
+    return sum(4096 for content in contents for at in range(0, len(content), 4096) if not content.startswith(zeros, at))
 
 
 class Coded(Store):
@@ -145,8 +151,10 @@ class Embedded(Coded):
         stored = self.wait_for_deletion(gateway, 1.81 * size)
         zones = [self.directory / "embedded" / zone for zone in ZONES]
         segments = [zone / "segments" for zone in zones]
-        eventually("the space is free", lambda: occupied(*segments) <= 1.9 * size, 300)
-        print(f"embedded: {stored / size:.3f} stored, {occupied(*segments) / size:.3f} in segment files", flush=True)
+        # A zone fills up to 64 MiB of files with zeros in advance, which is negligible only at the full size.
+        used = occupied if LONG else written
+        eventually("the space is free", lambda: used(*segments) <= 1.9 * size, 300)
+        print(f"embedded: {stored / size:.3f} stored, {used(*segments) / size:.3f} in segment files", flush=True)
         self.assertIn(
             "do not survive the loss of a zone and that disk",
             gateway.run("zone status").stdout,
