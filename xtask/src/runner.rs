@@ -84,7 +84,7 @@ impl Run<'_> {
             let outcome = obstacle(step, &self.missing_tools, &self.report.rows);
             outcome.map(|outcome| self.finish(Row::not_run(step, outcome))).is_none()
         });
-        // Suites that share an external service would see each other's buckets. At full size, one suite needs about 30 GiB of disk.
+        // Suites on an external service would see each other's buckets. At full size, one suite needs about 30 GiB of disk.
         let machine = Machine::this(service_is_there() || self.options.long);
         let mut running: Vec<StepProcess> = Vec::new();
         while !(waiting.is_empty() && running.is_empty()) {
