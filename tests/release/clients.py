@@ -2,12 +2,15 @@
 
 import contextlib
 import functools
+import hashlib
 import http.client
 import json
 import os
 import socket
+import ssl
 import time
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import boto3
@@ -31,15 +34,20 @@ def customer_key(object_key: str) -> dict[str, str]:
 
 
 @functools.cache
-def s3(key: str = ROOT) -> Any:
-    """Returns an S3 client that signs with one of the fixture's access keys and never retries."""
-    config = Config(retries={"total_max_attempts": 1})
+def client(service: str, key: str) -> Any:
+    """Returns a client that signs with one of the fixture's access keys and never retries."""
+    config, endpoint = Config(retries={"total_max_attempts": 1}), os.environ["AWS_ENDPOINT_URL_S3"]
     if key == ROOT:
-        return boto3.client("s3", config=config)
+        return boto3.client(service, endpoint_url=endpoint, config=config)
     if key == ANONYMOUS:
-        return boto3.client("s3", config=config.merge(Config(signature_version=UNSIGNED)))
+        return boto3.client(service, endpoint_url=endpoint, config=config.merge(Config(signature_version=UNSIGNED)))
     access_key_id, secret = credentials(key).values()
-    return boto3.client("s3", config=config, aws_access_key_id=access_key_id, aws_secret_access_key=secret)
+    signing = {"aws_access_key_id": access_key_id, "aws_secret_access_key": secret}
+    return boto3.client(service, endpoint_url=endpoint, config=config, **signing)
+
+
+def s3(key: str = ROOT) -> Any:
+    return client("s3", key)
 
 
 def admin_request(method: str, path: str, body: Any = None) -> tuple[int, Any]:
@@ -61,6 +69,20 @@ def admin(method: str, path: str, body: Any = None) -> Any:
     if status != 200:
         raise AssertionError(f"{method} {path} returned {status}: {document}")
     return document
+
+
+def tenant_admin_request(tenant: str, method: str, path: str, body: Any = None, *, secret: str = "fixture") -> tuple[int, Any]:
+    """Like `admin_request`, with the token of a tenant's administrator. The token is the same in every run."""
+    token = hashlib.sha256(f"{secret} {tenant}".encode()).hexdigest()
+    # The gateway reads this file for each request.
+    Path("admin-tokens").write_text(f"fixture@{tenant} {token}\n")
+    context = ssl.create_default_context(cafile="authority.pem")
+    connection = http.client.HTTPSConnection(os.environ["CAIRN_TEST_ADMIN_API"], timeout=60, context=context)
+    with contextlib.closing(connection):
+        headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
+        connection.request(method, path, None if body is None else json.dumps(body), headers)
+        response = connection.getresponse()
+        return response.status, json.load(response)
 
 
 def wait_for(what: str, condition: Callable[[], object]) -> None:

@@ -8,12 +8,12 @@ The tenant `outside` plays the other S3 service: it has the sources of the impor
 import json
 import sys
 
+import webhook
 from clients import admin, s3, wait_for
 from contents import CHUNK_MAX, HEADERS, KIB, MIB, PART_MIN, body, create_key, put, set_versioning, upload
 from contents_format_2 import SSE_S3
 from remotes import OUTSIDE, define_s3_remote, define_webhook, queue
 
-WEBHOOK_SECRET = "whsec_Zml4dHVyZS13ZWJob29rLXNlY3JldC0wMDAwMDAwMDA="
 # With the first part of `multipart`, these are the erasure-coded data.
 CODED_OBJECTS = {"one-chunk": MIB + 1, "two-chunks": CHUNK_MAX + 70 * KIB}
 # The events that wait in the queue of the bucket `events`, in the order of their commits.
@@ -79,7 +79,7 @@ def write_imports() -> None:
 
 
 def write_subscriptions() -> None:
-    define_webhook(secret=WEBHOOK_SECRET)
+    define_webhook(secret=webhook.SECRET)
     s3().create_bucket(Bucket="events")
     set_versioning("events", "Enabled")
     events = ["s3:ObjectCreated:*", "s3:ObjectRemoved:*", "s3:ObjectTagging:*"]

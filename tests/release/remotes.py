@@ -9,7 +9,11 @@ from typing import Any
 from clients import admin, credentials
 
 OUTSIDE = "outside"
+# The remotes of format 4.
+PICKY = "picky"
+TAGLESS = "tagless"
 WEBHOOK_PORT = int(os.environ["CAIRN_TEST_WEBHOOK_PORT"])
+PICKY_URL = f"http://127.0.0.1:{WEBHOOK_PORT}/{PICKY}"
 
 
 def define_s3_remote(**options: Any) -> None:
@@ -24,6 +28,19 @@ def define_webhook(**options: Any) -> None:
     admin("POST", "/v1/remotes", {**remote, "allow": [{"tenant": "default"}], **options})
 
 
+def define_tagless_remote(**options: Any) -> None:
+    define_s3_remote(name=TAGLESS, allow=[{"tenant": "default", "bucket": "copy-of-*"}], omitTags=True, **options)
+
+
+def define_picky_webhook(**options: Any) -> None:
+    define_webhook(name=PICKY, webhook=PICKY_URL, **options)
+
+
+def move_s3_remote(name: str) -> None:
+    """Changes only the address, so the other settings remain those that the fixture has stored."""
+    admin("POST", f"/v1/remotes/{name}", {"s3": os.environ["AWS_ENDPOINT_URL_S3"]})
+
+
 def queue(bucket: str) -> Any:
     (found,) = (each for each in admin("GET", "/v1/queues")["items"] if each["bucket"] == bucket)
     return found
@@ -32,3 +49,6 @@ def queue(bucket: str) -> Any:
 if __name__ == "__main__":
     define_s3_remote(replace=True)
     define_webhook(replace=True)
+    if any(remote["name"] == TAGLESS for remote in admin("GET", "/v1/remotes")["items"]):
+        move_s3_remote(TAGLESS)
+        admin("POST", f"/v1/remotes/{PICKY}", {"webhook": PICKY_URL})

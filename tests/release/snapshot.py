@@ -16,6 +16,7 @@ from typing import Any
 
 from botocore.exceptions import ClientError
 
+import clients
 from clients import ROOT, admin, admin_request, customer_key, s3
 
 TENANT_KEYS = {"default": ROOT, "acme": "acme"}
@@ -61,10 +62,21 @@ FORMAT_3_ROUTES = (
     "/v1/storage-classes",
     "/v1/tenants/outside/limits",
 )
+HAS_FORMAT_4 = admin_request("GET", "/v1/buckets/rejections")[0] == 200
+# The keys of these tenants are refused, so only the admin API shows what they have.
+SUSPENDED_TENANTS = ("ending", "suspended")
+FORMAT_4_ROUTES = (
+    "/v1/buckets/rejections/rejected",
+    "/v1/people",
+    *(f"/v1/{kind}?tenant={tenant}" for tenant in SUSPENDED_TENANTS for kind in ("accounts", "buckets", "keys")),
+    *(f"/v1/tenants/{tenant}/limits" for tenant in (*SUSPENDED_TENANTS, "leaving", "limited")),
+)
 # Fields that change without a request: with the time, with a scan, or with an attempt to reach a remote.
 VOLATILE_FIELDS = {"/v1/queues": ("error", "lagSeconds"), "/v1/storage-classes": ("usage",)}
 if HAS_FORMAT_3:
     TENANT_KEYS["outside"] = "outside"
+if HAS_FORMAT_4:
+    TENANT_KEYS |= {tenant: tenant for tenant in ("leaving", "limited", "staff")}
 ATTRIBUTES = ["Checksum", "ETag", "ObjectParts", "ObjectSize", "StorageClass"]
 # A gateway forecasts the date of a deadline in catalog time from the latest commit, so the date is late by that commit's age.
 FORECAST_ERROR = timedelta(minutes=1)
@@ -118,14 +130,33 @@ def read_bucket(client: Any, bucket: str) -> Iterator[tuple[str, Any]]:
         yield f"{upload['Key']} list_parts", parts
 
 
+def read_entities() -> Iterator[tuple[str, Any]]:
+    for kind in ("users", "groups", "policies"):
+        for entity in admin("GET", f"/v1/iam/{kind}?tenant=staff")["items"]:
+            route = f"/v1/iam/{kind}/{entity['name']}?tenant=staff"
+            yield route, admin("GET", route)
+    # Only the IAM API shows IDs, tags and descriptions.
+    iam = clients.client("iam", "staff")
+    yield "get_user", call(iam, "get_user", UserName="ann")
+    yield "get_group", call(iam, "get_group", GroupName="analysts")
+    for entry in iam.list_policies(Scope="Local")["Policies"]:
+        yield f"{entry['PolicyName']} get_policy", call(iam, "get_policy", PolicyArn=entry["Arn"])
+
+
 def read_store() -> Iterator[tuple[str, Any]]:
     status = admin("GET", "/v1/zones")
     # A zone that could not be opened would be rebuilt from the others under a new incarnation.
     yield "store", {"id": status["store"], "incarnations": [zone["incarnation"] for zone in status["zones"]]}
     routes = [f"/v1/{kind}?tenant={tenant}" for tenant in TENANT_KEYS for kind in ("accounts", "buckets", "keys")]
     routes += [*(FORMAT_2_ROUTES if HAS_FORMAT_2 else ()), *(FORMAT_3_ROUTES if HAS_FORMAT_3 else ())]
+    if HAS_FORMAT_4:
+        routes += FORMAT_4_ROUTES
+        yield from read_entities()
     for route in ["/v1/tenants", "/v1/trash", *routes]:
         page = admin("GET", route)
+        if route.endswith("/rejected"):
+            # Each queue has a page of its own, and the position of the next is opaque.
+            page.pop("next")
         # Taking a snapshot uses the keys.
         for item in page.get("items", []):
             item.pop("lastUsed", None)

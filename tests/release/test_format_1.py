@@ -1,7 +1,5 @@
 """Finalizing the upgrade of a format 1 store makes nothing public and widens no key."""
 
-import unittest
-
 from clients import ANONYMOUS, admin, s3
 from contents import put
 from contents_format_2 import SSE_S3, policy
@@ -32,7 +30,3 @@ class Format1(StoreTest):
                 self.assert_refused("AccessDenied", getattr(s3(key), f"delete_bucket_{operation}"), Bucket="objects")
             getattr(s3("acme"), f"delete_bucket_{operation}")(Bucket="objects")
         self.assert_refused("AccessDenied", put, "objects", "by-reader", 10, "reader")
-
-
-if __name__ == "__main__":
-    unittest.main(verbosity=2)

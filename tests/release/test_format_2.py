@@ -3,7 +3,6 @@
 import os
 import subprocess
 import sys
-import unittest
 import urllib.request
 from pathlib import Path
 
@@ -82,7 +81,3 @@ class Format2(StoreTest):
         parts = [{field: part[field] for field in ("PartNumber", "ETag", "ChecksumCRC32")}]
         s3().complete_multipart_upload(**target, MultipartUpload={"Parts": parts})
         self.assertEqual(body("open-upload 1", 100), read("encrypted", "open-upload"))
-
-
-if __name__ == "__main__":
-    unittest.main(verbosity=2)

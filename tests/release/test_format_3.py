@@ -1,40 +1,15 @@
 """The records that contents_format_3.py has written still take effect, and the work that they describe is finished."""
 
-import base64
-import hmac
-import http.server
-import json
-import threading
-import unittest
-from typing import Any
-
+import webhook
 from clients import admin, s3, wait_for
 from contents import KIB, body, put
-from contents_format_3 import CODED_OBJECTS, EVENTS, TENANT_BYTES_MAX, WEBHOOK_SECRET, import_of
-from remotes import OUTSIDE, WEBHOOK_PORT, define_s3_remote, queue
-from test_format_2 import Format2  # noqa: F401 (a store of format 3 has those records too)
+from contents_format_3 import CODED_OBJECTS, EVENTS, TENANT_BYTES_MAX, import_of
+from remotes import OUTSIDE, define_s3_remote, queue
 from test_store import StoreTest, read
-
-RECORDS: list[dict[str, Any]] = []
-
-
-class Webhook(http.server.BaseHTTPRequestHandler):
-    """Accepts the events that are signed with the fixture's secret."""
-
-    def do_POST(self) -> None:
-        message = self.rfile.read(int(self.headers["Content-Length"]))
-        signed = f"{self.headers['webhook-id']}.{self.headers['webhook-timestamp']}.".encode() + message
-        digest = hmac.digest(base64.b64decode(WEBHOOK_SECRET.removeprefix("whsec_")), signed, "sha256")
-        is_signed = self.headers["webhook-signature"] == f"v1,{base64.b64encode(digest).decode()}"
-        if is_signed:
-            RECORDS.extend(json.loads(message).get("Records", []))
-        self.send_response_only(204 if is_signed else 401)
-        self.end_headers()
 
 
 def setUpModule() -> None:
-    server = http.server.ThreadingHTTPServer(("127.0.0.1", WEBHOOK_PORT), Webhook)
-    threading.Thread(target=server.serve_forever, daemon=True).start()
+    webhook.listen()
     define_s3_remote(replace=True)
 
 
@@ -51,8 +26,9 @@ class Format3(StoreTest):
 
     def test_the_queued_events_arrive_in_order(self) -> None:
         wait_for("the queue is empty", lambda: queue("events")["pending"] == 0)
+        records = webhook.RECORDS["/events"]
         # An event can arrive twice, and only the events of one key are ordered.
-        events = dict.fromkeys((record["eventName"], record["s3"]["object"]["key"].split("/")[-1]) for record in RECORDS)
+        events = dict.fromkeys((record["eventName"], record["s3"]["object"]["key"].split("/")[-1]) for record in records)
         self.assertEqual(EVENTS, sorted(events, key=lambda event: event[1]))
 
     def test_the_queued_changes_are_replicated(self) -> None:
@@ -83,7 +59,3 @@ class Format3(StoreTest):
     def test_a_key_policy_with_an_action_of_another_service_applies(self) -> None:
         self.assertTrue(body("small", 20 * KIB) == read("archive", "small", "catalog"))
         self.assert_refused("AccessDenied", read, "archive", "copy", "catalog")
-
-
-if __name__ == "__main__":
-    unittest.main(verbosity=2)

@@ -100,7 +100,7 @@ class ReleasedStore(StoreTest):
 
     def test_trashed_bucket_can_be_restored(self) -> None:
         self.assert_refused("NoSuchBucket", read, "trashed", "inline")
-        (trashed,) = admin("GET", "/v1/trash")["items"]
+        (trashed,) = admin("GET", "/v1/trash?tenant=default")["items"]
         admin("POST", f"/v1/trash/{trashed['id']}/restore", {})
         for key, length in contents.TRASHED_OBJECTS.items():
             self.assertTrue(body(key, length) == read("trashed", key, "trashed"))
@@ -131,7 +131,3 @@ class ReleasedStore(StoreTest):
         for bucket in ("new", "objects"):
             s3().put_bucket_tagging(Bucket=bucket, Tagging={"TagSet": tags})
             self.assertEqual(tags, s3().get_bucket_tagging(Bucket=bucket)["TagSet"])
-
-
-if __name__ == "__main__":
-    unittest.main(verbosity=2)

@@ -1,4 +1,4 @@
-"""Records or compares the usage history of the bucket that contents_format_3.py has deleted.
+"""Records or compares the usage history of the buckets that contents_format_3.py and contents_format_4.py have deleted.
 
 Usage: usage_history.py record|verify FILE
 
@@ -11,13 +11,17 @@ from pathlib import Path
 from typing import Any
 
 from clients import admin
-from snapshot import differences
+from snapshot import HAS_FORMAT_4, differences
 
 
 def history(first: str, last: str) -> dict[str, Any]:
     """Hours and days are separate records. Cairn reads the latter for days that are complete."""
-    query = f"/v1/usage?bucket=metered&from={first}&to={last}"
-    return {step: admin("GET", f"{query}&step={step}")["items"] for step in ("hour", "day")}
+    buckets = ("metered", "billed") if HAS_FORMAT_4 else ("metered",)
+
+    def items(bucket: str, step: str) -> Any:
+        return admin("GET", f"/v1/usage?bucket={bucket}&from={first}&to={last}&step={step}")["items"]
+
+    return {step: [item for bucket in buckets for item in items(bucket, step)] for step in ("hour", "day")}
 
 
 def main(action: str, file: Path) -> None:

@@ -9,6 +9,7 @@ pub mod names;
 pub mod store;
 pub mod upgrade;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread::sleep;
@@ -18,10 +19,12 @@ use anyhow::{Context as _, ensure};
 
 use crate::clock;
 use crate::provision::{BOTO3, FAKETIME, POSTGRESQL, SEAWEEDFS, Tool};
+use crate::pytest::Selection;
 use crate::results::{Outcome, Test};
 use crate::steps::Context;
 use crate::workspace::Workspace;
 pub use freeze::{Arguments as FreezeArguments, run as freeze};
+use gateway::Gateway;
 use store::{Mode, Store};
 
 /// The tools that the stores need.
@@ -52,6 +55,16 @@ impl Fixture {
         self.format >= 3
     }
 
+    /// Whether its tests act as a tenant's administrator.
+    fn needs_admin_tokens(&self) -> bool {
+        self.format >= 4
+    }
+
+    /// The files in `tests` that check its records. Format 1 alone has a test of what finalizing must not change.
+    fn tests(&self) -> Vec<String> {
+        (self.format.min(2)..=self.format).map(|format| format!("release/test_format_{format}.py")).collect()
+    }
+
     /// The number of chunks that `contents_format_3.py` leaves erasure-coded. Chunks are smaller in clustered mode.
     fn coded_chunks(&self) -> u64 {
         match self.mode {
@@ -64,20 +77,21 @@ impl Fixture {
 
 /// Opens the store of every released format in both deployment modes with the current binary.
 pub fn stores(context: &mut Context<'_>) -> anyhow::Result<()> {
-    let workspace = context.workspace;
-    let formats = (1..).take_while(|format| *format == 1 || Fixture::new(workspace, *format, Mode::Embedded).archive.exists());
-    formats.into_iter().try_for_each(|format| check_each_mode(context, format, check_store))
+    let formats: BTreeSet<u32> = upgrade::chosen_releases()?.iter().map(|release| release.format).collect();
+    formats.into_iter().try_for_each(|format| check_each_mode(context, "", format, check_store))
 }
 
-/// Runs `check` on the fixture of each deployment mode. The store's directory is kept only if the check fails.
+/// Runs `check` on the fixture of each deployment mode, with `prefix` before the names of its tests. The store's directory is
+/// kept only if the check fails.
 fn check_each_mode(
     context: &mut Context<'_>,
+    prefix: &str,
     format: u32,
     check: impl Fn(&mut Checks<'_, '_>, &Fixture, Mode, &Path) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let workspace = context.workspace;
     for mode in Mode::ALL {
-        let name = format!("format-{format}-{}", mode.name());
+        let name = format!("{prefix}format-{format}-{}", mode.name());
         let directory = workspace.target().join("e2e").join(context.name).join(&name);
         let mut checks = Checks { context, name: &name };
         let result = check(&mut checks, &Fixture::new(workspace, format, mode), mode, &directory);
@@ -95,15 +109,15 @@ fn check_each_mode(
 fn check_store(checks: &mut Checks<'_, '_>, fixture: &Fixture, mode: Mode, directory: &Path) -> anyhow::Result<()> {
     let binary = checks.context.cairn();
     let mut store = checks.run("the archive unpacks", |context| Store::unpack(context, mode, &fixture.archive, directory))?;
+    if fixture.needs_admin_tokens() {
+        store.accept_admin_tokens()?;
+    }
     let gateway = checks.run("the store opens", |context| store.serve(context, &binary))?;
     checks.run("everything reads back as recorded", |context| {
         context.run(gateway.script(context, "snapshot.py").arg("verify").arg(&fixture.snapshot))
     })?;
     checks.run("a full audit is clean", |_| gateway.audit(fixture.coded_chunks()))?;
-    checks
-        .run("locks, keys and quotas hold; the upload completes, the trashed bucket is restored, writes succeed", |context| {
-            context.run(&mut gateway.script(context, "test_store.py"))
-        })?;
+    checks.use_store(&gateway)?;
     checks.run("the store has kept its format", |_| {
         let status = gateway.admin("upgrade status")?;
         ensure!(status["format"] == fixture.format && status["canRollBack"] != status["finalized"], "{status}");
@@ -121,15 +135,15 @@ fn check_store(checks: &mut Checks<'_, '_>, fixture: &Fixture, mode: Mode, direc
         context.run(gateway.script(context, "snapshot.py").args(["verify", "changed.json"]))?;
         Ok(gateway)
     })?;
-    checks.run("the format's access rules and other settings apply, and a full audit is clean", |context| {
-        context.run(&mut gateway.script(context, &format!("test_format_{}.py", fixture.format)))?;
+    checks.run_tests(&gateway, &fixture.tests().iter().map(String::as_str).collect::<Vec<_>>())?;
+    checks.run("a full audit of the finalized store is clean", |_| {
         gateway.audit(fixture.coded_chunks())?;
         gateway.stop()
     })?;
     let Some(usage) = &fixture.usage else { return Ok(()) };
     checks.run("the usage history reads back as recorded", |context| {
         let recorded: serde_json::Value = serde_json::from_slice(&std::fs::read(usage)?)?;
-        store.set_clock_to_end_of(recorded["to"].as_str().context("the usage history has no last day")?)?;
+        store.set_clock_to_end_of(context, recorded["to"].as_str().context("the usage history has no last day")?)?;
         let gateway = store.serve(context, &binary)?;
         context.run(gateway.script(context, "usage_history.py").arg("verify").arg(usage))?;
         gateway.stop()
@@ -149,15 +163,34 @@ impl Checks<'_, '_> {
         self.context.record(&Test::new(format!("{} {what}", self.name), Outcome::Passed).timed(started.elapsed()))?;
         Ok(value)
     }
+
+    /// Checks that locks, keys and quotas hold, completes the open upload, restores the trashed bucket and writes new data.
+    fn use_store(&mut self, gateway: &Gateway) -> anyhow::Result<()> {
+        self.run_tests(gateway, &["release/test_store.py"])
+    }
+
+    /// Runs the Python tests in these files, one at a time because they share the store.
+    fn run_tests(&mut self, gateway: &Gateway, files: &[&str]) -> anyhow::Result<()> {
+        let failures = self.context.failures();
+        let mut python = gateway.python(self.context);
+        Selection::of(files).run_labelled(self.context, &mut python, self.name)?;
+        ensure!(self.context.failures() == failures, "the remaining checks did not run, because a test has failed");
+        Ok(())
+    }
 }
 
-/// A command that runs a script of `tests/release` in `directory`, isolated from the user's AWS configuration.
-fn python(context: &Context<'_>, script: &str, directory: &Path) -> Command {
+/// A Python interpreter that runs in `directory`, isolated from the user's AWS configuration.
+fn python(context: &Context<'_>, directory: &Path) -> Command {
     let mut command = Command::new(BOTO3.program(&context.workspace.tools()));
     command.env_clear().current_dir(directory).env("HOME", directory).env("LC_ALL", "C.UTF-8");
     command.env("AWS_DEFAULT_REGION", "us-east-1").env("AWS_EC2_METADATA_DISABLED", "true");
-    command.arg("-B").arg(context.workspace.root().join("tests/release").join(script));
+    // The mock issuer of tokens runs openssl.
+    command.env("PATH", std::env::var_os("PATH").unwrap_or_default());
     command
+}
+
+fn script_path(context: &Context<'_>, script: &str) -> PathBuf {
+    context.workspace.root().join("tests/release").join(script)
 }
 
 /// Polls `condition` until it is true.

@@ -4,6 +4,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
 use super::super::Suite;
+use super::super::release::upgrade::{PREVIOUS, Release, SECOND, THIRD};
 use super::fixture::{Fixture, page};
 use super::manifests::{Manifests, POSTGRESQL_IMAGE, expect};
 use crate::pages::Kind;
@@ -15,13 +16,19 @@ const VARIABLES: &str =
 
 /// Upgrades the latest released chart.
 pub fn from_latest(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    suite.check("releases of chart 0.3.0 upgrade with their old values", |suite| from_later(fixture, suite, "0.3.0"))
+    check_later(fixture, suite, &PREVIOUS)
+}
+
+fn check_later(fixture: &Fixture, suite: &mut Suite<'_, '_>, Release { version, .. }: &Release) -> anyhow::Result<()> {
+    suite
+        .check(&format!("releases of chart {version} upgrade with their old values"), |suite| from_later(fixture, suite, version))
 }
 
 /// Runs every scenario.
 pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     suite.check("releases of chart 0.1.0 upgrade with their old values", |suite| from_released(fixture, suite))?;
-    suite.check("releases of chart 0.2.0 upgrade with their old values", |suite| from_later(fixture, suite, "0.2.0"))?;
+    check_later(fixture, suite, &SECOND)?;
+    check_later(fixture, suite, &THIRD)?;
     from_latest(fixture, suite)?;
     suite.check("a new Cluster gets the pinned image, and an upgrade keeps an existing one's", |suite| images(fixture, suite))?;
     suite.check("the documented restore switches to a recovered catalog", |suite| restore(fixture, suite))?;

@@ -53,7 +53,7 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
     std::fs::write(&emulated, format!("#!/bin/sh\nexec {}\"$@\"\n", words.collect::<String>()))?;
     std::fs::set_permissions(&emulated, Permissions::from_mode(0o755))?;
     trials::run_on(context, "smoke", &emulated)?;
-    check_each_mode(context, FORMAT, |checks, fixture, mode, store| move_store(checks, fixture, mode, store, &emulated))
+    check_each_mode(context, "", FORMAT, |checks, fixture, mode, store| move_store(checks, fixture, mode, store, &emulated))
 }
 
 /// Moves a store to ARM64 and back. An embedded store loses a zone with each move, so each side decodes the other's shards.
@@ -75,12 +75,14 @@ fn move_store(checks: &mut Checks<'_, '_>, fixture: &Fixture, mode: Mode, direct
         }
         Ok(std::fs::write(directory.join("expected.json"), snapshot.to_string())?)
     };
-    checks.run("on ARM64, everything reads back, a full audit is clean and writes succeed", |context| {
+    let gateway = checks.run("on ARM64, everything reads back and a full audit is clean", |context| {
         lose(1, "gland", &fixture.snapshot)?;
         let gateway = store.serve(context, arm64)?;
         context.run(gateway.script(context, "snapshot.py").args(["verify", "expected.json"]))?;
-        gateway.audit(fixture.coded_chunks())?;
-        context.run(&mut gateway.script(context, "test_store.py"))?;
+        gateway.audit(fixture.coded_chunks()).map(|()| gateway)
+    })?;
+    checks.use_store(&gateway)?;
+    checks.run("on ARM64, the new data reads back and is fully replicated", |context| {
         context.run(gateway.script(context, "snapshot.py").args(["record", "changed.json"]))?;
         gateway.wait_until_healthy()?;
         gateway.stop()

@@ -43,8 +43,14 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitC
 
 fn write(context: &mut Context<'_>, binary: &Path, mode: Mode, fixture: &Fixture) -> anyhow::Result<()> {
     std::fs::create_dir_all(fixture.archive.with_file_name(""))?;
-    let directory = context.workspace.target().join("e2e").join(context.name).join(mode.name());
+    // A zone records the path of its directory, which must not reveal that of the checkout.
+    let directory = tempfile::Builder::new().prefix("cairn-fixture-").tempdir_in("/tmp")?.keep();
+    context.say(&format!("The store and its logs are in {}", directory.display()))?;
     let mut store = Store::create(context, mode, &directory)?;
+    if fixture.needs_admin_tokens() {
+        store.accept_admin_tokens()?;
+        store.accept_single_sign_on()?;
+    }
     let gateway = store.serve(context, binary)?;
     fill(context, &gateway, fixture.format, "before-restart")?;
     gateway.wait_until_healthy()?;

@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
-use super::{python, wait_until};
+use super::{python, script_path, wait_until};
 use crate::e2e::{ISSUER, ISSUER_KEYS, Keys, create_issuer_keys, wait_until_ready};
 use crate::ports;
 use crate::process::{self, Running, Streams};
@@ -23,15 +23,15 @@ pub struct Gateway {
     data: String,
     s3_port: u16,
     metrics_port: u16,
-    webhook_port: u16,
+    script_variables: Vec<(&'static str, String)>,
 }
 
 /// What a store's gateways have in common besides their configuration file.
 pub(super) struct Options {
     /// Additional environment variables.
     pub variables: Vec<(&'static str, String)>,
-    /// The port that is reserved for the scripts' webhook.
-    pub webhook_port: u16,
+    /// Additional environment variables of the scripts.
+    pub script_variables: Vec<(&'static str, String)>,
 }
 
 impl Gateway {
@@ -67,7 +67,7 @@ impl Gateway {
             data: data.to_owned(),
             s3_port,
             metrics_port,
-            webhook_port: options.webhook_port,
+            script_variables: options.script_variables.clone(),
         })
     }
 
@@ -89,13 +89,20 @@ impl Gateway {
 
     /// A command that runs a script of `tests/release` against this gateway.
     pub fn script(&self, context: &Context<'_>, script: &str) -> Command {
-        let mut command = python(context, script, &self.directory);
+        let mut command = self.python(context);
+        command.arg(script_path(context, script));
+        command
+    }
+
+    /// A Python interpreter whose environment names this gateway.
+    pub(super) fn python(&self, context: &Context<'_>) -> Command {
+        let mut command = python(context, &self.directory);
         command
             .env("AWS_ENDPOINT_URL_S3", format!("http://{}", self.s3_address()))
             .env("AWS_ACCESS_KEY_ID", Keys::ACCESS_KEY_ID)
             .env("AWS_SECRET_ACCESS_KEY", Keys::SECRET_ACCESS_KEY)
             .env("CAIRN_TEST_ADMIN_SOCKET", format!("{}/admin.sock", self.data))
-            .env("CAIRN_TEST_WEBHOOK_PORT", self.webhook_port.to_string())
+            .envs(self.script_variables.iter().cloned())
             .env("CAIRN_TEST_METRICS", format!("http://127.0.0.1:{}/metrics", self.metrics_port));
         command
     }
@@ -130,11 +137,11 @@ impl Gateway {
         Ok(())
     }
 
-    /// Raises the store to the latest format.
-    pub fn finalize_upgrade(&self) -> anyhow::Result<()> {
+    /// Raises the store to the latest format, and returns that.
+    pub fn finalize_upgrade(&self) -> anyhow::Result<u32> {
         let status = self.admin("upgrade finalize")?;
         ensure!(status["format"] == status["latestFormat"] && status["canRollBack"] == false, "{status}");
-        Ok(())
+        Ok(serde_json::from_value(status["format"].clone())?)
     }
 
     /// Shuts the gateway down gracefully.

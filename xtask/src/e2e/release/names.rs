@@ -7,8 +7,8 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 
-use super::python;
 use super::store::{Mode, Store};
+use super::{python, script_path};
 use crate::e2e::kubernetes::cluster::Cluster;
 use crate::e2e::service::Scheme;
 use crate::e2e::{Suite, certificate, with_schemes};
@@ -64,8 +64,9 @@ pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
 fn script(suite: &Suite<'_, '_>, name: &str) -> anyhow::Result<Command> {
     let directory = suite.directory(name.trim_end_matches(".py"))?;
     certificate::make(&directory, &["127.0.0.1"])?;
-    let mut command = python(suite.context, name, &directory);
+    let mut command = python(suite.context, &directory);
     command
+        .arg(script_path(suite.context, name))
         .env("CAIRN_TEST_BINARY", suite.context.cairn())
         .env("CAIRN_TEST_NAMES", suite.context.workspace.root().join(RELEASED));
     Ok(command)

@@ -18,9 +18,9 @@ use anyhow::{Context as _, ensure};
 use super::gateway::{Gateway, Options};
 use super::wait_until;
 use crate::e2e::postgresql::Postgresql;
-use crate::e2e::{fresh_directory, random_token};
+use crate::e2e::{certificate, fresh_directory, random_token};
 use crate::process::{self, Running, Streams};
-use crate::provision::SEAWEEDFS;
+use crate::provision::{FAKETIME, SEAWEEDFS};
 use crate::steps::Context;
 use crate::{http, ports};
 
@@ -28,6 +28,9 @@ const ZONES: [&str; 3] = ["geneva", "gland", "lucerne"];
 const DUMP: &str = "catalog.sql";
 const DELIVER_CHANGES: &str = "CAIRN_DELIVER_CHANGES";
 const MASTER_KEY: &str = "master-key";
+/// The scripts rewrite these two files while a gateway runs.
+const ADMIN_TOKENS: &str = "admin-tokens";
+const ROLES: &str = "roles";
 
 /// A deployment mode.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -82,6 +85,7 @@ impl Store {
     /// Restores the store in `archive` to `directory`, deleting what was there. Its remotes have the addresses of another
     /// machine, so its gateways deliver no changes.
     pub fn unpack(context: &mut Context<'_>, mode: Mode, archive: &Path, directory: &Path) -> anyhow::Result<Self> {
+        ensure!(archive.exists(), "{} is missing", archive.display());
         fresh_directory(directory)?;
         context.run(Command::new("tar").args(["--extract", "--no-same-owner", "--file"]).arg(archive).current_dir(directory))?;
         let mut store = Self::start(context, mode, directory)?;
@@ -108,7 +112,8 @@ impl Store {
             backends = Some(Backends { postgresql, seaweedfs, needs_review: false });
         }
         std::fs::write(directory.join("cairn.toml"), configuration)?;
-        let options = Options { variables: Vec::new(), webhook_port: ports::port() };
+        let script_variables = vec![("CAIRN_TEST_WEBHOOK_PORT", ports::port().to_string())];
+        let options = Options { variables: Vec::new(), script_variables };
         Ok(Self { directory: directory.to_owned(), backends, gateways_started: 0, options })
     }
 
@@ -117,10 +122,45 @@ impl Store {
         self.options.variables.retain(|(name, _)| *name != DELIVER_CHANGES);
     }
 
+    /// Lets the next gateways, one at a time, serve the admin API over the network. The scripts choose the tokens.
+    pub fn accept_admin_tokens(&mut self) -> anyhow::Result<()> {
+        let tls = certificate::make(&self.directory, &["127.0.0.1"])?;
+        let (tokens, address) = (self.directory.join(ADMIN_TOKENS), format!("127.0.0.1:{}", ports::port()));
+        std::fs::write(&tokens, random_token())?;
+        for secret in [&tokens, &tls.key] {
+            std::fs::set_permissions(secret, Permissions::from_mode(0o600))?;
+        }
+        self.options.variables.extend([
+            ("CAIRN_ADMIN_API_LISTEN", address.clone()),
+            ("CAIRN_ADMIN_API_TOKEN_FILE", ADMIN_TOKENS.to_owned()),
+            ("CAIRN_ADMIN_API_TLS_CERT", tls.certificate.display().to_string()),
+            ("CAIRN_ADMIN_API_TLS_KEY", tls.key.display().to_string()),
+        ]);
+        self.options.script_variables.push(("CAIRN_TEST_ADMIN_API", address));
+        Ok(())
+    }
+
+    /// Lets people sign in to the console of the next gateways, one at a time, at the provider of `people.py`.
+    pub fn accept_single_sign_on(&mut self) -> anyhow::Result<()> {
+        let (console, issuer) = (format!("127.0.0.1:{}", ports::port()), format!("http://127.0.0.1:{}", ports::port()));
+        std::fs::write(self.directory.join(ROLES), "store-admin * sub nobody")?;
+        self.options.script_variables.push(("CAIRN_TEST_CONSOLE", format!("http://{console}")));
+        self.options.script_variables.push(("CAIRN_TEST_SSO_ISSUER", issuer.clone()));
+        self.options.variables.extend([
+            ("CAIRN_CONSOLE_URL", format!("http://{console}")),
+            ("CAIRN_CONSOLE_LISTEN", console),
+            ("CAIRN_SSO_ISSUER", issuer),
+            ("CAIRN_SSO_CLIENT_ID", "console".to_owned()),
+            ("CAIRN_SSO_ROLES_FILE", ROLES.to_owned()),
+        ]);
+        Ok(())
+    }
+
     /// Starts the wall clock of the next gateways in the last hour of this day in UTC, which has the form `2027-01-31`.
-    pub fn set_clock_to_end_of(&mut self, day: &str) -> anyhow::Result<()> {
+    pub fn set_clock_to_end_of(&mut self, context: &Context<'_>, day: &str) -> anyhow::Result<()> {
         // The program faketime would stay the gateway's parent, and does not forward signals.
-        let library = process::capture(Command::new("faketime").args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]))?;
+        let mut faketime = Command::new(FAKETIME.program(&context.workspace.tools()));
+        let library = process::capture(faketime.args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]))?;
         self.options.variables.extend([
             ("LD_PRELOAD", library.trim().to_owned()),
             ("FAKETIME", format!("@{day} 23:00:00")),

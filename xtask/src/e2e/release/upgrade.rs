@@ -11,7 +11,7 @@ use crate::steps::Context;
 
 /// Names a binary of the previous release, which spares building it.
 pub const PREVIOUS_BINARY: &str = "CAIRN_PREVIOUS_BINARY";
-/// Limits the suite to the release with this version.
+/// Limits the suites to the release with this version.
 const ONLY: &str = "CAIRN_UPGRADE_FROM";
 
 /// A released version of Cairn.
@@ -43,14 +43,17 @@ pub const SECOND: Release = Release {
     variable: "CAIRN_SECOND_BINARY",
     schema_refusal: "needs a Cairn that knows version 8; this one knows 6",
 };
-/// The latest release.
-pub const PREVIOUS: Release = Release {
+/// The third release.
+pub const THIRD: Release = Release {
     version: "0.3.0",
     commit: "a7fb70c",
     format: 3,
-    variable: PREVIOUS_BINARY,
+    variable: "CAIRN_THIRD_BINARY",
     schema_refusal: "needs a Cairn that knows version 8; this one knows 7",
 };
+/// The latest release. Finalizing locks it out only if the current binary has a newer format.
+pub const PREVIOUS: Release =
+    Release { version: "0.4.0", commit: "de4187d", format: 4, variable: PREVIOUS_BINARY, schema_refusal: "this one knows 8" };
 
 impl Release {
     /// The release's binary. Unless its variable names one, the first call builds it from this repository's history.
@@ -77,22 +80,34 @@ impl Release {
     }
 }
 
-/// Upgrades from each release in both deployment modes. A release may serve an older format that was never finalized.
-pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
+/// All releases, or the one that [`ONLY`] names.
+pub(super) fn chosen_releases() -> anyhow::Result<Vec<&'static Release>> {
     let only = std::env::var(ONLY).ok();
-    let releases = [FIRST, SECOND, PREVIOUS];
-    let chosen: Vec<_> = releases.iter().filter(|release| only.as_ref().is_none_or(|only| only == release.version)).collect();
-    ensure!(!chosen.is_empty(), "{ONLY} must be one of {}", releases.each_ref().map(|release| release.version).join(", "));
-    for release in chosen {
-        let binary = release.binary(context)?;
-        context.say(&format!("Upgrading from release {}", release.version))?;
-        for format in 1..=release.format {
-            check_each_mode(context, format, |checks, fixture, mode, directory| {
-                check(checks, fixture, mode, directory, release, &binary)
-            })?;
-        }
+    let releases = [&FIRST, &SECOND, &THIRD, &PREVIOUS];
+    let chosen: Vec<_> =
+        releases.into_iter().filter(|release| only.as_ref().is_none_or(|only| only == release.version)).collect();
+    ensure!(!chosen.is_empty(), "{ONLY} must be one of {}", releases.map(|release| release.version).join(", "));
+    Ok(chosen)
+}
+
+/// Upgrades from each release. A release may serve an older format that was never finalized.
+pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
+    for release in chosen_releases()? {
+        (1..=release.format).try_for_each(|format| upgrade(context, release, format))?;
     }
     Ok(())
+}
+
+/// Upgrades from the latest release, with a store of its own format.
+pub fn from_latest(context: &mut Context<'_>) -> anyhow::Result<()> {
+    upgrade(context, &PREVIOUS, PREVIOUS.format)
+}
+
+fn upgrade(context: &mut Context<'_>, release: &Release, format: u32) -> anyhow::Result<()> {
+    let binary = release.binary(context)?;
+    check_each_mode(context, &format!("{}-", release.version), format, |checks, fixture, mode, directory| {
+        check(checks, fixture, mode, directory, release, &binary)
+    })
 }
 
 fn check(
@@ -106,9 +121,9 @@ fn check(
     let current = checks.context.cairn();
     let mut store = Store::unpack(checks.context, mode, &fixture.archive, directory)?;
     checks.run("the released binary serves the store", |context| store.serve(context, previous)?.stop())?;
-    checks.run("the current binary writes to the store", |context| {
-        let gateway = store.serve(context, &current)?;
-        context.run(&mut gateway.script(context, "test_store.py"))?;
+    let gateway = checks.run("the current binary serves the store", |context| store.serve(context, &current))?;
+    checks.use_store(&gateway)?;
+    checks.run("the current binary reads what it has written, and a full audit is clean", |context| {
         context.run(gateway.script(context, "snapshot.py").args(["record", "upgraded.json"]))?;
         // The audit leaves a note, which the released binary must ignore.
         gateway.audit(fixture.coded_chunks())?;
@@ -121,17 +136,23 @@ fn check(
         gateway.stop()
     };
     checks.run("after a rollback, the released binary reads all of that", |context| roll_back(&mut store, context))?;
-    checks.run("the upgrade is finalized", |context| {
+    let latest_format = checks.run("the upgrade is finalized", |context| {
         let gateway = store.serve(context, &current)?;
-        gateway.finalize_upgrade()?;
-        gateway.stop()
+        let format = gateway.finalize_upgrade()?;
+        gateway.stop().map(|()| format)
     })?;
-    checks.run("the released binary refuses to start", |context| {
-        let Err(error) = store.serve(context, previous) else { bail!("it serves a finalized store") };
-        let cause = if mode == Mode::Embedded { "a newer version of Cairn wrote it" } else { release.schema_refusal };
-        ensure!(format!("{error:#}").contains(cause), "{error:#}");
-        Ok(())
-    })?;
+    if release.format < latest_format {
+        checks.run("the released binary refuses to start", |context| {
+            let Err(error) = store.serve(context, previous) else { bail!("it serves a finalized store") };
+            let cause = if mode == Mode::Embedded { "a newer version of Cairn wrote it" } else { release.schema_refusal };
+            ensure!(format!("{error:#}").contains(cause), "{error:#}");
+            Ok(())
+        })?;
+    } else {
+        checks.run("the released binary has the latest format, and still reads everything", |context| {
+            roll_back(&mut store, context)
+        })?;
+    }
     checks.run("the released binary changed nothing", |context| {
         let gateway = store.serve(context, &current)?;
         context.run(gateway.script(context, "snapshot.py").args(["verify", "upgraded.json"]))?;
