@@ -24,6 +24,9 @@ const TOKEN: &str = "a-token-for-one-test";
 /// The issuer of service account tokens. It is only a name, and nothing connects to it.
 pub const ISSUER: &str = "https://kubernetes.default.svc";
 
+/// Makes Go programs collect garbage less often, which trades memory for CPU time.
+pub const GO_GC: (&str, &str) = ("GOGC", "400");
+
 /// A running cluster. Dropping it stops its processes.
 pub struct Cluster {
     directory: PathBuf,
@@ -144,7 +147,7 @@ impl Cluster {
     fn run(&mut self, suite: &Suite<'_, '_>, name: &'static str, command: &mut Command) -> anyhow::Result<()> {
         let path = suite.context.workspace.logs().join(format!("{}.{name}.log", suite.context.name));
         let log = File::options().create(true).append(true).open(path)?;
-        command.env_clear().env("PATH", "/usr/bin:/bin").env("HOME", &self.directory);
+        command.env_clear().env("PATH", "/usr/bin:/bin").env("HOME", &self.directory).envs([GO_GC]);
         self.running.insert(0, (name, Running::start(command, Streams::to_log(&log)?)?));
         Ok(())
     }
@@ -179,7 +182,7 @@ impl Cluster {
     /// Builds a `kubectl` command from space-separated arguments.
     pub fn kubectl(&self, suite: &Suite<'_, '_>, text: &str) -> Command {
         let mut command = suite.command(&self.directory.join("kubectl"));
-        command.args(text.split(' '));
+        command.args(text.split(' ')).envs([GO_GC]);
         command
     }
 }

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::super::Suite;
 use super::chart;
-use super::cluster::Cluster;
+use super::cluster::{Cluster, GO_GC};
 use crate::pages::{self, Block};
 use crate::process::{Running, Streams, capture};
 use crate::provision::{AWS_CLI_1, HELM, MC, RCLONE, RESTIC, S3CMD, VELERO};
@@ -147,7 +147,7 @@ impl Fixture {
         let mut path: Vec<String> = programs.flatten().map(|path| path.display().to_string()).collect();
         path.push("/usr/bin:/bin".to_owned());
         let mut command = suite.command("/bin/sh".as_ref());
-        command.args(["-euc", lines]).env("PATH", path.join(":"));
+        command.args(["-euc", lines]).env("PATH", path.join(":")).envs([GO_GC]);
         command
     }
 
