@@ -1,4 +1,7 @@
-"""Debian 13 hosts with systemd, sshd and disks of their own, on a network that reaches nothing else."""
+"""Debian 13 hosts with systemd, sshd and disks of their own, on a network that reaches nothing else.
+
+As a program, it builds the system that the hosts boot. That needs the machine's network, and the block `packages` as a file.
+"""
 
 import fcntl
 import os
@@ -47,10 +50,14 @@ def eventually(check: Callable[[], Any], seconds: float = 240) -> Any:
         time.sleep(1)
 
 
-def build_root(packages: list[str]) -> None:
-    """Creates Debian 13 in `root`. The hosts reach no mirror, so apt's cache gets what the page installs."""
-    sh(
-        f"""ssh-keygen -q -t ed25519 -N '' -f key
+def system() -> Path:
+    """The directory with the root file system that all hosts share, and the SSH key of their administrator."""
+    return Path(os.environ["CAIRN_TEST_SYSTEM"])
+
+
+def build_system(packages: list[str]) -> None:
+    """Creates Debian 13, unless the same script already has. The hosts reach no mirror, so apt's cache gets the packages."""
+    script = f"""ssh-keygen -q -t ed25519 -N '' -f key
         mmdebstrap --variant=important --include={BASE_PACKAGES} --skip=cleanup/apt \
             --customize-hook='chroot "$1" apt-get install -y -d --install-recommends {" ".join(packages)}' trixie root
         rm -f root/etc/resolv.conf root/etc/machine-id
@@ -59,7 +66,12 @@ def build_root(packages: list[str]) -> None:
         chroot root useradd --create-home --shell /bin/bash --password '*' admin
         echo 'admin ALL=(ALL:ALL) NOPASSWD: ALL' >root/etc/sudoers.d/admin
         install -D -m 644 key.pub root/home/admin/.ssh/authorized_keys"""
-    )
+    stamp = system() / "script"
+    if not stamp.exists() or stamp.read_text() != script:
+        # An interrupted mmdebstrap can leave the machine's /dev mounted in the root.
+        fresh = 'rm -rf --one-file-system "$SYSTEM"; mkdir -p "$SYSTEM"; cd "$SYSTEM"'
+        sh(f"{fresh}\n{script}", timeout=1800, SYSTEM=str(system()))
+        stamp.write_text(script)
 
 
 def build_package(repository: Path, binary: str, version: str) -> None:
@@ -94,7 +106,7 @@ def create_network(hosts: list["Host"]) -> None:
         ip address add {WORKSTATION}/16 dev site
         mkdir -p hosts/share bin && mount -t tmpfs -o mode=755 tmpfs hosts/share"""
     )
-    options = f"-F none -i {Path.cwd()}/key -o User=admin -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null"
+    options = f"-F none -i {system()}/key -o User=admin -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null"
     for program in ("ssh", "scp"):
         wrapper = Path("bin", program)
         wrapper.write_text(f'#!/bin/sh\nexec /usr/bin/{program} {options} -o ConnectTimeout=3 -o LogLevel=error "$@"\n')
@@ -138,7 +150,7 @@ class Host:
 
     def power_on(self) -> None:
         (self.directory / "off").unlink(missing_ok=True)
-        boot = [Path(__file__).with_name("boot.sh"), self.name, Path.cwd() / "root", self.directory]
+        boot = [Path(__file__).with_name("boot.sh"), self.name, system() / "root", self.directory]
         with open(self.directory / "console", "a") as console:
             subprocess.Popen(boot, stdin=subprocess.DEVNULL, stdout=console, stderr=console, start_new_session=True)
         self.connect(True)
@@ -183,3 +195,7 @@ def remove(hosts: list[Host]) -> None:
     cut_power([host for host in hosts if host.directory.exists()])
     for host in hosts:
         shutil.rmtree(host.directory, ignore_errors=True)
+
+
+if __name__ == "__main__":
+    build_system(Path("packages").read_text().splitlines()[0].split("./cairn_*.deb")[1].split())

@@ -1,4 +1,4 @@
-"""The decisions of `cairn-host` that can lose data. three_hosts.py tests it with the real programs."""
+"""The decisions of `cairn-host` that can lose data. The scenarios on three hosts test it with the real programs."""
 
 import dataclasses
 import tempfile

@@ -86,6 +86,14 @@ def node_of_cloudnativepg_leader() -> Node:
     return node_of(get(f"pod/{holder.split('_')[0]} --namespace=cnpg-system"))
 
 
+def node_other_than(node: Node) -> Node:
+    return next(other for other in map(Node, ZONES) if other != node)
+
+
+def failover_record() -> dict[str, str]:
+    return dict(get("configmap/cairn-catalog-failover").get("data") or {})
+
+
 def switch_over(node: Node) -> None:
     """Makes the instance on this node the primary, as `kubectl cnpg promote` does."""
     if node_of(primary()) != node:

@@ -5,12 +5,11 @@ import io
 import runpy
 import unittest
 from datetime import UTC, datetime
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from release import CHART
-
-reporter = SimpleNamespace(**runpy.run_path(str(CHART / "files/report_backup.py")))
+reporter = SimpleNamespace(**runpy.run_path(str(Path(__file__).parents[2] / "charts/cairn/files/report_backup.py")))
 SYSTEM = "7000"
 SIZE = 16 << 20
 

@@ -1,4 +1,4 @@
-"""`helm upgrade` from a released chart and binary, on three nodes."""
+"""`helm upgrade` from a released chart and binary, on three nodes. xtask installs the release that the test's name gives."""
 
 import backups
 import release
@@ -7,7 +7,17 @@ from scenario import Scenario, admin
 
 
 class Upgrade(Scenario):
-    def test_upgrade(self) -> None:
+    def test_from_latest(self) -> None:
+        self.upgrade()
+
+    def test_from_0_3_0(self) -> None:
+        self.upgrade()
+
+    def test_from_0_1_0(self) -> None:
+        """This upgrade also restarts PostgreSQL."""
+        self.upgrade()
+
+    def upgrade(self) -> None:
         def instances() -> set[str]:
             return {pod["metadata"]["uid"] for pod in get("pods --selector=cnpg.io/podRole=instance")["items"]}
 

@@ -59,6 +59,7 @@ class Writer:
         self.answered = []
         self.wrong = []
         self.writes = 0
+        self.failed = 0
 
     def note(self, key):
         self.file.write(json.dumps({"key": key, "possible": sorted(self.possible[key], key=str)}) + "\n")
@@ -73,6 +74,7 @@ class Writer:
             request()
         except (ClientError, BotoCoreError) as error:
             print(f"thread {self.number}: {key} after {time.monotonic() - began:.1f} s: {error}", file=sys.stderr, flush=True)
+            self.failed += 1
             return
         self.possible[key] = {after}
         self.note(key)
@@ -105,6 +107,7 @@ class Writer:
             found = read(self.s3, self.bucket, key)
         except (ClientError, BotoCoreError) as error:
             print(f"thread {self.number}: reading {key}: {error}", file=sys.stderr, flush=True)
+            self.failed += 1
             return
         if found not in self.possible[key]:
             self.wrong.append(f"{key} holds {found}, and may hold {self.possible[key]}")
@@ -137,7 +140,9 @@ def load(journal, seconds):
         # Whoever wonders what nothing was written for finds here who waited.
         if start < gap_end <= end:
             print(f"{key}: from {start - began:.2f} to {end - began:.2f} s", file=sys.stderr, flush=True)
-    print(json.dumps({"writes": len(answered), "longest_gap_s": round(max(gaps), 2), "slowest_write_s": round(max(times), 2), "wrong": wrong}))
+    report = {"writes": len(answered), "longest_gap_s": round(max(gaps), 2), "slowest_write_s": round(max(times), 2), "wrong": wrong}
+    report |= {"failed": sum(writer.failed for writer in writers), "idle_at_end_s": round(began + seconds - answered[-1], 2)}
+    print(json.dumps(report))
     return not wrong and answered
 
 
@@ -172,7 +177,7 @@ def race(rounds, gateways):
     bucket = "race"
     client().create_bucket(Bucket=bucket)
     writers = [client(gateway) for gateway in gateways for _ in range(2)]
-    start, wrong, unknown = threading.Barrier(len(writers)), [], 0
+    start, wrong, unknown, decided = threading.Barrier(len(writers)), [], 0, 0
 
     def write(number, key):
         start.wait()
@@ -192,10 +197,11 @@ def race(rounds, gateways):
             winners = [writer for writer, words in enumerate(told) if words == "won"]
             others = [words for words in told if words not in ("won", "lost")]
             unknown += len(others)
+            decided += not others
             held = int(writers[0].get_object(Bucket=bucket, Key=key)["Body"].read())
             if len(winners) > 1 or (winners and held != winners[0]) or (not winners and not others):
                 wrong.append(f"round {number}: {told}, and it holds what {held} wrote")
-    print(json.dumps({"rounds": rounds, "unknown": unknown, "wrong": wrong[:20]}))
+    print(json.dumps({"rounds": rounds, "unknown": unknown, "decided": decided, "wrong": wrong[:20]}))
     return not wrong
 
 

@@ -201,6 +201,8 @@ def main(flood_threads: int, gateways: list[str]) -> None:
     with ThreadPoolExecutor(8) as pool:
         bodies = pool.map(lambda key: s3.get_object(Bucket=BUCKET, Key=key)["Body"].read(), written)
         assert all(body == expected for body, expected in zip(bodies, written.values(), strict=True))
+    # `record` ignores errors, and a history of only the first write is always linearizable.
+    assert all(len(history[key]) > 1 for key in KEYS), "no request to a gateway succeeded"
     keys = [{"last": read(s3, key), "requests": history[key]} for key in history]
     report = {"pauses": pauses, "failures": failures, "slowed": Counter(slowed), "verified": len(written), "keys": keys}
     print(json.dumps(report | {"waits": [task.result() for task in waits]}))

@@ -14,6 +14,7 @@ pub mod life;
 pub mod namespaces;
 mod packets;
 pub mod plan;
+pub mod scenarios;
 pub mod stack;
 mod status;
 mod suite;

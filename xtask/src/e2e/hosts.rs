@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use super::fresh_directory;
-use super::release::upgrade::PREVIOUS;
+use crate::lab::scenarios::{self, Scenario};
 use crate::provision::{AWS_CLI_1, BOTO3, CURL, DEBIAN_HOSTS, ETCD, HAPROXY, NAMESPACES, SEAWEEDFS, Tool};
 use crate::pytest::Selection;
 use crate::steps::Context;
@@ -14,23 +14,32 @@ pub const TOOLS: &[&Tool] = &[&NAMESPACES, &DEBIAN_HOSTS, &SEAWEEDFS, &HAPROXY, 
 const PAGES: [&str; 3] =
     ["docs/getting-started/three-datacentres.md", "docs/operations/hosts.md", "docs/operations/hosts-backup.md"];
 
-/// Follows the pages on three Debian 13 hosts.
-pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
-    let (release, workspace) = (PREVIOUS.binary(context)?, context.workspace);
-    let (files, tools) = (workspace.target().join("e2e").join(context.name), workspace.tools().canonicalize()?);
+/// Runs each scenario of a file below `tests` on three new Debian 13 hosts.
+pub fn run(context: &mut Context<'_>, file: &str) -> anyhow::Result<()> {
+    scenarios::each(context, file, on_new_hosts)
+}
+
+fn on_new_hosts(context: &mut Context<'_>, scenario: &Scenario) -> anyhow::Result<()> {
+    let workspace = context.workspace;
+    let (directory, tools) = (workspace.target().join("e2e"), workspace.tools().canonicalize()?);
+    let (files, system) = (directory.join(context.name).join(scenario.name()), directory.join("hosts-system"));
     fresh_directory(&files)?;
     PAGES.iter().try_for_each(|page| pages::write_blocks(workspace.root(), page, &files))?;
-    let (python, script) = (BOTO3.program(&tools), workspace.root().join("tests/hosts/three_hosts.py"));
+    std::os::unix::fs::symlink(SEAWEEDFS.program(&tools), files.join("weed"))?;
     // mmdebstrap needs the machine's settings for its mirror.
-    let mut prepare = Command::new(&python);
-    context.run(prepare.arg("-B").arg(&script).arg("prepare").current_dir(&files).env("WEED", SEAWEEDFS.program(&tools)))?;
+    let mut build = Command::new(BOTO3.program(&tools));
+    context
+        .run(build.arg(workspace.root().join("tests/hosts/machines.py")).current_dir(&files).env("CAIRN_TEST_SYSTEM", &system))?;
+
     let path = format!("{}/bin:{}:/usr/sbin:/usr/bin", files.display(), AWS_CLI_1.program(&tools).with_file_name("").display());
-    let mut run = Command::new("unshare");
-    run.args(["--net", "--mount", "--pid", "--mount-proc", "--kill-child"]).arg(python).arg("-B").arg(script).arg("run");
-    run.current_dir(&files).env_clear().envs(std::env::vars().filter(|(name, _)| name == "CAIRN_TEST_SCENARIOS"));
-    run.env("PATH", path).env("HOME", &files).env("AWS_EC2_METADATA_DISABLED", "true");
-    run.env("BINARY_UNDER_TEST", context.cairn()).env("RELEASED_BINARY", release);
-    context.check("three hosts", |context| context.run(&mut run))
+    let mut python = Command::new("unshare");
+    python.args(["--net", "--mount", "--pid", "--mount-proc", "--kill-child"]).arg(BOTO3.program(&tools));
+    python.env_clear().env("PATH", path).env("HOME", &files).env("AWS_EC2_METADATA_DISABLED", "true");
+    python.env("CAIRN_TEST_DIRECTORY", &files).env("CAIRN_TEST_SYSTEM", system).env("CAIRN_TEST_BINARY", context.cairn());
+    if let Some(release) = scenario.release()? {
+        python.env("CAIRN_TEST_RELEASED_BINARY", release.binary(context)?);
+    }
+    scenario.run(context, &mut python)
 }
 
 /// The unit tests of the program `cairn-host`.

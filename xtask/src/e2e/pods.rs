@@ -8,7 +8,7 @@ use std::process::{Command, ExitCode};
 use anyhow::{Context as _, anyhow};
 use clap::{Args, ValueEnum};
 
-use super::release::upgrade::{FIRST, PREVIOUS, Release};
+use crate::lab::scenarios::{self, Scenario};
 use crate::provision::{self, Tool, Unavailable};
 use crate::pytest::Selection;
 use crate::steps::Context;
@@ -72,7 +72,7 @@ pub struct Arguments {
 /// Replaces this process with the cluster's, so that its shell gets the terminal.
 pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let (mut context, log) = Context::of_command("kubernetes", workspace, 120)?;
-    let mut command = cluster(&context, arguments.nodes)?;
+    let mut command = cluster(&context, arguments.nodes, &workspace.logs().join(context.name))?;
     println!("preparing the tools and the binary; the output is in {}", log.display());
     match &arguments.binary {
         Some(path) => {
@@ -87,32 +87,41 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitC
     Err(command.arg("--").args(&arguments.command).exec()).context("cannot start the cluster")
 }
 
-/// Uses a Bucket from a pod on one node, and runs the unit tests of the chart's backup reporter.
+/// Uses a Bucket from a pod on one node.
 pub fn one_node(context: &mut Context<'_>) -> anyhow::Result<()> {
-    let command = cluster(context, Nodes::One)?;
-    scenarios(context, command, &["kubernetes/test_pods.py", "kubernetes/test_report_backup.py"])
+    let mut command = cluster(context, Nodes::One, &context.workspace.logs().join(context.name))?;
+    Selection::of(&["kubernetes/test_pods.py"]).run(context, command.args(["--", "python"]))
 }
 
-/// Injects faults into three nodes under load.
-pub fn three_nodes(context: &mut Context<'_>) -> anyhow::Result<()> {
-    let command = cluster(context, Nodes::Three)?;
-    scenarios(context, command, &["kubernetes/test_zones.py"])
+/// The unit tests of the chart's backup reporter.
+pub fn backup_reporter(context: &mut Context<'_>) -> anyhow::Result<()> {
+    let mut python = Command::new(provision::BOTO3.program(&context.workspace.tools()));
+    Selection::of(&["kubernetes/test_report_backup.py"]).run(context, &mut python)
 }
 
-/// Upgrades the first release on three nodes under load. That upgrade also restarts PostgreSQL.
-pub fn upgrade(context: &mut Context<'_>) -> anyhow::Result<()> {
-    upgrade_from(context, &FIRST)
+/// Runs each scenario of a file below `tests` on a new cluster with three nodes.
+pub fn three_nodes(context: &mut Context<'_>, file: &str) -> anyhow::Result<()> {
+    scenarios::each(context, file, on_new_cluster)
 }
 
-/// Upgrades the latest release on three nodes under load.
-pub fn upgrade_latest(context: &mut Context<'_>) -> anyhow::Result<()> {
-    upgrade_from(context, &PREVIOUS)
-}
-
-fn upgrade_from(context: &mut Context<'_>, release: &Release) -> anyhow::Result<()> {
-    let mut command = cluster(context, Nodes::Three)?;
-    command.arg("--previous").arg(release.binary(context)?).args(["--previous-version", release.version]);
-    scenarios(context, command, &["kubernetes/test_upgrade.py"])
+fn on_new_cluster(context: &mut Context<'_>, scenario: &Scenario) -> anyhow::Result<()> {
+    let logs = context.workspace.logs().join(context.name).join(scenario.name());
+    let mut command = cluster(context, Nodes::Three, &logs)?;
+    if let Some(release) = scenario.release()? {
+        command.arg("--previous").arg(release.binary(context)?).args(["--previous-version", release.version]);
+    }
+    scenario.run(context, command.args(["--", "python"]))?;
+    for entry in std::fs::read_dir(logs)? {
+        let path = entry?.path();
+        if path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("history-")) {
+            context.check(&format!("{}: the history is linearizable", scenario.name()), |context| {
+                let report: crate::history::Report = serde_json::from_slice(&std::fs::read(&path)?)?;
+                let requests = report.check().with_context(|| format!("{} is not linearizable", path.display()))?;
+                context.say(&format!("measured: {requests} requests are linearizable"))
+            })?;
+        }
+    }
+    Ok(())
 }
 
 fn tools(nodes: Nodes) -> &'static [&'static Tool] {
@@ -123,7 +132,7 @@ fn tools(nodes: Nodes) -> &'static [&'static Tool] {
 }
 
 /// The command that starts a cluster, with a clean environment.
-fn cluster(context: &Context<'_>, nodes: Nodes) -> anyhow::Result<Command> {
+fn cluster(context: &Context<'_>, nodes: Nodes, logs: &Path) -> anyhow::Result<Command> {
     if !Path::new("/sys/fs/cgroup/memory/tasks").exists() {
         let cause = anyhow!("the nodes need it; use a virtual machine that boots with systemd.unified_cgroup_hierarchy=0");
         return Err(cause.context(Unavailable("cgroup v1")));
@@ -137,28 +146,14 @@ fn cluster(context: &Context<'_>, nodes: Nodes) -> anyhow::Result<Command> {
         .arg(scripts.join("cluster.py"))
         .arg(if matches!(nodes, Nodes::One) { "--nodes=1" } else { "--nodes=3" })
         .arg("--logs")
-        .arg(context.workspace.logs().join(context.name))
+        .arg(logs)
         .env_clear()
         .envs(std::env::var_os("TMPDIR").map(|directory| ("TMPDIR", directory)))
         .env("PATH", std::env::join_paths(path)?)
         .env("PYTHONPATH", scripts)
-        .env("PYTHONDONTWRITEBYTECODE", "1")
         .env("CAIRN_TEST_BINARY", context.cairn())
         .env("CAIRN_TEST_COSI_CRDS", provision::COSI_CRDS.program(&installed))
         .env("CAIRN_TEST_COSI_PROTO", provision::COSI_PROTO.program(&installed))
         .env("CAIRN_TEST_CLOUDNATIVEPG", provision::CLOUDNATIVEPG_MANIFEST.program(&installed));
     Ok(command)
-}
-
-fn scenarios(context: &mut Context<'_>, mut cluster: Command, modules: &[&str]) -> anyhow::Result<()> {
-    Selection::of(modules).run(context, cluster.args(["--", "python"]))?;
-    for entry in std::fs::read_dir(context.workspace.logs().join(context.name))? {
-        let path = entry?.path();
-        if context.failures() == 0 && path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("history-")) {
-            let report: crate::history::Report = serde_json::from_slice(&std::fs::read(&path)?)?;
-            let requests = report.check().with_context(|| format!("{} is not linearizable", path.display()))?;
-            context.say(&format!("measured: {requests} requests are linearizable"))?;
-        }
-    }
-    Ok(())
 }

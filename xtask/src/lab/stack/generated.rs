@@ -1,7 +1,7 @@
 //! Runs `cairn cluster init` for the lab's three hosts, and turns its systemd units into components.
 //!
 //! The lab takes the place of `install.sh` and systemd. It moves every path into the component's directory. It turns TLS off,
-//! because its proxy finds the responses to drop by their text. The suite `three-hosts` installs the output unchanged.
+//! because its proxy finds the responses to drop by their text. The `hosts-*` suites install the output unchanged.
 
 use std::fmt::Write as _;
 use std::os::unix::fs::PermissionsExt as _;

@@ -14,10 +14,8 @@ use crate::lab::plan::{Place, Zone, ports};
 use crate::lab::stack::{gateway, seaweedfs};
 use crate::lab::{http, life, namespaces};
 use crate::process::{Running, Streams};
-use crate::provision::{BOTO3, Tool};
+use crate::provision::{BOTO3, Tool, Unavailable};
 
-/// How long the six gateways write.
-const WRITE_SECONDS: u64 = 120;
 /// The smaller of SeaweedFS's stock volume sizes.
 const VOLUME_MIB: u32 = 1_000;
 /// How many volumes the gateways ask a master with one volume server to grow at once.
@@ -49,22 +47,23 @@ impl Suite<'_, '_> {
 
     /// Six gateways write steadily to clusters with 8 slots. No write fails, and the masters create only the volumes needed.
     pub(super) fn six_gateways(&mut self, weed: &Tool) -> anyhow::Result<()> {
-        weed.provide(self.context)?;
+        weed.provide(self.context).context(Unavailable(weed.name))?;
         let programs = Programs { weed: weed.program(&self.context.workspace.tools()), ..Programs::of(self.context) };
         let shape = Shape { volume_mib: VOLUME_MIB, volume_slots: 8, ..Shape::default() };
         self.in_new_lab("six", shape, &programs, Self::write_through_six_gateways)
     }
 
     fn write_through_six_gateways(&mut self) -> anyhow::Result<()> {
+        let write_seconds: u64 = self.size(40, 120);
         let mut command = self.client(BOTO3.program(&self.context.workspace.tools()))?;
-        command.arg(self.context.workspace.root().join("tests/lab/steady_writes.py")).arg(WRITE_SECONDS.to_string());
+        command.arg(self.context.workspace.root().join("tests/lab/steady_writes.py")).arg(write_seconds.to_string());
         for zone in Zone::ALL {
             self.start_second_gateway(zone)?;
             command.args([ports::S3, ports::S3 + ports::SECOND_GATEWAY].map(|port| format!("http://{}", zone.at(port))));
         }
         let output = self.scratch("steady writes")?;
         let streams = Streams { input: None, output: File::create(&output)?, errors: self.context.log.try_clone()? };
-        let deadline = clock::now() + Duration::from_secs(WRITE_SECONDS + RECOVERY_SECONDS_MAX);
+        let deadline = clock::now() + Duration::from_secs(write_seconds + RECOVERY_SECONDS_MAX);
         let summary = Self::client_report(Running::start(&mut command, streams)?, &output, deadline)?;
         let bytes = summary["bytes"].as_u64().context("the client does not report its bytes")?;
         let volumes_max = bytes.div_ceil(u64::from(VOLUME_MIB) << 20).next_multiple_of(GROWTH);

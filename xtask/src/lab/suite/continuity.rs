@@ -23,7 +23,6 @@ use crate::provision::{BOTO3, PATRONI};
 const CALM: Duration = Duration::from_secs(3);
 /// A delay that outlasts every scenario, in milliseconds.
 const FOREVER_MS: u64 = 3_600_000;
-const OVERLOAD: Duration = Duration::from_mins(10);
 const OVERLOAD_THREADS: u32 = 256;
 /// The name of the longest wait for an old object, among the clients in the datacentres that did not have the primary.
 const OLD_OBJECT: &str = "old object";
@@ -55,6 +54,8 @@ impl Suite<'_, '_> {
         // The client reads everything back while a failed datacentre is still offline.
         let report = Self::client_report(client, &output, clock::now() + Duration::from_secs(RECOVERY_SECONDS_MAX))?;
         let mut report: Report = serde_json::from_value(report)?;
+        ensure!(report.verified > 0, "no write was acknowledged");
+        ensure!(report.waits.len() == Zone::ALL.len(), "the client reports the waits {:?}", report.waits);
         let elsewhere = Zone::ALL.iter().zip(&report.waits).filter(|(zone, _)| **zone != primary);
         report.pauses.insert(OLD_OBJECT.to_owned(), elsewhere.map(|(_, wait)| *wait).fold(0.0, f64::max));
         let requests = report.check()?;
@@ -92,8 +93,10 @@ impl Suite<'_, '_> {
     }
 
     fn without_failover(&mut self, scenario: impl FnOnce(&mut Self) -> anyhow::Result<Report>) -> anyhow::Result<()> {
+        self.wait_until_healthy()?;
         let name = self.name()?.clone();
-        let timeline = || anyhow::Ok(database::members(&name)?.iter().filter_map(|member| member.timeline).max());
+        let timeline =
+            || database::members(&name)?.iter().filter_map(|member| member.timeline).max().context("no timeline is known");
         let before = timeline()?;
         scenario(self)?;
         ensure!(timeline()? == before, "there was a failover");
@@ -122,12 +125,22 @@ impl Suite<'_, '_> {
         })
     }
 
-    /// The same on a machine that runs nothing else, where no request fails and reads hardly pause.
+    /// The same on a machine that runs nothing else. Beside other suites, a health check can time out and close connections.
     pub fn service_continues(&mut self, fault: Fault) -> anyhow::Result<()> {
-        let report = self.primary_is_lost(fault)?;
-        let waited = report.pauses[OLD_OBJECT];
-        ensure!(waited <= OLD_OBJECT_SECONDS_MAX, "a client waited {waited} s for an old object");
-        report.no_request_failed()
+        (0..self.failover_rounds()).try_for_each(|_| self.primary_is_lost(fault)?.no_request_failed())
+    }
+
+    /// Clients in the other datacentres hardly wait for an object that has not just changed.
+    pub fn reads_continue(&mut self, fault: Fault) -> anyhow::Result<()> {
+        for _ in 0..self.failover_rounds() {
+            let waited = self.primary_is_lost(fault)?.pauses[OLD_OBJECT];
+            ensure!(waited <= OLD_OBJECT_SECONDS_MAX, "a client waited {waited} s for an old object");
+        }
+        Ok(())
+    }
+
+    fn failover_rounds(&self) -> u32 {
+        self.size(1, 5)
     }
 
     /// Runs in a separate lab, whose gateways run fewer requests than there are writers.
@@ -187,10 +200,11 @@ impl Suite<'_, '_> {
 
     /// More writers than the catalog has connections, with 100 ms between datacentres.
     pub fn overload(&mut self) -> anyhow::Result<()> {
+        let duration = Duration::from_mins(self.size(2, 10));
         self.without_failover(|suite| {
             suite.disturb(OVERLOAD_THREADS, |suite, _| {
                 wire::ask(suite.name()?, "round-trip 100")?;
-                sleep(OVERLOAD);
+                sleep(duration);
                 wire::ask(suite.name()?, &format!("round-trip {ROUND_TRIP_MS}")).map(drop)
             })
         })

@@ -44,11 +44,12 @@ impl Suite<'_, '_> {
 
     fn check_sharded_catalog(&mut self) -> anyhow::Result<()> {
         let mut names = Vec::new();
+        let buckets_min = self.size(2, BUCKETS_MAX);
         for number in 0..BUCKETS_MAX {
             names.push(format!("divided-{number}"));
             self.aws(&["s3", "mb", &format!("s3://divided-{number}")])?;
-            // The default run stops as soon as each database has a bucket.
-            if !self.context.long && (1..names.len()).contains(&self.buckets_in("cairn_1")?) {
+            // Each database must have a bucket.
+            if names.len() >= buckets_min && (1..names.len()).contains(&self.buckets_in("cairn_1")?) {
                 break;
             }
         }

@@ -59,6 +59,12 @@ impl Suite<'_, '_> {
         self.sync_at(Some(endpoint), &[&[&*files.to_string_lossy(), "s3://moved/kms"], options.as_slice()].concat())
     }
 
+    /// Writes the same files through the lab's gateways, which encrypt them.
+    fn encrypt_at_gateways(&mut self) -> anyhow::Result<()> {
+        let files = self.scratch("secret")?;
+        self.sync_at(None, &[&files.to_string_lossy(), "s3://moved/s3", "--sse", "AES256"])
+    }
+
     /// Compares the encrypted objects under a prefix with their files.
     pub(super) fn read_encrypted(&mut self, prefix: &str, endpoint: Option<&str>) -> anyhow::Result<()> {
         let (files, down) = (self.scratch("secret")?, self.scratch("secret down")?);
@@ -69,9 +75,9 @@ impl Suite<'_, '_> {
 
     /// Searches for objects that were migrated into the lab and for objects that its gateways encrypted.
     pub fn no_plaintext(&mut self) -> anyhow::Result<()> {
-        let (files, control) = (self.scratch("secret")?, self.scratch("control")?);
+        let control = self.scratch("control")?;
         write_files(&control, CONTROL)?;
-        self.sync_at(None, &[&files.to_string_lossy(), "s3://moved/s3", "--sse", "AES256"])?;
+        self.encrypt_at_gateways()?;
         self.sync_at(None, &[&control.to_string_lossy(), "s3://moved/control"])?;
         self.read_encrypted("kms", None)?;
         self.read_encrypted("s3", None)?;
@@ -99,8 +105,9 @@ impl Suite<'_, '_> {
 
     /// Follows docs/how-to/encryption.md, and ends with gateways that have only the new key.
     pub fn master_key_is_rotated(&mut self) -> anyhow::Result<()> {
-        let refused = self.administer(Zone::Geneva, &["master-key", "rotate"]);
-        ensure!(!refused.is_ok_and(|status| status["masterKeys"].is_array()), "a rotation without a new key succeeded");
+        self.encrypt_at_gateways()?;
+        let refused = format!("{:?}", self.administer(Zone::Geneva, &["master-key", "rotate"]));
+        ensure!(refused.contains("has no new key"), "a rotation without a new key was not refused: {refused}");
         self.restart_with_new_key(true)?;
         let status = self.administer(Zone::Geneva, &["master-key", "rotate"])?;
         let retired = &status["masterKeys"][1];

@@ -28,6 +28,8 @@ const BEFORE: Duration = Duration::from_secs(2);
 /// The longest wait for a new primary (docs/getting-started/three-datacentres.md), plus a margin for a busy machine and client
 /// retries.
 const WAIT_SECONDS_MAX: f64 = 45.0 + 15.0;
+/// The longest time between the last acknowledged write and the end of the load. It is far shorter than the fault.
+const IDLE_SECONDS_MAX: f64 = 10.0;
 
 /// How long a revoked key may still work.
 const REVOKED_SECONDS_MAX: f64 = 1.0;
@@ -100,7 +102,6 @@ impl Suite<'_, '_> {
         command.env_clear().envs([
             ("PATH", "/usr/local/bin:/usr/bin:/bin"),
             ("LC_ALL", "C.UTF-8"),
-            ("PYTHONDONTWRITEBYTECODE", "1"),
             ("AWS_ENDPOINT_URL", &format!("http://{}:{}", Place::Client.address(), ports::S3)),
             ("AWS_ACCESS_KEY_ID", stack::ACCESS_KEY_ID),
             ("AWS_SECRET_ACCESS_KEY", stack::SECRET_ACCESS_KEY),
@@ -194,6 +195,9 @@ impl Suite<'_, '_> {
         let report = Self::client_report(client, &output, deadline)?;
         let gap = report["longest_gap_s"].as_f64().context("the client does not report its longest gap")?;
         ensure!(gap < WAIT_SECONDS_MAX, "nothing was written for {gap} s");
+        // A gap ends with a write, so it does not show writes that never resume.
+        let idle = report["idle_at_end_s"].as_f64().context("the client does not report its last write")?;
+        ensure!(idle < IDLE_SECONDS_MAX, "nothing was written in the last {idle} s of the load");
         // Verify while the datacentre is still offline: the other two hold everything.
         let verified = Self::client_report(self.journal(&["judge", &journal_text], &output)?, &output, deadline)?;
         self.lab()?.heal(zone)?;
@@ -214,7 +218,7 @@ impl Suite<'_, '_> {
     /// Drops database responses and their connections while clients write. The gateway must resolve each commit with an unknown
     /// outcome correctly.
     pub fn dropped_responses(&mut self) -> anyhow::Result<()> {
-        let (times, load) = if self.context.long { (500, 150) } else { (20, 12) };
+        let (times, times_min, load) = (self.size(20, 500), self.size(10, 500), self.size(12, 150));
         let journal = self.scratch("lost answers")?;
         let journal_text = journal.to_string_lossy().into_owned();
         let output = self.scratch("output")?;
@@ -236,7 +240,7 @@ impl Suite<'_, '_> {
         let deadline = end + Duration::from_secs(RECOVERY_SECONDS_MAX);
         let report = Self::client_report(client, &output, deadline)?;
         let lost = lost()?;
-        ensure!(lost >= if self.context.long { times } else { times / 2 }, "{lost} responses were dropped");
+        ensure!(lost >= times_min, "{lost} responses were dropped");
         let verified = Self::client_report(self.journal(&["judge", &journal_text], &output)?, &output, deadline)?;
         let line = format!(
             "       {lost} responses dropped; {} writes acknowledged, {} keys verified",
@@ -247,11 +251,13 @@ impl Suite<'_, '_> {
 
     /// Writers at the gateways of all datacentres race to create a key. Exactly one wins each round.
     pub fn race(&mut self) -> anyhow::Result<()> {
-        let rounds = if self.context.long { "1000" } else { "40" };
+        let rounds = self.size("40", "1000");
         let gateways = Zone::ALL.map(|zone| format!("http://{}", zone.at(ports::S3)));
         let output = self.scratch("output")?;
         let racing = self.journal(&["race", rounds, &gateways[0], &gateways[1], &gateways[2]], &output)?;
         let report = Self::client_report(racing, &output, clock::now() + Duration::from_secs(RECOVERY_SECONDS_MAX))?;
+        // A round in which a writer got an error can hide a second winner.
+        ensure!(report["decided"].as_u64() > Some(rounds.parse::<u64>()? / 2), "most rounds had an unknown outcome: {report}");
         self.context.say(&format!("       {rounds} rounds of 6 writers, {} unknown outcomes", report["unknown"]))
     }
 
@@ -316,15 +322,13 @@ impl Suite<'_, '_> {
         let zone = self.target(Which::Primary)?;
         let name = self.name()?.clone();
         self.lab()?.cut(zone)?;
-        let result = life::wait_until("the partitioned gateway is not ready", RECOVERY_SECONDS_MAX, || {
+        let took = life::wait_until("the partitioned gateway is not ready", RECOVERY_SECONDS_MAX, || {
             let response = http::get(&name, Place::Zone(zone), zone.at(ports::ADMIN), "/readyz")?;
             ensure!(response.status == 503, "it returns {}", response.status);
             Ok(())
-        });
-        // Heal before checking the result, so that a failure leaves the lab usable.
+        })?;
         self.lab()?.heal(zone)?;
         self.wait_until_healthy()?;
-        let took = result?;
         self.context.say(&format!("       {} partitioned: its gateway was not ready after {}", zone.name(), seconds(took)))
     }
 }

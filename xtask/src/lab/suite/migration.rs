@@ -1,21 +1,18 @@
 //! Migrates a store from embedded mode into the lab and back, while clients write.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use rustix::process::Signal;
 
-use super::{RECOVERY_SECONDS_MAX, ROUND_TRIP_MS, Suite, seconds};
+use super::{RECOVERY_SECONDS_MAX, Suite};
 use crate::clock;
 use crate::e2e::tree;
 use crate::lab::component::{self, Home, State};
 use crate::lab::life;
-use crate::lab::namespaces;
-use crate::lab::plan::{Place, Zone, ports};
+use crate::lab::plan::{Place, Zone};
 use crate::lab::stack::{self, gateway};
-use crate::lab::wire;
 use crate::process::{Running, Streams};
 
 /// The embedded store's port, beside the load balancer's.
@@ -163,36 +160,5 @@ impl Suite<'_, '_> {
         let EmbeddedStore { mut running, .. } = embedded_store;
         running.stop()?;
         self.context.say(&format!("       {} keys verified", verified["keys"]))
-    }
-
-    /// Runs the client tool suites through the load balancer. `CAIRN_LAB_TOOLS` selects some of them, separated by commas.
-    pub fn tools(&mut self) -> anyhow::Result<()> {
-        let parts = [
-            "e2e-aws-1",
-            "e2e-aws-2",
-            "e2e-boto3",
-            "e2e-rclone",
-            "e2e-restic",
-            "e2e-mc",
-            "e2e-s3cmd",
-            "e2e-sdk-go",
-            "e2e-sdk-java",
-            "e2e-sdk-javascript",
-        ];
-        let chosen = std::env::var("CAIRN_LAB_TOOLS").unwrap_or_default();
-        let parts: Vec<&str> =
-            parts.into_iter().filter(|part| chosen.is_empty() || chosen.split(',').any(|one| one == *part)).collect();
-        let began = clock::now();
-        let mut command = Command::new("nsenter");
-        let namespace = namespaces::path(&self.name()?.namespace(Place::Client));
-        command.arg(format!("--net={}", namespace.display())).arg("--").arg(std::env::current_exe()?);
-        command.args(["test", "--only", &parts.join(",")]).current_dir(self.context.workspace.root());
-        command.env("CAIRN_TEST_ENDPOINT", format!("http://{}:{}", Place::Client.address(), ports::S3));
-        // They send thousands of small sequential requests, so lower the latency.
-        wire::ask(self.name()?, "round-trip 1")?;
-        let passed = self.context.run(&mut command);
-        wire::ask(self.name()?, &format!("round-trip {ROUND_TRIP_MS}"))?;
-        passed?;
-        self.context.say(&format!("       {} in {}", parts.join(", "), seconds(began.elapsed())))
     }
 }

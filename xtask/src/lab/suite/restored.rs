@@ -11,6 +11,7 @@ use crate::lab::database::{self, Target};
 use crate::lab::life;
 use crate::lab::plan::{Place, Zone};
 use crate::lab::stack::{gateway, patroni};
+use crate::provision::AWS_CLI_1;
 
 /// Too large to be stored inline.
 const LARGE_BYTES: usize = 1 << 20;
@@ -72,8 +73,10 @@ impl Suite<'_, '_> {
         ensure!(report["mayLack"] == true, "{report}");
         self.wait_until_healthy()?;
         self.is_as_put("before")?;
-        let later = self.aws(&["s3api", "head-object", "--bucket", "restored", "--key", "later"]);
-        ensure!(later.is_err(), "an object written after the backup exists");
+        let mut head = self.client(AWS_CLI_1.program(&self.context.workspace.tools()))?;
+        let later = head.args(["s3api", "head-object", "--bucket", "restored", "--key", "later"]).output()?;
+        let is_missing = String::from_utf8_lossy(&later.stderr).contains("(404)");
+        ensure!(is_missing, "an object written after the backup is not reported missing: {later:?}");
         for (key, byte) in [("again", 3), ("once more", 4), ("and more", 5)] {
             self.put_large(key, byte)?;
             self.is_as_put(key)?;

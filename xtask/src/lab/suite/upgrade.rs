@@ -50,7 +50,7 @@ impl Suite<'_, '_> {
             self.aws(&["s3", "cp", "--quiet", &file.to_string_lossy(), &format!("s3://divided-{number}/object")])?;
         }
         let (journal, output) = (self.scratch("journal")?.to_string_lossy().into_owned(), self.scratch("output")?);
-        let (log_length, began) = (self.context.log.metadata()?.len(), clock::now());
+        let began = clock::now();
         let client = self.journal_at(None, &["load", &journal, &LOAD.as_secs().to_string()], &output)?;
         wait_for_first_write(&journal)?;
 
@@ -62,30 +62,37 @@ impl Suite<'_, '_> {
         install(previous, link)?;
         self.restart_gateway(STRAGGLER)?;
         let status = self.administer(Zone::Geneva, &["upgrade", "status"])?;
-        ensure!(status["format"] == format && status["canRollBack"] == true && status["olderGateways"] == true, "{status}");
+        let is_older = status["latestFormat"].as_u64().context("the status has no latest format")? > u64::from(format);
+        ensure!(
+            status["format"] == format && status["canRollBack"] == is_older && status["olderGateways"] == is_older,
+            "{status}"
+        );
         let ensure_load_runs = || {
             let took = began.elapsed();
             ensure!(took < LOAD, "the load ended before the upgrade, which took {took:?}");
             Ok(())
         };
         install(&current, link)?;
-        // The kernel queues these requests while the gateway is paused, so they are the first thing that it sees afterwards.
-        self.lab()?.hang(STRAGGLER, Some(gateway::NAME))?;
-        let mut requests = self.requests_to_straggler("queued")?;
-        self.finalize_upgrade()?;
-        self.lab()?.heal(STRAGGLER)?;
-        ensure_load_runs()?;
-        requests.extend(self.requests_to_straggler("resumed")?);
-        Self::expect_refusals(requests)?;
-        self.restart_gateway(STRAGGLER)?;
+        if is_older {
+            // The kernel queues these requests while the gateway is paused, so they are the first thing that it sees afterwards.
+            self.lab()?.hang(STRAGGLER, Some(gateway::NAME))?;
+            let mut requests = self.requests_to_straggler("queued")?;
+            self.finalize_upgrade()?;
+            self.lab()?.heal(STRAGGLER)?;
+            ensure_load_runs()?;
+            requests.extend(self.requests_to_straggler("resumed")?);
+            Self::expect_refusals(requests)?;
+            self.restart_gateway(STRAGGLER)?;
+        } else {
+            // The straggler has the latest format, so it keeps serving its share of the load.
+            self.finalize_upgrade()?;
+            self.restart_gateway(STRAGGLER)?;
+            ensure_load_runs()?;
+        }
 
         let deadline = clock::now() + LOAD + Duration::from_secs(RECOVERY_SECONDS_MAX);
         let report = Self::client_report(client, &output, deadline)?;
-        // The client logs each failed request on a line that starts like this.
-        let log = std::fs::read(self.context.workspace.logs().join(format!("{}.log", self.context.name)))?;
-        let log = String::from_utf8_lossy(log.get(usize::try_from(log_length)?..).unwrap_or_default());
-        let failed = log.lines().filter(|line| line.starts_with("thread ")).count();
-        ensure!(failed == 0, "{failed} requests failed");
+        ensure!(report["failed"] == 0, "{} requests failed", report["failed"]);
         Self::client_report(self.journal_at(None, &["judge", &journal], &output)?, &output, deadline)?;
         let (writes, gap) = (&report["writes"], &report["longest_gap_s"]);
         self.context.say(&format!("       {writes} writes acknowledged, no request failed, longest gap {gap} s"))?;

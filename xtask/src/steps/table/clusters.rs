@@ -1,68 +1,288 @@
 //! The suites that run three datacentres: in the lab, on hosts and on Kubernetes.
 
+use crate::e2e::{hosts, pods};
 use crate::steps::{Load, SUITE, Step, Tier};
-use crate::{e2e, lab, provision};
+use crate::{lab, provision};
+
+/// `xtask/src/lab/suite/table.rs` has the scenarios for each name.
+const LAB: Step = Step { tier: Tier::Extended, needs: lab::TRIAL_NEEDS, run: lab::trial, ..SUITE };
+/// The scenarios on hosts and on three nodes assert that no request fails.
+const HOSTS: Step = Step { tier: Tier::Extended, needs: hosts::TOOLS, load: Load::Exclusive, ..SUITE };
+const NODES: Step = Step { needs: pods::THREE_NODES, ..HOSTS };
+
+/// What a gateway's behaviour during a failover depends on.
+const FAILOVER_PATHS: &[&str] = &[
+    "crates/cairn-catalog/src/postgres/",
+    "crates/cairn/src/cluster/templates/",
+    "crates/cairn/src/cluster/holds_lock.py",
+    "xtask/src/lab/suite/continuity.rs",
+    "tests/lab/continuity.py",
+];
+const HOST_PATHS: &[&str] = &[
+    "crates/cairn/src/cluster/",
+    "packaging/",
+    "docs/getting-started/three-datacentres.md",
+    "docs/operations/hosts",
+    "tests/hosts/",
+    "xtask/src/e2e/hosts.rs",
+];
+const CHART_PATHS: &[&str] = &["charts/cairn/", "crates/cairn-operator/src/", "tests/kubernetes/", "xtask/src/e2e/pods.rs"];
 
 pub const STEPS: &[Step] = &[
     Step {
-        name: "three-hosts",
-        what: "three Debian 13 hosts install as documented, and survive maintenance, outages and the loss of the catalog",
-        tier: Tier::Release,
-        needs: e2e::hosts::TOOLS,
+        name: "lab",
+        what: "three datacentres of real services lose no write and grant no revoked access under faults, and after a restore",
+        tier: Tier::Default,
+        seconds: 420,
+        cpu_seconds: 280,
+        ..LAB
+    },
+    Step {
+        name: "lab-self",
+        what: "each fault of the lab has its intended effect, and no lab is left behind",
+        paths: &["xtask/src/lab"],
+        seconds: 240,
+        cpu_seconds: 150,
+        ..LAB
+    },
+    Step {
+        name: "lab-outages",
+        what: "under load, a datacentre with or without the primary is killed, hung or partitioned, and no write is lost",
+        paths: &[
+            "crates/cairn-replica/src/",
+            "crates/cairn-zone/src/seaweedfs/",
+            "xtask/src/lab/suite/gateways.rs",
+            "tests/lab/client.py",
+        ],
+        seconds: 540,
+        cpu_seconds: 600,
+        ..LAB
+    },
+    Step {
+        name: "lab-partitions",
+        what: "requests are linearizable in an asymmetric partition and with delayed standbys",
+        paths: FAILOVER_PATHS,
+        seconds: 300,
+        cpu_seconds: 240,
+        ..LAB
+    },
+    Step {
+        name: "lab-storage",
+        what: "in the lab, a lost volume and a lost cluster are rebuilt, the master key is rotated, and the catalog is sharded",
+        paths: &[
+            "crates/cairn-replica/src/jobs",
+            "crates/cairn-zone/src/seaweedfs/",
+            "crates/cairn-store/src/encryption/",
+            "crates/cairn-store/src/losses",
+            "crates/cairn-store/src/sharding.rs",
+            "xtask/src/lab/suite/databases.rs",
+            "xtask/src/lab/suite/encryption.rs",
+            "xtask/src/lab/suite/lost.rs",
+        ],
+        seconds: 420,
+        cpu_seconds: 240,
+        ..LAB
+    },
+    Step {
+        name: "lab-continuity",
+        what: "no request fails when the primary's datacentre is lost or the primary is moved",
+        paths: FAILOVER_PATHS,
         load: Load::Exclusive,
-        minutes_max: 90,
-        run: e2e::hosts::run,
-        ..SUITE
+        seconds: 600,
+        cpu_seconds: 500,
+        ..LAB
+    },
+    Step {
+        name: "lab-load",
+        what: "overload causes no failover, waiting writers do not block reads, and six gateways do not fill the volume slots",
+        paths: &[
+            "crates/cairn-catalog/src/postgres/pool.rs",
+            "crates/cairn-catalog/src/postgres/primary_monitor",
+            "crates/cairn-s3/src/http/",
+            "crates/cairn-zone/src/seaweedfs/",
+            "xtask/src/lab/suite/capacity.rs",
+            "xtask/src/lab/suite/continuity.rs",
+            "tests/lab/continuity.py",
+            "tests/lab/steady_writes.py",
+        ],
+        load: Load::Exclusive,
+        seconds: 600,
+        cpu_seconds: 700,
+        ..LAB
+    },
+    Step {
+        name: "lab-read-pauses",
+        what: "the loss of the primary's datacentre delays the read of an old object by at most 1.5 s",
+        // It checks a latency target, which the debug binary and slow machines miss.
+        tier: Tier::Release,
+        load: Load::Exclusive,
+        seconds: 360,
+        cpu_seconds: 300,
+        ..LAB
+    },
+    Step {
+        name: "lab-upgrade",
+        what: "a rolling upgrade from 0.2.0 or a later release fails no request, and finalizing locks older gateways out",
+        tier: Tier::Release,
+        load: Load::Exclusive,
+        seconds: 720,
+        cpu_seconds: 800,
+        ..LAB
+    },
+    Step {
+        name: "lab-clients",
+        what: "the suites of the client tools and SDKs pass through the lab's load balancer",
+        tier: Tier::Release,
+        load: Load::Exclusive,
+        seconds: 1800,
+        cpu_seconds: 2400,
+        ..LAB
     },
     Step {
         name: "cairn-host",
         what: "the hosts' program finds gaps in the WAL, chooses the timeline to restore, and keeps a standby that may be needed",
         needs: &[&provision::BOTO3, &provision::ETCD],
-        minutes_max: 2,
         needs_build: false,
-        run: e2e::hosts::unit,
+        seconds: 4,
+        cpu_seconds: 3,
+        minutes_max: 5,
+        run: hosts::unit,
         ..SUITE
     },
     Step {
-        name: "pods-zones",
-        what: "three Kubernetes nodes with CloudNativePG are killed, cut off and drained under load; the catalog is restored",
+        name: "hosts-install",
+        what: "three Debian 13 hosts install as documented, refuse strangers, take a new disk and report mistakes",
+        paths: HOST_PATHS,
+        seconds: 1000,
+        cpu_seconds: 800,
+        run: |context| hosts::run(context, "hosts/test_install.py"),
+        ..HOSTS
+    },
+    Step {
+        name: "hosts-maintenance",
+        what: "three hosts take turns to reboot and to upgrade their packages, and no request fails",
+        paths: HOST_PATHS,
+        seconds: 1100,
+        cpu_seconds: 800,
+        run: |context| hosts::run(context, "hosts/test_maintenance.py"),
+        ..HOSTS
+    },
+    Step {
+        name: "hosts-outages",
+        what: "hosts rejoin after a partition, a long outage, a reinstallation and a power cut, and no write is lost",
         tier: Tier::Release,
-        needs: e2e::pods::THREE_NODES,
-        load: Load::Exclusive,
-        run: e2e::pods::three_nodes,
-        ..SUITE
+        seconds: 1400,
+        cpu_seconds: 1000,
+        run: |context| hosts::run(context, "hosts/test_outages.py"),
+        ..HOSTS
     },
     Step {
-        name: "pods-upgrade",
-        what: "helm upgrade from the first release on three Kubernetes nodes fails no request",
+        name: "hosts-backup",
+        what: "the hosts' backup passes its test, and reports no point after a gap",
+        paths: HOST_PATHS,
+        seconds: 600,
+        cpu_seconds: 450,
+        run: |context| hosts::run(context, "hosts/test_backup.py"),
+        ..HOSTS
+    },
+    Step {
+        name: "hosts-restore",
+        what: "the catalog on hosts is restored to a time, and after all its copies are destroyed",
         tier: Tier::Release,
-        needs: e2e::pods::THREE_NODES,
-        load: Load::Exclusive,
-        run: e2e::pods::upgrade,
-        ..SUITE
+        seconds: 1600,
+        cpu_seconds: 900,
+        run: |context| hosts::run(context, "hosts/test_restore.py"),
+        ..HOSTS
     },
     Step {
-        name: "pods-upgrade-latest",
-        what: "helm upgrade from the latest release on three Kubernetes nodes fails no request and restarts no database",
+        name: "hosts-upgrade",
+        what: "hosts are upgraded from 0.3.0 and from the latest release as documented, and no request fails",
         tier: Tier::Release,
-        needs: e2e::pods::THREE_NODES,
-        load: Load::Exclusive,
-        run: e2e::pods::upgrade_latest,
-        ..SUITE
+        seconds: 900,
+        cpu_seconds: 700,
+        run: |context| hosts::run(context, "hosts/test_upgrade.py"),
+        ..HOSTS
     },
     Step {
-        name: "lab",
-        what: "three datacentres of real services are partitioned, killed and hung under load: no write is lost",
-        needs: lab::TRIAL_NEEDS,
-        run: lab::trial,
+        name: "backup-reporter",
+        what: "the chart's backup reporter finds the last restorable point despite gaps and failovers",
+        needs: &[&provision::BOTO3],
+        needs_build: false,
+        seconds: 1,
+        cpu_seconds: 1,
+        minutes_max: 5,
+        run: pods::backup_reporter,
         ..SUITE
     },
     Step {
         name: "pods",
         what: "the chart on one real Kubernetes node: a pod uses a Bucket",
-        needs: e2e::pods::ONE_NODE,
+        tier: Tier::Extended,
+        paths: &["charts/cairn/", "crates/cairn-operator/src/", "Containerfile", "tests/kubernetes/", "xtask/src/e2e/pods.rs"],
+        needs: pods::ONE_NODE,
+        seconds: 100,
+        cpu_seconds: 80,
         minutes_max: 20,
-        run: e2e::pods::one_node,
+        run: pods::one_node,
         ..SUITE
+    },
+    Step {
+        name: "pods-cosi",
+        what: "on three Kubernetes nodes, the COSI driver's keys outlive a switchover and can be revoked",
+        paths: &[
+            "charts/cairn/templates/cosi",
+            "crates/cairn-operator/src/cosi",
+            "tests/kubernetes/cosi.py",
+            "tests/kubernetes/test_cosi.py",
+        ],
+        seconds: 420,
+        cpu_seconds: 450,
+        run: |context| pods::three_nodes(context, "kubernetes/test_cosi.py"),
+        ..NODES
+    },
+    Step {
+        name: "pods-drain",
+        what: "each of three Kubernetes nodes is drained as documented, and no request fails",
+        paths: CHART_PATHS,
+        seconds: 720,
+        cpu_seconds: 1100,
+        run: |context| pods::three_nodes(context, "kubernetes/test_drain.py"),
+        ..NODES
+    },
+    Step {
+        name: "pods-failover",
+        what: "a Kubernetes node is killed or partitioned, or the primary's pod hangs, and no request fails",
+        tier: Tier::Release,
+        seconds: 2500,
+        cpu_seconds: 3400,
+        run: |context| pods::three_nodes(context, "kubernetes/test_failover.py"),
+        ..NODES
+    },
+    Step {
+        name: "pods-stability",
+        what: "neither overload nor an outage of the API server causes a failover on Kubernetes",
+        tier: Tier::Release,
+        seconds: 1000,
+        cpu_seconds: 1500,
+        run: |context| pods::three_nodes(context, "kubernetes/test_stability.py"),
+        ..NODES
+    },
+    Step {
+        name: "pods-restore",
+        what: "the catalog's backup on Kubernetes is repaired and restored as documented",
+        tier: Tier::Release,
+        seconds: 3600,
+        cpu_seconds: 4000,
+        run: |context| pods::three_nodes(context, "kubernetes/test_restore.py"),
+        ..NODES
+    },
+    Step {
+        name: "pods-upgrade",
+        what: "helm upgrade from a release on three Kubernetes nodes fails no request and restarts no database without need",
+        tier: Tier::Release,
+        seconds: 2000,
+        cpu_seconds: 2600,
+        run: |context| pods::three_nodes(context, "kubernetes/test_upgrade.py"),
+        ..NODES
     },
 ];

@@ -1,0 +1,52 @@
+"""Planned work on the hosts under load."""
+
+import subprocess
+
+import load
+import pytest
+from machines import Host, eventually
+from three_hosts import ADMIN, GLAND, block, copy, each, healthy, others, primary, use_binary
+
+pytestmark = pytest.mark.usefixtures("store")
+
+
+def test_reboots() -> None:
+    """All three are told at once, and take turns."""
+
+    def reboot(host: Host) -> None:
+        init = host.init()
+        output = subprocess.run(host.ssh(block("reboot")), capture_output=True, text=True).stdout
+        assert "Rebooting" in output, output
+        eventually(lambda: host.init() not in (None, init))
+        eventually(lambda: host.run("sudo journalctl -u cairn-upkeep | grep 'maintenance of this host has ended'"))
+
+    with load.running("a reboot of each host"):
+        each(reboot)
+        healthy()
+
+
+def test_upgrades() -> None:
+    use_binary(suffix="+1")
+    each(copy)
+    with load.running("an upgrade of Cairn"):
+        each(lambda host: host.run(block("upgrade-cairn")))
+    with load.running("upgrades of SeaweedFS and PostgreSQL"):
+        assert "Moving the PostgreSQL primary" in primary().run(block("upgrade-postgresql"))
+        GLAND.run(block("upgrade-seaweedfs"))
+        assert "false exited with 1" in GLAND.run("sudo cairn-host maintain false", fails=True)
+        healthy()
+
+
+def test_can_stop() -> None:
+    """Each part alone says no. The zone that has the fault can still stop."""
+    first = primary()
+    faulty, other = others(first)
+    reasons = {"cairn-etcd": "etcd members", "cairn-patroni": "PostgreSQL servers", "cairn-master": "not healthy"}
+    for unit, reason in reasons.items():
+        eventually(lambda: first.run(f"{ADMIN} zone can-stop {other.zone}"))
+        faulty.run(f"sudo systemctl stop {unit}")
+        eventually(lambda reason=reason: reason in first.run(f"{ADMIN} zone can-stop {other.zone}", fails=True), 30)
+        assert "Nothing was stopped" in other.run("sudo cairn-host restart --timeout 1s", fails=True)
+        eventually(lambda: first.run(f"{ADMIN} zone can-stop {faulty.zone}"), 60)
+        faulty.run(f"sudo systemctl start {unit}")
+    healthy()

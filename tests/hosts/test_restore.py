@@ -1,0 +1,115 @@
+"""Restores of the catalog, and the reviews that follow them."""
+
+import subprocess
+import time
+from pathlib import Path
+
+import load
+import machines
+import pytest
+from machines import WORKSTATION, Host, eventually, sh
+from three_hosts import (
+    DATABASE,
+    GENEVA,
+    LUCERNE,
+    backed_up,
+    block,
+    boot,
+    catalog,
+    each,
+    follow_steps,
+    healthy,
+    old_directories,
+    others,
+    primary,
+    review,
+)
+
+pytestmark = pytest.mark.usefixtures("store")
+
+
+def restore(host: Host, options: str, starts: list[Host]) -> None:
+    """Runs the restore in a terminal, and responds to it as the page says."""
+    command = host.ssh(f"{block('restore-catalog').strip()} {options}", terminal=True)
+    with subprocess.Popen(["timeout", "600", *command], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+        output = ""
+        for line in process.stdout:
+            output += line
+            if "Later writes disappear" in line:
+                print("yes", file=process.stdin, flush=True)
+            if "The catalog is restored" in line:
+                each(lambda other: other.run(block("start-catalog")), starts)
+    assert process.returncode == 0 and "cairn admin catalog reviewed" in output, output
+    assert catalog(host)["mayLack"]
+
+
+def test_restore_to_a_time() -> None:
+    """The administrator goes back too far, and tries again. One host is off meanwhile, with the newest old catalog."""
+    s3, times, keys = load.client(), [], []
+    for _ in range(3):
+        keys.append(load.put(s3))
+        time.sleep(2)
+        times.append(int(time.time()))
+        time.sleep(2)
+    backed_up()
+    off = primary()
+    one, other = others(off)
+    assert "Nothing was changed" in one.run("sudo cairn-host restore-catalog --yes", fails=True)
+    before = old_directories(off)
+    machines.cut_power([off])
+    each(lambda host: host.run(block("stop-catalog")), [one, other])
+    assert "--powered-off" in one.run("sudo cairn-host restore-catalog --yes", fails=True)
+    restore(one, f"--time @{times[0]} --powered-off {off.name}", [other])
+    assert load.present() & set(keys) == {keys[0]}
+    boot(off)
+    primary()
+    assert len(old_directories(off)) == len(before) + 1 and load.present() & set(keys) == {keys[0]}
+    each(lambda host: host.run(block("stop-catalog")))
+    # After a power cut, the lock of the socket can name a process that has got the old server's ID.
+    one.run("sudo systemd-run --uid=postgres --unit=unrelated sleep 900")
+    one.run(f"sudo systemctl show --value -p MainPID unrelated | sudo -u postgres tee {DATABASE}/.s.PGSQL.5432.lock")
+    restore(other, f"--time '{time.strftime('%F %T UTC', time.gmtime(times[1]))}'", others(other))
+    assert load.present() & set(keys) == set(keys[:2])
+    load.forget({keys[2]})
+    review(other)
+    healthy()
+
+
+def start_outside_store() -> None:
+    Path("backup-credentials").write_text("aws_access_key_id = OUTSIDESTORE\naws_secret_access_key = outside/store+secret\n")
+    sh(
+        f"""openssl req -x509 -newkey rsa:2048 -nodes -keyout backup.key -out backup-ca.crt -days 2 \
+            -subj /CN=backup.example.net -addext subjectAltName=DNS:backup.example.net,IP:{WORKSTATION}
+        export CAIRN_ROOT_ACCESS_KEY_ID=OUTSIDESTORE CAIRN_ROOT_SECRET_ACCESS_KEY=outside/store+secret
+        cairn serve --data outside --listen {WORKSTATION}:9443 --console-listen off \
+            --tls-cert backup-ca.crt --tls-key backup.key >outside.log 2>&1 &"""
+    )
+    key = {"AWS_ACCESS_KEY_ID": "OUTSIDESTORE", "AWS_SECRET_ACCESS_KEY": "outside/store+secret"}
+    eventually(lambda: sh(f"aws --ca-bundle backup-ca.crt --endpoint-url https://{WORKSTATION}:9443 s3 mb s3://backups", **key))
+
+
+def test_lost_catalog() -> None:
+    """All three copies are destroyed under load, and the backup is in an outside bucket."""
+    start_outside_store()
+    bucket = block("backup-bucket.toml").replace("example.net", "example.net:9443")
+    Path("cluster.toml").write_text(block("cluster.toml").split("[backup]")[0] + bucket)
+    with load.running("a change of the repository"):
+        follow_steps()
+        backed_up()
+    with load.running("the loss of the catalog", may_fail=True):
+        time.sleep(70)
+        each(lambda host: host.run(f"sudo systemctl kill -s STOP cairn-patroni; sudo sh -c 'rm -r {DATABASE}/data*'"))
+        destroyed = time.time()
+        each(lambda host: host.run("sudo systemctl kill -s KILL cairn-patroni; sudo systemctl stop cairn"))
+    each(lambda host: host.run(block("stop-catalog")))
+    restore(LUCERNE, "", others(LUCERNE))
+    assert each(old_directories) == [[], [], []]
+    times = load.acknowledged()
+    lost = set(times) - load.present()
+    age = destroyed - min((times[key] for key in lost), default=destroyed)
+    print(f"measured: {load.verify(destroyed - 60)} objects restored; the oldest lost write was {age:.0f} s old", flush=True)
+    load.forget(lost)
+    review(LUCERNE)
+    healthy()
+    backed_up()
+    assert "The backup is good" in GENEVA.run(block("test-backup"))

@@ -1,0 +1,154 @@
+"""The catalog's backup on three nodes: its documented repairs and restores."""
+
+import re
+import shutil
+import time
+from datetime import datetime
+from pathlib import Path
+from typing import Any
+
+import backups
+import release
+from client import BUCKET, body
+from commands import CONTROL_PLANE, ZONES, CommandError, get, kubectl, report, run, wait_for
+from node import Node
+from scenario import Scenario, admin, documented, node_of, node_other_than, primary, switch_over
+
+RESTORE = "how-to/restore-on-kubernetes.md"
+
+
+def catalog_volumes() -> list[Path]:
+    claims = get("pvc --selector=cnpg.io/cluster=cairn-catalog")["items"]
+    names = (claim["spec"]["volumeName"].split("-") for claim in claims)
+    return [Node(node).disk / f"volume-{number}" for node, number in names]
+
+
+class Restore(Scenario):
+    def setUp(self) -> None:
+        super().setUp()
+        self.assertIn("NO BACKUP", run("helm", "get", "notes", "cairn"))
+        self.write()
+        self.backup_store = backups.enable()
+
+    def write_objects(self, prefix: str, seconds: float) -> dict[str, datetime]:
+        """Returns the time at which each object was acknowledged."""
+        acknowledged, end = {}, time.monotonic() + seconds
+        while time.monotonic() < end:
+            key = f"{prefix}/{len(acknowledged):06}"
+            self.s3.put_object(Bucket=BUCKET, Key=key, Body=body(key))
+            acknowledged[key] = backups.now()
+            time.sleep(0.2)
+        return acknowledged
+
+    def readable(self, prefix: str) -> set[str]:
+        """Returns the listed keys, whose content must be intact."""
+        pages = self.s3.get_paginator("list_objects_v2").paginate(Bucket=BUCKET, Prefix=f"{prefix}/")
+        keys = {entry["Key"] for page in pages for entry in page.get("Contents", [])}
+        for key in keys:
+            self.assertEqual(self.s3.get_object(Bucket=BUCKET, Key=key)["Body"].read(), body(key))
+        return keys
+
+    def restore(self, old: str, new: str, point: str = "") -> None:
+        started = time.monotonic()
+        for block in ("restore", "wait for the recovery", "start the gateways"):
+            documented(RESTORE, block, f"OLD={old} NEW={new} TIME={point}")
+        wait_for("the takeover", lambda: admin("catalog restored"))
+        release.wait_until_ready()
+        report(f"measured: restore {old} to {point or 'the latest state'}: {time.monotonic() - started:.0f} s")
+        report(admin("audit"))
+        review = re.search(r"cairn admin (catalog reviewed[^`\n]*)", admin("catalog status"))
+        self.assertIsNotNone(review, "garbage collection is not paused")
+        report(admin(review[1]))
+
+    def restore_latest_state(self) -> None:
+        """Replaces the running catalog with its backup, which must have every object."""
+        written = self.write_objects("latest", 2)
+        backups.wait_until_restorable("writes")
+        self.restore("cairn-catalog", "catalog-2")
+        self.assertEqual(self.readable("latest"), set(written))
+        kubectl("delete clusters.postgresql.cnpg.io cairn-catalog")
+
+    def lose_backups(self, store: Any) -> None:
+        """The reported point follows the bucket's content, and the documented commands repair the backup."""
+
+        def keys(directory: str) -> list[str]:
+            listing = store.list_objects_v2(Bucket=backups.BUCKET, Prefix=f"cairn/cairn-catalog/{directory}/")
+            return [entry["Key"] for entry in listing["Contents"]]
+
+        before = backups.restorable_to()
+        for key in keys("wals")[-3:]:
+            store.delete_object(Bucket=backups.BUCKET, Key=key)
+        wait_for("the gap to be reported", lambda: (point := backups.restorable_to()) is None or point < before, 120)
+        for key in keys("base"):
+            store.delete_object(Bucket=backups.BUCKET, Key=key)
+        wait_for("no restorable point", lambda: backups.restorable_to() is None, 120)
+        documented(RESTORE, "take a base backup", "CLUSTER=cairn-catalog")
+        backups.wait_until_restorable("a new base backup")
+
+    def lose_bucket(self) -> None:
+        """Suspending the backup releases the WAL that an unusable bucket holds back, and resuming it takes a base backup."""
+
+        def unarchived() -> int:
+            query = "SELECT count(*) FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready'"
+            return int(kubectl(f"exec {primary()['metadata']['name']} -- psql -Atc", query))
+
+        upgrade = "helm", "upgrade", "cairn", release.CHART, "--reuse-values", "--set"
+        endpoint = "clusters.cloudNativePG.backup.endpoint"
+        run(*upgrade, f"{endpoint}=https://{CONTROL_PLANE}:9201")
+        wait_for("unarchived WAL", lambda: unarchived() >= 2)
+        self.write()
+        documented(RESTORE, "suspend the backup")
+        wait_for("PostgreSQL to release the WAL", lambda: unarchived() == 0)
+        run(*upgrade, f"{endpoint}=https://{backups.ADDRESS},clusters.cloudNativePG.backup.suspend=false")
+        backups.wait_until_restorable("the backup is resumed")
+
+    def test_lost_backups(self) -> None:
+        self.lose_backups(self.backup_store)
+        self.restore_latest_state()
+
+    def test_lost_bucket(self) -> None:
+        self.lose_bucket()
+        self.restore_latest_state()
+
+    def test_lost_catalog(self) -> None:
+        # The recovery must follow the WAL to another timeline.
+        switch_over(node_other_than(node_of(primary())))
+        backups.wait_until_restorable("a switchover")
+
+        volumes = catalog_volumes()
+        self.assertEqual(len(volumes), 3)
+        acknowledged = self.write_objects("lost", 100)
+        reported, destroyed = backups.restorable_to(), backups.now()
+        # Deleting the Cluster first would let PostgreSQL archive its last segment.
+        for volume in volumes:
+            (volume / "pgdata").rename(volume / "destroyed")
+            shutil.rmtree(volume / "destroyed", ignore_errors=True)
+        kubectl("delete clusters.postgresql.cnpg.io cairn-catalog")
+        kubectl("delete pods --selector=cnpg.io/cluster=cairn-catalog --grace-period=1")
+        kubectl("wait --for=delete pvc --selector=cnpg.io/cluster=cairn-catalog --timeout=5m")
+        with self.assertRaisesRegex(CommandError, "is gone"):
+            run("helm", "upgrade", "cairn", release.CHART, "--reuse-values")
+        kubectl("delete backups.postgresql.cnpg.io --all")
+        self.restore("cairn-catalog", "catalog-2")
+        lost = [acknowledged[key] for key in acknowledged.keys() - self.readable("lost")]
+        first_lost = min(lost, default=destroyed)
+        seconds = (destroyed - first_lost).total_seconds()
+        report(f"measured: {len(lost)} of {len(acknowledged)} objects are lost, those of the last {seconds:.0f} s")
+        self.assertLess(seconds, 60)
+        self.assertGreater(first_lost, reported)
+
+        # The guide starts two gateways per zone. Two cores cannot carry the clients of six gateways beside the backup.
+        kubectl("scale deployment --replicas=1", *(f"cairn-{zone}" for zone in ZONES))
+        wait_for("one gateway per zone", lambda: len(get(f"pods --selector={release.GATEWAYS}")["items"]) == len(ZONES))
+        with self.under_load("serve from the restored catalog"):
+            self.write()
+
+    def test_restore_to_a_time(self) -> None:
+        """A restored Cluster has backups of its own, and the reported point is a valid target."""
+        self.restore_latest_state()
+        before = self.write_objects("before", 2)
+        point = backups.wait_until_restorable("a restore")
+        self.write_objects("after", 2)
+        backups.wait_until_restorable("later writes")
+        self.restore("catalog-2", "catalog-3", point.isoformat().replace("+00:00", "Z"))
+        self.assertEqual((self.readable("before"), self.readable("after")), (set(before), set()))
