@@ -131,7 +131,8 @@ def install(variable: str = "CAIRN_TEST_BINARY") -> None:
     use_binary(variable)
     new_cluster(block("backup-path.toml"))
     each(lambda host: host.run(block("packages")))
-    each(lambda host: host.run(block("install")))
+    each(lambda host: host.run(block("install")), [GENEVA, GLAND])
+    LUCERNE.run(block("install"))
     start_clients()
     backed_up()
 
