@@ -39,7 +39,9 @@ def statement(generator: random.Random, principal: Any = None) -> dict[str, Any]
             principal
         )
         paths.append("data")
-    made["NotAction" if generator.random() < 0.15 else "Action"] = actions
+    # A bucket policy is malformed if a statement excludes every action.
+    may_negate = not (principal and {"*", "s3:*"} & set(actions))
+    made["NotAction" if generator.random() < 0.15 and may_negate else "Action"] = actions
     made["NotResource" if generator.random() < 0.15 else "Resource"] = [f"arn:aws:s3:::{path}" for path in paths]
     return made | ({"Condition": generator.choice(CONDITIONS)} if generator.random() < 0.3 else {})
 
