@@ -1,8 +1,8 @@
 //! Reserves loopback ports for programs that tests start, including across their restarts.
 //!
 //! A port found by binding to port 0 is ephemeral, so the kernel may give it to an outgoing connection or to the next caller.
-//! These ports are outside the ephemeral range. A file lock holds each one until this process exits, so one user's concurrent test
-//! programs never share one. The Python tests lock the same files, `$TMPDIR/cairn-test-ports-UID/PORT`.
+//! These ports are outside the ephemeral range. A file lock holds each one until this process exits, so one user's concurrent
+//! test programs never share one. The Python tests lock the same files, `$TMPDIR/cairn-test-ports-UID/PORT`.
 
 use std::fs::File;
 use std::net::{Ipv4Addr, TcpListener};

@@ -171,7 +171,7 @@ impl LogMachine {
                     let retirement =
                         Command::RetireIncarnation(RetireIncarnation { zone, incarnation, spares_last_copies: false });
                     match machine.send(retirement).await {
-                        // The zone's supervisor has just started a newer incarnation, and the same batch recorded it in the state.
+                        // The zone's supervisor has just started a newer incarnation, which the same batch recorded in the state.
                         Err(CatalogError::Refused(_)) if machine.log.incarnation(zone) > incarnation => {}
                         result => {
                             result?;

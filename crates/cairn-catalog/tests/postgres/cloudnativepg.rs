@@ -1,4 +1,4 @@
-//! The CloudNativePG witness (P4) and its votes (P9) on real servers. The test plays the API server; `pods-zones` runs
+//! The CloudNativePG witness (P4) and its votes (P9) on real servers. The test plays the API server; `pods-failover` runs
 //! the real operator.
 
 use std::net::SocketAddr;

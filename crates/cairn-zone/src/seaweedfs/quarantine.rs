@@ -80,7 +80,7 @@ impl SeaweedZone {
             if first != Sealed::Everywhere && latest != Sealed::Everywhere {
                 return Err(ZoneError::Offline(format!("not all replicas of volume {volume} have its first seal")));
             }
-            // A volume that a restored catalog does not know completely must stay listed, because its orphans may be needed (B12).
+            // A volume that a restored catalog knows only in part must stay listed, because its orphans may be needed (B12).
             let is_damaged = match latest {
                 Sealed::Unreadable(_) => true,
                 Sealed::Nowhere => known.quarantine.as_deref() == Some(SEAL_MISSING) && !core.has_newer_seals(volume).await?,
@@ -94,8 +94,8 @@ impl SeaweedZone {
                 )));
             }
             let marks = core.marks(volume, &servers).await?;
-            // A copy of the catalog that recorded one of these must not find the volume unchanged (P8). They are listed before the
-            // new seal is recorded, so none of them can become this catalog's latest seal.
+            // A copy of the catalog that recorded one of these must not find the volume unchanged (P8). They are listed before
+            // the new seal is recorded, so none of them can become this catalog's latest seal.
             let mut unrecorded = core.seals_in(volume).await?;
             unrecorded.retain(|seal| *seal != known.first_seal && *seal != known.seal);
             let fresh = core.trust.fresh(volume);

@@ -25,7 +25,8 @@ use std::collections::BTreeMap;
 use cairn_disk::{Clock, SystemClock};
 use parking_lot::Mutex;
 
-const SEEDS: u64 = 40;
+/// A seed takes about 1.4 s of CPU time in an unoptimized build at 2.0 GHz.
+const SEEDS: u64 = 32;
 const LONG_SEEDS: u64 = 2000;
 
 /// Compaction must have moved a chunk within this many seeds.
