@@ -9,7 +9,8 @@ import boto3
 from botocore.config import Config
 from botocore.exceptions import ClientError
 
-KEY, SECRET = "CAIRNHARNESSROOTKEY0", "cairn-harness-secret".ljust(40, "0")
+# The stores in tests/fixtures/retired-zones have this key.
+KEY, SECRET = "CATALOGCOPIESROOTKEY", "catalog-copies-secret".ljust(40, "0")
 CREDENTIALS = {"AWS_ACCESS_KEY_ID": KEY, "AWS_SECRET_ACCESS_KEY": SECRET}
 # A new session loads S3's model again, which takes a quarter of a second. A session is not thread-safe.
 SESSION, SESSION_LOCK = boto3.session.Session(region_name="us-east-1"), threading.Lock()

@@ -73,7 +73,11 @@ class Gateway:
 
     def wait_until_started(self) -> bool:
         """Returns False if the gateway exits instead."""
-        eventually(f"{self.name} has started", lambda: "Press Ctrl-C" in self.output() or self.process.poll() is not None)
+
+        def is_decided() -> bool:
+            return "Press Ctrl-C" in self.output() or self.process.poll() is not None
+
+        eventually(f"{self.name} has started", is_decided, interval_max=0.1)
         return self.process.poll() is None
 
     def output(self) -> str:

@@ -7,11 +7,11 @@ from typing import TypeVar
 T = TypeVar("T")
 
 
-def eventually(what: str, condition: Callable[[], T], seconds: float = 120) -> T:
-    """Returns the first true value of `condition`. Many conditions start a process, so the interval grows to 2 s."""
+def eventually(what: str, condition: Callable[[], T], seconds: float = 120, interval_max: float = 2) -> T:
+    """Returns the first true value of `condition`. Many conditions start a process, so the interval grows."""
     started = time.monotonic()
     while not (value := condition()):
         elapsed = time.monotonic() - started
         assert elapsed < seconds, f"timed out waiting until {what}"
-        time.sleep(min(0.1 + elapsed / 4, 2))
+        time.sleep(min(0.1 + elapsed / 4, interval_max))
     return value

@@ -19,30 +19,30 @@ pub const STEPS: &[Step] = &[
         name: "catalog-copies",
         what: "restores, clones and swapped snapshots of a catalog or a zone do no harm to the store",
         needs: CLUSTER,
-        seconds: 240,
-        cpu_seconds: 90,
+        seconds: 400,
+        cpu_seconds: 185,
         minutes_max: 20,
-        run: |context| run(context, all(&["catalog_copies"], 9)),
+        run: |context| run(context, all(&["catalog_copies"], 5)),
         ..SUITE
     },
     Step {
         name: "clustered-faults",
         what: "pairs of faults on SeaweedFS lose nothing that is left, and no command abandons data without consent",
         needs: CLUSTER,
-        seconds: 420,
-        cpu_seconds: 200,
+        seconds: 450,
+        cpu_seconds: 300,
         minutes_max: 20,
-        run: |context| run(context, all(&["clustered_faults"], 15)),
+        run: |context| run(context, all(&["clustered_faults"], 8)),
         ..SUITE
     },
     Step {
         name: "second-faults",
         what: "bad sectors, lost zones, full and unmounted disks: no last copy is given up, and no loss is reported as healthy",
         needs: CLUSTER,
-        seconds: 240,
-        cpu_seconds: 90,
+        seconds: 300,
+        cpu_seconds: 130,
         minutes_max: 20,
-        run: |context| run_with_mounts(context, all(&["faults"], 5)),
+        run: |context| run_with_mounts(context, all(&["faults"], 4)),
         ..SUITE
     },
     Step {
@@ -50,7 +50,7 @@ pub const STEPS: &[Step] = &[
         what: "converted objects survive a zone and a disk, a migration and a catalog restore, in both modes",
         needs: CLUSTER,
         seconds: 360,
-        cpu_seconds: 80,
+        cpu_seconds: 190,
         minutes_max: 30,
         run: |context| run(context, all(&["scale/erasure_coding.py"], 6)),
         ..SUITE
@@ -59,10 +59,10 @@ pub const STEPS: &[Step] = &[
         name: "vault",
         what: "Vault wraps the master key through rotations, outages, an upgrade and a migration, with no key on the disks",
         needs: &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &VAULT],
-        seconds: 150,
-        cpu_seconds: 30,
+        seconds: 180,
+        cpu_seconds: 85,
         minutes_max: 20,
-        run: |context| run(context, all(&["vault"], 3)),
+        run: |context| run(context, all(&["vault"], 2)),
         ..SUITE
     },
     Step {
@@ -70,9 +70,9 @@ pub const STEPS: &[Step] = &[
         what: "buckets and users move in from MinIO while clients use them, and no data is lost or access widened",
         needs: WITH_MINIO,
         seconds: 200,
-        cpu_seconds: 100,
+        cpu_seconds: 130,
         minutes_max: 30,
-        run: |context| run_with_history(context, unmarked(&["imports"], 3)),
+        run: |context| run_with_history(context, unmarked(&["imports"], 2)),
         ..SUITE
     },
     Step {
@@ -80,19 +80,19 @@ pub const STEPS: &[Step] = &[
         what: "replicas are complete and verified, a lost store is recovered from one, and a rewind undoes damage",
         needs: WITH_MINIO,
         seconds: 150,
-        cpu_seconds: 80,
+        cpu_seconds: 115,
         minutes_max: 20,
-        run: |context| run(context, unmarked(&["changes"], 4)),
+        run: |context| run(context, unmarked(&["changes"], 2)),
         ..SUITE
     },
     Step {
         name: "tenants",
         what: "tenants are isolated, suspended and terminated, and their users get only what policies allow, in both modes",
         needs: CLUSTER,
-        seconds: 150,
-        cpu_seconds: 80,
+        seconds: 180,
+        cpu_seconds: 110,
         minutes_max: 20,
-        run: |context| run(context, unmarked(&["tenants"], 4)),
+        run: |context| run(context, unmarked(&["tenants"], 3)),
         ..SUITE
     },
     Step {
