@@ -220,8 +220,8 @@ pub const STEPS: &[Step] = &[
         tier: Tier::Extended,
         paths: &["charts/cairn/", "crates/cairn-operator/src/", "Containerfile", "tests/kubernetes/", "xtask/src/e2e/pods.rs"],
         needs: pods::ONE_NODE,
-        seconds: 100,
-        cpu_seconds: 80,
+        seconds: 60,
+        cpu_seconds: 45,
         minutes_max: 20,
         run: pods::one_node,
         ..SUITE
