@@ -27,7 +27,7 @@ pub const STEPS: &[Step] = &[
         what: "the operator and the COSI driver issue and revoke keys, keep namespaces apart, and delete only what they may",
         needs: e2e::kubernetes::ACCESS_TOOLS,
         seconds: 240,
-        cpu_seconds: 150,
+        cpu_seconds: 200,
         minutes_max: 30,
         run: e2e::kubernetes::access,
         ..SUITE
