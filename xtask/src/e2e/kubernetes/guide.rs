@@ -28,7 +28,7 @@ pub fn scenario(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<
     for block in blocks {
         match block.kind {
             Kind::Run(name) if name.starts_with("settings") => settings.push_str(&block.text),
-            // `pods-zones` has the nodes for a drain.
+            // `pods-drain` has the nodes for a drain.
             Kind::Run(name) if name != status::HEALTH && name != "drain a node" => {
                 suite.context.say(&format!("running the block {name:?}"))?;
                 let mut command = fixture.command(suite, &format!("{settings}{}", block.text));

@@ -231,7 +231,7 @@ pub const SUITES: &[(&str, &[Scenario])] = &[
             shared("mc", CLIENT, |suite| suite.client_suite("e2e-mc")),
             shared("s3cmd", CLIENT, |suite| suite.client_suite("e2e-s3cmd")),
             shared("sdk_go", CLIENT, |suite| suite.client_suite("e2e-sdk-go")),
-            shared("sdk_java", CLIENT, |suite| suite.client_suite("e2e-sdk-java")),
+            shared("sdk_java_2", CLIENT, |suite| suite.client_suite("e2e-sdk-java")),
             shared("sdk_javascript", CLIENT, |suite| suite.client_suite("e2e-sdk-javascript")),
         ],
     ),
