@@ -36,11 +36,10 @@ pub fn run(context: &mut Context<'_>, tests: Selection<'_>) -> anyhow::Result<()
     run_under(context, &[], tests)
 }
 
-/// Runs tests that use `cairn-load`. The step `build` provides only its debug build.
+/// Runs tests that use `cairn-load`. The step `build` compiles only its unit tests.
 pub fn run_with_load(context: &mut Context<'_>, tests: Selection<'_>) -> anyhow::Result<()> {
-    if context.released {
-        context.run(&mut context.workspace.cargo(&["build", "--locked", "--release", "--package", "cairn-load"]))?;
-    }
+    let profile = if context.released { "--profile=release" } else { "--profile=dev" };
+    context.run(&mut context.workspace.cargo(&["build", "--locked", profile, "--package", "cairn-load"]))?;
     run(context, tests)
 }
 
