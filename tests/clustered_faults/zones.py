@@ -165,9 +165,14 @@ class Store(Machine):
     def doctor(self, zone: str = "geneva") -> subprocess.CompletedProcess[str]:
         return self.shell(f"cairn doctor --config gateway-{zone}.toml")
 
-    def metric(self, sample: str, zone: str = "geneva") -> float | None:
-        lines = http_get(f"http://{self.metrics[zone]}/metrics").splitlines()
-        return next((float(line.split()[-1]) for line in lines if line.startswith(f"{sample} ")), None)
+    def metric(self, sample: str, zone: str = "geneva") -> float:
+        """The first value that the gateway exports. It omits some samples while the catalog responds slowly."""
+
+        def values() -> list[float]:
+            lines = http_get(f"http://{self.metrics[zone]}/metrics").splitlines()
+            return [float(line.split()[-1]) for line in lines if line.startswith(f"{sample} ")]
+
+        return eventually(f"the gateway exports {sample}", values)[0]
 
     def missing(self, zone: Zone) -> str:
         """Waits until the zone's stopped or erased server is noticed, and returns its volumes as arguments."""

@@ -1,5 +1,6 @@
 """Erasure coding on real directories, SeaweedFS and PostgreSQL: conversion, losses, repair, migration and a catalog restore."""
 
+import contextlib
 import io
 import os
 import random
@@ -46,8 +47,13 @@ def occupied(*directories: Any) -> int:
 
 def written(*directories: Path) -> int:
     """The size of the blocks that are neither holes nor zeros."""
-    contents, zeros = (path.read_bytes() for directory in directories for path in directory.iterdir()), bytes(4096)
-    return sum(4096 for content in contents for at in range(0, len(content), 4096) if not content.startswith(zeros, at))
+    size, zeros = 0, bytes(4096)
+    for path in [path for directory in directories for path in directory.iterdir()]:
+        # Compaction may remove a file during the scan.
+        with contextlib.suppress(FileNotFoundError):
+            content = path.read_bytes()
+            size += sum(4096 for at in range(0, len(content), 4096) if not content.startswith(zeros, at))
+    return size
 
 
 class Coded(Store):
