@@ -53,7 +53,8 @@ class Gateway(harness.Gateway):
         return self.client(ROOT["key"], ROOT["secret"])
 
     def client(self, key: str, secret: str) -> Any:
-        return harness.client(self.endpoint, attempts=5, key=(key, secret), ca=CA, signature_version="s3v4")
+        options = {"signature_version": "s3v4", "request_checksum_calculation": "when_supported"}
+        return harness.client(self.endpoint, attempts=5, key=(key, secret), ca=CA, **options)
 
     def admin(self, *arguments: str) -> Any:
         """Takes separate arguments, and fails if the command does."""
