@@ -1,11 +1,12 @@
 """The backup of the catalog under load: an outage of its repository, and its test."""
 
+import re
 import time
 
 import load
 import pytest
 from machines import eventually, sh
-from three_hosts import GLAND, backed_up, block, catalog, primary, restorable_to, sql
+from three_hosts import GLAND, backed_up, block, catalog, healthy, primary, restorable_to, sql
 
 pytestmark = pytest.mark.usefixtures("store")
 
@@ -31,8 +32,13 @@ def test_dead_repository() -> None:
 
 
 def test_backup_test() -> None:
+    """The test's recovery follows the WAL to a later timeline, and adds no timeline to the repository."""
+    assert "Moving the PostgreSQL primary" in primary().run("sudo cairn-host maintain true")
+    healthy()
+    backed_up()
     files = "find hosts/share -name '*.history' | sort"
     before = sh(files)
+    assert re.search(r"/[0-9A-F]{8}\.history", before), f"the repository has only the first timeline: {before}"
     with load.running("a test of the backup"):
         assert "The backup is good" in GLAND.run(block("test-backup"))
     assert sh(files) == before and not catalog(GLAND)["mayLack"]

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from commands import get, is_ready, run, wait_for
+from commands import ZONES, get, is_ready, run, wait_for
 from node import Node
 from scenario import Scenario, failover_record, node_of, node_of_cloudnativepg_leader, node_other_than, primary, switch_over
 
@@ -51,6 +51,16 @@ class Failover(Scenario):
         if node_of(primary()) == node:
             switch_over(node_other_than(node))
         self.lose(node, node.kill, node.start)
+
+    def test_successive_kills(self) -> None:
+        """The second failover needs the node that has returned from the first."""
+        first = node_of_cloudnativepg_leader()
+        switch_over(first)
+        self.lose(first, first.kill, first.start)
+        spared = first, node_of_cloudnativepg_leader()
+        second = next(node for node in map(Node, ZONES) if node not in spared)
+        switch_over(second)
+        self.lose(second, second.kill, second.start)
 
     def test_partition(self) -> None:
         """The node has the primary and CloudNativePG's leader."""

@@ -180,8 +180,8 @@ pub const STEPS: &[Step] = &[
         name: "hosts-backup",
         what: "the hosts' backup passes its test, and reports no point after a gap",
         paths: HOST_PATHS,
-        seconds: 600,
-        cpu_seconds: 450,
+        seconds: 700,
+        cpu_seconds: 500,
         run: |context| hosts::run(context, "hosts/test_backup.py"),
         ..HOSTS
     },
@@ -253,8 +253,8 @@ pub const STEPS: &[Step] = &[
         name: "pods-failover",
         what: "a Kubernetes node is killed or partitioned, or the primary's pod hangs, and no request fails",
         tier: Tier::Release,
-        seconds: 2500,
-        cpu_seconds: 3400,
+        seconds: 3200,
+        cpu_seconds: 4400,
         run: |context| pods::three_nodes(context, "kubernetes/test_failover.py"),
         ..NODES
     },
