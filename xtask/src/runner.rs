@@ -91,7 +91,9 @@ impl Run<'_> {
             let beside: Vec<&Step> = running.iter().map(|process| process.step).collect();
             if let Some(index) = waiting.iter().position(|step| machine.admits(step, &beside)) {
                 let step = waiting.remove(index);
-                if self.options.deadline(self.report.started).is_some_and(|end| clock::now() + schedule::elapsed(step) > end) {
+                let deadline = self.options.deadline(self.report.started);
+                // Without the build, the suites that still fit would test an old binary.
+                if step.name != BUILD && deadline.is_some_and(|end| clock::now() + schedule::elapsed(step) > end) {
                     self.report.left_out.push(step);
                 } else {
                     println!("--> {:<22} {}", step.name, step.what);
