@@ -14,7 +14,6 @@ def summary(records: list[dict[str, Any]]) -> list[tuple[str, str]]:
 
 
 class Notifications(Changing):
-    @pytest.mark.extended
     def test_embedded(self) -> None:
         self.embedded_with_metrics()
         self.events_and_filters()

@@ -120,7 +120,6 @@ class Status(BrowserTest):
         resize(4 << 30)
         eventually("writes are accepted", lambda: "Writes are accepted." in zone_status(gateway))
 
-    @extended
     def test_the_console_names_a_damaged_object_and_shows_a_rebuild(self) -> None:
         gateway, body = self.start("lost"), os.urandom(100_000)
         gateway.bucket("photos")
