@@ -30,6 +30,7 @@ mod service;
 mod tour;
 pub mod tree;
 
+use std::ffi::OsString;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -144,11 +145,14 @@ impl Suite<'_, '_> {
 
     /// A command with a minimal environment and no user configuration.
     fn command(&self, program: &Path) -> Command {
+        // The system's programs come first, so that the user's own clients cannot replace them.
+        let mut path = OsString::from("/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:");
+        path.extend(std::env::var_os("PATH"));
         let mut command = Command::new(program);
         command
             .env_clear()
             .current_dir(&self.scratch)
-            .env("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
+            .env("PATH", path)
             .env("HOME", self.scratch.join("home"))
             .env("TMPDIR", self.temporary.path())
             .env("LC_ALL", "C.UTF-8")

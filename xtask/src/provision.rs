@@ -59,8 +59,8 @@ pub enum Recipe {
     /// Debian packages, installed on the machine. `program` is an absolute path, because a virtual environment may have a
     /// program of the same name.
     Debian { packages: &'static [&'static str], program: &'static str },
-    /// Debian's package for root on Debian, because the lab and the pods use its files and its system user. Every other user gets
-    /// the package from conda-forge.
+    /// Debian's package for root on Debian 12, because the lab and the pods use its files and its system user. Every other user
+    /// gets the package from conda-forge.
     DebianOrConda { debian: &'static Recipe, conda: &'static Recipe },
     /// A link to the machine's Chromium, or else to Playwright's download. conda-forge has no Chromium.
     Chromium,
@@ -74,7 +74,7 @@ impl Tool {
     /// The recipe that applies to this user on this machine.
     fn chosen(&self) -> &Recipe {
         match self.recipe {
-            Recipe::DebianOrConda { debian, .. } if recipes::can_install_debian_packages() => debian,
+            Recipe::DebianOrConda { debian, .. } if recipes::is_root_on_debian_12() => debian,
             Recipe::DebianOrConda { conda, .. } => conda,
             ref recipe => recipe,
         }

@@ -42,10 +42,12 @@ pub const SUITE: Step = Step {
 };
 
 /// The defaults of a step that only reads or compiles the source.
-const CHECK: Step = Step { tier: Tier::Quick, needs_build: false, load: Load::Static, minutes_max: 5, ..SUITE };
+const CHECK: Step =
+    Step { tier: Tier::Quick, needs_build: false, load: Load::Static, seconds: 10, cpu_seconds: 10, minutes_max: 5, ..SUITE };
 
 /// The defaults of a benchmark.
-const BENCHMARK: Step = Step { tier: Tier::Release, load: Load::Exclusive, is_benchmark: true, ..SUITE };
+const BENCHMARK: Step =
+    Step { tier: Tier::Release, load: Load::Exclusive, seconds: 600, cpu_seconds: 600, is_benchmark: true, ..SUITE };
 
 /// Every step.
 pub fn all() -> impl Iterator<Item = &'static Step> {

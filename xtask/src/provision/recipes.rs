@@ -160,7 +160,7 @@ pub fn path_with_node(context: &Context<'_>) -> OsString {
 pub fn chromium(context: &mut Context<'_>, link: &Path) -> anyhow::Result<()> {
     let directory = link.with_file_name("");
     fresh_directory(&directory)?;
-    if can_install_debian_packages() {
+    if is_root_on_debian_12() {
         debian(context, &["chromium"])?;
     }
     let installed = ["chromium", "chromium-browser", "google-chrome"].into_iter().find_map(prerequisites::on_path);
@@ -195,8 +195,14 @@ fn copy(context: &Context<'_>, directory: &Path, files: &[String]) -> anyhow::Re
 }
 
 /// Whether this is root on a system with Debian's packages.
-pub fn can_install_debian_packages() -> bool {
+fn can_install_debian_packages() -> bool {
     rustix::process::geteuid().is_root() && Path::new("/etc/debian_version").exists()
+}
+
+/// Whether this is root on the release that has the pinned major versions, such as `postgresql-15`.
+pub fn is_root_on_debian_12() -> bool {
+    can_install_debian_packages()
+        && std::fs::read_to_string("/etc/debian_version").is_ok_and(|version| version.starts_with("12."))
 }
 
 /// Installs those of the Debian packages that are missing.

@@ -117,7 +117,16 @@ impl Report {
         rows.sort_by_key(|row| !row.elapsed.is_zero());
         let share = (FAILURE_LINES_MAX / rows.iter().filter(|row| !row.elapsed.is_zero()).count().max(1)).max(1);
         let failed = |outcome: &Outcome| matches!(outcome, Outcome::Failed(_));
-        rows.iter().flat_map(|row| row.lines(failed).into_iter().take(share)).collect()
+        let shown = |row: &&Row| {
+            let mut lines = row.lines(failed);
+            let hidden = lines.len().saturating_sub(share);
+            lines.truncate(share);
+            if let Some(last) = lines.last_mut().filter(|_| hidden > 0) {
+                *last = format!("{last} (the log has {hidden} more)");
+            }
+            lines
+        };
+        rows.iter().flat_map(shown).collect()
     }
 }
 

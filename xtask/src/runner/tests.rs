@@ -118,7 +118,7 @@ fn the_last_lines_show_every_failed_step_that_ran() {
     let mut rows = vec![row(BUILD, &[failed("first")]), row(WAITS, &vec![failed("second"); 100])];
     rows.extend((0..40).map(|_| Row::not_run(CHART, failed("not run"))));
     let end: String = report(rows).text().lines().rev().take(25).collect();
-    assert!(end.contains("first") && end.contains("second"), "{end}");
+    assert!(end.contains("first") && end.contains("second (the log has 89 more)"), "{end}");
 }
 
 #[test]
@@ -145,6 +145,12 @@ fn the_table_of_steps_is_consistent() {
             );
         }
     }
+}
+
+#[test]
+fn the_quick_run_is_the_inner_loop() {
+    let quick = selection::by_name_or_tier(&steps::all().collect::<Vec<_>>(), &Options { quick: true, ..Options::default() });
+    assert_eq!(names(&quick.unwrap()), ["format", "style", "build", "unit", "smoke"]);
 }
 
 #[test]
