@@ -3,6 +3,7 @@
 from typing import Any
 
 from harness import BUCKET, ZONES, Cluster, Gateway, Machine, Postgres, eventually
+from harness.seaweedfs import outdate_dumps
 
 KEYS = [f"object-{number}" for number in range(12)]
 # The three copies of an object take a second.
@@ -72,6 +73,7 @@ class Audit(Machine):
             "the chunk is deleted",
             lambda: [zone["listed"] for zone in self.first.admin("audit --settle-seconds 0")["zones"]] == [len(KEYS)] * 3,
         )
+        outdate_dumps(self.clusters)
         self.first.stop()
         database = self.postgres.create("restored")
         self.output(f"psql --quiet '{database}' < dump.sql")

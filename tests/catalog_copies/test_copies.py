@@ -8,6 +8,7 @@ from pathlib import Path
 
 from botocore.exceptions import ClientError
 from harness import BUCKET, ZONES, Cluster, Gateway, Machine, Postgres, body, eventually, zone_tables
+from harness.seaweedfs import outdate_dumps
 
 PAGE = (Path(__file__).parents[2] / "docs/operations/clustered-backup.md").read_text()
 # A gateway observes the clusters for 30 s, and then deletes what is due within 5 s.
@@ -203,6 +204,7 @@ class Copies(Machine):
             self.live.put("old", bucket)
         self.output(documented("dump"), CATALOG=second)
         time.sleep(25)
+        outdate_dumps(self.clusters, databases=2)
         self.live.stop()
         self.output(documented("restore the copy"), SCRATCH=self.postgres.create("restored"))
         self.live = serve(self.postgres.connection("restored"))

@@ -96,9 +96,20 @@ class Cluster(Master):
         shutil.copytree(self.machine.directory / name, self.directory, dirs_exist_ok=True)
         self.start()
 
+    def renewed_seals(self) -> int:
+        """How many seals the gateways have written, apart from the first of each volume."""
+        return sum(max(volume.read_bytes().count(b"CRNS") - 1, 0) for volume in self.directory.glob("*.dat"))
+
 
 def zone_tables(clusters: Sequence[Master]) -> str:
     """Waits for the three clusters, and returns their part of a gateway's configuration."""
     eventually("SeaweedFS runs", lambda: all(cluster.is_up() for cluster in clusters))
     pairs = zip(ZONES, clusters, strict=True)
     return "".join(f'[[zones]]\nname = "{zone}"\nmasters = ["{cluster.address}"]\n' for zone, cluster in pairs)
+
+
+def outdate_dumps(clusters: Sequence[Cluster], databases: int = 1) -> None:
+    """Waits until each cluster lacks a seal that every existing dump of the catalog records (P8)."""
+    # Two renewals delete that seal. The third shows that the second is complete.
+    for cluster, target in [(cluster, cluster.renewed_seals() + 3 * databases) for cluster in clusters]:
+        eventually(f"the seals of {cluster.directory.name} are renewed", lambda c=cluster, t=target: c.renewed_seals() >= t)
