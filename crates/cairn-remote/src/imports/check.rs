@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cairn_store::api::{GetObject, ListEntry, ListObjects, ListPosition, ListScope, ObjectStore as _, StoreError};
 use cairn_types::records::{ImportCounts, ImportPhase, ImportedKeyRecord};
-use cairn_types::{ETag, ObjectKey};
+use cairn_types::{ETag, ObjectKey, VersionId};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::Import;
@@ -25,10 +25,8 @@ impl CurrentObject {
         self.length == length && self.etag.zip(etag).is_none_or(|(own, other)| own.part_count != other.part_count || own == other)
     }
 
-    fn is_newest_of(&self, versions: &[SourceVersion]) -> bool {
-        versions
-            .first()
-            .is_some_and(|newest| !newest.is_marker && self.matches(newest.length, SourceVersion::parse_etag(&newest.etag)))
+    fn describes(&self, version: &SourceVersion) -> bool {
+        !version.is_marker && self.matches(version.length, SourceVersion::parse_etag(&version.etag))
     }
 }
 
@@ -77,7 +75,7 @@ impl Import {
                 return Ok(None);
             }
             match self.confirmed_lookup(&known).await {
-                Ok(versions) if !object.is_newest_of(&versions) => continue,
+                Ok(versions) if !self.is_explained(&object, &known.key, &versions).await? => continue,
                 Ok(versions) => known.versions = Some(versions),
                 // The import below reports the cause.
                 Err(_) => {}
@@ -99,6 +97,19 @@ impl Import {
         let mut known = self.known(object.key).await?;
         self.record_failure(&mut known, &RemoteError::Invalid(finding)).await?;
         Ok(Some((known, false)))
+    }
+
+    /// Whether a key's versions explain an entry of `ListObjectsV2`. SeaweedFS can list an object from before versioning instead of
+    /// the newest version. A GET must then confirm which version is the newest.
+    async fn is_explained(&self, object: &CurrentObject, key: &ObjectKey, versions: &[SourceVersion]) -> RemoteResult<bool> {
+        let Some((newest, older)) = versions.split_first() else { return Ok(false) };
+        if object.describes(newest) {
+            return Ok(true);
+        }
+        if !older.iter().any(|version| version.id == VersionId::Null && object.describes(version)) {
+            return Ok(false);
+        }
+        Ok(self.source.served(key).await?.is_some_and(|served| !newest.is_marker && served.id == newest.id))
     }
 
     /// Reads a key's record.

@@ -55,7 +55,7 @@ impl SourceBucket {
     }
 
     /// The version that the source serves under exactly this key. `ListObjectsV2` decides where a response is ambiguous.
-    pub(super) async fn served(&self, key: &ObjectKey) -> RemoteResult<Option<SourceVersion>> {
+    pub async fn served(&self, key: &ObjectKey) -> RemoteResult<Option<SourceVersion>> {
         let is_plain = is_plain(key.as_str());
         if !is_plain && self.current_object(key).await?.is_none() {
             return Ok(None);
