@@ -30,8 +30,8 @@ pub const STEPS: &[Step] = &[
         what: "ruff, mypy, eslint, go vet, shellcheck and actionlint accept the files in other languages",
         needs: lint::TOOLS,
         load: Load::Background,
-        seconds: 90,
-        cpu_seconds: 90,
+        seconds: 134,
+        cpu_seconds: 134,
         needs_build: false,
         run: lint::run,
         ..SUITE

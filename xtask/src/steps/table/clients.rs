@@ -16,8 +16,8 @@ pub const STEPS: &[Step] = &[
         name: "console-access",
         what: "the console's sessions, roles and single sign-on give no further access, and its bulk changes lose nothing",
         needs: e2e::console::TOOLS,
-        seconds: 200,
-        cpu_seconds: 200,
+        seconds: 327,
+        cpu_seconds: 327,
         minutes_max: 30,
         run: e2e::console::access,
         ..SUITE
@@ -26,8 +26,8 @@ pub const STEPS: &[Step] = &[
         name: "operator-access",
         what: "the operator and the COSI driver issue and revoke keys, keep namespaces apart, and delete only what they may",
         needs: e2e::kubernetes::ACCESS_TOOLS,
-        seconds: 240,
-        cpu_seconds: 200,
+        seconds: 196,
+        cpu_seconds: 163,
         minutes_max: 30,
         run: e2e::kubernetes::access,
         ..SUITE
@@ -36,8 +36,8 @@ pub const STEPS: &[Step] = &[
         name: "e2e-boto3",
         what: "boto3 over HTTP: every operation, with its errors",
         needs: &[&provision::BOTO3],
-        seconds: 100,
-        cpu_seconds: 100,
+        seconds: 53,
+        cpu_seconds: 53,
         run: e2e::boto3,
         ..SUITE
     },

@@ -33,8 +33,8 @@ pub const STEPS: &[Step] = &[
         name: "lab",
         what: "three datacentres of real services lose no write and grant no revoked access under faults, and after a restore",
         tier: Tier::Default,
-        seconds: 420,
-        cpu_seconds: 280,
+        seconds: 472,
+        cpu_seconds: 314,
         ..LAB
     },
     Step {
@@ -143,8 +143,8 @@ pub const STEPS: &[Step] = &[
         what: "the hosts' program finds gaps in the WAL, chooses the timeline to restore, and keeps a standby that may be needed",
         needs: &[&provision::BOTO3, &provision::ETCD],
         needs_build: false,
-        seconds: 4,
-        cpu_seconds: 3,
+        seconds: 3,
+        cpu_seconds: 2,
         minutes_max: 5,
         run: hosts::unit,
         ..SUITE

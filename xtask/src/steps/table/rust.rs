@@ -14,8 +14,8 @@ pub const STEPS: &[Step] = &[
         what: "the unit tests of all crates",
         tier: Tier::Quick,
         needs_build: false,
-        seconds: 160,
-        cpu_seconds: 200,
+        seconds: 72,
+        cpu_seconds: 90,
         run: cargo::unit,
         ..SUITE
     },
@@ -23,8 +23,8 @@ pub const STEPS: &[Step] = &[
         name: "smoke",
         what: "the real binary stores, lists, returns and deletes objects",
         tier: Tier::Quick,
-        seconds: 3,
-        cpu_seconds: 2,
+        seconds: 2,
+        cpu_seconds: 1,
         minutes_max: 5,
         run: |context| trials::run(context, 1),
         ..SUITE
@@ -33,15 +33,15 @@ pub const STEPS: &[Step] = &[
         name: "integration",
         what: "the integration tests of all crates that need no external tool",
         needs_build: false,
-        seconds: 380,
-        cpu_seconds: 380,
+        seconds: 316,
+        cpu_seconds: 316,
         run: cargo::integration,
         ..SUITE
     },
     Step {
         name: "other-user",
         what: "the admin socket rejects another user, whatever its file permissions",
-        seconds: 5,
+        seconds: 6,
         cpu_seconds: 3,
         minutes_max: 5,
         run: cargo::other_user,
@@ -52,8 +52,8 @@ pub const STEPS: &[Step] = &[
         what: "the whole store on a simulated machine: acknowledged writes survive faults, and every fsync is needed",
         needs_build: false,
         load: Load::Background,
-        seconds: 70,
-        cpu_seconds: 135,
+        seconds: 41,
+        cpu_seconds: 79,
         run: cargo::simulation,
         ..SUITE
     },
@@ -79,8 +79,8 @@ pub const STEPS: &[Step] = &[
         what: "parsers keep their invariants for mutated inputs",
         needs_build: false,
         load: Load::Background,
-        seconds: 60,
-        cpu_seconds: 60,
+        seconds: 43,
+        cpu_seconds: 43,
         run: fuzz::run,
         ..SUITE
     },
@@ -97,8 +97,8 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "crash",
         what: "kill -9 under load, with a zone removed in half of the rounds: no acknowledged write is lost",
-        seconds: 40,
-        cpu_seconds: 50,
+        seconds: 60,
+        cpu_seconds: 36,
         minutes_max: 90,
         run: |context| trials::run(context, 1),
         ..SUITE
@@ -106,8 +106,8 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "drills",
         what: "zones are emptied, swapped, restored, corrupted and removed: Cairn reports it and recovers",
-        seconds: 90,
-        cpu_seconds: 90,
+        seconds: 117,
+        cpu_seconds: 117,
         minutes_max: 15,
         run: |context| trials::run(context, 3),
         ..SUITE
@@ -115,8 +115,8 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "race",
         what: "64 clients send the same conditional write, and exactly one succeeds",
-        seconds: 30,
-        cpu_seconds: 45,
+        seconds: 9,
+        cpu_seconds: 14,
         minutes_max: 30,
         run: |context| trials::run(context, 1),
         ..SUITE
@@ -124,8 +124,8 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "soak",
         what: "mixed load on a store of bounded size, then a restart and a clean audit",
-        seconds: 55,
-        cpu_seconds: 40,
+        seconds: 29,
+        cpu_seconds: 17,
         minutes_max: 20,
         run: |context| trials::run(context, 1),
         ..SUITE
@@ -175,8 +175,8 @@ pub const STEPS: &[Step] = &[
         name: "seaweedfs",
         what: "the SeaweedFS zone: conformance, and servers that crash, hang, move, fill up and fail over",
         needs: &[&provision::SEAWEEDFS, &provision::STRACE],
-        seconds: 180,
-        cpu_seconds: 60,
+        seconds: 136,
+        cpu_seconds: 81,
         minutes_max: 20,
         run: |context| servers::seaweedfs(context, &provision::SEAWEEDFS),
         ..SUITE
@@ -227,8 +227,8 @@ pub const STEPS: &[Step] = &[
         name: "postgres",
         what: "the PostgreSQL catalog: conformance, concurrent gateways, lost responses, lost primaries",
         needs: &[&provision::POSTGRESQL],
-        seconds: 200,
-        cpu_seconds: 170,
+        seconds: 271,
+        cpu_seconds: 304,
         run: |context| servers::postgres(context, &provision::POSTGRESQL),
         ..SUITE
     },
@@ -236,8 +236,8 @@ pub const STEPS: &[Step] = &[
         name: "postgres-collation",
         what: "keys sort by their bytes in a database with a linguistic collation",
         needs: &[&provision::POSTGRESQL_ICU],
-        seconds: 8,
-        cpu_seconds: 6,
+        seconds: 5,
+        cpu_seconds: 4,
         minutes_max: 10,
         run: |context| servers::postgres(context, &provision::POSTGRESQL_ICU),
         ..SUITE
@@ -246,8 +246,8 @@ pub const STEPS: &[Step] = &[
         name: "patroni",
         what: "Patroni hangs: gateways leave its primary before the leader lease expires, and no write is lost",
         needs: &[&provision::POSTGRESQL, &provision::ETCD, &provision::PATRONI],
-        seconds: 90,
-        cpu_seconds: 30,
+        seconds: 53,
+        cpu_seconds: 32,
         minutes_max: 30,
         run: |context| servers::postgres(context, &provision::POSTGRESQL),
         ..SUITE
