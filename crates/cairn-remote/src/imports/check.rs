@@ -99,8 +99,8 @@ impl Import {
         Ok(Some((known, false)))
     }
 
-    /// Whether a key's versions explain an entry of `ListObjectsV2`. SeaweedFS can list an object from before versioning instead of
-    /// the newest version. A GET must then confirm which version is the newest.
+    /// Whether a key's versions explain an entry of `ListObjectsV2`. SeaweedFS can list an object from before versioning
+    /// instead of the newest version. A GET must then confirm which version is the newest.
     async fn is_explained(&self, object: &CurrentObject, key: &ObjectKey, versions: &[SourceVersion]) -> RemoteResult<bool> {
         let Some((newest, older)) = versions.split_first() else { return Ok(false) };
         if object.describes(newest) {
