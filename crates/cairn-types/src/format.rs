@@ -15,8 +15,10 @@ impl StoreFormat {
     pub const V3: Self = Self(3);
     /// What release 0.4.0 writes. Allows the records and fields that release 0.3.0 cannot read, or would not keep current.
     pub const V4: Self = Self(4);
+    /// What release 0.5.0 writes. Allows the records and fields that release 0.4.0 cannot read, or would not keep current.
+    pub const V5: Self = Self(5);
     /// The newest format that this build supports.
-    pub const CURRENT: Self = Self::V4;
+    pub const CURRENT: Self = Self::V5;
 }
 
 impl fmt::Display for StoreFormat {
