@@ -17,7 +17,7 @@ class Space(Faults):
         eventually("the classes say so too", lambda: f"Conversion waits: zone {zone}" in gateway.run("storage-class list").stdout)
 
     def test_an_embedded_store_converts_one_portion_in_each_grace_period(self) -> None:
-        store = Store(self, mebibytes=600).start()
+        store = Store(self, mebibytes=510).start()
         store.put("object", 20, 8 * MIB)
         store.erasure_code("STANDARD")
         self.assert_waits(store.gateway, "geneva")

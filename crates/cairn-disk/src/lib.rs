@@ -13,6 +13,7 @@
 //! requests.
 
 mod environment;
+pub mod preallocation;
 mod read_buffers;
 mod real;
 pub mod zone_directory;

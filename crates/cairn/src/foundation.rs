@@ -30,10 +30,10 @@ use crate::cli::ServeOptions;
 use crate::data_directory::{DataDirectory, last_store};
 use crate::{clustered_options, data_directory, memory};
 
-/// The disk space that an empty zone needs, mostly for preallocated log files.
-const NEW_ZONE_BYTES: u64 = 100 << 20;
+/// The least free space for a new store on a disk: the deletion reserve, and the logs and first segments of three zones.
+pub(crate) const DISK_BYTES_MIN: u64 = embedded::DELETION_RESERVE_BYTES + (64 << 20);
 
-/// What conversion and spare segments leave to the clients of an embedded zone, besides the rest of its active segment.
+/// What conversion leaves to the clients of an embedded zone, besides the rest of its active segment.
 const CLIENT_BYTES_MIN: u64 = 32 << 20;
 /// The free space that conversion leaves in a SeaweedFS cluster.
 const CLUSTERED_CONVERSION_RESERVE_BYTES: u64 = 256 << 20;
@@ -73,8 +73,7 @@ impl Foundation {
             ..usual
         };
         let key_value = Arc::new(LsmTreeEngine::new(rows));
-        let segments = Segments { prewrite_free_bytes_min: background_free_bytes_min(1), ..Segments::default() };
-        let settings = EngineSettings { key_value, limits, reads, segments, ..EngineSettings::default() };
+        let settings = EngineSettings { key_value, limits, reads, ..EngineSettings::default() };
         Ok(Self::Directories(
             data_directory::configured_locations(data, &options.zones, &options.file_zones)?,
             Box::new(settings),
@@ -269,9 +268,9 @@ async fn with_free_space(environment: &Environment, locations: &[ZoneLocation; Z
         // A zone that could not be created has no directory yet, so try its parent too.
         for directory in location.path.ancestors().take(2) {
             let Ok(free) = environment.disk.free_bytes(directory).await else { continue };
-            if free < NEW_ZONE_BYTES {
-                let (free, wanted) = (free >> 20, NEW_ZONE_BYTES >> 20);
-                let _ = write!(message, "\n  {} has {free} MiB free; a new zone needs about {wanted} MiB.", directory.display());
+            if free < DISK_BYTES_MIN {
+                let (free, wanted) = (free >> 20, DISK_BYTES_MIN >> 20);
+                let _ = write!(message, "\n  {} has {free} MiB free; a zone's disk needs {wanted} MiB.", directory.display());
                 message += " Free some space, or set other directories with --data or --zone.";
             }
             break;

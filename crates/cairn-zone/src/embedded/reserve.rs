@@ -4,17 +4,18 @@
 //! The writer never waits for it: without a spare, the writer allocates a file itself.
 //!
 //! Prewriting writes every byte twice to save a file system journal commit on each sync. It therefore runs only under small
-//! writes. Large writes need all the disk's bandwidth and few syncs.
+//! writes. Large writes need all the disk's bandwidth and few syncs. A small zone and a disk that is short of space have no spares.
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_disk::preallocation::extend;
 
 use super::format::{BLOCK_BYTES, SegmentHeader, SegmentState};
 use super::shared::Shared;
-use super::writer::allocate_or_extend;
 
 /// Size of one write.
 const PIECE_BYTES: u64 = 1024 * 1024;
@@ -54,14 +55,19 @@ async fn back_off(shared: &Shared) {
 async fn step(shared: &Shared, zeros: &Bytes) -> io::Result<bool> {
     let segment_bytes = shared.settings.segment_bytes;
     let free = shared.environment.disk.free_bytes(&shared.directory).await?;
-    let has_space = free >= shared.settings.keep_free_bytes.saturating_add(segment_bytes.saturating_mul(2))
-        && free >= shared.settings.prewrite_free_bytes_min;
+    let preallocation = shared.settings.preallocation();
+    let has_space = preallocation.has_room_for_spares(free.saturating_sub(shared.settings.keep_free_bytes));
+    let has_grown = shared.bytes.load(Ordering::Relaxed) >= segment_bytes / 2;
     let (retired, wanted) = {
         let mut pool = shared.pool.lock();
         let held: u64 = pool.ready.iter().map(|(_, length)| length).sum();
         // A zone without any write since opening is idle, and spares would only use up its disk.
         let pays = pool.bytes_per_sync.is_some_and(|bytes| bytes <= BYTES_PER_SYNC_MAX);
-        (pool.retired.pop_front(), pays && has_space && held < shared.settings.reserve_bytes)
+        if preallocation.is_short(free) {
+            let spares = std::mem::take(&mut pool.ready);
+            pool.retired.extend(spares.into_iter().map(|(slot, _)| slot));
+        }
+        (pool.retired.pop_front(), pays && has_grown && has_space && held < shared.settings.reserve_bytes)
     };
     let slot = match (retired, wanted) {
         (None, false) => return Ok(false),
@@ -71,7 +77,7 @@ async fn step(shared: &Shared, zeros: &Bytes) -> io::Result<bool> {
             return Ok(true);
         }
         (Some(slot), true) => slot,
-        (None, true) => shared.slot_next.fetch_add(1, std::sync::atomic::Ordering::Relaxed),
+        (None, true) => shared.slot_next.fetch_add(1, Ordering::Relaxed),
     };
     let mut begun = false;
     match prepare(shared, slot, retired.is_some(), zeros, &mut begun).await {
@@ -101,7 +107,7 @@ async fn prepare(shared: &Shared, slot: u32, exists: bool, zeros: &Bytes, begun:
     let file = if exists { shared.file_if(slot, is_unused).await? } else { shared.create_file(slot).await? };
     *begun = true;
     file.set_length(segment_bytes).await?;
-    allocate_or_extend(&*file, segment_bytes).await?;
+    extend(&*file, 0, segment_bytes).await?;
     let mut offset = BLOCK_BYTES;
     while offset < segment_bytes {
         if shared.is_closing() || shared.check_online().is_err() {

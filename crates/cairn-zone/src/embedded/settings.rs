@@ -1,5 +1,7 @@
 //! The engine's limits, with their defaults and reasons.
 
+use cairn_disk::preallocation::Preallocation;
+
 use super::format::{BLOCK_BYTES, record::record_bytes};
 
 const MEBIBYTE: u64 = 1024 * 1024;
@@ -9,8 +11,8 @@ const SPARSE_PERCENT_MIN: u64 = 5;
 /// Limits of one zone's segments. They may change between opens: files of other sizes stay readable.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// Size of a new segment file, bytes. Default 64 MiB. It bounds the footprint of a new store (one active and one spare file
-    /// per zone) and the scan after a crash. Each segment costs one file, about 200 bytes of memory and two small reads at open.
+    /// Size of a full segment file, bytes. Default 64 MiB. It bounds the preallocated space (one active and one spare file per
+    /// zone) and the scan after a crash. Each segment costs one file, about 200 bytes of memory and two small reads at open.
     /// From 10 TB per zone, and earlier on spinning disks, 256 MiB to 1 GiB is better.
     pub segment_bytes: u64,
     /// Maximum chunk size, bytes. Default 8 MiB, the replica layer's limit.
@@ -29,8 +31,6 @@ pub struct Settings {
     /// commit per sync (measured: 0.28 ms instead of 0.53 ms). It pays off for small writes under light load. Under heavier load
     /// or large writes, the writer uses files that are only allocated.
     pub prewrite_bytes_per_second: u64,
-    /// No spare file is prepared with less free space, so that it does not take what the catalog needs. Default 0.
-    pub prewrite_free_bytes_min: u64,
     /// Free space to leave on the file system, bytes. Default 64 MiB. No segment is created below this, so that deletions and the
     /// catalog still work in a full zone. Compaction may use half of it.
     pub keep_free_bytes: u64,
@@ -67,7 +67,6 @@ impl Default for Settings {
             delete_queue_max: 256,
             reserve_bytes: 64 * MEBIBYTE,
             prewrite_bytes_per_second: 64 * MEBIBYTE,
-            prewrite_free_bytes_min: 0,
             keep_free_bytes: 64 * MEBIBYTE,
             open_files_max: 128,
             header_cache_max: 65_536,
@@ -82,6 +81,10 @@ impl Default for Settings {
 }
 
 impl Settings {
+    pub(super) fn preallocation(&self) -> Preallocation {
+        Preallocation { file_bytes: self.segment_bytes }
+    }
+
     /// Free space that even compaction must leave.
     pub(super) fn keep_free_always(&self) -> u64 {
         self.keep_free_bytes / 2

@@ -12,18 +12,17 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use cairn_disk::File;
+use cairn_disk::preallocation::extend;
 use cairn_types::{ChunkId, SessionId};
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
 use super::format::record::{RECORD_HEADER_BYTES, record_bytes};
-use super::format::{BLOCK_BYTES, Entry, RecordAddress, RecordHeader, RecordState, SegmentState, blocks_up};
+use super::format::{BLOCK_BYTES, Entry, RecordAddress, RecordHeader, RecordState, SegmentState};
 use super::maintenance::Task;
 use super::segment::{Index, Inner, Segment};
 use super::shared::{Shared, is_full, zeros};
 use crate::{Placed, ZoneError};
 
-/// On a nearly full disk, the segment size is halved only while it leaves this many bytes after the first record.
-const SMALL_SEGMENT_EXTRA_BYTES: u64 = 1024 * 1024;
 /// A batch with a chunk of this size bypasses the page cache. Smaller objects are more likely to be read soon.
 pub(super) const DIRECT_CHUNK_BYTES_MIN: u32 = 1024 * 1024;
 
@@ -124,19 +123,11 @@ impl Writer {
         let Some(first) = waiting.front() else { return };
         let (needed, purpose) = (first.record_bytes(), first.purpose);
         let records_max = self.shared.settings.segment_records_max;
-        if self.active.as_ref().is_some_and(|active| active.offset + needed > active.capacity || active.records >= records_max) {
-            self.retire_active();
-        }
-        if self.active.is_none() {
-            match self.begin_segment(needed, purpose).await {
-                Ok(active) => self.active = Some(active),
-                Err(error) => {
-                    if let Some(request) = waiting.pop_front() {
-                        let _ = request.response.send(Err(error));
-                    }
-                    return;
-                }
+        if let Err(error) = self.make_room(needed, purpose).await {
+            if let Some(request) = waiting.pop_front() {
+                let _ = request.response.send(Err(error));
             }
+            return;
         }
         let Some(active) = &mut self.active else { return };
         let mut end = active.offset;
@@ -170,6 +161,19 @@ impl Writer {
         }
     }
 
+    /// Ensures that there is an active segment with space for a record of this size.
+    async fn make_room(&mut self, record: u64, purpose: Purpose) -> Result<(), ZoneError> {
+        if let Some(active) = &mut self.active
+            && active.records < self.shared.settings.segment_records_max
+            && (active.offset + record <= active.capacity || grow(&self.shared, active, record).await?)
+        {
+            return Ok(());
+        }
+        self.retire_active();
+        self.active = Some(self.begin_segment(record, purpose).await?);
+        Ok(())
+    }
+
     /// Hands the active segment to the maintenance worker for sealing.
     fn retire_active(&mut self) {
         let Some(active) = self.active.take() else { return };
@@ -187,7 +191,7 @@ impl Writer {
         let _ = self.maintenance.send(task);
     }
 
-    /// Starts the next generation in a prewritten spare, or else in a new file, which is smaller if space is short.
+    /// Starts the next generation in a prewritten spare, or else in a new file.
     async fn begin_segment(&mut self, record: u64, purpose: Purpose) -> Result<Active, ZoneError> {
         let needed = BLOCK_BYTES + record;
         let ready = {
@@ -226,14 +230,7 @@ impl Writer {
         let shared = &self.shared;
         let free = shared.free_bytes().await?;
         let available = free.saturating_sub(shared.settings.keep_free_bytes);
-        let mut capacity = shared.settings.segment_bytes;
-        while capacity > available && capacity / 2 >= needed + SMALL_SEGMENT_EXTRA_BYTES {
-            capacity /= 2;
-        }
-        if capacity > available {
-            capacity = needed;
-        }
-        let capacity = blocks_up(capacity);
+        let capacity = capacity_for(shared, 0, needed, free);
         // Compaction may use the reserved space. Its file fits exactly one record, so normal writes get none of that space.
         let is_compaction = purpose == Purpose::Compaction && capacity <= free.saturating_sub(shared.settings.keep_free_always());
         if capacity > available && !is_compaction {
@@ -265,16 +262,39 @@ impl Writer {
 /// Creates and allocates a file with a spare's header, and syncs the file and its name.
 async fn create(shared: &Shared, slot: u32, capacity: u64) -> io::Result<Arc<dyn File>> {
     let file = shared.create_file(slot).await?;
-    allocate_or_extend(&*file, capacity).await?;
+    extend(&*file, 0, capacity).await?;
     shared.make_spare(slot, &*file).await?;
     Ok(file)
 }
 
-/// Allocates space. If the file system cannot, only sets the file's length.
-pub(super) async fn allocate_or_extend(file: &dyn File, capacity: u64) -> io::Result<()> {
-    match file.allocate(0, capacity).await {
-        Err(error) if error.kind() == io::ErrorKind::Unsupported => file.set_length(capacity).await,
-        response => response,
+/// The new size of a file that has `allocated` bytes and needs `needed`. Nothing is allocated ahead in the space that the zone
+/// keeps free.
+fn capacity_for(shared: &Shared, allocated: u64, needed: u64, free: u64) -> u64 {
+    let stored = shared.bytes.load(Ordering::Relaxed).max(allocated);
+    let capacity = shared.settings.preallocation().length(needed, stored, free);
+    if capacity - allocated <= free.saturating_sub(shared.settings.keep_free_bytes) { capacity } else { needed }
+}
+
+/// Extends the active segment for a record. Returns false if the segment or the disk is full. The sync of the next batch makes
+/// the new length durable.
+async fn grow(shared: &Shared, active: &mut Active, record: u64) -> Result<bool, ZoneError> {
+    let needed = active.offset + record;
+    if needed > shared.settings.segment_bytes {
+        return Ok(false);
+    }
+    let free = shared.free_bytes().await?;
+    let capacity = capacity_for(shared, active.capacity, needed, free);
+    if capacity - active.capacity > free.saturating_sub(shared.settings.keep_free_bytes) {
+        return Ok(false);
+    }
+    match extend(&*active.file, active.capacity, capacity).await {
+        Ok(()) => {
+            active.capacity = capacity;
+            active.segment.inner.lock().capacity = capacity;
+            Ok(true)
+        }
+        Err(error) if is_full(&error) => Ok(false),
+        Err(error) => Err(shared.go_offline(format!("extending a segment failed: {error}"))),
     }
 }
 

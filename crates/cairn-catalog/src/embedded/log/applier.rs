@@ -7,11 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use cairn_disk::preallocation::STEPS;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 
 use super::ended::Ended;
 use super::rules::{Rule, holds};
+use super::spares::Spares;
 use super::worker::LogWorker;
 use super::writes;
 use crate::embedded::keyvalue::{KeyValue, KeyValueError, Write};
@@ -30,7 +32,7 @@ pub struct Committed {
 pub struct ApplierSettings {
     /// How long a zone that serves no reads lets batches accumulate.
     pub gather: Duration,
-    /// Bytes of log after which the store is persisted.
+    /// Bytes of log after which the store is persisted. On a disk that is short of space, a sixteenth of this applies.
     pub checkpoint_bytes: u64,
     /// Maximum bytes of log applied at once.
     pub apply_bytes: u64,
@@ -92,6 +94,7 @@ pub(super) enum ApplierEvent {
 pub(super) struct Parts {
     pub state: Arc<dyn KeyValue>,
     pub log: LogWorker,
+    pub spares: Arc<Spares>,
     pub trim_floor: Arc<AtomicU64>,
     /// Progress counters, incremented on every apply: one for all zones and one for this zone.
     pub applying: Arc<AtomicU64>,
@@ -161,7 +164,8 @@ async fn run(
                     apply_up_to(&parts, committed.index).await?;
                 }
                 let persisted_at = persisted_at_bytes.get_or_insert(committed.appended_bytes);
-                if committed.appended_bytes - *persisted_at >= parts.settings.checkpoint_bytes {
+                let divisor = if parts.spares.is_short() { STEPS } else { 1 };
+                if committed.appended_bytes - *persisted_at >= parts.settings.checkpoint_bytes / divisor {
                     *persisted_at = committed.appended_bytes;
                     checkpoint(&parts)?;
                 }

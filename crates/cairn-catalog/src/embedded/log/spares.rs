@@ -1,12 +1,15 @@
 //! Spare log files, prewritten with zeros or recycled after trimming. An append to such a file changes no file metadata, so its
-//! sync costs one write (measured: 0.28 ms instead of 0.53 ms).
+//! sync costs one write (measured: 0.28 ms instead of 0.53 ms). None is prewritten before a file of the log has
+//! reached its full size.
 
 use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use cairn_disk::preallocation::Preallocation;
 use cairn_disk::{Disk, OpenMode};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -24,6 +27,8 @@ pub struct Spares {
     files_max: usize,
     ready: Mutex<Ready>,
     wanted: Notify,
+    has_grown: AtomicBool,
+    is_short: AtomicBool,
 }
 
 #[derive(Default)]
@@ -49,7 +54,27 @@ impl Spares {
             // The file is incomplete, too small, surplus or misnamed.
             disk.remove_file(&path.join(&name)).await?;
         }
-        Ok(Arc::new(Self { disk, path, file_bytes, files_max, ready: Mutex::new(ready), wanted: Notify::new() }))
+        let (wanted, has_grown, is_short) = Default::default();
+        Ok(Arc::new(Self { disk, path, file_bytes, files_max, ready: Mutex::new(ready), wanted, has_grown, is_short }))
+    }
+
+    /// Reports the length of the log's newest file.
+    pub(super) fn record_length(&self, length: u64) {
+        if length >= self.file_bytes && !self.has_grown.swap(true, Ordering::Relaxed) {
+            self.wanted.notify_one();
+        }
+    }
+
+    /// The free bytes on the log's disk.
+    pub(super) async fn free_bytes(&self) -> io::Result<u64> {
+        let free = self.disk.free_bytes(&self.path).await?;
+        self.is_short.store(Preallocation { file_bytes: self.file_bytes }.is_short(free), Ordering::Relaxed);
+        Ok(free)
+    }
+
+    /// Whether the disk was short of space at the last call of [`Spares::free_bytes`].
+    pub(super) fn is_short(&self) -> bool {
+        self.is_short.load(Ordering::Relaxed)
     }
 
     /// Takes a spare file, if there is one.
@@ -84,12 +109,17 @@ impl Spares {
     /// Keeps the supply of spare files full. It stops at the first error, and appends continue without spares.
     pub async fn run(self: Arc<Self>) -> io::Result<()> {
         loop {
-            while self.ready.lock().files.len() < self.files_max {
+            while self.needs_file().await? {
                 let file = self.make().await?;
                 self.ready.lock().files.push_back(file);
             }
             self.wanted.notified().await;
         }
+    }
+
+    async fn needs_file(&self) -> io::Result<bool> {
+        let is_missing = self.has_grown.load(Ordering::Relaxed) && self.ready.lock().files.len() < self.files_max;
+        Ok(is_missing && Preallocation { file_bytes: self.file_bytes }.has_room_for_spares(self.free_bytes().await?))
     }
 
     async fn make(&self) -> io::Result<PathBuf> {

@@ -385,6 +385,7 @@ impl<M: Machine> Supervisor<M> {
         let parts = Parts {
             state: state.clone(),
             log: worker.clone(),
+            spares: spares.clone(),
             trim_floor: self.shared.trim_floor.clone(),
             applying: self.shared.applying.clone(),
             progress: Arc::default(),

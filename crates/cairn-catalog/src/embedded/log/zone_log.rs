@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use cairn_disk::preallocation::{Preallocation, extend};
 use cairn_disk::zone_directory::ZoneDirectory;
 use cairn_disk::{Disk, File, OpenMode};
 use cairn_types::StoreId;
@@ -36,7 +37,7 @@ static ZEROS: [u8; BLOCK_BYTES as usize] = [0; BLOCK_BYTES as usize];
 /// Sizes of a zone's log.
 #[derive(Debug, Clone, Copy)]
 pub struct LogSettings {
-    /// Size of a log file in bytes. It must fit the frame of the longest batch.
+    /// Size of a full log file in bytes.
     pub file_bytes: u64,
     /// How many prewritten or recycled files are kept ready.
     pub spare_files: usize,
@@ -45,6 +46,10 @@ pub struct LogSettings {
 }
 
 impl LogSettings {
+    fn preallocation(&self) -> Preallocation {
+        Preallocation { file_bytes: self.file_bytes }
+    }
+
     /// The nonce of a file with this generation.
     fn nonce(&self, generation: u64) -> u64 {
         xxhash_rust::xxh3::xxh3_64_with_seed(&generation.to_le_bytes(), self.nonce_seed)
@@ -208,7 +213,8 @@ impl ZoneLog {
             cut_epoch,
             base_marks: base.marks,
         };
-        let file = new_file(&*disk, &path, &spares, settings, header).await?;
+        let length = settings.preallocation().length(FILE_HEADER_LENGTH, 0, 0);
+        let file = new_file(&*disk, &path, &spares, length, header).await?;
         directory.check_linked(&*file.file).await?;
         Ok(Self {
             directory,
@@ -320,6 +326,7 @@ impl ZoneLog {
         log.write_again_above(recorded_sync_index).await?;
         disk.sync_directory(&log.path).await?;
         log.sync().await?;
+        log.spares.record_length(log.active().length);
         tracing::debug!(log = %log.path.display(), last = log.last().index, scanned = last.index, stale, "opened a log");
         Ok(log)
     }
@@ -364,10 +371,9 @@ impl ZoneLog {
                 return Err(io::Error::other(format!("batch {index} does not follow batch {last} of this zone's log (L1)")));
             }
             let length = batch.frame_length();
-            if self.active().end + length > self.active().length {
+            if self.needs_room(length) {
                 self.write_pieces(pieces_start, &mut pieces).await?;
-                self.sync().await?;
-                self.rotate().await?;
+                self.make_room(length).await?;
                 pieces_start = self.active().end;
             }
             let synced_index = self.synced_index;
@@ -502,7 +508,40 @@ impl ZoneLog {
         Ok(())
     }
 
-    async fn rotate(&mut self) -> io::Result<()> {
+    /// A file grows half a step early, so that deletions can still be logged on a disk that something else has filled.
+    fn needs_room(&self, frame_bytes: u64) -> bool {
+        let end = self.active().end + frame_bytes;
+        let wanted = (end + self.settings.preallocation().step_bytes() / 2).min(self.settings.file_bytes);
+        wanted.max(end) > self.active().length
+    }
+
+    /// Extends the active file or starts the next one. Files stay small on a disk that is short of space, because only whole
+    /// files are trimmed.
+    async fn make_room(&mut self, frame_bytes: u64) -> io::Result<()> {
+        let (preallocation, free) = (self.settings.preallocation(), self.spares.free_bytes().await?);
+        let active = self.active();
+        let (end, step) = (active.end + frame_bytes, preallocation.step_bytes());
+        if end <= active.length && free < 2 * step {
+            return Ok(());
+        }
+        let limit = if preallocation.is_short(free) { step } else { self.settings.file_bytes };
+        if end > limit && !active.starts.is_empty() {
+            let length = preallocation.length(FILE_HEADER_LENGTH + frame_bytes, active.length, free);
+            self.sync().await?;
+            self.rotate(length).await?;
+        }
+        // A spare file may be too short for the frame too.
+        if self.needs_room(frame_bytes) {
+            let active = self.active_mut();
+            let length = preallocation.length(active.end + frame_bytes, active.length, free);
+            extend(&*active.file, active.length, length).await?;
+            active.length = length;
+        }
+        self.spares.record_length(self.active().length);
+        Ok(())
+    }
+
+    async fn rotate(&mut self, length: u64) -> io::Result<()> {
         let header = FileHeader {
             generation: self.generation_next,
             nonce: self.settings.nonce(self.generation_next),
@@ -512,7 +551,7 @@ impl ZoneLog {
             ..self.active().header
         };
         self.generation_next += 1;
-        let file = new_file(&**self.directory.disk(), &self.path, &self.spares, self.settings, header).await?;
+        let file = new_file(&**self.directory.disk(), &self.path, &self.spares, length, header).await?;
         self.files.push_back(file);
         Ok(())
     }
@@ -534,9 +573,9 @@ impl ZoneLog {
             file,
             starts: Vec::new(),
             end: FILE_HEADER_LENGTH,
-            length: self.settings.file_bytes,
+            length: self.active().length.min(self.settings.file_bytes).max(self.active().end),
         };
-        copy.file.allocate(0, copy.length).await?;
+        extend(&*copy.file, 0, copy.length).await?;
         copy.file.write_at(0, &[header.encode()]).await?;
         for batch in &kept {
             copy.starts.push((copy.end / FRAME_ALIGNMENT) as u32);
@@ -599,7 +638,7 @@ async fn new_file(
     disk: &dyn Disk,
     path: &std::path::Path,
     spares: &Spares,
-    settings: LogSettings,
+    length: u64,
     header: FileHeader,
 ) -> io::Result<LogFile> {
     let name = file_name(header.generation);
@@ -615,11 +654,11 @@ async fn new_file(
     } else {
         let temporary = path.join(format!("{name}.new"));
         let file = disk.open(&temporary, OpenMode::CreateNew).await?;
-        file.allocate(0, settings.file_bytes).await?;
+        extend(&*file, 0, length).await?;
         file.write_at(0, &[header.encode()]).await?;
         file.sync_data().await?;
         disk.rename(&temporary, &target).await?;
-        (file, settings.file_bytes)
+        (file, length)
     };
     if holds(Rule::SyncNames) {
         disk.sync_directory(path).await?;

@@ -57,7 +57,8 @@ fn an_append_pads_its_last_block_with_zeros() {
         let mut log = create(&disk).await;
         let mut random = ChaCha8Rng::seed_from_u64(3);
         let file = log.active().file.clone();
-        let length = log.active().length;
+        let length = SETTINGS.file_bytes;
+        log.active_mut().length = length;
         file.write_at(log.active().end, &[Bytes::from(vec![0xFF; (length - log.active().end) as usize])]).await.unwrap();
         for _ in 0..3 {
             let next = batch(&mut random, log.last(), 1);
@@ -69,6 +70,37 @@ fn an_append_pads_its_last_block_with_zeros() {
             assert!(beyond.iter().all(|byte| *byte == 0xFF), "nothing beyond {block_end} is touched");
         }
     });
+}
+
+#[test]
+fn a_log_takes_space_as_it_grows_and_its_files_stay_small_on_a_small_disk() {
+    const FILE_BYTES: u64 = 1 << 20;
+    for (capacity, is_small) in [(100 * FILE_BYTES, false), (10 * FILE_BYTES, true)] {
+        simulate(async {
+            let (disk, mut random) = (SimDisk::new(3), ChaCha8Rng::seed_from_u64(3));
+            let created = create(&disk).await;
+            disk.set_capacity(Path::new("/"), Some(capacity));
+            let settings = LogSettings { file_bytes: FILE_BYTES, ..SETTINGS };
+            let mut log = ZoneLog::open(created.directory.clone(), settings, None).await.unwrap();
+            let (spares, mut written) = (log.spares(), 0);
+            for goal in [FILE_BYTES / 8, FILE_BYTES * 3 / 4] {
+                while written < goal {
+                    let next = batch(&mut random, log.last(), 1);
+                    written += next.frame_length();
+                    log.append(&[next]).await.unwrap();
+                }
+                tokio::time::timeout(std::time::Duration::from_secs(60), log.spares().run()).await.unwrap_err();
+                let lengths: Vec<u64> = disk.files(&log.path).into_iter().map(|(_, length)| length).collect();
+                if is_small {
+                    assert!(spares.is_short() && lengths.iter().all(|length| *length <= FILE_BYTES / 8), "{lengths:?}");
+                } else if goal < FILE_BYTES / 4 {
+                    assert!(matches!(lengths[..], [length] if length < 3 * written), "{lengths:?}");
+                } else {
+                    assert_eq!(lengths, [FILE_BYTES; 2], "the log's file and a spare");
+                }
+            }
+        });
+    }
 }
 
 /// Appends, syncs, truncates and trims at random, with power losses and kills during and between the operations.
