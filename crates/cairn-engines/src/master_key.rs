@@ -4,8 +4,10 @@
 //! A master key file adds its keys to the ring. A key that Vault wraps has no shares: the zones hold its ciphertext instead.
 
 mod file_keys;
+mod share_files;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -24,6 +26,7 @@ use cairn_types::{StoreFormat, ZoneIndex, ZoneName};
 
 pub use self::file_keys::{FileKey, FileKeys};
 use self::file_keys::{WRAPPED_COPY, copy_has, read_copy};
+use self::share_files::Search;
 use crate::ServeError;
 use crate::embedded::{Engines, blocking};
 
@@ -48,23 +51,31 @@ pub async fn load_or_make(engines: &Engines) -> Result<KeyRing, ServeError> {
 pub async fn load_with_file(engines: &Engines, file: &FileKeys) -> Result<KeyRing, ServeError> {
     let supervisor = Arc::clone(&engines.key_shares);
     let directories = supervisor.directories_when(2).await?;
-    let found = supervisor.read(&directories).await?;
+    let online = ZoneIndex::ALL.into_iter().filter(|zone| directories[zone.get()].is_some()).collect();
+    let mut found = supervisor.read_at_startup(Search::Current(online)).await;
     let in_use = master_keys_in_use(&*engines.catalog).await;
     let in_use = in_use.map_err(|error| ServeError(format!("cannot list the keys in the catalog: {error}")))?;
+    if in_use.keys().any(|id| !file.contains(*id) && recover(&shares_of(&found, *id)).is_err()) {
+        // The second share may be in a zone that is still catching up.
+        let more = supervisor.read_at_startup(Search::Everywhere).await;
+        let more: Vec<_> =
+            more.into_iter().filter(|share| in_use.contains_key(&share.key_id) && !found.contains(share)).collect();
+        found.extend(more);
+    }
     let mut keys: Vec<MasterKey> = file.keys().cloned().collect();
     keys.extend(recover_all(&found).into_iter().filter(|key| !file.contains(key.id())));
     for missing in in_use.keys().filter(|id| keys.iter().all(|key| key.id() != **id)) {
-        supervisor.check_missing(*missing, file, &directories).await?;
+        supervisor.check_missing(*missing, file, &directories).await.map_err(|error| supervisor.with_problems(error))?;
     }
     let used = keys.iter().find(|key| in_use.contains_key(&key.id())).or(file.keys().next()).cloned();
     let current = match (used, recover(&found)) {
         (Some(used), _) => used,
         (None, Ok(newest)) if !in_use.is_empty() || is_in_every_zone(&found) => newest.key,
         (None, Err(reason)) if !in_use.is_empty() => {
-            return Err(ServeError(format!(
+            return Err(supervisor.with_problems(ServeError(format!(
                 "cannot reconstruct the master key, which encrypts the access keys and the keys of encrypted objects: {reason}. \
                  Nothing was changed. Restore the key-share-N files of at least two zones (docs/operations/backup-and-restore.md)."
-            )));
+            ))));
         }
         // This is a new store, or an earlier start ended before all three zones had their share.
         (None, _) => {
@@ -127,6 +138,9 @@ pub async fn check_recoverable(
 pub struct ShareSupervisor {
     environment: Environment,
     log: Arc<Replicated<CatalogMachine>>,
+    paths: [PathBuf; ZONE_COUNT],
+    /// The share files that the last read ignored, with the reasons.
+    problems: parking_lot::Mutex<BTreeSet<String>>,
     /// Locked while share files change.
     keys: tokio::sync::Mutex<Vec<MasterKey>>,
     file: OnceLock<FileKeys>,
@@ -152,9 +166,14 @@ impl Job for ShareCheck {
 type Directories = [Option<Arc<ZoneDirectory>>; ZONE_COUNT];
 
 impl ShareSupervisor {
-    pub(crate) fn new(environment: Environment, log: Arc<Replicated<CatalogMachine>>) -> Arc<Self> {
-        let (keys, holders) = Default::default();
-        Arc::new(Self { environment, log, keys, file: OnceLock::new(), store: OnceLock::new(), holders })
+    pub(crate) fn new(
+        environment: Environment,
+        log: Arc<Replicated<CatalogMachine>>,
+        zones: &[ZoneLocation; ZONE_COUNT],
+    ) -> Arc<Self> {
+        let (keys, holders, problems) = Default::default();
+        let paths = zones.each_ref().map(|zone| zone.path.clone());
+        Arc::new(Self { environment, log, paths, problems, keys, file: OnceLock::new(), store: OnceLock::new(), holders })
     }
 
     /// Reports that the store has started, which proves that the ring has every key that it needs. Until then, no wrapped key
@@ -235,26 +254,30 @@ impl ShareSupervisor {
     pub async fn install(&self, keys: &[MasterKey], file: &FileKeys) -> Result<(), ServeError> {
         let directories = self.directories_when(ZONE_COUNT).await?;
         for (generation, key) in (1..).zip(keys.iter().filter(|key| !file.is_wrapped(key.id()))) {
-            self.issue(key, generation, &directories, ZONE_COUNT).await?;
+            self.issue(key, generation, &directories).await?;
         }
         self.update_copies(file, &directories).await
     }
 
     async fn update_copies(&self, file: &FileKeys, directories: &Directories) -> Result<(), ServeError> {
+        let mut result = Ok(());
         for directory in directories.iter().flatten() {
             let path = directory.path();
             let failed = |error| ServeError(format!("cannot update {}: {error}", path.join(WRAPPED_COPY).display()));
-            directory.check_present().await.map_err(failed)?;
-            file.update_copy(&*self.environment.disk, path).await.map_err(failed)?;
+            let updated = async {
+                directory.check_present().await?;
+                file.update_copy(&*self.environment.disk, path).await
+            };
+            result = result.and(updated.await.map_err(failed));
         }
-        Ok(())
+        result
     }
 
     /// Removes an unused key from the store's ring, and its shares from all zones.
     pub async fn destroy_key(&self, store: &Store, id: MasterKeyId) -> Result<(), ServeError> {
         let mut keys = self.keys.lock().await;
         let directories = self.all_directories()?;
-        let found = self.read(&directories).await?;
+        let found = self.read_for_removal(&directories).await?;
         store.forget_master_key(id).await.map_err(|error| ServeError(error.to_string()))?;
         keys.retain(|key| key.id() != id);
         self.remove(&directories, &shares_of(&found, id)).await
@@ -270,7 +293,7 @@ impl ShareSupervisor {
 
     async fn generate(&self, directories: &Directories) -> Result<MasterKey, ServeError> {
         let key = MasterKey::generate(&*self.environment.random);
-        self.issue(&key, next_generation(&self.read(directories).await?), directories, ZONE_COUNT).await?;
+        self.issue(&key, self.unused_generation(directories).await?, directories).await?;
         Ok(key)
     }
 
@@ -300,34 +323,8 @@ impl ShareSupervisor {
         }
     }
 
-    /// Reads the shares that belong to this store and to the zone that holds them.
-    async fn read(&self, directories: &Directories) -> Result<Vec<KeyShare>, ServeError> {
-        let mut found = Vec::new();
-        for (zone, directory) in ZoneIndex::ALL.into_iter().zip(directories) {
-            let Some(directory) = directory else { continue };
-            let shares = read_shares(&*self.environment.disk, directory.path()).await;
-            let shares = shares.map_err(|error| ServeError(format!("{} cannot be read: {error}", directory.path().display())))?;
-            for (generation, share) in shares {
-                match share {
-                    Ok(share) if share.store == self.log.store() && share.zone == zone => found.push(share),
-                    Ok(_) => tracing::warn!(%zone, generation, "ignoring a master key share of another zone or store"),
-                    Err(reason) => tracing::warn!(%zone, generation, %reason, "cannot read a master key share"),
-                }
-            }
-        }
-        let holders_of = |id| found.iter().filter(|share| share.key_id == id).map(|share| share.zone).collect();
-        *self.holders.lock() = found.iter().map(|share| (share.key_id, holders_of(share.key_id))).collect();
-        Ok(found)
-    }
-
-    /// Writes a new generation of shares. Fails if fewer than `count_min` zones accept theirs.
-    async fn issue(
-        &self,
-        key: &MasterKey,
-        generation: u64,
-        directories: &Directories,
-        count_min: usize,
-    ) -> Result<(), ServeError> {
+    /// Writes a new generation of shares. Fails unless all three zones accept theirs.
+    async fn issue(&self, key: &MasterKey, generation: u64, directories: &Directories) -> Result<(), ServeError> {
         let shares = split(key, self.log.store(), generation, &*self.environment.random);
         let mut written = ZoneSet::EMPTY;
         let mut reasons = Vec::new();
@@ -342,8 +339,8 @@ impl ShareSupervisor {
                 Err(error) => reasons.push(error.to_string()),
             }
         }
-        if written.len() < count_min {
-            let message = format!("cannot write master key shares to {count_min} zones: {}", reasons.join("; "));
+        if written.len() < ZONE_COUNT {
+            let message = format!("cannot write master key shares to {ZONE_COUNT} zones: {}", reasons.join("; "));
             return Err(ServeError(message));
         }
         self.holders.lock().insert(key.id(), written);
@@ -357,12 +354,12 @@ impl ShareSupervisor {
         let found = self.read(&directories).await?;
         let lacks_share = |id| !self.is_wrapped(id) && !is_in_every_zone(&shares_of(&found, id));
         let incomplete: Vec<&MasterKey> = keys.iter().filter(|key| lacks_share(key.id())).collect();
-        for (generation, key) in (next_generation(&found)..).zip(&incomplete) {
-            self.issue(key, generation, &directories, 2).await?;
-            tracing::info!(generation, "issued new master key shares");
-        }
         if !incomplete.is_empty() {
-            return Ok(());
+            let mut result = Ok(());
+            for key in incomplete {
+                result = result.and(self.reissue(key, &directories).await);
+            }
+            return result;
         }
         // Shares of any other key stay. Even a single one may be what an administrator needs to restore that key (C5).
         let replaced: BTreeSet<(MasterKeyId, u64)> = keys

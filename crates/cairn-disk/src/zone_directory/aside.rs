@@ -64,7 +64,9 @@ pub async fn set_aside(disk: &dyn Disk, path: &Path, label: &str, selects: impl 
 
 async fn copy_small_file(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
     const LENGTH_MAX: usize = 4096;
-    let bytes = disk.open(from, OpenMode::Read).await?.read_at(0, LENGTH_MAX).await?;
+    let read = async { disk.open(from, OpenMode::Read).await?.read_at(0, LENGTH_MAX).await };
+    // A share that cannot be read stays in the zone.
+    let Ok(bytes) = read.await else { return Ok(()) };
     let file = match disk.open(to, OpenMode::CreateNew).await {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => disk.open(to, OpenMode::Write).await?,
         created => created?,

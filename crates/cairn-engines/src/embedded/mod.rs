@@ -157,7 +157,7 @@ impl Engines {
             jobs.start(Registration::per_zone("chunk-store", supervision.retry_after, supervisor));
             let retired = move |_, zone: ZoneIndex| retired[zone.get()].clone();
             jobs.start(Registration::per_zone("retired-contents", retired::CHECK_INTERVAL, retired).cancellable());
-            let key_shares = ShareSupervisor::new(environment.clone(), log.clone());
+            let key_shares = ShareSupervisor::new(environment.clone(), log.clone(), locations);
             Ok(Self { log, catalog, slots, key_shares, full_zones: full_zones.subscribe(), jobs, replicator })
         })
     }
@@ -179,6 +179,21 @@ impl Engines {
         self.jobs.stop(tokio::time::Instant::now() + Duration::from_secs(30)).await;
         self.log.stop().await;
     }
+}
+
+/// Runs disk I/O on its own worker, and fails with `TimedOut` after `limit`. A hung worker does not keep the process from exiting.
+pub async fn with_timeout<T: Send + 'static>(
+    environment: &Environment,
+    limit: Duration,
+    work: impl Future<Output = io::Result<T>> + Send + 'static,
+) -> io::Result<T> {
+    let (sender, receiver) = oneshot::channel();
+    let sending = async move {
+        let _ = sender.send(work.await);
+    };
+    environment.executor.spawn_worker("probe", Box::pin(sending));
+    let hangs = || io::Error::new(io::ErrorKind::TimedOut, format!("it has not responded for {} s", limit.as_secs()));
+    tokio::time::timeout(limit, receiver).await.ok().and_then(Result::ok).unwrap_or_else(|| Err(hangs()))
 }
 
 /// Runs disk I/O on a blocking thread, so that a hung disk stalls only that thread.

@@ -95,10 +95,13 @@ impl FileKeys {
     pub(super) async fn update_copy(&self, disk: &dyn Disk, directory: &Path) -> io::Result<()> {
         let lines: Vec<String> = self.wrapped().map(|(id, ciphertext)| format!("{ciphertext} # {id}\n")).collect();
         let (text, path) = (lines.concat(), directory.join(WRAPPED_COPY));
-        let before = read_copy(disk, directory).await?;
-        if before == text {
-            return Ok(());
-        }
+        let before = match read_copy(disk, directory).await {
+            Ok(before) if before == text => return Ok(()),
+            Ok(before) => before,
+            // A file that cannot be read is replaced, but not removed.
+            Err(_) if text.is_empty() => return Ok(()),
+            Err(_) => String::new(),
+        };
         for (_, id) in before.lines().filter_map(|line| line.split_once(" # ")) {
             if self.keys().all(|key| key.id().to_string() != id) {
                 tracing::warn!(id, "removing the zone's copy of a wrapped key that is no longer in the master key file");

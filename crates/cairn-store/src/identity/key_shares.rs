@@ -68,6 +68,9 @@ pub enum ShareError {
     /// The file is not a share, is corrupt, or was written by a newer version of Cairn.
     #[error("invalid master key share: {0}")]
     File(&'static str),
+    /// The file cannot be opened or read. It may still hold a valid share.
+    #[error("{0}")]
+    Unreadable(String),
     /// No generation has shares in two zones.
     #[error("no generation of the master key has shares in two zones; found {0}")]
     TooFew(String),
@@ -257,14 +260,14 @@ pub async fn write_share(disk: &dyn Disk, directory: &Path, share: &KeyShare) ->
     disk.sync_directory(directory).await
 }
 
-/// Reads the share files in a zone directory, sorted by generation. An invalid file is returned with its error.
+/// Reads the share files in a zone directory, sorted by generation. An invalid or unreadable file is returned with its error.
 pub async fn read_shares(disk: &dyn Disk, directory: &Path) -> io::Result<Vec<(u64, Result<KeyShare, ShareError>)>> {
     let mut shares = Vec::new();
     for name in disk.read_directory(directory).await? {
         let Some(generation) = name.strip_prefix(FILE_PREFIX).and_then(|rest| rest.parse().ok()) else { continue };
-        let file = disk.open(&directory.join(&name), OpenMode::Read).await?;
-        let bytes = Zeroizing::new(file.read_at(0, FILE_LENGTH + 1).await?.to_vec());
-        let share = KeyShare::decode(&bytes).and_then(|share| {
+        let read = async { disk.open(&directory.join(&name), OpenMode::Read).await?.read_at(0, FILE_LENGTH + 1).await };
+        let bytes = read.await.map_err(|error| ShareError::Unreadable(error.to_string()));
+        let share = bytes.and_then(|bytes| KeyShare::decode(&Zeroizing::new(bytes.to_vec()))).and_then(|share| {
             if share.generation == generation {
                 Ok(share)
             } else {

@@ -26,6 +26,8 @@ pub enum Rule {
     L9,
     /// A committed batch is never discarded in favour of another history.
     L12,
+    /// Startup continues without a key share that cannot be read.
+    K1Unreadable,
     /// A blob keeps the locators of retired incarnations.
     B2,
     /// A blob's commit counts only the copies of current incarnations.
