@@ -3,10 +3,13 @@
 pub mod last_store;
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
-use cairn_disk::{Disk, LockGuard, RealDisk};
+use cairn_disk::zone_directory::{self, Inspection};
+use cairn_disk::{Disk, Environment, LockGuard, RealDisk};
 use cairn_engines::ServeError;
+use cairn_engines::embedded::with_timeout;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{ZoneIndex, ZoneName};
 
@@ -15,6 +18,9 @@ use crate::config::ZoneSettings;
 const LOCK: &str = "lock";
 /// The zone names when none are configured.
 const DEFAULT_ZONES: [&str; 3] = ["geneva", "gland", "lucerne"];
+
+/// How long a zone's directory may take to respond.
+const INSPECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The locked data directory of this process.
 pub struct DataDirectory {
@@ -54,6 +60,12 @@ impl DataDirectory {
         })?;
         Ok(Self { path: absolute, _lock: lock })
     }
+}
+
+/// Inspects a zone's directory. Fails with `TimedOut` if its disk hangs.
+pub async fn inspect(environment: &Environment, zone: &ZoneLocation) -> std::io::Result<Inspection> {
+    let (disk, path) = (environment.disk.clone(), zone.path.clone());
+    with_timeout(environment, INSPECT_TIMEOUT, async move { zone_directory::inspect(&*disk, &path).await }).await
 }
 
 /// The three zones' directories: those in `zones`, or the default ones in `data` if `zones` is empty.

@@ -100,7 +100,7 @@ impl Foundation {
         data: &DataDirectory,
     ) -> Result<Engines, ServeError> {
         if let Self::Directories(locations, _) = &self {
-            last_store::check(&*environment.disk, &data.path, locations).await?;
+            last_store::check(environment, &data.path, locations).await?;
         }
         self.open_in(environment, file, data).await
     }
@@ -267,7 +267,9 @@ async fn with_free_space(environment: &Environment, locations: &[ZoneLocation; Z
     for location in locations {
         // A zone that could not be created has no directory yet, so try its parent too.
         for directory in location.path.ancestors().take(2) {
-            let Ok(free) = environment.disk.free_bytes(directory).await else { continue };
+            let (disk, path) = (environment.disk.clone(), directory.to_owned());
+            let free = embedded::with_timeout(environment, Duration::from_secs(1), async move { disk.free_bytes(&path).await });
+            let Ok(free) = free.await else { continue };
             if free < DISK_BYTES_MIN {
                 let (free, wanted) = (free >> 20, DISK_BYTES_MIN >> 20);
                 let _ = write!(message, "\n  {} has {free} MiB free; a zone's disk needs {wanted} MiB.", directory.display());

@@ -11,14 +11,16 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
-use cairn_disk::Disk;
-use cairn_disk::zone_directory::{self, Inspection, ZoneState};
+use cairn_disk::Environment;
+use cairn_disk::zone_directory::{Inspection, ZoneState};
 use cairn_engines::ServeError;
 use cairn_types::StoreId;
 use cairn_types::ids::ZONE_COUNT;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 
-use super::{DataDirectory, LOCK};
+use super::{DataDirectory, LOCK, inspect};
 use crate::admin::choose::quoted;
 
 const NEW_STORE: &str = "new-store";
@@ -56,17 +58,22 @@ pub(super) fn mark_if_unused(data: &Path) -> io::Result<()> {
 }
 
 /// Fails if a start would put another store in the place of the one that the data directory has served. Changes nothing.
-pub async fn check(disk: &dyn Disk, data: &Path, zones: &[ZoneLocation; ZONE_COUNT]) -> Result<(), ServeError> {
+pub async fn check(environment: &Environment, data: &Path, zones: &[ZoneLocation; ZONE_COUNT]) -> Result<(), ServeError> {
     if is_unused(data) || data.join(NEW_STORE).exists() {
         return Ok(());
     }
-    let (last, now, mut empty, mut stores) = (read(data), directories(zones), 0, Vec::new());
-    for zone in zones {
-        match zone_directory::inspect(disk, &zone.path).await {
+    let (last, now, mut empty, mut stores) = (read(data), directories(zones), 0, Vec::<String>::new());
+    let (mut inspections, mut hung) = (zones.iter().map(|zone| inspect(environment, zone)).collect::<FuturesUnordered<_>>(), 0);
+    // Two zones of one store decide the matter, and the third may hang.
+    while !matches!(&stores[..], [one, two] if one == two)
+        && let Some(inspection) = inspections.next().await
+    {
+        match inspection {
             Ok(Inspection::Empty { .. }) => empty += 1,
             // Without a record, this is the first start of an earlier release, which was interrupted.
             Ok(Inspection::Identity(identity)) if identity.state == ZoneState::Forming => empty += usize::from(last.is_some()),
             Ok(Inspection::Identity(identity)) => stores.push(identity.store.to_string()),
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => hung += 1,
             // Startup reports these.
             Ok(Inspection::NoIdentity(_) | Inspection::Foreign(_)) | Err(_) => {}
         }
@@ -81,7 +88,17 @@ pub async fn check(disk: &dyn Disk, data: &Path, zones: &[ZoneLocation; ZONE_COU
         // An administrator who configures other directories means the store that is in them.
         let is_replaced = |store: &&String| last.as_ref().is_some_and(|last| last.directories == now && last.store != **store);
         let has_quorum = |store: &&String| stores.iter().filter(|other| other == store).count() >= 2;
-        let Some(other) = stores.iter().filter(is_replaced).find(has_quorum) else { return Ok(()) };
+        let Some(other) = stores.iter().filter(is_replaced).find(has_quorum) else {
+            // A zone that responded later could complete a new store or another one, unchecked.
+            if hung > 0 && !stores.iter().any(|store| has_quorum(&store)) {
+                return Err(ServeError(format!(
+                    "Fewer than two of the zone directories {} respond and hold the store. Nothing was changed.\nCheck the \
+                     zones' disks and mounts, and start Cairn again.",
+                    now.join(", ")
+                )));
+            }
+            return Ok(());
+        };
         (format!("The zone directories hold another store, {other}"), "serve the other store")
     };
     Err(ServeError(format!(

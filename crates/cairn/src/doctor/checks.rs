@@ -8,18 +8,18 @@ use cairn_admin_api::{FailureCode, endpoints};
 use cairn_admin_client::Client;
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
 use cairn_disk::Environment;
-use cairn_disk::zone_directory::{self, IDENTITY_FORMAT, Inspection};
+use cairn_disk::zone_directory::{IDENTITY_FORMAT, Inspection};
 use cairn_engines::embedded::space::DELETION_RESERVE_BYTES;
 use cairn_types::ZoneName;
-use cairn_types::ids::ZONE_COUNT;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 
+use super::file_system::Machine;
 use super::finding::Finding;
-use super::{certificate, clusters, disk};
+use super::{certificate, clusters, disk, zone_files};
 use crate::cli::ServeOptions;
-use crate::data_directory::last_store;
-use crate::foundation::Foundation;
+use crate::data_directory::{self, last_store};
+use crate::foundation::{DISK_BYTES_MIN, Foundation};
 use crate::tls::{Certificates, Files, Purpose};
 
 /// Below this much free space a zone refuses writes.
@@ -49,9 +49,14 @@ pub async fn all(options: &ServeOptions) -> Vec<Finding> {
             findings.push(clock(&environment, &[]));
         }
         Ok(Foundation::Directories(locations, _)) => {
-            findings.push(same_disk(&environment, &locations).await);
-            match last_store::check(&*environment.disk, &data, &locations).await {
-                Ok(()) => findings.extend(zones(&environment, &locations).await),
+            let inspections = locations.iter().map(|location| data_directory::inspect(&environment, location));
+            let found: Vec<_> = locations.iter().zip(futures::future::join_all(inspections).await).collect();
+            // Any other access to a hung disk would hang the doctor.
+            let responding: Vec<ZoneLocation> =
+                found.iter().filter(|(_, found)| !hangs(found)).map(|(location, _)| ZoneLocation::clone(location)).collect();
+            findings.push(same_disk(&environment, &responding).await);
+            match last_store::check(&environment, &data, &locations).await {
+                Ok(()) => findings.extend(zones(&environment, found).await),
                 Err(error) => findings.push(Finding::problem(
                     "zone",
                     error.0.replace('\n', " "),
@@ -59,11 +64,13 @@ pub async fn all(options: &ServeOptions) -> Vec<Finding> {
                     "Check the mounts. If the disks are lost, restore a backup (docs/operations/backup-and-restore.md).",
                 )),
             }
-            for location in &locations {
+            let machine = Machine::this();
+            for location in &responding {
+                findings.push(machine.durability(location));
                 findings.push(space(&environment, location).await);
                 findings.push(disk_speed(location));
             }
-            findings.push(clock(&environment, &locations));
+            findings.push(clock(&environment, &responding));
         }
         Err(error) => findings.push(Finding::problem(
             "zones",
@@ -105,7 +112,7 @@ fn existing(path: &Path) -> PathBuf {
     path.ancestors().find(|path| path.is_dir()).unwrap_or(path).to_owned()
 }
 
-pub(super) async fn same_disk(environment: &Environment, locations: &[ZoneLocation; ZONE_COUNT]) -> Finding {
+pub(super) async fn same_disk(environment: &Environment, locations: &[ZoneLocation]) -> Finding {
     let mut devices = Vec::new();
     for location in locations {
         if let Ok(metadata) = environment.disk.metadata(&existing(&location.path)).await {
@@ -119,7 +126,8 @@ pub(super) async fn same_disk(environment: &Environment, locations: &[ZoneLocati
         .map(|(_, name)| name.as_str())
         .collect();
     if shared.is_empty() {
-        return Finding::good("disks", "Each zone is on a separate file system.");
+        let separate = || Finding::good("disks", "Each zone is on a separate file system.");
+        return Machine::this().shared_device(locations).unwrap_or_else(separate);
     }
     Finding::warning(
         "disks",
@@ -129,16 +137,16 @@ pub(super) async fn same_disk(environment: &Environment, locations: &[ZoneLocati
     )
 }
 
-async fn zones(environment: &Environment, locations: &[ZoneLocation; ZONE_COUNT]) -> Vec<Finding> {
+fn hangs(inspection: &std::io::Result<Inspection>) -> bool {
+    inspection.as_ref().is_err_and(|error| error.kind() == ErrorKind::TimedOut)
+}
+
+async fn zones(environment: &Environment, found: Vec<(&ZoneLocation, std::io::Result<Inspection>)>) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let mut found = Vec::new();
-    for location in locations {
-        found.push((location, zone_directory::inspect(&*environment.disk, &location.path).await));
-    }
     let has_identity = |inspection: &std::io::Result<Inspection>| matches!(inspection, Ok(Inspection::Identity(_)));
     let is_new = !found.iter().any(|(_, inspection)| has_identity(inspection));
     let mut unmounted = Vec::new();
-    for location in locations {
+    for &(location, _) in found.iter().filter(|(_, inspection)| !hangs(inspection)) {
         if found.iter().any(|(_, inspection)| was_mount_point(inspection, &location.name))
             && !environment.disk.is_mount_point(&location.path).await.unwrap_or_else(|error| error.kind() != ErrorKind::NotFound)
         {
@@ -158,6 +166,9 @@ async fn zones(environment: &Environment, locations: &[ZoneLocation; ZONE_COUNT]
     let mut stores = Vec::new();
     for (location, inspection) in found {
         let (name, path) = (&location.name, location.path.display());
+        if let Ok(Inspection::Identity(identity)) = &inspection {
+            findings.extend(zone_files::check(location, identity));
+        }
         findings.push(match inspection {
             Ok(_) if unmounted.contains(&name) => Finding::problem(
                 "zone",
@@ -250,6 +261,7 @@ async fn space(environment: &Environment, location: &ZoneLocation) -> Finding {
             let found = format!("Zone {name} has {} MiB free.", free >> 20);
             if free < FREE_BYTES_MIN {
                 let means = "The zone refuses writes or cannot be created. With two such zones, all writes fail.";
+                let found = format!("{found} A zone's disk needs at least {} MiB.", DISK_BYTES_MIN >> 20);
                 Finding::problem("space", found, means, "Free some space, or move the zone to a larger disk.")
             } else if free < FREE_BYTES_LOW {
                 Finding::warning("space", found, "The zone will soon be full and refuse writes.", "Free some space on its disk.")

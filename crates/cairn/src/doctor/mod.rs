@@ -9,11 +9,13 @@ pub mod certificate;
 mod checks;
 mod clusters;
 mod disk;
+mod file_system;
 mod finding;
 mod headroom;
 mod master_key;
 pub mod redundancy;
 mod tcp;
+mod zone_files;
 
 use std::fmt::Write as _;
 use std::io::Write as _;
