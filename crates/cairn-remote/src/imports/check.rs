@@ -100,7 +100,7 @@ impl Import {
     }
 
     /// Whether a key's versions explain an entry of `ListObjectsV2`. SeaweedFS can list an object from before versioning
-    /// instead of the newest version. A GET must then confirm which version is the newest.
+    /// instead of the newest version or delete marker. A GET must then serve that version, or nothing under a marker.
     async fn is_explained(&self, object: &CurrentObject, key: &ObjectKey, versions: &[SourceVersion]) -> RemoteResult<bool> {
         let Some((newest, older)) = versions.split_first() else { return Ok(false) };
         if object.describes(newest) {
@@ -109,7 +109,7 @@ impl Import {
         if !older.iter().any(|version| version.id == VersionId::Null && object.describes(version)) {
             return Ok(false);
         }
-        Ok(self.source.served(key).await?.is_some_and(|served| !newest.is_marker && served.id == newest.id))
+        Ok(self.source.served(key).await?.map(|served| served.id) == (!newest.is_marker).then_some(newest.id))
     }
 
     /// Reads a key's record.
