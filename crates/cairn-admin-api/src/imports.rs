@@ -87,6 +87,18 @@ pub struct ImportPlan {
     pub delete_markers: u64,
     /// The size of the versions.
     pub bytes: u64,
+    /// The least that the versions and delete markers count as metadata in a quota.
+    #[serde(default)]
+    pub metadata_bytes: u64,
+    /// The size of the copy so far, if the import has started. Only the first page has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub imported_bytes: Option<u64>,
+    /// Whether the bucket has Object Lock. Only the first page has it.
+    #[serde(default)]
+    pub object_lock: bool,
+    /// The bucket's default retention. Uploads fail if the tenant's longest retention is shorter. Only the first page has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub default_retention_days: Option<u32>,
     /// How many versions were checked for being readable.
     pub checked_versions: u64,
     /// Those of them that cannot be imported.
@@ -181,6 +193,18 @@ pub struct Import {
     /// Why that is false, although no key is reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
+    /// When `lastPass` began, ISO 8601. It says nothing about later changes on the source.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checked_at: Option<String>,
+    /// What the import has removed from the bucket since the switch, if anything.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub removed: Option<RemovedCopies>,
+    /// Before the switch, up to 100 keys that changed on the source while `lastPass` copied them. That is no failure.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub changing_keys: Vec<String>,
+    /// The bucket's default retention.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub default_retention_days: Option<u32>,
     /// How many objects the source itself has counted since the switch, if it has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_count: Option<u64>,
@@ -196,6 +220,23 @@ pub struct Import {
     pub blocked: bool,
     /// What was narrowed or left out of the configuration.
     pub notes: Vec<String>,
+}
+
+impl Import {
+    /// The most keys in [`Self::changing_keys`].
+    pub const CHANGING_KEYS_MAX: usize = 100;
+}
+
+/// The copies that an import removed after the switch, because the source had deleted or changed them.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RemovedCopies {
+    /// The versions of objects.
+    pub versions: u64,
+    /// The delete markers.
+    pub delete_markers: u64,
+    /// The tenant's bucket that keeps them under their keys, unless it has been deleted.
+    pub bucket: Option<String>,
 }
 
 /// What one scan of the source has seen.

@@ -43,8 +43,12 @@ impl Import {
                 local.insert(object.key, (object.version.length, object.version.etag));
             }
         }
+        let oldest = listed.iter().map(|object| object.last_modified).min().flatten();
         let suspects = listed.into_iter().filter(|object| !self.has_copy(object, local.get(&object.key).copied()));
         let checks: Vec<_> = suspects.map(|object| Box::pin(self.check_object(object))).collect();
+        if next.is_some() && !checks.is_empty() && self.is_newer_than_pass(oldest).await? {
+            return Ok(next);
+        }
         let mut checked = stream::iter(checks).buffer_unordered(LOOKUPS_AT_ONCE);
         while let Some(finding) = checked.try_next().await? {
             if let Some((known, is_imported)) = finding {
@@ -90,7 +94,7 @@ impl Import {
             return Ok(Some((known, is_imported)));
         }
         // Before the switch, the object may just have been written or deleted.
-        if self.record.phase == ImportPhase::Copying && self.source.current_object(&object.key).await?.as_ref() != Some(&object) {
+        if self.record.phase == ImportPhase::Copying && self.is_outdated(&object).await? {
             return Ok(None);
         }
         let finding = format!("ListObjectsV2 shows it with {} bytes, but the source's list of versions does not", object.length);

@@ -4,8 +4,6 @@ use cairn_s3::operation::{
     ConfigDocument, TagTarget, parse_lock_configuration, parse_ownership_controls, parse_public_access_block, parse_tagging,
 };
 use cairn_s3::xml::import::Imported;
-use cairn_s3_wire::client::header;
-use cairn_s3_wire::text::date;
 use cairn_s3_wire::xml::{self, Element};
 use cairn_store::api::{
     Bucket, BucketConfigChange, BucketSetting, BucketTagsRecord, LockConfiguration, ObjectOwnership, PublicAccessBlock,
@@ -18,7 +16,7 @@ use cairn_types::{AccountId, WallTime};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::policy;
-use super::source::{Software, SourceBucket, parse, public_grants};
+use super::source::{Software, SourceBucket, parse, public_grants, response_date};
 use crate::{RemoteError, RemoteResult};
 
 /// One setting, with the name and the digest by which a change on the source is noticed.
@@ -99,7 +97,7 @@ impl SourceBucket {
             differences: Vec::new(),
             reads_acls: false,
             default_encryption: None,
-            now: header(&headers, "date").and_then(date::parse_http).map(|seconds| WallTime(seconds * 1000)),
+            now: response_date(&headers),
         };
         if versioning.child("ExcludedPrefixes").is_some() || versioning.child_text("ExcludeFolders") == Some("true") {
             all.notes.push("Versioning will also apply to the prefixes and folders that the source excludes".to_owned());
@@ -107,6 +105,11 @@ impl SourceBucket {
         self.read_access(&mut all, (name, owner), block, software).await?;
         self.read_documents(&mut all).await?;
         all.differences = differences(software, !is_absent(&all.settings, "cors"));
+        if block != PublicAccessBlock::NONE {
+            let note = "Block Public Access is set for the tenant or the service, so public policies and ACLs are refused or have \
+                        no effect; see `cairn admin public-access`";
+            all.differences.push(note.to_owned());
+        }
         for (name, what) in [("notification", "Event notifications"), ("replication", "Replication rules")] {
             // These are only reported, so the key need not be allowed to read them.
             let text = self.subresource(name).await.unwrap_or_default().unwrap_or_default();
@@ -208,6 +211,11 @@ impl SourceBucket {
         }
         Ok(())
     }
+}
+
+/// The period of a bucket's default retention.
+pub fn default_retention_days(lock: Option<LockConfiguration>) -> Option<u32> {
+    lock?.default_retention.map(|default| default.period.days())
 }
 
 fn is_absent(settings: &[Setting], name: &str) -> bool {

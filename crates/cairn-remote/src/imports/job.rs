@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use super::check::CHECKING;
 use super::guard::recorded_source;
 use super::key::{Known, count};
+use super::removed::kept_copies;
 use super::source::Entry;
 use super::{Import, Imports, copy};
 use crate::{RemoteError, RemoteResult};
@@ -213,7 +214,7 @@ impl Importer {
         if pass.position.is_none() {
             self.counted.lock().remove(&id);
             let now = imports.remotes.environment.clock.wall().as_millis() as u64;
-            imports.change_note(id, |note| note.pass_started = Some(now)).await?;
+            imports.change_note(id, |note| note.begin_pass(now)).await?;
             if pass.phase == ImportPhase::Copying {
                 copy::abort_uploads(&import.store, id).await?;
             }
@@ -241,18 +242,18 @@ impl Importer {
         // The survey is only an estimate, so the pass does not depend on it.
         let (paged, _) = tokio::join!(Box::pin(page), survey);
         paged?;
+        let changing = std::mem::take(&mut *import.changing.lock());
+        if !changing.is_empty() {
+            imports.change_note(id, |note| note.add_changing(&changing)).await?;
+        }
         if pass.position.is_none() {
             let source_count = match import.record.switched {
                 Some(switched) => import.source.own_count(switched).await?,
                 None => None,
             };
             import.check_identity(Duration::ZERO).await?;
-            imports
-                .change_note(id, |note| {
-                    (note.copied_at, note.checked_request) = (note.pass_started, Some(pass.request));
-                    note.source_count = source_count.or(note.source_count);
-                })
-                .await?;
+            let kept = kept_copies(&imports.remotes, &import.bucket, &import.record).await?;
+            imports.change_note(id, |note| note.end_pass(pass.request, source_count, &kept)).await?;
         }
         let (is_finished, ImportCounts { failed, imported, versions, bytes, .. }) = (pass.position.is_none(), pass.counts);
         let is_second =
@@ -304,12 +305,16 @@ impl Importer {
             self.counted.lock().insert(import.bucket.id);
         }
 
+        let is_new = through.is_some() && keys.values().all(|known| known.record.is_none());
+        let oldest = keys.values().flat_map(|known| known.versions.iter().flatten()).map(|version| version.last_modified).min();
+        let is_skipped = is_new && import.is_newer_than_pass(oldest).await?;
+
         let (mut counts, mut work, mut work_bytes) = (pass.counts, Vec::new(), 0);
         for known in keys.into_values() {
             let versions = known.versions.as_deref().unwrap_or_default();
             let bytes = versions.iter().fold(0, |sum: u64, version| sum.saturating_add(version.length));
             (counts.versions, counts.bytes) = (counts.versions + versions.len() as u64, counts.bytes.saturating_add(bytes));
-            if import.is_unchanged(&known) {
+            if is_skipped || import.is_unchanged(&known) {
                 count(&mut counts, &known, false);
                 self.context.advance(counters::KEYS, 1);
                 continue;

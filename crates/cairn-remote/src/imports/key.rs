@@ -8,7 +8,7 @@ use cairn_store::api::{
     ListEntry, ListScope, ListVersions, ListedRow, ObjectStore as _, StoreError, VersionPosition, Versioning,
 };
 use cairn_types::records::{ImportCounts, ImportPhase, ImportedKeyRecord};
-use cairn_types::{ObjectKey, VersionId, WallTime};
+use cairn_types::{BucketId, ObjectKey, VersionId, WallTime};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::Import;
@@ -18,7 +18,7 @@ use crate::{RemoteError, RemoteResult};
 /// How often an import starts over because another gateway imports the same key. Each time, that gateway has made progress.
 const ATTEMPTS_MAX: u32 = 20;
 /// The source's `Date` header has whole seconds.
-const CLOCK_RESOLUTION_MS: u64 = 1000;
+pub const CLOCK_RESOLUTION_MS: u64 = 1000;
 /// How [`ImportedKeyRecord::unreadable`] starts for an accepted key. Release 0.3.0 still counts that as a finding.
 const ACCEPTED: &str = "an administrator accepted that ";
 
@@ -160,7 +160,10 @@ impl Import {
         if result.as_ref().is_err_and(RemoteError::affects_one_key) {
             // An outage of the source fails the whole page here, and is not recorded for each key.
             self.source.page("", None, None, 1).await?;
-            result = self.import_key(&mut known).await;
+            result = match self.record.phase {
+                ImportPhase::Copying => Box::pin(self.import_unless_changing(&mut known)).await,
+                _ => self.import_key(&mut known).await,
+            };
         }
         let record = known.record.clone().unwrap_or_default();
         // After the switch, a listed key cannot have been deleted in the meantime.
@@ -290,17 +293,25 @@ impl Import {
         source: &[&'a SourceVersion],
     ) -> RemoteResult<(Vec<&'a SourceVersion>, usize)> {
         // Every commit of a version also writes the record.
-        let local = if steps.stored.is_some() { self.local_versions(steps.key).await? } else { Vec::new() };
+        let local = if steps.stored.is_some() { self.local_versions(self.bucket.id, steps.key).await? } else { Vec::new() };
         let positions: HashMap<_, _> =
             source.iter().enumerate().map(|(index, version)| (version.id, (index, *version))).collect();
         let (key, mut kept, mut next, mut is_in_order) = (steps.key.as_str(), Vec::new(), 0, true);
+        let is_late = |replacement: &SourceVersion| self.record.switched.is_some_and(|time| replacement.last_modified >= time);
+        let mut keeper = None;
         for row in local.iter().rev() {
             let id = row.version_id();
-            match positions.get(&id) {
-                None => self.source.confirm_gone(key, id).await?,
+            // Whether the copy may be the last one of what the source had at the switch (I9).
+            let is_last_copy = match positions.get(&id) {
+                None => {
+                    self.source.confirm_gone(key, id).await?;
+                    self.record.switched.is_some()
+                }
                 // SeaweedFS changes a version's date and headers with its lock.
-                Some((_, version)) if matches!(row, ListedRow::Version(own) if own.last_modified != version.last_modified) => {}
-                Some((_, null)) if id == VersionId::Null && !self.is_copy_of(&steps.record, null) => {}
+                Some((_, version)) if matches!(row, ListedRow::Version(own) if own.last_modified != version.last_modified) => {
+                    is_late(version)
+                }
+                Some((_, null)) if id == VersionId::Null && !self.is_copy_of(&steps.record, null) => is_late(null),
                 Some(&(index, version)) => {
                     while let Some(missing) = source.get(next).filter(|_| is_in_order && next < index) {
                         match self.source.unreadable(key, missing).await? {
@@ -317,10 +328,19 @@ impl Import {
                         next += 1;
                         continue;
                     }
+                    // It is appended again in order, unless the source loses or archives it first.
+                    self.record.switched.is_some()
                 }
-            }
+            };
             if steps.remove.is_empty() {
                 self.check_before_loss().await?;
+            }
+            if is_last_copy {
+                let opened = match keeper.take() {
+                    Some(opened) => opened,
+                    None => Box::pin(self.keeper(steps.key, steps.stored.as_ref())).await?,
+                };
+                Box::pin(keeper.insert(opened).keep(row)).await?;
             }
             steps.remove.push(id);
             steps.commit_if_full().await?;
@@ -334,12 +354,12 @@ impl Import {
         record.null_digest == Some(self.digest(std::slice::from_ref(null))) && !(is_ambiguous && self.record.switched.is_some())
     }
 
-    /// The key's local versions, newest first.
-    async fn local_versions(&self, key: &ObjectKey) -> RemoteResult<Vec<ListedRow>> {
+    /// A key's versions in a bucket of the import's database, newest first.
+    pub(super) async fn local_versions(&self, bucket: BucketId, key: &ObjectKey) -> RemoteResult<Vec<ListedRow>> {
         let mut rows: Vec<ListedRow> = Vec::new();
         loop {
             let limit = if rows.is_empty() { 4 } else { 1000 };
-            let scope = ListScope { bucket: self.bucket.id, prefix: key.as_str().to_owned(), delimiter: None, limit };
+            let scope = ListScope { bucket, prefix: key.as_str().to_owned(), delimiter: None, limit };
             let after = rows.last().map(|last| VersionPosition::Version(key.clone(), last.version_id()));
             let page = self.store.list_versions(ListVersions { scope, after }).await?;
             for entry in page.entries {

@@ -1,7 +1,8 @@
-//! Imports buckets from a remote (ADR 40 and 51, rules I1 to I8).
+//! Imports buckets from a remote (ADR 40, 51 and 62, rules I1 to I10).
 //!
 //! - `control` has the administrator's operations, `plan` their preview, and `configuration` translates a bucket's settings.
 //! - `key` makes one key equal to the source's, with `copy` for the data. The background `job` runs it for all keys.
+//! - `traffic` handles the source's writes before the switch, and `removed` keeps the copies that are removed after it.
 //! - `source` reads the remote's bucket, and hides the differences between servers.
 //! - `check` compares the copy with other evidence, `verdict` judges it, and `guard` and `ending` keep it through mistakes.
 //! - `serving` answers S3 requests to a bucket during its import.
@@ -17,16 +18,20 @@ mod job;
 mod key;
 mod plan;
 mod policy;
+mod removed;
 mod serving;
 pub(crate) mod source;
+mod traffic;
 mod verdict;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cairn_store::Store;
 use cairn_store::api::{Bucket, ObjectStore, StoreResult};
 use cairn_types::BucketId;
 use cairn_types::records::{ImportPhase, ImportRecord};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 pub use self::control::{Destination, StartOptions};
@@ -105,7 +110,18 @@ impl Imports {
     async fn connect(&self, bucket: Arc<Bucket>, record: ImportRecord) -> RemoteResult<Import> {
         let source = SourceBucket::connect(&self.remotes, &record.remote, &record.source_bucket).await?;
         let store = self.store(bucket.id.database())?.clone();
-        Ok(Import { bucket, record, source, store, objects: self.objects.clone(), pacer: None, accepted_failure: None })
+        let (objects, remotes) = (self.objects.clone(), self.remotes.clone());
+        Ok(Import {
+            bucket,
+            record,
+            source,
+            store,
+            objects,
+            remotes,
+            pacer: None,
+            accepted_failure: None,
+            changing: Arc::default(),
+        })
     }
 
     /// Connects an import that has not ended.
@@ -126,8 +142,11 @@ struct Import {
     /// The store of the bucket's database.
     store: Arc<Store>,
     objects: Arc<dyn ObjectStore>,
+    remotes: Arc<Remotes>,
     /// Set for the background job. Requests of clients are not paced.
     pacer: Option<job::Pacer>,
     /// Set while an administrator accepts a key: the failure that was reported for it.
     accepted_failure: Option<String>,
+    /// The keys that changed on the source while they were copied (I10).
+    changing: Arc<Mutex<BTreeSet<String>>>,
 }

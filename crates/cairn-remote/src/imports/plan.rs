@@ -1,8 +1,10 @@
 //! Previews an import, one page of the source's listing at a time. It changes nothing.
 
 use cairn_admin_api::{ImportPlan, ImportedKey};
+use cairn_types::records::Size;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
+use super::configuration::default_retention_days;
 use super::source::{Entry, SourceBucket};
 use super::{Destination, Imports};
 use crate::{RemoteError, RemoteResult};
@@ -18,9 +20,12 @@ impl Imports {
         if after.is_none() {
             let (_, configuration) = self.read_configuration(to).await?;
             plan.notes = [configuration.notes, configuration.differences].concat();
+            (plan.object_lock, plan.default_retention_days) =
+                (configuration.lock.is_some(), default_retention_days(configuration.lock));
             match self.existing(to).await {
                 Err(RemoteError::Conflict(problem)) => plan.problem = Some(problem),
-                found => drop(found?),
+                Ok(Some(id)) => plan.imported_bytes = Some(self.store(id.database())?.usage(id).await?.total_bytes()),
+                other => drop(other?),
             }
             plan.notes.extend(source.open_uploads().await?.map(str::to_owned));
         }
@@ -30,6 +35,7 @@ impl Imports {
         for (key, version) in keys.iter().flat_map(|(key, versions)| versions.iter().map(move |version| (key, version))) {
             *if version.is_marker { &mut plan.delete_markers } else { &mut plan.versions } += 1;
             plan.bytes = plan.bytes.saturating_add(version.length);
+            plan.metadata_bytes += Size::ROW_BYTES + key.as_bytes().len() as u64;
             if checks && !version.is_marker {
                 let source = &source;
                 probes.push(async move {

@@ -1,19 +1,23 @@
 //! Decides whether a source can be turned off, and records what an administrator has accepted (I6).
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
 
 use cairn_admin_api as api;
 use cairn_catalog::ListImportedKeys;
 use cairn_catalog::notes::{IMPORT, LEFT_OUT_BUCKETS, Note};
+use cairn_s3_wire::text::date;
+use cairn_store::Store;
 use cairn_store::api::{StoreError, StoreSettings as _};
 use cairn_types::records::{ImportPass, ImportPhase, ImportProgress, PausedJobRecord};
 use cairn_types::{BucketId, TenantId};
 use serde::{Deserialize, Serialize};
 
 use super::check::has_finding;
+use super::configuration::default_retention_days;
 use super::control::no_import;
 use super::key::is_accepted;
+use super::removed::kept_copies;
 use super::{Import, Imports, suggested_policy};
 use crate::{RemoteError, RemoteResult};
 
@@ -33,6 +37,14 @@ pub struct ImportNote {
     pub accepted_count: Option<u64>,
     /// How many keys administrators have accepted.
     pub accepted_keys: u64,
+    /// The keys that changed on the source while the running pass copied them (I10).
+    pub changing: BTreeSet<String>,
+    /// The same for the last finished pass.
+    pub changed_in_last_pass: BTreeSet<String>,
+    /// The most removed versions that were kept (I9). An administrator can have deleted them since.
+    pub removed_versions: u64,
+    /// The same for delete markers.
+    pub removed_markers: u64,
 }
 
 const NOTE: Note<ImportNote> = IMPORT.json();
@@ -43,7 +55,36 @@ fn unavailable(error: impl std::fmt::Display) -> StoreError {
     StoreError::Unavailable(error.to_string())
 }
 
+pub async fn load_note(store: &Store, id: BucketId) -> RemoteResult<ImportNote> {
+    let (_, note) = NOTE.of(id.0).load(store.note_access()).await.map_err(unavailable)?;
+    Ok(note.unwrap_or_default())
+}
+
 impl ImportNote {
+    pub fn begin_pass(&mut self, now: u64) {
+        self.pass_started = Some(now);
+        self.changing.clear();
+    }
+
+    pub fn add_changing(&mut self, keys: &BTreeSet<String>) {
+        self.changing = self.changing.union(keys).take(api::Import::CHANGING_KEYS_MAX).cloned().collect();
+    }
+
+    pub fn end_pass(&mut self, request: u64, source_count: Option<u64>, kept: &api::RemovedCopies) {
+        (self.copied_at, self.checked_request) = (self.pass_started, Some(request));
+        self.source_count = source_count.or(self.source_count);
+        self.changed_in_last_pass.clone_from(&self.changing);
+        self.removed_versions = self.removed_versions.max(kept.versions);
+        self.removed_markers = self.removed_markers.max(kept.delete_markers);
+    }
+
+    /// What the import has removed, of which it still has `kept`.
+    fn removed(&self, kept: api::RemovedCopies) -> Option<api::RemovedCopies> {
+        let (versions, delete_markers) =
+            (kept.versions.max(self.removed_versions), kept.delete_markers.max(self.removed_markers));
+        (versions + delete_markers > 0).then_some(api::RemovedCopies { versions, delete_markers, bucket: kept.bucket })
+    }
+
     /// Why a pass without findings still does not prove that the copy is complete.
     fn problem(&self, pass: &ImportPass) -> Option<String> {
         if self.checked_request != Some(pass.request) {
@@ -61,8 +102,7 @@ impl ImportNote {
 
 impl Imports {
     pub(super) async fn note(&self, id: BucketId) -> RemoteResult<ImportNote> {
-        let (_, note) = NOTE.of(id.0).load(self.store(id.database())?.note_access()).await.map_err(unavailable)?;
-        Ok(note.unwrap_or_default())
+        load_note(self.store(id.database())?, id).await
     }
 
     pub(super) async fn change_note(&self, id: BucketId, change: impl Fn(&mut ImportNote) + Send + Sync) -> RemoteResult<()> {
@@ -192,6 +232,8 @@ impl Imports {
         let note = self.note(id).await?;
         let is_compared = record.phase == ImportPhase::Complete && is_answered && is_clean;
         let problem = finished.as_ref().filter(|_| is_compared).and_then(|pass| note.problem(pass));
+        let is_noted = finished.as_ref().is_some_and(|pass| note.checked_request == Some(pass.request));
+        let removed = note.removed(kept_copies(&self.remotes, &bucket, &record).await?);
         let policy =
             "Release 0.3.0 imported the policy, which may allow more than on the source; run `cairn admin import check-policies`";
         let policy = suggested_policy(&bucket).map(|_| policy.to_owned());
@@ -221,6 +263,10 @@ impl Imports {
             up_to_date: is_answered,
             source_can_be_turned_off: is_compared && problem.is_none() && error.is_none(),
             problem,
+            checked_at: note.copied_at.filter(|_| is_noted).map(date::iso8601_string),
+            removed,
+            changing_keys: note.changed_in_last_pass.into_iter().filter(|_| !is_switched).collect(),
+            default_retention_days: default_retention_days(bucket.lock),
             source_count: note.source_count,
             accepted_keys: note.accepted_keys,
             trashed: false,
@@ -239,5 +285,22 @@ fn counts(ImportPass { counts, .. }: &ImportPass) -> api::ImportPass {
         unreadable_keys: counts.unreadable,
         changed_keys: counts.changed,
         unverified_keys: counts.unverified,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Invariant 8: release 0.4.0 writes only the first six fields, and ignores the others.
+    #[test]
+    fn the_note_keeps_its_encoding() {
+        let released =
+            r#"{"pass_started":1,"copied_at":2,"checked_request":3,"source_count":4,"accepted_count":5,"accepted_keys":6"#;
+        let mut note: ImportNote = serde_json::from_str(&format!("{released}}}")).unwrap();
+        note.add_changing(&["a".to_owned()].into());
+        (note.removed_versions, note.removed_markers) = (7, 8);
+        let added = r#""changing":["a"],"changed_in_last_pass":[],"removed_versions":7,"removed_markers":8"#;
+        assert_eq!(serde_json::to_string(&note).unwrap(), format!("{released},{added}}}"));
     }
 }

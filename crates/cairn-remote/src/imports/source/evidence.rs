@@ -22,6 +22,7 @@ pub struct CurrentObject {
     pub key: ObjectKey,
     pub length: u64,
     pub etag: Option<ETag>,
+    pub last_modified: Option<WallTime>,
 }
 
 impl SourceBucket {
@@ -45,7 +46,8 @@ impl SourceBucket {
         }
         let objects = page.entries.into_iter().filter(|entry| entry.kind == EntryKind::Contents).map(|entry| {
             let (length, etag) = (entry.size.ok_or_else(|| invalid_entry("Size"))?, entry.etag.as_deref());
-            Ok(CurrentObject { key: object_key(&entry.key)?, length, etag: etag.and_then(SourceVersion::parse_etag) })
+            let (etag, last_modified) = (etag.and_then(SourceVersion::parse_etag), entry.modified_ms().map(WallTime));
+            Ok(CurrentObject { key: object_key(&entry.key)?, length, etag, last_modified })
         });
         Ok((objects.collect::<RemoteResult<_>>()?, next))
     }

@@ -8,12 +8,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_s3_wire::client::{Request, header};
+use cairn_s3_wire::text::date;
 use cairn_s3_wire::xml::{self, Element};
+use cairn_types::WallTime;
 use http::{HeaderMap, Method};
 
 pub use self::evidence::CurrentObject;
 pub use self::listing::{Entry, SourceVersion, VERSIONS_SUFFIX, fuzz_listing, is_unlisted, unlisted};
-pub use self::object::{Described, content_range, is_plain, public_grants};
+pub use self::object::{Described, content_range, is_plain, not_gone, public_grants};
 use crate::client::{Answer, S3Client};
 use crate::{RemoteError, RemoteResult, Remotes};
 
@@ -61,6 +63,16 @@ impl SourceBucket {
     pub async fn document(&self, subresource: &str) -> RemoteResult<Answer<(HeaderMap, Bytes)>> {
         self.client.fetch(&Request::bucket(Method::GET, &self.name).subresource(subresource)).await
     }
+
+    /// The source's clock, if it reveals it.
+    pub async fn now(&self) -> RemoteResult<Option<WallTime>> {
+        Ok(self.document("versioning").await?.ok().and_then(|(headers, _)| response_date(&headers)))
+    }
+}
+
+/// The source's clock at a response, in whole seconds.
+pub fn response_date(headers: &HeaderMap) -> Option<WallTime> {
+    header(headers, "date").and_then(date::parse_http).map(|seconds| WallTime(seconds * 1000))
 }
 
 /// Parses a document that must have this root element.

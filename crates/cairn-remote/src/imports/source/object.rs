@@ -129,7 +129,7 @@ impl SourceBucket {
                 Ok(())
             }
             Err(refusal) if refusal.status.is_server_error() || refusal.status == StatusCode::FORBIDDEN => Err(refusal.into()),
-            _ => Err(RemoteError::Unavailable(format!("the source does not list the version {id}, but has not deleted it"))),
+            _ => Err(not_gone(id)),
         }
     }
 
@@ -193,6 +193,10 @@ impl SourceBucket {
         let was_encrypted = headers.contains_key("x-amz-server-side-encryption");
         Ok(Described { attributes, has_etag: etag.is_some(), length, was_encrypted })
     }
+}
+
+pub fn not_gone(id: VersionId) -> RemoteError {
+    RemoteError::Unavailable(format!("the source does not list the version {id}, but has not deleted it"))
 }
 
 /// Whether no source takes this key for another.

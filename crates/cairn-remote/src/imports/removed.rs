@@ -1,0 +1,178 @@
+//! Keeps the copies that an import removes after the switch, in a second bucket of the tenant (I9).
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+use cairn_admin_api as api;
+use cairn_catalog::state::derived_sequence;
+use cairn_s3_wire::text::date;
+use cairn_store::api::{
+    Bucket, BucketConfigChange, CreateBucket, DeleteTarget, DeleteVersion, GetObject, ListedRow, ObjectHead, ObjectOwnership,
+    ObjectStore as _, StoreError, StoreResult, Tags, Versioning, WriteCondition,
+};
+use cairn_store::restoring_copy;
+use cairn_store::sharding::ShardedStore;
+use cairn_types::records::{ImportPhase, ImportRecord, ImportedKeyRecord, PolicyRecord};
+use cairn_types::{BucketId, BucketName, ObjectKey, VersionId};
+use serde_json::json;
+
+use super::Import;
+use crate::{RemoteError, RemoteResult, Remotes};
+
+/// The user metadata that has a kept version's former ID and date.
+const ORIGIN: &str = "cairn-removed-version";
+
+fn bucket_name(imported: BucketId) -> StoreResult<BucketName> {
+    format!("import-{}-removed", imported.0).parse().map_err(|_| StoreError::Internal("invalid bucket name".to_owned()))
+}
+
+/// The bucket that has the name for an import's removed copies. A client may have created it.
+async fn find(remotes: &Remotes, imported: &Bucket) -> StoreResult<Option<Bucket>> {
+    let entry = remotes.store(0)?.find_bucket(imported.tenant, &bucket_name(imported.id)?).await;
+    let Some(entry) = entry.map_err(|error| StoreError::Unavailable(error.to_string()))? else { return Ok(None) };
+    Ok(remotes.store(entry.id.database())?.stored_bucket(entry.id).await?.map(Bucket::from))
+}
+
+/// Whether the import has created this bucket. No client can write an import record.
+fn is_own(found: &Bucket, import: &ImportRecord) -> bool {
+    let record = found.config.get::<ImportRecord>().ok().flatten();
+    record.is_some_and(|record| record.phase == ImportPhase::Closed && record.source_bucket == import.source_bucket)
+}
+
+/// What an import keeps now.
+pub async fn kept_copies(remotes: &Remotes, imported: &Bucket, import: &ImportRecord) -> StoreResult<api::RemovedCopies> {
+    let found = if import.switched.is_some() { find(remotes, imported).await? } else { None };
+    let Some(found) = found.filter(|found| is_own(found, import)) else { return Ok(api::RemovedCopies::default()) };
+    let usage = remotes.store(found.id.database())?.usage(found.id).await?;
+    Ok(api::RemovedCopies {
+        versions: usage.objects + usage.noncurrent_versions,
+        delete_markers: usage.delete_markers,
+        bucket: Some(found.name.to_string()),
+    })
+}
+
+/// Appends the removed copies of one key to the second bucket, oldest first and each once.
+pub struct Keeper<'a> {
+    import: &'a Import,
+    key: &'a ObjectKey,
+    bucket: BucketId,
+    /// What earlier attempts have kept: how many rows have each origin. A delete marker has none.
+    earlier: HashMap<Option<Bytes>, usize>,
+    /// Fails if another gateway has appended a row meanwhile.
+    condition: WriteCondition,
+}
+
+impl Keeper<'_> {
+    /// Keeps a row of the imported bucket.
+    pub async fn keep(&mut self, row: &ListedRow) -> RemoteResult<()> {
+        let origin = match row {
+            ListedRow::Version(version) => Some(format!("{} {}", version.id, date::iso8601_string(version.last_modified.0))),
+            ListedRow::Marker(_) => None,
+        };
+        let origin = origin.map(Bytes::from);
+        if let Some(count) = self.earlier.get_mut(&origin).filter(|count| **count > 0) {
+            *count -= 1;
+            return Ok(());
+        }
+        let (store, key, condition) = (&self.import.store, self.key.clone(), self.condition.clone());
+        let sequence = if let (ListedRow::Version(version), Some(origin)) = (row, origin) {
+            let head = self.import.head(self.import.bucket.id, self.key, version.id).await?;
+            let mut copy = restoring_copy(self.import.bucket.id, key, head, condition);
+            // A `null` version may have been replaced since it was listed.
+            (copy.bucket, copy.source.sequence) = (self.bucket, version.sequence);
+            copy.metadata.user.retain(|(name, _)| name != ORIGIN);
+            copy.metadata.user.push((ORIGIN.into(), origin));
+            copy.metadata.user.sort();
+            store.copy_object(copy).await?.sequence
+        } else {
+            let target = DeleteTarget { key, version_id: None, condition, bypasses_governance: false };
+            let marker = store.delete_object(DeleteVersion { bucket: self.bucket, target }).await?.version_id;
+            marker.and_then(|id| derived_sequence(self.bucket, self.key.as_bytes(), id)).unwrap_or_default()
+        };
+        self.condition = WriteCondition::Newest(sequence);
+        Ok(())
+    }
+}
+
+impl Import {
+    /// Prepares to keep rows of a key. `record` is the key's record from before they were listed.
+    pub(super) async fn keeper<'a>(&'a self, key: &'a ObjectKey, record: Option<&ImportedKeyRecord>) -> RemoteResult<Keeper<'a>> {
+        // If another gateway has settled the key, the rows may be a client's.
+        if self.known(key.clone()).await?.record.as_ref() != record {
+            return Err(StoreError::PreconditionFailed.into());
+        }
+        let bucket = self.bucket_for_removed().await?;
+        let rows = self.local_versions(bucket, key).await?;
+        let mut earlier = HashMap::new();
+        for row in &rows {
+            let origin = match row {
+                ListedRow::Version(version) => {
+                    let user = self.head(bucket, key, version.id).await?.metadata.user;
+                    Some(user.into_iter().find(|(name, _)| name == ORIGIN).unwrap_or_default().1)
+                }
+                ListedRow::Marker(_) => None,
+            };
+            *earlier.entry(origin).or_default() += 1;
+        }
+        let condition = match rows.first() {
+            Some(ListedRow::Version(newest)) => WriteCondition::Newest(newest.sequence),
+            Some(ListedRow::Marker(newest)) => WriteCondition::Newest(newest.sequence),
+            // Only a key without rows meets this. `Absent` would also hold under a delete marker.
+            None => WriteCondition::ModifiedAt(0),
+        };
+        Ok(Keeper { import: self, key, bucket, earlier, condition })
+    }
+
+    async fn head(&self, bucket: BucketId, key: &ObjectKey, id: VersionId) -> StoreResult<ObjectHead> {
+        self.store.head_object(GetObject { bucket, key: key.clone(), version_id: Some(id), part_number: None }).await
+    }
+
+    /// Finds or creates the second bucket.
+    async fn bucket_for_removed(&self) -> RemoteResult<BucketId> {
+        let name = bucket_name(self.bucket.id)?;
+        let stopped = |why: &str| {
+            RemoteError::Conflict(format!(
+                "the source has deleted or changed objects, and the import needs the bucket {name} for their copies, but {why}"
+            ))
+        };
+        let found = if let Some(found) = find(&self.remotes, &self.bucket).await? {
+            found
+        } else {
+            // Only within one catalog database does a copy share the data, and need no encryption key (B6).
+            let database = ShardedStore::new(self.remotes.databases.clone(), vec![self.bucket.id.database()]);
+            let created = database.create_bucket(self.creation_request(name.clone())).await;
+            // The import of another key may have created it first.
+            match (find(&self.remotes, &self.bucket).await?, created) {
+                (Some(found), _) => found,
+                (None, Err(StoreError::QuotaExceeded)) => {
+                    return Err(stopped("the tenant has reached its bucket quota; raise it with `cairn admin tenant set-quota`"));
+                }
+                (None, created) => return Err(created.err().unwrap_or(StoreError::NoSuchBucket).into()),
+            }
+        };
+        if !is_own(&found, &self.record) {
+            return Err(stopped("the tenant has another bucket of that name; delete it"));
+        }
+        if found.versioning != Versioning::Enabled {
+            self.objects.set_versioning(found.id, Versioning::Enabled).await?;
+        }
+        Ok(found.id)
+    }
+
+    fn creation_request(&self, name: BucketName) -> CreateBucket {
+        // A policy that protects the objects names their bucket, so it would not apply here.
+        let arn = format!("arn:aws:s3:::{name}");
+        let deny = json!({ "Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": [arn, format!("{arn}/*")] });
+        let policy = PolicyRecord { text: json!({ "Version": "2012-10-17", "Statement": [deny] }).to_string() };
+        let mark = ImportRecord { phase: ImportPhase::Closed, documents: Vec::new(), notes: Vec::new(), ..self.record.clone() };
+        CreateBucket {
+            tenant: self.bucket.tenant,
+            name,
+            owner: self.bucket.owner,
+            tags: Tags::default(),
+            config: vec![BucketConfigChange::put(&policy), BucketConfigChange::put(&mark)],
+            object_ownership: ObjectOwnership::default(),
+            lock: None,
+        }
+    }
+}
