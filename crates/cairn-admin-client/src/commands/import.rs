@@ -2,24 +2,26 @@
 
 mod findings;
 mod report;
+mod tenant;
 
 use std::time::Duration;
 
 use cairn_admin_api::{
-    CancelImport, Failure, FailureCode, Import, ImportPhase, ImportPlan, Limit, List, NewImport, Page, PlanPage, endpoints,
+    CancelImport, Failure, FailureCode, Import, ImportPhase, ImportPlan, NewImport, Page, PlanPage, endpoints,
 };
 use clap::{Args, Subcommand};
+use futures::{StreamExt as _, stream};
 use tokio::time::Instant;
 
-use self::report::{Planned, Report, Reported};
+use self::report::{Planned, Report};
 use super::import_users::{self, ImportUsers};
 use crate::output::Output;
 use crate::progress::{POLL_INTERVAL, Progress};
 use crate::render::count;
 use crate::{Client, ClientResult};
 
-/// How many reported keys of each bucket are shown without `--all-keys`.
-const KEYS_SHOWN: u32 = 20;
+/// How many imports a command changes at once. The admin API accepts 32 connections from one address.
+const REQUESTS_AT_ONCE: usize = 24;
 
 /// The buckets that a command applies to.
 #[derive(Debug, Clone, Args)]
@@ -39,7 +41,7 @@ pub enum ImportCommand {
     ///
     /// What cannot be translated exactly is narrowed or left out, and reported. Only --sync changes what exists.
     Users(ImportUsers),
-    /// Show what would move, how much, and what cannot; this changes nothing
+    /// Show what would move, what cannot, and which limits of the tenant would refuse uploads; this changes nothing
     Plan {
         /// The buckets.
         #[command(flatten)]
@@ -174,6 +176,21 @@ impl Failures {
     }
 }
 
+/// Sends a request for each import, several at once. Returns the responses in the order of the imports.
+async fn send_all<E>(client: &Client, imports: &[Import], request: fn(String) -> E) -> Vec<ClientResult<Import>>
+where
+    E: cairn_admin_api::Endpoint<Response = Import>,
+{
+    let mut calls = Vec::new();
+    for (index, import) in imports.iter().enumerate() {
+        let call = client.call(request(import.id.clone()));
+        calls.push(async move { (index, call.await) });
+    }
+    let mut responses: Vec<_> = stream::iter(calls).buffer_unordered(REQUESTS_AT_ONCE).collect().await;
+    responses.sort_by_key(|(index, _)| *index);
+    responses.into_iter().map(|(_, response)| response).collect()
+}
+
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: ImportCommand) -> ClientResult<()> {
     let (mut failures, mut done) = (Failures::default(), Vec::<Import>::new());
@@ -183,6 +200,7 @@ pub async fn run(client: &Client, output: Output, command: ImportCommand) -> Cli
         ImportCommand::Accept(arguments) => return findings::accept(client, output, arguments).await,
         ImportCommand::CheckPolicies => return findings::check_policies(client, output).await,
         ImportCommand::Plan { selection, check_all } => return plan(client, output, &selection, check_all).await,
+        ImportCommand::Switch { selection, force } => return switch(client, output, &selection, force).await,
         ImportCommand::Wait { selection, timeout } => return wait(client, output, &selection, timeout).await,
         ImportCommand::Status { source, tenant, all_keys } => {
             let selection = Selection { source: source.unwrap_or_default(), tenant };
@@ -206,28 +224,8 @@ pub async fn run(client: &Client, output: Output, command: ImportCommand) -> Cli
                 let request = NewImport { remote, bucket: bucket.clone(), tenant, bytes_per_second: bandwidth, ignore_etags };
                 done.extend(failures.keep(&bucket, client.call(endpoints::StartImport(request)).await));
             }
-            format!("{}Importing {}. Next: cairn admin import wait {}\n", report::notes(&done), buckets(&done), selection.source)
-        }
-        ImportCommand::Switch { selection, force } => {
-            let imports = selection.imports(client).await?;
-            // The reported keys are forgotten when an import ends.
-            let before = read_report(client, if force { imports.clone() } else { Vec::new() }, true).await?;
-            for import in imports {
-                let switched = if force {
-                    client.call(endpoints::ForceImportSwitch(import.id)).await
-                } else {
-                    client.call(endpoints::SwitchImport(import.id)).await
-                };
-                done.extend(failures.keep(&import.bucket, switched));
-            }
-            let is_ended = |id: &str| done.iter().any(|import| import.id == id && import.phase == ImportPhase::Closed);
-            let lacking: String = before.items.iter().filter(|item| is_ended(&item.import.id)).map(Reported::key_lines).collect();
-            let next = if done.iter().all(|import| is_ended(&import.id)) {
-                "The import has ended, and no longer reads from the source.".to_owned()
-            } else {
-                format!("Keep the source running until `cairn admin import wait {}` succeeds.", selection.source)
-            };
-            format!("{}{lacking}Switched {}. Point their clients at Cairn now.\n{next}\n", report::notes(&done), buckets(&done))
+            let notes = report::notes(&done) + &report::warnings(&tenant::refusals(client, &done).await);
+            format!("{notes}Importing {}. Next: cairn admin import wait {}\n", buckets(&done), selection.source)
         }
         ImportCommand::Confirm { selection } => {
             for import in selection.imports(client).await? {
@@ -263,6 +261,38 @@ pub async fn run(client: &Client, output: Output, command: ImportCommand) -> Cli
     failures.into_result()
 }
 
+async fn switch(client: &Client, output: Output, selection: &Selection, force: bool) -> ClientResult<()> {
+    let (imports, mut failures) = (selection.imports(client).await?, Failures::default());
+    // The reported keys are forgotten when an import ends.
+    let before = read_report(client, if force { imports.clone() } else { Vec::new() }, true).await?;
+    let responses = if force {
+        send_all(client, &imports, endpoints::ForceImportSwitch).await
+    } else {
+        send_all(client, &imports, endpoints::SwitchImport).await
+    };
+    let done: Vec<_> = imports.iter().zip(responses).filter_map(|(import, done)| failures.keep(&import.bucket, done)).collect();
+    if done.is_empty() {
+        return failures.into_result();
+    }
+    let is_ended = |id: &str| done.iter().any(|import| import.id == id && import.phase == ImportPhase::Closed);
+    let mut text = report::notes(&done);
+    for item in before.items.iter().filter(|item| is_ended(&item.import.id)) {
+        text += &(item.remarks() + &item.findings());
+    }
+    let next = if done.iter().all(|import| is_ended(&import.id)) {
+        "The import has ended, and no longer reads from the source.".to_owned()
+    } else {
+        let coverage = findings::coverage(client, selection, selection.parts().0, &imports).await;
+        text.extend(coverage.omissions());
+        format!("Keep the source running until `cairn admin import wait {}` succeeds.", selection.source)
+    };
+    text += &report::warnings(&tenant::refusals(client, &done).await);
+    let only = if done.len() < imports.len() { format!("only {} of ", done.len()) } else { String::new() };
+    let buckets = count(imports.len() as u64, "bucket", "buckets");
+    output.list(done, |_| format!("{text}Switched {only}{buckets}. Point their clients at Cairn now.\n{next}\n"))?;
+    failures.into_result()
+}
+
 async fn plan(client: &Client, output: Output, selection: &Selection, checks_all: bool) -> ClientResult<()> {
     let (mut failures, mut buckets, mut progress) = (Failures::default(), Vec::new(), Progress::new(output));
     for bucket in selection.buckets(client).await? {
@@ -287,6 +317,12 @@ async fn plan(client: &Client, output: Output, selection: &Selection, checks_all
     }
     drop(progress);
     if !buckets.is_empty() {
+        let findings = tenant::check_plans(client, selection.tenant.as_deref(), &buckets).await;
+        let findings = failures.keep("the tenant's limits are unknown", findings).unwrap_or_default();
+        for planned in &mut buckets {
+            planned.plan.notes.extend_from_slice(&findings.notes);
+        }
+        failures.0.extend(findings.refusals.into_iter().map(|refusal| Failure::new(FailureCode::InUse, refusal)));
         output.list(buckets, report::plan)?;
     }
     failures.into_result()
@@ -297,10 +333,12 @@ async fn wait(client: &Client, output: Output, selection: &Selection, timeout: O
     let mut unasked = selection.imports(client).await?;
     let imports = loop {
         let polled = async {
-            while let Some(import) = unasked.last() {
-                client.call(endpoints::RequestImportPass(import.id.clone())).await?;
-                unasked.pop();
-            }
+            let (responses, mut failures) = (send_all(client, &unasked, endpoints::RequestImportPass).await, Failures::default());
+            let mut responses = responses.into_iter();
+            unasked.retain(|import| responses.next().and_then(|response| failures.keep(&import.bucket, response)).is_none());
+            // A failure that a retry cannot fix ends the command.
+            failures.0.sort_by_key(|failure| failure.code == FailureCode::Unavailable);
+            failures.into_result()?;
             selection.imports(client).await
         };
         match polled.await {
@@ -321,7 +359,8 @@ async fn wait(client: &Client, output: Output, selection: &Selection, timeout: O
         tokio::time::sleep(POLL_INTERVAL / 2).await;
     };
     drop(progress);
-    let mut report = read_report(client, imports, false).await?;
+    let refusals = tenant::refusals(client, &imports).await;
+    let mut report = Report { refusals, ..read_report(client, imports, false).await? };
     findings::cover_remotes(client, selection, &mut report).await;
     output.result(&report, || report.text())?;
     report.problem().map_or(Ok(()), |problem| Err(Failure::new(FailureCode::InUse, problem)))
@@ -330,14 +369,8 @@ async fn wait(client: &Client, output: Output, selection: &Selection, timeout: O
 async fn read_report(client: &Client, imports: Vec<Import>, all_keys: bool) -> ClientResult<Report> {
     let mut items = Vec::new();
     for import in imports {
-        let request = |limit| endpoints::ListImportedKeys(import.id.clone(), Page { after: None, limit });
-        let page = if all_keys {
-            List { items: client.list(request(Limit::default())).await?, next: None }
-        } else {
-            client.call(request(Limit(KEYS_SHOWN))).await?
-        };
-        items.push(Reported { import, keys: page.items, more_keys: page.next.is_some() });
+        items.push(findings::read_keys(client, import, all_keys).await?);
     }
     let source_can_be_turned_off = !items.is_empty() && items.iter().all(|item| item.import.source_can_be_turned_off);
-    Ok(Report { items, source_can_be_turned_off, remotes: Vec::new() })
+    Ok(Report { items, source_can_be_turned_off, remotes: Vec::new(), refusals: Vec::new() })
 }

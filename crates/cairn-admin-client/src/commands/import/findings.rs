@@ -1,16 +1,19 @@
-//! What an import has left out: finds such buckets, and lets an administrator accept them and reported keys.
+//! What an import has left out: finds such buckets and keys, and lets an administrator accept them.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use cairn_admin_api::{AcceptFinding, BucketFilter, Failure, FailureCode, LeftOutBucket, Page, TenantFilter, endpoints};
+use cairn_admin_api::{AcceptFinding, BucketFilter, Failure, FailureCode, Import, LeftOutBucket, Page, TenantFilter, endpoints};
 use clap::Args;
 
 use super::Selection;
-use super::report::{Coverage, Report};
+use super::report::{Coverage, Report, Reported, Severity};
 use crate::output::Output;
 use crate::render::count;
 use crate::{Client, ClientResult};
+
+/// How many reported keys of each bucket are shown without `--all-keys`.
+const KEYS_SHOWN: usize = 20;
 
 /// The arguments of `cairn admin import accept`.
 #[derive(Debug, Clone, Args)]
@@ -29,17 +32,53 @@ pub struct AcceptArguments {
     all_keys: bool,
 }
 
-/// Extends a verdict on whole remotes to the buckets that they have now.
-pub async fn cover_remotes(client: &Client, selection: &Selection, report: &mut Report) {
-    if selection.parts().1.is_some() || selection.tenant.is_some() {
-        return;
+/// Compares the selected imports with the buckets that a remote has now.
+pub async fn coverage(client: &Client, selection: &Selection, remote: &str, imports: &[Import]) -> Coverage {
+    let found = client.call(endpoints::GetRemoteBuckets(remote.to_owned())).await;
+    let (error, buckets) = (found.as_ref().err().map(|failure| failure.message.clone()), found.ok());
+    let selected: BTreeSet<_> = imports.iter().filter(|import| import.remote == remote).map(|import| &import.bucket).collect();
+    let mut not_selected = Vec::new();
+    if let Some(found) = &buckets {
+        let is_other =
+            |name: &&String| !(selected.contains(name) || found.left_out.contains(name) || found.accepted.contains(name));
+        not_selected.extend(found.buckets.iter().filter(is_other).cloned());
     }
-    for remote in report.items.iter().map(|item| item.import.remote.clone()).collect::<BTreeSet<_>>() {
-        let found = client.call(endpoints::GetRemoteBuckets(remote.clone())).await;
-        let coverage =
-            Coverage { remote, error: found.as_ref().err().map(|failure| failure.message.clone()), buckets: found.ok() };
+    let is_whole = selection.parts().1.is_none() && selection.tenant.is_none();
+    Coverage { remote: remote.to_owned(), buckets, not_selected, error, is_whole }
+}
+
+/// Adds the other buckets of the remotes to a verdict. One on whole remotes depends on them.
+pub async fn cover_remotes(client: &Client, selection: &Selection, report: &mut Report) {
+    let imports: Vec<_> = report.items.iter().map(|item| item.import.clone()).collect();
+    for remote in imports.iter().map(|import| &import.remote).collect::<BTreeSet<_>>() {
+        let coverage = coverage(client, selection, remote, &imports).await;
         report.source_can_be_turned_off &= coverage.problem().is_none();
         report.remotes.push(coverage);
+    }
+}
+
+/// Reads an import's reported keys: all, or the most severe ones. The gateway lists them by name.
+pub async fn read_keys(client: &Client, import: Import, lists_all: bool) -> ClientResult<Reported> {
+    let passes = || [import.last_pass, import.pass].into_iter().flatten();
+    let failed = passes().map(|pass| pass.failed_keys).max().unwrap_or_default();
+    let open = passes().map(|pass| pass.failed_keys + pass.unreadable_keys + pass.changed_keys).max().unwrap_or_default();
+    let expected = [(Severity::Failed, failed), (Severity::Open, open), (Severity::Accepted, open + import.accepted_keys)];
+    let (mut keys, mut after, mut more_keys) = (Vec::new(), None, false);
+    loop {
+        let page = client.call(endpoints::ListImportedKeys(import.id.clone(), Page { after, ..Page::default() })).await?;
+        keys.extend(page.items);
+        after = page.next;
+        if !lists_all {
+            keys.sort_by_key(Severity::of);
+            more_keys |= keys.len() > KEYS_SHOWN || after.is_some();
+            keys.truncate(KEYS_SHOWN);
+        }
+        let is_found = |&(severity, count): &(Severity, u64)| {
+            keys.iter().filter(|key| Severity::of(key) <= severity).count() as u64 >= count.min(KEYS_SHOWN as u64)
+        };
+        if after.is_none() || (!lists_all && expected.iter().all(is_found)) {
+            return Ok(Reported { import, keys, more_keys, lists_all });
+        }
     }
 }
 

@@ -1,12 +1,16 @@
 //! What `cairn admin import` prints: the plan, the progress and the comparison with the source.
 
+use std::collections::HashMap;
 use std::fmt::Write as _;
 
-use cairn_admin_api::{Import, ImportPhase, ImportPlan, ImportedKey, RemoteBuckets};
+use cairn_admin_api::{Import, ImportPhase, ImportPlan, ImportedKey, RemoteBuckets, RemovedCopies};
 use serde::Serialize;
 
 use crate::progress::{Progress, percent};
 use crate::render::{bytes, count, number, row, table_of};
+
+/// How many changing keys, or buckets of other imports, a sentence names.
+const NAMES_SHOWN: usize = 20;
 
 /// The plan of one bucket, summed over its pages.
 #[derive(Serialize)]
@@ -22,6 +26,10 @@ impl Planned {
         total.versions += page.versions;
         total.delete_markers += page.delete_markers;
         total.bytes = total.bytes.saturating_add(page.bytes);
+        total.metadata_bytes += page.metadata_bytes;
+        total.imported_bytes = total.imported_bytes.or(page.imported_bytes);
+        total.object_lock |= page.object_lock;
+        total.default_retention_days = total.default_retention_days.or(page.default_retention_days);
         total.checked_versions += page.checked_versions;
         total.keys.extend(page.keys);
         total.notes.extend(page.notes);
@@ -51,12 +59,35 @@ fn lines(bucket: &str, texts: impl Iterator<Item = String>) -> String {
     texts.fold(String::new(), |all, text| all + bucket + ": " + text.replace(char::is_control, " ").trim_end_matches('.') + ".\n")
 }
 
-/// A note that several buckets all have is printed once.
+/// Prints each note once, with the buckets that have it. The rarest come last, where they are seen.
 fn bucket_notes(buckets: &[(&str, &[String])]) -> String {
-    let first = buckets.first().filter(|_| buckets.len() > 1).map_or(&[][..], |(_, notes)| notes);
-    let common: Vec<_> = first.iter().filter(|note| buckets.iter().all(|(_, notes)| notes.contains(note))).cloned().collect();
-    let own = buckets.iter().map(|(bucket, notes)| lines(bucket, notes.iter().filter(|note| !common.contains(note)).cloned()));
-    own.collect::<String>() + &lines("Every bucket", common.into_iter())
+    let (mut notes, mut positions) = (Vec::<(&String, Vec<&str>)>::new(), HashMap::new());
+    for &(bucket, own) in buckets {
+        for note in own {
+            let position = *positions.entry(note).or_insert(notes.len());
+            if position == notes.len() {
+                notes.push((note, Vec::new()));
+            }
+            notes[position].1.push(bucket);
+        }
+    }
+    notes.sort_by_key(|(_, names)| std::cmp::Reverse(names.len()));
+    let line = |(note, names): (&String, Vec<&str>)| {
+        let subject =
+            if buckets.len() > 1 && names.len() == buckets.len() { "Every bucket".to_owned() } else { names.join(", ") };
+        lines(&subject, std::iter::once(note.clone()))
+    };
+    notes.into_iter().map(line).collect()
+}
+
+pub fn warnings(refusals: &[String]) -> String {
+    lines("Warning", refusals.iter().cloned())
+}
+
+fn first_names(names: &[String]) -> String {
+    let more = names.len().saturating_sub(NAMES_SHOWN);
+    let shown = names[..names.len() - more].join(", ");
+    if more > 0 { format!("{shown} and {} more", number(more as u64)) } else { shown }
 }
 
 pub fn notes<'a>(imports: impl IntoIterator<Item = &'a Import>) -> String {
@@ -90,6 +121,27 @@ pub fn show(progress: &mut Progress, imports: &[Import]) {
     }
 }
 
+/// How much a reported key matters, the most first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    Failed,
+    /// It is unreadable or has changed, and is not accepted.
+    Open,
+    Accepted,
+    Unverified,
+}
+
+impl Severity {
+    pub fn of(key: &ImportedKey) -> Self {
+        match key {
+            ImportedKey { failure: Some(_), .. } => Self::Failed,
+            ImportedKey { accepted: true, .. } => Self::Accepted,
+            _ if key.changed || key.unreadable.is_some() => Self::Open,
+            _ => Self::Unverified,
+        }
+    }
+}
+
 /// An import with its reported keys.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -98,27 +150,87 @@ pub struct Reported {
     pub import: Import,
     pub keys: Vec<ImportedKey>,
     pub more_keys: bool,
+    #[serde(skip)]
+    pub lists_all: bool,
 }
 
 impl Reported {
-    pub fn key_lines(&self) -> String {
-        let more = self.more_keys.then(|| "`cairn admin import status --all-keys` lists more keys".to_owned());
-        lines(&self.import.bucket, self.keys.iter().map(key_line).chain(more))
+    fn keys_of(&self, severity: Severity) -> impl Iterator<Item = String> {
+        self.keys.iter().filter(move |key| Severity::of(key) == severity).map(key_line)
     }
+
+    /// What needs no action.
+    pub fn remarks(&self) -> String {
+        let Import { bucket, accepted_keys, changing_keys, last_pass, pass, .. } = &self.import;
+        let mut remarks: Vec<_> = self.keys_of(Severity::Unverified).collect();
+        if !self.lists_all {
+            let unverified = last_pass.or(*pass).unwrap_or_default().unverified_keys.max(remarks.len() as u64);
+            let advice = "`cairn admin import status --all-keys` lists them";
+            let summary = format!(
+                "{} copied, but no checksum or ETag verifies the data; {advice}",
+                count(unverified, "key was", "keys were")
+            );
+            remarks = (unverified > 0).then_some(summary).into_iter().collect();
+        }
+        if !changing_keys.is_empty() {
+            let or_more = if changing_keys.len() >= Import::CHANGING_KEYS_MAX { " or more" } else { "" };
+            remarks.push(format!(
+                "{}{or_more} changed on the source during the pass, and will be copied by the next one or after the switch: {}",
+                count(changing_keys.len() as u64, "key", "keys"),
+                first_names(&changing_keys.iter().map(|key| format!("{key:?}")).collect::<Vec<_>>())
+            ));
+        }
+        remarks.extend((*accepted_keys > 0).then(|| format!("{} accepted", count(*accepted_keys, "key was", "keys were"))));
+        lines(bucket, remarks.into_iter().chain(self.keys_of(Severity::Accepted)))
+    }
+
+    /// What the import has removed, and the keys that it lacks.
+    pub fn findings(&self) -> String {
+        let is_cut = self.more_keys && self.keys.iter().all(|key| Severity::of(key) != Severity::Unverified);
+        let more = is_cut.then(|| "`cairn admin import status --all-keys` lists more keys".to_owned());
+        let keys = self.keys_of(Severity::Open).chain(self.keys_of(Severity::Failed)).chain(more);
+        lines(&self.import.bucket, self.import.removed.iter().map(removal).chain(keys))
+    }
+}
+
+fn removal(RemovedCopies { versions, delete_markers, bucket }: &RemovedCopies) -> String {
+    let markers = (*delete_markers > 0).then(|| format!(" and {}", count(*delete_markers, "delete marker", "delete markers")));
+    let recovery = match bucket {
+        Some(bucket) => {
+            format!("The bucket {bucket} keeps them. To copy them back, first delete its policy, which denies all access")
+        }
+        None => "The bucket that kept them has been deleted".to_owned(),
+    };
+    format!(
+        "After the switch, the import removed {}{} that the source had deleted or changed. {recovery}",
+        count(*versions, "version", "versions"),
+        markers.unwrap_or_default()
+    )
 }
 
 /// The buckets that a remote has now.
 #[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
 pub struct Coverage {
     pub remote: String,
     #[serde(flatten)]
     pub buckets: Option<RemoteBuckets>,
+    /// Those that have an import which the command does not select.
+    pub not_selected: Vec<String>,
     /// Why they are unknown.
     pub error: Option<String>,
+    /// Whether the verdict is on the whole remote, because the command names neither a bucket nor a tenant.
+    #[serde(rename = "wholeRemote")]
+    pub is_whole: bool,
 }
 
 impl Coverage {
+    /// Why the verdict is not a success.
     pub fn problem(&self) -> Option<String> {
+        self.not_imported().filter(|_| self.is_whole)
+    }
+
+    fn not_imported(&self) -> Option<String> {
         let remote = &self.remote;
         match (&self.buckets, &self.error) {
             (Some(buckets), _) if buckets.left_out.is_empty() => None,
@@ -130,6 +242,18 @@ impl Coverage {
             (None, error) => Some(format!("It is unknown whether {remote} has other buckets: {}", error.as_deref()?)),
         }
     }
+
+    /// The lines on the buckets that the command does not cover, if there are any.
+    pub fn omissions(&self) -> Option<String> {
+        let share = self.buckets.as_ref().and_then(|RemoteBuckets { buckets, left_out, accepted }| {
+            let covered = buckets.len().saturating_sub(left_out.len() + accepted.len() + self.not_selected.len());
+            let all = count(buckets.len() as u64, "bucket", "buckets");
+            (covered < buckets.len()).then(|| format!("This covers {} of the {all} of {}.", number(covered as u64), self.remote))
+        });
+        let others = (!self.not_selected.is_empty()).then(|| format!("Other imports have {}.", first_names(&self.not_selected)));
+        let text = [share, others, self.not_imported()].into_iter().flatten().reduce(|all, part| format!("{all} {part}"))?;
+        Some(text + "\n")
+    }
 }
 
 /// The state of some imports.
@@ -138,8 +262,9 @@ impl Coverage {
 pub struct Report {
     pub items: Vec<Reported>,
     pub source_can_be_turned_off: bool,
-    /// Empty if the command names a bucket or a tenant.
     pub remotes: Vec<Coverage>,
+    /// What the limits of the tenants will refuse. Only `wait` checks that.
+    pub refusals: Vec<String>,
 }
 
 impl Report {
@@ -193,25 +318,39 @@ impl Report {
             ])
         });
         text += &notes(self.items.iter().map(|item| &item.import));
-        for item in &self.items {
-            let Import { bucket, error, problem, accepted_keys, .. } = &item.import;
-            let accepted = (*accepted_keys > 0).then(|| format!("{} accepted", count(*accepted_keys, "key was", "keys were")));
-            text += &(lines(bucket, error.iter().chain(problem).cloned().chain(accepted)) + &item.key_lines());
-        }
-        for coverage in &self.remotes {
-            let accepted = coverage.buckets.iter().flat_map(|buckets| &buckets.accepted);
-            text.extend(accepted.map(|bucket| lines(bucket, std::iter::once("It was accepted as left out".to_owned()))));
-            text.extend(coverage.problem().map(|problem| problem + "\n"));
-        }
         let uncounted = self.items.iter().filter(|item| item.import.source_count.is_none()).count() as u64;
         if self.source_can_be_turned_off && uncounted > 0 {
             let _ =
                 writeln!(text, "For {}, the source has no current count to compare with.", count(uncounted, "bucket", "buckets"));
         }
+        text.extend(self.items.iter().map(Reported::remarks));
+        for coverage in &self.remotes {
+            let accepted = coverage.buckets.iter().flat_map(|buckets| &buckets.accepted);
+            text.extend(accepted.map(|bucket| lines(bucket, std::iter::once("It was accepted as left out".to_owned()))));
+        }
+        // What needs attention comes last, next to the verdict.
+        for item in &self.items {
+            let Import { bucket, error, problem, .. } = &item.import;
+            text += &(item.findings() + &lines(bucket, error.iter().chain(problem).cloned()));
+        }
+        text.extend(self.remotes.iter().filter_map(Coverage::omissions));
+        text + &warnings(&self.refusals) + &self.time() + self.verdict()
+    }
+
+    /// The start of the oldest pass on which the verdict rests.
+    fn time(&self) -> String {
+        let passes = self.items.iter().filter(|item| item.import.last_pass.is_some());
+        let Some(oldest) = passes.map(|item| item.import.checked_at.as_deref()).min() else { return String::new() };
+        let time = oldest.and_then(|time| time.get(..19)).map(|time| format!("{} UTC", time.replace('T', " ")));
+        let time = time.as_deref().unwrap_or("an unknown time");
+        format!("Compared with the source as of {time}. Each `cairn admin import wait` compares again.\n")
+    }
+
+    fn verdict(&self) -> &'static str {
         let is_copied = |item: &Reported| item.import.up_to_date && item.import.phase == ImportPhase::Copying;
-        text + match self.items.as_slice() {
+        match self.items.as_slice() {
             [] => "",
-            _ if self.source_can_be_turned_off && !self.remotes.is_empty() => {
+            _ if self.source_can_be_turned_off && self.remotes.iter().any(|coverage| coverage.is_whole) => {
                 "Every bucket that the remote's key can see is complete or accepted, so the source can be turned off.\n"
             }
             _ if self.source_can_be_turned_off => "These buckets are complete. For them, the source can be turned off.\n",
