@@ -50,6 +50,21 @@ class Benchmark(Importing):
             own, peer = (statistics.median(times) for times in seconds.values())
             print(f"{count} x {size} B: import {own:.1f} s, rclone {peer:.1f} s, ratio {peer / own:.2f}", flush=True)
 
+    def test_switch(self) -> None:
+        """The pause of the applications, for buckets that have caught up."""
+        self.embedded()
+        source, buckets = Minio(self), [f"bucket-{number}" for number in range(60)]
+        for bucket in buckets:
+            source.s3.create_bucket(Bucket=bucket)
+            source.s3.put_object(Bucket=bucket, Key="old", Body=b"old")
+        for command in [f"remote add old --s3 {source.url}", "import start old", "import wait old"]:
+            self.admin(command)
+        started = time.monotonic()
+        self.assertIn("Switched 60 buckets", self.admin("import switch old"))
+        print(f"60 idle buckets switch in {time.monotonic() - started:.1f} s", flush=True)
+        for bucket in buckets:
+            self.s3.put_object(Bucket=bucket, Key="new", Body=b"new")
+
     def test_memory(self) -> None:
         """In clustered mode, because the caches of an embedded catalog fill with the number of objects."""
         self.clustered()

@@ -130,6 +130,11 @@ class Buckets(Importing):
                 self.admin("job resume import")
                 self.assertIn("the source can be turned off", self.admin("import wait old"))
         self.assertEqual(self.status("all")["keys"], [])
+        # I9: the versions that were deleted after the last pass are kept.
+        for bucket, key, length in [("plain", "deleted", 5), ("all", "many", 2000)]:
+            kept = self.status(bucket)["removed"]["bucket"]
+            new.delete_bucket_policy(Bucket=kept)
+            self.assertEqual(len(new.get_object(Bucket=kept, Key=key)["Body"].read()), length)
         if uses_rclone:
             self.compare_with_rclone(source)
 
@@ -211,8 +216,11 @@ class Buckets(Importing):
         self.embedded()
         old = source.s3
         old.create_bucket(Bucket="pages")
-        old.put_object(Bucket="pages", Key="log", Body=b"null")
+        # SeaweedFS keeps listing these two objects after they were overwritten and deleted.
+        for key in ["log", "gone"]:
+            old.put_object(Bucket="pages", Key=key, Body=b"null")
         old.put_bucket_versioning(Bucket="pages", VersioningConfiguration={"Status": "Enabled"})
+        old.delete_object(Bucket="pages", Key="gone")
         # A page has 1,000 entries.
         counts = {"data/": 1100, "data-old/": 1100, "log-": 1100} if LONG else {"data/": 1010, "data-old/": 10, "log-": 10}
         keys = [f"{start}{n:04}" for start, count in counts.items() for n in range(count)] + ["data.txt", "log"]
@@ -222,8 +230,9 @@ class Buckets(Importing):
         self.admin("job pause import")
         self.admin("import start old")
         self.admin("import switch old")
+        expected = sorted([*keys, "log", "gone", "gone"])
         for _ in range(2):
-            self.assertEqual([entry[0] for entry in listing(self.s3, "list_object_versions", "pages")], sorted([*keys, "log"]))
+            self.assertEqual([entry[0] for entry in listing(self.s3, "list_object_versions", "pages")], expected)
             self.admin("job resume import")
             self.admin("import wait old")
         self.assertEqual(self.s3.get_object(Bucket="pages", Key="log", VersionId="null")["Body"].read(), b"null")

@@ -1,17 +1,22 @@
 //! Imports from a source that lists out of order, omits entries, fails, changes and is replaced. The oracle reads both stores
 //! directly, so it shares no evidence with the import.
 
+mod traffic;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_admin_api as api;
+use cairn_disk::Environment;
 use cairn_http::{Body, Error, Limits, Origin};
 use cairn_remote::{Destination, Imports, Network, Remotes, StartOptions, Transport};
 use cairn_s3_wire::client::{ListingKind, ListingPage, Request};
-use cairn_s3_wire::xml;
-use cairn_store::Databases;
+use cairn_s3_wire::text::percent::decode_query;
+use cairn_s3_wire::xml::{self, leaf, node};
 use cairn_store::api::ObjectStore as _;
+use cairn_store::{Databases, Store};
 use cairn_testkit::sim_disk::SimDisk;
 use cairn_testkit::sim_environment::{SimClock, environment, simulate};
 use cairn_testkit::test_store::{ACCOUNT, TestStore};
@@ -37,6 +42,12 @@ struct Faults {
     is_lossy: bool,
     /// Each of these keys is missing from one listing of versions.
     omissions: Vec<&'static str>,
+    /// No listing of versions shows these IDs.
+    hidden_versions: Vec<String>,
+    /// An earlier response, which `ListObjectsV2` keeps giving.
+    stale_objects: Option<Bytes>,
+    /// The most entries in a page, if that is not 1,000.
+    page_size: Option<usize>,
 }
 
 #[derive(Clone)]
@@ -61,7 +72,11 @@ impl Transport for Source {
                 return Err(Error::TimedOut(delay));
             }
             let server = if self.faults.lock().is_replaced { &self.other } else { &self.real };
-            let mut response = server.serve(request).await;
+            let page_size = self.faults.lock().page_size;
+            let mut response = match page_size.and_then(|size| with_page_size(&request, size)) {
+                Some(request) => Response::new(server.call(request).await.unwrap()),
+                None => server.serve(request).await,
+            };
             response.headers_mut().remove("server");
             let pieces = |body: Bytes| futures::stream::iter((!body.is_empty()).then_some(Ok(body)));
             Ok(response.map(|body| Body::new(pieces(self.distort(body)))))
@@ -80,8 +95,64 @@ impl Source {
             omitted.extend((self.real.random_below(4) == 0).then(|| self.faults.lock().omissions.pop()).flatten());
         }
         page.children.retain(|entry| entry.child_text("Key").is_none_or(|key| !omitted.contains(&key)));
+        let faults = self.faults.lock();
+        page.children.retain(|entry| !faults.hidden_versions.iter().any(|id| entry.child_text("VersionId") == Some(id.as_str())));
+        if let Some(stale) = faults.stale_objects.as_ref().filter(|_| page.name == "ListBucketResult") {
+            return stale.clone();
+        }
         page.children.sort_by_key(|entry| entry.name != "DeleteMarker");
         page.to_document()
+    }
+}
+
+/// Rewrites a request for a full page of the whole bucket.
+fn with_page_size(request: &http::Request<Bytes>, size: usize) -> Option<Request> {
+    let parameter = |name: &str| {
+        let value = request.uri().query()?.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))?;
+        Some(decode_query(value).unwrap().into_owned())
+    };
+    let is_full = parameter("max-keys")? == "1000" && parameter("prefix").unwrap_or_default().is_empty();
+    let kind = if parameter("list-type").is_some() { ListingKind::Objects } else { ListingKind::Versions };
+    let after = parameter("continuation-token").or_else(|| parameter("key-marker"));
+    is_full.then(|| kind.request(BUCKET, ("", None), (after.as_deref(), None), size))
+}
+
+/// A store that can import from a source with an empty bucket.
+struct World {
+    environment: Environment,
+    source: Source,
+    store: Arc<Store>,
+    imports: Arc<Imports>,
+    /// The store without the import's interception.
+    copy: Endpoint,
+    client: Endpoint,
+}
+
+impl World {
+    async fn new(seed: u64, is_versioned: bool) -> Self {
+        let environment = environment(&SimDisk::new(seed), Arc::new(SimClock::new()), seed);
+        let start = async || {
+            TestStore::with_root(environment.clock.clone(), environment.random.clone(), StoreFormat::CURRENT).await.store
+        };
+        let (real, other) = (Endpoint::new(start().await, &environment), Endpoint::new(start().await, &environment));
+        let (source, store) = (Source { real, other, faults: Arc::default() }, start().await);
+        let remotes = Remotes::new(store.clone(), Databases::new(&store, []), &environment, Arc::new(source.clone()));
+        let imports = Imports::start(remotes.clone());
+        store.jobs().set_paused("import", false).await.unwrap();
+        let (copy, client) = (Endpoint::new(store.clone(), &environment), Endpoint::new(imports.serving(), &environment));
+        if is_versioned {
+            source.real.create_versioned(BUCKET).await;
+        } else {
+            source.real.call(Request::bucket(Method::PUT, BUCKET)).await.unwrap();
+        }
+        remotes.add("far", definition(), false).await.unwrap();
+        Self { environment, source, store, imports, copy, client }
+    }
+
+    async fn start_import(&self, bytes_per_second: Option<u64>) -> BucketId {
+        let to = Destination { remote: "far".into(), name: BUCKET.parse().unwrap(), tenant: TenantId::DEFAULT, owner: ACCOUNT };
+        self.imports.start_import(&to, StartOptions { bytes_per_second, ignores_etags: false }).await.unwrap();
+        self.store.bucket(TenantId::DEFAULT, BUCKET).await.unwrap().unwrap().id
     }
 }
 
@@ -121,14 +192,14 @@ async fn watch(seed: u64, copy: &Endpoint, source: &Endpoint) {
     }
 }
 
-/// Requests a pass, and returns whether the source can be turned off after it.
-async fn wait(seed: u64, imports: &Imports, id: BucketId) -> bool {
+/// Requests a pass, and returns the state after it, as `import wait` does.
+async fn wait(seed: u64, imports: &Imports, id: BucketId) -> api::Import {
     eventually(seed, "requesting a pass", async || imports.request_pass(id).await).await;
     let status = async || {
         let status = imports.status(id).await.unwrap();
         if status.up_to_date { Ok(status) } else { Err(status) }
     };
-    eventually(seed, "a pass", status).await.source_can_be_turned_off
+    eventually(seed, "a pass", status).await
 }
 
 /// Leads the remote to another server for a while. The import must stop.
@@ -147,58 +218,44 @@ async fn replace_source(seed: u64, source: &Source, imports: &Imports, id: Bucke
 }
 
 async fn run(seed: u64) {
-    let environment = environment(&SimDisk::new(seed), Arc::new(SimClock::new()), seed);
-    let start =
-        async || TestStore::with_root(environment.clock.clone(), environment.random.clone(), StoreFormat::CURRENT).await.store;
-    let (real, other) = (Endpoint::new(start().await, &environment), Endpoint::new(start().await, &environment));
-    let (source, store) = (Source { real: real.clone(), other, faults: Arc::default() }, start().await);
-    let remotes = Remotes::new(store.clone(), Databases::new(&store, []), &environment, Arc::new(source.clone()));
-    let imports = Imports::start(remotes.clone());
-    store.jobs().set_paused("import", false).await.unwrap();
-    let (copy, client) = (Endpoint::new(store.clone(), &environment), Endpoint::new(imports.serving(), &environment));
-    let (chance, is_versioned) = (|| real.random_below(2) == 0, seed.is_multiple_of(2));
+    let world = World::new(seed, seed.is_multiple_of(2)).await;
+    let World { source, imports, copy, client, .. } = &world;
+    let real = &source.real;
+    let chance = || real.random_below(2) == 0;
 
-    if is_versioned {
-        real.create_versioned(BUCKET).await;
-    } else {
-        real.call(Request::bucket(Method::PUT, BUCKET)).await.unwrap();
-    }
     for key in [KEYS[0], HALF_HIDDEN, HIDDEN] {
-        write(&real, key, false).await;
+        write(real, key, false).await;
     }
-    write_randomly(&real, 10).await;
+    write_randomly(real, 10).await;
     source.other.create_versioned(BUCKET).await;
     write_randomly(&source.other, 3).await;
-    remotes.add("far", definition(), false).await.unwrap();
-    let to = Destination { remote: "far".into(), name: BUCKET.parse().unwrap(), tenant: TenantId::DEFAULT, owner: ACCOUNT };
-    imports.start_import(&to, StartOptions { bytes_per_second: None, ignores_etags: false }).await.unwrap();
-    let id = store.bucket(TenantId::DEFAULT, BUCKET).await.unwrap().unwrap().id;
+    let id = world.start_import(None).await;
 
     let scenario = async {
         let omissions: Vec<_> = KEYS.into_iter().filter(|_| chance()).collect();
         // Only these keys may need an administrator.
         let mut suspect: BTreeSet<&str> = omissions.iter().copied().chain([HALF_HIDDEN, HIDDEN]).collect();
-        *source.faults.lock() = Faults { is_replaced: false, is_lossy: true, omissions: omissions.clone() };
-        write_randomly(&real, 6).await;
+        *source.faults.lock() = Faults { is_lossy: true, omissions: omissions.clone(), ..Faults::default() };
+        write_randomly(real, 6).await;
         if chance() {
-            replace_source(seed, &source, &imports, id).await;
+            replace_source(seed, source, imports, id).await;
         }
-        assert!(!wait(seed, &imports, id).await, "seed {seed}: complete before the switch");
-        write_randomly(&real, 4).await;
+        assert!(!wait(seed, imports, id).await.source_can_be_turned_off, "seed {seed}: complete before the switch");
+        write_randomly(real, 4).await;
         source.faults.lock().omissions = omissions;
         eventually(seed, "the switch", async || imports.switch(id).await).await;
         let is_served = chance() && client.call(Request::object(Method::GET, BUCKET, HIDDEN)).await.is_ok();
         if chance() {
-            replace_source(seed, &source, &imports, id).await;
+            replace_source(seed, source, imports, id).await;
         }
         if chance() {
             suspect.insert("late");
-            write(&real, "late", false).await;
+            write(real, "late", false).await;
         }
 
         let mut accepted = BTreeSet::new();
         for round in 0.. {
-            if wait(seed, &imports, id).await {
+            if wait(seed, imports, id).await.source_can_be_turned_off {
                 break;
             }
             assert!(round < 12, "seed {seed}: the import does not end: {:?}", imports.reported_keys(id, None, 100).await);
@@ -226,7 +283,7 @@ async fn run(seed: u64) {
     tokio::select! {
         biased;
         () = Box::pin(scenario) => {}
-        () = watch(seed, &copy, &real) => {}
+        () = watch(seed, copy, real) => {}
     }
 }
 
@@ -235,4 +292,46 @@ fn no_faulty_source_causes_a_false_success_or_loses_the_copy() {
     for seed in cairn_testkit::seeds::range(12, 400) {
         simulate(Box::pin(run(seed)));
     }
+}
+
+/// I6: SeaweedFS can keep listing an object from before versioning. That is harmless only if a GET agrees with the versions.
+#[test]
+fn a_stale_listing_is_accepted_only_if_a_get_confirms_the_versions() {
+    simulate(Box::pin(async {
+        let world = World::new(0, false).await;
+        let real = &world.source.real;
+        // Whether each write after the first deletes. The listing of versions lacks the last one of the last two keys.
+        let histories: [(&str, &[bool]); 4] =
+            [("deleted", &[true]), ("overwritten", &[false]), ("revived", &[true, false]), ("rewritten", &[false, false])];
+        for (key, _) in histories {
+            write(real, key, false).await;
+        }
+        let stale = real.call(ListingKind::Objects.request(BUCKET, ("", None), (None, None), 1000)).await.unwrap();
+        let enabled = node("VersioningConfiguration", [leaf("Status", "Enabled")]);
+        real.call(Request::bucket(Method::PUT, BUCKET).subresource("versioning").document(&enabled)).await.unwrap();
+        for (key, writes) in histories {
+            for &deletes in writes {
+                write(real, key, deletes).await;
+            }
+        }
+        let (all, contradicted) = (versions(real).await, ["revived", "rewritten"]);
+        let newest = |key: &str| all.iter().find(|version| version.0 == key).unwrap().1.clone().unwrap();
+        let hidden_versions = contradicted.map(newest).into();
+        *world.source.faults.lock() = Faults { hidden_versions, stale_objects: Some(stale), ..Faults::default() };
+
+        let id = world.start_import(None).await;
+        for is_switched in [false, true] {
+            if is_switched {
+                world.imports.switch(id).await.unwrap();
+            }
+            let status = wait(0, &world.imports, id).await;
+            assert_eq!((status.last_pass.unwrap().failed_keys, status.source_can_be_turned_off), (2, false), "{status:?}");
+            // A pass that retries a key clears its failure until the check.
+            let is_reported = async || {
+                let reported = world.imports.reported_keys(id, None, 100).await.unwrap().items;
+                reported.iter().map(|key| key.key.as_str()).eq(contradicted).then_some(()).ok_or(reported)
+            };
+            eventually(0, "reporting the contradictions", is_reported).await;
+        }
+    }));
 }
