@@ -116,6 +116,20 @@ class Objects(BrowserTest):
         self.assertEqual([{"Key": "team", "Value": "=1+1"}], s3.get_object_tagging(**name)["TagSet"])
         self.check_page("object")
 
+    def test_publishing_gives_a_later_user_of_a_name_nothing(self) -> None:
+        """A7."""
+        self.gateway.bucket("named", "img/a", "private")
+        principal = {"AWS": "arn:aws:iam::default:user/successor"}
+        statement = {"Effect": "Allow", "Principal": principal, "Action": "s3:GetObject", "Resource": "arn:aws:s3:::named/*"}
+        self.gateway.s3.put_bucket_policy(Bucket="named", Policy=json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+        for command in ["create", "delete", "create"]:
+            self.gateway.admin("user", command, "successor")
+        self.sign_in("/buckets/named/access")
+        self.fill({"Prefix to publish": "img/"})
+        self.save("Publish", confirm=True)
+        self.sees("it stands for an earlier user of that name")
+        self.assertFalse(self.gateway.admin("access", "explain", "named/private", "--user=successor")["allowed"])
+
     def test_publish_a_prefix_and_edit_the_configuration(self) -> None:
         s3 = self.gateway.s3
         self.gateway.bucket("website", "img/a", "private")

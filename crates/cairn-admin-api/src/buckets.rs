@@ -187,6 +187,9 @@ pub struct Bucket {
     /// meaning. It is empty if the bucket needs none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub suggested_policy: Option<String>,
+    /// The principals of its policy that match no client, or a user who has been renamed. Only `getBucket` reports them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// Set if the usage is unknown because the bucket's catalog database is unavailable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,

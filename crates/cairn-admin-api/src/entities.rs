@@ -79,6 +79,9 @@ pub struct PolicyDocument {
     /// The JSON text. A list omits it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub text: Option<String>,
+    /// Its statements that can allow nothing. A list omits them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The changes to a user, a group or a managed policy. What is absent stays as it is.

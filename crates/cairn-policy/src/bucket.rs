@@ -6,7 +6,7 @@ use cairn_types::records::{
 };
 use cairn_types::{AccountId, TenantId};
 
-use crate::{Policy, PolicyKind};
+use crate::Policy;
 
 /// A stored record that controls access is corrupt, or was written by a newer version. The value names the record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -37,7 +37,7 @@ pub struct BucketFacts<'a> {
 impl<'a> BucketFacts<'a> {
     /// The bucket policy. It is parsed once for each cached copy of the bucket.
     pub fn policy(&self) -> Result<Option<&'a Policy>, Unreadable> {
-        let parsed = self.config.compiled(|record: &PolicyRecord| Policy::parse(&record.text, PolicyKind::Bucket).ok())?;
+        let parsed = self.config.compiled(|record: &PolicyRecord| Policy::of_record(record).ok())?;
         parsed.map(|policy| policy.as_ref().ok_or(Unreadable("bucket policy"))).transpose()
     }
 

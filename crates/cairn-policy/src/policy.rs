@@ -1,6 +1,7 @@
 //! IAM policies, compiled for evaluation (AWS, "IAM JSON policy reference"). See `docs/reference/policies.md`.
 
 mod actions;
+mod binding;
 mod condition;
 mod export;
 mod json;
@@ -14,13 +15,15 @@ mod resource;
 mod spelling;
 mod text;
 mod truth;
+mod warnings;
 
 use std::borrow::Cow;
 use std::fmt;
 
 use cairn_types::StoreFormat;
-use cairn_types::records::{BucketConfigChange, Kind, PolicyRecord};
+use cairn_types::records::{BucketConfigChange, Kind, PolicyBinding, PolicyRecord};
 
+pub use self::binding::Named;
 use self::condition::{Audience, Condition};
 pub use self::export::{exported_policy, parse_json};
 pub use self::own_keys::OwnKeyAction;
@@ -75,6 +78,7 @@ pub struct Policy {
     depends_on_bucket_name: bool,
     /// The oldest store format whose gateways can all parse the policy.
     since: StoreFormat,
+    binding: Option<PolicyBinding>,
 }
 
 /// The parser rejects NaN, so equality is reflexive.
@@ -96,6 +100,15 @@ struct Statement {
     resources: Selection<Resource>,
     own_keys: Option<OwnKeys>,
     conditions: Vec<Condition>,
+    /// The store format that its S3 actions and their resources need.
+    since: StoreFormat,
+}
+
+impl Statement {
+    /// Whether matching one of its principals takes access away.
+    fn denies_to_principals(&self) -> bool {
+        self.effect == Effect::Deny && !self.principals.is_negated
+    }
 }
 
 /// The values of an element, or of its `Not` form.
@@ -123,6 +136,8 @@ pub(crate) struct Input<'a> {
     pub list_prefix: Option<&'a str>,
     /// Set for a call of the IAM API. It replaces the request's action and resource.
     pub own_key_action: Option<OwnKeyAction>,
+    /// Whether a condition on `aws:PrincipalArn` may have the tenant's name as the account (A7).
+    pub takes_tenant_name: bool,
 }
 
 impl<'a> Input<'a> {
@@ -132,7 +147,7 @@ impl<'a> Input<'a> {
         object: Object<'a>,
         list_prefix: Option<&'a str>,
     ) -> Self {
-        Self { request, principal, object, list_prefix, own_key_action: None }
+        Self { request, principal, object, list_prefix, own_key_action: None, takes_tenant_name: false }
     }
 
     /// Hides the parameters that have no effect on the request, because a client could add them to satisfy a condition.
@@ -172,7 +187,9 @@ impl Policy {
     /// The kind under which the policy is stored. An older gateway denies every request whose policy it cannot parse (U1).
     pub fn stored_kind(&self) -> Kind {
         let kind = <PolicyRecord as cairn_types::records::Registered<_>>::KIND;
-        if self.since > kind.since {
+        if self.binding.is_some() {
+            Kind { name: "binding a policy to its principals", since: StoreFormat::V5, ..kind }
+        } else if self.since > kind.since {
             Kind { name: "a policy with an action or a condition key that a later release added", since: self.since, ..kind }
         } else {
             kind
@@ -181,7 +198,7 @@ impl Policy {
 
     /// Returns the change that stores this bucket policy, which was parsed from `text`.
     pub fn bucket_change(&self, text: &str) -> BucketConfigChange {
-        let mut change = BucketConfigChange::put(&PolicyRecord { text: Self::stored_text(text) });
+        let mut change = BucketConfigChange::put(&PolicyRecord { text: Self::stored_text(text), binding: self.binding.clone() });
         change.kind = self.stored_kind();
         change
     }
@@ -198,7 +215,14 @@ impl Policy {
 
     /// A key policy that allows nothing. It replaces a stored policy that cannot be parsed.
     pub fn deny_all() -> Self {
-        Self { statements: Vec::new(), actions: [0; 2], is_public: false, depends_on_bucket_name: false, since: StoreFormat::V2 }
+        Self {
+            statements: Vec::new(),
+            actions: [0; 2],
+            is_public: false,
+            depends_on_bucket_name: false,
+            since: StoreFormat::V2,
+            binding: None,
+        }
     }
 
     /// Whether a resource has a wildcard or variable in the bucket's name, so that it may stop matching if the bucket is renamed.
@@ -221,7 +245,7 @@ impl Policy {
             actions[statement.effect as usize] |= statement.actions;
         }
         let is_public = kind == PolicyKind::Bucket && is_public(&statements);
-        Ok(Self { statements, actions, is_public, depends_on_bucket_name, since })
+        Ok(Self { statements, actions, is_public, depends_on_bucket_name, since, binding: None })
     }
 
     pub(crate) fn sid(&self, index: usize) -> Option<&str> {
@@ -243,17 +267,15 @@ impl Policy {
         let (key, path) = (Text::new(input.request.key.unwrap_or_default(), budget), Text::new(&full_path, budget));
         let mut result = Search::NotFound;
         for (index, statement) in self.statements.iter().enumerate() {
-            let is_denied_to_it = effect == Effect::Deny && !statement.principals.is_negated;
+            let is_principal = |principal: &Principal| {
+                principal.matches(input.principal, statement.denies_to_principals(), self.binding.as_ref()).into()
+            };
             let is_candidate = statement.effect == effect
                 && match input.own_key_action {
                     Some(action) => statement.own_keys.as_ref().is_some_and(|own| applies(own.matches(action, input, budget))),
                     None => {
                         statement.actions & action != 0
-                            && applies(
-                                statement
-                                    .principals
-                                    .matches(|principal| principal.matches(input.principal, is_denied_to_it).into()),
-                            )
+                            && applies(statement.principals.matches(is_principal))
                             && applies(statement.resources.matches(|resource| resource.matches(input, &key, &path)))
                     }
                 };
@@ -262,7 +284,8 @@ impl Policy {
             }
             let mut is_certain = true;
             let may_apply = statement.conditions.iter().all(|condition| {
-                let holds = condition.holds(input, budget);
+                let takes_tenant_name = self.binding.is_some() || condition.narrows_by_matching(effect);
+                let holds = condition.holds(&Input { takes_tenant_name, ..*input }, budget);
                 is_certain &= holds.is_some();
                 holds.is_none_or(applies)
             });

@@ -52,6 +52,8 @@ pub struct KeyFacts<'a> {
     pub access_key_id: &'a str,
     /// The key's tenant.
     pub tenant: TenantId,
+    /// That tenant's name.
+    pub tenant_name: &'a str,
     /// The account that the key acts for.
     pub account: AccountId,
     /// That account's name.
@@ -69,10 +71,14 @@ pub struct KeyFacts<'a> {
 impl KeyFacts<'_> {
     /// The value of `aws:PrincipalArn`: `arn:aws:iam::ACCOUNT_ID:user/ACCESS_KEY_ID`, or that of the key's user or role.
     pub fn arn(&self) -> String {
+        self.arn_in(&self.account)
+    }
+
+    pub(crate) fn arn_in(&self, account: &dyn std::fmt::Display) -> String {
         match (self.role(), self.user) {
-            (Some(role), _) => format!("arn:aws:iam::{}:role/{role}", self.account),
-            (None, Some(user)) => format!("arn:aws:iam::{}:user{}{}", self.account, user.path, user.name),
-            (None, None) => self.arn_of_key(),
+            (Some(role), _) => format!("arn:aws:iam::{account}:role/{role}"),
+            (None, Some(user)) => format!("arn:aws:iam::{account}:user{}{}", user.path, user.name),
+            (None, None) => format!("arn:aws:iam::{account}:user/{}", self.access_key_id),
         }
     }
 
@@ -137,7 +143,7 @@ impl Scope {
 /// What temporary credentials add to their parent key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Session {
-    /// The session name, which the client chose.
+    /// The session name, which the client chose. It is empty for `GetSessionToken`.
     pub name: String,
     /// The role name, if the parent is a workload binding. It must not come from the client, because policies trust it.
     pub role: Option<String>,
@@ -149,6 +155,16 @@ pub struct Session {
     pub is_federated: bool,
     /// The value of `aws:TokenIssueTime`. It is unknown for a token from before store format 4.
     pub issued: Option<cairn_types::WallTime>,
+}
+
+impl Session {
+    /// The name of a session whose client chose none. Before store format 5, it is also that of `GetSessionToken`.
+    pub const DEFAULT_NAME: &'static str = "session";
+
+    /// Whether the credentials have the identity of their parent key, as those of `GetSessionToken` do.
+    pub fn keeps_identity(&self) -> bool {
+        self.name.is_empty() && self.role.is_none()
+    }
 }
 
 /// The bucket that a request names.

@@ -76,7 +76,7 @@ impl Case {
     pub fn with_policy(&self, statements: &Value) -> Self {
         let text = document(statements);
         Policy::parse_bucket_policy(&text, "assets").unwrap();
-        self.with(&PolicyRecord { text })
+        self.with(&PolicyRecord { text, binding: None })
     }
 
     pub fn with_acls(&self) -> Self {
@@ -99,6 +99,7 @@ impl Case {
             Identity::Key(KeyFacts {
                 access_key_id: "KEY",
                 tenant: self.tenant,
+                tenant_name: "acme",
                 account,
                 account_name: if account == OWNER { "owner" } else { "guest" },
                 authority,

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use cairn_types::records::UserNamesRecord;
+
 use crate::Policy;
 
 /// A user, as one snapshot of the catalog shows it.
@@ -11,6 +13,8 @@ pub struct User {
     pub id: String,
     /// The value of `aws:username`.
     pub name: String,
+    /// The names that it has had, by which bucket policies know it (A7).
+    pub names: UserNamesRecord,
     /// The part of its ARN before the name.
     pub path: String,
     /// The values of `aws:PrincipalTag`.

@@ -55,7 +55,7 @@ pub struct ConfigArguments {
 /// These subcommands of `cairn admin bucket`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum BucketAccessCommand {
-    /// Show a bucket with its alias, URLs and public prefixes
+    /// Show a bucket with its alias, URLs and public prefixes, and the principals of its policy that match no client
     Show(BucketArguments),
     /// Let anonymous clients read the objects under a prefix; they cannot list them
     ///
@@ -195,5 +195,6 @@ fn show(bucket: &Bucket, public: &PublicPrefixes) -> String {
         ("Public prefixes:", &prefixes),
     ];
     let rows: Vec<_> = facts.into_iter().filter_map(|(name, value)| Some(row([name, value.as_deref()?]))).collect();
-    format!("{}\n{}", render::buckets(std::slice::from_ref(bucket)), table(&rows))
+    let text = format!("{}\n{}", render::buckets(std::slice::from_ref(bucket)), table(&rows));
+    bucket.warnings.iter().fold(text, |text, warning| format!("{text}Warning: {}\n", render::printable(warning)))
 }

@@ -35,7 +35,7 @@ pub enum UserCommand {
         #[arg(long, value_name = "POLICY")]
         attach: Vec<String>,
     },
-    /// Give a user another name; a bucket policy that has the old one stops matching
+    /// Give a user another name; bucket policies that have the old one keep applying to the user
     Rename {
         /// The user's name
         name: String,
@@ -326,14 +326,21 @@ fn default_version(policy: &Entity) -> &str {
 
 fn sentence(kind: Kind, entity: &Entity) -> String {
     let (name, policies) = (&entity.name, joined(&policies(entity), "none"));
-    match kind {
+    let mut text = match kind {
         POLICY => format!("The policy {name} has version {} in effect.\n", default_version(entity)),
         GROUP => format!("The group {name} has these policies: {policies}.\n"),
         _ => {
             let (state, groups) = (if entity.enabled { "enabled" } else { "disabled" }, joined(&entity.groups, "none"));
             format!("The user {name} is {state}. Groups: {groups}. Own policies: {policies}.\n")
         }
+    };
+    for document in entity.documents.iter().filter(|document| document.in_effect) {
+        for warning in &document.warnings {
+            let _ =
+                writeln!(text, "Warning about {}: {}", if kind == POLICY { name } else { &document.name }, printable(warning));
+        }
     }
+    text
 }
 
 fn details(kind: Kind, entity: &Entity) -> String {

@@ -29,7 +29,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             let BucketFilter { tenant, after, limit } = query;
             list(context.database()?, tenant.as_deref(), after.as_deref(), limit.0).await
         })
-        .on(async |context, endpoints::GetBucket(name, query)| get(context.database()?, query.tenant.as_deref(), &name).await)
+        .on(async |context, endpoints::GetBucket(name, query)| show(context.database()?, query.tenant.as_deref(), &name).await)
         .on(async |context, endpoints::CreateBucket(body)| create(context.database()?, body).await)
         .on(async |context, endpoints::SetVersioning(name, query, body)| {
             set_versioning(context.database()?, query.tenant.as_deref(), &name, body).await
@@ -102,6 +102,17 @@ pub async fn get(database: &Database, tenant: Option<&str>, name: &str) -> ApiRe
     let tenant = find_tenant(&database.store, tenant).await?;
     let found = find_bucket(&database.store, &tenant, name).await?;
     view(database, &tenant, &found).await?.ok_or_else(|| ApiError::from(StoreError::NoSuchBucket))
+}
+
+/// Like [`get`], with the warnings about the bucket's policy.
+async fn show(database: &Database, tenant: Option<&str>, name: &str) -> ApiResult<Bucket> {
+    let mut bucket = get(database, tenant, name).await?;
+    if bucket.problem.is_none() {
+        let tenant = find_tenant(&database.store, tenant).await?;
+        let found = database.objects.bucket(tenant.id, name).await?.ok_or(StoreError::NoSuchBucket)?;
+        bucket.warnings = database.store.entities_of(tenant.id).principal_warnings(&found.config).await?;
+    }
+    Ok(bucket)
 }
 
 /// Fails if no bucket may be created now.
@@ -291,6 +302,7 @@ async fn view(database: &Database, tenant: &administered::Tenant, entry: &stored
         objects_can_be_public: access.acls_enabled() == Ok(true) && !access.block.ignore_public_acls,
         created: iso8601(found.created_ms),
         suggested_policy: cairn_remote::suggested_policy(&found),
+        warnings: Vec::new(),
         usage: Usage {
             objects: usage.objects,
             object_bytes: usage.object_bytes,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use cairn_admin_api::{self as api, BucketFilter, Empty, EntityChange, EntityRemoval, InTenant, List, endpoints};
-use cairn_policy::exported_policy;
+use cairn_policy::{Policy, PolicyKind, exported_policy};
 use cairn_store::Store;
 use cairn_store::administration::AdministrationError;
 use cairn_store::entities::{Edit, Entities, Entity, Refusal};
@@ -76,6 +76,11 @@ async fn views(entities: Entities<'_>, found: Vec<Entity>, with_texts: bool) -> 
         let documents = record.documents.into_iter().map(|document| api::PolicyDocument {
             name: document.name,
             in_effect: document.is_in_effect,
+            warnings: Some(&document.text)
+                .filter(|_| with_texts)
+                .and_then(|text| Policy::parse(text, PolicyKind::Identity).ok())
+                .map(|policy| policy.statement_warnings())
+                .unwrap_or_default(),
             text: with_texts.then_some(document.text),
         });
         api::Entity {

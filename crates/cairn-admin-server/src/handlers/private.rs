@@ -43,7 +43,7 @@ pub async fn withdraw_public_access(database: &Database, bucket: BucketId) -> Ap
     }
     // A statement for everyone in one network is not public by AWS's definition, so no block disables it.
     if let (Ok(Some(record)), false) = (config.get::<PolicyRecord>(), is_policy_public) {
-        changes.extend(without_allows_for_everyone(&record.text));
+        changes.extend(without_allows_for_everyone(record));
     }
     for change in changes {
         database.objects.change_bucket_config(bucket, change).await?;
@@ -52,8 +52,8 @@ pub async fn withdraw_public_access(database: &Database, bucket: BucketId) -> Ap
 }
 
 /// The change that removes a policy's statements that allow everyone; `None` if it has none.
-fn without_allows_for_everyone(text: &str) -> Option<BucketConfigChange> {
-    let mut document: Value = serde_json::from_str(text.trim_start_matches('\u{feff}')).ok()?;
+fn without_allows_for_everyone(record: &PolicyRecord) -> Option<BucketConfigChange> {
+    let mut document: Value = serde_json::from_str(record.text.trim_start_matches('\u{feff}')).ok()?;
     let statements = document.get_mut("Statement")?;
     let kept: Vec<Value> = elements(statements).iter().filter(|statement| !allows_everyone(statement)).cloned().collect();
     if kept.len() == elements(statements).len() {
@@ -63,7 +63,7 @@ fn without_allows_for_everyone(text: &str) -> Option<BucketConfigChange> {
         return Some(BucketConfigChange::delete::<PolicyRecord>());
     }
     *statements = kept.into();
-    Some(BucketConfigChange::put(&PolicyRecord { text: document.to_string() }))
+    Some(BucketConfigChange::put(&PolicyRecord { text: document.to_string(), binding: record.binding.clone() }))
 }
 
 /// A policy may have one value wherever it may have a list.

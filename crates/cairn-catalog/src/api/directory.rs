@@ -220,6 +220,8 @@ pub struct FoundAccessKey {
     pub record: AccessKeyRecord,
     /// The display name of the key's account.
     pub account_name: String,
+    /// The name of the key's tenant.
+    pub tenant_name: String,
     /// The key's user, if it has one. [`crate::DirectoryCatalog::access_key`] adds its groups and all their policies.
     pub entities: Vec<FoundEntity>,
 }

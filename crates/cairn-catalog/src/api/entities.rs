@@ -1,7 +1,7 @@
 //! Users, groups and managed policies (ADR 55).
 
 use cairn_types::TenantId;
-use cairn_types::records::{EntityId, EntityKind, EntityRecord};
+use cairn_types::records::{EntityId, EntityKind, EntityRecord, UserNamesRecord};
 
 /// The limit on the keys of one user.
 pub const USER_KEYS_MAX: u64 = 1000;
@@ -55,6 +55,8 @@ pub struct FoundEntity {
     pub record: EntityRecord,
     /// The number of links to it: a user's keys, a group's members or a policy's attachments.
     pub incoming_links: u64,
+    /// The names that a user has had (A7).
+    pub names: UserNamesRecord,
 }
 
 impl FoundEntity {

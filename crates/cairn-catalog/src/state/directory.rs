@@ -150,6 +150,7 @@ pub(super) fn delete_tenant(transaction: &mut Transaction<'_>, id: TenantId) -> 
     {
         return Err(CatalogError::InUse("tenant"));
     }
+    entities::forget_names(transaction, id);
     transaction.delete(TENANTS, tenant_key(id));
     transaction.delete(TENANT_NAMES, Bytes::copy_from_slice(found.record.name.as_str().as_bytes()));
     transaction.settings_changed()
@@ -225,7 +226,18 @@ fn read_access_key(reader: &(impl StateReader + ?Sized), id: &str, with_policies
         return Ok(None);
     };
     let (account_name, entities) = (account_name(reader, record.account), entities::of_key(reader, &record, with_policies));
-    Ok(Some(FoundAccessKey { access_key_id: id.to_owned(), record, account_name: account_name?, entities: entities? }))
+    let tenant_name = tenant_name(reader, record.tenant)?;
+    Ok(Some(FoundAccessKey {
+        access_key_id: id.to_owned(),
+        record,
+        account_name: account_name?,
+        tenant_name,
+        entities: entities?,
+    }))
+}
+
+fn tenant_name(reader: &(impl StateReader + ?Sized), id: TenantId) -> CatalogResult<String> {
+    Ok(tenant(reader, id)?.map(|tenant| tenant.record.name.to_string()).unwrap_or_default())
 }
 
 pub(super) fn list_access_keys(
@@ -291,7 +303,8 @@ pub(super) fn create_access_key(transaction: &mut Transaction<'_>, request: Crea
     transaction.put_record(ACCESS_KEYS, access_key_row(&access_key_id), &record);
     transaction.put(ACCOUNT_KEYS, account_key_row(owner, &access_key_id), Bytes::new());
     transaction.settings_changed()?;
-    Ok(FoundAccessKey { access_key_id, record, account_name: found.record.name, entities })
+    let tenant_name = tenant_name(transaction, record.tenant)?;
+    Ok(FoundAccessKey { access_key_id, record, account_name: found.record.name, tenant_name, entities })
 }
 
 pub(super) fn update_access_key(transaction: &mut Transaction<'_>, request: UpdateAccessKey) -> CatalogResult<FoundAccessKey> {

@@ -3,14 +3,19 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use cairn_types::records::{AccessKeyRecord, EntityId, EntityKind, EntityRecord};
+use cairn_types::records::{
+    AccessKeyRecord, EntityId, EntityKind, EntityRecord, Kind, OfStore, Registered, ReleasedNamesRecord, UserNamesRecord,
+};
 use cairn_types::{AccountId, TenantId};
 
 use super::directory::{account, page};
 use super::reader::{StateReader, record};
-use super::tables::{ACCESS_KEYS, ENTITIES, Key, number_value, read_number};
+use super::tables::{ACCESS_KEYS, ENTITIES, Key, META_GENERATION, STORE_SETTINGS, number_value, read_number, store_setting_key};
 use super::transaction::Transaction;
+use super::upgrade;
 use crate::{CatalogError, CatalogResult, ChangeEntity, EntitySelection, FindEntities, FoundEntity, Page, USER_KEYS_MAX};
+
+const RELEASED_NAMES: Kind = <ReleasedNamesRecord as Registered<OfStore>>::KIND;
 
 /// The second part of a row's key, after the tenant. These numbers are stored.
 #[derive(Clone, Copy)]
@@ -27,6 +32,8 @@ enum Section {
     Account = 4,
     /// `entity` → the number of links to it, and `kind` → the number of entities. A count of 0 has no row.
     Count = 5,
+    /// `user` → the names that it has had. The default has no row.
+    Names = 6,
 }
 
 fn section(tenant: TenantId, section: Section) -> Key {
@@ -63,9 +70,11 @@ fn number(reader: &(impl StateReader + ?Sized), key: &[u8]) -> CatalogResult<Opt
 
 fn find(reader: &(impl StateReader + ?Sized), tenant: TenantId, id: EntityId) -> CatalogResult<Option<FoundEntity>> {
     let stored = || record(reader, ENTITIES, &row(tenant, Section::Record, id));
+    let names = record(reader, ENTITIES, &row(tenant, Section::Names, id));
     let record = EntityRecord::built_in(id).map_or_else(stored, |record| Ok(Some(record)));
     let incoming_links = number(reader, &row(tenant, Section::Count, id))?.unwrap_or(0);
-    Ok(record?.map(|record| FoundEntity { id, record, incoming_links }))
+    let names = names?.unwrap_or_default();
+    Ok(record?.map(|record| FoundEntity { id, record, incoming_links, names }))
 }
 
 /// Reads all before it returns an error, so that the round trips to PostgreSQL do not grow with their number.
@@ -196,8 +205,59 @@ pub(super) fn change(transaction: &mut Transaction<'_>, request: ChangeEntity) -
         check_name(transaction, tenant, id, new)?;
         write(transaction, tenant, id, new, true)?;
     }
+    pass_names(transaction, tenant, id, old.as_ref().map(|(_, old)| old), new.as_ref())?;
     transaction.settings_changed()?;
     Ok(id)
+}
+
+fn released_names_key(tenant: TenantId) -> Bytes {
+    store_setting_key(RELEASED_NAMES.number, &ReleasedNamesRecord::name(tenant))
+}
+
+fn user_name(record: Option<&EntityRecord>) -> Option<&str> {
+    record.filter(|record| record.kind == EntityKind::User).map(|record| record.name.as_str())
+}
+
+/// Records the name that a user releases, and the one that it takes (A7).
+fn pass_names(
+    transaction: &mut Transaction<'_>,
+    tenant: TenantId,
+    id: EntityId,
+    old: Option<&EntityRecord>,
+    new: Option<&EntityRecord>,
+) -> CatalogResult<()> {
+    let (old, new) = (user_name(old), user_name(new));
+    // An older gateway would rename users without advancing the clock (U1).
+    if old == new || upgrade::format(transaction)? < RELEASED_NAMES.since {
+        return Ok(());
+    }
+    let (released_key, names_key) = (released_names_key(tenant), row(tenant, Section::Names, id));
+    let released = record::<ReleasedNamesRecord>(transaction, STORE_SETTINGS, &released_key);
+    let mut names = record::<UserNamesRecord>(transaction, ENTITIES, &names_key)?.unwrap_or_default();
+    let mut released = released?.unwrap_or_default();
+    if let Some(old) = old {
+        released.release(&mut names, old, transaction.meta(META_GENERATION)?);
+        transaction.put_record(STORE_SETTINGS, released_key, &released);
+    }
+    match new {
+        Some(new) => released.take(&mut names, new),
+        None => names = UserNamesRecord::default(),
+    }
+    if names.former().len() > UserNamesRecord::FORMER_MAX {
+        let limit = UserNamesRecord::FORMER_MAX;
+        return Err(CatalogError::Refused(format!("a user can be renamed {limit} times; create a new user instead")));
+    }
+    if names == UserNamesRecord::default() {
+        transaction.delete(ENTITIES, names_key);
+    } else {
+        transaction.put_record(ENTITIES, names_key, &names);
+    }
+    Ok(())
+}
+
+/// Deletes the name clock of a tenant that is deleted.
+pub(super) fn forget_names(transaction: &mut Transaction<'_>, tenant: TenantId) {
+    transaction.delete(STORE_SETTINGS, released_names_key(tenant));
 }
 
 fn check_name(transaction: &Transaction<'_>, tenant: TenantId, id: EntityId, new: &EntityRecord) -> CatalogResult<()> {

@@ -1,7 +1,9 @@
 //! Public access and the bucket policy. Publishing a prefix adds one statement to the policy.
 
+use cairn_admin_server::ApiError;
 use cairn_policy::Action;
 use cairn_s3::auth::authorizer::bucket_facts;
+use cairn_s3::operation::KeepsBinding;
 use cairn_s3_wire::xml::{leaf, node};
 use http::Method;
 use serde_json::{Value, json};
@@ -20,8 +22,16 @@ pub async fn page(bucket: &InBucket<'_>) -> Outcome<impl Values> {
     let block = bucket.configuration("publicAccessBlock", BLOCK).await;
     let (found, endpoint) = (bucket.allowed(Action::GetBucketPolicy), bucket.user.endpoint()?);
     let facts = found.map(|found| bucket_facts(found, bucket.inherited_block));
+    // They reveal which users exist, so only a key that may change the policy gets them.
+    let warnings = match bucket.allowed(Action::PutBucketPolicy) {
+        Some(found) => {
+            let entities = bucket.user.visit.database()?.store.entities_of(found.tenant);
+            entities.principal_warnings(&found.config).await.map_err(ApiError::from)?
+        }
+        None => Vec::new(),
+    };
     Ok(values! {
-        revision: rules::revision(&text), policy: text, published, block,
+        revision: rules::revision(&text), policy: text, warnings, published, block,
         administered: facts.and_then(|facts| facts.public_prefixes().ok()).unwrap_or_default(),
         restricted: facts.is_some_and(|facts| facts.block.restrict_public_buckets),
         object_acls: facts.is_some_and(|facts| facts.acls_enabled() == Ok(true) && !facts.block.ignore_public_acls),
@@ -50,6 +60,7 @@ pub async fn change(bucket: &InBucket<'_>, action: &str) -> Outcome {
         _ => return Err(Problem::no_page()),
     };
     let request = policy.map_or_else(|| bucket.request(Method::DELETE), |text| bucket.request(Method::PUT).text(text));
+    let request = if action == "policy" { request } else { request.extension(KeepsBinding) };
     request.subresource("policy").bytes().await.map(|_| Reply::done(message))
 }
 

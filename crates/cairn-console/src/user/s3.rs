@@ -28,12 +28,13 @@ pub struct S3Request<'a> {
     request: Request,
     /// A body that can be sent only once.
     stream: Option<Inbound>,
-    rewinding: Option<Rewinding>,
+    /// What only the console can tell the S3 service.
+    extensions: http::Extensions,
 }
 
 impl<'a> S3Request<'a> {
     pub fn new(user: &'a User<'a>, request: Request) -> Self {
-        Self { user, request: request.unsigned_payload(), stream: None, rewinding: None }
+        Self { user, request: request.unsigned_payload(), stream: None, extensions: http::Extensions::new() }
     }
 
     pub fn query<'v>(self, name: &'static str, value: impl Into<Option<&'v str>>) -> Self {
@@ -62,12 +63,17 @@ impl<'a> S3Request<'a> {
 
     /// Makes it the write of a rewind, which needs the key's newest row to have this sequence number.
     pub fn rewinding(self, newest: u64) -> Self {
-        Self { rewinding: Some(Rewinding(newest)), ..self }
+        self.extension(Rewinding(newest))
+    }
+
+    pub fn extension(mut self, value: impl Clone + Send + Sync + 'static) -> Self {
+        self.extensions.insert(value);
+        self
     }
 
     /// Sends the request, and repeats it after `SlowDown` as an SDK would. An error response becomes a [`Problem`].
     pub async fn send(self) -> Outcome<S3Response> {
-        let Self { user, request, mut stream, rewinding } = self;
+        let Self { user, request, mut stream, extensions } = self;
         let (visit, mut request) = (user.visit, request.sign(&signer(user, HOST))?);
         for name in FORWARDED {
             for value in visit.parts.headers.get_all(name) {
@@ -77,9 +83,7 @@ impl<'a> S3Request<'a> {
         if let Some(version) = visit.tls_version {
             request.extensions_mut().insert(version);
         }
-        if let Some(rewinding) = rewinding {
-            request.extensions_mut().insert(rewinding);
-        }
+        request.extensions_mut().extend(extensions);
         let mut retries = if stream.is_some() { 0 } else { RETRIES_MAX };
         loop {
             let from_memory = |body: Bytes| Inbound::from_memory((!body.is_empty()).then_some(body));

@@ -33,6 +33,7 @@ fn key(tenant: u64, authority: Authority, scope: &Scope) -> Identity<'_> {
     Identity::Key(KeyFacts {
         access_key_id: "KEY",
         tenant,
+        tenant_name: "default",
         account: OWNER,
         account_name: "root",
         authority,
@@ -77,7 +78,7 @@ fn bucket_policy(input: &[u8]) {
     let Some((text, policy)) = parsed(input, |text| Policy::parse_bucket_policy(text, "assets")) else { return };
     assert_eq!(Policy::parse(&text, PolicyKind::Bucket).as_ref(), Ok(&policy), "a stored policy reads differently");
     let mut config = BucketConfig::default();
-    config.apply(KindChange::put(&PolicyRecord { text }));
+    config.apply(KindChange::put(&PolicyRecord { text, binding: None }));
     let allows = |identity, action| allows(identity, action, &config);
     let unscoped = |tenant, authority| key(tenant, authority, Scope::UNRESTRICTED);
     for action in ACTIONS {

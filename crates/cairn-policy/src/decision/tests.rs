@@ -306,7 +306,7 @@ fn only_an_account_key_or_a_tenant_grant_learns_that_a_bucket_is_missing() {
 fn an_unreadable_record_denies() {
     let corrupt = [(3, vec![9].into())];
     let case = Case { config: BucketConfig::from_stored(corrupt), ..Case::anonymous().signed(OWNER, ADMINISTER) };
-    let unparsable = case.with(&cairn_types::records::PolicyRecord { text: "{}".into() });
+    let unparsable = case.with(&cairn_types::records::PolicyRecord { text: "{}".into(), binding: None });
     for case in [case, unparsable] {
         assert_eq!(case.decide(GetObject, "k"), Deny(Reason::Unreadable(Unreadable("bucket policy"))));
         assert!(case.allows(DeleteBucketPolicy, ""));

@@ -2,6 +2,8 @@
 
 use std::sync::LazyLock;
 
+use cairn_types::StoreFormat;
+
 use super::message::{quote, unknown};
 use super::pattern::Pattern;
 use super::{Effect, PolicyKind};
@@ -23,10 +25,35 @@ const UNCHECKED: &str = "
     s3:ListStorageLensConfigurations s3:GetStorageLensDashboard s3:GetStorageLensConfigurationTagging
     s3:PutStorageLensConfigurationTagging s3:DeleteStorageLensConfigurationTagging";
 
-/// Every action name in lower case, with its bit, or 0 if Cairn never checks it.
+/// More such actions, which a gateway of store format 4 rejects.
+const FORMAT_5_UNCHECKED: &str = "
+    s3:GetDataAccess s3:CreateAccessGrant s3:GetAccessGrant s3:DeleteAccessGrant s3:ListAccessGrants s3:ListCallerAccessGrants
+    s3:CreateAccessGrantsInstance s3:GetAccessGrantsInstance s3:GetAccessGrantsInstanceForPrefix s3:DeleteAccessGrantsInstance
+    s3:ListAccessGrantsInstances s3:GetAccessGrantsInstanceResourcePolicy s3:PutAccessGrantsInstanceResourcePolicy
+    s3:DeleteAccessGrantsInstanceResourcePolicy s3:CreateAccessGrantsLocation s3:GetAccessGrantsLocation
+    s3:UpdateAccessGrantsLocation s3:DeleteAccessGrantsLocation s3:ListAccessGrantsLocations
+    s3:AssociateAccessGrantsIdentityCenter s3:DissociateAccessGrantsIdentityCenter
+    s3:CreateAccessPointForObjectLambda s3:GetAccessPointForObjectLambda s3:DeleteAccessPointForObjectLambda
+    s3:GetAccessPointConfigurationForObjectLambda s3:PutAccessPointConfigurationForObjectLambda
+    s3:GetAccessPointPolicyForObjectLambda s3:PutAccessPointPolicyForObjectLambda s3:DeleteAccessPointPolicyForObjectLambda
+    s3:GetAccessPointPolicyStatusForObjectLambda
+    s3:CreateMultiRegionAccessPoint s3:GetMultiRegionAccessPoint s3:DeleteMultiRegionAccessPoint
+    s3:DescribeMultiRegionAccessPointOperation s3:GetMultiRegionAccessPointPolicy s3:PutMultiRegionAccessPointPolicy
+    s3:GetMultiRegionAccessPointPolicyStatus s3:GetMultiRegionAccessPointRoutes s3:SubmitMultiRegionAccessPointRoutes
+    s3:CreateStorageLensGroup s3:GetStorageLensGroup s3:UpdateStorageLensGroup s3:DeleteStorageLensGroup s3:ListStorageLensGroups
+    s3:GetObjectAnnotation s3:PutObjectAnnotation s3:DeleteObjectAnnotation s3:ListObjectAnnotations s3:ReplicateObjectAnnotation
+    s3:GetObjectVersionAnnotation s3:PutObjectVersionAnnotation s3:DeleteObjectVersionAnnotation s3:ListObjectVersionAnnotations
+    s3:GetObjectVersionAnnotationForReplication s3:UpdateBucketMetadataAnnotationTableConfiguration
+    s3:AllowVendedLogDeliveryForResource";
+
+fn unchecked<'a>() -> impl Iterator<Item = &'a str> {
+    UNCHECKED.split_whitespace().chain(FORMAT_5_UNCHECKED.split_whitespace())
+}
+
+/// Every action name in lower case, with its bit, or 0 if Cairn never checks it. Those of format 5 come last.
 static NAMES: LazyLock<Vec<(String, u128)>> = LazyLock::new(|| {
     let checked = Action::ALL.iter().map(|action| (action.name(), action.bit()));
-    let unchecked = UNCHECKED.split_whitespace().map(|name| (name, 0));
+    let unchecked = unchecked().map(|name| (name, 0));
     checked.chain(unchecked).map(|(name, bit)| (name.to_ascii_lowercase(), bit)).collect()
 });
 
@@ -43,10 +70,20 @@ pub(super) fn parse(patterns: &[&str], is_negated: bool) -> Result<u128, String>
         }
         let pattern = Pattern::glob(&lower);
         let bits = NAMES.iter().filter(|(name, _)| pattern.matches_fixed(name)).map(|(_, bit)| *bit).reduce(|all, bit| all | bit);
-        let known = Action::ALL.iter().map(|action| action.name()).chain(UNCHECKED.split_whitespace());
+        let known = Action::ALL.iter().map(|action| action.name()).chain(unchecked());
         set |= bits.ok_or_else(|| unknown("action", text, known))?;
     }
     Ok(if is_negated { !set } else { set })
+}
+
+/// The oldest store format whose gateways know an action that each of these valid patterns matches.
+pub(super) fn format_of(patterns: &[&str]) -> StoreFormat {
+    let older = &NAMES[..Action::ALL.len() + UNCHECKED.split_whitespace().count()];
+    let is_known = |text: &&str| {
+        let pattern = Pattern::glob(&text.to_ascii_lowercase());
+        older.iter().any(|(name, _)| pattern.matches_fixed(name))
+    };
+    if patterns.iter().all(is_known) { StoreFormat::V2 } else { StoreFormat::V5 }
 }
 
 /// The actions of S3 Control, each with the S3 action that has the same effect. Release 0.2.0 accepted them with no effect.

@@ -9,9 +9,10 @@ use super::json::Json;
 use super::key::{COPY_SOURCE, Key, Value, ValueType, parse_time};
 use super::message::{quote, unknown};
 use super::pattern::{Pattern, PatternParser};
+use super::resource::split_arn;
 use super::text::{Budget, Text};
 use super::truth::{Truth, Uncomputable};
-use super::{Input, actions, spelling};
+use super::{Effect, Input, actions, spelling};
 use crate::{Action, Object, Parameter};
 
 /// One operator applied to one key.
@@ -22,6 +23,8 @@ pub(super) struct Condition {
     is_negated: bool,
     if_exists: bool,
     qualifier: Option<Qualifier>,
+    /// The account parts of the values for `aws:PrincipalArn`.
+    arn_accounts: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -128,7 +131,9 @@ pub(super) fn parse_all(json: &Json, patterns: &mut PatternParser) -> Result<Vec
             let key = Key::parse(key_name)?;
             let test = parse_test(operator, &key, values, patterns);
             let test = test.map_err(|problem| format!("{full_name} on {}: {problem}", quote(key_name)))?;
-            conditions.push(Condition { key, test, is_negated, if_exists, qualifier });
+            let arns = values.strings(key_name).ok().filter(|_| key == Key::PrincipalArn).unwrap_or_default();
+            let arn_accounts = arns.into_iter().filter_map(split_arn).map(|[_, _, account, _]| account.to_owned()).collect();
+            conditions.push(Condition { key, test, is_negated, if_exists, qualifier, arn_accounts });
         }
     }
     Ok(conditions)
@@ -204,6 +209,27 @@ fn parse_network(text: &str) -> Option<IpNet> {
 }
 
 impl Condition {
+    /// Whether a statement with this effect allows less if one more value matches.
+    pub fn narrows_by_matching(&self, effect: Effect) -> bool {
+        (effect == Effect::Deny) != self.is_negated
+    }
+
+    /// Whether a value is an ARN that may have the tenant's name.
+    pub fn has_principal_arn(&self) -> bool {
+        !self.arn_accounts.is_empty()
+    }
+
+    /// Whether it needs a value that no request has.
+    pub fn never_holds(&self) -> bool {
+        matches!(self.key, Key::AwsOrigin | Key::Absent)
+            && match (&self.test, self.qualifier) {
+                (Test::Null(expected), _) => !expected.contains(&true),
+                (_, Some(Qualifier::ForAllValues)) => false,
+                (_, Some(Qualifier::ForAnyValue)) => !self.if_exists,
+                (_, None) => !self.if_exists && !self.is_negated,
+            }
+    }
+
     /// `None` if the result depends on an object that has not been looked up.
     pub fn holds(&self, input: &Input<'_>, budget: &Budget) -> Option<Truth> {
         Some(match self.key {
@@ -255,7 +281,10 @@ impl Condition {
                 let value = value.into_text();
                 let object = Some(&*value).filter(|_| self.key == Key::Header(COPY_SOURCE)).and_then(spelling::without_version);
                 let other = self.key.other_spelling(&value, input);
-                Truth::any([&*value].into_iter().chain(object).chain(other.as_deref()).map(|value| {
+                let names_tenant = |name: &str| input.takes_tenant_name && self.arn_accounts.iter().any(|own| own == name);
+                let by_tenant =
+                    input.principal.filter(|key| names_tenant(key.tenant_name)).map(|key| key.arn_in(&key.tenant_name));
+                Truth::any([&*value].into_iter().chain(object).chain(other.as_deref()).chain(by_tenant.as_deref()).map(|value| {
                     let text = Text::new(value, budget);
                     Truth::any(patterns.iter().map(|pattern| compare(pattern, &text, input).into()))
                 }))

@@ -12,7 +12,7 @@ use super::message::unknown;
 use super::text::Budget;
 use super::truth::Uncomputable;
 use super::{Input, spelling};
-use crate::{Authority, Object, Parameter};
+use crate::{Authority, Object, Parameter, Session};
 
 pub(super) const RETAIN_UNTIL: &str = "x-amz-object-lock-retain-until-date";
 pub(super) const COPY_SOURCE: &str = "x-amz-copy-source";
@@ -237,10 +237,14 @@ impl Key {
         }
     }
 
-    /// Returns a second spelling of the value. A federated user also has the ID and the type that AWS gives it.
+    /// Returns a second spelling of the value. A federated user also has the ID and the type that AWS gives it. Credentials from
+    /// `GetSessionToken` also have those of an assumed role, because stored policies deny them by these.
     pub fn other_spelling(&self, value: &str, input: &Input<'_>) -> Option<String> {
         let federated = input.principal.and_then(|key| Some((key, key.session.filter(|session| session.is_federated)?)));
+        let keeps_identity = input.principal.and_then(|key| key.session).is_some_and(Session::keeps_identity);
         match self {
+            Self::UserId if keeps_identity => Some(format!("{value}:{}", Session::DEFAULT_NAME)),
+            Self::PrincipalType if keeps_identity => Some("AssumedRole".to_owned()),
             Self::UserId => federated.map(|(key, session)| format!("{}:{}", key.account.number(), session.name)),
             Self::PrincipalType => federated.map(|_| "FederatedUser".to_owned()),
             _ => Some(value).filter(|_| self.names_account()).and_then(spelling::with_account_number),
@@ -250,6 +254,7 @@ impl Key {
     /// The text that the value is made from.
     fn text<'a>(&self, input: &Input<'a>) -> Option<Cow<'a, str>> {
         let (context, principal) = (input.request.context, input.principal);
+        let assumed = || principal?.session.filter(|session| !session.keeps_identity());
         let text: Cow<'a, str> = match self {
             Self::EpochTime => now(input).to_string().into(),
             Self::SecureTransport => if context.is_secure() { "true" } else { "false" }.into(),
@@ -260,13 +265,13 @@ impl Key {
             }
             Self::UserId => principal.map_or("anonymous".into(), |key| {
                 let id = key.user.map_or(key.access_key_id, |user| &user.id);
-                key.session.map_or(id.into(), |session| format!("{id}:{}", session.name).into())
+                assumed().map_or(id.into(), |session| format!("{id}:{}", session.name).into())
             }),
             Self::PrincipalArn => principal?.arn().into(),
             Self::PrincipalAccount => principal.map_or("anonymous".into(), |key| key.account.to_string().into()),
             Self::PrincipalType => match principal {
                 None => "Anonymous",
-                Some(key) if key.session.is_some() => "AssumedRole",
+                Some(_) if assumed().is_some() => "AssumedRole",
                 Some(key) if key.authority == Authority::Account => "Account",
                 Some(_) => "User",
             }

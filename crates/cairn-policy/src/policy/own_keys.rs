@@ -1,5 +1,7 @@
 //! The `iam:` actions with which a user manages their own keys. No other `iam:` action has an effect (A6).
 
+use cairn_types::{AccountId, AccountNumber};
+
 use super::message::quote;
 use super::pattern::{Pattern, PatternParser};
 use super::resource::split_arn;
@@ -35,6 +37,8 @@ pub(super) struct OwnKeys {
     actions: u8,
     /// Patterns for the user's ARN.
     users: Selection<Pattern>,
+    /// Whether any of them has an account that a user's ARN can have.
+    pub can_match: bool,
 }
 
 impl OwnKeys {
@@ -55,8 +59,13 @@ impl OwnKeys {
             return Ok(None);
         }
         let of_iam = resources.values.iter().filter(|text| split_arn(text).is_none_or(|[service, ..]| service != "s3"));
+        let is_account = |text: &str| {
+            text.contains(['*', '?', '$']) || AccountNumber::parse(text).is_some() || AccountId::parse(text).is_some()
+        };
+        let can_match = resources.is_negated
+            || of_iam.clone().any(|text| split_arn(text).is_none_or(|[_, _, account, _]| is_account(account)));
         let values = of_iam.map(|text| patterns.parse(text, true)).collect::<Result<_, _>>()?;
-        Ok(Some(Self { actions: set, users: Selection { values, is_negated: resources.is_negated } }))
+        Ok(Some(Self { actions: set, users: Selection { values, is_negated: resources.is_negated }, can_match }))
     }
 
     pub fn matches(&self, action: OwnKeyAction, input: &Input<'_>, budget: &Budget) -> Truth {

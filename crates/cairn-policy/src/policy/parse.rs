@@ -8,7 +8,7 @@ use super::message::{quote, unknown};
 use super::own_keys::OwnKeys;
 use super::pattern::PatternParser;
 use super::principal::Principal;
-use super::resource::{Resource, split_arn};
+use super::resource::{self, Resource, split_arn};
 use super::{Effect, Policy, PolicyKind, Selection, Statement, actions, condition};
 
 const STATEMENT_ELEMENTS: &[&str] =
@@ -59,7 +59,8 @@ pub(super) fn statements(text: &str, kind: PolicyKind, bucket: Option<&str>) -> 
     if let Some(sid) = repeated.filter(|_| kind == PolicyKind::Identity) {
         return Err(in_document(format!("two statements have the Sid {}", quote(sid))));
     }
-    Ok((statements, items.iter().map(format_of).max().unwrap_or(StoreFormat::V2)))
+    let since = items.iter().map(format_of).chain(statements.iter().map(|statement| statement.since)).max();
+    Ok((statements, since.unwrap_or(StoreFormat::V2)))
 }
 
 /// The format that a valid statement needs for an action of another service, or for a key in a condition or a variable.
@@ -108,6 +109,7 @@ fn statement(
         named.values.iter().copied().partition(|text| kind != PolicyKind::Bucket && actions::other_service(text).is_some());
     of_others.iter().try_for_each(|text| actions::check_other(text, kind, effect, is_negated))?;
     let actions = actions::parse(&of_s3, is_negated)?;
+    let mut since = actions::format_of(&of_s3);
     let actions = if effect == Effect::Allow { actions::limit_allowed(actions, &of_s3) } else { actions };
 
     let (json, is_negated) = either(members, "Resource")?.ok_or("Resource or NotResource is missing")?;
@@ -119,10 +121,15 @@ fn statement(
     if of_s3.is_empty() && actions == 0 && own_keys.is_none() {
         // The statement applies to no request, and its resources and condition keys are those of other services.
         let resources = Selection { values: Vec::new(), is_negated: false };
-        return Ok(Statement { sid, effect, actions, principals, resources, own_keys, conditions: Vec::new() });
+        return Ok(Statement { sid, effect, actions, principals, resources, own_keys, conditions: Vec::new(), since });
     }
     if !of_others.is_empty() || own_keys.is_some() {
         resources.retain(|text| split_arn(text).is_none_or(|[service, ..]| !actions::is_other_service(service)));
+    }
+    let names_lacking_action = || of_s3.iter().any(|text| actions::parse(&[text], false) == Ok(0));
+    if kind != PolicyKind::Bucket && resources.iter().copied().any(resource::is_lacking) && names_lacking_action() {
+        resources.retain(|text| !resource::is_lacking(text));
+        since = StoreFormat::V5;
     }
     let resources = resources.into_iter().map(|text| Resource::parse(text, kind, bucket, patterns));
     let resources = Selection { values: resources.collect::<Result<Vec<_>, _>>()?, is_negated };
@@ -146,7 +153,7 @@ fn statement(
     if is_checked {
         conditions.iter().try_for_each(|condition| condition.check_applies_to(actions))?;
     }
-    Ok(Statement { sid, effect, actions, principals, resources, own_keys, conditions })
+    Ok(Statement { sid, effect, actions, principals, resources, own_keys, conditions, since })
 }
 
 /// The value of `element` or of its `Not` form, and whether it is the latter.

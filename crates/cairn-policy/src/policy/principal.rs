@@ -1,5 +1,6 @@
 //! The `Principal` element.
 
+use cairn_types::records::PolicyBinding;
 use cairn_types::{AccountId, AccountNumber};
 
 use super::json::Json;
@@ -13,9 +14,9 @@ pub(super) enum Principal {
     /// Every client, including anonymous ones.
     Anyone,
     /// Credentials of an account in the bucket's tenant.
-    Account(Account, Credentials),
+    Account { text: String, account: Account, credentials: Credentials },
     /// An AWS service. No request to Cairn comes from one.
-    Service,
+    Service(String),
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -23,6 +24,7 @@ pub(super) enum Account {
     Id(AccountId),
     /// A number, or a name of twelve digits. No account is named after the number of another (ADR 37).
     NumberOrName(AccountNumber, String),
+    /// The name of an account, or that of the tenant.
     Name(String),
 }
 
@@ -64,10 +66,12 @@ impl Principal {
                         )
                     })?,
                     "CanonicalUser" => match Account::parse(text) {
-                        Some(account @ Account::Id(_)) => Self::Account(account, Credentials::All),
+                        Some(account @ Account::Id(_)) => {
+                            Self::Account { text: text.into(), account, credentials: Credentials::All }
+                        }
                         _ => return Err(format!("the CanonicalUser {} must have 64 hexadecimal digits", quote(text))),
                     },
-                    "Service" => Self::Service,
+                    "Service" => Self::Service(text.into()),
                     _ => return Err("Federated principals are not supported; name the workload's role ARN".into()),
                 });
             }
@@ -77,7 +81,7 @@ impl Principal {
 
     fn parse_aws(text: &str) -> Option<Self> {
         if !text.starts_with("arn:") {
-            return Some(Self::Account(Account::parse(text)?, Credentials::All));
+            return Some(Self::Account { text: text.into(), account: Account::parse(text)?, credentials: Credentials::All });
         }
         let [service, "", account, resource] = super::resource::split_arn(text)? else { return None };
         let credentials = match (service, resource.split_once('/')) {
@@ -91,25 +95,38 @@ impl Principal {
             }
             _ => return None,
         };
-        Some(Self::Account(Account::parse(account)?, credentials))
+        Some(Self::Account { text: text.into(), account: Account::parse(account)?, credentials })
     }
 
-    /// As on AWS, an account stands for its users only where that denies them something.
-    pub fn matches(&self, key: Option<&KeyFacts<'_>>, is_denied_to_it: bool) -> bool {
-        let (Self::Account(account, credentials), Some(key)) = (self, key) else { return matches!(self, Self::Anyone) };
+    /// `is_denied_to_it` says that a match takes access away, so that the principal is read broadly (A7). As on AWS, only then
+    /// does an account stand for its users.
+    pub fn matches(&self, key: Option<&KeyFacts<'_>>, is_denied_to_it: bool, binding: Option<&PolicyBinding>) -> bool {
+        let (Self::Account { account, credentials, .. }, Some(key)) = (self, key) else { return matches!(self, Self::Anyone) };
         let is_account = match account {
             Account::Id(id) => *id == key.account,
             Account::NumberOrName(number, name) => *number == key.account.number() || name == key.account_name,
             Account::Name(name) => name == key.account_name,
         };
-        is_account
+        // In a policy without a binding, the tenant's name matched nothing when the policy was set.
+        let takes_tenant_name = match credentials {
+            Credentials::All => binding.is_some_and(|binding| binding.names_whole_tenant),
+            Credentials::Key(_) | Credentials::Role(..) => is_denied_to_it || binding.is_some(),
+        };
+        (is_account || takes_tenant_name && account.name() == Some(key.tenant_name))
             && match credentials {
                 Credentials::All => key.user.is_none() || is_denied_to_it,
-                Credentials::Key(id) => {
-                    let name = id.rsplit('/').next().unwrap_or(id);
-                    let is_named = |own: &str| name == own || is_denied_to_it && name.eq_ignore_ascii_case(own);
-                    id == key.access_key_id || key.user.is_some_and(|user| is_named(&user.name))
-                }
+                Credentials::Key(id) => match (key.user, user_name(id)) {
+                    (None, _) => id == key.access_key_id,
+                    (Some(user), name) if is_denied_to_it => {
+                        id == key.access_key_id || user.names.has_had(&user.name, name, denied_since(binding, name))
+                    }
+                    (Some(user), name) => {
+                        // An imported key can have its user's name as its ID, and must not inherit by that.
+                        let has_had_id = || user.name == *id || user.names.former().any(|former| former == id);
+                        (id == key.access_key_id && !has_had_id())
+                            || user.names.is_first_with(&user.name, name, binding.map_or(0, |binding| binding.tick))
+                    }
+                },
                 Credentials::Role(role, name) => {
                     key.role() == Some(role) && name.as_ref().is_none_or(|name| key.session.is_some_and(|own| own.name == *name))
                 }
@@ -117,7 +134,28 @@ impl Principal {
     }
 }
 
+/// Removes the path from the part of an ARN after `user/`.
+pub(super) fn user_name(text: &str) -> &str {
+    text.rsplit('/').next().unwrap_or(text)
+}
+
+/// The tick since which the bucket's policies have denied something to this name.
+pub(super) fn denied_since(binding: Option<&PolicyBinding>, name: &str) -> u64 {
+    binding.map_or(0, |binding| {
+        let earlier =
+            binding.denied_since.binary_search_by(|(own, _)| own.bytes().cmp(name.bytes().map(|byte| byte.to_ascii_lowercase())));
+        earlier.map_or(binding.tick, |index| binding.denied_since[index].1)
+    })
+}
+
 impl Account {
+    pub fn name(&self) -> Option<&str> {
+        match self {
+            Self::Id(_) => None,
+            Self::NumberOrName(_, name) | Self::Name(name) => Some(name),
+        }
+    }
+
     fn parse(text: &str) -> Option<Self> {
         if let Some(id) = AccountId::parse(&text.to_ascii_lowercase()) {
             return Some(Self::Id(id));

@@ -28,6 +28,15 @@ pub(super) fn split_arn(text: &str) -> Option<[&str; 4]> {
     Some([service, region, account, resource])
 }
 
+/// Whether this is the ARN of an access point, or of another resource of S3 that Cairn lacks.
+pub(super) fn is_lacking(text: &str) -> bool {
+    const TYPES: [&str; 6] = ["access-grants", "accesspoint", "async-request", "job", "storage-lens", "storage-lens-group"];
+    let Some(["s3", region, account, resource]) = split_arn(text) else { return false };
+    // With wildcards for both, the text also names a bucket.
+    [region, account].iter().any(|part| !matches!(*part, "" | "*"))
+        && resource.split_once('/').is_some_and(|(kind, _)| TYPES.contains(&kind))
+}
+
 impl Resource {
     /// If `own_bucket` is set, the resource must be that bucket or objects in it.
     pub fn parse(text: &str, kind: PolicyKind, own_bucket: Option<&str>, patterns: &mut PatternParser) -> Result<Self, String> {

@@ -217,9 +217,62 @@ fn a_federated_user_is_denied_by_either_identity() {
 }
 
 #[test]
+fn a_session_token_has_the_identity_of_its_key_and_stays_under_older_denials() {
+    let case = Case { session: Some(Session::default()), ..guest() };
+    let home = changed(&json!({"Resource": "arn:aws:s3:::assets/${aws:userid}/${aws:PrincipalType}"}));
+    assert!(case.with_policy(&home).allows(GetObject, "KEY/Account"));
+    for (key, value) in [("aws:userid", "KEY:*"), ("aws:PrincipalType", "AssumedRole")] {
+        let policy = json!([home, statement("Deny", "*", &json!({"StringLike": {key: value}}))]);
+        assert!(!case.with_policy(&policy).allows(GetObject, "KEY/Account"), "{policy}");
+    }
+}
+
+fn identity_policy(changes: &Value) -> Policy {
+    let mut statement = changed(changes);
+    statement.as_object_mut().unwrap().remove("Principal");
+    Policy::parse(&document(&statement), PolicyKind::Identity).unwrap()
+}
+
+/// U1.
+#[test]
+fn actions_of_features_that_cairn_lacks_need_the_format_that_knows_them() {
+    let access_point = "arn:aws:s3:us-east-1:111122223333:accesspoint/web";
+    for (changes, expected) in [
+        (json!({"Action": ["s3:GetObject", "s3:GetDataAccess", "s3:ListAccessGrants"]}), StoreFormat::V5),
+        (json!({"Action": null, "NotAction": "s3:GetMultiRegion*"}), StoreFormat::V5),
+        (json!({"Action": ["s3:GetAccessPoint", "s3:GetObject"], "Resource": [access_point, ALL_RESOURCES[1]]}), StoreFormat::V5),
+        (json!({"Action": ["s3:Get*", "s3:*MultiRegion*"]}), StoreFormat::V2),
+    ] {
+        assert_eq!(identity_policy(&changes).stored_kind().since, expected, "{changes}");
+    }
+}
+
+#[test]
+fn warns_of_a_statement_that_allows_nothing() {
+    let mfa = |operator: &str| json!({"Condition": {operator: {"aws:MultiFactorAuthPresent": "true"}}});
+    for (changes, expected) in [
+        (json!({}), ""),
+        (json!({"Action": "s3:GetObject", "Resource": ALL_RESOURCES[0]}), "applies to its resources"),
+        (json!({"Action": "s3:GetObject", "Resource": ALL_RESOURCES[0], "Effect": "Deny"}), ""),
+        (json!({"Action": "s3:ListBucket", "Resource": ALL_RESOURCES[1]}), "applies to its resources"),
+        (json!({"Action": "s3:ListAllMyBuckets", "Resource": "arn:aws:s3:::a*"}), "applies to its resources"),
+        (json!({"Resource": "arn:aws:s3:::Assets/*"}), "valid name"),
+        (json!({"Resource": null, "NotResource": "*", "Action": "s3:*"}), "applies to its resources"),
+        (json!({"Action": ["iam:CreateUser", "s3:GetDataAccess"]}), "checks none of its actions"),
+        (json!({"Action": "iam:GetUser", "Resource": "arn:aws:iam::*:user/${aws:username}"}), ""),
+        (json!({"Action": "iam:GetUser", "Resource": "arn:aws:iam::acme:user/${aws:username}"}), "own keys"),
+        (mfa("Bool"), "no request to Cairn has"),
+        (mfa("BoolIfExists"), ""),
+    ] {
+        let warnings = identity_policy(&changes).statement_warnings().concat();
+        assert!(warnings.contains(expected) && warnings.is_empty() == expected.is_empty(), "{changes}: {warnings}");
+    }
+}
+
+#[test]
 fn the_older_policy_version_has_no_variables() {
     let text = json!({"Statement": changed(&json!({"Resource": "arn:aws:s3:::assets/${aws:username}"}))}).to_string();
-    let case = guest().with(&cairn_types::records::PolicyRecord { text });
+    let case = guest().with(&cairn_types::records::PolicyRecord { text, binding: None });
     assert!(case.allows(GetObject, "${aws:username}") && !case.allows(GetObject, "KEY"));
 }
 

@@ -68,6 +68,7 @@ fn decision(case: &Case) -> Decision {
             access_key_id: "KEY",
             tenant: TenantId(if key.is_of_other_tenant { 2 } else { 1 }),
             account: account(key.account),
+            tenant_name: "tenant",
             account_name: "name",
             authority: match key.kind {
                 KeyKind::Account => Authority::Account,
@@ -108,7 +109,7 @@ fn account(number: u8) -> AccountId {
 fn bucket_config(case: &Case) -> BucketConfig {
     let prefixes: Vec<String> = case.public_prefixes.iter().map(|&prefix| prefix.into()).collect();
     let changes = [
-        (!case.policy.is_empty()).then(|| KindChange::put(&PolicyRecord { text: document(&case.policy, true) })),
+        (!case.policy.is_empty()).then(|| KindChange::put(&PolicyRecord { text: document(&case.policy, true), binding: None })),
         (!prefixes.is_empty()).then(|| KindChange::put(&PublicPrefixesRecord { prefixes })),
         case.ownership.map(|ownership| KindChange::put(&OwnershipRecord { ownership })),
         case.bucket_acl.as_ref().map(|grants| KindChange::put(&acl(OWNER, grants))),

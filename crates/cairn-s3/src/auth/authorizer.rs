@@ -53,6 +53,7 @@ pub fn key_facts<'a>(key: &'a AccessKey, bucket: Option<&Bucket>) -> KeyFacts<'a
     KeyFacts {
         access_key_id: &key.access_key_id,
         tenant: key.tenant,
+        tenant_name: &key.tenant_name,
         account: key.account,
         account_name: &key.account_name,
         authority: match key.user {

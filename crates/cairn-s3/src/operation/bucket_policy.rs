@@ -12,6 +12,11 @@ use crate::error::{S3Error, S3Result, code};
 use crate::http::response::{self, ResponseBody, S3Response};
 use crate::xml::writer::XmlWriter;
 
+/// An extension of a `PutBucketPolicy` request, so no client can set it. The console edits a policy on behalf of a client who has
+/// not named its principals anew, so they must keep their meaning (A7).
+#[derive(Debug, Clone, Copy)]
+pub struct KeepsBinding;
+
 fn no_policy(call: &S3Call<'_>) -> S3Error {
     S3Error::new(&code::NO_SUCH_BUCKET_POLICY).field("BucketName", call.bucket_name)
 }
@@ -32,9 +37,14 @@ pub(super) async fn put(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Re
     let text = std::str::from_utf8(&document).map_err(|_| malformed("The policy must be JSON in UTF-8.".to_owned()))?;
     // JSON parsers in clients reject a byte order mark when they read the policy back.
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    let policy = Policy::parse_bucket_policy(text, bucket.name.as_str()).map_err(|error| malformed(error.to_string()))?;
+    let mut policy = Policy::parse_bucket_policy(text, bucket.name.as_str()).map_err(|error| malformed(error.to_string()))?;
     if policy.is_public() && call.effective_block(bucket).await?.block_public_policy {
         return Err(blocked("policies", "BlockPublicPolicy"));
+    }
+    if policy.needs_binding() {
+        let replaced = call.store().bucket_config(bucket.id).await?;
+        let keeps_binding = call.parts.extensions.get::<KeepsBinding>().is_some();
+        policy = call.store().credentials().entities(bucket.tenant).bind(policy, &replaced, keeps_binding).await?;
     }
     call.store().change_bucket_config(bucket.id, policy.bucket_change(text)).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))

@@ -78,6 +78,7 @@ pub use bucket_access::{
 };
 pub use bucket_cors::{parse_cors, rules as cors_rules};
 pub use bucket_encryption::parse_encryption;
+pub use bucket_policy::KeepsBinding;
 pub use bucket_versioning::parse_versioning;
 pub(crate) use bucket_website::assert_round_trips as assert_website_round_trips;
 pub use bucket_website::parse_website;

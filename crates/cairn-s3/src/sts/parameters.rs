@@ -24,7 +24,7 @@ const TOKEN_LENGTH: RangeInclusive<usize> = 4..=20_000;
 const ARN_LENGTH: RangeInclusive<usize> = 1..=2048;
 const SESSION_NAME_LENGTH: RangeInclusive<usize> = 2..=64;
 /// AWS requires a name, but MinIO's clients send none.
-const SESSION_NAME_DEFAULT: &str = "session";
+const SESSION_NAME_DEFAULT: &str = cairn_policy::Session::DEFAULT_NAME;
 const FEDERATED_NAME_LENGTH: RangeInclusive<usize> = 2..=32;
 /// As on AWS, a federated user without a policy has no permissions.
 const FEDERATED_POLICY_DEFAULT: &str = r#"{"Statement":{"Effect":"Deny","Action":"*","Resource":"*"}}"#;
@@ -186,10 +186,10 @@ impl<'a> Remaining<'a> {
         Ok(Action::AssumeRole { role_arn: self.optional("RoleArn", &ARN_LENGTH)?, session })
     }
 
-    /// Consumes the parameters of `GetSessionToken`.
+    /// Consumes the parameters of `GetSessionToken`. Its session has no name, so it keeps the identity of its key.
     fn key_session(&mut self) -> S3Result<SessionParameters<'a>> {
         let lifetime = self.lifetime(&KEY_DURATION_SECONDS, *DURATION_SECONDS.end())?;
-        Ok(SessionParameters { name: SESSION_NAME_DEFAULT, lifetime, ..SessionParameters::default() })
+        Ok(SessionParameters { lifetime, ..SessionParameters::default() })
     }
 
     fn federated_session(&mut self) -> S3Result<SessionParameters<'a>> {

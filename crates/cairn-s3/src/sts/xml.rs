@@ -54,7 +54,7 @@ fn identity(key: &AccessKey, session: Option<&str>, is_federated: bool) -> (Stri
 }
 
 pub(super) fn caller_identity(key: &AccessKey, request_id: RequestId) -> S3Response {
-    let session = key.session.as_deref();
+    let session = key.session.as_deref().filter(|session| !session.keeps_identity());
     let (arn, id) =
         identity(key, session.map(|session| session.name.as_str()), session.is_some_and(|session| session.is_federated));
     result(NAMESPACE, "GetCallerIdentity", request_id, |writer| {

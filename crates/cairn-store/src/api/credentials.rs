@@ -22,6 +22,8 @@ pub struct AccessKey {
     pub secret: SecretAccessKey,
     /// The tenant in which the key's requests resolve bucket names.
     pub tenant: TenantId,
+    /// The tenant's name.
+    pub tenant_name: Box<str>,
     /// The account that the key acts for.
     pub account: AccountId,
     /// The account's display name.
@@ -58,6 +60,7 @@ impl AccessKey {
             access_key_id: id.into(),
             secret: SecretAccessKey::new(secret),
             tenant,
+            tenant_name: Box::default(),
             account,
             account_name: account_name.into(),
             grants,
@@ -137,7 +140,7 @@ pub trait CredentialService: Send + Sync {
 pub struct NewSession {
     /// The key or role whose permissions the credentials get. It must not be temporary itself.
     pub parent: Arc<AccessKey>,
-    /// The session name.
+    /// The session name. It is empty for credentials that keep the identity of their parent.
     pub name: String,
     /// The text of the session policy, which the caller has validated.
     pub policy: Option<String>,

@@ -261,7 +261,7 @@ fn account(found: catalog::FoundAccount) -> Account {
 }
 
 fn access_key(found: catalog::FoundAccessKey) -> AccessKeyInfo {
-    let catalog::FoundAccessKey { access_key_id, record, account_name, entities } = found;
+    let catalog::FoundAccessKey { access_key_id, record, account_name, entities, .. } = found;
     let user = entities.into_iter().next().map(|user| user.record);
     AccessKeyInfo {
         is_user_disabled: user.as_ref().is_some_and(|user| !user.enabled),

@@ -1,7 +1,7 @@
 //! The users, groups and managed policies of a tenant (ADR 55). The IAM API, the admin API and imports all change them here.
 
 use cairn_catalog::{CatalogError, ChangeEntity, EntitySelection, FindEntities, KeysOf};
-use cairn_types::records::{EntityId, EntityKind, EntityRecord, KeyDetails, KeyOrigin, KeyOwner};
+use cairn_types::records::{EntityId, EntityKind, EntityRecord, KeyDetails, KeyOrigin, KeyOwner, UserNamesRecord};
 use cairn_types::{TenantId, WallTime};
 
 use super::administration::{AccessKeyInfo, AdministrationError, AdministrationResult, Credentials, NewAccessKey};
@@ -106,7 +106,7 @@ impl Entities<'_> {
         let now = record.created;
         self.apply(&mut record, edits, now).await?;
         let id = self.commit(None, Some(&record)).await?.ok_or_else(|| changing(record.kind, &record.name))?;
-        Ok(Entity { id, record, incoming_links: 0 })
+        Ok(Entity { id, record, incoming_links: 0, names: UserNamesRecord::default() })
     }
 
     /// Applies all edits to an entity in one commit, or none.
@@ -134,6 +134,7 @@ impl Entities<'_> {
             return Err(Refusal::Invalid.because(format!("The policy {name} is built in, and cannot be changed.")));
         }
         new.map(check_limits).transpose()?;
+        self.check_new_documents(old, new).await?;
         let request = ChangeEntity { tenant: self.tenant, old: old.map(|old| (old.id, old.record.clone())), new: new.cloned() };
         let _invalidate = crate::store::InvalidateOnDrop(&self.store.settings);
         Err(match self.store.core.with_retries(|catalog| catalog.change_entity(request.clone())).await {
@@ -189,7 +190,8 @@ impl Entities<'_> {
         }
         let account = self.store.account(all[0].record.account).await?.ok_or(AdministrationError::NotFound("account"))?;
         let user = self.store.settings.policies.user(&all)?;
-        Ok(AccessKey { user, ..AccessKey::new("", "", self.tenant, account.id, &account.name, Vec::new()) })
+        let tenant_name = self.tenant_name().await?.into();
+        Ok(AccessKey { user, tenant_name, ..AccessKey::new("", "", self.tenant, account.id, &account.name, Vec::new()) })
     }
 
     /// Enables or disables a key that [`Self::key`] has returned.

@@ -5,6 +5,7 @@ mod edits;
 pub mod entities;
 pub mod key_shares;
 mod owners;
+mod principals;
 pub mod secrets;
 pub(crate) mod settings_cache;
 mod store_settings;

@@ -52,7 +52,8 @@ impl ParsedPolicies {
         }
         let record = &user.record;
         let (name, path, tags) = (record.name.clone(), record.path.clone(), record.tags.clone());
-        Ok(Some(Arc::new(User { id: user.unique_id(), name, path, tags, policies, is_imported: record.source.is_some() })))
+        let (id, names) = (user.unique_id(), user.names.clone());
+        Ok(Some(Arc::new(User { id, name, names, path, tags, policies, is_imported: record.source.is_some() })))
     }
 }
 

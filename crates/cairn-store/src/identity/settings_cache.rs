@@ -233,7 +233,7 @@ impl SettingsCache {
     }
 
     fn unsealed(&self, found: FoundAccessKey) -> StoreResult<AccessKey> {
-        let FoundAccessKey { access_key_id, record, account_name, entities } = found;
+        let FoundAccessKey { access_key_id, record, account_name, tenant_name, entities } = found;
         let secret = self.key_ring().open(&record.sealed_secret, &access_key_id).map_err(|error| {
             tracing::error!(access_key_id, %error, "an access key cannot be used");
             StoreError::Internal(format!("access key {access_key_id}: {error}"))
@@ -245,6 +245,7 @@ impl SettingsCache {
         let scope =
             key_scope(&details.scope).map_err(|why| StoreError::Internal(format!("access key {access_key_id}: {why}")))?;
         let key = AccessKey {
+            tenant_name: tenant_name.into(),
             own_buckets: details.own_buckets,
             user: self.policies.user(&entities)?,
             manages_users: details.origin.manages_users,

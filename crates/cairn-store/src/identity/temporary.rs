@@ -133,7 +133,7 @@ struct OpenedToken {
 pub(crate) struct CredentialState {
     /// Only authentic tokens enter, so a client without credentials cannot evict any.
     tokens: Mutex<Cache<Box<[u8]>, Arc<OpenedToken>>>,
-    /// Whether the store is known to have format 4. A format never falls (U1).
+    /// Whether the store is known to have the current format. A format never falls (U1).
     is_finalized: AtomicBool,
     recordings: Arc<Semaphore>,
 }
@@ -149,20 +149,29 @@ impl Default for CredentialState {
 }
 
 impl Store {
+    /// The store's format. It asks the catalog only until the upgrade is finalized.
+    pub(super) async fn known_format(&self) -> StoreResult<StoreFormat> {
+        let is_finalized = &self.settings.credentials.is_finalized;
+        if is_finalized.load(Ordering::Relaxed) {
+            return Ok(StoreFormat::CURRENT);
+        }
+        let format = self.format_status().await?.format;
+        is_finalized.fetch_or(format >= StoreFormat::CURRENT, Ordering::Relaxed);
+        Ok(format)
+    }
+
     async fn issue_credentials(&self, request: NewSession) -> StoreResult<TemporaryCredentials> {
         let NewSession { parent, name, policy, tags, is_federated, lifetime, now } = request;
         if parent.session.is_some() {
             // The new session would lose the policy and the expiry of the first.
             return Err(StoreError::Internal("temporary credentials cannot be the parent of others".to_owned()));
         }
-        let is_finalized = &self.settings.credentials.is_finalized;
-        if !is_finalized.load(Ordering::Relaxed) {
-            let format = self.format_status().await?.format;
-            if format < KIND.since {
-                return Err(StoreError::UpgradeRequired(KIND));
-            }
-            is_finalized.fetch_or(format >= StoreFormat::V4, Ordering::Relaxed);
+        let format = self.known_format().await?;
+        if format < KIND.since {
+            return Err(StoreError::UpgradeRequired(KIND));
         }
+        // An older gateway knows no session without a name (U1).
+        let name = if name.is_empty() && format < StoreFormat::V5 { Session::DEFAULT_NAME.to_owned() } else { name };
         let mut expires = Now { catalog: self.settings.time(&self.core).await?, wall: now }.deadline(lifetime);
         expires.wall = parent.expires.map_or(expires.wall, |ends| ends.min(expires.wall));
         let Credentials { access_key_id, secret } = Credentials::generate_temporary(&*self.core.random);
@@ -175,7 +184,7 @@ impl Store {
             policy,
             tags,
             is_federated,
-            issued: is_finalized.load(Ordering::Relaxed).then_some(now),
+            issued: (format >= StoreFormat::V4).then_some(now),
             expires,
         };
         let sealed = self.sealing_ring().await?.seal_token(&token.encode(), &access_key_id, &*self.core.random);

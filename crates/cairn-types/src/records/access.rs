@@ -9,6 +9,19 @@ use crate::object::AccountId;
 pub struct PolicyRecord {
     /// The JSON document as its owner sent it.
     pub text: String,
+    /// `None` if the policy names no principal, or was set before store format 5. Code that rewrites the text must keep it.
+    pub binding: Option<PolicyBinding>,
+}
+
+/// What the names in a bucket policy meant when it was set (A7).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PolicyBinding {
+    /// The reading of the tenant's name clock; see [`super::ReleasedNamesRecord`].
+    pub tick: u64,
+    /// The names that the replaced policy denied too, sorted and in lower case, each with the earlier tick at which that began.
+    pub denied_since: Vec<(String, u64)>,
+    /// Whether the tenant's name stands for all its accounts. It does not if one of them had that name.
+    pub names_whole_tenant: bool,
 }
 
 /// The recipient of an ACL grant.
@@ -147,7 +160,8 @@ impl PublicAccessBlock {
 numbered!(Grantee, "a grantee" { 0 => Account(account), 1 => AllUsers, 2 => AuthenticatedUsers, 3 => LogDelivery });
 
 numbered!(Permission, "a permission" { 1 => Read, 2 => Write, 3 => ReadAcp, 4 => WriteAcp, 5 => FullControl });
-fields!(PolicyRecord { text });
+fields!(PolicyRecord { text; binding });
+fields!(PolicyBinding { tick, denied_since, names_whole_tenant });
 fields!(AclGrant { grantee, permission });
 fields!(AclRecord { owner, grants });
 fields!(OwnershipRecord { ownership });
@@ -164,10 +178,17 @@ mod tests {
     use super::*;
     use crate::records::tests::assert_encoding;
 
+    /// Invariant 8: these bytes are store format 5.
+    #[test]
+    fn a_bound_policy_keeps_its_encoding() {
+        let binding = Some(PolicyBinding { tick: 3, denied_since: vec![("a".into(), 2)], names_whole_tenant: true });
+        assert_encoding(&PolicyRecord { text: "{}".into(), binding }, b"\x01\x02{}\x01\x03\x01\x01a\x02\x01");
+    }
+
     /// Invariant 8: these bytes are store format 2.
     #[test]
     fn access_records_keep_their_encoding() {
-        assert_encoding(&PolicyRecord { text: "{}".into() }, b"\x01\x02{}");
+        assert_encoding(&PolicyRecord { text: "{}".into(), binding: None }, b"\x01\x02{}");
         assert_encoding(&OwnershipRecord { ownership: ObjectOwnership::ObjectWriter }, &[1, 3]);
         assert_encoding(&PublicPrefixesRecord { prefixes: vec![String::new(), "a/".into()] }, b"\x01\x02\x00\x02a/");
         assert_encoding(&UploadHeadersRecord { headers: vec![("a".into(), "b".into())] }, b"\x01\x01\x01a\x01b");

@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 
 use super::access::{AclRecord, OwnershipRecord, PolicyRecord, PublicPrefixesRecord};
-use super::{BucketTagsRecord, CorsRecord, UploadHeadersRecord};
+use super::{BucketTagsRecord, CorsRecord, ReleasedNamesRecord, UploadHeadersRecord};
 use super::{DomainRecord, PublicBlockRecord, WebsiteRecord};
 use super::{EncryptionRecord, KeyRecord, MasterKeyRecord, ObjectEncryptionRecord, StoreEncryptionRecord};
 use super::{ImportRecord, LifecycleRecord, PausedJobRecord, RemoteRecord, StorageClassRecord};
@@ -72,6 +72,7 @@ register! { OfStore;
     10 => PersonRecord, "the list of people", V4;
     11 => PeopleRecordedRecord, "the list of people", V4;
     12 => RetiredTokenRecord, "retiring an admin token", V4;
+    13 => ReleasedNamesRecord, "binding policies to users", V5;
     20 => KeyRecord, "server-side encryption", V2;
     21 => StoreEncryptionRecord, "server-side encryption", V2;
     22 => MasterKeyRecord, "managing the master key", V2;

@@ -21,11 +21,13 @@ mod remote;
 mod replication;
 mod storage_class;
 mod upload;
+mod user_names;
 mod version;
 mod website;
 
 pub use access::{
-    AclGrant, AclRecord, Grantee, OwnershipRecord, Permission, PolicyRecord, PublicPrefixesRecord, UploadHeadersRecord,
+    AclGrant, AclRecord, Grantee, OwnershipRecord, Permission, PolicyBinding, PolicyRecord, PublicPrefixesRecord,
+    UploadHeadersRecord,
 };
 pub use access_key::{AccessKeyRecord, KeyDetails, KeyOrigin, KeyOwner, KeyScopeRecord, RoleRecord};
 pub use blob::{
@@ -69,6 +71,7 @@ pub use storage_class::StorageClassRecord;
 pub use upload::{
     AbandonedRecord, CompletedRecord, ManifestRecord, PartRecord, PartRun, PartSpan, UploadAttributes, UploadRecord,
 };
+pub use user_names::{ReleasedNamesRecord, UserNamesRecord};
 pub use version::{
     Body, Extent, InlineId, ManifestId, MarkerRecord, StorageClass, VersionDetails, VersionRecord, VersionRow, VersionSummary,
 };

@@ -1,16 +1,80 @@
-//! The conditions of bucket policies on temporary credentials and on KMS keys.
+//! The principals of bucket policies, and their conditions on temporary credentials and on KMS keys.
 
+use cairn_store::api::ObjectStore as _;
+use cairn_store::entities::Edit;
 use cairn_testkit::s3_client::S3Request;
-use cairn_types::TenantId;
-use cairn_types::records::KeyDetails;
+use cairn_types::records::{EntityKind, EntityRecord, KeyDetails, PolicyRecord};
+use cairn_types::{StoreFormat, TenantId, WallTime};
 use serde_json::{Value, json};
 
-use super::world::{Signer, World};
+use super::world::{MockIssuer, ROLE, Signer, World};
 use crate::access::{policy, statement};
 use crate::common::{bucket, object};
 
 async fn deny(world: &World, action: &str, condition: Value) {
     assert_eq!(world.s3(&world.root, policy(&[statement("Deny", action, "/*", &condition)])).await.status, 204);
+}
+
+fn naming(effect: &str, principal: &str) -> Value {
+    json!({"Effect": effect, "Principal": {"AWS": principal}, "Action": "s3:GetObject", "Resource": "arn:aws:s3:::bucket/*"})
+}
+
+/// A7.
+#[tokio::test]
+async fn a_deny_names_a_role_by_the_arn_that_opens_it() {
+    let issuer = MockIssuer::start().await;
+    let world = World::new(&[issuer.config()]).await;
+    world.role(&issuer.url, &[]).await;
+    let session = Signer::issued(&world.assume_with_token(ROLE, &issuer.signer.sign(&world.claims(&issuer.url))).await);
+    for (principal, expected) in [
+        (ROLE, "AccessDenied"),
+        ("arn:aws:sts::default:assumed-role/web/session", "AccessDenied"),
+        ("arn:aws:iam::acme:role/web", ""),
+    ] {
+        assert_eq!(world.s3(&world.root, policy(&[naming("Deny", principal)])).await.status, 204);
+        assert_eq!(world.read(&session).await, expected, "{principal}");
+        let bucket = world.store.bucket(TenantId::DEFAULT, "bucket").await.unwrap().unwrap();
+        let warnings = world.store.entities_of(TenantId::DEFAULT).principal_warnings(&bucket.config).await.unwrap();
+        assert_eq!(warnings.is_empty(), !expected.is_empty(), "{warnings:?}");
+    }
+}
+
+/// A7, U1: until then, the store holds only what a gateway of format 4 reads in the same way.
+#[tokio::test]
+async fn finalizing_binds_the_stored_policies() {
+    let world = World::before_finalizing(&[]).await;
+    world.store.raise_format(StoreFormat::V4).await.unwrap();
+    let (entities, now) = (world.store.entities_of(TenantId::DEFAULT), WallTime(1));
+    let account = world.new_key(KeyDetails::default()).account;
+    let create = async |name: &str| {
+        let user = entities.create(EntityRecord::new(EntityKind::User, name, account, now), &[]).await.unwrap();
+        Signer::of(&entities.create_key(&user, "test".to_owned()).await.unwrap().1)
+    };
+    let rename = async |old: &str, new: &str| {
+        entities.edit(EntityKind::User, old, &[Edit::Rename(new.to_owned())], now).await.unwrap();
+    };
+    let new_action = json!({"Statement": {"Effect": "Allow", "Action": "s3:GetDataAccess", "Resource": "*"}});
+    let put_new_action = [Edit::PutInline("own".to_owned(), new_action.to_string())];
+
+    let statements = [naming("Allow", "arn:aws:iam::root:user/ann"), naming("Allow", "arn:aws:iam::default:user/cy")];
+    assert_eq!(world.s3(&world.root, policy(&statements)).await.status, 204);
+    let bucket = world.store.bucket(TenantId::DEFAULT, "bucket").await.unwrap().unwrap();
+    assert_eq!(bucket.config.get::<PolicyRecord>().unwrap().unwrap().binding, None);
+    let (early, cy) = (create("ann").await, create("cy").await);
+    rename("ann", "early").await;
+    let ann = create("ann").await;
+    assert!(entities.edit(EntityKind::User, "ann", &put_new_action, now).await.is_err());
+
+    world.store.raise_format(StoreFormat::V5).await.unwrap();
+    entities.edit(EntityKind::User, "ann", &put_new_action, now).await.unwrap();
+    rename("ann", "anna").await;
+    let late = create("ann").await;
+    let reads = async || [world.read(&early).await, world.read(&ann).await, world.read(&late).await, world.read(&cy).await];
+    assert_eq!(reads().await, ["AccessDenied", "", "AccessDenied", "AccessDenied"]);
+    let warnings = entities.principal_warnings(&bucket.config).await.unwrap();
+    assert!(warnings[0].contains("renamed to anna") && warnings[1].contains("set the policy again"), "{warnings:?}");
+    assert_eq!(world.s3(&world.root, policy(&statements)).await.status, 204);
+    assert_eq!(reads().await, ["AccessDenied", "AccessDenied", "", ""]);
 }
 
 /// A4.
@@ -30,7 +94,7 @@ async fn a_policy_sees_the_kms_key_that_encrypts_the_object() {
     let world = World::new(&[]).await;
     world.store.ensure_store_key().await.unwrap();
     for name in ["app", "other"] {
-        world.store.create_named_key(TenantId::DEFAULT, name, cairn_types::WallTime(1)).await.unwrap();
+        world.store.create_named_key(TenantId::DEFAULT, name, WallTime(1)).await.unwrap();
     }
     let status = async |request: S3Request| world.s3(&world.root, request).await.status;
     let set_default = async |id: &str| {

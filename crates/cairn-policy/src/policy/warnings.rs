@@ -1,0 +1,105 @@
+//! Finds the parts of a valid policy that have no effect, or not the one that its text suggests.
+
+use cairn_types::BucketName;
+use cairn_types::records::PolicyBinding;
+
+use super::condition::Condition;
+use super::message::quote;
+use super::principal::{Credentials, Principal};
+use super::resource::Resource;
+use super::{Effect, Named, Policy, Statement, actions};
+use crate::{KeyFacts, ResourceType};
+
+impl Policy {
+    /// Returns a sentence for each `Allow` statement that applies to no request.
+    pub fn statement_warnings(&self) -> Vec<String> {
+        let allows = (1..).zip(&self.statements).filter(|(_, statement)| statement.effect == Effect::Allow);
+        let warning = |(number, statement): (usize, &Statement)| {
+            statement.why_idle().map(|why| format!("Statement {number} allows nothing: {why}."))
+        };
+        allows.filter_map(warning).collect()
+    }
+
+    /// Returns a sentence for each principal that matches none of `clients`, or a user who now has another name. `clients` must
+    /// have each account, user, key and role of the tenant that [`Policy::named`] may refer to.
+    pub fn principal_warnings(&self, clients: &[KeyFacts<'_>]) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (number, statement) in (1_usize..).zip(&self.statements) {
+            for principal in &statement.principals.values {
+                let (Principal::Account { text, .. } | Principal::Service(text)) = principal else { continue };
+                if let Some(problem) = self.problem_of(principal, statement.denies_to_principals(), clients) {
+                    warnings
+                        .push(format!("In statement {number} of the bucket policy, the principal {} {problem}.", quote(text)));
+                }
+            }
+        }
+        warnings
+    }
+
+    fn problem_of(&self, principal: &Principal, is_denied_to_it: bool, clients: &[KeyFacts<'_>]) -> Option<String> {
+        let mut principal = principal.clone();
+        // Clients choose the names of their sessions.
+        if let Principal::Account { credentials: Credentials::Role(_, session), .. } = &mut principal {
+            *session = None;
+        }
+        let matching = |binding: Option<&PolicyBinding>| -> Vec<&KeyFacts<'_>> {
+            clients.iter().filter(|client| principal.matches(Some(client), is_denied_to_it, binding)).collect()
+        };
+        let (matched, named) = (matching(self.binding.as_ref()), principal.named());
+        if !matched.is_empty() {
+            let Some(Named::User { name, access_key_id }) = named else { return None };
+            let users = matched.iter().filter(|client| client.access_key_id != access_key_id).filter_map(|client| client.user);
+            let renamed: Vec<_> = users.map(|user| user.name.as_str()).filter(|own| !own.eq_ignore_ascii_case(name)).collect();
+            return (!renamed.is_empty())
+                .then(|| format!("matches a user who has been renamed to {}", renamed.join(", and to ")));
+        }
+        let would_match =
+            |tick| !matching(Some(&PolicyBinding { tick, denied_since: Vec::new(), names_whole_tenant: true })).is_empty();
+        let why = match named {
+            None => "no AWS service sends requests to Cairn",
+            Some(_) if would_match(self.binding.as_ref().map_or(0, |binding| binding.tick)) => {
+                "the tenant's name did not count there when the policy was set. Finalize any upgrade, and set the policy again"
+            }
+            Some(_) if would_match(u64::MAX) => {
+                "it stands for an earlier user of that name. To bind it to the current one, set the policy again"
+            }
+            Some(Named::Account(_)) => "the tenant has no such account",
+            Some(Named::User { .. }) => "the tenant has no such user or access key with that account",
+            Some(Named::Role(_)) => "the tenant has no such role with that account",
+        };
+        Some(format!("matches no client: {why}"))
+    }
+}
+
+impl Statement {
+    /// Why no request can match it.
+    fn why_idle(&self) -> Option<&'static str> {
+        let can_match = |resource: &Resource, resource_type| match resource {
+            Resource::Bucket(Some(name)) | Resource::Objects(Some(name), _) if !BucketName::is_valid(name) => false,
+            Resource::Path(_) => resource_type != ResourceType::Service,
+            _ => resource.has_type(resource_type),
+        };
+        let resources = &self.resources.values;
+        let has_resource = |resource_type| {
+            if self.resources.is_negated {
+                !resources.contains(&Resource::Everything)
+            } else {
+                resources.iter().any(|resource| can_match(resource, resource_type))
+            }
+        };
+        let applies = self.own_keys.as_ref().is_some_and(|own| own.can_match)
+            || actions::members(self.actions).any(|action| has_resource(action.resource_type()));
+        match (applies, actions::members(self.actions).next(), &self.own_keys) {
+            (true, ..) if self.conditions.iter().any(Condition::never_holds) => {
+                Some("its condition needs a key that no request to Cairn has, such as one for MFA or a VPC")
+            }
+            (true, ..) => None,
+            (false, None, None) => Some("Cairn checks none of its actions"),
+            (false, None, Some(_)) => Some("actions on a user's own keys need the resource arn:aws:iam::*:user/${aws:username}"),
+            (false, Some(_), _) => Some(
+                "none of its actions applies to its resources. Actions on objects need arn:aws:s3:::BUCKET/*, actions on a bucket \
+                 need arn:aws:s3:::BUCKET, and s3:ListAllMyBuckets needs *. BUCKET must be a valid name",
+            ),
+        }
+    }
+}

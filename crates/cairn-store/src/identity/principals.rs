@@ -1,0 +1,180 @@
+//! Relates the policies of a tenant to the users, keys, roles and accounts that it has (A7, ADR 64).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use cairn_catalog::{FoundAccount, ListAfter, StoreSettingName};
+use cairn_policy::{Authority, KeyFacts, Named, Policy, PolicyKind, Scope, Session, User};
+use cairn_types::codec::Record as _;
+use cairn_types::records::{EntityKind, EntityRecord, OfStore, PolicyRecord, Registered, ReleasedNamesRecord};
+use cairn_types::{AccountId, AccountNumber, StoreFormat};
+
+use super::administration::AdministrationResult;
+use super::entities::{Entities, Entity};
+use super::temporary::role_id;
+use crate::api::{BucketConfig, StoreError, StoreResult};
+
+const PAGE: u32 = 1000;
+
+/// An account, a user, a key or a role, as far as a principal can refer to it.
+struct Client {
+    account: AccountId,
+    access_key_id: String,
+    user: Option<User>,
+    session: Option<Session>,
+}
+
+impl Client {
+    fn of(account: AccountId) -> Self {
+        Self { account, access_key_id: String::new(), user: None, session: None }
+    }
+}
+
+fn stored_policy(config: &BucketConfig) -> Option<Policy> {
+    Policy::of_record(config.get::<PolicyRecord>().ok()??).ok()
+}
+
+impl Entities<'_> {
+    /// Binds a new bucket policy to the users that it names now. `replaced` is the bucket's current configuration. Before store
+    /// format 5 the policy stays without a binding, which means that finalizing the upgrade binds it.
+    /// With `keeps_binding`, the names mean what they do in the replaced policy.
+    pub async fn bind(&self, policy: Policy, replaced: &BucketConfig, keeps_binding: bool) -> StoreResult<Policy> {
+        let replaced = stored_policy(replaced);
+        if let Some(replaced) = replaced.as_ref().filter(|replaced| keeps_binding && replaced.needs_binding()) {
+            return Ok(policy.bound_like(replaced));
+        }
+        let kind = <ReleasedNamesRecord as Registered<OfStore>>::KIND;
+        if self.store.known_format().await? < kind.since {
+            return Ok(policy);
+        }
+        // The cache may not have the release of a name whose new user the client has just created.
+        let name = StoreSettingName { kind: kind.number, name: ReleasedNamesRecord::name(self.tenant) };
+        let stored = self.store.core.query(|catalog| catalog.store_setting(name.clone())).await?;
+        let tick = stored.as_ref().map(ReleasedNamesRecord::decode).transpose()?.unwrap_or_default().tick();
+        let names_whole_tenant = self.is_named_as_a_whole(&policy).await?;
+        Ok(policy.bound(tick, names_whole_tenant, replaced.as_ref()))
+    }
+
+    /// Whether a principal has the tenant's name in place of an account, and no account has that name or number.
+    async fn is_named_as_a_whole(&self, policy: &Policy) -> StoreResult<bool> {
+        if !policy.named().any(|named| matches!(named, Named::Account(Some(_)))) {
+            return Ok(false);
+        }
+        let name = self.tenant_name().await?;
+        let has_name = |found: &FoundAccount| found.record.name == name || AccountNumber::parse(&name) == Some(found.id.number());
+        let is_named = policy.named().any(|named| named == Named::Account(Some(&name)));
+        Ok(is_named && !self.all_accounts().await?.iter().any(has_name))
+    }
+
+    pub(super) async fn tenant_name(&self) -> StoreResult<String> {
+        let found = self.store.core.query(|catalog| catalog.tenant(self.tenant)).await?;
+        Ok(found.map(|found| found.record.name.to_string()).unwrap_or_default())
+    }
+
+    /// It scans the accounts of all tenants.
+    async fn all_accounts(&self) -> StoreResult<Vec<FoundAccount>> {
+        let (mut all, mut after) = (Vec::new(), None);
+        loop {
+            let page = self.store.core.query(|catalog| catalog.list_accounts(ListAfter { after, limit: PAGE })).await?;
+            after = page.entries.last().map(|last| last.id);
+            all.extend(page.entries.into_iter().filter(|found| found.record.tenant == self.tenant));
+            if !page.is_truncated {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// Returns a sentence for each principal of a bucket's policy that matches no client, or a user who has been renamed.
+    pub async fn principal_warnings(&self, config: &BucketConfig) -> AdministrationResult<Vec<String>> {
+        let Some(policy) = stored_policy(config) else { return Ok(Vec::new()) };
+        let named: Vec<_> = policy.named().collect();
+        if named.is_empty() {
+            return Ok(policy.principal_warnings(&[]));
+        }
+        let tenant_name = self.tenant_name().await?;
+        let mut clients = self.users_named(&named).await?;
+        clients.extend(self.keys_named(&named, &tenant_name).await?);
+        let mut account_names = BTreeMap::new();
+        if named.iter().any(|named| matches!(named, Named::Account(_))) {
+            account_names.extend(self.all_accounts().await?.into_iter().map(|found| (found.id, found.record.name)));
+            clients.extend(account_names.keys().copied().map(Client::of));
+        } else {
+            let ids: BTreeSet<_> = clients.iter().map(|client| client.account).collect();
+            for id in ids {
+                account_names.extend(self.store.account(id).await?.map(|found| (id, found.name)));
+            }
+        }
+        let facts = clients.iter().map(|client| KeyFacts {
+            access_key_id: &client.access_key_id,
+            tenant: self.tenant,
+            tenant_name: &tenant_name,
+            account: client.account,
+            account_name: account_names.get(&client.account).map_or("", String::as_str),
+            authority: Authority::Grants(None),
+            user: client.user.as_ref(),
+            scope: Scope::UNRESTRICTED,
+            session: client.session.as_ref(),
+        });
+        Ok(policy.principal_warnings(&facts.collect::<Vec<_>>()))
+    }
+
+    /// The users that have or had one of the names. No index has former names, so it scans the tenant's users.
+    async fn users_named(&self, named: &[Named<'_>]) -> AdministrationResult<Vec<Client>> {
+        let mut names = BTreeSet::new();
+        for named in named {
+            if let Named::User { name, .. } = named {
+                names.insert(name.to_ascii_lowercase());
+            }
+        }
+        let (mut clients, mut after, mut has_more) = (Vec::new(), None, !names.is_empty());
+        while has_more {
+            let page = self.list(EntityKind::User, None, after, PAGE).await?;
+            (after, has_more) = (page.entries.last().map(|last| last.record.name.clone()), page.is_truncated);
+            for Entity { record, names: own, .. } in page.entries {
+                if own.former().chain([record.name.as_str()]).any(|name| names.contains(&name.to_ascii_lowercase())) {
+                    let user = Some(User { name: record.name, names: own, ..User::default() });
+                    clients.push(Client { user, ..Client::of(record.account) });
+                }
+            }
+        }
+        Ok(clients)
+    }
+
+    /// The tenant's keys and roles that are named.
+    async fn keys_named(&self, named: &[Named<'_>], tenant_name: &str) -> AdministrationResult<Vec<Client>> {
+        let mut ids = BTreeSet::new();
+        for named in named {
+            ids.extend(match named {
+                Named::Account(_) => None,
+                Named::User { access_key_id, .. } => Some((*access_key_id).to_owned()),
+                Named::Role(name) => Some(role_id(tenant_name, name)),
+            });
+        }
+        let mut clients = Vec::new();
+        for id in ids {
+            let found = self.store.access_key_info(&id).await?;
+            // A key with the name of its user counts as that user.
+            if let Some(key) = found.filter(|key| key.tenant == self.tenant && key.user.as_ref() != Some(&id)) {
+                let session = key.details.role.map(|role| Session { role: Some(role.name), ..Session::default() });
+                clients.push(Client { access_key_id: id, session, ..Client::of(key.account) });
+            }
+        }
+        Ok(clients)
+    }
+
+    /// Refuses a new policy of a user or a group that an older gateway could not parse (U1).
+    pub(super) async fn check_new_documents(&self, old: Option<&Entity>, new: Option<&EntityRecord>) -> StoreResult<()> {
+        let Some(new) = new else { return Ok(()) };
+        for document in &new.documents {
+            if old.is_some_and(|old| old.record.documents.contains(document)) {
+                continue;
+            }
+            let Ok(kind) = Policy::parse(&document.text, PolicyKind::Identity).map(|policy| policy.stored_kind()) else {
+                continue;
+            };
+            if kind.since > StoreFormat::V4 && self.store.known_format().await? < kind.since {
+                return Err(StoreError::UpgradeRequired(kind));
+            }
+        }
+        Ok(())
+    }
+}
