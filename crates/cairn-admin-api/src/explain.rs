@@ -16,10 +16,14 @@ pub struct AccessExplanation {
     pub allowed: bool,
     /// The IAM action that was evaluated, such as `s3:GetObject`.
     pub action: String,
-    /// What decides, for programs: for example `grant`, `allow-statement`, `deny-statement`, `object-acl` or `nothing-allows`.
+    /// What decides, for programs: for example `grant`, `allow-statement`, `deny-statement`, `nothing-allows` or
+    /// `tenant-suspended`.
     pub code: String,
     /// What decides, for people.
     pub reason: String,
+    /// The S3 error code that the request gets, such as `AccessDenied`. An allowed one gets `NoSuchKey` for a missing object.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
     /// The position of the deciding statement in its policy, counted from 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub statement: Option<u64>,

@@ -111,8 +111,8 @@ pub struct Admin {
     /// Each zone's name and location, in index order.
     zone_locations: Vec<(ZoneName, String)>,
     database: OnceLock<Database>,
-    /// The region of the S3 service, which policies can check.
-    region: OnceLock<String>,
+    /// The S3 service, which explains its access decisions. It holds this state for its health checks.
+    s3: OnceLock<std::sync::Weak<cairn_s3::http::shared::Shared>>,
     stopping: AtomicBool,
     /// Why the starting gateway is waiting for Vault, while it is.
     vault_wait: parking_lot::Mutex<Option<String>>,
@@ -140,7 +140,7 @@ impl Admin {
         Arc::new(Self {
             zone_locations: zone_locations.into_iter().collect(),
             database: OnceLock::new(),
-            region: OnceLock::new(),
+            s3: OnceLock::new(),
             stopping: AtomicBool::new(false),
             vault_wait: parking_lot::Mutex::default(),
             vault: OnceLock::new(),
@@ -155,9 +155,9 @@ impl Admin {
         })
     }
 
-    /// Sets the region that explanations of access decisions assume.
-    pub fn set_region(&self, region: &str) {
-        self.region.get_or_init(|| region.to_owned());
+    /// Sets the S3 service whose decisions `access explain` reports. Only the first call has an effect.
+    pub fn set_s3(&self, service: &cairn_s3::S3Service) {
+        self.s3.get_or_init(|| service.downgrade());
     }
 
     /// Sets the OpenID Connect issuers that the gateway trusts. Only the first call has an effect.

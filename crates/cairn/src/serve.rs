@@ -75,7 +75,6 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     let endpoints = endpoints(&options, listener.local_addr().unwrap_or(options.listen), tls.is_some());
     let root = root_key::load(&data.path)?;
     let admin = Admin::new(zones.clone(), load_destination);
-    admin.set_region(&options.region);
     admin.set_oidc_issuers(oidc_issuers.iter().map(|issuer| issuer.name().to_owned()).collect());
     let certificates: Vec<_> = tls.iter().chain(&admin_certificates).cloned().collect();
     let metrics = bind(options.monitoring.metrics_listen, options.sources.name("metrics.listen")).await?;
@@ -142,6 +141,7 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     let log = telemetry.lines.log(options.monitoring.access_log(), std::io::stderr());
     service.set_access_log(log.map_err(|error| ServeError(format!("cannot start the access log's thread: {error}")))?);
     service.set_metering(services.metering.clone());
+    admin.set_s3(&service);
     service.set_health(cairn_admin_server::Probes::new(admin.clone()));
     telemetry.metrics.serving(service.clone());
     let (stop, stopped) = watch::channel(false);

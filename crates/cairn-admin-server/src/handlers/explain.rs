@@ -1,21 +1,18 @@
-//! Explains an access decision. It builds the same inputs as the S3 layer and calls the same function (A1).
+//! Explains an access decision. The S3 service runs the checks of a real request (A1).
 
-use std::borrow::Cow;
-use std::cell::RefCell;
-use std::collections::BTreeSet;
-use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
-use cairn_admin_api::{AccessExplanation, AccessQuery, FailureCode, endpoints};
-use cairn_disk::Environment;
-use cairn_policy::{Action, Context, Decision, Object, Parameter, PlainContext, ResourceType, Session, decide};
-use cairn_s3::AccessRequest;
-use cairn_s3::auth::authorizer;
-use cairn_store::api::{AccessKey, Bucket, GetObject, GrantScope, ObjectHead, StoreError, StoreSettings as _, alias_bucket_id};
+use cairn_admin_api::{AccessExplanation, AccessQuery, endpoints};
+use cairn_policy::{Action, ResourceType, Session};
+use cairn_s3::Client;
+use cairn_s3::error::{S3Error, code};
+use cairn_s3::operation::{Cause, Explanation, Question};
+use cairn_store::api::{AccessKey, GrantScope};
 use cairn_types::records::EntityKind;
 use cairn_types::{BucketName, ObjectKey, TenantId, VersionId, WallTime};
+use http::{HeaderMap, HeaderName, HeaderValue};
 
-use super::directory::find_tenant;
+use super::directory::{find_tenant, wall_time};
 use crate::error::{ApiError, ApiResult};
 use crate::router::Routes;
 use crate::{Admin, Database};
@@ -26,63 +23,49 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 
 pub async fn explain(admin: &Admin, query: AccessQuery, is_confined: bool) -> ApiResult<AccessExplanation> {
     let database = admin.database()?;
+    let s3 = admin.s3.get().and_then(Weak::upgrade).ok_or_else(|| ApiError::unavailable("the S3 service is not running"))?;
     let action = action(&query)?;
-    let mut context = NotingContext { values: plain_context(&query, admin)?, notes: RefCell::default() };
-    let (access_key, tenant) = find_client(database, &query, WallTime(context.values.now_ms), is_confined).await?;
+    query
+        .bucket
+        .as_deref()
+        .filter(|name| !name.is_empty())
+        .map(str::parse::<BucketName>)
+        .transpose()
+        .map_err(|error| ApiError::invalid(error.to_string()))?;
+    let (client, headers) = (client(&query)?, headers(&query)?);
+    let tags = pairs(query.tags.as_deref(), '=', "a tag must have the form NAME=VALUE")?;
+    let (access_key, tenant) = find_client(database, &query, wall_time(), is_confined).await?;
     if let Some(name) = &query.user
         && !database.store.entities_of(tenant).find(EntityKind::User, name).await?.record.enabled
     {
-        let (action, code, reason) = (action.name().to_owned(), "user-disabled".to_owned(), "the user is disabled".to_owned());
-        let notes = Vec::new();
-        return Ok(AccessExplanation { allowed: false, action, code, reason, statement: None, policy: None, group: None, notes });
+        let (cause, error) = (Cause::new("user-disabled", "the user is disabled".to_owned()), Some(&code::INVALID_ACCESS_KEY_ID));
+        return Ok(view(action, Explanation { is_allowed: false, cause, error, notes: Vec::new(), bucket: None }));
     }
-    let bucket_name = query.bucket.as_deref().unwrap_or_default();
-    let bucket = find_bucket(database, tenant, bucket_name).await?.filter(|bucket| !is_confined || bucket.tenant == tenant);
-    if action == Action::PutObject {
-        add_kms_key(&mut context.values.headers, bucket.as_deref());
-    }
-    let inherited_block = database.objects.inherited_block(bucket.as_ref().map_or(tenant, |bucket| bucket.tenant)).await?;
-    let key = query.key.as_deref().filter(|_| action.resource_type() == ResourceType::Object);
-    let head = match (&bucket, key) {
-        (Some(bucket), Some(key)) if action.needs_existing_object() => {
-            find_version(database, bucket, key, query.version_id.as_deref()).await?
+    let (bucket, key, version_id) =
+        (query.bucket.as_deref().unwrap_or_default(), query.key.as_deref(), query.version_id.as_deref());
+    let question = Question { access_key, action, tenant, is_confined, bucket, key, version_id, client, headers, tags };
+    let mut explanation = Box::pin(s3.explain(question)).await.map_err(|error| failure(&error))?;
+    if let Some(bucket) = &explanation.bucket {
+        if version_id.is_some_and(|text| VersionId::parse_any(text).is_none_or(|id| !bucket.accepts(id))) {
+            return Err(ApiError::invalid("a version ID is null or 32 hexadecimal digits"));
         }
-        _ => None,
-    };
+        explanation.notes.extend(database.store.entities_of(bucket.tenant).principal_warnings(&bucket.config).await?);
+    }
+    Ok(view(action, explanation))
+}
 
-    if bucket.is_none() && !bucket_name.is_empty() {
-        context.note("the bucket does not exist in this tenant.");
-    } else if head.is_none() && action.needs_existing_object() {
-        context.note("the object does not exist, so an allowed request gets 404.");
+fn view(action: Action, Explanation { is_allowed, cause, error, notes, .. }: Explanation) -> AccessExplanation {
+    let Cause { code, reason, statement, policy, group } = cause;
+    let (action, code, error) = (action.name().to_owned(), code.to_owned(), error.map(|error| error.name.to_owned()));
+    AccessExplanation { allowed: is_allowed, action, code, reason, error, statement, policy, group, notes }
+}
+
+fn failure(error: &S3Error) -> ApiError {
+    if error.code().status.is_client_error() {
+        ApiError::invalid(error.message())
+    } else {
+        ApiError::unavailable(error.log_detail().unwrap_or_else(|| error.message()))
     }
-    let request = AccessRequest {
-        access_key: access_key.as_deref(),
-        action,
-        bucket_name,
-        bucket: bucket.as_deref(),
-        inherited_block,
-        key,
-        object: head.as_ref().map_or(Object::Missing, authorizer::found),
-    };
-    let request = request.in_context(&context);
-    let (allowed, reason) = match decide(&request) {
-        Decision::Allow(reason) => (true, reason),
-        Decision::Deny(reason) => (false, reason),
-        Decision::NeedsObject => return Err(ApiError::new(FailureCode::Internal, "the decision ignored the object")),
-    };
-    if allowed && action == Action::PutObject && access_key.as_ref().is_some_and(|key| key.scope.no_delete) {
-        context.note("the key cannot delete, so the write fails if it would replace a version.");
-    }
-    Ok(AccessExplanation {
-        allowed,
-        action: action.name().to_owned(),
-        code: reason.code().to_owned(),
-        reason: reason.describe(&request),
-        statement: reason.statement().map(|index| index as u64 + 1),
-        policy: reason.user_policy(&request).map(|policy| policy.name.clone()),
-        group: reason.user_policy(&request).and_then(|policy| policy.group.clone()),
-        notes: context.notes.take().into_iter().collect(),
-    })
 }
 
 fn action(query: &AccessQuery) -> ApiResult<Action> {
@@ -109,39 +92,23 @@ fn action(query: &AccessQuery) -> ApiResult<Action> {
     Err(ApiError::invalid(format!("{action} {problem}")))
 }
 
-fn plain_context(query: &AccessQuery, admin: &Admin) -> ApiResult<PlainContext> {
-    let source_ip = query.source_ip.as_deref().map(|text| {
+fn client(query: &AccessQuery) -> ApiResult<Client> {
+    let address = query.source_ip.as_deref().map(|text| {
         text.trim().parse().map_err(|_| ApiError::invalid(format!("{text:?} is not an IP address such as 203.0.113.7")))
     });
-    let parameters = [
-        // As in S3, a listing without a prefix has the empty one.
-        (Parameter::Prefix, Some(query.key.as_deref().unwrap_or_default())),
-        (Parameter::VersionId, query.version_id.as_deref()),
-        (Parameter::Region, admin.region.get().map(String::as_str)),
-        (Parameter::AuthType, Some("REST-HEADER")),
-        (Parameter::SignatureVersion, Some("AWS4-HMAC-SHA256")),
-        (Parameter::SignatureAge, Some("0")),
-        (Parameter::ObjectCreation, Some("true")),
-    ];
-    Ok(PlainContext {
-        source_ip: source_ip.transpose()?,
-        is_secure: query
-            .tls
-            .as_deref()
-            .map_or(Ok(false), str::parse)
-            .map_err(|_| ApiError::invalid("tls must be true or false"))?,
-        now_ms: Environment::real().clock.wall().as_millis() as u64,
-        headers: pairs(query.headers.as_deref(), ':', "a header must have the form NAME: VALUE")?,
-        parameters: parameters.into_iter().filter_map(|(name, value)| Some((name, value?.to_owned()))).collect(),
-        request_tags: pairs(query.tags.as_deref(), '=', "a tag must have the form NAME=VALUE")?,
-    })
+    let is_secure =
+        query.tls.as_deref().map_or(Ok(false), str::parse).map_err(|_| ApiError::invalid("tls must be true or false"))?;
+    Ok(Client { address: address.transpose()?, is_secure, tls_version: None })
 }
 
-/// Adds the KMS key that the S3 service shows to policies, which can be the bucket's default.
-fn add_kms_key(headers: &mut Vec<(String, String)>, bucket: Option<&Bucket>) {
-    let header = |name: &str| headers.iter().find(|(own, _)| own.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_bytes());
-    let key = cairn_s3::operation::kms_key_of_write(header, bucket).map(Cow::into_owned);
-    headers.extend(key.map(|key| (cairn_s3::operation::KMS_KEY.to_owned(), key)));
+fn headers(query: &AccessQuery) -> ApiResult<HeaderMap> {
+    const PROBLEM: &str = "a header must have the form NAME: VALUE";
+    let mut headers = HeaderMap::new();
+    for (name, value) in pairs(query.headers.as_deref(), ':', PROBLEM)? {
+        let header = HeaderName::try_from(name).ok().zip(HeaderValue::from_bytes(value.as_bytes()).ok());
+        header.and_then(|(name, value)| headers.try_append(name, value).ok()).ok_or_else(|| ApiError::invalid(PROBLEM))?;
+    }
+    Ok(headers)
 }
 
 /// The error does not quote the line, which may hold a secret.
@@ -183,87 +150,4 @@ async fn find_client(
     };
     let tenant = if query.tenant.is_some() { tenant.id } else { key.tenant };
     Ok((Some(key), tenant))
-}
-
-async fn find_bucket(database: &Database, tenant: TenantId, name: &str) -> ApiResult<Option<Arc<Bucket>>> {
-    if name.is_empty() {
-        return Ok(None);
-    }
-    name.parse::<BucketName>().map_err(|error| ApiError::invalid(error.to_string()))?;
-    Ok(match alias_bucket_id(name) {
-        Some(id) => database.objects.bucket_by_id(id).await?.filter(|bucket| bucket.alias() == name),
-        None => database.objects.bucket(tenant, name).await?,
-    })
-}
-
-async fn find_version(
-    database: &Database,
-    bucket: &Bucket,
-    key: &str,
-    version_id: Option<&str>,
-) -> ApiResult<Option<ObjectHead>> {
-    let key = key.parse::<ObjectKey>().map_err(|error| ApiError::invalid(error.to_string()))?;
-    let version_id = version_id
-        .map(|text| {
-            let id = VersionId::parse_any(text).filter(|id| bucket.accepts(*id));
-            id.ok_or_else(|| ApiError::invalid("a version ID is null or 32 hexadecimal digits"))
-        })
-        .transpose()?;
-    match database.objects.head_object(GetObject { bucket: bucket.id, key, version_id, part_number: None }).await {
-        Ok(head) => Ok(Some(head)),
-        Err(StoreError::NoSuchKey | StoreError::NoSuchVersion | StoreError::IsDeleteMarker { .. }) => Ok(None),
-        Err(error) => Err(error.into()),
-    }
-}
-
-/// Notes the values that a policy reads and the query lacks, because the real request may have them.
-struct NotingContext {
-    values: PlainContext,
-    notes: RefCell<BTreeSet<String>>,
-}
-
-impl NotingContext {
-    fn note(&self, text: &str) {
-        self.notes.borrow_mut().insert(text.to_owned());
-    }
-
-    fn note_absence(&self, is_absent: bool, what: &str, option: &str) {
-        if is_absent {
-            self.note(&format!("a policy checks {what}, and this request has none. Add {option} to change that."));
-        }
-    }
-}
-
-impl Context for NotingContext {
-    fn source_ip(&self) -> Option<IpAddr> {
-        self.note_absence(self.values.source_ip.is_none(), "the source address", "--source-ip");
-        self.values.source_ip
-    }
-
-    fn is_secure(&self) -> bool {
-        self.note_absence(!self.values.is_secure, "for TLS", "--tls");
-        self.values.is_secure
-    }
-
-    fn now_ms(&self) -> u64 {
-        self.values.now_ms
-    }
-
-    fn header(&self, name: &str) -> Option<Cow<'_, str>> {
-        let value = self.values.header(name);
-        self.note_absence(value.is_none(), &format!("the header {name}"), "--header");
-        value
-    }
-
-    fn parameter(&self, parameter: Parameter) -> Option<Cow<'_, str>> {
-        if matches!(parameter, Parameter::Delimiter | Parameter::MaxKeys | Parameter::LocationConstraint) {
-            self.note("a policy checks s3:delimiter, s3:max-keys or s3:LocationConstraint, which this request lacks.");
-        }
-        self.values.parameter(parameter)
-    }
-
-    fn request_tags(&self) -> Cow<'_, [(String, String)]> {
-        self.note_absence(self.values.request_tags.is_empty(), "the tags to set", "--tag");
-        self.values.request_tags()
-    }
 }

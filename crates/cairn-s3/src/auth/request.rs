@@ -42,7 +42,7 @@ impl PayloadMode {
         !matches!(self, Self::Unsigned | Self::Sha256(_))
     }
 
-    pub(super) fn parse(value: &[u8]) -> S3Result<Self> {
+    pub(crate) fn parse(value: &[u8]) -> S3Result<Self> {
         match value {
             b"UNSIGNED-PAYLOAD" => Ok(Self::Unsigned),
             b"STREAMING-AWS4-HMAC-SHA256-PAYLOAD" => Ok(Self::StreamingSigned),

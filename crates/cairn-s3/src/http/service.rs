@@ -95,6 +95,12 @@ impl S3Service {
         &self.0
     }
 
+    /// Returns that state without keeping it alive.
+    #[must_use]
+    pub fn downgrade(&self) -> std::sync::Weak<Shared> {
+        Arc::downgrade(&self.0)
+    }
+
     /// Returns the request metrics since startup.
     #[must_use]
     pub fn metrics(&self) -> &RequestMetrics {

@@ -16,6 +16,7 @@ use cairn_store::api::{
 use cairn_types::{BucketName, ObjectKey, TenantId};
 
 use super::context::{FormSignature, RequestContext, Values};
+use super::explain::Trace;
 use super::{Operation, S3Call, cors_rules, tagging, unconfigured, upload_access};
 use crate::auth::authorizer::{self, AccessRequest, Action};
 use crate::error::{S3Error, S3Result, code};
@@ -32,6 +33,8 @@ pub(super) struct Authorization {
     pub(super) form_signature: Option<FormSignature>,
     /// The values of condition keys that are in the request body, once it has been parsed.
     pub(super) body: OnceLock<Values>,
+    /// Set if the request is only explained.
+    pub(super) trace: Option<Arc<Trace>>,
     is_pending: AtomicBool,
     /// The inherited Block Public Access of the request's bucket and of a copy's source.
     inherited_blocks: [OnceLock<(TenantId, PublicAccessBlock)>; 2],
@@ -43,6 +46,7 @@ impl Authorization {
             operation,
             form_signature: None,
             body: OnceLock::new(),
+            trace: None,
             is_pending: AtomicBool::new(false),
             inherited_blocks: Default::default(),
         }
@@ -99,7 +103,7 @@ impl S3Call<'_> {
     }
 
     /// Returns the request's bucket unless the operation is denied. A denied client does not learn whether the bucket exists.
-    async fn allowed_bucket(&self) -> S3Result<Arc<Bucket>> {
+    pub(super) async fn allowed_bucket(&self) -> S3Result<Arc<Bucket>> {
         let operation = self.authorization.operation;
         let is_batch = operation == Operation::DeleteObjects;
         // The keys of a batch are in its body, and its handler decides each of them.
@@ -122,6 +126,9 @@ impl S3Call<'_> {
 
     /// Returns the IAM action of the request's operation.
     fn action(&self) -> Action {
+        if let Some(trace) = &self.authorization.trace {
+            return trace.action;
+        }
         let general = self.authorization.operation.action(self.query.has("versionId"));
         unconfigured::specific_action(general, self.query)
     }
@@ -140,7 +147,9 @@ impl S3Call<'_> {
         if !BucketName::is_valid(name) {
             return Ok(None);
         }
-        let Some(bucket) = self.shared.resolve_bucket(self.tenant(), name).await? else { return Ok(None) };
+        let trace = self.authorization.trace.as_deref();
+        let found = self.shared.resolve_bucket(trace.map_or_else(|| self.tenant(), |trace| trace.tenant), name).await?;
+        let Some(bucket) = found.filter(|bucket| trace.is_none_or(|trace| trace.may_reveal(bucket))) else { return Ok(None) };
         // No block affects what a key with grants may do, and only a public policy's affects a user. Others spare the lookup.
         let has_public_policy = || self.bucket_facts(&bucket).policy().is_ok_and(|policy| policy.is_some_and(Policy::is_public));
         if self.access_key().is_none_or(|key| key.own_buckets || key.user.is_some() && has_public_policy()) {
@@ -211,7 +220,11 @@ impl S3Call<'_> {
 
     /// `values` replaces the values of condition keys for this one decision.
     pub(super) fn decide(&self, request: &AccessRequest<'_>, values: Option<&Values>) -> Decision {
-        decide(&request.in_context(&RequestContext::new(self, request, values)))
+        let context = RequestContext::new(self, request, values);
+        match &self.authorization.trace {
+            None => decide(&request.in_context(&context)),
+            Some(trace) => trace.decide(request, &context),
+        }
     }
 
     pub(super) fn denial(&self, request: &AccessRequest<'_>, values: Option<&Values>, reason: Reason) -> S3Error {
@@ -357,7 +370,7 @@ impl Operation {
         matches!(self, Self::PutObject | Self::PostObject | Self::CopyObject | Self::CreateMultipartUpload)
     }
 
-    fn has_condition_values_in_body(self) -> bool {
+    pub(super) fn has_condition_values_in_body(self) -> bool {
         matches!(self, Self::DeleteObjects | Self::PutObjectTagging | Self::PutObjectRetention | Self::PutObjectLegalHold)
     }
 }

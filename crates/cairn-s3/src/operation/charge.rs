@@ -14,20 +14,24 @@ use crate::http::response::S3Response;
 use crate::observe::RequestInfo;
 
 impl S3Call<'_> {
-    /// Charges the request. An anonymous one that may yet be denied is charged only when it has its response.
-    pub(super) async fn charge(&mut self, info: &mut RequestInfo, bucket: &Arc<Bucket>) -> S3Result<()> {
-        let is_allowed = !(self.authorization.is_pending() || self.is_batch());
+    /// Refuses the request if the suspension of the bucket's tenant covers it.
+    pub(super) async fn check_standing(&self, bucket: &Bucket) -> S3Result<()> {
         match self.shared.check_suspension(bucket.tenant, !self.parts.method.is_safe()).await {
             // The error must not reveal a private bucket (A3).
-            Err(error) if error.code().status == StatusCode::FORBIDDEN && !is_allowed && !self.knows_of(bucket) => {
-                return Err(denied("the tenant is suspended"));
+            Err(error) if error.code().status == StatusCode::FORBIDDEN && !self.is_decided() && !self.knows_of(bucket) => {
+                Err(denied("the tenant is suspended"))
             }
-            checked => checked?,
+            checked => checked,
         }
+    }
+
+    /// Charges the request. An anonymous one that may yet be denied is charged only when it has its response.
+    pub(super) async fn charge(&mut self, info: &mut RequestInfo, bucket: &Arc<Bucket>) -> S3Result<()> {
+        self.check_standing(bucket).await?;
         let party = self.access_key().map_or(Party::Anonymous(bucket.tenant), |key| Party::Tenant(key.tenant));
         self.shared.assign(self.permit, party, self.parts).await?;
         info.bill.bucket = Some(Arc::clone(bucket));
-        if self.key_in(bucket).is_some() || is_allowed {
+        if self.key_in(bucket).is_some() || self.is_decided() {
             info.bill.charge(self.shared, self.access_key()).await?;
             self.inbound.set_pacer(info.bill.pacer());
         }
@@ -40,6 +44,11 @@ impl S3Call<'_> {
         if self.authorization.is_pending() || (self.is_batch() && self.key_in(bucket).is_none() && !is_allowed()) {
             info.bill.bucket = None;
         }
+    }
+
+    /// Whether the request is allowed, whatever its handler finds.
+    fn is_decided(&self) -> bool {
+        !(self.authorization.is_pending() || self.is_batch())
     }
 
     /// Whether the handler decides each key of the request.

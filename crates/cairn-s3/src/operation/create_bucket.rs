@@ -42,8 +42,7 @@ pub(super) async fn run(call: &mut S3Call<'_>, info: &mut RequestInfo) -> S3Resu
     let document = call.document(call.limits().xml_bytes_max).await?;
     let NewBucket { location, tags } = parse_configuration(&document)?;
     call.authorization.body.get_or_init(|| Values { location: location.clone(), ..Values::default() });
-    authorize(call).await?;
-    call.shared.check_suspension(call.tenant(), true).await?;
+    admit(call).await?;
     info.bill.charge(call.shared, call.access_key()).await?;
     if let Some(location) = location.filter(|location| !is_accepted_location(call, location)) {
         // AWS returns a different error in us-east-1 than in other regions.
@@ -112,6 +111,12 @@ fn is_accepted_location(call: &S3Call<'_>, location: &str) -> bool {
         || matches!(location, "EU" | "US")
         || location == call.shared.config.region
         || Some(location) == auth::claimed_region(call.query, authorization)
+}
+
+/// Fails unless the client may create the bucket now.
+pub(super) async fn admit(call: &S3Call<'_>) -> S3Result<()> {
+    authorize(call).await?;
+    call.shared.check_suspension(call.tenant(), true).await
 }
 
 /// Fails if the client may not create the bucket.

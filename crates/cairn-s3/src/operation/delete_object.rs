@@ -9,18 +9,23 @@ use crate::error::S3Result;
 use crate::http::condition::delete_condition;
 use crate::http::response::{self, S3Response};
 
-pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+/// Parses and authorizes the request's precondition and its bypass of governance mode.
+pub(super) async fn target(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<DeleteTarget> {
     let version_id = call.version_id(bucket)?;
     let condition = match super::rewind::condition(call) {
         Some(condition) => condition,
         None => call.authorize_precondition(bucket, call.key()?, delete_condition(call.headers)?).await?,
     };
-    let target = DeleteTarget {
+    Ok(DeleteTarget {
         key: call.key()?.clone(),
         version_id,
         condition,
         bypasses_governance: object_lock::bypasses_governance(call, bucket, call.key()?, None),
-    };
+    })
+}
+
+pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+    let target = target(call, bucket).await?;
     let deleted = call.store().delete_object(DeleteVersion { bucket: bucket.id, target }).await?;
     let mut response = response::empty(StatusCode::NO_CONTENT);
     set_deleted(response.headers_mut(), &deleted);

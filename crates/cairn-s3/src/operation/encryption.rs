@@ -28,7 +28,7 @@ use crate::text::base64;
 
 const ALGORITHM: &str = "x-amz-server-side-encryption";
 /// The header that names a KMS key.
-pub const KMS_KEY: &str = "x-amz-server-side-encryption-aws-kms-key-id";
+pub(super) const KMS_KEY: &str = "x-amz-server-side-encryption-aws-kms-key-id";
 const CONTEXT: &str = "x-amz-server-side-encryption-context";
 const BUCKET_KEY: &str = "x-amz-server-side-encryption-bucket-key-enabled";
 
@@ -133,7 +133,7 @@ pub fn key_name(id: &str) -> Result<Option<String>, KeyRefusal> {
 
 /// Returns the KMS key that encrypts a write to `bucket` with these headers. As on AWS, policies see this key, whether the
 /// request or the bucket's default names it.
-pub fn kms_key_of_write<'a>(header: impl Fn(&str) -> Option<&'a [u8]>, bucket: Option<&Bucket>) -> Option<Cow<'a, str>> {
+pub(super) fn kms_key_of_write<'a>(header: impl Fn(&str) -> Option<&'a [u8]>, bucket: Option<&Bucket>) -> Option<Cow<'a, str>> {
     let default = match (header(ALGORITHM), header(KMS_KEY)) {
         (_, Some(id)) => return Some(String::from_utf8_lossy(id)),
         (Some(b"aws:kms"), None) => None,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cairn_store::api::{Bucket, ListBuckets};
+use cairn_store::api::{AccessKey, Bucket, ListBuckets};
 
 use super::{Operation, S3Call};
 use crate::auth::authorizer;
@@ -17,10 +17,16 @@ const BUCKETS_MAX: u32 = 10_000;
 /// The page size for store queries. It is independent of the request's limit, because most buckets may be filtered out.
 const PAGE: u32 = 1000;
 
-pub(super) async fn run(call: &S3Call<'_>, info: &mut RequestInfo) -> S3Result<S3Response> {
+/// Returns the client's key if it may list buckets now.
+pub(super) async fn admit<'c>(call: &'c S3Call<'_>) -> S3Result<&'c AccessKey> {
     call.require(Operation::ListBuckets.action(false), None, None)?;
     let Some(key) = call.access_key() else { return Err(S3Error::new(&code::ACCESS_DENIED)) };
     call.shared.check_suspension(key.tenant, false).await?;
+    Ok(key)
+}
+
+pub(super) async fn run(call: &S3Call<'_>, info: &mut RequestInfo) -> S3Result<S3Response> {
+    let key = admit(call).await?;
     info.bill.charge(call.shared, Some(key)).await?;
     let limit = match call.query.get_non_empty("max-buckets") {
         None => BUCKETS_MAX,

@@ -20,9 +20,9 @@ use crate::xml::documents;
 use crate::xml::reader::{self, Element};
 use crate::xml::writer::XmlWriter;
 
-const MODE: &str = "x-amz-object-lock-mode";
-const UNTIL: &str = "x-amz-object-lock-retain-until-date";
-const LEGAL_HOLD: &str = "x-amz-object-lock-legal-hold";
+pub(super) const MODE: &str = "x-amz-object-lock-mode";
+pub(super) const UNTIL: &str = "x-amz-object-lock-retain-until-date";
+pub(super) const LEGAL_HOLD: &str = "x-amz-object-lock-legal-hold";
 const BYPASS: &str = "x-amz-bypass-governance-retention";
 
 // -- buckets --------------------------------------------------------------------------------------------------------------------

@@ -14,8 +14,9 @@ use crate::http::response::{self, S3Response};
 /// The checksum that AWS computes if the client declares none.
 pub(super) const DEFAULT_CHECKSUM: ChecksumAlgorithm = ChecksumAlgorithm::Crc64Nvme;
 
-pub(super) async fn run(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
-    let request = PutObject {
+/// Parses and authorizes what the request's headers set on the new version.
+pub(super) async fn request(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<PutObject> {
+    Ok(PutObject {
         event: Event::Put,
         bucket: bucket.id,
         key: call.key()?.clone(),
@@ -24,7 +25,11 @@ pub(super) async fn run(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Re
         condition: call.write_precondition(bucket).await?,
         lock: object_lock::parse_for_write(call, bucket)?,
         storage_class: storage_class(call.headers),
-    };
+    })
+}
+
+pub(super) async fn run(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+    let request = request(call, bucket).await?;
     let declared = DeclaredDigests::parse(call.headers)?;
     let encryption = Encryption::of_write(call, bucket).await?;
     let shared = call.shared;
