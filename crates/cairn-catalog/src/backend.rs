@@ -404,6 +404,7 @@ impl<Machine: Backend> MaintenanceCatalog for BackendCatalog<Machine> {
     }
     queries! {
         rows = Rows(request: ListRows) -> RowPage;
+        inline_body = InlineBody(id: cairn_types::records::InlineId) -> InlineBody;
         assigned_numbers = AssignedNumbers() -> AssignedNumbers;
     }
 }

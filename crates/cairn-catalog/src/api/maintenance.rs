@@ -1,8 +1,10 @@
 //! Operations on the catalog as a whole: restores, migrations and upgrades.
 
+use bytes::Bytes;
 use cairn_types::StoreFormat;
+use cairn_types::records::InlineId;
 
-use crate::{AssignedNumbers, CatalogFuture, ImportRows, ListRows, RowPage};
+use crate::{AssignedNumbers, CatalogError, CatalogFuture, ImportRows, ListRows, RowPage};
 
 /// Restores, migrations and upgrades.
 pub trait MaintenanceCatalog {
@@ -21,6 +23,10 @@ pub trait MaintenanceCatalog {
     /// Returns a page of one table's raw rows in key order, for `import_rows` of another catalog. Each page is its own snapshot.
     fn rows(&self, request: ListRows) -> CatalogFuture<'_, RowPage>;
 
+    /// Reads an inline body. The embedded catalog reads it in every zone, and so finds its corrupt copies (B15). Errors: `Corrupt`
+    /// only if every copy is.
+    fn inline_body(&self, id: InlineId) -> CatalogFuture<'_, InlineBody>;
+
     /// The highest sequence number and session id assigned so far.
     fn assigned_numbers(&self) -> CatalogFuture<'_, AssignedNumbers>;
 
@@ -37,6 +43,25 @@ pub trait MaintenanceCatalog {
     /// Locks out binaries that do not support `format`, waits until their leases have expired, and then raises the store format
     /// (U2). It never lowers the format, and it is idempotent.
     fn raise_format(&self, format: StoreFormat) -> CatalogFuture<'_, ()>;
+}
+
+/// See [`MaintenanceCatalog::inline_body`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum InlineBody {
+    /// Its bytes.
+    Intact(Bytes),
+    /// It has no row.
+    Absent,
+    /// It is corrupt in the zones that are online, and another zone is offline.
+    Unreachable,
+}
+
+impl CatalogError {
+    /// The error of a read that needs an inline body without a row.
+    #[must_use]
+    pub fn missing_inline_body(id: InlineId) -> Self {
+        Self::Corrupt(format!("inline body {} is referenced but missing", id.0))
+    }
 }
 
 /// The guard of a write freeze ([`MaintenanceCatalog::freeze_writes`]).

@@ -1,6 +1,7 @@
 //! The embedded backend: the catalog's state machine on the replicated log.
 
 mod changes;
+mod inline_body;
 mod permits;
 mod reads;
 #[cfg(test)]
@@ -340,6 +341,9 @@ impl Backend for LogMachine {
 
     fn query(&self, query: Query) -> CatalogFuture<'_, QueryResult> {
         Box::pin(async move {
+            if let Query::InlineBody(id) = query {
+                return self.read_in_every_zone(id).await;
+            }
             for _ in 0..ZONE_COUNT {
                 let Some((response, failover)) = self.query_once(query.clone()).await? else { continue };
                 let Some((state, unreadable)) = failover else { return response };

@@ -30,6 +30,10 @@ pub const LAST_BACKUP: Note<u64> = Kind::new("backup", 1, Discard, Retry(usize::
 
 /// Its entries are the known losses (B15). Its text is empty.
 pub const LOSSES: Note<Bytes> = Kind::new("losses", 1, Refuse, Retry(32)).bytes();
+/// The rows of the catalog that cannot be read (B15).
+pub const LOST_ROWS: Kind = Kind::new("lost-rows-1", 1, Discard, Retry(32));
+/// Its entries are the corrupt copies that await repair (B15). Its text is empty.
+pub const CORRUPT_COPIES: Note<Bytes> = Kind::new("corrupt-copies-1", 1, Discard, Retry(32)).bytes();
 /// The last finished survey (B16).
 pub const SURVEY: Kind = Kind::new("survey-1", 1, Discard, Yield);
 /// The garbage collector's progress.

@@ -36,6 +36,8 @@ fn the_names_are_stable() {
     ];
     let disposable = [
         (LAST_BACKUP.kind, "backup"),
+        (LOST_ROWS, "lost-rows-1"),
+        (CORRUPT_COPIES.kind, "corrupt-copies-1"),
         (SURVEY, "survey-1"),
         (SWEEPS, "sweeps-1"),
         (SCRUB, "scrub-2"),

@@ -567,6 +567,7 @@ pub(super) fn of_query(query: &Query, limits: &Limits) -> Prefetch {
             // One extra row shows whether more follow.
             all.ranges.push(MissingRange { span, from, limit: i64::from(request.limit.clamp(1, ROWS_MAX)) + 1 });
         }
+        Query::InlineBody(id) => all.point(tables::INLINE, tables::inline_key(*id)),
         Query::Time(()) => all.meta(tables::META_TIME),
         // The reads of the others depend on earlier results.
         _ => {}

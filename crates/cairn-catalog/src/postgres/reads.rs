@@ -40,6 +40,7 @@ pub(super) fn access_for(query: &Query) -> Access {
         | Query::Sessions(())
         | Query::Leases(())
         | Query::Rows(_)
+        | Query::InlineBody(_)
         | Query::AssignedNumbers(()) => Access::ReadPrimary,
         _ => Access::Read,
     }

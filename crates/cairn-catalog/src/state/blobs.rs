@@ -216,9 +216,12 @@ fn put_inline(transaction: &mut Transaction<'_>, bytes: Bytes) -> CatalogResult<
 }
 
 pub(super) fn inline(reader: &(impl StateReader + ?Sized), id: InlineId) -> CatalogResult<Bytes> {
-    reader
-        .get(INLINE, &inline_key(id))?
-        .ok_or_else(|| CatalogError::Corrupt(format!("inline body {} is referenced but missing", id.0)))
+    reader.get(INLINE, &inline_key(id))?.ok_or_else(|| CatalogError::missing_inline_body(id))
+}
+
+/// See [`crate::MaintenanceCatalog::inline_body`].
+pub(super) fn find_inline(reader: &dyn StateReader, id: InlineId) -> CatalogResult<crate::InlineBody> {
+    Ok(reader.get(INLINE, &inline_key(id))?.map_or(crate::InlineBody::Absent, crate::InlineBody::Intact))
 }
 
 /// Counts the references to each blob.

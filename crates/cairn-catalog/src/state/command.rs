@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use cairn_types::records::{BucketRecord, ImportProgress, ImportedKeyRecord, LeaseRecord, QueueRecord, UsageRecord, VersionRow};
-use cairn_types::records::{EntityId, MeterRecord, Size, SizeSample};
+use cairn_types::records::{EntityId, InlineId, MeterRecord, Size, SizeSample};
 use cairn_types::{
     AccountId, BlobId, BucketId, BucketName, CatalogTime, ObjectKey, SessionId, StoreFormat, TenantId, UploadId, WallTime,
 };
@@ -182,6 +182,7 @@ operations! {
     Meters(ListMeters) -> Page<(MeterKey, MeterRecord)>;
     Time(()) -> CatalogTime;
     Rows(ListRows) -> RowPage;
+    InlineBody(InlineId) -> crate::InlineBody;
     AssignedNumbers(()) -> AssignedNumbers;
     Format(()) -> StoreFormat;
 }
@@ -361,6 +362,7 @@ pub fn run_query(reader: &dyn StateReader, limits: &Limits, now: CatalogTime, qu
         Query::Format(()) => QueryResult::Format(upgrade::format(reader)?),
         Query::Time(()) => QueryResult::Time(time()?),
         Query::Rows(request) => QueryResult::Rows(migration::rows(reader, &request)?),
+        Query::InlineBody(id) => QueryResult::InlineBody(blobs::find_inline(reader, id)?),
         Query::AssignedNumbers(()) => QueryResult::AssignedNumbers(migration::given(reader)?),
     })
 }

@@ -45,7 +45,8 @@ pub(crate) use reader::is_empty_range;
 pub use reader::{Overlay, StateReader};
 pub use row::{Table, Write};
 pub use transaction::Transaction;
-pub use versions::{derived_sequence, version_id};
+pub use uploads::upload_id;
+pub use versions::{derived_sequence, extents_of, version_id};
 
 use cairn_types::Now;
 

@@ -28,7 +28,8 @@ use crate::{
 };
 
 /// Builds an upload id: the nonce, followed by the number XOR the nonce.
-pub(super) fn upload_id(nonce: [u8; 8], number: u64) -> UploadId {
+#[must_use]
+pub fn upload_id(nonce: [u8; 8], number: u64) -> UploadId {
     let mut id = [0; 16];
     id[..8].copy_from_slice(&nonce);
     id[8..].copy_from_slice(&(number ^ u64::from_be_bytes(nonce)).to_be_bytes());

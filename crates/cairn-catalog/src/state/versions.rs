@@ -200,7 +200,8 @@ pub(super) fn body_of(mut extents: Vec<Extent>) -> Body {
 }
 
 /// The extents of a body that is not a manifest.
-pub(super) fn extents_of(body: Body, length: u64) -> Vec<Extent> {
+#[must_use]
+pub fn extents_of(body: Body, length: u64) -> Vec<Extent> {
     match body {
         Body::Empty | Body::Manifest { .. } => Vec::new(),
         Body::Inline(id) => vec![Extent::Inline { id, length }],

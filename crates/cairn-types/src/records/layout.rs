@@ -112,6 +112,17 @@ impl BlobContent {
         self.chunks.iter().map(|chunk| u64::from(chunk.data_length)).sum()
     }
 
+    /// The chunks that hold `length` bytes from `offset` on, each with the range of its data that does.
+    pub fn chunks_within(&self, offset: u64, length: u64) -> impl Iterator<Item = (u32, std::ops::Range<usize>)> {
+        let mut end = 0;
+        (0..).zip(&self.chunks).filter_map(move |(chunk, record)| {
+            let start = end;
+            end += u64::from(record.data_length);
+            let (from, to) = (offset.max(start), offset.saturating_add(length).min(end));
+            (from < to).then(|| (chunk, (from - start) as usize..(to - start) as usize))
+        })
+    }
+
     /// Bytes of all copies or shards together, with their checksums.
     #[must_use]
     pub fn stored_length(&self) -> u64 {

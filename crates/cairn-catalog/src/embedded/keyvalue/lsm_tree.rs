@@ -526,6 +526,14 @@ impl KeyValue for LsmTreeStore {
             .repairable_corruption()
             .or_else(|| self.inner.compaction_limit.has_changed().then_some(KeyValueError::FreeSpaceChanged))
     }
+
+    fn is_corrupt(&self) -> bool {
+        self.inner.corruption.lock().is_some()
+    }
+
+    fn mark_corrupt(&self) {
+        self.inner.record_corruption(&KeyValueError::corrupt(&self.inner.directory, "an earlier check of it has failed"));
+    }
 }
 
 struct LsmTreeSnapshot {

@@ -189,6 +189,14 @@ pub trait KeyValue: Send + Sync + 'static {
     fn trouble(&self) -> Option<KeyValueError> {
         None
     }
+
+    /// Whether the store has found corruption, even if its disk has no space to replace it. Never blocks on the disk.
+    fn is_corrupt(&self) -> bool {
+        matches!(self.trouble(), Some(KeyValueError::Corrupt { .. }))
+    }
+
+    /// Tells the store that it was found corrupt before it was opened.
+    fn mark_corrupt(&self) {}
 }
 
 /// The rows of [`Snapshot::range`]: keys without the table prefix, and values.

@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 
 use super::applier::Applier;
 use super::batch::{Batch, Marks, Position};
+use super::copies::Copies;
 use super::ended::Ended;
 use super::outline::{Change, any_write};
 use super::statistics::Statistics;
@@ -193,6 +194,8 @@ pub(super) enum Event<M: Machine> {
 pub(super) struct Shared {
     /// The state that serves reads. It includes the last acknowledged batch (R1). `None` while no zone is readable.
     pub reader: RwLock<Option<Arc<dyn KeyValue>>>,
+    /// What is known of each zone's catalog.
+    pub copies: Copies,
     /// Logs may be trimmed up to here.
     pub trim_floor: Arc<AtomicU64>,
     /// Increases whenever any zone's store applies batches.

@@ -5,6 +5,7 @@ pub mod applier;
 pub mod batch;
 pub mod catalog_time;
 pub mod choose;
+pub mod copies;
 pub mod decide;
 pub mod divergence;
 mod ended;

@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::applier::ApplierSettings;
+use super::copies::Copies;
 use super::decide::{DIVERGED, Found, Refusal, Role, Start, decide};
 use super::events::{Event, IncarnationState, Machine, SequencerSettings, Shared, Unavailable};
 pub use super::location::ZoneLocation;
@@ -114,6 +115,7 @@ impl<M: Machine> Replicated<M> {
         let format = ready.iter().flatten().map(|(directory, _)| directory.identity().format).max();
         let shared = Arc::new(Shared {
             reader: RwLock::new(None),
+            copies: Copies::default(),
             trim_floor: Arc::default(),
             applying: Arc::default(),
             time_ms: AtomicU64::new(history.time_ms),
@@ -242,6 +244,11 @@ impl<M: Machine> Replicated<M> {
     /// The status of each zone.
     pub fn zones(&self) -> &[watch::Receiver<ZoneStatus>; ZONE_COUNT] {
         &self.zones
+    }
+
+    /// What is known of each zone's copy of the catalog.
+    pub fn copies(&self) -> &Copies {
+        &self.shared.copies
     }
 
     /// The store format that the zones' identity files demand, or are about to demand.

@@ -52,6 +52,22 @@ pub enum Rule {
     B15,
     /// After a fault, the verdict covers all blobs.
     B16,
+    /// The verdict covers the zones' copies of the catalog.
+    B16Catalog,
+    /// The verdict covers the shares of the master keys.
+    B16Shares,
+    /// A segment file that changes while the zone is open is noticed.
+    B16Segments,
+    /// Corrupt copies are recorded in the catalog until they are repaired.
+    B15Reports,
+    /// Lost inline bodies are recorded in the catalog.
+    B15Inline,
+    /// A lost chunk that no version or upload needs is no loss.
+    B15Unneeded,
+    /// The list of losses includes open uploads.
+    B15Uploads,
+    /// A zone's catalog is still known to be corrupt after a restart.
+    L11Marker,
     /// A version is committed only under an open session.
     S2,
     /// The commit that applies a lifecycle action decides again.

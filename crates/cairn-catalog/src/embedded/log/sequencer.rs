@@ -128,6 +128,8 @@ pub(super) struct Sequencer<M: Machine> {
     without_quorum_since: Option<Instant>,
     /// When a read last hung, or a copy could not read its source.
     unreadable_at: Option<Instant>,
+    /// When each corrupt zone was last unlinked for a copy, and the backoff after that.
+    last_copies: [Option<(Instant, Duration)>; ZONE_COUNT],
     stopping: Option<Reply<()>>,
     abandoned: bool,
 }
@@ -181,6 +183,7 @@ impl<M: Machine> Sequencer<M> {
             idle_mark_due: None,
             without_quorum_since: Some(Instant::now()),
             unreadable_at: None,
+            last_copies: [None; ZONE_COUNT],
             stopping: None,
             abandoned: false,
         });
@@ -333,6 +336,7 @@ impl<M: Machine> Sequencer<M> {
         tracing::debug!(%zone, last = last.index, votes, "linked");
         let (ended, receiver) = oneshot::channel();
         self.unlink(zone, Ended::Offline("it was reopened".to_owned()));
+        self.shared.copies.set_linked(zone, Some(&state));
         self.links[zone.get()] = Some(Link {
             number,
             worker,
@@ -363,6 +367,10 @@ impl<M: Machine> Sequencer<M> {
         };
         // Other tasks may still hold handles to the worker, and the zone can be reopened only after it has stopped.
         link.worker.close();
+        self.shared.copies.set_linked(zone, None);
+        if matches!(reason, Ended::StateLost(_)) {
+            self.shared.copies.set_corrupt(zone, true);
+        }
         self.holds[zone.get()] = Some((link.durable, self.appended_bytes));
         let _ = link.ended.send(reason);
         if matches!(self.primary, Primary::Ready(primary) | Primary::TakingOver(primary, ..) if primary == zone) {
@@ -374,10 +382,10 @@ impl<M: Machine> Sequencer<M> {
         self.refuse_retirements();
     }
 
-    /// Fails reads and evaluation over from an unresponsive zone, which stays linked.
+    /// Fails reads and evaluation over from an unresponsive or corrupt zone, which stays linked.
     fn fail_over(&mut self, zone: ZoneIndex) {
         let Some(link) = self.links[zone.get()].as_mut() else { return };
-        tracing::warn!(%zone, "the zone does not respond; moving catalog reads to another zone");
+        tracing::warn!(%zone, "the zone's catalog is slow or unreadable; moving catalog reads to another zone");
         link.failed_over_at = Some(Instant::now());
         link.applier.follow();
         self.primary = Primary::None;
@@ -648,7 +656,7 @@ impl<M: Machine> Sequencer<M> {
             self.unlink(zone, Ended::Retired(next));
         }
         if let Some(error) = evaluated.failed {
-            self.unlink(primary, self.ended_by_reading(primary, &error));
+            self.read_failed(primary, &error);
         }
     }
 

@@ -335,6 +335,7 @@ impl<M: Machine> Supervisor<M> {
                 "its key-value store ends with batch {applied}, its log starts after {base}"
             )));
         }
+        self.shared.copies.load_marker(self.location.zone, &directory, &*state).await;
         self.participate(directory, log, state, true).await
     }
 
@@ -449,6 +450,7 @@ impl<M: Machine> Supervisor<M> {
                     if let Err(error) = directory.check_present().await {
                         return error.to_string();
                     }
+                    self.shared.copies.save_marker(zone, directory).await;
                 }
             };
             let participation = async {
@@ -477,6 +479,7 @@ impl<M: Machine> Supervisor<M> {
         }
         drop(applier);
         let _ = applier_ended.await;
+        self.shared.copies.save_marker(zone, directory).await;
         result
     }
 

@@ -47,6 +47,7 @@ pub(super) fn is_point_read(query: &Query) -> bool {
         | Query::Bucket(_)
         | Query::BucketByName(_)
         | Query::Usage(_)
+        | Query::InlineBody(_)
         | Query::AssignedNumbers(())
         | Query::Time(()) => true,
         Query::ImportedKeys((_, keys)) => keys.len() <= POINTS_MAX,

@@ -37,9 +37,9 @@ impl Inner {
         call: impl FnOnce() -> Result<Output, ::lsm_tree::Error>,
     ) -> Result<Output, KeyValueError> {
         caught(&self.directory, call).map_err(|error| {
-            let known =
-                self.corruption.lock().as_ref().filter(|_| matches!(error, KeyValueError::Corrupt { .. })).map(Corruption::error);
-            let error = known.unwrap_or_else(|| located(&self.directory, error));
+            let is_suspect = matches!(error, KeyValueError::Corrupt { .. }) || is_unreadable(&error);
+            let known = self.corruption.lock().as_ref().filter(|_| is_suspect).map(Corruption::error);
+            let error = known.unwrap_or_else(|| self.with_bad_sector_found(located(&self.directory, error)));
             self.record_corruption(&error);
             error
         })
@@ -55,7 +55,7 @@ impl Inner {
         *self.corruption.lock() = Some(Corruption { file: file.clone(), detail: detail.clone(), can_be_rebuilt });
     }
 
-    /// A read error during compaction may be a bad sector or a transient failure. This reads all files to find out.
+    /// A read error may be a bad sector or a transient failure. This reads all files to find out.
     pub(super) fn with_bad_sector_found(&self, error: KeyValueError) -> KeyValueError {
         if !is_unreadable(&error) {
             return error;

@@ -6,18 +6,31 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_types::ZoneIndex;
+use cairn_types::{Backoff, ZoneIndex};
+use tokio::time::Instant;
 
 use super::{CopyFrom, Ended, Machine, Sequencer};
 use crate::embedded::keyvalue::{KeyValue, KeyValueError};
 
-/// After a failed read, no zone is unlinked for corruption for this long. If all zones are corrupt, they would otherwise go
-/// offline in turn.
+/// After a failed read, no zone is unlinked for corruption for this long unless another zone is intact. If all zones are corrupt,
+/// they would otherwise go offline in turn.
 const COPY_BACKOFF: Duration = Duration::from_mins(5);
+/// The pause between two attempts to replace one zone's catalog.
+const ZONE_BACKOFF: Backoff = Backoff { min: Duration::from_secs(10), max: COPY_BACKOFF };
 
 impl<M: Machine> Sequencer<M> {
+    /// Handles a failed read of the zone that serves reads. A corrupt zone stays linked, so that no client's read costs a vote.
+    pub(super) fn read_failed(&mut self, zone: ZoneIndex, error: &KeyValueError) {
+        if matches!(error, KeyValueError::Corrupt { .. }) {
+            self.shared.copies.set_corrupt(zone, true);
+            self.fail_over(zone);
+        } else {
+            self.unlink(zone, self.ended_by_reading(zone, error));
+        }
+    }
+
     /// Classifies an error from reading a zone's store.
-    pub(super) fn ended_by_reading(&self, zone: ZoneIndex, error: &KeyValueError) -> Ended {
+    fn ended_by_reading(&self, zone: ZoneIndex, error: &KeyValueError) -> Ended {
         match Ended::by(error) {
             Ended::StateLost(message) if self.can_spare(zone) => Ended::Spared(message),
             Ended::StateLost(message) => Ended::Offline(message),
@@ -36,16 +49,43 @@ impl<M: Machine> Sequencer<M> {
         }
     }
 
-    /// Unlinks a zone whose store reports that it should be closed, one zone at a time.
+    /// Unlinks a zone whose store is corrupt or must be reopened, one zone at a time.
     pub(super) fn check_stores(&mut self) {
-        let is_backing_off = self.unreadable_at.is_some_and(|at| at.elapsed() < COPY_BACKOFF);
+        if self.shared.copies.take_retry() {
+            (self.unreadable_at, self.last_copies) = Default::default();
+        }
         for zone in ZoneIndex::ALL {
-            let link = self.links[zone.get()].as_ref().filter(|link| link.votes && self.can_spare(zone));
-            match link.and_then(|link| link.state.trouble()) {
-                Some(KeyValueError::Corrupt { .. }) if is_backing_off => {}
-                Some(trouble) => self.unlink(zone, self.ended_by_reading(zone, &trouble)),
-                None => {}
+            if self.links[zone.get()].as_ref().is_some_and(|link| link.state.is_corrupt()) {
+                self.shared.copies.set_corrupt(zone, true);
+            } else if !self.shared.copies.is_corrupt(zone) {
+                self.last_copies[zone.get()] = None;
             }
         }
+        for zone in ZoneIndex::ALL {
+            let Some(trouble) = self.trouble(zone) else { continue };
+            if matches!(trouble, KeyValueError::Corrupt { .. }) {
+                if !self.may_copy(zone) {
+                    continue;
+                }
+                let last = &mut self.last_copies[zone.get()];
+                *last = Some((Instant::now(), last.map_or(ZONE_BACKOFF.min, |(_, pause)| ZONE_BACKOFF.after(pause))));
+            }
+            self.unlink(zone, self.ended_by_reading(zone, &trouble));
+        }
+    }
+
+    /// Why the zone's store should be closed, if the other two zones vote.
+    fn trouble(&self, zone: ZoneIndex) -> Option<KeyValueError> {
+        let state = &self.links[zone.get()].as_ref().filter(|link| link.votes && self.can_spare(zone))?.state;
+        // A store that knows of its corruption reports it only if its disk has space for a copy.
+        let is_unaware = self.shared.copies.is_corrupt(zone) && !state.is_corrupt();
+        let earlier = || KeyValueError::Corrupt { file: "the checkpoint".into(), detail: "a read of it has failed".to_owned() };
+        state.trouble().or_else(|| is_unaware.then(earlier))
+    }
+
+    fn may_copy(&self, zone: ZoneIndex) -> bool {
+        let has_intact_source = ZoneIndex::ALL.into_iter().any(|other| other != zone && !self.shared.copies.is_corrupt(other));
+        self.last_copies[zone.get()].is_none_or(|(at, pause)| at.elapsed() >= pause)
+            && (has_intact_source || self.unreadable_at.is_none_or(|at| at.elapsed() >= COPY_BACKOFF))
     }
 }

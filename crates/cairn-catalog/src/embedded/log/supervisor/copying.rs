@@ -75,6 +75,7 @@ impl<M: Machine> Supervisor<M> {
         (self.trusted_index, self.committed_index) = (None, 0);
         // The switch updates one file, so a crash leaves either the old catalog or the new one in use.
         directory.update(|identity| identity.catalog = catalog).await?;
+        self.shared.copies.set_corrupt(self.location.zone, false);
         directory.remove_other_catalogs().await?;
         self.participate(directory, log, state, old != Old::Voteless).await
     }
@@ -149,6 +150,9 @@ impl<M: Machine> Supervisor<M> {
                 Stop::Unreadable(error) => {
                     // Move client reads away from these rows too.
                     if let Some(source) = source.upgrade() {
+                        if matches!(error, KeyValueError::Corrupt { .. }) {
+                            self.shared.copies.found_corruption(&source);
+                        }
                         let _ = self.events.send(Event::ReadElsewhere(source));
                     }
                     let why = format!("the source catalog cannot be read: {error}");
