@@ -102,4 +102,7 @@ pub struct ErasureCoding {
     pub outdated: bool,
     /// The data that waits for conversion.
     pub waiting_bytes: u64,
+    /// The part of it in classes that accept shared disks. It may have been converted since, and no scan has seen its shards.
+    #[serde(default)]
+    pub unscanned_bytes: u64,
 }

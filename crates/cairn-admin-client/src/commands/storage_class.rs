@@ -88,6 +88,10 @@ pub fn protection(coding: &ErasureCoding) -> String {
     let (all, shared) = (bytes(coding.bytes), bytes(coding.shared_disk_bytes));
     let protection = if coding.shared_disk_bytes == 0 && coding.outdated {
         format!("{all} are erasure-coded. Shards have moved since the last scan, so it is unknown whether they share a disk.")
+    } else if coding.bytes == 0 {
+        "No scan has seen erasure-coded data yet.".to_owned()
+    } else if coding.shared_disk_bytes == 0 && coding.unscanned_bytes > 0 {
+        format!("{all} were erasure-coded at the last scan.")
     } else if coding.shared_disk_bytes == 0 {
         let age = coding.age_seconds.map(|seconds| format!(" about {} ago", crate::render::span(seconds))).unwrap_or_default();
         format!("{all} are erasure-coded, with each shard of a chunk on its own disk at the last scan{age}.")
@@ -99,6 +103,23 @@ pub fn protection(coding: &ErasureCoding) -> String {
     if coding.waiting_bytes == 0 {
         protection
     } else {
-        format!("{protection} {} wait for conversion.", bytes(coding.waiting_bytes))
+        let unscanned = if coding.unscanned_bytes > 0 { " Shards that were written since may share a disk." } else { "" };
+        format!("{protection} {} wait for conversion.{unscanned}", bytes(coding.waiting_bytes))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// B16.
+    #[test]
+    fn separate_disks_are_claimed_only_for_shards_that_a_scan_has_seen() {
+        for (bytes, waiting_bytes, unscanned_bytes, is_claimed) in
+            [(5, 0, 0, true), (5, 3, 0, true), (0, 3, 0, false), (0, 3, 3, false), (5, 3, 3, false)]
+        {
+            let text = protection(&ErasureCoding { bytes, waiting_bytes, unscanned_bytes, ..ErasureCoding::default() });
+            assert_eq!((text.contains("its own disk"), text.contains("may share")), (is_claimed, unscanned_bytes > 0), "{text}");
+        }
     }
 }

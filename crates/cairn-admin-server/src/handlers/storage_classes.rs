@@ -99,6 +99,8 @@ pub async fn erasure_coding(first: &Database) -> Option<api::ErasureCoding> {
             let is_unaccepted = record.layout == Layout::ErasureCoded && !record.accepts_shared_disks;
             sum.unaccepted_bytes += if is_unaccepted { usage.shared_disk_bytes } else { 0 };
             sum.waiting_bytes += usage.waiting_bytes;
+            let may_share = record.layout == Layout::ErasureCoded && record.accepts_shared_disks;
+            sum.unscanned_bytes += if may_share { usage.waiting_bytes } else { 0 };
         }
     }
     (sum != api::ErasureCoding::default()).then_some(sum)
