@@ -6,18 +6,21 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 crate::endpoint::endpoints! {
-    /// List the object versions that cannot be read. It reads only the catalog.
+    /// List the object versions and open uploads that cannot be read. It reads only the catalog.
     ListLosses query(Page) -> List<LostObject> = get("/v1/losses");
 
-    /// Accept the data that is lost now, so that the store can be healthy. Nothing is deleted.
+    /// Accept the data that is lost now, so that the store can be healthy. No version is deleted.
     AcceptLosses body(AcceptLosses) -> AcceptedLosses = post("/v1/losses/accept", "accept losses");
 }
+
+/// The notice of an embedded zone in whose catalog corruption was found.
+pub const CORRUPT_CATALOG_NOTICE: &str = "its copy of the catalog is corrupt";
 
 /// Some chunks of object data.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Amount {
-    /// The number of chunks.
+    /// The number of chunks. A lost object that is stored in the catalog counts as one.
     pub chunks: u64,
     /// Their size in bytes, without copies or parity.
     pub bytes: u64,
@@ -68,7 +71,7 @@ pub enum DataState {
     Degraded,
     /// The loss of one more zone would make some data unreadable.
     AtRisk,
-    /// The catalog does not respond, or the blobs have not been surveyed since the last fault.
+    /// The catalog does not respond, or its blobs or rows have not been checked since the last fault.
     Unknown,
     /// Some data cannot be read.
     Unreadable,
@@ -85,6 +88,13 @@ pub struct Verdict {
     pub figures: Option<Figures>,
     /// The age of the figures in seconds.
     pub age_seconds: u64,
+    /// The state of the catalog, which holds all metadata and the small objects. Absent if it is healthy. PostgreSQL's standbys
+    /// do not count here.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub catalog: Option<DataState>,
+    /// The state of the master keys' shares, in embedded mode. Absent if they are healthy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub master_key: Option<DataState>,
 }
 
 /// Why a version cannot be read.
@@ -99,7 +109,7 @@ pub enum LossState {
     Accepted,
 }
 
-/// An object version that cannot be read in full.
+/// An object version or an open upload that cannot be read in full.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LostObject {
@@ -112,9 +122,12 @@ pub struct LostObject {
     pub trash_id: Option<String>,
     /// The object key.
     pub key: String,
-    /// The version ID, which is `null` for an object that was written without versioning.
+    /// The version ID, which is `null` for an object that was written without versioning. Empty for an upload.
     pub version_id: String,
-    /// The version's size in bytes.
+    /// The ID of the multipart upload, if it is not complete.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub upload_id: Option<String>,
+    /// The size of the version, or of the upload's parts, in bytes.
     pub bytes: u64,
     /// Why it cannot be read.
     pub state: LossState,

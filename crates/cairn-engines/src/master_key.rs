@@ -4,6 +4,7 @@
 //! A master key file adds its keys to the ring. A key that Vault wraps has no shares: the zones hold its ciphertext instead.
 
 mod file_keys;
+mod holders;
 mod share_files;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,6 +27,7 @@ use cairn_types::{StoreFormat, ZoneIndex, ZoneName};
 
 pub use self::file_keys::{FileKey, FileKeys};
 use self::file_keys::{WRAPPED_COPY, copy_has, read_copy};
+pub use self::holders::{SharedKey, shared_keys};
 use self::share_files::Search;
 use crate::ServeError;
 use crate::embedded::{Engines, blocking};
@@ -185,18 +187,6 @@ impl ShareSupervisor {
     /// The number of zones that are known to hold a share of this key.
     pub fn share_count(&self, id: MasterKeyId) -> usize {
         self.holders.lock().get(&id).map_or(0, |zones| zones.len())
-    }
-
-    /// Reads the zones, and returns those that lack their share of a key. Fails unless all three can be read.
-    pub async fn zones_without_share(self: &Arc<Self>) -> std::io::Result<ZoneSet> {
-        let keys = self.keys.lock().await;
-        let supervisor = Arc::clone(self);
-        let read = async move { supervisor.read(&supervisor.all_directories()?).await };
-        let found = blocking(&self.environment, async { read.await.map_err(std::io::Error::other) }).await?;
-        let shared = keys.iter().map(MasterKey::id).filter(|id| !self.is_wrapped(*id));
-        let holders: Vec<ZoneSet> =
-            shared.map(|id| recover(&shares_of(&found, id)).map_or(ZoneSet::EMPTY, |key| key.zones)).collect();
-        Ok(ZoneIndex::ALL.into_iter().filter(|zone| holders.iter().any(|zones| !zones.contains(*zone))).collect())
     }
 
     fn is_wrapped(&self, id: MasterKeyId) -> bool {

@@ -5,7 +5,7 @@
 //! | Keep the writer session open | [`session`] |
 //! | Find corrupt and missing copies | [`survey`], [`scrub`], [`quarantine`], [`audit`] |
 //! | Find the copies in a volume | [`indexer`] |
-//! | Restore copies and shards | [`repair`] |
+//! | Restore copies and shards | [`corrupt_copies`], [`repair`] |
 //! | Change the layout | [`conversion`] |
 //! | Reclaim space | [`deletion`], [`collector`], [`compact`] |
 //! | Migrate to another store | [`transfer`] |
@@ -14,6 +14,7 @@ pub mod audit;
 pub mod collector;
 pub mod compact;
 pub mod conversion;
+pub mod corrupt_copies;
 pub(crate) mod corruption_queue;
 pub mod deletion;
 pub mod indexer;

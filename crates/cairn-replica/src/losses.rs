@@ -1,7 +1,7 @@
 //! The known losses: chunks that could not be read because copies are corrupt or missing (B15).
 //!
-//! They are the entries of a catalog note. The key is the chunk ID, and the value is one byte: 1 if an administrator has accepted
-//! the loss, and otherwise 0. A gateway keeps a loss in memory while the catalog cannot store it, as in store formats 1 and 2.
+//! They are the entries of a catalog note. The key is the chunk ID, and the value is one byte, the number of its
+//! [`KnownLoss`]. A gateway keeps a loss in memory while the catalog cannot store it, as in store formats 1 and 2.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,8 +23,35 @@ const IN_MEMORY_MAX: usize = 1_000_000;
 /// The lowest chunk ID.
 pub(crate) const FIRST: ChunkId = ChunkId { blob: BlobId { session: SessionId(0), counter: 0 }, ordinal: 0 };
 
-/// Lost chunks, and whether an administrator has accepted each loss.
-pub type Losses = BTreeMap<ChunkId, bool>;
+/// The state of a chunk that cannot be read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KnownLoss {
+    /// It needs an administrator.
+    Lost = 0,
+    /// An administrator has accepted the loss.
+    Accepted = 1,
+    /// No version or upload needs it, although its blob has references. Release 0.4.0 reads this as [`KnownLoss::Lost`].
+    Unneeded = 2,
+}
+
+impl KnownLoss {
+    /// Whether no job and no administrator needs to act on it.
+    #[must_use]
+    pub fn is_settled(self) -> bool {
+        self != Self::Lost
+    }
+
+    fn decode(entry: &[u8]) -> Self {
+        match entry {
+            [1] => Self::Accepted,
+            [2] => Self::Unneeded,
+            _ => Self::Lost,
+        }
+    }
+}
+
+/// Lost chunks.
+pub type Losses = BTreeMap<ChunkId, KnownLoss>;
 
 /// The result of reading a chunk by its current record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,20 +64,21 @@ pub(crate) enum ChunkCheck {
     Unknown,
 }
 
-fn entry((id, accepted): (ChunkId, Option<bool>)) -> (Bytes, Option<Bytes>) {
-    (Bytes::copy_from_slice(&id.encode()), accepted.map(|accepted| vec![u8::from(accepted)].into()))
+fn entry((id, loss): (ChunkId, Option<KnownLoss>)) -> (Bytes, Option<Bytes>) {
+    (Bytes::copy_from_slice(&id.encode()), loss.map(|loss| vec![loss as u8].into()))
 }
 
 impl Replicator {
     /// Up to `limit` losses from this chunk on, and the start of the next page.
     pub(crate) async fn loss_page(&self, from: ChunkId, limit: usize) -> PortResult<(Losses, Option<ChunkId>)> {
         let found = LOSSES.entries(self.catalog.notes(), &[], &from.encode(), limit.min(PAGE) as u32).await?;
-        let decode = |(key, value): (Bytes, Bytes)| Some((ChunkId::decode(key.as_ref().try_into().ok()?), value[..] == [1]));
+        let decode =
+            |(key, value): (Bytes, Bytes)| Some((ChunkId::decode(key.as_ref().try_into().ok()?), KnownLoss::decode(&value)));
         let mut losses: Losses = found.page.entries.into_iter().filter_map(decode).collect();
         let mut end = losses.keys().next_back().copied().filter(|_| found.page.is_truncated);
         let local = self.local_losses.lock();
         let own = local.range(from..).take_while(|(id, _)| end.is_none_or(|end| **id <= end)).take(limit + 1);
-        losses.extend(own.map(|(id, accepted)| (*id, *accepted)));
+        losses.extend(own.map(|(id, loss)| (*id, *loss)));
         if let Some(rest) = losses.keys().nth(limit).copied() {
             losses.split_off(&rest);
             end = losses.keys().next_back().copied();
@@ -74,21 +102,21 @@ impl Replicator {
         Ok(LOSSES.load(self.catalog.notes()).await?.0)
     }
 
-    /// Whether the loss of this chunk is accepted. `None` if it is not a known loss.
-    pub(crate) async fn loss(&self, id: ChunkId) -> PortResult<Option<bool>> {
+    /// The state of this chunk's loss. `None` if it is not a known loss.
+    pub async fn loss(&self, id: ChunkId) -> PortResult<Option<KnownLoss>> {
         Ok(self.loss_page(id, 1).await?.0.get(&id).copied())
     }
 
     /// Records losses, or removes them for `None`.
-    pub(crate) async fn change_losses(&self, changes: Vec<(ChunkId, Option<bool>)>) -> PortResult<()> {
+    pub async fn change_losses(&self, changes: Vec<(ChunkId, Option<KnownLoss>)>) -> PortResult<()> {
         if changes.is_empty() {
             return Ok(());
         }
         let stored = self.store_losses(&changes).await;
         let mut local = self.local_losses.lock();
-        for (id, accepted) in changes {
-            match accepted.filter(|_| stored != Ok(true) && (local.len() < IN_MEMORY_MAX || local.contains_key(&id))) {
-                Some(accepted) => local.insert(id, accepted),
+        for (id, loss) in changes {
+            match loss.filter(|_| stored != Ok(true) && (local.len() < IN_MEMORY_MAX || local.contains_key(&id))) {
+                Some(loss) => local.insert(id, loss),
                 None => local.remove(&id),
             };
         }
@@ -96,7 +124,7 @@ impl Replicator {
     }
 
     /// Returns `false` if the store's format has no entries.
-    async fn store_losses(&self, changes: &[(ChunkId, Option<bool>)]) -> PortResult<bool> {
+    async fn store_losses(&self, changes: &[(ChunkId, Option<KnownLoss>)]) -> PortResult<bool> {
         let is_supported = LOSSES.entries(self.catalog.notes(), &[], &[], 0).await?.is_supported && holds(Rule::B15);
         for some in changes.chunks(PAGE).filter(|_| is_supported) {
             let entries = some.iter().copied().map(entry).collect();
@@ -107,7 +135,7 @@ impl Replicator {
 
     /// Moves the losses in memory to the catalog, if it can store them now.
     pub(crate) async fn flush_losses(&self) -> PortResult<()> {
-        let local = self.local_losses.lock().iter().map(|(id, accepted)| (*id, Some(*accepted))).collect();
+        let local = self.local_losses.lock().iter().map(|(id, loss)| (*id, Some(*loss))).collect();
         self.change_losses(local).await
     }
 
@@ -165,11 +193,25 @@ impl Replicator {
     }
 
     /// Records a chunk as lost if another read confirms that. Returns whether the loss is new.
-    pub(crate) async fn record_if_lost(self: &Arc<Self>, id: ChunkId) -> PortResult<bool> {
+    pub async fn record_if_lost(self: &Arc<Self>, id: ChunkId) -> PortResult<bool> {
         if self.loss(id).await?.is_some() || self.check_chunk(id).await? != ChunkCheck::Lost {
             return Ok(false);
         }
         tracing::error!(chunk = ?id, "a chunk is unreadable: too many of its copies or shards are corrupt or missing");
-        self.change_losses(vec![(id, Some(false))]).await.map(|()| true)
+        self.change_losses(vec![(id, Some(KnownLoss::Lost))]).await.map(|()| true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// U1.
+    #[test]
+    fn the_entries_are_stable() {
+        for (loss, byte) in [(KnownLoss::Lost, 0), (KnownLoss::Accepted, 1), (KnownLoss::Unneeded, 2)] {
+            assert_eq!(entry((FIRST, Some(loss))).1.unwrap(), [byte][..]);
+            assert_eq!(KnownLoss::decode(&[byte]), loss);
+        }
     }
 }

@@ -1,9 +1,13 @@
 //! The verdict on health: how much data is unreadable, at risk or degraded (B16, ADR 50).
 //!
-//! The verdict reads blob records and no chunks. [`crate::jobs::survey`] computes it where one page of blobs does not suffice.
+//! It also covers the catalog's rows and the shares of the master keys. It reads blob records and no chunks.
+//! [`crate::jobs::survey`] computes it where one page of blobs does not suffice.
 
 mod figures;
+mod lost_rows;
+mod metadata;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -15,9 +19,12 @@ pub use cairn_zone::CopyState;
 use serde::{Deserialize, Serialize};
 
 pub use self::figures::{Amount, Condition, Figures};
+pub use self::lost_rows::{LostBody, LostRows};
+pub use self::metadata::{MetadataCopies, ZoneMetadata};
 use crate::catalog_port::{Blob, IncompletePosition, PortResult, Replica, ZoneSet};
+use crate::jobs::corrupt_copies::{self, CorruptChunks};
 use crate::losses::FIRST;
-pub use crate::losses::Losses;
+pub use crate::losses::{KnownLoss, Losses};
 use crate::replicator::Replicator;
 
 pub(crate) const SURVEY_NOTE: Note<Survey> = SURVEY.json();
@@ -25,21 +32,41 @@ pub(crate) const SURVEY_NOTE: Note<Survey> = SURVEY.json();
 /// The health of the data in one catalog database.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Verdict {
-    /// `None` while they are unknown: a survey has not finished since the last fault.
+    /// `None` while they are unknown: a survey or a check of the rows has not finished since the last fault.
     pub figures: Option<Figures>,
     /// The time since their computation began.
     pub age: Duration,
     /// A lower bound of the unreadable chunks, for the time while the figures are unknown.
     pub known_lost: u64,
-    /// The corrupt copies that this gateway has found, and that repair has not checked yet.
+    /// The corrupt copies that await repair.
     pub reports: u64,
+    /// Whether any chunk is a known loss, even if that is accepted or nothing needs it.
+    pub has_losses: bool,
+    /// Whether rows of the catalog cannot be read, apart from the inline bodies in the figures.
+    pub has_unreadable_rows: bool,
+    /// `None` in clustered mode.
+    pub metadata: Option<MetadataCopies>,
 }
 
 impl Verdict {
     /// Whether it is known that nothing is unreadable or awaits repair, apart from accepted losses.
     #[must_use]
     pub fn is_healthy(&self) -> bool {
-        self.reports == 0 && self.figures.is_some_and(|figures| figures.is_healthy())
+        self.reports == 0
+            && self.figures.is_some_and(|figures| figures.is_healthy())
+            && self.catalog().max(self.master_key()) == Condition::Healthy
+    }
+
+    /// The condition of the catalog's rows.
+    #[must_use]
+    pub fn catalog(&self) -> Condition {
+        if self.has_unreadable_rows { Condition::Lost } else { self.metadata.map_or(Condition::Healthy, MetadataCopies::catalog) }
+    }
+
+    /// The condition of the master keys' shares.
+    #[must_use]
+    pub fn master_key(&self) -> Condition {
+        self.metadata.map_or(Condition::Healthy, MetadataCopies::master_key)
     }
 
     /// The chunks that are known to be unreadable, apart from accepted losses.
@@ -121,19 +148,20 @@ impl Replicator {
     /// The condition of one chunk.
     #[must_use]
     pub fn condition(&self, blob: &Blob, chunk: u32, losses: &Losses) -> Condition {
-        self.condition_without(blob, chunk, losses, |_, _| false)
+        self.condition_with(blob, chunk, losses, |_, _| None)
     }
 
-    fn condition_without(
+    /// Like [`Replicator::condition`], with the states that `assumed` gives to some copies.
+    fn condition_with(
         &self,
         blob: &Blob,
         chunk: u32,
         losses: &Losses,
-        is_excluded: impl Fn(ZoneIndex, &Replica) -> bool,
+        assumed: impl Fn(ZoneIndex, &Replica) -> Option<CopyState>,
     ) -> Condition {
         let state = |(ordinal, zone)| {
-            let replica = blob.content.replica(ordinal, zone).filter(|replica| !is_excluded(zone, replica));
-            (zone, replica.map_or(CopyState::Missing, |replica| self.copy_state(zone, replica)))
+            let state = |replica| assumed(zone, replica).unwrap_or_else(|| self.copy_state(zone, replica));
+            (zone, blob.content.replica(ordinal, zone).map_or(CopyState::Missing, state))
         };
         let copies: Vec<_> = blob.content.layout.slots(chunk).into_iter().map(state).collect();
         Condition::of(&copies, blob.content.layout.needed(), losses.get(&blob.chunk_id(chunk)).copied())
@@ -214,30 +242,63 @@ impl Replicator {
     pub async fn verdict_within(&self, timeout: Duration) -> Verdict {
         // A report leaves the queue only after the catalog has recorded its result, so it is counted first.
         let reports = self.corruption_reports();
-        let verdict = match tokio::time::timeout(timeout, self.compute_verdict()).await {
+        let (computed, metadata) = futures::join!(tokio::time::timeout(timeout, self.compute_verdict()), self.metadata_copies());
+        let verdict = match computed {
             Ok(Ok(verdict)) => verdict,
             _ => Verdict { known_lost: self.last_unreadable.load(Ordering::Relaxed), ..Verdict::default() },
         };
         self.last_unreadable.store(verdict.unreadable_chunks(), Ordering::Relaxed);
-        Verdict { reports: reports.max(self.corruption_reports()), ..verdict }
+        Verdict { reports: verdict.reports.max(reports).max(self.corruption_reports()), metadata, ..verdict }
+    }
+
+    /// The reported copies that their zones take for intact. `None` if they are too many to classify now.
+    async fn reported_chunks(&self) -> PortResult<Option<CorruptChunks>> {
+        // A report leaves memory only after the catalog has it.
+        let unsaved = self.corruption.lock().unsaved();
+        let (saved, more) = self.saved_reports(&[]).await?;
+        let reports = unsaved.into_iter().chain(saved);
+        let reports: BTreeSet<_> =
+            reports.filter(|report| self.copy_state(report.zone, &report.replica()) == CopyState::Present).collect();
+        if more.is_some() || reports.len() > corrupt_copies::PAGE {
+            return Ok(None);
+        }
+        self.corrupt_chunks(&Vec::from_iter(reports)).await.map(Some)
+    }
+
+    /// Adds the chunks with corrupt copies, which count as unverified until repair has read them again.
+    fn add_reported(&self, verdict: &mut Verdict, chunks: &CorruptChunks, losses: &Losses) {
+        for (id, (blob, reports)) in chunks.iter().filter(|(id, _)| !losses.contains_key(id)) {
+            verdict.reports += reports.len() as u64;
+            let assumed = |zone: ZoneIndex, replica: &Replica| {
+                let is_reported = reports.iter().any(|report| report.zone == zone && report.locator == replica.locator);
+                is_reported.then_some(CopyState::Unverified)
+            };
+            if let (Some(figures), Some(record)) = (&mut verdict.figures, blob.content.chunks.get(id.ordinal as usize)) {
+                let actual = self.condition_with(blob, id.ordinal, losses, assumed);
+                figures.worsen(self.condition(blob, id.ordinal, losses), actual, record.data_length);
+            }
+        }
     }
 
     async fn compute_verdict(&self) -> PortResult<Verdict> {
         let page = self.config.survey_page;
-        let (faults, (_, last), (losses, more)) =
-            futures::try_join!(self.faults(), self.last_survey(), self.loss_page(FIRST, page))?;
-        let known_lost = losses.values().filter(|accepted| !**accepted).count() as u64;
+        // A report ends when its blob is incomplete or lost, so the reports are read before both.
+        let reported = self.reported_chunks().await?;
+        let suspicions = self.suspicions.lock().clone();
+        let (faults, (_, last), (losses, more), rows) =
+            futures::try_join!(self.faults(), self.last_survey(), self.loss_page(FIRST, page), self.lost_rows())?;
+        let known_lost = losses.values().filter(|loss| !loss.is_settled()).count() as u64;
         let first = Position::first(&faults, last.as_ref());
         let last = last.filter(|last| last.faults == faults && last.blobs > page as u64);
         let is_large = more.is_some() || (last.is_some() && matches!(first, Position::All(_)));
-        let mut verdict = Verdict { known_lost, ..Verdict::default() };
+        let mut verdict = Verdict { known_lost, has_losses: !losses.is_empty(), ..Verdict::default() };
         if !is_large {
             verdict.figures = self.figures_at_once(first, &losses).await?;
         }
         // A survey without a finding does not explain why one page no longer suffices, and an older one misses the newest losses.
         let revision = if last.is_some() { self.losses_revision().await? } else { 0 };
         let explains = |last: &Survey| match last.figures {
-            figures if figures.is_healthy() => figures.accepted.chunks > 0 && last.losses_revision == revision && known_lost == 0,
+            figures if figures.is_healthy() => !losses.is_empty() && last.losses_revision == revision && known_lost == 0,
             figures => figures.unreadable.chunks > 0 || (last.losses_revision == revision && known_lost == 0),
         };
         if let Some(last) = last.filter(|last| verdict.figures.is_none() && explains(last)) {
@@ -246,6 +307,11 @@ impl Replicator {
         if self.faults().await? != faults {
             verdict.figures = None;
         }
+        match reported {
+            Some(chunks) => self.add_reported(&mut verdict, &chunks, &losses),
+            None => verdict.figures = None,
+        }
+        rows.add_to(&mut verdict, &suspicions);
         Ok(verdict)
     }
 
@@ -268,7 +334,8 @@ impl Replicator {
                 for (chunk, record) in (0..).zip(&blob.content.chunks) {
                     let is_hit = |(ordinal, own)| blob.content.replica(ordinal, own).is_some_and(|copy| is_excluded(own, copy));
                     if blob.content.layout.slots(chunk).into_iter().any(is_hit) {
-                        figures.add(self.condition_without(blob, chunk, &losses, is_excluded), record.data_length);
+                        let assumed = |own, replica: &Replica| is_excluded(own, replica).then_some(CopyState::Missing);
+                        figures.add(self.condition_with(blob, chunk, &losses, assumed), record.data_length);
                     }
                 }
             }
@@ -290,7 +357,7 @@ impl Replicator {
                 for (chunk, record) in (0..).zip(&blob.content.chunks) {
                     if self.condition(&blob, chunk, &losses) == Condition::Lost {
                         accepted.add(Condition::Accepted, record.data_length);
-                        changes.extend((!is_dry_run).then_some((blob.chunk_id(chunk), Some(true))));
+                        changes.extend((!is_dry_run).then_some((blob.chunk_id(chunk), Some(KnownLoss::Accepted))));
                     }
                 }
             }

@@ -1,14 +1,15 @@
 //! The state that the writers, readers and background jobs of one gateway share.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use cairn_catalog::CatalogError;
 use cairn_jobs::{Context, Leaseholder, Runner};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{ChunkId, Incarnation, ZoneIndex};
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 
 use crate::catalog_port::{Blob, BlobCatalog, Incarnations, PerZone, PortResult, Replica};
 use crate::data_path::budget::MemoryBudget;
@@ -21,6 +22,7 @@ use crate::jobs::corruption_queue::{CorruptionQueue, CorruptionReport};
 use crate::jobs::salvage::Salvage;
 use crate::leaseholder::Gateway;
 use crate::losses::Losses;
+use crate::redundancy::ZoneMetadata;
 use crate::tasks::TaskGroup;
 use crate::writer_session::WriterSession;
 use crate::zones::Zones;
@@ -171,6 +173,11 @@ pub struct Replicator {
     stragglers_queue: mpsc::Sender<Straggler>,
     deletes: PerZone<mpsc::Sender<(Replica, ChunkId)>>,
     pub(crate) corruption: Mutex<CorruptionQueue>,
+    /// Wakes the job that saves the reports.
+    pub(crate) corruption_found: Notify,
+    /// The errors of reads that met a corrupt row, until they are saved (B15).
+    pub(crate) suspicions: Mutex<Vec<CatalogError>>,
+    pub(crate) metadata: OnceLock<Arc<dyn ZoneMetadata>>,
     /// The known losses that the catalog does not store (B15).
     pub(crate) local_losses: Mutex<Losses>,
     /// When this gateway last recorded that a shard may share a disk.
@@ -223,6 +230,9 @@ impl Replicator {
             stragglers_queue,
             deletes,
             corruption,
+            corruption_found: Notify::new(),
+            suspicions: Mutex::default(),
+            metadata: OnceLock::new(),
             local_losses: Mutex::default(),
             shared_disk_noted: Mutex::default(),
             last_unreadable: AtomicU64::new(0),
@@ -368,6 +378,7 @@ impl Replicator {
         if self.corruption.lock().report(report) {
             Counters::add(&self.counters.damage_found, 1);
         }
+        self.corruption_found.notify_one();
     }
 
     /// Reports an unreadable copy unless it has since been moved or repaired. If the catalog is unavailable, nothing is reported

@@ -119,7 +119,7 @@ impl Core {
                         return Err(error);
                     }
                 }
-                result => return result,
+                result => return result.inspect_err(|error| self.replicator.suspect_rows(error)),
             }
         }
     }

@@ -14,7 +14,9 @@ pub use cairn_jobs::{Context, Counter, Counts, Job, JobState, JobStatus, RateLim
 use cairn_replica::SessionSupervisor;
 use cairn_replica::catalog_port::with_timeout;
 use cairn_replica::data_path::probe;
-pub use cairn_replica::jobs::{collector, compact, conversion, deletion, indexer, quarantine, repair, scrub, survey};
+pub use cairn_replica::jobs::{
+    collector, compact, conversion, corrupt_copies, deletion, indexer, quarantine, repair, scrub, survey,
+};
 use cairn_types::records::{KindChange, OfStore, PausedJobRecord, Registered};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -90,6 +92,8 @@ impl Jobs {
             jobs.start(Registration::new("job-control", POLL_INTERVAL, control).cancellable());
             jobs.start(repair::job(replicator, config.repair.clone()));
             jobs.start(survey::job(replicator));
+            jobs.start(corrupt_copies::job(replicator));
+            jobs.start(crate::losses::census::job(core));
             jobs.start(deletion::job(replicator, config.deletion.clone()));
             jobs.start(collector::job(replicator, config.collector.clone()));
             jobs.start(compact::job(replicator, config.compaction.clone()));

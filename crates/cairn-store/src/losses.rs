@@ -1,7 +1,8 @@
-//! Finds the object versions that need unreadable chunks. It reads the rows of all versions, and no data.
+//! Finds the object versions and open uploads that need unreadable data. It reads their rows, and no data.
 //!
 //! A blob does not record the versions that reference it, so there is no shorter way.
 
+pub(crate) mod census;
 mod recovery;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,13 +10,18 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_catalog::state::tables::{CURRENT, NONCURRENT, read_current_key, read_noncurrent_key};
-use cairn_catalog::{FoundBlob, ListRows, ManifestParts, ManifestPosition};
-use cairn_replica::catalog_port::Blob;
-pub use cairn_replica::redundancy::{Amount, Condition, Figures, Losses, Verdict};
+use cairn_catalog::embedded::log::rules::{Rule, holds};
+use cairn_catalog::state::tables::{
+    CURRENT, INLINE, NONCURRENT, PARTS, UPLOADS, inline_key, part_key, read_current_key, read_noncurrent_key, read_part_key,
+    read_upload_key,
+};
+use cairn_catalog::state::{extents_of, upload_id};
+use cairn_catalog::{CatalogError, CatalogResult, FoundBlob, ImportRows, ImportedRow, InlineBody, ListRows};
+use cairn_replica::catalog_port::{Blob, PortError, with_timeout};
+pub use cairn_replica::redundancy::{Amount, Condition, CopyState, Figures, KnownLoss, Losses, LostBody, LostRows, Verdict};
 use cairn_types::codec::Record as _;
-use cairn_types::records::{Body, Extent, ManifestId, Salt, VersionRecord, VersionRow};
-use cairn_types::{BlobId, BucketId, ETag};
+use cairn_types::records::{Body, Extent, InlineId, ManifestId, PartRecord, Salt, UploadRecord, VersionRow};
+use cairn_types::{BlobId, BucketId, ETag, ObjectMetadata, UploadId, VersionId};
 
 pub(crate) use self::recovery::{job, recover_with_key};
 use crate::api::{StoreError, StoreResult};
@@ -24,32 +30,56 @@ use crate::encryption::frames::WHOLE_OBJECT;
 use crate::error::store_error;
 use crate::store::Store;
 
-/// Versions per page.
+/// Rows per page.
 const PAGE: u32 = 500;
 /// The most blobs or parts in one query.
 const BATCH: usize = 64;
 
-/// A position in the scan. The current versions come first.
+/// The tables that the scan reads, in its order.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Stage {
+    /// The current versions.
+    #[default]
+    Current,
+    /// The noncurrent versions.
+    Noncurrent,
+    /// The open uploads.
+    Uploads,
+}
+
+/// A position in the scan.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Cursor {
-    /// Whether the scan has reached the noncurrent versions.
-    pub is_noncurrent: bool,
+    /// The table.
+    pub stage: Stage,
     /// The last row that was read in that table.
     pub after: Option<Bytes>,
 }
 
-/// A version that cannot be read in full.
+/// What needs the data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Holder {
+    /// An object version.
+    Version(VersionId),
+    /// A multipart upload that is not complete.
+    Upload(UploadId),
+}
+
+/// A version or an open upload that cannot be read in full.
 pub struct UnreadableVersion {
     /// Its bucket.
     pub bucket: BucketId,
     /// Its key.
     pub key: String,
-    /// Its record.
-    pub version: VersionRecord,
-    /// The worst condition of its chunks.
+    /// Its ID.
+    pub holder: Holder,
+    /// Its size in bytes. For an upload, that of all its parts.
+    pub length: u64,
+    /// The worst condition of its data.
     pub condition: Condition,
     /// The position after it.
     pub cursor: Cursor,
+    metadata: ObjectMetadata,
     bodies: Vec<StoredBody>,
 }
 
@@ -62,125 +92,200 @@ struct StoredBody {
 }
 
 enum Piece {
-    Inline(Bytes),
+    Inline(InlineId),
     /// A range of one chunk.
     Chunk(Arc<Blob>, u32, Range<usize>),
 }
 
-fn by_id(blobs: impl IntoIterator<Item = FoundBlob>) -> BTreeMap<BlobId, Arc<Blob>> {
+type Blobs = BTreeMap<BlobId, Arc<Blob>>;
+
+fn by_id(blobs: impl IntoIterator<Item = FoundBlob>) -> Blobs {
     blobs.into_iter().map(|found| (found.0, Blob::new(found))).collect()
 }
 
 /// Cuts extents at the ends of chunks. An extent whose blob is gone is left out, because its version was deleted meanwhile.
-fn pieces(extents: &[Extent], blobs: &BTreeMap<BlobId, Arc<Blob>>, inline: Vec<Bytes>) -> Vec<Piece> {
-    let (mut pieces, mut inline) = (Vec::new(), inline.into_iter());
+fn pieces(extents: &[Extent], blobs: &Blobs) -> Vec<Piece> {
+    let mut pieces = Vec::new();
     for extent in extents {
-        let Extent::Blob { id, offset, length } = *extent else {
-            pieces.extend(inline.next().map(Piece::Inline));
-            continue;
-        };
-        let Some(blob) = blobs.get(&id).filter(|blob| !blob.pending_deletion) else { continue };
-        let mut start = 0;
-        for (chunk, record) in (0..).zip(&blob.content.chunks) {
-            let end = start + u64::from(record.data_length);
-            let (from, to) = (offset.max(start), offset.saturating_add(length).min(end));
-            pieces.extend(
-                (from < to).then(|| Piece::Chunk(Arc::clone(blob), chunk, (from - start) as usize..(to - start) as usize)),
-            );
-            start = end;
+        match *extent {
+            Extent::Inline { id, .. } => pieces.push(Piece::Inline(id)),
+            Extent::Blob { id, offset, length } => {
+                let Some(blob) = blobs.get(&id).filter(|blob| !blob.pending_deletion) else { continue };
+                let chunks = blob.content.chunks_within(offset, length);
+                pieces.extend(chunks.map(|(chunk, range)| Piece::Chunk(Arc::clone(blob), chunk, range)));
+            }
         }
     }
     pieces
 }
 
-impl Core {
-    fn worst(&self, body: &StoredBody, losses: &Losses) -> Condition {
+#[allow(clippy::needless_pass_by_value, reason = "passed to `map_err`")]
+fn unavailable(error: PortError) -> StoreError {
+    StoreError::Unavailable(error.to_string())
+}
+
+/// The row of a version or an upload.
+struct Row {
+    /// Its condition and its bodies are not set yet.
+    found: UnreadableVersion,
+    etag: ETag,
+    extents: Vec<Extent>,
+    /// The owner of its parts, if it has parts.
+    parts: Option<ManifestId>,
+}
+
+impl Row {
+    /// `None` for a delete marker.
+    fn decode(stage: Stage, row: &Bytes, value: &Bytes) -> CatalogResult<Option<Self>> {
+        let (bucket, key, number) = match stage {
+            Stage::Current => read_current_key(row).map(|(bucket, key)| (bucket, key.to_vec(), 0))?,
+            Stage::Noncurrent => read_noncurrent_key(row)?,
+            Stage::Uploads => read_upload_key(row)?,
+        };
+        let found = |holder, length, metadata| UnreadableVersion {
+            bucket,
+            key: String::from_utf8_lossy(&key).into_owned(),
+            holder,
+            length,
+            condition: Condition::Healthy,
+            cursor: Cursor { stage, after: Some(row.clone()) },
+            metadata,
+            bodies: Vec::new(),
+        };
+        if stage == Stage::Uploads {
+            let upload = UploadRecord::decode(value)?;
+            let found = found(Holder::Upload(upload_id(upload.nonce, number)), 0, upload.attributes.metadata);
+            return Ok(Some(Self { found, etag: ETag::of_bytes([0; 16]), extents: Vec::new(), parts: Some(ManifestId(number)) }));
+        }
+        let VersionRow::Version(version) = VersionRow::decode(value)? else { return Ok(None) };
+        let (summary, details) = (version.summary, version.details);
+        Ok(Some(Self {
+            found: found(Holder::Version(summary.id), summary.length, details.metadata),
+            etag: summary.etag,
+            parts: if let Body::Manifest { id, .. } = details.body { Some(id) } else { None },
+            extents: extents_of(details.body, summary.length),
+        }))
+    }
+}
+
+/// Classifies versions and parts by the known losses.
+struct Classifier<'a> {
+    core: &'a Core,
+    losses: &'a Losses,
+    rows: LostRows,
+}
+
+impl Classifier<'_> {
+    fn worst(&self, body: &StoredBody) -> Condition {
         let of = |piece: &Piece| match piece {
-            Piece::Inline(_) => Condition::Healthy,
-            Piece::Chunk(blob, chunk, _) => self.replicator.condition(blob, *chunk, losses),
+            Piece::Inline(id) => self.rows.bodies.get(&id.0).map_or(Condition::Healthy, |lost| lost.condition),
+            Piece::Chunk(blob, chunk, _) => self.core.replicator.condition(blob, *chunk, self.losses),
         };
         body.pieces.iter().map(of).max().unwrap_or(Condition::Healthy)
     }
 
-    /// The parts of a manifest that cannot be read.
-    async fn unreadable_parts(&self, manifest: ManifestId, losses: &Losses) -> StoreResult<Vec<StoredBody>> {
-        let mut bodies = Vec::new();
-        for first in (0..).step_by(BATCH) {
-            let request =
-                ManifestParts { manifest, from: ManifestPosition::Ordinal(first), limit: BATCH as u32, with_content: true };
-            let page = match self.query(|catalog| catalog.manifest_parts(request.clone())).await {
-                // The version was deleted meanwhile.
-                Err(StoreError::NoSuchVersion) => break,
-                page => page?,
-            };
-            let blobs = by_id(page.blobs);
-            let parts = page.parts.into_iter().map(|part| StoredBody {
-                etag: part.etag,
-                name: (part.span.number, part.salt.unwrap_or_default()),
-                pieces: pieces(&part.content.extents, &blobs, part.content.inline),
-            });
-            bodies.extend(parts.filter(|part| self.worst(part, losses).is_unreadable()));
-            if !page.is_truncated {
-                break;
+    async fn blobs_of(&self, extents: Vec<&Extent>) -> StoreResult<Blobs> {
+        let id_of = |extent: &Extent| if let Extent::Blob { id, .. } = extent { Some(*id) } else { None };
+        let (ids, mut blobs) = (extents.into_iter().filter_map(id_of).collect::<BTreeSet<_>>(), Blobs::new());
+        for some in Vec::from_iter(ids).chunks(BATCH) {
+            blobs.extend(by_id(self.core.query(|catalog| catalog.blobs(some.to_vec())).await?.into_iter().flatten()));
+        }
+        Ok(blobs)
+    }
+
+    /// The parts of a manifest or an upload that cannot be read, and the size of all its parts.
+    async fn unreadable_parts(&self, owner: ManifestId) -> StoreResult<(Vec<StoredBody>, u64)> {
+        let (mut bodies, mut length, mut after) = (Vec::new(), 0, Some(0));
+        while let Some(number) = after {
+            let request = ListRows { table: PARTS, after: Some(part_key(owner, number)), limit: BATCH as u32 };
+            let (page, mut parts) = (self.core.query(|catalog| catalog.rows(request.clone())).await?, Vec::new());
+            for (key, value) in &page.rows {
+                let (of, number) = read_part_key(key).map_err(store_error)?;
+                if of == owner {
+                    parts.push((number, PartRecord::decode(value)?));
+                }
+            }
+            after = parts.last().map(|(number, _)| *number).filter(|_| page.is_truncated && parts.len() == page.rows.len());
+            let extents = parts.iter().flat_map(|(_, part)| &part.extents).collect();
+            let blobs = self.blobs_of(extents).await?;
+            for (number, part) in parts {
+                length += part.length;
+                let name = (number, part.salt.unwrap_or_default());
+                let body = StoredBody { etag: part.etag, name, pieces: pieces(&part.extents, &blobs) };
+                bodies.extend(self.worst(&body).is_unreadable().then_some(body));
             }
         }
-        Ok(bodies)
+        Ok((bodies, length))
     }
 }
 
 impl Store {
-    /// The unreadable versions in one page of rows, and where the next page starts.
+    /// The unreadable versions or uploads in one page of rows, and where the next page starts.
     pub async fn unreadable_versions(
         &self,
         from: Cursor,
         losses: &Losses,
     ) -> StoreResult<(Vec<UnreadableVersion>, Option<Cursor>)> {
-        let (core, table) = (&self.core, if from.is_noncurrent { NONCURRENT } else { CURRENT });
+        let (table, next_stage) = match from.stage {
+            Stage::Current => (CURRENT, Some(Stage::Noncurrent)),
+            Stage::Noncurrent => (NONCURRENT, holds(Rule::B15Uploads).then_some(Stage::Uploads)),
+            Stage::Uploads => (UPLOADS, None),
+        };
+        let core = &*self.core;
+        let classifier = Classifier { core, losses, rows: core.replicator.lost_rows().await.map_err(unavailable)? };
         let page = core.query(|catalog| catalog.rows(ListRows { table, after: from.after.clone(), limit: PAGE })).await?;
-        let (mut versions, mut ids) = (Vec::new(), BTreeSet::new());
+        let mut rows = Vec::new();
         for (row, value) in &page.rows {
-            let VersionRow::Version(version) = VersionRow::decode(value)? else { continue };
-            if let Body::Extents(extents) = &version.details.body {
-                ids.extend(
-                    extents.iter().filter_map(|extent| if let Extent::Blob { id, .. } = extent { Some(*id) } else { None }),
-                );
-            }
-            versions.push((row, version));
+            rows.extend(Row::decode(from.stage, row, value).map_err(store_error)?);
         }
-        let mut blobs = BTreeMap::new();
-        for some in ids.into_iter().collect::<Vec<_>>().chunks(BATCH) {
-            blobs.extend(by_id(core.query(|catalog| catalog.blobs(some.to_vec())).await?.into_iter().flatten()));
-        }
-        let mut found = Vec::new();
-        for (row, version) in versions {
-            let bodies = match &version.details.body {
-                Body::Empty | Body::Inline(_) => continue,
-                Body::Extents(extents) => {
-                    vec![StoredBody {
-                        etag: version.summary.etag,
-                        name: WHOLE_OBJECT,
-                        pieces: pieces(extents, &blobs, Vec::new()),
-                    }]
-                }
-                Body::Manifest { id, .. } => core.unreadable_parts(*id, losses).await?,
-            };
-            if let Some(condition) =
-                bodies.iter().map(|body| core.worst(body, losses)).max().filter(|worst| worst.is_unreadable())
-            {
-                let name = if from.is_noncurrent {
-                    read_noncurrent_key(row).map(|(bucket, key, _)| (bucket, key))
-                } else {
-                    read_current_key(row).map(|(bucket, key)| (bucket, key.to_vec()))
-                };
-                let (bucket, key) = name.map_err(store_error)?;
-                let (key, cursor) = (String::from_utf8_lossy(&key).into_owned(), Cursor { after: Some(row.clone()), ..from });
-                found.push(UnreadableVersion { bucket, key, version, condition, cursor, bodies });
+        let extents = rows.iter().flat_map(|row| &row.extents).collect();
+        let (blobs, mut unreadable) = (classifier.blobs_of(extents).await?, Vec::new());
+        for Row { mut found, etag, extents, parts } in rows {
+            match parts {
+                Some(owner) => (found.bodies, found.length) = classifier.unreadable_parts(owner).await?,
+                None => found.bodies.push(StoredBody { etag, name: WHOLE_OBJECT, pieces: pieces(&extents, &blobs) }),
             }
+            found.condition = found.bodies.iter().map(|body| classifier.worst(body)).max().unwrap_or(Condition::Healthy);
+            unreadable.extend(found.condition.is_unreadable().then_some(found));
         }
         let next = match page.rows.last().filter(|_| page.is_truncated) {
             Some((last, _)) => Some(Cursor { after: Some(last.clone()), ..from }),
-            None => (!from.is_noncurrent).then_some(Cursor { is_noncurrent: true, after: None }),
+            None => next_stage.map(|stage| Cursor { stage, after: None }),
         };
-        Ok((found, next))
+        Ok((unreadable, next))
+    }
+
+    /// Accepts every chunk and inline body that is lost now, and returns their amount. A dry run only counts them.
+    pub async fn accept_losses(&self, is_dry_run: bool) -> StoreResult<Amount> {
+        let (core, replicator) = (&self.core, &self.core.replicator);
+        let mut amount = replicator.accept_losses(is_dry_run).await.map_err(unavailable)?;
+        let (mut accepted, mut deletions) = (Vec::new(), Vec::new());
+        for (id, body) in replicator.lost_rows().await.map_err(unavailable)?.bodies {
+            // The note may be out of date, and the deletion below is final.
+            let is_corrupt = match with_timeout(core.config.catalog_deadline, core.catalog.inline_body(InlineId(id))).await {
+                Ok(InlineBody::Intact(_) | InlineBody::Unreachable) => continue,
+                Ok(InlineBody::Absent) => false,
+                Err(CatalogError::Corrupt(_)) => true,
+                Err(error) => return Err(store_error(error)),
+            };
+            if body.condition != Condition::Accepted {
+                (amount.chunks, amount.bytes) = (amount.chunks + 1, amount.bytes + u64::from(body.bytes));
+                accepted.push((InlineId(id), LostBody { condition: Condition::Accepted, ..body }));
+            }
+            // An embedded zone cannot be rebuilt from catalogs that all have this row (L11).
+            if is_corrupt && !core.catalog.is_shared() {
+                deletions.push(ImportedRow::Plain { table: INLINE, key: inline_key(InlineId(id)), value: None });
+            }
+        }
+        if is_dry_run {
+            return Ok(amount);
+        }
+        replicator.record_lost_bodies(accepted).await.map_err(unavailable)?;
+        for rows in deletions.chunks(PAGE as usize) {
+            let delete = core.commit(|catalog, session| catalog.import_rows(ImportRows { session, rows: rows.to_vec() }));
+            delete.await.map_err(store_error)?;
+            replicator.lost_row_deleted();
+        }
+        Ok(amount)
     }
 }

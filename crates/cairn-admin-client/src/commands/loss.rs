@@ -11,13 +11,14 @@ use crate::{Client, ClientResult};
 /// The subcommands of `cairn admin loss`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum LossCommand {
-    /// List the object versions that cannot be read, by bucket, key and version
+    /// List the object versions and open uploads that cannot be read, by bucket, key and version
     ///
     /// The gateway reads the catalog and no object data. It knows the corruption that a read, the scrub or an audit has found.
     List,
     /// Accept the data that is lost now, so that `zone wait` and the alerts ignore it
     ///
-    /// Nothing is deleted, and data that returns is used again. Without --confirm, this is a dry run.
+    /// No version is deleted, and chunks that return are used again. Only the body of a small object that is corrupt in all
+    /// three catalogs is discarded, so that they can be replaced. Without --confirm, this is a dry run.
     Accept {
         /// Accept the losses instead of doing a dry run
         #[arg(long)]
@@ -47,15 +48,20 @@ pub async fn run(client: &Client, output: Output, command: LossCommand) -> Clien
 
 fn objects(items: &[LostObject]) -> String {
     let none = "No object version is known to be unreadable.\n";
-    let table = table_of(items, none, ["TENANT", "BUCKET", "KEY", "VERSION", "SIZE", "STATE"], |object| {
+    let mut table = table_of(items, none, ["TENANT", "BUCKET", "KEY", "VERSION", "SIZE", "STATE"], |object| {
         let state = match object.state {
             LossState::Unavailable => "unavailable",
             LossState::Lost => "lost",
             LossState::Accepted => "accepted",
         };
         let bucket = object.bucket.clone() + &object.trash_id.as_ref().map(|id| format!(" ({id})")).unwrap_or_default();
-        row([&object.tenant, &bucket, &printable(&object.key), &object.version_id, &bytes(object.bytes), state])
+        let version = object.upload_id.as_ref().map_or_else(|| object.version_id.clone(), |id| format!("upload {id}"));
+        row([&object.tenant, &bucket, &printable(&object.key), &version, &bytes(object.bytes), state])
     });
+    if items.iter().any(|object| object.upload_id.is_some()) {
+        table +=
+            "\nAn upload is not an object yet. Its client can upload the parts again, or abort it with AbortMultipartUpload.\n";
+    }
     if items.iter().all(|object| object.state != LossState::Lost) {
         return table;
     }

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use cairn_admin_api::{DataState, StoreStatus, Zone, ZonePhase};
+use cairn_admin_api::{CORRUPT_CATALOG_NOTICE, DataState, StoreStatus, Zone, ZonePhase};
 
 /// Advice for each unhealthy zone, and a warning against touching the others. Empty if the store is healthy.
 pub fn steps(status: &StoreStatus) -> String {
@@ -98,6 +98,11 @@ pub fn step(zone: &Zone, status: &StoreStatus) -> Option<String> {
         ZonePhase::Voting | ZonePhase::Serving if is_needed && zone.rebuild.is_some() => {
             "is being rebuilt from the other zones. The rebuild cannot finish while data is unreadable.".to_owned()
         }
+        ZonePhase::Voting if zone.notices.iter().any(|notice| notice == CORRUPT_CATALOG_NOTICE) => {
+            "has a corrupt catalog. Cairn replaces it while both other zones are online and its disk has space for a second copy.\n\
+             If all three are corrupt, delete or accept what `cairn admin loss list` names."
+                .to_owned()
+        }
         ZonePhase::Voting if zone.rebuild.is_none() && !zone.notices.is_empty() => {
             "needs its shares of the master keys. Cairn checks them every few seconds. If this persists, check its disk."
                 .to_owned()
@@ -133,7 +138,10 @@ mod tests {
     fn a_rebuild_that_cannot_finish_gets_no_reassurance() {
         let advice = |zone: Zone, state| {
             let figures = Some(Figures { degraded: Amount { chunks: 1, bytes: 5 << 20 }, ..Figures::default() });
-            steps(&StoreStatus { verdict: Some(Verdict { state, figures, age_seconds: 0 }), ..status(vec![zone]) })
+            steps(&StoreStatus {
+                verdict: Some(Verdict { state, figures, age_seconds: 0, catalog: None, master_key: None }),
+                ..status(vec![zone])
+            })
         };
         let rebuilding = || Zone { rebuild: Some(Rebuild::default()), ..voting("gland", 1, 1) };
         assert!(advice(rebuilding(), DataState::Degraded).contains("No action is needed."));

@@ -20,12 +20,25 @@ pub fn state(state: DataState) -> &'static str {
     }
 }
 
-/// The figures, one sentence for each that is not zero.
+/// What is wrong with the catalog and with the shares of the master keys.
+fn metadata(verdict: &Verdict) -> impl Iterator<Item = String> {
+    let catalog = verdict.catalog.map(|state| match state {
+        DataState::Unreadable => "Some rows of the catalog cannot be read.",
+        DataState::AtRisk => "At most one zone has an intact catalog online.",
+        _ => "Only two zones have an intact catalog online.",
+    });
+    let master_key = verdict.master_key.map(|state| match state {
+        DataState::AtRisk => "A master key lacks a share.",
+        _ => "A share of the master keys cannot be checked.",
+    });
+    catalog.into_iter().chain(master_key).map(str::to_owned)
+}
+
+/// The figures and the metadata, one sentence for each that is not healthy.
 pub fn sentences(verdict: &Verdict) -> Vec<String> {
     let Some(figures) = verdict.figures else {
-        return vec![
-            "The figures are unknown until the catalog responds and the job survey has read the blob records.".to_owned(),
-        ];
+        let unknown = "The figures are unknown until the catalog responds, and the jobs survey and losses have read its records.";
+        return std::iter::once(unknown.to_owned()).chain(metadata(verdict)).collect();
     };
     let all = [
         ("Cannot be read", figures.unreadable),
@@ -35,6 +48,7 @@ pub fn sentences(verdict: &Verdict) -> Vec<String> {
     ];
     let mut sentences: Vec<String> =
         all.into_iter().filter(|(_, some)| some.chunks > 0).map(|(what, some)| format!("{what}: {}.", amount(some))).collect();
+    sentences.extend(metadata(verdict));
     if sentences.is_empty() && verdict.state == DataState::Healthy {
         sentences.push("Every chunk has all its copies or shards.".to_owned());
     } else if sentences.is_empty() {
@@ -58,7 +72,8 @@ mod tests {
     fn b16_the_figures_have_their_age_or_are_unknown() {
         let some = |chunks| Amount { chunks, bytes: chunks << 20 };
         let figures = Figures { unreadable: some(1), at_risk: some(2), degraded: some(5), accepted: some(0) };
-        let verdict = Verdict { state: DataState::Unreadable, figures: Some(figures), age_seconds: 600 };
+        let verdict =
+            Verdict { state: DataState::Unreadable, figures: Some(figures), age_seconds: 600, catalog: None, master_key: None };
         let expected = [
             "Cannot be read: 1.0 MiB in 1 chunk.",
             "Unreadable if one more zone fails: 2.0 MiB in 2 chunks.",
@@ -67,5 +82,9 @@ mod tests {
         ];
         assert_eq!(sentences(&verdict), expected);
         assert!(sentences(&Verdict { figures: None, ..verdict })[0].starts_with("The figures are unknown"));
+        let at_risk = Some(DataState::AtRisk);
+        let metadata =
+            Verdict { figures: Some(Figures::default()), age_seconds: 0, catalog: at_risk, master_key: at_risk, ..verdict };
+        assert_eq!(sentences(&metadata), ["At most one zone has an intact catalog online.", "A master key lacks a share."]);
     }
 }

@@ -4,8 +4,8 @@ use std::collections::btree_map::{BTreeMap, Entry};
 use std::time::Duration;
 
 use cairn_admin_api::{self as api, AcceptLosses, AcceptedLosses, DataState, List, LossState, LostObject, endpoints};
-use cairn_store::losses::{Amount, Condition, Cursor, Figures, UnreadableVersion, Verdict};
-use cairn_types::BucketId;
+use cairn_store::losses::{Amount, Condition, CopyState, Cursor, Figures, Holder, Stage, UnreadableVersion, Verdict};
+use cairn_types::{BucketId, ZoneIndex};
 use tokio::time::Instant;
 
 use crate::Database;
@@ -33,14 +33,33 @@ pub fn figures(Figures { unreadable, at_risk, degraded, accepted }: Figures) -> 
 
 /// The API's form of one database's verdict.
 pub fn verdict(verdict: &Verdict) -> api::Verdict {
-    let state = match verdict.figures {
+    let chunks = match verdict.figures {
         _ if verdict.unreadable_chunks() > 0 => DataState::Unreadable,
         None => DataState::Unknown,
         Some(figures) if figures.at_risk.chunks > 0 => DataState::AtRisk,
         Some(_) if verdict.is_healthy() => DataState::Healthy,
         Some(_) => DataState::Degraded,
     };
-    api::Verdict { state, figures: verdict.figures.map(figures), age_seconds: verdict.age.as_secs() }
+    let [catalog, master_key] = [verdict.catalog(), verdict.master_key()].map(|condition| match condition {
+        Condition::Healthy | Condition::Unneeded | Condition::Accepted => None,
+        Condition::Degraded => Some(DataState::Degraded),
+        Condition::AtRisk => Some(DataState::AtRisk),
+        Condition::Unavailable | Condition::Lost => Some(DataState::Unreadable),
+    });
+    let state = catalog.max(master_key).map_or(chunks, |worst| worst.max(chunks));
+    api::Verdict { state, figures: verdict.figures.map(figures), age_seconds: verdict.age.as_secs(), catalog, master_key }
+}
+
+/// What the verdict knows of a zone's catalog and key shares, if they are not intact.
+pub fn zone_notices(verdict: &Verdict, zone: ZoneIndex) -> Vec<String> {
+    let Some(metadata) = verdict.metadata else { return Vec::new() };
+    let catalog = (metadata.catalogs[zone.get()] == CopyState::Unverified).then_some(api::CORRUPT_CATALOG_NOTICE);
+    let shares = match metadata.key_shares[zone.get()] {
+        CopyState::Missing => Some("it lacks its share of a master key"),
+        CopyState::Unverified => Some("it is unknown whether it has its shares of the master keys"),
+        _ => None,
+    };
+    catalog.into_iter().chain(shares).map(str::to_owned).collect()
 }
 
 /// The verdict on two databases together.
@@ -49,6 +68,8 @@ pub fn merge(one: api::Verdict, other: api::Verdict) -> api::Verdict {
         state: one.state.max(other.state),
         figures: one.figures.zip(other.figures).map(|(one, other)| one + other),
         age_seconds: one.age_seconds.max(other.age_seconds),
+        catalog: one.catalog.max(other.catalog),
+        master_key: one.master_key.max(other.master_key),
     }
 }
 
@@ -57,15 +78,19 @@ fn unavailable(error: impl ToString) -> ApiError {
     ApiError::unavailable(error.to_string())
 }
 
-/// A position is the database's number, `c` or `n` for the table, and the last row in hexadecimal, with dots between them.
-fn position(number: usize, Cursor { is_noncurrent, after }: &Cursor) -> String {
-    format!("{number}.{}.{}", if *is_noncurrent { 'n' } else { 'c' }, hex::encode(after.as_deref().unwrap_or_default()))
+/// The tables of a position, with their names in it.
+const STAGES: [(Stage, &str); 3] = [(Stage::Current, "c"), (Stage::Noncurrent, "n"), (Stage::Uploads, "u")];
+
+/// A position is the database's number, the table, and the last row in hexadecimal, with dots between them.
+fn position(number: usize, Cursor { stage, after }: &Cursor) -> String {
+    format!("{number}.{}.{}", STAGES[*stage as usize].1, hex::encode(after.as_deref().unwrap_or_default()))
 }
 
 fn parse_position(text: &str) -> Option<(usize, Cursor)> {
-    let [number, table @ ("c" | "n"), after] = text.split('.').collect::<Vec<_>>()[..] else { return None };
+    let [number, table, after] = text.split('.').collect::<Vec<_>>()[..] else { return None };
+    let (stage, _) = STAGES.into_iter().find(|(_, name)| *name == table)?;
     let after = Some(hex::decode(after).ok()?.into()).filter(|_| !after.is_empty());
-    Some((number.parse().ok()?, Cursor { is_noncurrent: table == "n", after }))
+    Some((number.parse().ok()?, Cursor { stage, after }))
 }
 
 async fn list(first_database: &Database, after: Option<&str>, limit: u32) -> ApiResult<List<LostObject>> {
@@ -112,8 +137,12 @@ async fn lost_object(
         Condition::Unavailable => LossState::Unavailable,
         _ => LossState::Lost,
     };
-    let (key, version_id, bytes) = (found.key.clone(), found.version.summary.id.to_string(), found.version.summary.length);
-    let object = |(tenant, bucket, trash_id)| LostObject { tenant, bucket, trash_id, key, version_id, bytes, state };
+    let (version_id, upload_id) = match found.holder {
+        Holder::Version(id) => (id.to_string(), None),
+        Holder::Upload(id) => (String::new(), Some(id.to_string())),
+    };
+    let (key, bytes) = (found.key.clone(), found.length);
+    let object = |(tenant, bucket, trash_id)| LostObject { tenant, bucket, trash_id, key, version_id, upload_id, bytes, state };
     Ok(names[&found.bucket].clone().map(object))
 }
 
@@ -132,7 +161,7 @@ async fn bucket_names(database: &Database, bucket: BucketId) -> cairn_catalog::C
 async fn accept(first: &Database, AcceptLosses { confirm }: AcceptLosses) -> ApiResult<AcceptedLosses> {
     let mut lost = api::Amount::default();
     for database in first.databases() {
-        lost = lost + amount(database.store.replicator().accept_losses(!confirm).await.map_err(unavailable)?);
+        lost = lost + amount(database.store.accept_losses(!confirm).await?);
     }
     Ok(AcceptedLosses { done: confirm, lost })
 }

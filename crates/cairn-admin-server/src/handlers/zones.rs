@@ -17,7 +17,7 @@ use crate::router::Routes;
 use crate::{Admin, Database};
 use cairn_admin_api::{self as api, DataState, ZonePhase, endpoints};
 
-/// The deadline for a zone to report its usage, or its shares of the master keys.
+/// The deadline for a zone to report its usage.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The deadline for the catalog to list under-replicated blobs.
@@ -40,7 +40,6 @@ pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
         let reason = (!additional.is_ready()).then(|| why_not_ready(admin, additional));
         merge(&mut status, number, status_of(admin, additional, reason).await);
     }
-    note_missing_shares(first, &mut status.zones).await;
     status.erasure_coding = super::storage_classes::erasure_coding(first).await;
     let total_bytes = largest_size(&status.zones);
     for zone in status.zones.iter_mut().filter(|zone| zone.rebuild.is_some()) {
@@ -57,20 +56,6 @@ pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
         (status.repair.bytes_left, status.repair.seconds_left) = (Some(bytes_left), bytes_left.checked_div(rate));
     }
     Ok(status)
-}
-
-/// A rebuilt zone is not healthy until it has its shares, because the loss of another zone would lose the master keys (K1).
-async fn note_missing_shares(database: &Database, zones: &mut [api::Zone]) {
-    // Shares are issued only while all three zones are online.
-    let are_online = zones.iter().all(|zone| zone.phase.is_online() && zone.chunks.is_some());
-    let Some(shares) = database.backend.key_shares.as_ref().filter(|_| are_online) else { return };
-    let (affected, notice) = match tokio::time::timeout(USAGE_TIMEOUT, shares.zones_without_share()).await {
-        Ok(Ok(lacking)) => (lacking, "it lacks its share of a master key"),
-        Ok(Err(_)) | Err(_) => (ZoneSet::ALL, "it is unknown whether it has its shares of the master keys"),
-    };
-    for index in affected.iter() {
-        zones[index.get()].notices.push(notice.to_owned());
-    }
 }
 
 /// A drain is done only if every database reports that.
@@ -165,12 +150,13 @@ async fn status_of(admin: &Admin, database: &Database, reason: Option<String>) -
     }
     let verdict = database.store.replicator().verdict_within(CATALOG_TIMEOUT);
     let (backlog, verdict, catalog_time_lag_seconds) = tokio::join!(backlog(database), verdict, catalog_time_lag(database));
-    // What is still in the index then is lost, and accepted.
+    // What is still in the index then is lost, and either accepted or unneeded.
     let settle = |backlog: Backlog| Backlog { refilling: ZoneSet::EMPTY, incomplete_blobs: 0, ..backlog };
-    let has_only_accepted = verdict.is_healthy() && verdict.figures.is_some_and(|figures| figures.accepted.chunks > 0);
+    let has_only_accepted = verdict.is_healthy() && verdict.has_losses;
     let backlog = backlog.map(|backlog| if has_only_accepted { settle(backlog) } else { backlog });
     let fullest = largest_size(&zones);
     for (index, zone) in ZoneIndex::ALL.into_iter().zip(&mut zones) {
+        zone.notices.extend(losses::zone_notices(&verdict, index));
         // A zone that is as large as the others lacks only stragglers.
         let is_smaller = zone.chunks.is_none_or(|chunks| chunks.bytes < fullest - fullest / 100);
         let lacks_data = |backlog: Backlog| backlog.scanning.contains(index) || (is_smaller && backlog.refilling.contains(index));

@@ -1,5 +1,6 @@
 //! The engines of embedded mode: the catalog on its replicated log, and three chunk stores that follow the zones' incarnations.
 
+mod metadata;
 mod retired;
 mod slot;
 pub mod space;
@@ -151,6 +152,7 @@ impl Engines {
                     supervision,
                     chunks: Arc::clone(&open[zone.get()]),
                     retired: retired[zone.get()].clone(),
+                    changed: Mutex::default(),
                     context,
                 }
             };
@@ -162,11 +164,13 @@ impl Engines {
         })
     }
 
-    /// Adds the engines' jobs to the store's list, and lets them consult its verdict. Call it after
+    /// Adds the engines' jobs to the store's list, and connects them with its verdict. Call it after
     /// [`crate::master_key::load_or_make`].
     pub fn serve(&self, store: &Store) {
         store.jobs().attach(&self.jobs);
         *self.replicator.lock() = Arc::downgrade(store.replicator());
+        let metadata = metadata::Metadata { log: self.log.clone(), key_shares: self.key_shares.clone() };
+        store.replicator().cover_metadata(Arc::new(metadata));
     }
 
     /// The zones, as the replication layer takes them.

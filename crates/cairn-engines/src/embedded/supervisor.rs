@@ -10,9 +10,10 @@ use cairn_catalog::embedded::machine::CatalogMachine;
 use cairn_disk::Environment;
 use cairn_disk::zone_directory::ZoneDirectory;
 use cairn_jobs::{Context, Job, JobError, Round};
+use cairn_replica::CorruptionReport;
 use cairn_types::{Incarnation, ZoneIndex, ZoneName};
-use cairn_zone::Zone;
-use cairn_zone::embedded::{EmbeddedZone, Opened, Opening, Settings};
+use cairn_zone::embedded::{ChangedFile, EmbeddedZone, Opened, Opening, Settings};
+use cairn_zone::{Found, Zone};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -22,10 +23,10 @@ use super::Supervision;
 use super::retired::RetiredContents;
 use super::slot::ZoneSlot;
 
-/// The pause between two checks for vanished segment files is at least this long, and a hundred times as long as a check.
+/// The pause between two checks for changed segment files is at least this long, and a hundred times as long as a check.
 const FILE_CHECK_PAUSE_MIN: Duration = Duration::from_secs(5);
 /// The zone's position is not recorded during such a check.
-const FILE_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+const FILE_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Supervises one zone's chunk store.
 pub struct Supervisor {
@@ -39,6 +40,8 @@ pub struct Supervisor {
     /// The open chunk store. It outlives a panic, because it must be closed before its files are opened again.
     pub chunks: Arc<Mutex<Option<Arc<EmbeddedZone>>>>,
     pub retired: RetiredContents,
+    /// The files for which the chunk store was closed, until their chunks are verified.
+    pub changed: Mutex<Vec<ChangedFile>>,
     pub context: Arc<Context>,
 }
 
@@ -72,10 +75,27 @@ impl Supervisor {
         if let Err(error) = self.retired.load().await {
             tracing::warn!(zone = %self.name, %error, "cannot read the zone's retired contents");
         }
+        // Before the zone is online, so that no verdict in between is healthy.
+        self.context.unless_stopped(self.verify_changed(&chunks, incarnation)).await;
         self.slot.fill(chunks.clone());
         let reason = self.context.unless_stopped(self.watch(&chunks, &directory, incarnation, &mut status)).await;
         self.close(reason.unwrap_or("the gateway is stopping")).await;
         Ok(true)
+    }
+
+    /// Reports the corrupt chunks of the changed files. Opening finds only those that an index no longer lists (B16).
+    async fn verify_changed(&self, chunks: &EmbeddedZone, incarnation: Incarnation) {
+        let changed = std::mem::take(&mut *self.changed.lock());
+        let Some(replicator) = self.retired.replicator.lock().upgrade() else { return };
+        for file in changed {
+            match chunks.corrupt_chunks(&file).await {
+                Ok(corrupt) => corrupt.into_iter().for_each(|Found { id, locator, .. }| {
+                    replicator.report_corruption(CorruptionReport { id, zone: self.zone, incarnation, locator });
+                }),
+                Err(error) => self.context.record_error(error),
+            }
+            self.context.record_progress();
+        }
     }
 
     async fn close(&self, reason: &str) {
@@ -139,10 +159,12 @@ impl Supervisor {
                     }
                 }
                 () = tokio::time::sleep_until(next_file_check) => {
-                    let check = tokio::time::timeout(FILE_CHECK_TIMEOUT, chunks.vanished_file());
-                    if let Ok(Some(file)) = check.await {
-                        tracing::warn!(zone = %self.name, file, "a segment file has vanished; reopening the chunk store");
-                        return "a segment file has vanished";
+                    let check = tokio::time::timeout(FILE_CHECK_TIMEOUT, chunks.changed_files(holds(Rule::B16Segments)));
+                    let changed = check.await.unwrap_or_default();
+                    if let Some(ChangedFile { name: file, .. }) = changed.first() {
+                        tracing::warn!(zone = %self.name, file, "a segment file has vanished or changed; reopening the chunk store");
+                        *self.changed.lock() = changed;
+                        return "a segment file has vanished or changed";
                     }
                     next_file_check = Instant::now() + (next_file_check.elapsed() * 100).max(FILE_CHECK_PAUSE_MIN);
                 }

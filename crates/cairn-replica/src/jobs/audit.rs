@@ -339,14 +339,17 @@ impl Audit {
         Ok(None)
     }
 
-    /// Reads and verifies every copy that these blobs reference.
+    /// Reads and verifies every copy that these blobs reference, apart from the lost chunks that nothing needs (B15).
     pub async fn read_copies(&self, range: Blobs) -> PortResult<()> {
+        let mut unneeded = self.with_retries(|| self.replicator.losses()).await?;
+        unneeded.retain(|_, loss| *loss == crate::losses::KnownLoss::Unneeded);
         let mut rest = Some(range);
         while let Some(range) = rest {
             self.with_retries(|| self.replicator.refresh_incarnations()).await?;
             let blobs;
             (blobs, rest) = self.page(range).await?;
             let chunks = blobs.iter().flat_map(|blob| blob.content.ordinals().map(move |ordinal| (blob, ordinal)));
+            let chunks: Vec<_> = chunks.filter(|(blob, ordinal)| !unneeded.contains_key(&blob.chunk_id(*ordinal))).collect();
             let checks = stream::iter(chunks).for_each_concurrent(self.config.at_once, |(blob, ordinal)| async move {
                 self.findings.lock().chunks += 1;
                 self.first_check(blob, ordinal).await;

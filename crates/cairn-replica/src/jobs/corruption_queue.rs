@@ -36,21 +36,43 @@ pub(crate) struct CorruptionQueue {
     waiting: BTreeSet<CorruptionReport>,
     /// Reports that were already counted. A locator is never reused (B7), so each copy counts once.
     counted: BTreeSet<CorruptionReport>,
+    /// Reports that the catalog does not have yet (B15).
+    unsaved: BTreeSet<CorruptionReport>,
 }
 
 impl CorruptionQueue {
     /// Creates a queue that holds up to `most` waiting reports and remembers as many counted ones.
     pub(crate) fn new(most: usize) -> Self {
-        Self { most: most.max(1), order: VecDeque::new(), waiting: BTreeSet::new(), counted: BTreeSet::new() }
+        let (waiting, counted, unsaved) = Default::default();
+        Self { most: most.max(1), order: VecDeque::new(), waiting, counted, unsaved }
     }
 
-    /// Adds a report and returns whether to count it. A full queue leaves the copy to the scrub, which finds it again. Copies
-    /// beyond the limit are counted at every report.
+    /// Adds a report and returns whether to count it. Copies beyond the limit are counted at every report.
     pub(crate) fn report(&mut self, report: CorruptionReport) -> bool {
-        if self.order.len() < self.most && self.waiting.insert(report.clone()) {
-            self.order.push_back(report.clone());
+        if self.unsaved.len() < self.most {
+            self.unsaved.insert(report.clone());
         }
+        self.queue(report.clone());
         if self.counted.len() < self.most { self.counted.insert(report) } else { !self.counted.contains(&report) }
+    }
+
+    /// Queues a report for repair, unless the queue is full.
+    pub(crate) fn queue(&mut self, report: CorruptionReport) {
+        if self.order.len() < self.most && self.waiting.insert(report.clone()) {
+            self.order.push_back(report);
+        }
+    }
+
+    /// The reports that are only in memory.
+    pub(crate) fn unsaved(&self) -> Vec<CorruptionReport> {
+        self.unsaved.iter().cloned().collect()
+    }
+
+    /// Removes reports from [`CorruptionQueue::unsaved`].
+    pub(crate) fn saved(&mut self, reports: &[CorruptionReport]) {
+        for report in reports {
+            self.unsaved.remove(report);
+        }
     }
 
     /// Whether [`CorruptionQueue::report`] would add this report.

@@ -286,8 +286,10 @@ impl Quarantine {
                 let report = CorruptionReport { id: blob.chunk_id(ordinal), zone, incarnation, locator };
                 // The page may be minutes old. If the catalog is unavailable, the copy counts as unchecked.
                 let fresh = self.replicator.catalog.blob(blob.id).await?;
-                let is_accepted = self.replicator.loss(blob.chunk_id(Layout::of_stored(ordinal).1)).await? == Some(true);
-                if !is_accepted && self.replicator.report_if_referenced(fresh.as_deref(), vec![report]) {
+                let loss = self.replicator.loss(blob.chunk_id(Layout::of_stored(ordinal).1)).await?;
+                if !loss.is_some_and(crate::losses::KnownLoss::is_settled)
+                    && self.replicator.report_if_referenced(fresh.as_deref(), vec![report])
+                {
                     self.context.advance(QUARANTINED_COPIES_CORRUPT, 1);
                     tracker.found(volume, ScanResult::Corrupt);
                 }

@@ -397,7 +397,7 @@ impl Repair {
         let reports = self.replicator.corruption.lock().first(self.config.reports_per_round);
         for report in reports {
             let result = self.check_reported_copy(&report, session).await;
-            // Dequeue it even after an error, so that an unreadable row blocks nothing. The scrub or a read finds the copy again.
+            // Dequeue it even after an error, so that an unreadable row blocks nothing. Its saved report returns it (B15).
             self.replicator.corruption.lock().done(&report);
             result?;
             if self.context.should_stop() {
@@ -452,10 +452,10 @@ impl Repair {
         match copy::read_stored(&self.replicator.zones, zone, &replica, &blob, report.id.ordinal, chunk).await {
             Ok(_) => {
                 self.context.advance(REPORTS_UNCONFIRMED, 1);
-                return Ok(());
+                return self.replicator.withdraw_reports(std::slice::from_ref(report)).await;
             }
             Err(CopyError::Corrupt(_)) => {}
-            // The state is unknown. The scrub or a read finds the copy again.
+            // The state is unknown, so its saved report stays.
             Err(CopyError::Unavailable(_) | CopyError::Record(_)) => return Ok(()),
         }
         let restored = self.restore(&blob, &[(report.id.ordinal, zone)], ZoneSet::EMPTY.with(zone)).await;

@@ -4,11 +4,15 @@ use cairn_types::ZoneIndex;
 use cairn_zone::CopyState;
 use serde::{Deserialize, Serialize};
 
+use crate::losses::KnownLoss;
+
 /// How well a chunk is protected, best first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Condition {
     /// Every copy or shard is present.
     Healthy,
+    /// It cannot be read, and no version or upload needs it.
+    Unneeded,
     /// It lacks a copy or a shard, and survives the loss of any zone.
     Degraded,
     /// The loss of one more zone makes it unreadable.
@@ -22,15 +26,15 @@ pub enum Condition {
 }
 
 impl Condition {
-    /// `copies` has one state for each slot of the layout, of which a read takes `needed`. `loss` says whether the chunk's known
-    /// loss is accepted, if it has one.
+    /// `copies` has one state for each slot of the layout, of which a read takes `needed`. `loss` is the chunk's known loss.
     #[must_use]
-    pub fn of(copies: &[(ZoneIndex, CopyState)], needed: usize, loss: Option<bool>) -> Self {
+    pub fn of(copies: &[(ZoneIndex, CopyState)], needed: usize, loss: Option<KnownLoss>) -> Self {
         let count = |counts: &dyn Fn(ZoneIndex, CopyState) -> bool| copies.iter().filter(|copy| counts(copy.0, copy.1)).count();
         let survives = |lost| count(&|zone, state| zone != lost && matches!(state, CopyState::Present | CopyState::Retired));
         match loss {
-            Some(true) => Self::Accepted,
-            Some(false) => Self::Lost,
+            Some(KnownLoss::Accepted) => Self::Accepted,
+            Some(KnownLoss::Lost) => Self::Lost,
+            Some(KnownLoss::Unneeded) => Self::Unneeded,
             None if count(&|_, state| state == CopyState::Present) == copies.len() => Self::Healthy,
             None if count(&|_, state| state != CopyState::Missing) < needed => Self::Lost,
             None if count(&|_, state| !matches!(state, CopyState::Missing | CopyState::Unavailable)) < needed => {
@@ -41,7 +45,7 @@ impl Condition {
         }
     }
 
-    /// Whether a read of the chunk fails.
+    /// Whether a read of an object that has the chunk fails.
     #[must_use]
     pub fn is_unreadable(self) -> bool {
         self >= Self::Accepted
@@ -80,7 +84,7 @@ pub struct Figures {
 impl Figures {
     pub(crate) fn add(&mut self, condition: Condition, bytes: u32) {
         match condition {
-            Condition::Healthy => {}
+            Condition::Healthy | Condition::Unneeded => {}
             Condition::Degraded => self.degraded.add(bytes),
             Condition::AtRisk => {
                 self.degraded.add(bytes);
@@ -88,6 +92,15 @@ impl Figures {
             }
             Condition::Accepted => self.accepted.add(bytes),
             Condition::Unavailable | Condition::Lost => self.unreadable.add(bytes),
+        }
+    }
+
+    /// Accounts for a chunk that was added as `recorded`, and that its corrupt copies put in the condition `actual`.
+    pub(crate) fn worsen(&mut self, recorded: Condition, actual: Condition, bytes: u32) {
+        match (recorded, actual) {
+            (Condition::Healthy, _) => self.add(actual, bytes),
+            (Condition::Degraded, Condition::AtRisk) => self.at_risk.add(bytes),
+            _ => {}
         }
     }
 
@@ -103,7 +116,7 @@ mod tests {
     use super::*;
 
     /// One letter for each copy, and one word for each zone.
-    fn condition(zones: &str, loss: Option<bool>) -> Condition {
+    fn condition(zones: &str, loss: Option<KnownLoss>) -> Condition {
         let state = |letter| match letter {
             'p' => CopyState::Present,
             'q' => CopyState::Unverified,
@@ -137,6 +150,9 @@ mod tests {
         ] {
             assert_eq!(condition(zones, None), expected, "{zones}");
         }
-        assert_eq!([false, true].map(|accepted| condition("p p p", Some(accepted))), [Lost, Accepted]);
+        assert_eq!(
+            [KnownLoss::Lost, KnownLoss::Accepted, KnownLoss::Unneeded].map(|loss| condition("p p p", Some(loss))),
+            [Lost, Accepted, Condition::Unneeded]
+        );
     }
 }

@@ -11,7 +11,7 @@ use cairn_catalog::{
 use cairn_replica::audit::{AuditConfig, Loss, Problem, WRONG_MAX};
 use cairn_replica::catalog_port::with_timeout;
 use cairn_types::codec::Record;
-use cairn_types::records::{BlobRecord, BucketRecord, Extent, ManifestId, ObjectEncryptionRecord, encrypted_length};
+use cairn_types::records::{BlobRecord, Body, BucketRecord, Extent, ManifestId, ObjectEncryptionRecord, encrypted_length};
 use cairn_types::{BlobId, BucketId, ChunkId, VersionId};
 use futures::stream::{self, TryStreamExt};
 use parking_lot::Mutex;
@@ -73,7 +73,7 @@ impl Scan<'_> {
             let is_retryable =
                 matches!(result, Err(CatalogError::Busy(_) | CatalogError::Unavailable(_) | CatalogError::OutcomeUnknown(_)));
             if !is_retryable || attempts >= self.config.attempts {
-                return result;
+                return result.inspect_err(|error| self.core.replicator.suspect_rows(error));
             }
             attempts += 1;
             tokio::time::sleep(self.config.retry_pause).await;
@@ -183,6 +183,12 @@ impl Scan<'_> {
             }
             Err(error) => return Err(error),
         };
+        if let Body::Inline(id) = found.version.details.body
+            && !self.core.catalog.is_shared()
+        {
+            // The catalog notes the corrupt copies in the zones that serve no reads, and replaces them (L11).
+            let _ = self.query(|catalog| catalog.inline_body(id)).await;
+        }
         let length = found.version.summary.length;
         // A manifest's parts are compared with their ciphertext one by one.
         let is_ciphertext = !matches!(found.content, Some(FoundContent::Manifest(..)))

@@ -8,11 +8,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_catalog::FoundExtents;
 use cairn_catalog::embedded::log::rules::{Rule, holds};
+use cairn_catalog::{FoundExtents, InlineBody};
 use cairn_jobs::{Context, Counter, Job, JobError, Registration, Round};
-use cairn_replica::Replicator;
-use cairn_replica::catalog_port::PortError;
 use cairn_replica::recovery::{Candidate, Selection};
 use cairn_types::frame::FRAME_DATA_LENGTH;
 use cairn_types::ids::ZONE_COUNT;
@@ -21,8 +19,8 @@ use md5::{Digest as _, Md5};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{Cursor, Figures, Losses, Piece, StoredBody, UnreadableVersion, by_id, pieces};
-use crate::api::{StoreError, StoreResult};
+use super::{Cursor, Figures, Losses, Piece, StoredBody, UnreadableVersion, by_id, pieces, unavailable};
+use crate::api::StoreResult;
 use crate::core::Core;
 use crate::encryption::frames::FrameKey;
 use crate::encryption::{DataKey, EncryptionMode, KeyService as _, Salt, record_of};
@@ -100,14 +98,14 @@ impl Recovery {
     }
 
     async fn recover(&self, store: &Store, version: &UnreadableVersion, losses: &Losses) -> StoreResult<()> {
-        let key = match record_of(&version.version.details.metadata)? {
+        let key = match record_of(&version.metadata)? {
             None => None,
             // The next read with the customer's key recovers it.
             Some(record) if record.mode == EncryptionMode::Customer => return Ok(()),
             Some(record) => Some(store.unwrap_key(record).await?),
         };
         for body in &version.bodies {
-            match recover(store.replicator(), body, key.as_ref(), losses).await? {
+            match recover(&store.core, body, key.as_ref(), losses).await? {
                 Some(adopted) => self.context.advance(CHUNKS_ADOPTED, adopted),
                 None => self.context.advance(BODIES_UNPROVED, 1),
             }
@@ -122,23 +120,13 @@ pub(crate) async fn recover_with_key(core: &Core, found: &FoundExtents, name: (u
         return Ok(());
     }
     let losses = core.replicator.losses().await.map_err(unavailable)?;
-    let pieces = pieces(&found.extents, &by_id(found.blobs.clone()), found.inline.clone());
-    recover(&core.replicator, &StoredBody { etag: ETag::of_bytes([0; 16]), name, pieces }, Some(key), &losses).await.map(drop)
-}
-
-#[allow(clippy::needless_pass_by_value, reason = "passed to `map_err`")]
-fn unavailable(error: PortError) -> StoreError {
-    StoreError::Unavailable(error.to_string())
+    let pieces = pieces(&found.extents, &by_id(found.blobs.clone()));
+    recover(core, &StoredBody { etag: ETag::of_bytes([0; 16]), name, pieces }, Some(key), &losses).await.map(drop)
 }
 
 /// Returns the number of chunks that are readable again, or `None` if no candidates give the body's data.
-async fn recover(
-    replicator: &Arc<Replicator>,
-    body: &StoredBody,
-    key: Option<&DataKey>,
-    losses: &Losses,
-) -> StoreResult<Option<u64>> {
-    let mut candidates = Candidates::new();
+async fn recover(core: &Core, body: &StoredBody, key: Option<&DataKey>, losses: &Losses) -> StoreResult<Option<u64>> {
+    let (replicator, mut candidates) = (&core.replicator, Candidates::new());
     for piece in &body.pieces {
         if let Piece::Chunk(blob, chunk, _) = piece
             && replicator.condition(blob, *chunk, losses).is_unreadable()
@@ -147,7 +135,7 @@ async fn recover(
         }
     }
     for selection in Selection::all(candidates.values().flatten()) {
-        let Some(proved) = prove(replicator, body, (&candidates, &selection), Proof::new(body, key)?).await else { continue };
+        let Some(proved) = prove(core, body, (&candidates, &selection), Proof::new(body, key)?).await else { continue };
         let mut adopted = 0;
         for piece in &body.pieces {
             let Piece::Chunk(blob, chunk, _) = piece else { continue };
@@ -166,15 +154,18 @@ async fn recover(
 /// Reads a body with the selected candidates. If that gives the version's data, returns the digest of each chunk that came from
 /// them and lies wholly within the body.
 async fn prove(
-    replicator: &Arc<Replicator>,
+    core: &Core,
     body: &StoredBody,
     (candidates, selection): (&Candidates, &Selection),
     mut proof: Proof,
 ) -> Option<BTreeMap<ChunkId, u128>> {
-    let mut digests = BTreeMap::new();
+    let (replicator, mut digests) = (&core.replicator, BTreeMap::new());
     for piece in &body.pieces {
         let data = match piece {
-            Piece::Inline(bytes) => bytes.clone(),
+            Piece::Inline(id) => match core.query(|catalog| catalog.inline_body(*id)).await {
+                Ok(InlineBody::Intact(bytes)) => bytes,
+                _ => return None,
+            },
             Piece::Chunk(blob, chunk, range) => {
                 let (id, found) = (blob.chunk_id(*chunk), candidates.get(&blob.chunk_id(*chunk)));
                 let data = match found {

@@ -255,6 +255,11 @@ impl Maintenance {
             }
         };
         let file = self.shared.file(segment).await?;
+        // An index would hide from the next opening that another process has truncated the file (B16).
+        let length = file.metadata().await?.length;
+        if entries.iter().any(|entry| entry.state != RecordState::Dead && entry.payload_end() > length) {
+            return Err(io::Error::other("its file ends before its last chunk"));
+        }
         let generation = (segment.generation, segment.nonce, segment.base_position);
         let stored = index_file::write(&*file, &entries, data_end, generation).await?;
         segment.inner.lock().index = Index::Stored(stored);

@@ -31,6 +31,7 @@
 //! [`Zone::sparse`] lists the live chunks of segments that are at least a quarter overhead. Compaction rewrites and deletes those
 //! chunks so that the segment can be reused. On a file system without hole punching, this is the only way to reclaim space.
 
+mod changes;
 mod error;
 pub mod format;
 mod index_file;
@@ -50,9 +51,8 @@ mod settings;
 mod shared;
 mod writer;
 
-use std::collections::BTreeSet;
 use std::future::Future;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -61,13 +61,14 @@ use futures::future::{BoxFuture, FutureExt};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
-use crate::{Capabilities, CopyState, Page, Placed, Usage, Zone, ZoneError};
+use crate::{Capabilities, CopyState, Found, Page, Placed, Usage, Zone, ZoneError};
 use format::RecordAddress;
 use maintenance::{Deletion, Maintenance, Task};
 use open::Start;
-use shared::{Shared, file_name};
+use shared::Shared;
 use writer::{Purpose, Request, Writer};
 
+pub use changes::ChangedFile;
 pub use error::{Corruption, OpenError};
 pub use open::Opening;
 pub use retired::Retired;
@@ -101,6 +102,8 @@ pub struct EmbeddedZone {
     shared: Arc<Shared>,
     /// Random, because any file may have vanished before this opening (B16).
     fault_signature: OnceLock<u64>,
+    /// The generation at which the next search for changed files starts.
+    next_compared: AtomicU64,
     /// `None` once closed.
     senders: Mutex<Option<Senders>>,
     queue_permits: Arc<Semaphore>,
@@ -144,6 +147,7 @@ impl EmbeddedZone {
             senders: Mutex::new(Some(Senders { requests, tasks })),
             workers: Mutex::default(),
             fault_signature: OnceLock::new(),
+            next_compared: AtomicU64::new(0),
             shared,
         };
         zone.spawn("seg-write", writer.run());
@@ -185,13 +189,19 @@ impl EmbeddedZone {
         self.shared.watch_position()
     }
 
-    /// The name of a segment file that has vanished since the zone was opened. Its open descriptor hides that from reads.
-    pub async fn vanished_file(&self) -> Option<String> {
-        let (shared, before) = (self.shared.clone(), self.shared.table.read().segments.clone());
-        let listing = async move { shared.environment.disk.read_directory(&shared.directory).await };
-        let names: BTreeSet<String> = self.shared.blocking(listing).await.ok()?.ok()?.into_iter().collect();
-        let mut files = before.values().filter(|segment| !segment.inner.lock().retired).map(|segment| file_name(segment.slot));
-        files.find(|name| !names.contains(name))
+    /// The segment files that have vanished since the zone was opened and, if it `compares`, some that have changed. Each call
+    /// compares other files. The zone must then be reopened.
+    pub async fn changed_files(&self, compares: bool) -> Vec<ChangedFile> {
+        let search = changes::find(self.shared.clone(), self.next_compared.load(Ordering::Relaxed), compares);
+        let Ok(Ok((changed, next))) = self.shared.blocking(search).await else { return Vec::new() };
+        self.next_compared.store(next, Ordering::Relaxed);
+        changed
+    }
+
+    /// Verifies the chunks of a file that had changed before the zone was reopened, and returns the corrupt ones.
+    pub async fn corrupt_chunks(&self, file: &ChangedFile) -> Result<Vec<Found>, ZoneError> {
+        let found = self.shared.blocking(changes::corrupt_chunks(self.shared.clone(), file.generation)).await?;
+        found.map_err(|error| ZoneError::Offline(format!("cannot verify {}: {error}", file.name)))
     }
 
     fn stop(&self) {

@@ -252,6 +252,11 @@ impl Shared {
         self.environment.disk.remove_file(&self.path(slot)).await
     }
 
+    /// A slot's file, if it is in the cache.
+    pub(super) fn open_file(&self, slot: u32) -> Option<Arc<dyn File>> {
+        self.files.lock().peek(&slot).cloned()
+    }
+
     pub(super) fn remember_file(&self, slot: u32, file: Arc<dyn File>) {
         self.files.lock().insert(slot, file);
     }

@@ -1,9 +1,11 @@
 //! The doctor's checks, in the order in which they run.
 
 use std::io::ErrorKind;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use cairn_admin_api::socket::Address;
 use cairn_admin_api::{FailureCode, endpoints};
 use cairn_admin_client::Client;
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
@@ -42,6 +44,7 @@ pub async fn all(options: &ServeOptions) -> Vec<Finding> {
     let environment = Environment::real();
     let mut findings = Vec::new();
     let data = std::path::absolute(&options.data).unwrap_or_else(|_| options.data.clone());
+    let mut stopped = None;
     match Foundation::of(&data, options) {
         Ok(Foundation::Clusters(settings)) => {
             findings.extend(clusters::all(&environment, &settings).await);
@@ -71,6 +74,11 @@ pub async fn all(options: &ServeOptions) -> Vec<Finding> {
                 findings.push(disk_speed(location));
             }
             findings.push(clock(&environment, &responding));
+            // A running gateway reports on its catalogs and shares itself.
+            if Address::of(&data).and_then(|address| UnixStream::connect(&address.path)).is_err() {
+                findings.extend(super::redundancy::corrupt_catalogs(&environment, &responding).await);
+                stopped = <[ZoneLocation; ZONE_COUNT]>::try_from(responding).ok();
+            }
         }
         Err(error) => findings.push(Finding::problem(
             "zones",
@@ -79,7 +87,7 @@ pub async fn all(options: &ServeOptions) -> Vec<Finding> {
             "Fix the reported cause. docs/reference/configuration.md lists all settings.",
         )),
     }
-    findings.extend(super::master_key::key_file(options).await);
+    findings.extend(super::master_key::keys(&environment, options, stopped.as_ref()).await);
     if let Err(error) = options.oidc.issuers() {
         let remedy = "Fix the reported cause. docs/how-to/workload-identity.md describes the settings.";
         findings.push(Finding::problem(

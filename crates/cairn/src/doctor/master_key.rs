@@ -1,7 +1,13 @@
-//! Checks that the master key file is usable, that the key is backed up once objects depend on it, and that no rotation or move
-//! to Vault is unfinished.
+//! Checks that the master key file and the shares are usable, that the key is backed up once objects depend on it, and that no
+//! rotation or move to Vault is unfinished.
 
 use cairn_admin_api::{EncryptionStatus, MasterKeyForm, MasterKeyState, VaultCheck, VaultState};
+use cairn_catalog::embedded::log::replicated::ZoneLocation;
+use cairn_disk::Environment;
+use cairn_disk::zone_directory::{self, Inspection};
+use cairn_engines::master_key::{FileKeys, SharedKey, shared_keys};
+use cairn_types::ids::ZONE_COUNT;
+use cairn_types::records::ZoneSet;
 
 use super::finding::Finding;
 use crate::cli::ServeOptions;
@@ -9,24 +15,69 @@ use crate::master_key::{configured, unwrap_once};
 
 const CHECK: &str = "masterKey";
 const VAULT_CHECK: &str = "masterKeyVault";
+const SHARES_CHECK: &str = "masterKeyShares";
 const FILE_CHECK: &str = "masterKeyFile";
 
-/// Reads the master key file as a starting gateway would, with one attempt at Vault.
-pub async fn key_file(options: &ServeOptions) -> Option<Finding> {
+/// Reads the master key file as a starting gateway would, with one attempt at Vault. `stopped` has the zones of an embedded store
+/// that is not running, whose shares are checked too.
+pub async fn keys(
+    environment: &Environment,
+    options: &ServeOptions,
+    stopped: Option<&[ZoneLocation; ZONE_COUNT]>,
+) -> Vec<Finding> {
     let unwrapped = async {
         let file = configured(options).map_err(|error| error.0)?;
         unwrap_once(file.as_ref()).await
     };
-    match unwrapped.await {
-        Ok(keys) => keys.has_wrapped().then(|| Finding::good(FILE_CHECK, "Vault unwraps the keys of the master key file.")),
-        Err(error) => Some(Finding::problem(
-            FILE_CHECK,
-            error,
-            "Gateways cannot start. Running gateways keep serving.",
-            "Fix the reported cause before you restart a gateway. If Vault has lost the transit key, run `cairn admin \
-             master-key rewrap` on a running gateway.",
-        )),
+    let keys = match unwrapped.await {
+        Ok(keys) => keys,
+        Err(error) => {
+            return vec![Finding::problem(
+                FILE_CHECK,
+                error,
+                "Gateways cannot start. Running gateways keep serving.",
+                "Fix the reported cause before you restart a gateway. If Vault has lost the transit key, run `cairn admin \
+                 master-key rewrap` on a running gateway.",
+            )];
+        }
+    };
+    let mut findings =
+        Vec::from_iter(keys.has_wrapped().then(|| Finding::good(FILE_CHECK, "Vault unwraps the keys of the master key file.")));
+    if let Some(locations) = stopped {
+        findings.extend(shares(environment, locations, &keys).await);
     }
+    findings
+}
+
+/// Whether the shares yield the master keys, also after the loss of a zone (K1).
+async fn shares(environment: &Environment, locations: &[ZoneLocation; ZONE_COUNT], file: &FileKeys) -> Vec<Finding> {
+    const MEANS: &str =
+        "`cairn serve` does not start without a key that the store uses. Access keys and encrypted objects need it.";
+    const RESTORE: &str = "Restore the key-share-N files of two zones, or set --master-key-file if the store has used one \
+                           (docs/operations/backup-and-restore.md).";
+    let keys = shared_keys(environment, locations, file).await;
+    if keys.is_empty() && file.keys().next().is_none() {
+        for location in locations {
+            if let Ok(Inspection::Identity(_)) = zone_directory::inspect(&*environment.disk, &location.path).await {
+                return vec![Finding::problem(SHARES_CHECK, "No zone has a valid share of a master key.", MEANS, RESTORE)];
+            }
+        }
+    }
+    let names = |zones: ZoneSet| zones.iter().map(|zone| locations[zone.get()].name.to_string()).collect::<Vec<_>>().join(", ");
+    let finding = |SharedKey { id, is_recoverable, zones }| match zones {
+        _ if !is_recoverable => {
+            let found = format!("Master key {id} cannot be reconstructed from its only valid shares, in {}.", names(zones));
+            Finding::problem(SHARES_CHECK, found, MEANS, RESTORE)
+        }
+        ZoneSet::ALL => Finding::good(SHARES_CHECK, format!("All three zones have their share of master key {id}.")),
+        _ => Finding::warning(
+            SHARES_CHECK,
+            format!("Zone {} lacks its share of master key {id}.", names(ZoneSet::ALL.difference(zones))),
+            "The loss of another zone would lose the key.",
+            "Start Cairn with all three zones, and it issues new shares.",
+        ),
+    };
+    keys.into_iter().map(finding).collect()
 }
 
 fn vault(check: &VaultCheck) -> Finding {

@@ -1,9 +1,12 @@
 //! The checks that the console repeats: what would keep the store from surviving the loss of a zone, although all are healthy.
 
-use cairn_admin_api::{CatalogStatus, DataState, StoreStatus};
+use cairn_admin_api::{CORRUPT_CATALOG_NOTICE, CatalogStatus, DataState, StoreStatus};
+use cairn_catalog::embedded::log::copies::CORRUPT_MARKER;
+use cairn_catalog::embedded::log::replicated::ZoneLocation;
 use cairn_catalog::postgres::{PostgresSettings, Replication, inspect};
 use cairn_console::WeakPoints;
 use cairn_disk::Environment;
+use cairn_disk::zone_directory::{self, Inspection};
 
 use super::checks;
 use super::finding::{Finding, Level};
@@ -43,6 +46,12 @@ pub(super) fn data(status: &StoreStatus) -> Finding {
     let wait = "Do not take a zone offline until `cairn admin zone wait` succeeds.";
     match status.data_state() {
         DataState::Healthy => Finding::good("repair", found("Nothing needs repair.")),
+        DataState::Unreadable if status.repair.chunks_without_copy == 0 => Finding::problem(
+            "repair",
+            found("The catalog is corrupt."),
+            "Requests that need those rows fail.",
+            "Bring back any zone that is offline, or restore a backup. Do not delete any zone's files.",
+        ),
         DataState::Unreadable => Finding::problem(
             "repair",
             found(&format!("{} chunks have no intact copy in any online zone.", status.repair.chunks_without_copy)),
@@ -54,11 +63,29 @@ pub(super) fn data(status: &StoreStatus) -> Finding {
         }
         DataState::Degraded | DataState::AtRisk => Finding::warning(
             "repair",
-            found("Some chunks are under-replicated."),
+            found("Some data is under-replicated."),
             "Until repair has finished, losing a zone may lose data.",
             wait,
         ),
     }
+}
+
+/// The corruption that an earlier gateway has found in the catalogs of a stopped store (L11).
+pub(super) async fn corrupt_catalogs(environment: &Environment, locations: &[ZoneLocation]) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for ZoneLocation { name, path } in locations {
+        let Ok(Inspection::Identity(identity)) = zone_directory::inspect(&*environment.disk, path).await else { continue };
+        let marker = path.join(format!("checkpoint-{}", identity.catalog)).join(CORRUPT_MARKER);
+        findings.extend(environment.disk.metadata(&marker).await.is_ok().then(|| {
+            Finding::warning(
+                "catalogCopy",
+                format!("Zone {name}: {CORRUPT_CATALOG_NOTICE}."),
+                "Another zone may hold the last copy of some metadata or small objects.",
+                "Start Cairn with all three zones, and run `cairn admin zone wait`.",
+            )
+        }));
+    }
+    findings
 }
 
 /// Whether a recent state of each PostgreSQL database can be restored.
@@ -85,7 +112,7 @@ pub(super) fn catalog_backups(first: &CatalogStatus) -> impl Iterator<Item = Fin
     })
 }
 
-/// The problems with a zone's SeaweedFS volumes or master key shares, if it has any.
+/// The problems with a zone's SeaweedFS volumes, catalog or master key shares, if it has any.
 pub(super) fn notices(zone: &cairn_admin_api::Zone) -> Option<Finding> {
     let report = if zone.missing_volumes.is_empty() { Finding::warning } else { Finding::problem };
     let found = || format!("Zone {}: {}.", zone.name, zone.notices.join("; "));
@@ -96,9 +123,9 @@ pub(super) fn notices(zone: &cairn_admin_api::Zone) -> Option<Finding> {
 /// Whether erasure-coded data survives the loss of a zone and one more disk.
 pub(super) fn erasure_coding(coding: &cairn_admin_api::ErasureCoding) -> Finding {
     let found = cairn_admin_client::commands::storage_class::protection(coding);
-    if coding.shared_disk_bytes == 0 && coding.outdated {
+    if coding.shared_disk_bytes == 0 && (coding.outdated || coding.unscanned_bytes > 0) {
         let means = "Erasure-coded data may not survive the loss of a zone and one more disk.";
-        return Finding::warning("erasureCoding", found, means, "Run `cairn admin zone wait`, which waits for the next scan.");
+        return Finding::warning("erasureCoding", found, means, "Check `cairn admin storage-class list` after the next scan.");
     }
     if coding.shared_disk_bytes == 0 {
         return Finding::good("erasureCoding", found);

@@ -137,7 +137,8 @@ impl Quarantine {
         let pieces = match copy::read_shaped(zones, zone, &from, id, shape).await {
             Ok(pieces) => pieces,
             Err(CopyError::Corrupt(_)) => {
-                if self.replicator.loss(copy.blob.chunk_id(Layout::of_stored(copy.ordinal).1)).await == Ok(Some(true)) {
+                let loss = self.replicator.loss(copy.blob.chunk_id(Layout::of_stored(copy.ordinal).1)).await;
+                if loss.is_ok_and(|loss| loss.is_some_and(crate::losses::KnownLoss::is_settled)) {
                     // An accepted loss does not keep the volume in use (B15).
                     return Err(ScanResult::Good);
                 }
