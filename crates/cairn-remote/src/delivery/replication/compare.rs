@@ -59,6 +59,10 @@ impl Stored {
     pub fn has_data_of(&self, version: &Version) -> bool {
         !self.is_marker && (self.length, self.etag) == (version.length, Some(version.etag))
     }
+
+    pub fn is_replica_of(&self, version: &Version) -> bool {
+        version.replica.as_ref() == Some(&self.id) && self.length == version.length
+    }
 }
 
 /// A difference in one row.
@@ -137,9 +141,7 @@ impl Destination {
         if let Some(row) = expected_current(rows).map(|index| &rows[index]).filter(|row| !is_reported(row)) {
             let detail = match (row.version(), stored.first().filter(|current| !current.is_marker)) {
                 (None, None) => return Ok(findings),
-                (Some(own), Some(found)) if own.replica.as_ref() == Some(&found.id) && own.length == found.length => {
-                    return Ok(findings);
-                }
+                (Some(own), Some(found)) if found.is_replica_of(own) => return Ok(findings),
                 (None, Some(_)) => "it is deleted here, but the destination has a current object",
                 (Some(_), None) => "the destination has no current object",
                 (Some(_), Some(_)) => "another version is current at the destination",

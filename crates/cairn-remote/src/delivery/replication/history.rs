@@ -6,6 +6,7 @@ use cairn_types::records::{Candidate, ObjectEncryptionRecord, ReplicaRecord, Rep
 use cairn_types::{ETag, ObjectKey, VersionId, WallTime};
 
 use super::Replication;
+use super::compare::Stored;
 use super::destination::NULL;
 use crate::RemoteResult;
 
@@ -45,6 +46,12 @@ pub struct Version {
     /// The ID of its replica in an earlier epoch.
     pub earlier_replica: Option<String>,
     pub failure: Option<String>,
+}
+
+impl Version {
+    pub fn adopt(&mut self, found: &Stored) {
+        self.replica = Some(found.id.clone());
+    }
 }
 
 impl Row {

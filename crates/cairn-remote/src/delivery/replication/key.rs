@@ -1,8 +1,9 @@
 //! Makes the replica of one key equal to the source (N4, N5, N7).
 //!
-//! A change only says that a key needs work. The key's versions say what to send, and in which order.
+//! A change only says that a key needs work. `plan` and `adoption` decide from the key's versions what to send, and this module
+//! performs their steps.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use cairn_catalog::{Change, QueueUpdate};
@@ -15,13 +16,15 @@ use cairn_types::{BucketId, VersionId};
 use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;
 
+use super::adoption::{Adoption, claimed};
 use super::compare::Stored;
-use super::destination::{Destination, NULL, id_of};
+use super::destination::{Destination, NULL};
 use super::headers::has_metadata;
 use super::history::{Kind, Row, candidate, expected_current, is_replaceable};
+use super::plan::{Current, Hidden, Rejections, Step, Steps};
 use super::upload::{Data, SMALL_BYTES_MAX, part_length};
 use super::{FRESH, Replication, Sender, changed, is_gone};
-use crate::delivery::attempts::{Stalled, Turn};
+use crate::delivery::attempts::Stalled;
 use crate::delivery::counters;
 use crate::delivery::worker::{COMMIT_RETRY_DELAY, Outcome, Work};
 use crate::{RemoteError, RemoteResult};
@@ -38,7 +41,7 @@ struct Attempt<'a> {
     /// The row that this attempt has last made current at the destination.
     written: Option<u64>,
     has_uploaded: bool,
-    has_rejected: bool,
+    rejections: Rejections,
 }
 
 impl Sender<'_> {
@@ -56,7 +59,7 @@ impl Sender<'_> {
                     at: 0,
                     written: None,
                     has_uploaded: false,
-                    has_rejected: false,
+                    rejections: Rejections::new(work.turn),
                 };
                 let error = Box::pin(attempt.run()).await.err();
                 (attempt.has_uploaded, error.map(|error| Stalled { at: attempt.at, error }))
@@ -69,23 +72,12 @@ impl Sender<'_> {
 }
 
 impl<'a> Attempt<'a> {
-    fn has_event(&self, event: Event) -> bool {
-        self.work.changes.iter().any(|change| change.record.event == event)
-    }
-
-    /// Whether failed versions are sent again.
-    fn retries(&self) -> bool {
-        self.work.is_compared || self.has_event(Event::RETRY)
-    }
-
     async fn destination(&self) -> RemoteResult<&'a Destination> {
         self.sender.destination(self.replication).await
     }
 
     async fn run(&mut self) -> RemoteResult<()> {
-        let may_be_repeated = self.work.turn != Turn::First
-            || self.work.changes.iter().any(|change| change.record.time <= self.sender.worker.since);
-        if may_be_repeated || self.retries() || self.has_event(Event::Delete) || !Box::pin(self.append()).await? {
+        if self.work.needs_listing(self.sender.worker.since) || !Box::pin(self.append()).await? {
             Box::pin(self.reconcile()).await?;
         }
         Ok(())
@@ -108,20 +100,14 @@ impl<'a> Attempt<'a> {
                 rows.push(row);
             }
         }
-        // The destination may have a version that is older than the epoch.
-        if rows.iter().any(|row| row.is_unsent() && row.sequence < replication.rules.epoch()) {
-            return Ok(false);
-        }
-        let mut is_hidden = false;
-        for row in rows.iter_mut().rev() {
-            if row.kind == (Kind::Marker { is_covered: true }) && !is_hidden {
-                self.hide(row).await?;
-                is_hidden = true;
-            } else if row.is_unsent() {
-                self.upload(row).await?;
-                is_hidden = false;
-            } else if row.version().is_some_and(|one| one.status == ReplicationStatus::Pending) && !self.update(row).await? {
-                return Ok(false);
+        let Some(mut steps) = Steps::appending(&rows, replication.rules.epoch()) else { return Ok(false) };
+        while let Some((index, step)) = steps.next(&rows) {
+            let row = &mut rows[index];
+            match step {
+                Step::Hide => self.hide(row).await?,
+                Step::Upload => self.upload(row).await?,
+                Step::Update if self.update(row).await? => {}
+                Step::Update => return Ok(false),
             }
         }
         Ok(true)
@@ -144,10 +130,10 @@ impl<'a> Attempt<'a> {
             Err(error) if self.work.turn.rejects(0, &error) => {}
             matched => matched?,
         }
-        let newest_sent = rows.iter().find(|row| row.replica().is_some()).map_or(0, |row| row.sequence);
-        let sent = Box::pin(self.send_rows(&mut rows, newest_sent)).await;
+        let mut steps = Steps::reconciling(&rows, self.work.retries());
+        let sent = Box::pin(self.send_rows(&mut rows, &mut steps)).await;
         // An older version must not stay current while the next attempt waits.
-        if sent.is_ok() || self.written.is_some_and(|written| written < newest_sent) {
+        if sent.is_ok() || steps.has_hidden_newer(self.written) {
             let at = self.at;
             let restored = Box::pin(self.restore_current(&mut rows)).await;
             self.at = if sent.is_ok() { self.at } else { at };
@@ -156,28 +142,20 @@ impl<'a> Attempt<'a> {
         sent
     }
 
-    async fn send_rows(&mut self, rows: &mut [Row], newest_sent: u64) -> RemoteResult<()> {
-        let mut is_hidden = false;
-        for index in (0..rows.len()).rev() {
-            let is_outstanding =
-                |status| status == ReplicationStatus::Pending || (status == ReplicationStatus::Failed && self.retries());
-            match &rows[index].kind {
-                Kind::Marker { is_covered: true } if rows[index].sequence > newest_sent && !is_hidden => {
-                    self.hide(&rows[index]).await?;
-                    is_hidden = true;
-                }
-                Kind::Covered(version) if is_outstanding(version.status) => {
-                    if version.replica.is_some() && self.update(&mut rows[index]).await? {
-                        continue;
-                    }
-                    let (newer, older) = rows.split_at_mut(index);
-                    match self.would_hide(newer).await? {
-                        Some(why) => self.fail(&mut older[0], format!("it would hide a newer version that {why}")).await?,
-                        None => self.upload(&mut older[0]).await?,
-                    }
-                    is_hidden = false;
-                }
-                _ => {}
+    async fn send_rows(&mut self, rows: &mut [Row], steps: &mut Steps) -> RemoteResult<()> {
+        while let Some((index, mut step)) = steps.next(rows) {
+            let (newer, older) = rows.split_at_mut(index);
+            let row = &mut older[0];
+            if step == Step::Update && !self.update(row).await? {
+                step = steps.upload_instead();
+            }
+            match step {
+                Step::Hide => self.hide(row).await?,
+                Step::Upload => match self.would_hide(newer).await? {
+                    Some(why) => self.fail(row, format!("it would hide a newer version that {why}")).await?,
+                    None => self.upload(row).await?,
+                },
+                Step::Update => {}
             }
         }
         Ok(())
@@ -185,7 +163,7 @@ impl<'a> Attempt<'a> {
 
     /// Makes the newest row that the destination should have its current one.
     async fn restore_current(&mut self, rows: &mut [Row]) -> RemoteResult<()> {
-        let claimed: HashSet<String> = rows.iter().filter_map(Row::replica).map(str::to_owned).collect();
+        let claimed = claimed(rows);
         let Some(row) = expected_current(rows).map(|index| &mut rows[index]).filter(|row| Some(row.sequence) != self.written)
         else {
             return Ok(());
@@ -196,17 +174,11 @@ impl<'a> Attempt<'a> {
             Ok(current) => current,
             Err(error) => return self.rejected(row, error).await,
         };
-        if let Some(current) = current {
-            let stored = Stored::of(&current);
-            if Some(&stored.id) == version.replica.as_ref() && stored.length == version.length {
-                return Ok(());
-            }
-            // An earlier attempt may have sent it again already.
-            if !claimed.contains(&stored.id) && stored.has_data_of(version) && self.has_metadata(row, id_of(&current)).await? {
-                row.version_mut().into_iter().for_each(|version| version.replica = Some(stored.id.clone()));
-                if self.update(row).await? {
-                    return Ok(());
-                }
+        if let Some(found) = current.as_ref().map(Stored::of) {
+            match Current::of(&found, version, &claimed) {
+                Current::Right => return Ok(()),
+                Current::Unclaimed if self.adopt_if_equal(row, &found).await? && self.update(row).await? => return Ok(()),
+                _ => {}
             }
         }
         self.upload(row).await
@@ -225,67 +197,28 @@ impl<'a> Attempt<'a> {
         Ok(())
     }
 
-    /// Finds the replicas that the catalog does not know: those of an earlier epoch, an import, or a request that timed out.
     async fn adopt(&self, rows: &mut [Row], stored: &[Stored]) -> RemoteResult<()> {
-        let (by_id, is_imported) = (Stored::by_id(stored), self.replication.bucket.is_imported());
-        let mut claimed: HashSet<String> = rows.iter().filter_map(Row::replica).map(str::to_owned).collect();
-        let is_wanted = |row: &Row| row.is_unsent() || (self.retries() && row.version().is_some_and(|one| one.replica.is_none()));
-        for row in rows.iter_mut().filter(|row| is_wanted(row)) {
-            let (own, Kind::Covered(version)) = (row.id.to_string(), &mut row.kind) else { continue };
-            let original = by_id.get(&*own).filter(|found| is_imported && found.has_data_of(version));
-            let earlier = version.earlier_replica.as_deref().and_then(|id| by_id.get(id));
-            // Another server can have issued the same ID, and a write can replace a `null` version.
-            let earlier = earlier.filter(|found| {
-                found.has_data_of(version) || (found.id != NULL && !version.has_md5 && found.length == version.length)
-            });
-            version.replica = earlier.or(original).map(|found| found.id.clone()).filter(|id| claimed.insert(id.clone()));
-        }
-        // For each ETag, the positions of the unclaimed versions that have it, newest first.
-        let mut unclaimed: HashMap<String, Vec<usize>> = HashMap::new();
-        for (index, found) in stored.iter().enumerate().filter(|(_, found)| !claimed.contains(&found.id)) {
-            found.etag.into_iter().for_each(|etag| unclaimed.entry(etag.to_string()).or_default().push(index));
-        }
-        let positions: HashMap<&str, usize> = stored.iter().enumerate().map(|(index, found)| (&*found.id, index)).collect();
-        let mut previous = stored.len();
-        for row in rows.iter_mut().rev() {
-            if let Some(version) = row.version().filter(|_| is_wanted(row))
-                && let Some(candidates) = unclaimed.get_mut(&version.etag.to_string())
-            {
-                // A replica is newer than that of the previous version.
-                candidates.truncate(candidates.partition_point(|index| *index < previous));
-                if let Some(found) = candidates.last().map(|index| &stored[*index]).filter(|found| found.has_data_of(version))
-                    && self.has_metadata(row, &found.id).await?
-                {
-                    row.version_mut().into_iter().for_each(|version| version.replica = Some(found.id.clone()));
-                }
-            }
-            previous = previous.min(row.replica().and_then(|id| positions.get(id).copied()).unwrap_or(usize::MAX));
+        let mut adoption = Adoption::new(rows, stored, self.replication.bucket.is_imported(), self.work.retries());
+        while let Some((index, found)) = adoption.next(rows) {
+            self.adopt_if_equal(&mut rows[index], found).await?;
         }
         Ok(())
     }
 
-    async fn has_metadata(&self, row: &Row, replica: &str) -> RemoteResult<bool> {
+    /// Makes a version at the destination the row's replica, if it has the same metadata.
+    async fn adopt_if_equal(&self, row: &mut Row, found: &Stored) -> RemoteResult<bool> {
         let key = &self.work.key;
-        let object = match self.destination().await?.head(key.as_str(), Some(replica)).await {
+        let object = match self.destination().await?.head(key.as_str(), Some(&found.id)).await {
             // The remote's key may not read versions by their ID.
             Err(RemoteError::Refused(_)) => None,
-            found => found?,
+            object => object?,
         };
-        Ok(object.zip(self.replication.head(key, row.id).await?).is_some_and(|(object, head)| has_metadata(&object, &head)))
-    }
-
-    /// The cause, if an error means that the row's change is rejected (N7). Any other error ends the attempt.
-    fn verdict(&mut self, error: RemoteError) -> RemoteResult<RemoteError> {
-        let is_certain =
-            matches!(error, RemoteError::Untransferable(_) | RemoteError::Store(StoreError::Key(_) | StoreError::Corrupt(_)));
-        // A final attempt rejects the change that has kept failing, and the later ones that are refused too.
-        let has_kept_failing = if self.has_rejected {
-            matches!(error, RemoteError::Refused(_))
-        } else {
-            self.work.turn.rejects(self.at, &error) || self.work.turn.rejects(0, &error)
-        };
-        self.has_rejected |= has_kept_failing && !is_certain;
-        if is_certain || has_kept_failing { Ok(error) } else { Err(error) }
+        let head = self.replication.head(key, row.id).await?;
+        let is_equal = object.zip(head).is_some_and(|(object, head)| has_metadata(&object, &head));
+        if let Some(version) = row.version_mut().filter(|_| is_equal) {
+            version.adopt(found);
+        }
+        Ok(is_equal)
     }
 
     /// Replicates a delete marker.
@@ -293,7 +226,7 @@ impl<'a> Attempt<'a> {
         let key = &self.work.key;
         self.at = row.sequence;
         if let Err(error) = self.destination().await?.hide(key.as_str()).await {
-            let cause = self.verdict(error)?;
+            let cause = self.rejections.cause(self.at, error)?;
             let (event, version) = (Event::DeleteMarker, ChangedVersion::Id(row.id));
             let record =
                 ChangeRecord { event, version, time: row.time, length: 0, key: key.clone(), etag: None, requester: None };
@@ -312,7 +245,7 @@ impl<'a> Attempt<'a> {
         };
         self.at = row.sequence;
         let destination = self.destination().await?;
-        match destination.update((key.as_str(), &id), &head, self.has_event(Event::DeleteTags), now).await {
+        match destination.update((key.as_str(), &id), &head, self.work.has_event(Event::DeleteTags), now).await {
             Ok(true) => self.record(row, &head, Ok(id)).await.map(|()| true),
             // A later version has replaced this folder object.
             Ok(false) if is_replaceable(key, &id) && destination.head(key.as_str(), None).await?.is_none() => {
@@ -386,15 +319,18 @@ impl<'a> Attempt<'a> {
         Ok((opened.head, data))
     }
 
-    /// S3 can add a version only on top, so the current one of the `newer` rows must follow it again. Says why it cannot.
+    /// Says why the current one of the `newer` rows could not follow an upload again.
     async fn would_hide(&self, newer: &[Row]) -> RemoteResult<Option<String>> {
-        let (key, current) = (&self.work.key, expected_current(newer).map(|index| &newer[index]));
-        if let Some(received) = newer.iter().find(|row| row.kind == Kind::Received).filter(|_| current.is_none()) {
-            let there = self.destination().await?.head(key.as_str(), None).await?.and_then(|found| Stored::of(&found).etag);
-            let is_origin = there.is_some() && there == self.replication.head(key, received.id).await?.map(|head| head.etag);
-            return Ok(is_origin.then(|| "was written at the destination".to_owned()));
-        }
-        let Some(row) = current.filter(|row| row.version().is_some()) else { return Ok(None) };
+        let key = &self.work.key;
+        let row = match Hidden::among(newer) {
+            Hidden::Nothing => return Ok(None),
+            Hidden::Replicated(row) => row,
+            Hidden::Received(received) => {
+                let there = self.destination().await?.head(key.as_str(), None).await?.and_then(|found| Stored::of(&found).etag);
+                let is_origin = there.is_some() && there == self.replication.head(key, received.id).await?.map(|head| head.etag);
+                return Ok(is_origin.then(|| "was written at the destination".to_owned()));
+            }
+        };
         let read = async {
             let (head, mut data) = self.open(row).await?;
             data.take(head.length.min(1)).await
@@ -410,7 +346,7 @@ impl<'a> Attempt<'a> {
     }
 
     async fn rejected(&mut self, row: &mut Row, error: RemoteError) -> RemoteResult<()> {
-        let cause = match self.verdict(error)? {
+        let cause = match self.rejections.cause(self.at, error)? {
             RemoteError::Store(error) => error.to_string(),
             other => other.to_string(),
         };

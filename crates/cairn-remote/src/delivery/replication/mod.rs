@@ -1,15 +1,18 @@
 //! Keeps a bucket's replica current, and verifies it (N4, N5, N8, N9).
 //!
-//! - `history` reads a key's versions with their status, and `key` makes the replica equal to them.
+//! - `history` reads a key's versions with their status, and `key` makes the replica equal to them. `plan` and `adoption`
+//!   have its decisions.
 //! - `compare` finds the differences between a bucket and its replica, and `verify` reports them.
 //! - `destination` and `upload` send the requests, with `headers`. `names` refuses the keys that a destination would mangle.
 
+mod adoption;
 mod compare;
 mod destination;
 mod headers;
 mod history;
 mod key;
 mod names;
+mod plan;
 mod upload;
 mod verify;
 

@@ -1,0 +1,76 @@
+//! Matches versions with the replicas that the catalog does not know: those of an earlier epoch, an import, or a request that
+//! timed out. No I/O.
+
+use std::collections::{HashMap, HashSet};
+
+use cairn_types::ETag;
+
+use super::compare::Stored;
+use super::destination::NULL;
+use super::history::{Kind, Row};
+
+/// The IDs of the replicas that the rows have.
+pub fn claimed(rows: &[Row]) -> HashSet<String> {
+    rows.iter().filter_map(Row::replica).map(str::to_owned).collect()
+}
+
+fn is_wanted(row: &Row, retries: bool) -> bool {
+    row.is_unsent() || (retries && row.version().is_some_and(|version| version.replica.is_none()))
+}
+
+/// Proposes a replica for each version that has none, oldest first. The caller adopts it if the metadata is the same too.
+pub struct Adoption<'a> {
+    stored: &'a [Stored],
+    retries: bool,
+    /// For each ETag, the positions of the unclaimed versions that have it, newest first.
+    unclaimed: HashMap<ETag, Vec<usize>>,
+    positions: HashMap<&'a str, usize>,
+    /// The rows before this index have not been examined.
+    remaining: usize,
+    /// The position of the newest replica of the examined rows.
+    previous: usize,
+}
+
+impl<'a> Adoption<'a> {
+    /// Adopts at once the replicas that are known by their IDs. With `retries`, failed versions are matched too.
+    pub fn new(rows: &mut [Row], stored: &'a [Stored], is_imported: bool, retries: bool) -> Self {
+        let (by_id, mut claimed) = (Stored::by_id(stored), claimed(rows));
+        for row in rows.iter_mut().filter(|row| is_wanted(row, retries)) {
+            let (own, Kind::Covered(version)) = (row.id.to_string(), &mut row.kind) else { continue };
+            let original = by_id.get(&*own).filter(|found| is_imported && found.has_data_of(version));
+            let earlier = version.earlier_replica.as_deref().and_then(|id| by_id.get(id));
+            // Another server can have issued the same ID, and a write can replace a `null` version.
+            let earlier = earlier.filter(|found| {
+                found.has_data_of(version) || (found.id != NULL && !version.has_md5 && found.length == version.length)
+            });
+            if let Some(found) = earlier.or(original).filter(|found| claimed.insert(found.id.clone())) {
+                version.adopt(found);
+            }
+        }
+        let mut unclaimed: HashMap<ETag, Vec<usize>> = HashMap::new();
+        for (index, found) in stored.iter().enumerate().filter(|(_, found)| !claimed.contains(&found.id)) {
+            found.etag.into_iter().for_each(|etag| unclaimed.entry(etag).or_default().push(index));
+        }
+        let positions = stored.iter().enumerate().map(|(index, found)| (&*found.id, index)).collect();
+        Self { stored, retries, unclaimed, positions, remaining: rows.len(), previous: stored.len() }
+    }
+
+    /// The index of a row, and a version at the destination that has its data.
+    pub fn next(&mut self, rows: &[Row]) -> Option<(usize, &'a Stored)> {
+        while let Some(index) = self.remaining.checked_sub(1) {
+            let examined = rows.get(self.remaining).and_then(Row::replica).and_then(|id| self.positions.get(id));
+            (self.previous, self.remaining) = (examined.map_or(self.previous, |position| self.previous.min(*position)), index);
+            if let Some(version) = rows[index].version().filter(|_| is_wanted(&rows[index], self.retries))
+                && let Some(candidates) = self.unclaimed.get_mut(&version.etag)
+            {
+                // A replica is newer than that of the previous version.
+                let (stored, previous) = (self.stored, self.previous);
+                candidates.truncate(candidates.partition_point(|position| *position < previous));
+                if let Some(found) = candidates.last().map(|last| &stored[*last]).filter(|found| found.has_data_of(version)) {
+                    return Some((index, found));
+                }
+            }
+        }
+        None
+    }
+}
