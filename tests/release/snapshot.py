@@ -72,7 +72,7 @@ FORMAT_4_ROUTES = (
     *(f"/v1/tenants/{tenant}/limits" for tenant in (*SUSPENDED_TENANTS, "leaving", "limited")),
 )
 # Fields that change without a request: with the time, with a scan, or with an attempt to reach a remote.
-VOLATILE_FIELDS = {"/v1/queues": ("error", "lagSeconds"), "/v1/storage-classes": ("usage",)}
+VOLATILE_FIELDS = {"/v1/queues": ("error", "lagSeconds", "position"), "/v1/storage-classes": ("usage",)}
 if HAS_FORMAT_3:
     TENANT_KEYS["outside"] = "outside"
 if HAS_FORMAT_4:

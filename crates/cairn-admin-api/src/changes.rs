@@ -15,9 +15,17 @@ crate::endpoint::endpoints! {
     RetryReplication path(name: BUCKET) query(InTenant) body(RetryReplication) -> Empty
         = post("/v1/buckets/{name}/replication/retry", "retry the replication of a key").fails(&[NotFound]);
 
-    /// Compare one page of a bucket's versions with its replica. It changes neither bucket, and the last page records the result.
+    /// Compare one page of a bucket's versions with its replica. It changes no object, and the last page records the result.
     VerifyReplica path(name: BUCKET) query(InTenant) body(VerifyReplica) -> VerifiedPage
         = get_by_post("/v1/buckets/{name}/replication/verify").fails(&[NotFound, InUse]);
+
+    /// Preview or apply one step of giving existing replicas the locks that they lack.
+    LockReplicas path(name: BUCKET) query(InTenant) body(LockReplicas) -> LockedPage
+        = post("/v1/buckets/{name}/replication/lock", "lock the replicas of a bucket").fails(&[NotFound, InUse]);
+
+    /// Replicate the versions that the bucket has so far received as replicas.
+    SendReceived path(name: BUCKET) query(InTenant) -> Empty
+        = post("/v1/buckets/{name}/replication/send-received", "replicate received versions").fails(&[NotFound, InUse]);
 
     /// Set how often a bucket's replica is verified.
     ScheduleVerification path(name: BUCKET) query(InTenant) body(ScheduleVerification) -> Empty
@@ -86,6 +94,24 @@ pub struct Queue {
     pub verify_every_seconds: Option<u64>,
     /// The last verification of the replica.
     pub verified: Option<Verification>,
+    /// How far the delivery has come. Only a store administrator sees it.
+    pub position: Option<QueuePosition>,
+}
+
+/// The progress of a queue, in the sequence numbers that the catalog gives to changes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct QueuePosition {
+    /// The time of this position, in ISO 8601.
+    pub time: String,
+    /// Every later change has a higher number.
+    pub sequence: u64,
+    /// The lowest number in the queue; absent if it is empty.
+    pub oldest: Option<u64>,
+    /// The number of comparisons that were requested.
+    pub requested: u64,
+    /// The number of those that have finished.
+    pub compared: u64,
 }
 
 /// The result of a verification.
@@ -98,10 +124,40 @@ pub struct Verification {
     pub differences: u64,
     /// Its differences of the kind `extra`.
     pub extra: u64,
+    /// What it has examined; absent before store format 5.
+    pub coverage: Option<VerificationCoverage>,
+}
+
+/// What a verification has examined.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct VerificationCoverage {
+    /// The versions that a rule covers.
+    pub versions: u64,
+    /// The other versions under the rules' common prefix, including the received ones.
+    pub left_out: u64,
+    /// The replicas whose lock was read.
+    pub locks_checked: u64,
+    /// Its differences of the kind `unlocked`.
+    pub unlocked: u64,
+    /// The destination's default retention.
+    pub locks: DestinationLocks,
+}
+
+/// The default retention of a destination bucket.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DestinationLocks {
+    /// Whether the remote's key may read it, and the locks of the replicas.
+    pub known: bool,
+    /// `GOVERNANCE` or `COMPLIANCE`; absent if the bucket has no default retention.
+    pub mode: Option<String>,
+    /// Its period.
+    pub days: Option<u32>,
 }
 
 /// One step of a verification.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct VerifyReplica {
     /// Only keys with this prefix are compared. The result of a part of the bucket is not recorded.
@@ -109,6 +165,12 @@ pub struct VerifyReplica {
     pub prefix: String,
     /// The `next` value of the previous response.
     pub after: Option<String>,
+    /// The `sequence` of a queue's position. Later changes are ignored. By default, those after the first step are.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sequence: Option<u64>,
+    /// Also compares the data of this many in a million versions. A version whose replica has other data becomes `FAILED`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub read_per_million: Option<u32>,
 }
 
 /// What one step of a verification has found.
@@ -125,6 +187,99 @@ pub struct VerifiedPage {
     pub listed: bool,
     /// The position of the next step; absent after the last.
     pub next: Option<String>,
+    /// When the verification started, in ISO 8601.
+    pub started: Option<String>,
+    /// How the versions were checked, and what replication leaves out.
+    #[serde(default)]
+    pub checked: CheckedVersions,
+    /// The destination's default retention.
+    #[serde(default)]
+    pub locks: DestinationLocks,
+}
+
+/// The counts of a verification.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct CheckedVersions {
+    /// The versions whose replica was compared by its size and its ETag.
+    pub by_etag: u64,
+    /// The versions whose replica was compared only by its size.
+    pub by_size: u64,
+    /// The versions whose data was compared too.
+    pub read: u64,
+    /// Their size.
+    pub read_bytes: u64,
+    /// The replicas that should have a lock.
+    pub locks_required: u64,
+    /// Those whose lock was read.
+    pub locks_checked: u64,
+    /// The versions that are replicas themselves, and are not replicated.
+    pub received: u64,
+    /// The deleted objects that have a replica, and whose delete marker is not replicated.
+    pub uncovered_deletions: u64,
+}
+
+impl std::ops::AddAssign for CheckedVersions {
+    fn add_assign(&mut self, other: Self) {
+        self.by_etag += other.by_etag;
+        self.by_size += other.by_size;
+        self.read += other.read;
+        self.read_bytes += other.read_bytes;
+        self.locks_required += other.locks_required;
+        self.locks_checked += other.locks_checked;
+        self.received += other.received;
+        self.uncovered_deletions += other.uncovered_deletions;
+    }
+}
+
+/// One step of locking replicas.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct LockReplicas {
+    /// Only keys with this prefix are examined.
+    #[serde(default)]
+    pub prefix: String,
+    /// Whether to set the locks. Otherwise the response is a preview.
+    #[serde(default)]
+    pub apply: bool,
+    /// The `next` value of the previous response.
+    pub after: Option<String>,
+}
+
+/// What one step of locking replicas has found.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct LockedPage {
+    /// The destination's default retention.
+    pub locks: DestinationLocks,
+    /// The replicas that already have their lock.
+    pub locked: u64,
+    /// The replicas that need none, for example because the default period has passed.
+    pub exempt: u64,
+    /// The replicas that the destination has lost.
+    pub missing: u64,
+    /// The replicas that lacked a lock.
+    pub unlocked: Vec<ReplicaLock>,
+    /// The position of the next step; absent after the last.
+    pub next: Option<String>,
+}
+
+/// The lock that a replica should have.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ReplicaLock {
+    /// The object key.
+    pub key: String,
+    /// The version ID at the destination.
+    pub replica_id: String,
+    /// The retention's mode.
+    pub mode: Option<String>,
+    /// The end of the retention, in ISO 8601.
+    pub until: Option<String>,
+    /// Whether it has a legal hold.
+    pub legal_hold: bool,
+    /// Why the lock could not be set.
+    pub failure: Option<String>,
 }
 
 /// A difference between a bucket and its replica.
@@ -147,7 +302,7 @@ pub struct Difference {
 pub enum DifferenceKind {
     /// The destination lacks the version, and nothing is sending it.
     Missing,
-    /// Its replica has another size or ETag.
+    /// Its replica has another size, another ETag or other data.
     Different,
     /// The destination has another current object, or has one although the key is deleted, or has none.
     Current,
@@ -159,6 +314,10 @@ pub enum DifferenceKind {
     Deleted,
     /// The destination has an object that replication has not written.
     Extra,
+    /// Its replica lacks the version's lock, or the destination's default retention.
+    Unlocked,
+    /// Its data could not be compared.
+    Unreadable,
 }
 
 /// The schedule of a replica's verification.

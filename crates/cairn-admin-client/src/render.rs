@@ -97,6 +97,11 @@ pub fn span(seconds: u64) -> String {
     }
 }
 
+/// Like [`span`], but a short time is in seconds.
+pub fn lag(seconds: u64) -> String {
+    if seconds < 120 { count(seconds, "second", "seconds") } else { span(seconds) }
+}
+
 /// Describes the progress of a drain in one sentence.
 pub fn drain(drain: &cairn_admin_api::Drain) -> String {
     if drain.done {

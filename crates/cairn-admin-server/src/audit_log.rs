@@ -173,6 +173,8 @@ logged_inputs! {
     restart = "/restart",
     omit_tags = "/omitTags",
     every_seconds = "/everySeconds",
+    sequence = "/sequence",
+    read_per_million = "/readPerMillion",
     after = "/after",
     import = "/import",
     ignore_etags = "/ignoreEtags",

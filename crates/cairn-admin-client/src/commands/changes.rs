@@ -7,7 +7,7 @@ use clap::{ArgGroup, Args, Subcommand};
 
 use super::bucket_access::BucketArguments;
 use crate::output::Output;
-use crate::render::{count, minute, number, row, span, table_of};
+use crate::render::{count, lag, minute, number, row, table_of};
 use crate::{Client, ClientResult};
 
 /// The subcommands of `cairn admin notification`.
@@ -92,7 +92,7 @@ pub(super) fn columns(queue: &Queue) -> Vec<String> {
         &queue.remote,
         state,
         &number(queue.pending),
-        &queue.lag_seconds.map_or_else(|| "-".to_owned(), span),
+        &queue.lag_seconds.map_or_else(|| "-".to_owned(), lag),
     ])
 }
 

@@ -1,44 +1,56 @@
 //! `cairn admin replication`.
 
-use std::collections::BTreeMap;
+mod lock;
+mod report;
+pub mod waiting;
+
 use std::fmt::Write as _;
 use std::time::Duration;
 
 use cairn_admin_api::{
-    Bucket, BucketFilter, Difference, DifferenceKind, Failure, FailureCode, Queue, ReplicationFailure, RetryReplication,
-    ScheduleVerification, VerifyReplica, endpoints,
+    Bucket, BucketFilter, DifferenceKind, Failure, FailureCode, Queue, ReplicationFailure, RetryReplication,
+    ScheduleVerification, VerificationCoverage, VerifiedPage, VerifyReplica, endpoints,
 };
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use serde::Serialize;
 
+use self::lock::LockArguments;
+pub use self::report::Report;
+use self::report::{POLICY_ADVICE, default_retention};
+use self::waiting::{Backlog, Replicated};
 use super::bucket_access::BucketArguments;
 use super::changes::{columns, problems, queues, rejected};
 use super::replication_policy::{self, PolicyArguments};
+use super::zone::parse_timeout;
 use crate::output::Output;
-use crate::progress::{POLL_INTERVAL, Progress};
-use crate::render::{count, minute, number, row, span, table_of};
+use crate::render::{count, lag, minute, number, row, span, table_of};
 use crate::{Client, ClientResult};
 
-/// The most differences that `verify` lists. It counts all.
-const LISTED_MAX: usize = 100_000;
-/// The differences that a comparison repairs.
-const REPAIRABLE: [DifferenceKind; 3] = [DifferenceKind::Missing, DifferenceKind::Different, DifferenceKind::Current];
+const MILLION: u32 = 1_000_000;
+/// A shorter timeout would fail although nothing is pending.
+const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// The subcommands of `cairn admin replication`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum ReplicationCommand {
     /// Show each replicated bucket with the age of its oldest pending change, and its last verification
     Status,
-    /// Wait until a bucket's changes are sent, verify the replica, and repair it; fails unless the replica is complete
+    /// Wait until a bucket's changes so far are sent, verify the replica, and repair it; fails unless the replica is complete
     Wait {
         /// The bucket
         #[command(flatten)]
         bucket: BucketArguments,
-        /// Only wait until the queue is empty, and do not read the destination
-        #[arg(long)]
+        /// Only wait until the changes have left the queue, and do not read the destination
+        #[arg(long, conflicts_with_all = ["read_data", "sample"])]
         no_verify: bool,
+        /// Which data is compared
+        #[command(flatten)]
+        data: DataArguments,
+        /// Exit with 1 after this time, such as 90s or 2h. By default there is no limit
+        #[arg(long, value_name = "DURATION", value_parser = parse_timeout)]
+        timeout: Option<Duration>,
     },
-    /// Compare the versions of a bucket and its replica, and list the differences; changes nothing, and fails if there is one
+    /// Compare the versions of a bucket and its replica, and list the differences; changes no object, and fails if there is one
     Verify {
         /// The bucket
         #[command(flatten)]
@@ -47,9 +59,16 @@ pub enum ReplicationCommand {
         #[arg(long, conflicts_with = "every")]
         prefix: Option<String>,
         /// Let the gateways verify the replica at this interval instead, such as 1d; "off" ends that
-        #[arg(long, value_name = "INTERVAL")]
+        #[arg(long, value_name = "INTERVAL", conflicts_with_all = ["read_data", "sample"])]
         every: Option<String>,
+        /// Which data is compared
+        #[command(flatten)]
+        data: DataArguments,
     },
+    /// Preview, or with --apply set, the locks that existing replicas lack: their versions' own, and the default retention
+    Lock(LockArguments),
+    /// Also replicate the versions that a bucket has so far received as replicas, for example after a failover
+    SendReceived(BucketArguments),
     /// List the versions and delete markers of a bucket that could not be replicated; this reads the whole bucket's metadata
     Failures(BucketArguments),
     /// Compare a bucket with its replica in the background, send what is missing, and retry what has failed
@@ -66,19 +85,66 @@ pub enum ReplicationCommand {
     Policy(PolicyArguments),
 }
 
+/// Selects the versions whose data a verification compares.
+#[derive(Debug, Clone, Copy, Args)]
+pub struct DataArguments {
+    /// Also read all data on both sides and compare it, within the bucket's byte limits
+    #[arg(long)]
+    read_data: bool,
+    /// Do that for a random share of the versions, such as 5%
+    #[arg(long, value_name = "PERCENT", value_parser = parse_share)]
+    sample: Option<u32>,
+}
+
+impl DataArguments {
+    fn per_million(self) -> Option<u32> {
+        self.sample.or(self.read_data.then_some(MILLION))
+    }
+}
+
+/// A bare number could be meant as a count or as a fraction, so it is refused.
+#[allow(clippy::cast_sign_loss, reason = "the range is checked")]
+fn parse_share(text: &str) -> Result<u32, &'static str> {
+    let percent = text.trim().strip_suffix('%').and_then(|number| number.trim().parse::<f64>().ok());
+    let percent = percent.filter(|percent| (0.0001..=100.0).contains(percent));
+    percent.map(|percent| (percent * 10_000.0).round() as u32).ok_or("expected a percentage from 0.0001% to 100%, such as 5%")
+}
+
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: ReplicationCommand) -> ClientResult<()> {
     match command {
         ReplicationCommand::Status => output.list(queues(client, true).await?, status),
-        ReplicationCommand::Wait { bucket, no_verify } => wait(client, output, &bucket, !no_verify).await,
+        ReplicationCommand::Wait { bucket, no_verify, data, timeout } => {
+            let bucket = Target::find(client, bucket).await?;
+            let waiting = Box::pin(wait(&bucket, output, (!no_verify).then_some(data)));
+            match timeout {
+                None => waiting.await,
+                Some(timeout) => match tokio::time::timeout(timeout.max(TIMEOUT_MIN), waiting).await {
+                    Ok(result) => result,
+                    Err(_) => Err(timed_out(&bucket).await),
+                },
+            }
+        }
         ReplicationCommand::Verify { bucket, every: Some(every), .. } => schedule(client, output, &bucket, &every).await,
-        ReplicationCommand::Verify { bucket, prefix, every: None } => {
-            let report = verify(client, output, &bucket, prefix.unwrap_or_default()).await?;
-            output.result(&report, || report.text(&bucket))?;
+        ReplicationCommand::Verify { bucket, prefix, every: None, data } => {
+            let (bucket, prefix) = (Target::find(client, bucket).await?, prefix.unwrap_or_default());
+            let request =
+                VerifyReplica { prefix: prefix.clone(), read_per_million: data.per_million(), ..VerifyReplica::default() };
+            let report = waiting::verify(&bucket, output, request).await?;
+            let scope = bucket.scope(&bucket.queue().await?.0, &prefix);
+            output.result(&report, || report.text(&bucket.arguments) + &scope)?;
             report
                 .differences
                 .first()
                 .map_or(Ok(()), |_| Err(incomplete(format!("the replica differs: {}", report.summary(|_| true)))))
+        }
+        ReplicationCommand::Lock(arguments) => lock::run(client, output, arguments).await,
+        ReplicationCommand::SendReceived(bucket) => {
+            let requested = client.call(bucket.request(endpoints::SendReceived)).await?;
+            output.result(&requested, || {
+                let next = format!("Next: cairn admin replication wait {}\n", bucket.words());
+                format!("The versions that {} has received so far are now replicated like its own. {next}", bucket.name)
+            })
         }
         ReplicationCommand::Failures(bucket) => output.list(failures(client, &bucket).await?, |failures| {
             table_of(failures, "No version has failed.\n", ["KEY", "VERSION", "CAUSE"], |failure| {
@@ -127,19 +193,59 @@ fn shared_destination(queue: &Queue, all: &[Queue]) -> Option<String> {
     ))
 }
 
+fn covers_every_key(queue: &Queue) -> bool {
+    queue.prefixes.iter().any(String::is_empty)
+}
+
+/// The replicated versions among all, and the state of the locks.
+fn coverage_cells(queue: &Queue, found: &VerificationCoverage) -> [String; 2] {
+    let scope = if covers_every_key(queue) { "" } else { " by prefix" };
+    let locks = match default_retention(&found.locks) {
+        _ if found.unlocked > 0 => format!("{} of {} checked are unlocked", number(found.unlocked), number(found.locks_checked)),
+        Some(default) => format!("{default}; {} checked", number(found.locks_checked)),
+        None if found.locks.known => "no default retention".to_owned(),
+        None => "unknown".to_owned(),
+    };
+    [format!("{} of {}{scope}", number(found.versions), number(found.versions + found.left_out)), locks]
+}
+
 fn status(queues: &[Queue]) -> String {
-    let header = ["BUCKET", "TENANT", "REMOTE", "STATE", "PENDING", "LAG", "FAILED", "VERIFIED", "DIFFERENCES", "EVERY"];
+    let header = [
+        "BUCKET",
+        "TENANT",
+        "REMOTE",
+        "STATE",
+        "PENDING",
+        "LAG",
+        "FAILED",
+        "VERIFIED",
+        "DIFFERENCES",
+        "EVERY",
+        "VERSIONS",
+        "LOCKS",
+    ];
     let cells = |queue: &Queue| {
         let (time, differences) = queue.verified.as_ref().map_or(("never".to_owned(), "unknown".to_owned()), |last| {
             let extra = if last.extra > 0 { format!(" ({} extra)", number(last.extra)) } else { String::new() };
             (minute(&last.time), number(last.differences) + &extra)
         });
         let every = queue.verify_every_seconds.map_or_else(|| "-".to_owned(), span);
-        [columns(queue), row([&number(queue.failed), &time, &differences, &every])].concat()
+        let coverage = queue.verified.as_ref().and_then(|last| last.coverage.as_ref());
+        let [versions, locks] = coverage.map_or_else(|| ["unknown"; 2].map(str::to_owned), |found| coverage_cells(queue, found));
+        [columns(queue), row([&number(queue.failed), &time, &differences, &every, &versions, &locks])].concat()
     };
     let mut text = table_of(queues, "No bucket is replicated.\n", header, cells) + &problems(queues);
     for warning in queues.iter().filter_map(|queue| shared_destination(queue, queues)) {
         let _ = writeln!(text, "\n{warning}");
+    }
+    for Queue { bucket, verified, .. } in queues {
+        let _ = match verified.as_ref().map(|last| &last.coverage) {
+            Some(Some(found)) if !found.locks.known => writeln!(text, "\nThe locks of {bucket} are unknown. {POLICY_ADVICE}"),
+            Some(None) => {
+                writeln!(text, "\nThe locks of {bucket} are unknown until it is verified after `cairn admin upgrade finalize`.")
+            }
+            _ => Ok(()),
+        };
     }
     if queues.iter().any(|queue| queue.failed > 0) {
         text += "\n`cairn admin replication failures BUCKET` lists the failed versions.\n";
@@ -161,120 +267,59 @@ async fn schedule(client: &Client, output: Output, bucket: &BucketArguments, eve
     })
 }
 
-/// A whole verification.
-#[derive(Default, Serialize)]
-struct Report {
-    /// See [`cairn_admin_api::VerifiedPage`].
-    versions: u64,
-    uncovered: u64,
-    listed: bool,
-    /// The number of differences of each kind.
-    counts: BTreeMap<DifferenceKind, u64>,
-    /// The first [`LISTED_MAX`] of them.
-    differences: Vec<Difference>,
+/// The bucket of `wait` or `verify`.
+struct Target<'a> {
+    client: &'a Client,
+    arguments: BucketArguments,
+    bucket: Bucket,
 }
 
-fn name(kind: DifferenceKind) -> String {
-    format!("{kind:?}").to_ascii_lowercase()
-}
-
-impl Report {
-    fn count(&self, kinds: &[DifferenceKind]) -> u64 {
-        kinds.iter().filter_map(|kind| self.counts.get(kind)).sum()
+impl<'a> Target<'a> {
+    async fn find(client: &'a Client, arguments: BucketArguments) -> ClientResult<Self> {
+        let bucket = client.call(arguments.request(endpoints::GetBucket)).await?;
+        Ok(Self { client, arguments, bucket })
     }
 
-    fn summary(&self, is_wanted: impl Fn(DifferenceKind) -> bool) -> String {
-        let counts = self.counts.iter().filter(|(kind, _)| is_wanted(**kind));
-        counts.map(|(kind, count)| format!("{} {}", number(*count), name(*kind))).collect::<Vec<_>>().join(", ")
+    /// The bucket's queue, and a warning about its destination.
+    async fn queue(&self) -> ClientResult<(Queue, Option<String>)> {
+        let (Bucket { tenant, name, .. }, all) = (&self.bucket, queues(self.client, true).await?);
+        let queue = all.iter().find(|queue| (&queue.tenant, &queue.bucket) == (tenant, name) && !queue.in_trash);
+        let queue = queue.ok_or_else(|| Failure::invalid(format!("the bucket {name} has no replication configuration")))?;
+        Ok((queue.clone(), shared_destination(queue, &all)))
     }
 
-    /// What the verification does not cover.
-    fn limits(&self) -> String {
+    /// Names the prefixes outside of which nothing was counted. `examined` is that of the verification.
+    fn scope(&self, queue: &Queue, examined: &str) -> String {
         let mut text = String::new();
-        if self.uncovered > 0 {
-            let _ = writeln!(
-                text,
-                "No rule covers {}, so the replica lacks that.",
-                count(self.uncovered, "other version", "other versions")
-            );
+        if !covers_every_key(queue) {
+            let prefixes: Vec<String> = queue.prefixes.iter().map(|prefix| format!("{prefix:?}")).collect();
+            let _ = write!(text, "The rules cover only the keys that start with {}. ", prefixes.join(" or "));
         }
-        if !self.listed {
-            text += "The remote's key may not list the destination's versions, so objects that only it has are unknown.\n";
+        if !examined.is_empty() {
+            let _ = write!(text, "Only the keys that start with {examined:?} were compared. ");
         }
-        text
-    }
-
-    fn text(&self, bucket: &BucketArguments) -> String {
-        let mut text = table_of(&self.differences, "", ["KEY", "VERSION", "KIND", "DETAIL"], |difference| {
-            let Difference { key, version_id, kind, detail } = difference;
-            row([&format!("{key:?}"), version_id.as_deref().unwrap_or("-"), &name(*kind), detail])
-        });
-        let (total, versions): (u64, _) = (self.counts.values().sum(), count(self.versions, "version", "versions"));
-        let _ = match total {
-            0 => writeln!(text, "Compared {versions} with the destination, and found no difference."),
-            _ => writeln!(
-                text,
-                "\nCompared {versions} with the destination, and found {}.",
-                count(total, "difference", "differences")
-            ),
-        };
-        if total > self.differences.len() as u64 {
-            text += "Only the first are listed. Use --prefix for the others.\n";
-        }
-        text += &self.limits();
-        if self.count(&REPAIRABLE) + self.count(&[DifferenceKind::Pending]) > 0 {
-            let _ =
-                writeln!(text, "To send what is missing and verify again, run: cairn admin replication wait {}", bucket.words());
-        }
-        if self.count(&[DifferenceKind::Failed]) > 0 {
-            let _ = writeln!(
-                text,
-                "When the causes of the failures are fixed, run: cairn admin replication retry {}",
-                bucket.words()
-            );
+        if !text.is_empty() {
+            let all = count(self.bucket.usage.objects + self.bucket.usage.noncurrent_versions, "version", "versions");
+            let _ = writeln!(text, "The whole bucket has {all}.");
         }
         text
     }
 }
 
-async fn verify(client: &Client, output: Output, bucket: &BucketArguments, prefix: String) -> ClientResult<Report> {
-    let (mut request, mut progress) = (VerifyReplica { prefix, after: None }, Progress::new(output));
-    let mut report = Report { listed: true, ..Report::default() };
-    loop {
-        let page = client.call(bucket.change(endpoints::VerifyReplica, request.clone())).await?;
-        (report.versions, report.uncovered) = (report.versions + page.versions, report.uncovered + page.uncovered);
-        report.listed &= page.listed;
-        for difference in page.differences {
-            *report.counts.entry(difference.kind).or_default() += 1;
-            report.differences.extend(Some(difference).filter(|_| report.differences.len() < LISTED_MAX));
-        }
-        if page.next.is_none() {
-            return Ok(report);
-        }
-        request.after = page.next;
-        progress.show(&format!("Compared {}.", count(report.versions, "version", "versions")), None);
+impl Replicated for Target<'_> {
+    async fn backlog(&self) -> ClientResult<Backlog> {
+        let Queue { position, lag_seconds, dropped, failed, pending, error, comparing, .. } = self.queue().await?.0;
+        let state = error.as_deref().unwrap_or(if comparing { "comparing" } else { "sending" });
+        let activity = format!("{} pending: {state}.", count(pending, "change is", "changes are"));
+        Ok(Backlog { position, lag_seconds, dropped, failed, activity })
     }
-}
 
-/// A bucket's queue, and a warning about its destination.
-async fn current(client: &Client, Bucket { tenant, name, .. }: &Bucket) -> ClientResult<(Queue, Option<String>)> {
-    let all = queues(client, true).await?;
-    let queue = all.iter().find(|queue| (&queue.tenant, &queue.bucket) == (tenant, name) && !queue.in_trash);
-    let queue = queue.ok_or_else(|| Failure::invalid(format!("the bucket {name} has no replication configuration")))?;
-    Ok((queue.clone(), shared_destination(queue, &all)))
-}
+    async fn verify(&self, request: VerifyReplica) -> ClientResult<VerifiedPage> {
+        self.client.call(self.arguments.change(endpoints::VerifyReplica, request)).await
+    }
 
-/// Waits until a bucket's queue is empty.
-async fn drain(client: &Client, output: Output, bucket: &Bucket) -> ClientResult<(Queue, Option<String>)> {
-    let mut progress = Progress::new(output);
-    loop {
-        let (queue, warning) = current(client, bucket).await?;
-        if queue.lag_seconds.is_none() {
-            return Ok((queue, warning));
-        }
-        let activity = queue.error.as_deref().unwrap_or(if queue.comparing { "comparing" } else { "sending" });
-        progress.show(&format!("{} pending: {activity}.", count(queue.pending, "change is", "changes are")), None);
-        tokio::time::sleep(POLL_INTERVAL).await;
+    async fn compare(&self) -> ClientResult<()> {
+        self.client.call(self.arguments.request(endpoints::CompareReplica)).await.map(drop)
     }
 }
 
@@ -283,69 +328,68 @@ fn failed(versions: u64, bucket: &BucketArguments) -> Failure {
     incomplete(format!("{versions} could not be replicated; see `cairn admin replication failures {bucket}`"))
 }
 
-/// Verifies the replica, and repairs it once. `None` if the caller may not verify it.
-async fn verify_and_repair(
-    client: &Client,
-    output: Output,
-    arguments: &BucketArguments,
-    bucket: &Bucket,
-) -> ClientResult<Option<Report>> {
-    let unknown = |failure: Failure| Failure { message: format!("cannot verify the replica: {}", failure.message), ..failure };
-    let report = match verify(client, output, arguments, String::new()).await {
-        // A tenant's administrator may not, and a gateway of release 0.3.0 cannot.
-        Err(failure) if matches!(failure.code, FailureCode::Forbidden | FailureCode::UnknownPath) => return Ok(None),
-        report => report.map_err(unknown)?,
+async fn timed_out(target: &Target<'_>) -> Failure {
+    let state = match tokio::time::timeout(TIMEOUT_MIN, target.backlog()).await {
+        Ok(Ok(Backlog { lag_seconds: Some(age), activity, .. })) => format!("The lag is {}, and {activity}", lag(age)),
+        Ok(Ok(_)) => "No change is pending, but the verification has not finished.".to_owned(),
+        _ => "The gateway does not respond.".to_owned(),
     };
-    if report.count(&REPAIRABLE) > 0 {
-        output.remark(&format!("The replica differs: {}. Repairing it.", report.summary(|kind| REPAIRABLE.contains(&kind))));
-        client.call(arguments.request(endpoints::CompareReplica)).await?;
-    } else if report.count(&[DifferenceKind::Failed]) == 0 && current(client, bucket).await?.0.failed > 0 {
-        // The failed changes were deleted or superseded. A comparison counts again.
-        client.call(arguments.request(endpoints::CompareReplica)).await?;
-    } else if report.count(&[DifferenceKind::Pending]) == 0 {
-        return Ok(Some(report));
-    }
-    drain(client, output, bucket).await?;
-    verify(client, output, arguments, String::new()).await.map(Some).map_err(unknown)
+    let message = format!("timed out before the replica of {} was known to be complete. {state}", target.bucket.name);
+    Failure::new(FailureCode::Unavailable, message)
 }
 
-async fn wait(client: &Client, output: Output, arguments: &BucketArguments, verifies: bool) -> ClientResult<()> {
-    let bucket = client.call(arguments.request(endpoints::GetBucket)).await?;
-    let (mut queue, warning) = drain(client, output, &bucket).await?;
-    if let Some(warning) = warning {
+/// The JSON output of `wait`.
+#[derive(Serialize)]
+struct Waited<'a> {
+    #[serde(flatten)]
+    queue: &'a Queue,
+    report: Option<&'a Report>,
+}
+
+/// Without `data`, the replica is not verified.
+async fn wait(target: &Target<'_>, output: Output, data: Option<DataArguments>) -> ClientResult<()> {
+    let Target { client, arguments, bucket: Bucket { name, .. } } = target;
+    if let Some(warning) = target.queue().await?.1 {
         output.remark(&warning);
     }
-    let report = if verifies { verify_and_repair(client, output, arguments, &bucket).await? } else { None };
-    let Some(report) = report else {
+    let report = match data {
+        Some(data) => waiting::wait(target, output, data.per_million()).await?,
+        None => waiting::drain(target, output).await.map(|_| None)?,
+    };
+    let queue = target.queue().await?.0;
+    let (result, remote) = (Waited { queue: &queue, report: report.as_ref() }, &queue.remote);
+    let Some(report) = &report else {
         let failures = if queue.failed > 0 { failures(client, arguments).await?.len() as u64 } else { 0 };
-        let text = format!("No change of {} waits for the remote {}. The replica was not verified.\n", bucket.name, queue.remote);
-        return if failures > 0 { Err(failed(failures, arguments)) } else { output.result(&queue, || text) };
+        let text = format!("No earlier change of {name} waits for the remote {remote}. The replica was not verified.\n");
+        return if failures > 0 { Err(failed(failures, arguments)) } else { output.result(&result, || text) };
     };
-    // Clients may keep writing, so a verification can always find a pending change. An extra object takes nothing away.
-    queue = if report.count(&[DifferenceKind::Pending]) > 0 {
-        drain(client, output, &bucket).await?.0
-    } else {
-        current(client, &bucket).await?.0
-    };
-    let is_fault = |kind| !matches!(kind, DifferenceKind::Pending | DifferenceKind::Extra);
-    let next = format!("see `cairn admin replication verify {}`", arguments.words());
+    // An extra object takes nothing away.
+    let is_fault = |kind| kind != DifferenceKind::Extra;
+    let next = |command: &str| format!("see `cairn admin replication {command} {}`", arguments.words());
     match report.counts.keys().filter(|kind| is_fault(**kind)).collect::<Vec<_>>()[..] {
         [] if queue.set_aside == 0 => {}
         [] => return Err(failed(queue.set_aside, arguments)),
         [DifferenceKind::Failed] => return Err(failed(report.count(&[DifferenceKind::Failed]), arguments)),
-        _ => return Err(incomplete(format!("the replica differs: {}; {next}", report.summary(is_fault)))),
+        [DifferenceKind::Unlocked] => {
+            let (unlocked, checked) = (number(report.count(&[DifferenceKind::Unlocked])), number(report.checked.locks_checked));
+            let found = format!("{unlocked} of the {checked} replicas that were checked lack their retention or legal hold");
+            return Err(incomplete(format!("the remote has the data, but {found}; {}", next("lock"))));
+        }
+        _ => {
+            let reading = if report.count(&[DifferenceKind::Unreadable]) > 0 { "verify --read-data" } else { "verify" };
+            return Err(incomplete(format!("the replica differs: {}; {}", report.summary(is_fault), next(reading))));
+        }
     }
-    output.result(&queue, || {
-        let (remote, versions) = (&queue.remote, count(report.versions, "version", "versions"));
-        let mut text =
-            format!("The remote {remote} has every change of {} that a rule covers. Verified {versions}.\n", bucket.name);
+    output.result(&result, || {
+        let mut text = if report.covers_all() {
+            format!("The remote {remote} has every change of {name} that a rule covers. Verified {}.\n", report.share())
+        } else {
+            format!("The remote {remote} has only a part of {name}. Verified {}.\n", report.share())
+        };
         if let extra @ 1.. = report.count(&[DifferenceKind::Extra]) {
-            let _ = writeln!(text, "It also has {} that replication has not written; {next}.", count(extra, "object", "objects"));
+            let objects = count(extra, "object", "objects");
+            let _ = writeln!(text, "It also has {objects} that replication has not written; {}.", next("verify"));
         }
-        if !queue.prefixes.iter().any(String::is_empty) {
-            let prefixes: Vec<String> = queue.prefixes.iter().map(|prefix| format!("{prefix:?}")).collect();
-            let _ = writeln!(text, "The rules cover only the keys that start with {}.", prefixes.join(" or "));
-        }
-        text + &report.limits()
+        text + &target.scope(&queue, "") + &report.limits(arguments)
     })
 }

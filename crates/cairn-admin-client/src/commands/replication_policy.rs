@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 use crate::ClientResult;
 use crate::output::Output;
 
-const BUCKET_ACTIONS: [&str; 3] = ["s3:GetBucketVersioning", "s3:ListBucket", "s3:ListBucketVersions"];
+const BUCKET_ACTIONS: [&str; 4] =
+    ["s3:GetBucketObjectLockConfiguration", "s3:GetBucketVersioning", "s3:ListBucket", "s3:ListBucketVersions"];
 const OBJECT_ACTIONS: [&str; 12] = [
     "s3:AbortMultipartUpload",
     "s3:GetObject",

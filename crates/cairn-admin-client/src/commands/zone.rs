@@ -87,7 +87,7 @@ pub enum ZoneCommand {
     },
 }
 
-fn parse_timeout(text: &str) -> Result<Duration, cairn_config::value::InvalidValue> {
+pub(super) fn parse_timeout(text: &str) -> Result<Duration, cairn_config::value::InvalidValue> {
     cairn_config::value::duration_or(text, Duration::from_secs(1))
 }
 

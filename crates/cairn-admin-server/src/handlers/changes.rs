@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cairn_admin_api::{
     Empty, EventSelection, FailureCode, InTenant, List, Queue, RejectedChange, ReplicationFailure, ResolvedEvents, Rewind,
-    RewindBucket, TenantFilter, Verification, endpoints,
+    RewindBucket, TenantFilter, endpoints,
 };
 use cairn_catalog::SetAsideChange;
 use cairn_remote::{QueueStatus, Resolution, Selection};
@@ -40,6 +40,17 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             let database = context.database()?;
             let bucket = find(database, query.tenant.as_deref(), &name).await?;
             Ok(Box::pin(database.imports.remotes().verify(bucket.id, body)).await?)
+        })
+        .on(async |context, endpoints::LockReplicas(name, query, body)| {
+            let database = context.database()?;
+            let bucket = find(database, query.tenant.as_deref(), &name).await?;
+            Ok(Box::pin(database.imports.remotes().lock_replicas(bucket.id, body)).await?)
+        })
+        .on(async |context, endpoints::SendReceived(name, query)| {
+            let database = context.database()?;
+            let bucket = find(database, query.tenant.as_deref(), &name).await?;
+            Box::pin(database.imports.remotes().send_received(&bucket)).await?;
+            Ok(Empty {})
         })
         .on(async |context, endpoints::ScheduleVerification(name, query, body)| {
             if body.every_seconds.is_some_and(|seconds| !VERIFY_INTERVALS.contains(&seconds)) {
@@ -98,7 +109,7 @@ async fn queues(first: &Database, filter: &TenantFilter, hides_causes: bool) -> 
         }
     }
     let (mut items, mut tenants) = (Vec::new(), TenantNames::default());
-    for QueueStatus { record, lag, is_in_trash, destination, prefixes, rejected } in found {
+    for QueueStatus { record, lag, is_in_trash, destination, prefixes, rejected, position, verified } in found {
         let (state, checks, replicates) = (&record.state, &record.state.checks, record.purpose == Purpose::Replication);
         let (markers, events) = if replicates { (checks.set_aside, 0) } else { (0, checks.set_aside) };
         items.push(Queue {
@@ -118,11 +129,9 @@ async fn queues(first: &Database, filter: &TenantFilter, hides_causes: bool) -> 
             destination: destination.filter(|_| !hides_causes),
             prefixes,
             verify_every_seconds: checks.verify_every,
-            verified: checks.verified.map(|last| Verification {
-                time: iso8601(last.time.0),
-                differences: last.differences,
-                extra: last.extra,
-            }),
+            verified,
+            // The sequence numbers show the activity of other tenants.
+            position: Some(position).filter(|_| !hides_causes),
         });
     }
     Ok(List { items, next: next.map(|(database, queue)| format!("{database}:{queue}")) })

@@ -198,7 +198,10 @@ pub(super) fn update(transaction: &mut Transaction<'_>, request: UpdateQueue) ->
             transaction.put_record(CHANGES, change_key(id, sequence), &change);
         }
         QueueUpdate::Sample(epoch, sample) if is_current(transaction, queue.bucket, epoch)? => state.checks.sample = sample,
-        QueueUpdate::Verified(epoch, result) if is_current(transaction, queue.bucket, epoch)? => {
+        QueueUpdate::Verified(epoch, mut result) if is_current(transaction, queue.bucket, epoch)? => {
+            if format(transaction)? < StoreFormat::V5 {
+                result.coverage = None;
+            }
             state.checks.verified = state.checks.verified.filter(|last| last.time > result.time).or(Some(result));
         }
         QueueUpdate::Schedule(interval) => state.checks.verify_every = interval,

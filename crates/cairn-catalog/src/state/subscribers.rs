@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use cairn_types::codec::Record;
 use cairn_types::records::{
-    NotificationRecord, NotificationRule, OfBucket, Purpose, QueueRecord, QueueState, Registered, ReplicationRecord,
+    Kind, NotificationRecord, NotificationRule, OfBucket, Purpose, QueueRecord, QueueState, Registered, ReplicationRecord,
     SubscribersRecord, Subscription, Versioning,
 };
 use cairn_types::{BucketId, StoreFormat};
@@ -22,6 +22,8 @@ use crate::{CatalogError, CatalogResult};
 /// The kinds under which the two configurations are stored.
 pub(crate) const NOTIFICATIONS: u8 = <NotificationRecord as Registered<OfBucket>>::KIND.number;
 pub(crate) const REPLICATION: u8 = <ReplicationRecord as Registered<OfBucket>>::KIND.number;
+
+const SENDING_RECEIVED: Kind = Kind { number: REPLICATION, name: "replicating received versions", since: StoreFormat::V5 };
 
 pub(super) fn replication(reader: &impl StateReader, bucket: BucketId) -> CatalogResult<Option<ReplicationRecord>> {
     record(reader, BUCKET_CONFIG, &bucket_config_key(bucket, REPLICATION))
@@ -144,9 +146,17 @@ pub(super) fn replication_changes(
             new.restarted = Some(transaction.next_sequence()?);
             (queue.state.checks.sample, queue.state.checks.verified) = (None, None);
         }
+        let sends_received = old.is_some() && new.received_through == ReplicationRecord::THROUGH_NOW;
+        new.received_through = old.as_ref().and_then(|old| old.received_through);
+        if sends_received {
+            if super::upgrade::format(transaction)? < SENDING_RECEIVED.since {
+                return Err(CatalogError::UpgradeRequired(SENDING_RECEIVED));
+            }
+            new.received_through = Some(transaction.next_sequence()?);
+        }
         // The new rules may cover versions that have no change in the queue.
         let covers_existing = new.rules.iter().any(|rule| rule.existing_objects == Some(true));
-        if restarts || old.map_or(covers_existing, |old| old.rules != new.rules) {
+        if restarts || sends_received || old.map_or(covers_existing, |old| old.rules != new.rules) {
             queue.state.request_comparison(transaction.now().wall);
         }
         subscribers.subscriptions.extend(new.subscriptions());

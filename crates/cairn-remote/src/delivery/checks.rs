@@ -13,7 +13,7 @@ use cairn_types::records::Purpose;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use super::counters::{DIFFERENCES, REJECTED, SET_ASIDE, VERIFY_AGE, VERIFY_OVERDUE};
+use super::counters::{DIFFERENCES, LOCKS_UNKNOWN, REJECTED, SET_ASIDE, VERIFY_AGE, VERIFY_OVERDUE};
 use super::replication::Sender;
 use super::worker::Worker;
 use crate::RemoteResult;
@@ -25,7 +25,7 @@ const INTERVAL_PER_QUEUE: Duration = Duration::from_millis(10);
 const REMOTE_INTERVAL: Duration = Duration::from_secs(30);
 const PAGE_FAILURES_MAX: u32 = 10;
 const VERIFICATIONS_AT_ONCE: usize = 4;
-const GAUGES: [Counter; 5] = [SET_ASIDE, REJECTED, DIFFERENCES, VERIFY_AGE, VERIFY_OVERDUE];
+const GAUGES: [Counter; 6] = [SET_ASIDE, REJECTED, DIFFERENCES, VERIFY_AGE, VERIFY_OVERDUE, LOCKS_UNKNOWN];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Task {
@@ -65,7 +65,7 @@ impl Checks {
             (template.store.queues_where(|queue| queue.purpose != Purpose::Discarded).await?, template.remotes.now());
         self.next = Instant::now() + INTERVAL + INTERVAL_PER_QUEUE * queues.len() as u32;
         self.not_before.retain(|_, time| *time > Instant::now());
-        let [mut set_aside, mut rejected, mut differences, mut age, mut overdue] = [0; 5];
+        let [mut set_aside, mut rejected, mut differences, mut age, mut overdue, mut locks_unknown] = [0; 6];
         for (id, queue) in queues {
             let checks = &queue.state.checks;
             if queue.purpose != Purpose::Replication {
@@ -77,6 +77,7 @@ impl Checks {
             }
             let since_last = now.since(checks.verified.map_or(template.since, |verified| verified.time)).as_secs();
             rejected += queue.state.failed + checks.set_aside;
+            locks_unknown += u64::from(checks.verified.and_then(|verified| verified.coverage?.locks).is_none());
             if let Some(verified) = checks.verified {
                 (differences, age) = (differences + verified.differences, age.max(since_last));
             }
@@ -92,7 +93,7 @@ impl Checks {
                 }
             }
         }
-        for (gauge, value) in GAUGES.into_iter().zip([set_aside, rejected, differences, age, overdue]) {
+        for (gauge, value) in GAUGES.into_iter().zip([set_aside, rejected, differences, age, overdue, locks_unknown]) {
             self.context.set(gauge, value);
         }
         Ok(())
@@ -106,7 +107,7 @@ async fn run(worker: Worker, bucket: BucketId, task: Task, verifications: Arc<Se
     }
     let (_permit, mut after, mut failures) = (verifications.acquire().await, None, 0);
     loop {
-        match Box::pin(worker.remotes.verify(bucket, VerifyReplica { prefix: String::new(), after: after.clone() })).await {
+        match Box::pin(worker.remotes.verify(bucket, VerifyReplica { after: after.clone(), ..VerifyReplica::default() })).await {
             Ok(page) if page.next.is_some() => (after, failures) = (page.next, 0),
             Ok(_) => return,
             // One timeout must not make a large bucket start again.

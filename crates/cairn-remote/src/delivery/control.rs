@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
+use cairn_admin_api::{QueuePosition, Verification};
 use cairn_catalog::{ListSetAside, QueueUpdate, ScanVersions, SetAsideChange, UpdateQueue};
+use cairn_s3_wire::text::date;
 use cairn_store::api::{Bucket, BucketConfigChange, Page, StoreError};
 use cairn_types::records::{
     Candidate, Purpose, QueueRecord, RemoteRecord, ReplicaRecord, ReplicationRecord, ReplicationStatus, VersionRow,
 };
 use cairn_types::{BucketId, ObjectKey, VersionId};
 
+use super::replication::verification_view;
 use super::worker::PAGE;
 use crate::{RemoteError, RemoteResult, Remotes};
 
@@ -29,6 +32,10 @@ pub struct QueueStatus {
     pub prefixes: Vec<String>,
     /// The first of the changes that the remote has rejected.
     pub rejected: Vec<SetAsideChange>,
+    /// How far its delivery has come.
+    pub position: QueuePosition,
+    /// For replication, the last verification.
+    pub verified: Option<Verification>,
 }
 
 impl Remotes {
@@ -53,7 +60,7 @@ impl Remotes {
             Some((last, _)) => Some((database, *last)),
             None => Some((database + 1, 0)).filter(|(next, _)| *next < self.databases.all().len()),
         };
-        let mut all = Vec::new();
+        let (mut all, time, sequence) = (Vec::new(), date::iso8601_string(self.now().0), store.last_sequence().await?);
         for (id, _) in page.entries {
             let head = store.changes(id, 0, PAGE).await?;
             let oldest = head.oldest();
@@ -67,7 +74,16 @@ impl Remotes {
                 rejected.extend(page.entries.into_iter().filter(|entry| entry.is_first).take(EXAMPLES_MAX));
             }
             let lag = oldest.map(|oldest| self.now().since(oldest));
-            let mut status = QueueStatus { record, lag, is_in_trash: false, destination: None, prefixes: Vec::new(), rejected };
+            let position = QueuePosition {
+                time: time.clone(),
+                sequence,
+                oldest: head.changes.first().map(|change| change.sequence),
+                requested: state.requested,
+                compared: state.compared,
+            };
+            let (verified, prefixes) = (state.checks.verified.map(verification_view), Vec::new());
+            let mut status =
+                QueueStatus { record, lag, is_in_trash: false, destination: None, prefixes, rejected, position, verified };
             if let Some((bucket, is_in_trash)) = self.stored_bucket(status.record.bucket).await? {
                 if let Some(rules) = bucket.config.get::<ReplicationRecord>()?.filter(|rules| rules.queue == id) {
                     let remote = self.record(&rules.remote).await?;
@@ -195,6 +211,25 @@ impl Remotes {
         }
         self.resolve_all((bucket.id, queue), key.as_ref(), QueueUpdate::Release).await?;
         self.update_queue(bucket.id, queue, key.map_or(QueueUpdate::Compare, QueueUpdate::Retry)).await
+    }
+
+    /// Replicates the versions that a bucket has received so far (N12).
+    pub async fn send_received(&self, bucket: &Bucket) -> RemoteResult<()> {
+        let config = self.objects.bucket_config(bucket.id).await?;
+        let rules: &ReplicationRecord = config.get()?.ok_or_else(|| not_replicated(bucket))?;
+        if !rules.enabled().any(|rule| rule.existing_objects == Some(true)) {
+            return Err(RemoteError::Conflict(format!(
+                "no enabled rule of {} covers existing objects; enable ExistingObjectReplication first",
+                bucket.name
+            )));
+        }
+        let rules = ReplicationRecord { received_through: ReplicationRecord::THROUGH_NOW, ..rules.clone() };
+        match self.objects.change_bucket_config(bucket.id, BucketConfigChange::put(&rules).if_unchanged(&config)).await {
+            Err(StoreError::PreconditionFailed) => {
+                Err(RemoteError::Conflict("the replication configuration has just changed; run the command again".to_owned()))
+            }
+            changed => Ok(changed?),
+        }
     }
 
     /// Sets how often a bucket's replica is verified.

@@ -42,6 +42,8 @@ pub mod counters {
     pub const REJECTED: Counter = Counter("changes_not_replicated");
     /// The differences that the last verification of each replica has found.
     pub const DIFFERENCES: Counter = Counter("replica_differences");
+    /// The replicas whose locks no verification has checked.
+    pub const LOCKS_UNKNOWN: Counter = Counter("replicas_with_unknown_locks");
     /// The highest age of a replica's last verification.
     pub const VERIFY_AGE: Counter = Counter("seconds_since_verification");
     /// The longest time for which a scheduled verification has been due.

@@ -1,4 +1,4 @@
-//! Delivers the catalog's queues of changes to remotes (ADR 43 and 52, rules N1 to N9).
+//! Delivers the catalog's queues of changes to remotes (ADR 43, 52 and 61, rules N1 to N12).
 //!
 //! - `job` starts a `worker` for each queue that has work. Beside it, `backlog` counts the queue and applies the limit.
 //! - `attempts` decides when a key that has failed is sent again, and when its change counts as rejected.

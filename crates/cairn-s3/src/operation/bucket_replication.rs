@@ -113,6 +113,7 @@ fn parse(document: &[u8]) -> S3Result<ReplicationRecord> {
         queue: 0,
         rules,
         restarted: None,
+        received_through: None,
     })
 }
 

@@ -126,6 +126,14 @@ impl NewKey {
 }
 
 impl DataKey {
+    /// A keyed form of a hash that would confirm a guess of the plaintext (C1).
+    #[must_use]
+    pub fn seal_hash(&self, hash: u64) -> u64 {
+        let mut sealed = [0; 8];
+        sealed.copy_from_slice(&self.derive(&[b"hash\0", &hash.to_be_bytes()]).as_ref()[..8]);
+        u64::from_be_bytes(sealed)
+    }
+
     /// Unwraps the data key of a version or upload (C6). Errors: [`StoreError::Key`].
     pub async fn open(record: &ObjectEncryptionRecord, with: WrappingKey<'_>) -> StoreResult<Self> {
         match with {

@@ -54,6 +54,11 @@ impl Store {
         self.core.query(|catalog| catalog.generations()).await
     }
 
+    /// No change that has committed has a higher sequence number, and every change that starts later does.
+    pub async fn last_sequence(&self) -> StoreResult<u64> {
+        Ok(self.core.query(|catalog| catalog.assigned_numbers()).await?.sequence)
+    }
+
     /// See [`cairn_catalog::ObjectCatalog::scan_versions`].
     pub async fn scan_versions(&self, request: ScanVersions) -> StoreResult<Page<(ObjectKey, VersionRow)>> {
         self.core.query(|catalog| catalog.scan_versions(request.clone())).await

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::LockConfiguration;
 use crate::codec::{fields, numbered, record};
 use crate::{AccountId, BucketId, BucketName, ETag, ObjectKey, TenantId, VersionId, WallTime};
 
@@ -277,6 +278,23 @@ pub struct Verification {
     pub differences: u64,
     /// The objects at the destination that replication has not written.
     pub extra: u64,
+    /// What it has examined. Store format 5.
+    pub coverage: Option<Coverage>,
+}
+
+/// What a verification has examined.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Coverage {
+    /// The versions that a rule covers.
+    pub versions: u64,
+    /// The other versions under the rules' common prefix.
+    pub left_out: u64,
+    /// The replicas whose lock was read.
+    pub locks_checked: u64,
+    /// Those of them that lack a lock (N10).
+    pub unlocked: u64,
+    /// The destination's default retention. `None` if the remote's key may not read that, or the locks.
+    pub locks: Option<LockConfiguration>,
 }
 
 impl QueueState {
@@ -305,7 +323,8 @@ fields!(RejectionRecord { first, cause });
 fields!(QueueState { backlog, error, dropped, failed, generation, requested, compared, comparing, behind_since; checks });
 fields!(QueueChecks { set_aside, sample, verify_every, verified });
 fields!(ReplicaSample { key, version_id, replica_id });
-fields!(Verification { time, differences, extra });
+fields!(Verification { time, differences, extra; coverage });
+fields!(Coverage { versions, left_out, locks_checked, unlocked, locks });
 fields!(QueueRecord { bucket, tenant, owner, bucket_name, remote, purpose, is_closed, state });
 record!(NotificationRecord, "notification configuration");
 record!(SubscribersRecord, "subscribers");
@@ -329,6 +348,20 @@ mod tests {
         let requester = Requester { request_id: "r".into(), host_id: "h".into(), address: None, access_key_id: Some("a".into()) };
         let change = ChangeRecord { requester: Some(requester), ..change };
         assert_encoding(&change, b"\x01\x05\x01\x07\x00\x01k\x00\x01\x01r\x01h\x00\x01\x01a");
+    }
+
+    /// Invariant 8: these bytes end a queue's record in store format 4, and with the coverage in format 5.
+    #[test]
+    fn a_verification_keeps_its_encoding() {
+        use crate::codec::Field as _;
+        let locks = Some(LockConfiguration::default());
+        let coverage = Coverage { versions: 4, left_out: 5, locks_checked: 6, unlocked: 7, locks };
+        for (coverage, stored) in [(None, &b"\x01\x02\x03"[..]), (Some(coverage), b"\x01\x02\x03\x01\x04\x05\x06\x07\x01\x00")] {
+            let (result, mut encoded) = (Verification { time: WallTime(1), differences: 2, extra: 3, coverage }, Vec::new());
+            result.write(&mut encoded);
+            assert_eq!(encoded, stored);
+            assert_eq!(Verification::read(&mut encoded.into()), Ok(result));
+        }
     }
 
     #[test]

@@ -35,8 +35,8 @@ pub use blob::{
 };
 pub use bucket_settings::{BucketTagsRecord, CorsMethod, CorsRecord, CorsRule, Tags};
 pub use changes::{
-    ChangeRecord, ChangedVersion, Event, NotificationRecord, NotificationRule, Purpose, QueueChecks, QueueRecord, QueueState,
-    RejectionRecord, ReplicaSample, Requester, SubscribersRecord, Subscription, Verification,
+    ChangeRecord, ChangedVersion, Coverage, Event, NotificationRecord, NotificationRule, Purpose, QueueChecks, QueueRecord,
+    QueueState, RejectionRecord, ReplicaSample, Requester, SubscribersRecord, Subscription, Verification,
 };
 pub use directory::{
     Access, AccountRecord, BucketRecord, Grant, GrantScope, InvalidTenantName, ObjectOwnership, PublicAccessBlock, Quota,

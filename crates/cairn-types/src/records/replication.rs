@@ -1,12 +1,14 @@
 //! A bucket's replication rules, and the replication status that follows from them for a version (ADR 43).
 
+use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    EncryptionMode, Event, ExtendedAttributes, LifecycleFilter, ObjectEncryptionRecord, ObjectLock, Subscription, Tags,
-    VersionRecord,
+    AttributeChange, EncryptionMode, Event, ExtendedAttributes, LifecycleFilter, ObjectEncryptionRecord, ObjectLock,
+    Subscription, Tags, VersionRecord,
 };
-use crate::codec::{Field, fields, numbered, record};
+use crate::StoreFormat;
+use crate::codec::{Field, Problem, fields, read_added, record, take_byte, write_added};
 
 /// A bucket's replication configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +25,8 @@ pub struct ReplicationRecord {
     pub rules: Vec<ReplicationRule>,
     /// The sequence number at which the destination last counted as replaced (N8). Store format 4.
     pub restarted: Option<u64>,
+    /// The received versions through this sequence number are replicated like the bucket's own (N12). Store format 5.
+    pub received_through: Option<u64>,
 }
 
 /// One replication rule.
@@ -63,7 +67,21 @@ pub enum ReplicaRecord {
         digest: u64,
         /// Why the attempt failed.
         failure: Option<String>,
+        /// A hash of the ETag that the destination gave the replica (N8). Store format 5.
+        receipt: Option<u64>,
     },
+}
+
+impl ReplicaRecord {
+    /// The change that stores it. A store before format 5 refuses one with a receipt (U1).
+    #[must_use]
+    pub fn change(&self) -> AttributeChange {
+        let mut change = AttributeChange::put(self);
+        if matches!(self, Self::Sent { receipt: Some(_), .. }) {
+            change.kind.since = StoreFormat::V5;
+        }
+        change
+    }
 }
 
 /// The value of `x-amz-replication-status`.
@@ -131,10 +149,12 @@ impl<'a> Candidate<'a> {
     /// The version's status under these rules; `None` if it is no replica and no rule covers it.
     #[must_use]
     pub fn status(&self, rules: Option<&ReplicationRecord>) -> Option<ReplicationStatus> {
-        if self.replica() == Some(&ReplicaRecord::Received) {
+        let rules = rules.filter(|rules| rules.rule_for(self).is_some());
+        let is_sent_on = rules.is_some_and(|rules| rules.received_through >= Some(self.sequence));
+        if self.replica() == Some(&ReplicaRecord::Received) && !is_sent_on {
             return Some(ReplicationStatus::Replica);
         }
-        let rules = rules.filter(|rules| rules.rule_for(self).is_some())?;
+        let rules = rules?;
         Some(match self.replica() {
             Some(ReplicaRecord::Sent { epoch, digest, failure, .. }) if (*epoch, *digest) == (rules.epoch(), self.digest()) => {
                 if failure.is_some() {
@@ -151,6 +171,8 @@ impl<'a> Candidate<'a> {
 impl ReplicationRecord {
     /// As the value of [`Self::restarted`] in a change, asks the catalog for a new epoch.
     pub const RESTART: Option<u64> = Some(0);
+    /// As the value of [`Self::received_through`] in a change, asks the catalog for its current sequence number.
+    pub const THROUGH_NOW: Option<u64> = Some(0);
 
     /// Identifies the destination and its contents. An attempt of another epoch says nothing about them.
     #[must_use]
@@ -207,13 +229,64 @@ impl ReplicationRecord {
             let markers = [E::DeleteMarker, E::ExpireMarker].into_iter().filter(|_| rule.delete_markers);
             let events = versions.into_iter().chain(attributes).chain(markers);
             let events = events.filter(|_| rule.is_enabled).fold(0, |set, event| set | event.bit());
-            let prefix = bytes::Bytes::copy_from_slice(rule.filter.key_prefix());
-            Subscription { queue: self.queue, events, prefix, suffix: bytes::Bytes::new() }
+            let prefix = Bytes::copy_from_slice(rule.filter.key_prefix());
+            Subscription { queue: self.queue, events, prefix, suffix: Bytes::new() }
         })
     }
 }
 
-numbered!(ReplicaRecord, "a replication state" { 1 => Received, 2 => Sent { epoch, version_id, digest, failure } });
+impl Field for ReplicaRecord {
+    fn write(&self, out: &mut Vec<u8>) {
+        let Self::Sent { epoch, version_id, digest, failure, receipt } = self else { return out.push(1) };
+        out.push(2);
+        epoch.write(out);
+        version_id.write(out);
+        digest.write(out);
+        failure.write(out);
+        write_added(receipt, out);
+    }
+
+    fn read(from: &mut Bytes) -> Result<Self, Problem> {
+        match take_byte(from)? {
+            1 => Ok(Self::Received),
+            2 => Ok(Self::Sent {
+                epoch: Field::read(from)?,
+                version_id: Field::read(from)?,
+                digest: Field::read(from)?,
+                failure: Field::read(from)?,
+                receipt: read_added(from)?,
+            }),
+            _ => Err(Problem::Value("a replication state")),
+        }
+    }
+}
+
+/// The fields that store formats 4 and 5 have added to a [`ReplicationRecord`].
+#[derive(Default, PartialEq)]
+struct Added {
+    restarted: Option<u64>,
+    received_through: Option<u64>,
+}
+
+impl Field for ReplicationRecord {
+    fn write(&self, out: &mut Vec<u8>) {
+        for text in [&self.role, &self.remote, &self.bucket] {
+            text.write(out);
+        }
+        self.queue.write(out);
+        self.rules.write(out);
+        write_added(&Added { restarted: self.restarted, received_through: self.received_through }, out);
+    }
+
+    fn read(from: &mut Bytes) -> Result<Self, Problem> {
+        let (role, remote, bucket) = (Field::read(from)?, Field::read(from)?, Field::read(from)?);
+        let (queue, rules) = Field::read(from)?;
+        let Added { restarted, received_through } = read_added(from)?;
+        Ok(Self { role, remote, bucket, queue, rules, restarted, received_through })
+    }
+}
+
+fields!(Added { restarted; received_through });
 fields!(ReplicationRule {
     id,
     priority,
@@ -225,6 +298,29 @@ fields!(ReplicationRule {
     storage_class,
     kms_key
 });
-fields!(ReplicationRecord { role, remote, bucket, queue, rules; restarted });
 record!(ReplicationRecord, "replication configuration");
 record!(ReplicaRecord, "replication state");
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::records::tests::assert_encoding;
+
+    /// Invariant 8, U1: a record without the additions of a store format has the bytes of the format before.
+    #[test]
+    fn later_formats_only_append_to_the_records() {
+        let sent = |receipt| ReplicaRecord::Sent { epoch: 3, version_id: Some("v".into()), digest: 4, failure: None, receipt };
+        assert_encoding(&ReplicaRecord::Received, b"\x01\x01");
+        assert_encoding(&sent(None), b"\x01\x02\x03\x01\x01v\x04\x00");
+        assert_encoding(&sent(Some(9)), b"\x01\x02\x03\x01\x01v\x04\x00\x01\x09");
+        assert_eq!([None, Some(9)].map(|receipt| sent(receipt).change().kind.since), [StoreFormat::V3, StoreFormat::V5]);
+
+        let rules = |restarted, received_through| {
+            let (role, remote, bucket) = ("a".into(), "b".into(), "c".into());
+            ReplicationRecord { role, remote, bucket, queue: 5, rules: Vec::new(), restarted, received_through }
+        };
+        assert_encoding(&rules(None, None), b"\x01\x01a\x01b\x01c\x05\x00");
+        assert_encoding(&rules(Some(6), None), b"\x01\x01a\x01b\x01c\x05\x00\x01\x06");
+        assert_encoding(&rules(None, Some(7)), b"\x01\x01a\x01b\x01c\x05\x00\x00\x01\x07");
+    }
+}

@@ -450,6 +450,7 @@ fn jobs(text: &mut Exposition, first_database: &Database) {
     text.single(&EVENTS_SET_ASIDE, counts[delivery_counters::SET_ASIDE]);
     text.single(&REPLICATION_REJECTED, counts[delivery_counters::REJECTED]);
     text.single(&REPLICATION_DIFFERENCES, counts[delivery_counters::DIFFERENCES]);
+    text.single(&REPLICATION_LOCKS_UNKNOWN, counts[delivery_counters::LOCKS_UNKNOWN]);
     text.single(&REPLICATION_VERIFY_AGE, highest(delivery_counters::VERIFY_AGE));
     text.single(&REPLICATION_VERIFY_OVERDUE, highest(delivery_counters::VERIFY_OVERDUE));
     text.single(&METERING_UNSAVED, highest(cairn_store::metering::UNSAVED_SECONDS));

@@ -189,6 +189,8 @@ families! {
         "Versions and delete markers that have failed since the last comparison started.";
     REPLICATION_DIFFERENCES = "cairn_replication_differences" Gauge []
         "Differences that the last verification of each replica has found, without pending changes and extra objects.";
+    REPLICATION_LOCKS_UNKNOWN = "cairn_replication_unknown_lock_buckets" Gauge []
+        "Replicated buckets whose locks at the destination no recorded verification has checked.";
     REPLICATION_VERIFY_AGE = "cairn_replication_verify_age_seconds" Gauge []
         "The highest age of a replica's last verification. A replica that was never verified does not count.";
     REPLICATION_VERIFY_OVERDUE = "cairn_replication_verify_overdue_seconds" Gauge []

@@ -38,7 +38,7 @@ const LOSS_PERIOD: u64 = 30;
 type History = BTreeMap<String, Vec<Option<u64>>>;
 
 /// The same, with the sequencer or the version ID of each change.
-type Rows = BTreeMap<String, Vec<(String, Option<u64>)>>;
+pub type Rows = BTreeMap<String, Vec<(String, Option<u64>)>>;
 
 /// Both destinations, and the network in front of them.
 struct Far {
@@ -61,22 +61,24 @@ impl Network for Link {
 impl Transport for Link {
     fn send(&self, request: http::Request<Bytes>) -> BoxFuture<'_, Result<Response<Body>, Error>> {
         Box::pin(async move {
-            let replica = self.0.replica();
-            let (delay, fault) = (Duration::from_millis(replica.random_below(50)), replica.random_below(LOSS_PERIOD));
-            tokio::time::sleep(delay).await;
-            if fault == 0 {
-                return Err(Error::TimedOut(delay));
-            }
-            let response = self.0.serve(request).await;
-            if fault == 1 {
-                return Err(Error::TimedOut(delay));
-            }
+            let response = unreliably(&self.0.replica(), self.0.serve(request)).await?;
             Ok(response.map(|body| Body::new(futures::stream::iter((!body.is_empty()).then_some(Ok(body))))))
         })
     }
 }
 
-fn answer(status: StatusCode) -> Response<Bytes> {
+/// Delays a request, and may lose it or its response.
+pub async fn unreliably<T>(random: &Endpoint, serve: impl Future<Output = T>) -> Result<T, Error> {
+    let (delay, fault) = (Duration::from_millis(random.random_below(50)), random.random_below(LOSS_PERIOD));
+    tokio::time::sleep(delay).await;
+    if fault == 0 {
+        return Err(Error::TimedOut(delay));
+    }
+    let response = serve.await;
+    if fault == 1 { Err(Error::TimedOut(delay)) } else { Ok(response) }
+}
+
+pub fn answer(status: StatusCode) -> Response<Bytes> {
     let body = if status == StatusCode::FORBIDDEN { "<Error><Code>AccessDenied</Code></Error>" } else { "" };
     Response::builder().status(status).body(body.into()).unwrap()
 }
@@ -115,7 +117,7 @@ impl Far {
 }
 
 /// The ID and the size of each key's versions and delete markers, oldest first.
-async fn listing(endpoint: &Endpoint, bucket: &str) -> Rows {
+pub async fn listing(endpoint: &Endpoint, bucket: &str) -> Rows {
     let page = endpoint.call(ListingKind::Versions.request(bucket, ("", None), (None, None), 1000)).await.unwrap();
     let mut all = BTreeMap::<_, Vec<_>>::new();
     for entry in ListingPage::read(&xml::parse(&page, ListingKind::Versions.root()).unwrap()).unwrap().entries {
@@ -182,7 +184,7 @@ impl Trial {
     }
 
     async fn verify(&self) -> BTreeSet<(String, String, DifferenceKind)> {
-        let request = VerifyReplica { prefix: String::new(), after: None };
+        let request = VerifyReplica::default();
         let page = eventually(self.seed, "verify", async || self.remotes.verify(self.bucket.id, request.clone()).await).await;
         page.differences.into_iter().map(|found| (found.key, found.version_id.unwrap_or_default(), found.kind)).collect()
     }

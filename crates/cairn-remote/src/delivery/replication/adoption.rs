@@ -14,8 +14,9 @@ pub fn claimed(rows: &[Row]) -> HashSet<String> {
     rows.iter().filter_map(Row::replica).map(str::to_owned).collect()
 }
 
+/// A replica with other data can have the right ETag, so its version adopts nothing.
 fn is_wanted(row: &Row, retries: bool) -> bool {
-    row.is_unsent() || (retries && row.version().is_some_and(|version| version.replica.is_none()))
+    row.version().is_some_and(|version| version.replica.is_none() && !version.has_other_data) && (retries || row.is_unsent())
 }
 
 /// Proposes a replica for each version that has none, oldest first. The caller adopts it if the metadata is the same too.
@@ -41,7 +42,9 @@ impl<'a> Adoption<'a> {
             let earlier = version.earlier_replica.as_deref().and_then(|id| by_id.get(id));
             // Another server can have issued the same ID, and a write can replace a `null` version.
             let earlier = earlier.filter(|found| {
-                found.has_data_of(version) || (found.id != NULL && !version.has_md5 && found.length == version.length)
+                let plain = version.receipt.filter(|_| version.sealing.is_none());
+                let has_etag = if plain.is_some() { found.receipt == plain } else { !version.has_md5 };
+                found.has_data_of(version) || (found.id != NULL && has_etag && found.length == version.length)
             });
             if let Some(found) = earlier.or(original).filter(|found| claimed.insert(found.id.clone())) {
                 version.adopt(found);

@@ -7,15 +7,19 @@ use std::time::Duration;
 use cairn_admin_api::DifferenceKind;
 use cairn_catalog::QueueUpdate;
 use cairn_s3_wire::client::header;
+use cairn_s3_wire::text::date;
+use cairn_store::encryption::{DataKey, WrappingKey};
 use cairn_types::records::{QueueState, ReplicationStatus};
-use cairn_types::{ETag, ObjectKey};
+use cairn_types::{ETag, ObjectKey, WallTime};
 use http::HeaderMap;
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::Replication;
 use super::destination::{Destination, NULL, id_of};
 use super::headers::ENCRYPTION;
-use super::history::{Row, Version, expected_current, is_replaceable, settle};
+use super::history::{OTHER_DATA, Row, Version, expected_current, is_replaceable, settle};
 use crate::delivery::attempts::BACKOFF;
 use crate::imports::source::{Entry, SourceVersion};
 use crate::{RemoteError, RemoteResult};
@@ -26,27 +30,37 @@ const LISTING_PAGE: u32 = 1000;
 const REPAIRS_MAX: usize = 500;
 
 /// A version or a delete marker at the destination. Every list has the newest first.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Stored {
     pub id: String,
     pub length: u64,
     pub etag: Option<ETag>,
+    pub receipt: Option<u64>,
+    pub modified: Option<WallTime>,
     pub is_marker: bool,
 }
 
+/// What a version stores of its replica's ETag, which can have any form. It must never change.
+pub fn receipt(etag: &str) -> Option<u64> {
+    let etag = etag.trim_start_matches("W/").trim_matches('"');
+    (!etag.is_empty()).then(|| xxh3_64(etag.to_ascii_lowercase().as_bytes()))
+}
+
 impl From<SourceVersion> for Stored {
-    fn from(SourceVersion { source_id, length, etag, is_marker, .. }: SourceVersion) -> Self {
-        Self { id: source_id.unwrap_or_else(|| NULL.to_owned()), length, etag: SourceVersion::parse_etag(&etag), is_marker }
+    fn from(SourceVersion { source_id, length, etag, is_marker, last_modified, .. }: SourceVersion) -> Self {
+        let (id, modified) = (source_id.unwrap_or_else(|| NULL.to_owned()), Some(last_modified));
+        Self { id, length, etag: SourceVersion::parse_etag(&etag), receipt: receipt(&etag), modified, is_marker }
     }
 }
 
 impl Stored {
     pub fn of(headers: &HeaderMap) -> Self {
-        let length = header(headers, "content-length").and_then(|length| length.parse().ok()).unwrap_or(0);
         Self {
             id: id_of(headers).to_owned(),
-            length,
+            length: header(headers, "content-length").and_then(|length| length.parse().ok()).unwrap_or(0),
             etag: header(headers, "etag").and_then(SourceVersion::parse_etag),
+            receipt: header(headers, "etag").and_then(receipt),
+            modified: header(headers, "last-modified").and_then(date::parse_http).map(|seconds| WallTime(seconds * 1000)),
             is_marker: false,
         }
     }
@@ -62,6 +76,35 @@ impl Stored {
 
     pub fn is_replica_of(&self, version: &Version) -> bool {
         version.replica.as_ref() == Some(&self.id) && self.length == version.length
+    }
+}
+
+/// What the size and the ETag of a replica show.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Check {
+    SameEtag,
+    /// Its ETag at the upload is unknown.
+    SameSize,
+    OtherEtag,
+    OtherSize(u64),
+    Missing,
+}
+
+impl Check {
+    /// `receipt` is that of `found`, as the version would store it.
+    pub fn of(version: &Version, found: &Stored, receipt: Option<u64>) -> Self {
+        let has_other_md5 = version.has_md5 && found.etag.is_some_and(|etag| etag.part_count == 0);
+        match version.receipt.zip(receipt) {
+            _ if found.length != version.length => Self::OtherSize(found.length),
+            _ if found.has_data_of(version) => Self::SameEtag,
+            Some((given, listed)) if given == listed => Self::SameEtag,
+            None if !has_other_md5 => Self::SameSize,
+            _ => Self::OtherEtag,
+        }
+    }
+
+    pub fn is_loss(self) -> bool {
+        !matches!(self, Self::SameEtag | Self::SameSize)
     }
 }
 
@@ -84,7 +127,7 @@ impl Destination {
             Err(RemoteError::Invalid(_)) => {}
             listed => return Ok(listed?.into_iter().map(Stored::from).collect()),
         }
-        let hidden = Stored { id: String::new(), length: 0, etag: None, is_marker: true };
+        let hidden = Stored { is_marker: true, ..Stored::default() };
         let mut stored = vec![self.head(name, None).await?.map_or(hidden, |current| Stored::of(&current))];
         for version in rows.iter().filter_map(Row::version) {
             if let Some(id) = version.replica.as_ref().or(version.earlier_replica.as_ref()).filter(|id| **id != stored[0].id) {
@@ -94,62 +137,95 @@ impl Destination {
         Ok(stored)
     }
 
-    /// Describes the loss of a version's replica, if it had one.
-    pub async fn loss(
+    /// A receipt as this version stores it. `None` while the version's KMS key is unavailable.
+    pub async fn sealed(&self, version: &Version, receipt: Option<u64>) -> Option<u64> {
+        let Some(record) = &version.sealing else { return receipt };
+        let key = DataKey::open(record, WrappingKey::Managed(self.objects.key_service())).await.ok()?;
+        receipt.map(|receipt| key.seal_hash(receipt))
+    }
+
+    /// Compares a version with its replica. `None` if it has none of its own.
+    pub async fn check(
         &self,
         key: &ObjectKey,
         version: &Version,
         stored: &HashMap<&str, &Stored>,
-    ) -> RemoteResult<Option<(DifferenceKind, String)>> {
+    ) -> RemoteResult<Option<Check>> {
         let Some(id) = version.replica.as_deref().filter(|id| !is_replaceable(key, id)) else { return Ok(None) };
-        let Some(found) = stored.get(id) else {
-            return Ok(Some((DifferenceKind::Missing, format!("the destination does not list its replica {id}"))));
-        };
-        if found.length != version.length {
-            return Ok(Some((
-                DifferenceKind::Different,
-                format!("its replica has {} bytes instead of {}", found.length, version.length),
-            )));
+        let Some(found) = stored.get(id) else { return Ok(Some(Check::Missing)) };
+        match Check::of(version, found, self.sealed(version, found.receipt).await) {
+            Check::OtherEtag if version.receipt.is_none() && self.hides_etags.load(Ordering::Relaxed) => {
+                Ok(Some(Check::SameSize))
+            }
+            // A listing can show another ETag than the object has.
+            Check::OtherEtag => Ok(Some(match self.head(key.as_str(), Some(id)).await? {
+                None => Check::Missing,
+                // The ETag of an encrypted object need not be its MD5.
+                Some(replica) if version.receipt.is_none() && replica.contains_key(ENCRYPTION) => {
+                    self.hides_etags.store(true, Ordering::Relaxed);
+                    Check::SameSize
+                }
+                Some(replica) => {
+                    let found = Stored::of(&replica);
+                    Check::of(version, &found, self.sealed(version, found.receipt).await)
+                }
+            })),
+            check => Ok(Some(check)),
         }
-        let has_other_md5 =
-            version.has_md5 && found.etag.is_some_and(|etag| etag.part_count == version.etag.part_count && etag != version.etag);
-        if !has_other_md5 || self.hides_etags.load(Ordering::Relaxed) {
-            return Ok(None);
-        }
-        // The ETag of an encrypted object need not be its MD5.
-        let is_encrypted = self.head(key.as_str(), Some(id)).await?.is_some_and(|replica| replica.contains_key(ENCRYPTION));
-        self.hides_etags.fetch_or(is_encrypted, Ordering::Relaxed);
-        Ok((!is_encrypted).then(|| (DifferenceKind::Different, "its replica has another ETag".to_owned())))
     }
 
-    /// What the destination lacks of a key.
-    pub async fn differences<'a>(&self, key: &ObjectKey, rows: &'a [Row], stored: &[Stored]) -> RemoteResult<Vec<Finding<'a>>> {
-        let (mut findings, by_id) = (Vec::new(), Stored::by_id(stored));
+    /// The check of each row.
+    pub async fn checks(&self, key: &ObjectKey, rows: &[Row], stored: &[Stored]) -> RemoteResult<Vec<Option<Check>>> {
+        let (mut checks, by_id) = (Vec::new(), Stored::by_id(stored));
         for row in rows {
-            let Some(version) = row.version() else { continue };
-            let found = match version.status {
-                ReplicationStatus::Failed => Some((DifferenceKind::Failed, version.failure.clone().unwrap_or_default())),
-                ReplicationStatus::Pending if version.replica.is_some() => {
-                    Some((DifferenceKind::Pending, "its tags or its lock were not sent yet".to_owned()))
-                }
-                ReplicationStatus::Pending => Some((DifferenceKind::Pending, "it was not sent yet".to_owned())),
-                _ => self.loss(key, version, &by_id).await?,
-            };
-            findings.extend(found.map(|(kind, detail)| Finding { row, kind, detail }));
+            checks.push(match row.version() {
+                Some(version) => self.check(key, version, &by_id).await?,
+                None => None,
+            });
         }
-        let is_reported = |row: &Row| findings.iter().any(|finding| finding.row.sequence == row.sequence);
-        if let Some(row) = expected_current(rows).map(|index| &rows[index]).filter(|row| !is_reported(row)) {
-            let detail = match (row.version(), stored.first().filter(|current| !current.is_marker)) {
-                (None, None) => return Ok(findings),
-                (Some(own), Some(found)) if found.is_replica_of(own) => return Ok(findings),
-                (None, Some(_)) => "it is deleted here, but the destination has a current object",
-                (Some(_), None) => "the destination has no current object",
-                (Some(_), Some(_)) => "another version is current at the destination",
-            };
-            findings.push(Finding { row, kind: DifferenceKind::Current, detail: detail.to_owned() });
-        }
-        Ok(findings)
+        Ok(checks)
     }
+}
+
+fn difference(version: &Version, check: Option<Check>) -> Option<(DifferenceKind, String)> {
+    use DifferenceKind::{Different, Failed, Missing, Pending};
+    let id = version.replica.as_deref();
+    Some(match (version.status, check) {
+        _ if version.has_other_data => (Different, version.failure.clone().unwrap_or_else(|| OTHER_DATA.to_owned())),
+        (ReplicationStatus::Failed, _) => (Failed, version.failure.clone().unwrap_or_default()),
+        (_, Some(Check::Missing)) => (Missing, format!("the destination does not list its replica {}", id.unwrap_or_default())),
+        (_, Some(Check::OtherSize(length))) => {
+            (Different, format!("its replica has {length} bytes instead of {}", version.length))
+        }
+        (_, Some(Check::OtherEtag)) => (Different, "its replica has another ETag".to_owned()),
+        (ReplicationStatus::Pending, _) if id.is_some() => (Pending, "its tags or its lock were not sent yet".to_owned()),
+        (ReplicationStatus::Pending, _) => (Pending, "it was not sent yet".to_owned()),
+        _ => return None,
+    })
+}
+
+/// What the destination lacks of a key, whose rows have these `checks`.
+pub fn differences<'a>(rows: &'a [Row], checks: &[Option<Check>], stored: &[Stored]) -> Vec<Finding<'a>> {
+    let mut findings = Vec::new();
+    for (row, check) in rows.iter().zip(checks) {
+        let found = row.version().and_then(|version| difference(version, *check));
+        findings.extend(found.map(|(kind, detail)| Finding { row, kind, detail }));
+    }
+    // Tags that are on their way do not make a version current.
+    let is_reported = |row: &Row| {
+        findings.iter().any(|finding| finding.row.sequence == row.sequence && finding.kind != DifferenceKind::Pending)
+    };
+    if let Some(row) = expected_current(rows).map(|index| &rows[index]).filter(|row| !is_reported(row)) {
+        let detail = match (row.version(), stored.first().filter(|current| !current.is_marker)) {
+            (None, None) => return findings,
+            (Some(own), Some(found)) if found.is_replica_of(own) => return findings,
+            (None, Some(_)) => "it is deleted here, but the destination has a current object",
+            (Some(_), None) => "the destination has no current object",
+            (Some(_), Some(_)) => "another version is current at the destination",
+        };
+        findings.push(Finding { row, kind: DifferenceKind::Current, detail: detail.to_owned() });
+    }
+    findings
 }
 
 /// The keys in a range, each with its rows here and its versions at the destination.
@@ -159,6 +235,58 @@ pub struct JoinedPage {
     pub is_listed: bool,
     /// The end of the range; `None` for the last one.
     pub through: Option<ObjectKey>,
+}
+
+/// A version at the destination, or one that the catalog expects there.
+#[derive(Clone, Copy)]
+pub struct Replica<'a> {
+    pub key: &'a ObjectKey,
+    pub id: &'a str,
+    /// The row that has it as its replica.
+    pub row: Option<&'a Row>,
+    /// Its entry in the listing.
+    pub listed: Option<&'a Stored>,
+}
+
+/// The replica at which the work on a page continues.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Resume {
+    pub key: String,
+    pub id: String,
+    /// The bytes that were compared.
+    pub offset: u64,
+}
+
+impl Replica<'_> {
+    pub fn resume(&self, offset: u64) -> Resume {
+        Resume { key: self.key.to_string(), id: self.id.to_owned(), offset }
+    }
+}
+
+impl JoinedPage {
+    /// The replicas from a position on, by key and ID. It omits those of the versions after the sequence number `last`.
+    pub fn replicas(&self, from: Option<&Resume>, last: u64) -> Vec<Replica<'_>> {
+        let mut all = BTreeMap::new();
+        for (key, (rows, stored)) in &self.keys {
+            for found in stored.iter().filter(|found| !found.is_marker) {
+                all.insert((key.as_str(), &*found.id), Replica { key, id: &found.id, row: None, listed: Some(found) });
+            }
+            // Versions of a folder object can share an ID, which the newest has.
+            for (row, id) in rows.iter().rev().filter_map(|row| Some((row, row.replica()?))) {
+                all.entry((key.as_str(), id)).or_insert(Replica { key, id, row: None, listed: None }).row = Some(row);
+            }
+        }
+        let is_left =
+            |replica: &Replica<'_>| from.is_none_or(|from| (replica.key.as_str(), replica.id) >= (&*from.key, &*from.id));
+        all.into_values().filter(|replica| is_left(replica) && replica.row.is_none_or(|row| row.sequence <= last)).collect()
+    }
+
+    /// Ends the page before the key at which its work has stopped. Returns the position of the next page, if there is one.
+    pub fn end_before(&mut self, stopped: Option<&Resume>, after: Option<&str>) -> Option<String> {
+        let Some(stopped) = stopped else { return self.through.as_ref().map(ToString::to_string) };
+        self.keys.retain(|key, _| key.as_str() < stopped.key.as_str());
+        Some(self.keys.keys().next_back().map(ObjectKey::as_str).or(after).unwrap_or_default().to_owned())
+    }
 }
 
 /// The keys in a range that need work.
@@ -176,6 +304,23 @@ impl Replication {
             first.chars().zip(second.chars()).take_while(|(one, other)| one == other).map(|(one, _)| one.len_utf8()).sum()
         };
         prefixes.reduce(|first, second| &first[..shared(first, second)]).unwrap_or_default()
+    }
+
+    /// The prefix that an administrator's command examines.
+    pub fn narrowed<'a>(&'a self, prefix: &'a str) -> RemoteResult<&'a str> {
+        let (scope, name) = (self.scope(), &self.bucket.name);
+        if self.rules.enabled().next().is_none() {
+            Err(RemoteError::Conflict(format!("every replication rule of {name} is disabled")))
+        } else if !prefix.starts_with(scope) && !scope.starts_with(prefix) {
+            Err(RemoteError::Invalid(format!("no replication rule of {name} covers the prefix {prefix:?}")))
+        } else {
+            Ok(prefix.max(scope))
+        }
+    }
+
+    /// Whether a key starts with the prefix of an enabled rule.
+    pub fn has_rule_for(&self, key: &ObjectKey) -> bool {
+        self.rules.enabled().any(|rule| key.as_bytes().starts_with(rule.filter.key_prefix()))
     }
 
     /// Reads one page of each side, and keeps the keys that both pages cover. The bucket comes first, so that the destination's
@@ -209,7 +354,8 @@ impl Replication {
         let mut page = ComparedPage { keys: BTreeSet::new(), through };
         for (key, (rows, stored)) in keys.into_iter().filter(|(_, (rows, _))| rows.iter().any(Row::is_covered)) {
             // The key's own attempt deals with an error.
-            if !is_listed || !destination.differences(&key, &rows, &stored).await.is_ok_and(|findings| findings.is_empty()) {
+            let is_equal = |checks: Vec<Option<Check>>| differences(&rows, &checks, &stored).is_empty();
+            if !is_listed || !destination.checks(&key, &rows, &stored).await.is_ok_and(is_equal) {
                 page.keys.insert(key);
             }
         }

@@ -6,16 +6,15 @@ use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use cairn_s3_wire::client::{ErrorResponse, Request, header};
-use cairn_s3_wire::text::date;
-use cairn_s3_wire::xml::{self, leaf, node};
-use cairn_store::api::{LegalHold, ObjectHead, RetentionMode};
+use cairn_s3_wire::xml::{self, Element, leaf, node};
+use cairn_store::api::{LockConfiguration, ObjectHead, ObjectLock, ObjectStore};
 use cairn_store::metering::{BucketMeter, Throttle};
 use cairn_types::WallTime;
 use http::{HeaderMap, Method, StatusCode};
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
-use super::headers::{ENCRYPTION, LEGAL_HOLD, LOCK_MODE, LOCK_UNTIL, is_encrypted, retention_of};
+use super::headers::{ENCRYPTION, is_encrypted, retention_of};
 use crate::client::S3Client;
 use crate::imports::source::{Software, SourceBucket};
 use crate::remotes::Remote;
@@ -28,11 +27,15 @@ pub const NULL: &str = "null";
 pub struct Destination {
     pub remote: Arc<Remote>,
     pub bucket: SourceBucket,
+    /// This store, for its keys.
+    pub objects: Arc<dyn ObjectStore>,
     pub software: Software,
     /// Whether the destination knows `x-amz-replication-status` in a request.
     pub marks_replicas: bool,
     /// Set once the destination has confirmed that it encrypts.
     pub encrypts: OnceCell<()>,
+    /// See [`Self::lock_configuration`].
+    pub locks: OnceCell<RemoteResult<Option<LockConfiguration>>>,
     /// Set once an encrypted replica had another ETag than its version.
     pub hides_etags: AtomicBool,
     /// Prefixes under which an upload has succeeded, so that no object has their name.
@@ -62,7 +65,12 @@ pub fn id_of(headers: &HeaderMap) -> &str {
 impl Destination {
     /// Fails unless the bucket keeps versions. Otherwise a request could destroy the only replica. The inner error says why the
     /// bucket is unsuitable, and a tenant may see it.
-    pub async fn connect(remote: Arc<Remote>, client: Arc<S3Client>, name: &str) -> RemoteResult<Result<Self, String>> {
+    pub async fn connect(
+        remote: Arc<Remote>,
+        client: Arc<S3Client>,
+        name: &str,
+        objects: Arc<dyn ObjectStore>,
+    ) -> RemoteResult<Result<Self, String>> {
         let (headers, versioning) = match client.fetch(&Request::bucket(Method::GET, name).subresource("versioning")).await? {
             Ok(response) => response,
             Err(ErrorResponse { status, code, .. }) => {
@@ -75,9 +83,11 @@ impl Destination {
         Ok(Ok(Self {
             remote,
             bucket: SourceBucket { client, name: name.to_owned() },
+            objects,
             software: Software::of(&headers),
             marks_replicas: header(&headers, "server") != Some("AmazonS3"),
             encrypts: OnceCell::new(),
+            locks: OnceCell::new(),
             hides_etags: AtomicBool::new(false),
             directories: Mutex::default(),
             meter: None,
@@ -97,6 +107,13 @@ impl Destination {
             meter.count_replicated(request.body_length());
         }
         response.map_err(refused)
+    }
+
+    /// Sets a subresource of a version, such as its tags.
+    pub async fn put_subresource(&self, (key, id): (&str, &str), name: &str, body: &Element, bypasses: bool) -> RemoteResult<()> {
+        let request = self.request(Method::PUT, key).subresource(name).query("versionId", id).document(body);
+        let _permit = self.remote.requests.acquire().await;
+        self.send(request.header("x-amz-bypass-governance-retention", bypasses.then_some("true"))).await.map(drop)
     }
 
     /// Waits until the source's limit on bytes allows this much more.
@@ -142,44 +159,20 @@ impl Destination {
         let Some(replica) = replica.filter(|replica| !is_encrypted(head) || replica.contains_key(ENCRYPTION)) else {
             return Ok(false);
         };
-        let request =
-            |subresource, body| self.request(Method::PUT, key).subresource(subresource).query("versionId", id).document(&body);
-        let _permit = self.remote.requests.acquire().await;
-
-        let until = header(&replica, LOCK_UNTIL).and_then(date::parse_iso8601).unwrap_or(0);
-        let mode = header(&replica, LOCK_MODE).filter(|_| until > now.0);
-        let is_compliance = mode == Some(RetentionMode::Compliance.name());
-        // A shorter retention on the source must not shorten the retention of the replica.
-        if let Some(own) = retention_of(head, now)
-            && (own.until.0 / 1000 > until / 1000 || (own.mode == RetentionMode::Compliance && !is_compliance))
-        {
-            let new = if is_compliance { RetentionMode::Compliance } else { own.mode }.name();
-            let body =
-                node("Retention", [leaf("Mode", new), leaf("RetainUntilDate", date::iso8601_string(own.until.0.max(until)))]);
-            // Even a stricter mode needs the bypass, which the remote's key should not have.
-            let bypass = mode.filter(|mode| *mode != new).map(|_| "true");
-            match self.send(request("retention", body).header("x-amz-bypass-governance-retention", bypass)).await {
-                Err(RemoteError::Refused(_)) if bypass.is_some() => return Ok(false),
-                sent => drop(sent?),
-            }
-        }
-        let hold = match (head.lock.unwrap_or_default().legal_hold, header(&replica, LEGAL_HOLD) == Some("ON")) {
-            (LegalHold::On, false) => Some("ON"),
-            (LegalHold::Off, true) => Some("OFF"),
-            _ => None,
-        };
-        if let Some(status) = hold {
-            self.send(request("legal-hold", node("LegalHold", [leaf("Status", status)]))).await?;
+        let lock = ObjectLock { retention: retention_of(head, now), ..head.lock.unwrap_or_default() };
+        if !self.set_lock((key, id), &replica, lock, now).await? {
+            return Ok(false);
         }
         let has_tags = header(&replica, "x-amz-tagging-count").is_some_and(|count| count != "0");
         // Not every service counts the tags in a response.
         let may_have_tags = has_tags || (lost_tags && self.software != Software::Minio);
         if !self.remote.record.omits_tags && (may_have_tags || !head.tags.is_empty()) {
             let tags = head.tags.iter().map(|(name, value)| node("Tag", [leaf("Key", name), leaf("Value", value)]));
-            match self.send(request("tagging", node("Tagging", [node("TagSet", tags)]))).await {
+            let body = node("Tagging", [node("TagSet", tags)]);
+            match self.put_subresource((key, id), "tagging", &body, false).await {
                 // A service without tags has none to remove.
                 Err(RemoteError::Refused(why)) if head.tags.is_empty() && !has_tags && why.contains("NotImplemented") => {}
-                sent => drop(sent?),
+                sent => sent?,
             }
         }
         Ok(true)

@@ -22,8 +22,12 @@ pub fn is_encrypted(head: &ObjectHead) -> bool {
     !matches!(head.metadata.attributes.get::<ObjectEncryptionRecord>(), Ok(None))
 }
 
+pub fn is_in_force(retention: Retention, now: WallTime) -> bool {
+    retention.until.0 > now.0 + RETENTION_MARGIN_MS
+}
+
 pub fn retention_of(head: &ObjectHead, now: WallTime) -> Option<Retention> {
-    head.lock?.retention.filter(|retention| retention.until.0 > now.0 + RETENTION_MARGIN_MS)
+    head.lock?.retention.filter(|retention| is_in_force(*retention, now))
 }
 
 pub fn with_encryption(request: Request, rule: &ReplicationRule) -> Request {
@@ -55,13 +59,13 @@ fn is_signable(value: &[u8]) -> bool {
     std::str::from_utf8(value).is_ok_and(|text| text.chars().all(is_plain))
 }
 
-/// Adds the version's metadata, its lock, and with `has_tags` its tags.
+/// Adds a retention, the version's metadata and legal hold, and with `has_tags` its tags.
 pub fn with_attributes(
     mut request: Request,
     head: &ObjectHead,
     rule: &ReplicationRule,
     has_tags: bool,
-    now: WallTime,
+    retention: Option<Retention>,
 ) -> RemoteResult<Request> {
     for (name, value) in standard(head).into_iter().filter_map(|(name, value)| Some((name, value?))) {
         request = if is_signable(value) {
@@ -79,7 +83,7 @@ pub fn with_attributes(
         request = request.header(&name, &*String::from_utf8_lossy(&value));
     }
     let tags = head.tags.iter().map(|(name, value)| [name, value].map(|text| percent::encode(text, false)).join("="));
-    let (tags, retention) = (tags.collect::<Vec<_>>().join("&"), retention_of(head, now));
+    let tags = tags.collect::<Vec<_>>().join("&");
     Ok(request
         .header("x-amz-tagging", Some(&*tags).filter(|tags| has_tags && !tags.is_empty()))
         .header("x-amz-storage-class", rule.storage_class.as_deref())

@@ -1,8 +1,8 @@
 //! A key's versions and delete markers, with what the catalog knows about their replicas. Every list has the newest first.
 
 use cairn_catalog::ScanVersions;
-use cairn_store::api::ObjectHead;
-use cairn_types::records::{Candidate, ObjectEncryptionRecord, ReplicaRecord, ReplicationStatus, VersionRow};
+use cairn_store::api::{ObjectHead, ObjectLock};
+use cairn_types::records::{Candidate, EncryptionMode, ObjectEncryptionRecord, ReplicaRecord, ReplicationStatus, VersionRow};
 use cairn_types::{ETag, ObjectKey, VersionId, WallTime};
 
 use super::Replication;
@@ -12,6 +12,8 @@ use crate::RemoteResult;
 
 /// The rows of the first query for a key, and of each later one.
 const PAGES: (u32, u32) = (4, 500);
+/// The stored cause of a version's failure starts with this once a verification has read other data. So it must never change.
+pub const OTHER_DATA: &str = "its replica has other data";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Row {
@@ -45,12 +47,27 @@ pub struct Version {
     pub replica: Option<String>,
     /// The ID of its replica in an earlier epoch.
     pub earlier_replica: Option<String>,
+    /// A hash of the ETag that the destination gave that replica, or the earlier one.
+    pub receipt: Option<u64>,
+    /// With SSE-KMS, the data key that seals the receipt (C1).
+    pub sealing: Option<Box<ObjectEncryptionRecord>>,
+    /// Whether a verification has read other data from its replica.
+    pub has_other_data: bool,
+    /// Whether any attempt is recorded.
+    pub was_attempted: bool,
     pub failure: Option<String>,
+    pub lock: ObjectLock,
+    /// See [`Candidate::digest`].
+    pub digest: u64,
 }
 
 impl Version {
     pub fn adopt(&mut self, found: &Stored) {
         self.replica = Some(found.id.clone());
+        // The size alone proves nothing.
+        if found.has_data_of(self) {
+            self.receipt = found.receipt;
+        }
     }
 }
 
@@ -129,16 +146,16 @@ impl Replication {
             Some(ReplicationStatus::Replica) => return Kind::Received,
             Some(status) => status,
         };
-        let (recorded, failure) = match version.replica() {
-            Some(ReplicaRecord::Sent { version_id, failure, .. }) => (version_id.clone(), failure.clone()),
-            _ => (None, None),
+        let (recorded, failure, receipt) = match version.replica() {
+            Some(ReplicaRecord::Sent { version_id, failure, receipt, .. }) => (version_id.clone(), failure.clone(), *receipt),
+            _ => (None, None, None),
         };
         let replica = self.rules.replica_id(version).map(str::to_owned);
+        let encryption = version.attributes.get::<ObjectEncryptionRecord>().ok().flatten();
         // An import keeps the ETags of its source, whatever they are, and a copy keeps those of its original.
         let has_md5 = etag.part_count == 0
             && !self.bucket.is_imported()
             && matches!(version.attributes.get::<ObjectEncryptionRecord>(), Ok(None));
-        let failure = failure.filter(|_| status == ReplicationStatus::Failed);
         Kind::Covered(Version {
             status,
             length,
@@ -146,7 +163,13 @@ impl Replication {
             has_md5,
             earlier_replica: recorded.filter(|_| replica.is_none()),
             replica,
-            failure,
+            receipt,
+            sealing: encryption.filter(|record| matches!(record.mode, EncryptionMode::Kms { .. })).cloned().map(Box::new),
+            has_other_data: failure.as_ref().is_some_and(|cause| cause.starts_with(OTHER_DATA)),
+            was_attempted: matches!(version.replica(), Some(ReplicaRecord::Sent { .. })),
+            failure: failure.filter(|_| status == ReplicationStatus::Failed),
+            lock: version.lock.unwrap_or_default(),
+            digest: version.digest(),
         })
     }
 

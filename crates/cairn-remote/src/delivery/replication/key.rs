@@ -5,24 +5,24 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use cairn_catalog::{Change, QueueUpdate};
-use cairn_store::api::{ChangeVersion, ObjectContent, ObjectHead, ObjectStore as _, StoreError, VersionChange};
-use cairn_store::encryption::{DataKey, EncryptionMode, WrappingKey};
+use cairn_store::api::{ChangeVersion, ObjectHead, ObjectStore as _, StoreError, VersionChange};
 use cairn_types::records::{
-    AttributeChange, ChangeRecord, ChangedVersion, Event, ObjectEncryptionRecord, ReplicaRecord, ReplicaSample, ReplicationStatus,
+    AttributeChange, ChangeRecord, ChangedVersion, Event, ReplicaRecord, ReplicaSample, ReplicationStatus,
 };
 use cairn_types::{BucketId, VersionId};
 use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;
 
 use super::adoption::{Adoption, claimed};
-use super::compare::Stored;
+use super::compare::{Check, Stored};
 use super::destination::{Destination, NULL};
 use super::headers::has_metadata;
-use super::history::{Kind, Row, candidate, expected_current, is_replaceable};
+use super::history::{Kind, OTHER_DATA, Row, candidate, expected_current, is_replaceable};
 use super::plan::{Current, Hidden, Rejections, Step, Steps};
-use super::upload::{Data, SMALL_BYTES_MAX, part_length};
+use super::upload::{Data, SMALL_BYTES_MAX, Uploaded, part_length};
 use super::{FRESH, Replication, Sender, changed, is_gone};
 use crate::delivery::attempts::Stalled;
 use crate::delivery::counters;
@@ -100,7 +100,8 @@ impl<'a> Attempt<'a> {
                 rows.push(row);
             }
         }
-        let Some(mut steps) = Steps::appending(&rows, replication.rules.epoch()) else { return Ok(false) };
+        let unknown_before = replication.rules.epoch().max(replication.rules.received_through.unwrap_or(0));
+        let Some(mut steps) = Steps::appending(&rows, unknown_before) else { return Ok(false) };
         while let Some((index, step)) = steps.next(&rows) {
             let row = &mut rows[index];
             match step {
@@ -184,14 +185,14 @@ impl<'a> Attempt<'a> {
         self.upload(row).await
     }
 
-    /// Makes each version pending whose replica is gone, so that lifecycle rules wait for it (N4).
+    /// Makes each version pending whose replica is gone or altered, so that lifecycle rules wait for it (N4).
     async fn forget_lost(&self, rows: &mut [Row], stored: &[Stored]) -> RemoteResult<()> {
         let (key, stored) = (&self.work.key, Stored::by_id(stored));
         for row in rows {
             let Kind::Covered(version) = &mut row.kind else { continue };
-            if self.destination().await?.loss(key, version, &stored).await?.is_some() {
+            if self.destination().await?.check(key, version, &stored).await?.is_some_and(Check::is_loss) {
                 self.store(row.id, AttributeChange::delete::<ReplicaRecord>()).await?;
-                (version.replica, version.status) = (None, ReplicationStatus::Pending);
+                (version.replica, version.receipt, version.status) = (None, None, ReplicationStatus::Pending);
             }
         }
         Ok(())
@@ -260,7 +261,10 @@ impl<'a> Attempt<'a> {
     async fn upload(&mut self, row: &mut Row) -> RemoteResult<()> {
         self.at = row.sequence;
         match Box::pin(self.transfer(row)).await {
-            Ok(Some((head, id))) => {
+            Ok(Some((head, Uploaded { id, receipt }))) => {
+                if let Some(version) = row.version_mut() {
+                    version.receipt = self.destination().await?.sealed(version, receipt).await;
+                }
                 (self.written, self.has_uploaded) = (Some(row.sequence), true);
                 self.sender.worker.context.advance(counters::BYTES, head.length);
                 self.record(row, &head, Ok(id)).await
@@ -271,8 +275,8 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    /// Returns what was sent, and the replica's ID. `None` if the version's tags have changed, and no rule covers it any more.
-    async fn transfer(&mut self, row: &Row) -> RemoteResult<Option<(ObjectHead, String)>> {
+    /// Returns what was sent, and the replica. `None` if the version's tags have changed, and no rule covers it any more.
+    async fn transfer(&mut self, row: &Row) -> RemoteResult<Option<(ObjectHead, Uploaded)>> {
         let (sender, replication, key) = (self.sender, self.replication, &self.work.key);
         let (mut destination, fresh) = (self.destination().await?, &mut None);
         let remote = destination.remote.clone();
@@ -299,24 +303,12 @@ impl<'a> Attempt<'a> {
         }
         let (head, data) = self.open(row).await?;
         let Some(rule) = replication.rules.rule_for(&candidate(key, &head)) else { return Ok(None) };
-        let id = destination.upload(key.as_str(), &head, rule, data, sender.worker.remotes.now()).await?;
-        Ok(Some((head, id)))
+        let uploaded = destination.upload(key.as_str(), &head, rule, data, sender.worker.remotes.now()).await?;
+        Ok(Some((head, uploaded)))
     }
 
     async fn open(&self, row: &Row) -> RemoteResult<(ObjectHead, Data)> {
-        let opened = self.replication.store.get_object(self.replication.request(&self.work.key, row.id, Some(1))).await?;
-        let content = match (opened.content, opened.head.metadata.attributes.get::<ObjectEncryptionRecord>()?) {
-            (_, Some(ObjectEncryptionRecord { mode: EncryptionMode::Customer, .. })) => {
-                return Err(RemoteError::Untransferable("it is encrypted with a customer's key (SSE-C)".to_owned()));
-            }
-            (ObjectContent::Encrypted(content), Some(record)) => {
-                let keys = WrappingKey::Managed(self.sender.worker.remotes.objects.key_service());
-                content.decrypt(DataKey::open(record, keys).await?)?
-            }
-            (content, _) => content,
-        };
-        let data = Data::new(content.stream(0..opened.head.length));
-        Ok((opened.head, data))
+        self.replication.open(&self.sender.worker.remotes, &self.work.key, row.id, 0).await
     }
 
     /// Says why the current one of the `newer` rows could not follow an upload again.
@@ -373,10 +365,12 @@ impl<'a> Attempt<'a> {
                     *self.sender.latest.lock() = Some((epoch, sample));
                 }
                 (version.replica, version.failure, version.status) = (Some(id), None, ReplicationStatus::Completed);
+                version.has_other_data = false;
                 is_counted.then_some(QueueUpdate::Recovered)
             }
             Err(cause) => {
                 worker.context.add(counters::FAILED, 1);
+                let cause = if version.has_other_data { format!("{OTHER_DATA}, and a new one failed: {cause}") } else { cause };
                 (version.failure, version.status) = (Some(cause), ReplicationStatus::Failed);
                 (!is_counted).then_some(QueueUpdate::Failed)
             }
@@ -384,9 +378,18 @@ impl<'a> Attempt<'a> {
         if update.is_some() {
             worker.update(self.replication.bucket.id, Vec::new(), update).await;
         }
-        let (version_id, failure) = (version.replica.clone(), version.failure.clone());
-        let state = ReplicaRecord::Sent { epoch, version_id, digest: candidate(key, head).digest(), failure };
-        self.store(head.version_id, AttributeChange::put(&state)).await
+        let (digest, refuses_receipts) = (candidate(key, head).digest(), &self.replication.refuses_receipts);
+        let change = |receipt| {
+            let (version_id, failure) = (version.replica.clone(), version.failure.clone());
+            ReplicaRecord::Sent { epoch, version_id, digest, failure, receipt }.change()
+        };
+        if version.replica.is_some() && version.receipt.is_some() && !refuses_receipts.load(Ordering::Relaxed) {
+            match self.store(head.version_id, change(version.receipt)).await {
+                Err(RemoteError::Store(StoreError::UpgradeRequired(_))) => refuses_receipts.store(true, Ordering::Relaxed),
+                stored => return stored,
+            }
+        }
+        self.store(head.version_id, change(None)).await
     }
 
     async fn store(&self, id: VersionId, change: AttributeChange) -> RemoteResult<()> {

@@ -1,28 +1,38 @@
-//! Keeps a bucket's replica current, and verifies it (N4, N5, N8, N9).
+//! Keeps a bucket's replica current, and verifies it (N4, N5, N8 to N12).
 //!
 //! - `history` reads a key's versions with their status, and `key` makes the replica equal to them. `plan` and `adoption`
 //!   have its decisions.
-//! - `compare` finds the differences between a bucket and its replica, and `verify` reports them.
+//! - `compare` finds the differences between a bucket and its replica, and `verify` reports them. `suspicion` decides which
+//!   of them count, and `data` compares the bytes.
+//! - `locks` decides which lock a replica needs, and `relock` gives it to existing replicas.
 //! - `destination` and `upload` send the requests, with `headers`. `names` refuses the keys that a destination would mangle.
 
 mod adoption;
 mod compare;
+mod data;
 mod destination;
 mod headers;
 mod history;
 mod key;
+mod locks;
 mod names;
 mod plan;
+mod relock;
+mod suspicion;
+#[cfg(test)]
+mod tests;
 mod upload;
 mod verify;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use cairn_catalog::QueueUpdate;
 use cairn_store::Store;
-use cairn_store::api::{Bucket, GetObject, ObjectHead, ObjectStore as _, StoreError};
-use cairn_types::records::{QueueState, RemoteService, ReplicaSample, ReplicationRecord};
+use cairn_store::api::{Bucket, GetObject, ObjectContent, ObjectHead, ObjectStore as _, StoreError};
+use cairn_store::encryption::{DataKey, EncryptionMode, WrappingKey};
+use cairn_types::records::{ObjectEncryptionRecord, QueueState, RemoteService, ReplicaSample, ReplicationRecord};
 use cairn_types::{BucketId, ObjectKey, UploadId, VersionId};
 use parking_lot::Mutex;
 use tokio::sync::{OnceCell, Semaphore};
@@ -30,7 +40,9 @@ use tokio::time::Instant;
 
 pub use self::compare::{ComparedPage, Comparison};
 use self::destination::Destination;
+use self::upload::Data;
 pub use self::upload::Uploads;
+pub use self::verify::verification_view;
 use super::control::not_replicated;
 use super::events::not_allowed;
 use super::worker::Worker;
@@ -52,6 +64,8 @@ pub struct Replication {
     rules: ReplicationRecord,
     /// It is connected only if a key needs it, so that a disabled rule drains its queue while the destination is down.
     destination: OnceCell<RemoteResult<Destination>>,
+    /// Set once the store's format has refused a receipt (U1).
+    refuses_receipts: AtomicBool,
 }
 
 fn is_gone(error: &StoreError) -> bool {
@@ -66,7 +80,8 @@ impl Replication {
     async fn load(remotes: &Remotes, id: BucketId) -> RemoteResult<Self> {
         let (bucket, _) = remotes.stored_bucket(id).await?.ok_or(StoreError::NoSuchBucket)?;
         let rules = bucket.config.get::<ReplicationRecord>()?.cloned().ok_or_else(|| not_replicated(&bucket))?;
-        Ok(Self { store: remotes.store(id.database())?.clone(), bucket, rules, destination: OnceCell::new() })
+        let store = remotes.store(id.database())?.clone();
+        Ok(Self { store, bucket, rules, destination: OnceCell::new(), refuses_receipts: AtomicBool::new(false) })
     }
 
     async fn connect(&self, remotes: &Remotes) -> RemoteResult<Destination> {
@@ -88,6 +103,23 @@ impl Replication {
             found => Ok(Some(found?)),
         }
     }
+
+    /// Opens a version's data from an offset on.
+    async fn open(&self, remotes: &Remotes, key: &ObjectKey, id: VersionId, offset: u64) -> RemoteResult<(ObjectHead, Data)> {
+        let opened = self.store.get_object(self.request(key, id, Some(1))).await?;
+        let content = match (opened.content, opened.head.metadata.attributes.get::<ObjectEncryptionRecord>()?) {
+            (_, Some(ObjectEncryptionRecord { mode: EncryptionMode::Customer, .. })) => {
+                return Err(RemoteError::Untransferable("it is encrypted with a customer's key (SSE-C)".to_owned()));
+            }
+            (ObjectContent::Encrypted(content), Some(record)) => {
+                let keys = WrappingKey::Managed(remotes.objects.key_service());
+                content.decrypt(DataKey::open(record, keys).await?)?
+            }
+            (content, _) => content,
+        };
+        let data = Data::new(content.stream(offset.min(opened.head.length)..opened.head.length));
+        Ok((opened.head, data))
+    }
 }
 
 impl Remotes {
@@ -102,7 +134,8 @@ impl Remotes {
         if !remote.record.allows(bucket.tenant, Some(&rules.bucket)) {
             return Err(not_allowed(&rules.remote));
         }
-        let mut destination = match Destination::connect(remote, self.s3_client(&rules.remote).await?, &rules.bucket).await? {
+        let client = self.s3_client(&rules.remote).await?;
+        let mut destination = match Destination::connect(remote, client, &rules.bucket, self.objects.clone()).await? {
             Ok(destination) => destination,
             unsuitable => return Ok(unsuitable),
         };

@@ -55,9 +55,11 @@ pub struct Steps {
 
 impl Steps {
     /// For rows that go on top of what the destination has. `None` if it may have one of their versions, which is possible for
-    /// those that are older than `unknown_before`.
+    /// those that are older than `unknown_before`, or if a replica must be replaced.
     pub fn appending(rows: &[Row], unknown_before: u64) -> Option<Self> {
-        let may_be_there = rows.iter().any(|row| row.is_unsent() && row.sequence < unknown_before);
+        let is_altered = |version: &Version| version.has_other_data && version.status == ReplicationStatus::Pending;
+        let may_be_there =
+            rows.iter().any(|row| (row.is_unsent() && row.sequence < unknown_before) || row.version().is_some_and(is_altered));
         (!may_be_there).then_some(Self { remaining: rows.len(), newest_sent: 0, retries: false, is_hidden: false })
     }
 
@@ -77,7 +79,8 @@ impl Steps {
                     return Some((index, Step::Hide));
                 }
                 Kind::Covered(version) if self.is_outstanding(version) => {
-                    return Some((index, if version.replica.is_some() { Step::Update } else { self.upload_instead() }));
+                    let has_replica = version.replica.is_some() && !version.has_other_data;
+                    return Some((index, if has_replica { Step::Update } else { self.upload_instead() }));
                 }
                 _ => {}
             }
@@ -137,7 +140,7 @@ impl Current {
     pub fn of(found: &Stored, version: &Version, claimed: &HashSet<String>) -> Self {
         if found.is_replica_of(version) {
             Self::Right
-        } else if !claimed.contains(&found.id) && found.has_data_of(version) {
+        } else if !claimed.contains(&found.id) && found.has_data_of(version) && !version.has_other_data {
             Self::Unclaimed
         } else {
             Self::Other

@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
+use super::compare::receipt;
 use super::destination::{Destination, NULL, id_of};
 use super::headers::{ENCRYPTION, is_encrypted, with_attributes, with_encryption};
 use crate::{RemoteError, RemoteResult};
@@ -113,6 +114,18 @@ pub struct Started {
     pub key: Option<String>,
 }
 
+/// A new replica.
+pub struct Uploaded {
+    pub id: String,
+    pub receipt: Option<u64>,
+}
+
+impl Uploaded {
+    fn of(headers: &HeaderMap, etag: Option<&str>) -> Self {
+        Self { id: id_of(headers).to_owned(), receipt: etag.or(header(headers, "etag")).and_then(receipt) }
+    }
+}
+
 impl Destination {
     async fn send_data(&self, request: Request, body: Bytes) -> RemoteResult<(HeaderMap, Bytes)> {
         self.send(self.bucket.client.with_body(request, body).await?).await
@@ -122,7 +135,7 @@ impl Destination {
         request.header("x-amz-replication-status", self.marks_replicas.then_some("REPLICA"))
     }
 
-    /// Stores a new version, and returns its ID. The caller has paced the first part. A large one needs [`Uploads::admit_large`].
+    /// Stores a new version. The caller has paced the first part. A large one needs [`Uploads::admit_large`].
     pub async fn upload(
         &self,
         key: &str,
@@ -130,20 +143,21 @@ impl Destination {
         rule: &ReplicationRule,
         mut data: Data,
         now: WallTime,
-    ) -> RemoteResult<String> {
+    ) -> RemoteResult<Uploaded> {
+        let retention = self.retention_for(key, head, now).await?;
         let name = self.reserve_name(key, head).await?;
         let part_length = part_length(head);
         let is_whole = part_length == head.length;
         let request = if is_whole { self.request(Method::PUT, key) } else { self.upload_request(key) };
-        let mut request = self.as_replica(with_attributes(request, head, rule, !self.remote.record.omits_tags, now)?);
+        let mut request = self.as_replica(with_attributes(request, head, rule, !self.remote.record.omits_tags, retention)?);
         if is_encrypted(head) {
             self.encrypts.get_or_try_init(|| self.check_encryption(key, rule)).await?;
             request = with_encryption(request, rule);
         }
         let is_small = head.length <= SMALL_BYTES_MAX;
         let _permits = self.remote.requests.acquire_many(if is_small { permits(part_length) } else { 0 }).await;
-        let headers = if is_whole {
-            self.send_data(request, data.take(head.length).await?).await?.0
+        let uploaded = if is_whole {
+            Uploaded::of(&self.send_data(request, data.take(head.length).await?).await?.0, None)
         } else {
             let upload = self.create_upload(request).await?.id;
             let completed = self.upload_parts(key, &upload, (head.length, part_length), data).await;
@@ -153,9 +167,9 @@ impl Destination {
             completed?
         };
         name.stored();
-        match id_of(&headers) {
+        match uploaded.id.as_str() {
             // MinIO and SeaweedFS keep no versions of a folder object.
-            id if id.len() <= 1024 && (id != NULL || key.ends_with('/')) => Ok(id.to_owned()),
+            id if id.len() <= 1024 && (id != NULL || key.ends_with('/')) => Ok(uploaded),
             _ => Err(RemoteError::Untransferable(
                 "the destination returned no version ID; enable its versioning for this key".to_owned(),
             )),
@@ -186,7 +200,7 @@ impl Destination {
         upload: &str,
         (length, part_length): (u64, u64),
         mut data: Data,
-    ) -> RemoteResult<HeaderMap> {
+    ) -> RemoteResult<Uploaded> {
         let mut parts = Vec::new();
         for index in 0..length.div_ceil(part_length) {
             let length = part_length.min(length - index * part_length);
@@ -199,8 +213,8 @@ impl Destination {
         let (headers, body) = self.send_data(request, node("CompleteMultipartUpload", parts).to_document()).await?;
         // S3 can report an error in a response with the status 200.
         let failed = |_| RemoteError::Unavailable("the destination could not complete a multipart upload".to_owned());
-        xml::parse(&body, "CompleteMultipartUploadResult").map_err(failed)?;
-        Ok(headers)
+        let result = xml::parse(&body, "CompleteMultipartUploadResult").map_err(failed)?;
+        Ok(Uploaded::of(&headers, result.child_text("ETag")))
     }
 
     pub async fn abort(&self, key: &str, upload: &str) {

@@ -1,22 +1,21 @@
-//! Reports the differences between a bucket and its replica, one page at a time (N8). It changes neither bucket.
-//!
-//! Clients keep writing, so a difference in the two listings is only a suspicion. The verification then reads the queue, the
-//! key's versions at the destination, and its rows here again. A change from before the first look is by then in the queue or at
-//! the destination, and a later one makes the rows differ.
+//! Reports the differences between a bucket and its replica, one page at a time (N8, N10, N11). It changes no object.
 
-use std::collections::{HashMap, HashSet};
-
-use cairn_admin_api::{Difference, DifferenceKind, VerifiedPage, VerifyReplica};
+use cairn_admin_api::{CheckedVersions, Difference, DifferenceKind, VerificationCoverage, VerifiedPage, VerifyReplica};
 use cairn_catalog::QueueUpdate;
 use cairn_s3_wire::client::header;
-use cairn_types::records::{ImportRecord, Verification};
+use cairn_s3_wire::text::date;
+use cairn_types::records::{Coverage, ImportRecord, ObjectLock, ReplicationStatus, Verification};
 use cairn_types::{BucketId, ObjectKey, WallTime};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::compare::{Finding, JoinedPage};
+use super::compare::{Check, Finding, JoinedPage, Replica, Resume, Stored, differences};
+use super::data::{Read, Reader};
 use super::destination::{Destination, NULL, id_of};
-use super::history::{Kind, Row};
+use super::history::{Kind, Row, Version};
+use super::locks::{LockState, Required, locks_view};
+use super::suspicion::{Looks, Queued};
 use super::{KEYS_AT_ONCE, Replication};
 use crate::delivery::worker::PAGE;
 use crate::imports::source::Software;
@@ -24,9 +23,13 @@ use crate::{RemoteError, RemoteResult, Remotes};
 
 /// Another gateway can have started the verification.
 const CLOCK_DIFFERENCE_MAX_MS: u64 = 60_000;
+/// The locks of this many replicas are checked first, and then those of a few on each page.
+const LOCKS_FIRST: u64 = 100;
+const LOCKS_PER_PAGE: u64 = 10;
+const MILLION: u32 = 1_000_000;
 
 /// What a verification carries from page to page. The caller holds it, so any number of them can run at once.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 struct Cursor {
     started: u64,
     epoch: u64,
@@ -35,130 +38,270 @@ struct Cursor {
     extra: u64,
     /// Whether a comparison was outstanding. A lost version is then only pending, so the result proves nothing.
     was_comparing: bool,
+    /// Later changes are ignored. A gateway of release 0.4.0 drops this field and the following ones.
+    sequence: Option<u64>,
+    reading: Option<Resume>,
+    #[serde(default)]
+    totals: Totals,
 }
 
-/// The work that replication had after the first look.
-struct Queued {
-    /// The time of each key's oldest change.
-    keys: HashMap<ObjectKey, WallTime>,
-    /// Whether any key can have work: the queue is longer than was read, or a comparison is outstanding.
-    is_open: bool,
+#[derive(Default, Serialize, Deserialize)]
+struct Totals {
+    versions: u64,
+    uncovered: u64,
+    unlocked: u64,
+    checked: CheckedVersions,
+    has_unknown_locks: bool,
+}
+
+/// What was found for one key, or for a page.
+#[derive(Default)]
+struct Found {
+    versions: u64,
+    uncovered: u64,
+    checked: CheckedVersions,
+    differences: Vec<Difference>,
+    /// The versions whose replicas must have a lock.
+    lockable: Vec<(ObjectKey, Row)>,
+    has_unknown_locks: bool,
 }
 
 struct Verifier<'a> {
     replication: &'a Replication,
     destination: &'a Destination,
-    started: WallTime,
     queued: Queued,
+    now: WallTime,
+}
+
+pub fn invalid_cursor() -> RemoteError {
+    RemoteError::Invalid("`after` must be the `next` value of the previous response".to_owned())
+}
+
+/// The key after which a page starts.
+pub fn position(after: Option<&str>) -> RemoteResult<Option<ObjectKey>> {
+    after.filter(|after| !after.is_empty()).map(str::parse).transpose().map_err(|_| invalid_cursor())
+}
+
+/// A recorded verification as administrators see it.
+pub fn verification_view(Verification { time, differences, extra, coverage }: Verification) -> cairn_admin_api::Verification {
+    let view = |Coverage { versions, left_out, locks_checked, unlocked, locks }| {
+        let locks = locks_view(locks);
+        VerificationCoverage { versions, left_out, locks_checked, unlocked, locks }
+    };
+    cairn_admin_api::Verification { time: date::iso8601_string(time.0), differences, extra, coverage: coverage.map(view) }
+}
+
+impl Cursor {
+    /// A number below a million that decides whether a version is in a sample. Each verification draws other ones.
+    fn draw(&self, row: &Row) -> u64 {
+        xxh3_64_with_seed(&row.sequence.to_le_bytes(), self.started) % u64::from(MILLION)
+    }
+
+    /// The replicas of a page whose data is compared. A sample has at least one.
+    fn to_read<'a>(&self, page: &'a JoinedPage, last: u64, per_million: u32) -> Vec<Replica<'a>> {
+        let mut all = page.replicas(self.reading.as_ref(), last);
+        all.retain(|replica| replica.row.and_then(Row::version).is_some_and(|version| !version.has_other_data));
+        let draw = |replica: &Replica<'_>| replica.row.map_or(u64::MAX, |row| self.draw(row));
+        let lowest = all.iter().map(draw).min().filter(|_| self.totals.checked.read == 0);
+        all.retain(|replica| draw(replica) < u64::from(per_million) || Some(draw(replica)) == lowest);
+        all
+    }
+
+    fn add(&mut self, found: &Found) {
+        let totals = &mut self.totals;
+        (totals.versions, totals.uncovered) = (totals.versions + found.versions, totals.uncovered + found.uncovered);
+        totals.checked += found.checked;
+        totals.has_unknown_locks |= found.has_unknown_locks;
+        for difference in &found.differences {
+            totals.unlocked += u64::from(difference.kind == DifferenceKind::Unlocked);
+            match difference.kind {
+                DifferenceKind::Pending => {}
+                DifferenceKind::Extra => self.extra += 1,
+                _ => self.differences += 1,
+            }
+        }
+    }
 }
 
 impl Remotes {
     /// Verifies one page of a bucket's replica. The last page of the whole bucket records the result.
-    pub async fn verify(&self, bucket: BucketId, VerifyReplica { prefix, after }: VerifyReplica) -> RemoteResult<VerifiedPage> {
+    pub async fn verify(&self, bucket: BucketId, request: VerifyReplica) -> RemoteResult<VerifiedPage> {
         let replication = Replication::load(self, bucket).await?;
-        let (epoch, scope, name) = (replication.rules.epoch(), replication.scope(), &replication.bucket.name);
-        let invalid = || RemoteError::Invalid("`after` must be the `next` value of the previous response".to_owned());
-        let mut cursor = match after {
-            Some(text) => serde_json::from_str(&text).map_err(|_| invalid())?,
-            None => Cursor { started: self.now().0, epoch, after: None, differences: 0, extra: 0, was_comparing: false },
+        let (prefix, mut cursor) = (replication.narrowed(&request.prefix)?, self.cursor(&replication, &request)?);
+        let last = match cursor.sequence.or(request.sequence) {
+            Some(sequence) => sequence,
+            None => replication.store.last_sequence().await?,
         };
-        if cursor.started > self.now().0 + CLOCK_DIFFERENCE_MAX_MS {
-            return Err(invalid());
-        } else if cursor.epoch != epoch {
-            let why = "the destination was replaced during the verification, or has lost data; run the command again";
-            return Err(RemoteError::Conflict(why.to_owned()));
-        } else if replication.rules.enabled().next().is_none() {
-            return Err(RemoteError::Conflict(format!("every replication rule of {name} is disabled")));
-        } else if !prefix.starts_with(scope) && !scope.starts_with(&prefix) {
-            return Err(RemoteError::Invalid(format!("no replication rule of {name} covers the prefix {prefix:?}")));
-        }
         let destination = replication.connect(self).await?;
-        let position = cursor.after.as_deref().map(str::parse).transpose().map_err(|_| invalid())?;
-        let page = Box::pin(replication.join(&destination, prefix.as_str().max(scope), position)).await?;
-        let count = |is_counted: fn(&Row) -> bool| {
-            page.keys.values().flat_map(|(rows, _)| rows).filter(|row| is_counted(row)).count() as u64
-        };
-        let (versions, uncovered) = (count(|row| row.version().is_some()), count(|row| row.kind == Kind::Uncovered));
+        let locks = destination.lock_configuration().await?;
+        let mut page = Box::pin(replication.join(&destination, prefix, position(cursor.after.as_deref())?)).await?;
 
-        let head = replication.store.changes(replication.rules.queue, 0, PAGE).await?;
-        let is_comparing = head.queue.is_some_and(|queue| queue.state.needs_comparison());
-        let is_open = head.changes.len() == PAGE as usize || is_comparing;
-        cursor.was_comparing |= is_comparing;
-        let keys = head.changes.into_iter().rev().map(|change| (change.record.key, change.record.time)).collect();
-        let (started, queued) = (WallTime(cursor.started), Queued { keys, is_open });
-        let differences =
-            Box::pin(Verifier { replication: &replication, destination: &destination, started, queued }.page(&page)).await?;
-
-        for difference in &differences {
-            match difference.kind {
-                DifferenceKind::Pending => {}
-                DifferenceKind::Extra => cursor.extra += 1,
-                _ => cursor.differences += 1,
+        let mut read = Read::default();
+        if let Some(per_million) = request.read_per_million {
+            let reader = Reader::new(self, &replication, &destination, page.is_listed);
+            let replicas = cursor.to_read(&page, last, per_million);
+            read = Box::pin(reader.read(&replicas, cursor.reading.as_ref())).await?;
+        }
+        let after = page.end_before(read.stopped.as_ref(), cursor.after.as_deref());
+        for key in &read.altered {
+            if let Some((rows, _)) = page.keys.get_mut(key) {
+                *rows = replication.rows(key, |_| false).await?;
             }
         }
-        if page.through.is_none() && scope.starts_with(&prefix) && !cursor.was_comparing {
-            let result = Verification { time: started, differences: cursor.differences, extra: cursor.extra };
+
+        let head = replication.store.changes(replication.rules.queue, 0, PAGE).await?;
+        cursor.was_comparing |= head.queue.as_ref().is_some_and(|queue| queue.state.needs_comparison());
+        let filters_by_tags = replication.rules.enabled().any(|rule| !rule.filter.tags.is_empty());
+        let queued = Queued::new(&head, bucket, last, filters_by_tags);
+        let verifier = Verifier { replication: &replication, destination: &destination, queued, now: self.now() };
+        let mut found = Box::pin(verifier.page(&page)).await?;
+        Box::pin(verifier.sample_locks(&mut found, &cursor)).await?;
+        (found.checked.read, found.checked.read_bytes) = (read.versions, read.bytes);
+        found.differences.append(&mut read.unreadable);
+        found.differences.sort_by(|first, second| first.key.cmp(&second.key));
+
+        cursor.add(&found);
+        let (time, locks) = (WallTime(cursor.started), locks.filter(|_| !cursor.totals.has_unknown_locks));
+        if after.is_none() && prefix == replication.scope() && !cursor.was_comparing {
+            let Totals { versions, uncovered, unlocked, checked, .. } = cursor.totals;
+            let (left_out, locks_checked) = (uncovered + checked.received, checked.locks_checked);
+            let coverage = Some(Coverage { versions, left_out, locks_checked, unlocked, locks });
+            let result = Verification { time, differences: cursor.differences, extra: cursor.extra, coverage };
             self.update_queue(bucket, replication.rules.queue, QueueUpdate::Verified(cursor.epoch, result)).await?;
         }
-        let next =
-            page.through.map(|through| serde_json::json!(Cursor { after: Some(through.to_string()), ..cursor }).to_string());
-        Ok(VerifiedPage { versions, uncovered, differences, listed: page.is_listed, next })
+        (cursor.after, cursor.sequence, cursor.reading) = (after, Some(last), read.stopped.or(cursor.reading.take()));
+        let Found { versions, uncovered, checked, differences, .. } = found;
+        let next = cursor.after.is_some().then(|| serde_json::json!(cursor).to_string());
+        let (started, locks) = (Some(date::iso8601_string(time.0)), locks_view(locks));
+        Ok(VerifiedPage { versions, uncovered, differences, listed: page.is_listed, next, started, checked, locks })
+    }
+
+    fn cursor(&self, replication: &Replication, request: &VerifyReplica) -> RemoteResult<Cursor> {
+        let epoch = replication.rules.epoch();
+        let cursor = match &request.after {
+            Some(text) => serde_json::from_str(text).map_err(|_| invalid_cursor())?,
+            None => Cursor { started: self.now().0, epoch, ..Cursor::default() },
+        };
+        if cursor.started > self.now().0 + CLOCK_DIFFERENCE_MAX_MS {
+            Err(invalid_cursor())
+        } else if request.read_per_million.is_some_and(|share| !(1..=MILLION).contains(&share)) {
+            Err(RemoteError::Invalid("`readPerMillion` must be from 1 to 1000000".to_owned()))
+        } else if cursor.epoch == epoch {
+            Ok(cursor)
+        } else {
+            let why = "the destination was replaced during the verification, or has lost data; run the command again";
+            Err(RemoteError::Conflict(why.to_owned()))
+        }
     }
 }
 
 impl Verifier<'_> {
-    async fn page(&self, page: &JoinedPage) -> RemoteResult<Vec<Difference>> {
-        let examine = async |key: &ObjectKey| {
-            let (rows, stored) = &page.keys[key];
-            if rows.is_empty() && stored.first().is_some_and(|current| !current.is_marker) {
-                return Ok(Vec::from_iter(self.extra(key).await?));
-            }
-            let is_suspect = rows.iter().any(Row::is_covered)
-                && (!page.is_listed || !self.destination.differences(key, rows, stored).await?.is_empty());
-            if is_suspect { Box::pin(self.confirm(key, rows)).await } else { Ok(Vec::new()) }
+    async fn page(&self, page: &JoinedPage) -> RemoteResult<Found> {
+        let keys: Vec<_> = page.keys.iter().map(|(key, (rows, stored))| self.key(key, rows, stored, page.is_listed)).collect();
+        let (mut keys, mut all) = (stream::iter(keys).buffered(KEYS_AT_ONCE), Found::default());
+        while let Some(found) = keys.try_next().await? {
+            (all.versions, all.uncovered) = (all.versions + found.versions, all.uncovered + found.uncovered);
+            all.checked += found.checked;
+            all.differences.extend(found.differences);
+            all.lockable.extend(found.lockable);
+        }
+        Ok(all)
+    }
+
+    async fn key(&self, key: &ObjectKey, rows: &[Row], stored: &[Stored], is_listed: bool) -> RemoteResult<Found> {
+        if rows.is_empty() && stored.first().is_some_and(|current| !current.is_marker) {
+            return Ok(Found { differences: Vec::from_iter(Box::pin(self.extra(key)).await?), ..Found::default() });
+        }
+        let checks = Box::pin(self.destination.checks(key, rows, stored)).await?;
+        let is_suspect = if is_listed {
+            differences(rows, &checks, stored).iter().any(|finding| self.queued.concerns(key, finding))
+        } else {
+            rows.iter().any(|row| row.is_covered() && row.sequence <= self.queued.last)
         };
-        let keys: Vec<_> = page.keys.keys().map(examine).collect();
-        stream::iter(keys).buffered(KEYS_AT_ONCE).try_concat().await
+        if is_suspect { Box::pin(self.confirm(key, rows)).await } else { Box::pin(self.count(key, rows, &checks, stored)).await }
     }
 
     /// The second look at a key.
-    async fn confirm(&self, key: &ObjectKey, first: &[Row]) -> RemoteResult<Vec<Difference>> {
+    async fn confirm(&self, key: &ObjectKey, first: &[Row]) -> RemoteResult<Found> {
         let stored = match self.destination.versions(key, first).await {
             // A key that the destination denies has only failed versions.
             Err(RemoteError::Refused(_)) if first.iter().all(|row| row.replica().is_none()) => Vec::new(),
             Err(RemoteError::Refused(why)) => {
                 let (kind, detail) = (DifferenceKind::Missing, format!("its replicas are unknown: {why}"));
-                return Ok(vec![Difference { key: key.to_string(), version_id: None, kind, detail }]);
+                let differences = vec![Difference { key: key.to_string(), version_id: None, kind, detail }];
+                return Ok(Found { differences, ..self.count(key, first, &[], &[]).await? });
             }
             stored => stored?,
         };
         let second = self.replication.rows(key, |_| false).await?;
-        let unchanged: HashSet<u64> = {
-            let rows: HashMap<u64, &Row> = second.iter().map(|row| (row.sequence, row)).collect();
-            first.iter().filter(|row| rows.get(&row.sequence) == Some(row)).map(|row| row.sequence).collect()
-        };
-        let oldest_change = self.queued.keys.get(key);
-        let has_work = self.queued.is_open || oldest_change.is_some();
-        let difference = |Finding { row, kind, detail }: Finding<'_>| {
-            let is_awaited = matches!(kind, DifferenceKind::Pending | DifferenceKind::Current);
-            let is_new = row.time > self.started || oldest_change.is_some_and(|time| *time > self.started);
-            let kind = match kind {
-                _ if !unchanged.contains(&row.sequence) => return None,
-                DifferenceKind::Current if first != second => return None,
-                _ if is_awaited && has_work => Some(DifferenceKind::Pending).filter(|_| !is_new)?,
-                // Nothing would send it.
-                DifferenceKind::Pending => DifferenceKind::Missing,
-                kind => kind,
-            };
-            Some(Difference { key: key.to_string(), version_id: Some(row.id.to_string()), kind, detail })
-        };
-        Ok(self.destination.differences(key, first, &stored).await?.into_iter().filter_map(difference).collect())
+        let checks = self.destination.checks(key, &second, &stored).await?;
+        let mut found = self.count(key, &second, &checks, &stored).await?;
+        for finding in differences(&second, &checks, &stored) {
+            if let Some(kind) = self.queued.confirm(Looks { key, first, second: &second }, &finding) {
+                let Finding { row, detail, .. } = finding;
+                found.differences.push(Difference { key: key.to_string(), version_id: Some(row.id.to_string()), kind, detail });
+            }
+        }
+        Ok(found)
+    }
+
+    /// Counts the rows from before the verification.
+    async fn count(&self, key: &ObjectKey, rows: &[Row], checks: &[Option<Check>], stored: &[Stored]) -> RemoteResult<Found> {
+        let (mut found, by_id) = (Found::default(), Stored::by_id(stored));
+        let later = rows.partition_point(|row| row.sequence > self.queued.last);
+        let is_deleted = rows.get(later).is_some_and(|row| row.kind == Kind::Marker { is_covered: false });
+        let is_current_there = stored.first().is_some_and(|current| !current.is_marker);
+        found.checked.uncovered_deletions =
+            u64::from(is_deleted && is_current_there && rows[later..].iter().any(|row| row.replica().is_some()));
+        for (index, row) in rows.iter().enumerate().skip(later) {
+            found.uncovered += u64::from(row.kind == Kind::Uncovered);
+            found.checked.received += u64::from(row.kind == Kind::Received);
+            let Some(version) = row.version() else { continue };
+            let check = checks.get(index).copied().flatten();
+            found.versions += 1;
+            found.checked.by_etag += u64::from(matches!(check, Some(Check::SameEtag | Check::OtherEtag)));
+            found.checked.by_size += u64::from(matches!(check, Some(Check::SameSize | Check::OtherSize(_))));
+            let is_intact = !version.has_other_data && !check.is_some_and(Check::is_loss);
+            if let Some(replica) =
+                row.replica().and_then(|id| by_id.get(id)).filter(|one| is_intact && one.length == version.length)
+            {
+                // The version's own lock may still be on its way.
+                let lock = if version.status == ReplicationStatus::Completed { version.lock } else { ObjectLock::default() };
+                let default = self.destination.default_retention(key.as_str(), version.length).await?;
+                if !Required::new(lock, default, replica.modified.unwrap_or(self.now), self.now).is_none() {
+                    found.checked.locks_required += 1;
+                    found.lockable.push((key.clone(), Row { kind: Kind::Covered(Version { lock, ..version.clone() }), ..*row }));
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    async fn sample_locks(&self, found: &mut Found, cursor: &Cursor) -> RemoteResult<()> {
+        let mut sample = std::mem::take(&mut found.lockable);
+        sample.sort_by_key(|(_, row)| cursor.draw(row));
+        sample.truncate(LOCKS_FIRST.saturating_sub(cursor.totals.checked.locks_checked).max(LOCKS_PER_PAGE) as usize);
+        let mut reads = Vec::new();
+        for (key, row) in &sample {
+            let replica = Replica { key, id: row.replica().unwrap_or_default(), row: Some(row), listed: None };
+            reads.push(self.replication.lock_state(self.destination, replica, self.now));
+        }
+        let states: Vec<LockState> = stream::iter(reads).buffered(KEYS_AT_ONCE).try_collect().await?;
+        for ((key, row), state) in sample.iter().zip(states) {
+            found.has_unknown_locks |= matches!(state, LockState::Unknown);
+            found.checked.locks_checked += u64::from(!matches!(state, LockState::Unknown | LockState::Missing));
+            if let LockState::Unlocked(unlocked) = state {
+                let (key, version_id) = (key.to_string(), Some(row.id.to_string()));
+                found.differences.push(Difference { key, version_id, kind: DifferenceKind::Unlocked, detail: unlocked.detail });
+            }
+        }
+        Ok(())
     }
 
     /// Judges a current object of the destination whose key the bucket lacks. The replica of a deleted version stays (N5).
     async fn extra(&self, key: &ObjectKey) -> RemoteResult<Option<Difference>> {
         let Replication { rules, bucket, .. } = self.replication;
-        if !rules.enabled().any(|rule| key.as_bytes().starts_with(rule.filter.key_prefix())) {
+        if !self.replication.has_rule_for(key) {
             return Ok(None);
         }
         let current = match self.destination.head(key.as_str(), None).await {

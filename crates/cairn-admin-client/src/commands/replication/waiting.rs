@@ -1,0 +1,136 @@
+//! The requests of `replication verify` and `replication wait`. Both end although clients keep writing (N11).
+
+use std::time::Duration;
+
+use cairn_admin_api::{DifferenceKind, Failure, FailureCode, QueuePosition, VerifiedPage, VerifyReplica};
+use tokio::time::Instant;
+
+use super::report::{REPAIRABLE, Report};
+use crate::ClientResult;
+use crate::output::Output;
+use crate::progress::{POLL_INTERVAL, Progress};
+use crate::render::{bytes, count};
+
+/// One timeout must not make a large bucket start again.
+const STEP_ATTEMPTS: u32 = 5;
+const STEP_RETRY_DELAY: Duration = Duration::from_secs(2);
+/// `wait` verifies again after it has waited for pending versions, and after a repair.
+const VERIFICATIONS_MAX: u32 = 3;
+
+/// The admin API of one replicated bucket. The simulation implements it without a socket.
+pub trait Replicated {
+    /// Reads the state of the bucket's queue.
+    fn backlog(&self) -> impl Future<Output = ClientResult<Backlog>>;
+    /// Runs one step of a verification.
+    fn verify(&self, request: VerifyReplica) -> impl Future<Output = ClientResult<VerifiedPage>>;
+    /// Requests a comparison.
+    fn compare(&self) -> impl Future<Output = ClientResult<()>>;
+}
+
+/// What `wait` needs of a [`cairn_admin_api::Queue`].
+#[derive(Debug, Clone)]
+pub struct Backlog {
+    /// A tenant administrator gets none, and a gateway of release 0.4.0 has none.
+    pub position: Option<QueuePosition>,
+    /// The age of the oldest change.
+    pub lag_seconds: Option<u64>,
+    /// The changes that the backlog limit has dropped.
+    pub dropped: u64,
+    /// The changes that have failed.
+    pub failed: u64,
+    /// What the queue is doing, as a sentence.
+    pub activity: String,
+}
+
+/// Verifies all pages.
+pub async fn verify(bucket: &impl Replicated, output: Output, mut request: VerifyReplica) -> ClientResult<Report> {
+    let (mut report, mut progress, mut attempt) = (Report { listed: true, ..Report::default() }, Progress::new(output), 1);
+    loop {
+        let mut page = match bucket.verify(request.clone()).await {
+            Err(Failure { code: FailureCode::Unavailable | FailureCode::OutcomeUnknown, .. })
+                if request.after.is_some() && attempt < STEP_ATTEMPTS =>
+            {
+                attempt += 1;
+                tokio::time::sleep(STEP_RETRY_DELAY).await;
+                continue;
+            }
+            page => page?,
+        };
+        (request.after, attempt) = (page.next.take(), 1);
+        report.add(page);
+        if request.after.is_none() {
+            return Ok(report);
+        }
+        let read = request.read_per_million.map(|_| format!(", and read {}", bytes(report.checked.read_bytes)));
+        progress.show(&format!("Compared {}{}.", count(report.versions, "version", "versions"), read.unwrap_or_default()), None);
+    }
+}
+
+/// Waits until the changes from before this call have left the queue, and the comparisons have run that can find them. Returns
+/// the position at the start.
+pub async fn drain(bucket: &impl Replicated, output: Output) -> ClientResult<Option<QueuePosition>> {
+    let (began, mut progress) = (Instant::now(), Progress::new(output));
+    let (mut backlog, mut waited) = (bucket.backlog().await?, 0);
+    let start = backlog.position.clone();
+    // The last comparison to wait for, and the number of dropped changes when the earlier changes had left.
+    let mut awaited: Option<(u64, u64)> = None;
+    loop {
+        let is_done = match (&start, &backlog.position) {
+            (Some(start), Some(now)) if now.oldest.is_some_and(|oldest| oldest <= start.sequence) => false,
+            (Some(_), Some(now)) => {
+                // A comparison can request another, which counts. One that later changes have requested does not.
+                let is_overflowing = |(_, dropped): &(u64, u64)| backlog.dropped > *dropped;
+                let (request, _) = awaited.insert(awaited.filter(is_overflowing).unwrap_or((now.requested, backlog.dropped)));
+                now.compared >= now.requested.min(*request)
+            }
+            _ => backlog.lag_seconds.is_none_or(|lag| lag < waited),
+        };
+        if is_done {
+            return Ok(start);
+        }
+        progress.show(&backlog.activity, None);
+        tokio::time::sleep(POLL_INTERVAL).await;
+        waited = began.elapsed().as_secs();
+        backlog = bucket.backlog().await?;
+    }
+}
+
+/// Waits for the changes from before this call, verifies the replica, and repairs it once. `None` if the caller may not verify it.
+pub async fn wait(bucket: &impl Replicated, output: Output, read_per_million: Option<u32>) -> ClientResult<Option<Report>> {
+    let start = drain(bucket, output).await?;
+    let sequence = start.as_ref().map(|start| start.sequence);
+    let (mut round, mut has_compared) = (1, false);
+    loop {
+        let mut report =
+            match verify(bucket, output, VerifyReplica { sequence, read_per_million, ..VerifyReplica::default() }).await {
+                // A tenant's administrator may not, and a gateway of release 0.3.0 cannot.
+                Err(Failure { code: FailureCode::Forbidden | FailureCode::UnknownPath, .. }) if read_per_million.is_none() => {
+                    return Ok(None);
+                }
+                Err(failure) => {
+                    return Err(Failure { message: format!("cannot verify the replica: {}", failure.message), ..failure });
+                }
+                Ok(report) => report,
+            };
+        report.started = start.as_ref().map(|start| start.time.clone()).or(report.started);
+        let (is_repairable, is_pending) = (report.count(&REPAIRABLE) > 0, report.count(&[DifferenceKind::Pending]) > 0);
+        // The failed changes were deleted or superseded. A comparison counts again.
+        let is_miscounted = report.count(&[DifferenceKind::Failed]) == 0 && bucket.backlog().await?.failed > 0;
+        // A version that stays pending has no change of its own.
+        let compares = !has_compared && (is_repairable || is_miscounted || (is_pending && round > 1));
+        if round == VERIFICATIONS_MAX || !(compares || is_pending) {
+            return Ok(Some(report));
+        }
+        if compares {
+            if is_repairable {
+                output.remark(&format!(
+                    "The replica differs: {}. Repairing it.",
+                    report.summary(|kind| REPAIRABLE.contains(&kind))
+                ));
+            }
+            bucket.compare().await?;
+        }
+        (round, has_compared) = (round + 1, has_compared || compares);
+        drain(bucket, output).await?;
+    }
+}

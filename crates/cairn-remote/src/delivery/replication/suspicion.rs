@@ -1,0 +1,132 @@
+//! Decides which differences a verification reports while clients keep writing (N11). No I/O.
+//!
+//! A difference in the two listings is only a suspicion. The verification then reads the queue, the key's versions at the
+//! destination, and its rows here again. A change from before the first look is by then in the queue or at the destination, and a
+//! later one makes the rows differ.
+
+use std::collections::HashMap;
+
+use cairn_admin_api::DifferenceKind;
+use cairn_catalog::QueuePage;
+use cairn_types::records::Event;
+use cairn_types::{BucketId, ObjectKey, VersionId};
+
+use super::compare::Finding;
+use super::history::{Row, Version};
+use crate::delivery::worker::PAGE;
+
+/// A change in the queue.
+#[derive(Debug, Clone, Copy)]
+pub struct Waiting {
+    /// Whether it precedes the verification.
+    pub is_earlier: bool,
+    /// The version whose tags or lock it has changed. `None` for a change of the key's rows.
+    pub attributes_of: Option<VersionId>,
+}
+
+/// The work that replication had after the first look.
+#[derive(Default)]
+pub struct Queued {
+    /// The sequence number at the start. Later changes are ignored.
+    pub last: u64,
+    pub changes: HashMap<ObjectKey, Vec<Waiting>>,
+    /// Whether any key can have earlier work, because of a comparison or of changes that were not read.
+    pub may_have_earlier: bool,
+    /// Whether the queue is longer than was read.
+    pub is_truncated: bool,
+    /// Whether a change of its tags can bring a version under a rule.
+    pub filters_by_tags: bool,
+}
+
+/// A key's rows before and after the queue and the destination were read.
+#[derive(Clone, Copy)]
+pub struct Looks<'a> {
+    pub key: &'a ObjectKey,
+    pub first: &'a [Row],
+    pub second: &'a [Row],
+}
+
+impl Queued {
+    pub fn new(page: &QueuePage, bucket: BucketId, last: u64, filters_by_tags: bool) -> Self {
+        let mut changes: HashMap<ObjectKey, Vec<Waiting>> = HashMap::new();
+        for change in &page.changes {
+            let keeps_rows =
+                matches!(change.record.event, Event::PutTags | Event::DeleteTags | Event::PutRetention | Event::PutLegalHold);
+            let attributes_of = change.version_id(bucket).filter(|_| keeps_rows);
+            changes
+                .entry(change.record.key.clone())
+                .or_default()
+                .push(Waiting { is_earlier: change.sequence <= last, attributes_of });
+        }
+        let end = page.changes.get(PAGE as usize - 1);
+        let is_comparing = page.queue.as_ref().is_some_and(|queue| queue.state.needs_comparison());
+        let may_have_earlier = is_comparing || end.is_some_and(|change| change.sequence < last);
+        Self { last, changes, may_have_earlier, is_truncated: end.is_some(), filters_by_tags }
+    }
+
+    fn has(&self, key: &ObjectKey, is_earlier: bool, attributes_of: Option<VersionId>) -> bool {
+        let changes = self.changes.get(key).map(Vec::as_slice).unwrap_or_default();
+        changes.iter().any(|change| (change.is_earlier, change.attributes_of) == (is_earlier, attributes_of))
+    }
+
+    /// Whether a finding can be about a change from before the verification.
+    pub fn concerns(&self, key: &ObjectKey, finding: &Finding<'_>) -> bool {
+        finding.row.sequence <= self.last || (finding.kind == DifferenceKind::Current && self.has(key, true, None))
+    }
+
+    /// The kind under which a finding in the second rows is reported, if at all.
+    pub fn confirm(&self, looks: Looks<'_>, finding: &Finding<'_>) -> Option<DifferenceKind> {
+        let (row, kind) = (finding.row, finding.kind);
+        if !self.concerns(looks.key, finding) {
+            return None;
+        } else if kind == DifferenceKind::Current {
+            return self.current(looks);
+        }
+        let before = &looks.first[looks.first.binary_search_by(|first| row.sequence.cmp(&first.sequence)).ok()?];
+        match (kind, row.version()?) {
+            (DifferenceKind::Pending, version) if version.replica.is_none() => self.unsent(looks.key, before, row, version),
+            (DifferenceKind::Pending, _) => self.outdated(looks.key, before, row),
+            // A replica that was recorded after the first look can be newer than the listing.
+            _ => (kind == DifferenceKind::Failed || before.replica() == row.replica()).then_some(kind),
+        }
+    }
+
+    fn current(&self, Looks { key, first, second }: Looks<'_>) -> Option<DifferenceKind> {
+        let is_same = |one: &Row, other: &Row| (one.sequence, one.replica()) == (other.sequence, other.replica());
+        let has_changed = first.len() != second.len() || !first.iter().zip(second).all(|(one, other)| is_same(one, other));
+        let is_sending = second.iter().any(|row| row.sequence > self.last && row.is_unsent());
+        if self.has(key, true, None) {
+            Some(DifferenceKind::Pending)
+        } else if has_changed || is_sending || self.has(key, false, None) {
+            // That change decides what is current.
+            None
+        } else {
+            Some(if self.may_have_earlier || self.is_truncated { DifferenceKind::Pending } else { DifferenceKind::Current })
+        }
+    }
+
+    /// A version without a replica. A later change of its key does not excuse that.
+    fn unsent(&self, key: &ObjectKey, before: &Row, row: &Row, version: &Version) -> Option<DifferenceKind> {
+        let has_earlier = self.may_have_earlier || self.has(key, true, None) || self.has(key, true, Some(row.id));
+        let may_be_tagged = self.has(key, false, Some(row.id)) || self.is_truncated;
+        if before.version().is_none() || (self.filters_by_tags && may_be_tagged && !has_earlier && !version.was_attempted) {
+            return None;
+        }
+        let has_work = has_earlier || self.is_truncated || self.changes.contains_key(key) || before != row;
+        Some(if has_work { DifferenceKind::Pending } else { DifferenceKind::Missing })
+    }
+
+    /// A version whose replica lacks its tags or its lock.
+    fn outdated(&self, key: &ObjectKey, before: &Row, row: &Row) -> Option<DifferenceKind> {
+        if self.has(key, true, Some(row.id)) {
+            Some(DifferenceKind::Pending)
+        } else if self.has(key, false, Some(row.id)) || before != row {
+            None
+        } else if self.may_have_earlier {
+            Some(DifferenceKind::Pending)
+        } else {
+            // Nothing would send them.
+            (!self.is_truncated).then_some(DifferenceKind::Missing)
+        }
+    }
+}
