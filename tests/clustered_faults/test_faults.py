@@ -35,6 +35,9 @@ class Pairs(Store):
         self.lucerne.erase()
         self.geneva.corrupt("replicated-0")
         self.gland.corrupt("coded-0")
+        # B11: no copy of this object is intact, but each frame is.
+        self.geneva.corrupt("replicated-1")
+        self.gland.corrupt("replicated-1", 200_000)
         self.assert_readable()
         self.replace(self.lucerne)
         self.assert_recovered()

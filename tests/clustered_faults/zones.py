@@ -76,9 +76,9 @@ class Zone(Master):
         """The server with the copy of a replicated object."""
         return self.find(content(key)[1000:1032])[0][0]
 
-    def corrupt(self, key: str) -> None:
+    def corrupt(self, key: str, start: int = 1000) -> None:
         """Zeroes a sector in the object's copy, or in one of its data shards."""
-        for offset in range(1000, len(content(key)), 300_000):
+        for offset in range(start, len(content(key)), 300_000):
             data = content(key)[offset : offset + 32]
             # The deleted copy of a converted object is still in a file, so a shard has the bytes a second time.
             hits = [(path, at) for _, path, first in self.find(data) for at in {first, path.read_bytes().rfind(data)}]

@@ -84,6 +84,11 @@ impl Blob {
         CorruptionReport { id: self.chunk_id(ordinal), zone, incarnation: replica.incarnation, locator: replica.locator.clone() }
     }
 
+    /// The range of all of a chunk's data.
+    pub(crate) fn whole(&self, chunk: u32) -> std::ops::Range<u64> {
+        0..self.content.chunks.get(chunk as usize).map_or(0, |record| record.data_length.into())
+    }
+
     /// The frame layout of a chunk.
     pub fn shape(&self, chunk: &ChunkRecord) -> Result<ChunkShape, FrameError> {
         self.shape_of(chunk.data_length.into())

@@ -6,6 +6,7 @@
 pub mod budget;
 pub(crate) mod chunk_cache;
 pub(crate) mod copy;
+mod frames;
 pub mod placement;
 pub mod probe;
 pub mod progress;

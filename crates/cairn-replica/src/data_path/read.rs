@@ -3,7 +3,8 @@
 //! A corrupt or missing copy is reported and skipped, and the client gets the bytes from another zone. A read that has run for
 //! more than half the garbage grace period checks before each piece that its version still exists (S4).
 //!
-//! An erasure-coded chunk is read by [`shard_read`](super::shard_read).
+//! An erasure-coded chunk is read by [`shard_read`](super::shard_read). If no copy has a whole piece, the read combines their
+//! good frames (B11).
 //!
 //! Frequently read frames come from the [`chunk_cache`](super::chunk_cache), which bypasses the zones and their circuit breakers.
 //!
@@ -322,13 +323,14 @@ async fn fetch_from_zones(
             }
             recheck(replicator, request).await?;
         }
-        let mut reports = Vec::new();
+        let (mut reports, mut has_bad_frame) = (Vec::new(), false);
         let mut fetched = if blob.content.layout == Layout::ErasureCoded {
             let read = ShardRead { replicator, blob: &blob, chunk: piece.ordinal, is_urgent: true };
             read.data(piece.data.clone(), &mut reports).await
         } else {
-            fetch_round(replicator, &blob, piece, &mut reports).await
+            fetch_round(replicator, &blob, piece, &mut reports, &mut has_bad_frame).await
         };
+        let is_damaged = has_bad_frame || !reports.is_empty();
         if !reports.is_empty() && fetched.is_err() {
             // The copies may have been moved or converted, so reload the record now and retry without backoff. A copy counts as
             // corrupt or lost only if the record still references it after it was found missing.
@@ -352,6 +354,12 @@ async fn fetch_from_zones(
                 *fresh_record.lock() = fresh.filter(|fresh| fresh.content != old.content);
             });
         }
+        let fetched = match fetched {
+            Err(error) if is_damaged && !has_moved => {
+                Box::pin(replicator.combine_frames(&blob, piece.ordinal, piece.data.clone(), error)).await
+            }
+            fetched => fetched,
+        };
         match fetched {
             Ok(slices) => {
                 let changed = (!Arc::ptr_eq(&blob, &request.blob)).then_some(blob);
@@ -391,12 +399,14 @@ async fn recheck(replicator: &Replicator, request: &ReadRequest) -> Result<(), R
 
 type PendingReads<'a> = FuturesUnordered<BoxFuture<'a, (ZoneIndex, Result<Vec<Bytes>, ZoneError>)>>;
 
-/// Reads from each zone at most once. Referenced copies that their zones do not have are added to `gone`.
+/// Reads from each zone at most once. Referenced copies that their zones do not have are added to `gone`. A copy
+/// that fails verification is reported at once, and sets `has_bad_frame`.
 async fn fetch_round(
     replicator: &Arc<Replicator>,
     blob: &Blob,
     piece: &Piece,
     gone: &mut Vec<CorruptionReport>,
+    has_bad_frame: &mut bool,
 ) -> Result<Vec<Bytes>, ReadError> {
     let zones = &replicator.zones;
     let record = |error: cairn_types::frame::FrameError| ReadError::Record(error.to_string());
@@ -473,6 +483,7 @@ async fn fetch_round(
                     gone.extend(report_of(blob, piece.ordinal, zone));
                 } else if is_corrupt && let Some(report) = report_of(blob, piece.ordinal, zone) {
                     replicator.report_corruption(report);
+                    *has_bad_frame = true;
                 }
             }
         }

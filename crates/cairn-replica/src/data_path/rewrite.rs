@@ -1,6 +1,5 @@
 //! Writes stored data again, in either layout (ADR 42). Conversion, repair, migration and recovery use this.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,10 +11,8 @@ use cairn_zone::{Placed, ZoneError};
 use futures::future::join_all;
 
 use super::copy::{self, CopyError};
-use super::read::ReadError;
-use super::shard_read::{ShardRead, complete};
+use super::shard_read::complete;
 use crate::catalog_port::{Blob, BlobContent, ChunkRecord, Layout, Replica};
-use crate::jobs::corruption_queue::CorruptionReport;
 use crate::replicator::{DisabledRule, Replicator};
 
 /// The disks that a zone needs, so that no two shards of a chunk share one.
@@ -138,33 +135,20 @@ impl Replicator {
         self.zones.write(zone, session, id, pieces).await.map(replica)
     }
 
-    /// Reads and verifies a chunk's data in either layout (B1). Missing and corrupt copies or shards are added to `faults`.
-    pub(crate) async fn read_chunk(
-        self: &Arc<Self>,
-        blob: &Blob,
-        chunk: u32,
-        faults: &mut Vec<CorruptionReport>,
-    ) -> Result<Vec<Bytes>, ReadError> {
-        let record = blob.content.chunks.get(chunk as usize).ok_or(ReadError::Lost(chunk))?;
-        if blob.content.layout == Layout::ErasureCoded {
-            return ShardRead { replicator: self, blob, chunk, is_urgent: false }
-                .data(0..record.data_length.into(), faults)
-                .await;
-        }
-        let shape = blob.shape(record).map_err(|error| ReadError::Record(error.to_string()))?;
-        let mut error = ReadError::Lost(chunk);
-        for (zone, replica) in self.sources(record) {
-            match copy::read_span(&self.zones, zone, replica, blob.chunk_id(chunk), shape, &shape.whole()).await {
-                Ok((_, data)) => return Ok(data),
-                Err(CopyError::Corrupt(_)) => faults.push(blob.report(chunk, zone, replica)),
-                Err(_) => error = ReadError::Unavailable,
-            }
-        }
-        Err(error)
+    /// Verifies a new copy or shard before it replaces another. One that fails is deleted.
+    pub(crate) async fn read_back(
+        &self,
+        zone: ZoneIndex,
+        new: &Replica,
+        id: ChunkId,
+        shape: ChunkShape,
+    ) -> Result<(), CopyError> {
+        let read = copy::read_span(&self.zones, zone, new, id, shape, &shape.whole()).await;
+        read.map(drop).inspect_err(|_| self.queue_delete(zone, new.clone(), id))
     }
 
     /// Writes each copy or shard of a chunk that `target` lacks, reads it back, and adds it to `target` (B9). After an error,
-    /// `target` has those that were written.
+    /// `target` has those that were verified.
     pub(crate) async fn fill(
         &self,
         session: SessionId,
@@ -189,12 +173,12 @@ impl Replicator {
                     Ok(replica) => replica,
                     Err(error) => return (written, Err(format!("cannot write to zone {zone}: {error}"))),
                 };
-                written.push((ordinal, zone, replica.clone()));
                 if !self.disables(DisabledRule::ReadBack)
-                    && let Err(error) = copy::read_span(&self.zones, zone, &replica, id, shape, &shape.whole()).await
+                    && let Err(error) = self.read_back(zone, &replica, id, shape).await
                 {
                     return (written, Err(format!("cannot read back from zone {zone}: {error}")));
                 }
+                written.push((ordinal, zone, replica));
             }
             (written, Ok(()))
         };

@@ -25,6 +25,7 @@ use tokio::time::Instant;
 
 use crate::catalog_port::{Blob, Layout, PerZone, PortResult, Replica, SessionView};
 use crate::data_path::copy::{self, CopyError};
+use crate::data_path::read::ReadError;
 use crate::replicator::Replicator;
 
 /// Limits and timing of an audit.
@@ -231,6 +232,8 @@ struct Checked {
     slots: Vec<(ZoneIndex, CopyState, u64)>,
     /// The copies that were good, by their position in `slots`.
     verified: Vec<(usize, Replica)>,
+    /// Whether too few copies or shards are intact, and their good frames still give the chunk (B11).
+    is_combined: bool,
 }
 
 /// A copy that was unreferenced when it was listed.
@@ -409,7 +412,11 @@ impl Audit {
                 }
             };
         }
-        Checked { layout, slots, verified }
+        let count = |state| slots.iter().filter(|slot| slot.1 == state).count();
+        let is_combined = count(CopyState::Good) + count(CopyState::Retired) < layout.needed()
+            && count(CopyState::Corrupt) > 0
+            && self.replicator.combine_frames(blob, chunk, blob.whole(chunk), ReadError::Unavailable).await.is_ok();
+        Checked { layout, slots, verified, is_combined }
     }
 
     /// Adds a chunk's final results to the findings. `first` holds the results of its first check.
@@ -446,7 +453,7 @@ impl Audit {
         }
         let count = |state| checks.slots.iter().filter(|slot| slot.1 == state).count();
         let readable = count(CopyState::Good) + count(CopyState::Retired);
-        if readable < checks.layout.needed() {
+        if readable < checks.layout.needed() && !checks.is_combined {
             findings.without_copy += 1;
             let mut lost = self.lost.lock();
             if lost.len() < self.config.anomalies_max {

@@ -8,7 +8,8 @@
 //! cursors.
 //!
 //! This job removes a copy from its record only just after another copy of the chunk has been read and verified in full. A zone
-//! that wrongly reports every chunk as missing therefore causes extra work but no data loss.
+//! that wrongly reports every chunk as missing therefore causes extra work but no data loss. If no copy is intact, it combines
+//! their good frames, and replaces them only with copies that it has read back.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_jobs::{Context, Counter, Job, Registration, Round};
-use cairn_types::{BlobId, ChunkId, ZoneIndex};
+use cairn_types::{BlobId, ChunkId, SessionId, ZoneIndex};
 use cairn_zone::RetiredContents;
 use futures::stream::{self, StreamExt};
 
@@ -25,9 +26,11 @@ use crate::catalog_port::{
     Replica, ZoneSet,
 };
 use crate::data_path::copy::{self, CopyError};
+use crate::data_path::read::ReadError;
 use crate::data_path::rewrite::{Spread, frame};
 use crate::data_path::shard_read::ShardRead;
 use crate::jobs::corruption_queue::CorruptionReport;
+use crate::jobs::salvage::write_again;
 use crate::losses::FIRST;
 use crate::replicator::Replicator;
 use crate::writer_session::WriterSession;
@@ -260,16 +263,19 @@ impl Repair {
                 continue;
             }
             let Some(restored) = self.restore(blob, &targets, ZoneSet::EMPTY).await else {
-                self.context.add(REPAIRS_FAILED, targets.len() as u64);
-                if let Err(error) = self.record_if_lost(blob.chunk_id(chunk)).await {
-                    self.context.record_error(format_args!("cannot record a loss: {error}"));
+                match self.restore_from_frames(blob, chunk).await {
+                    Ok(0) => self.context.add(REPAIRS_FAILED, targets.len() as u64),
+                    Ok(count) => referenced += count,
+                    Err(error) => self.context.record_error(format_args!("cannot repair a chunk or record its loss: {error}")),
                 }
                 continue;
             };
             let mut disks = BTreeMap::new();
             for ((ordinal, zone), pieces) in targets.into_iter().zip(restored) {
                 let used = disks.entry(zone).or_insert_with(|| self.replicator.disks_beside(&blob.content, ordinal, zone));
-                if let Some((replica, bytes)) = self.write_copy(session, blob.chunk_id(ordinal), zone, pieces, used).await {
+                if let Some((replica, bytes)) = self.write_copy(session, blob.chunk_id(ordinal), zone, pieces, used).await
+                    && self.may_replace_retired(blob, (ordinal, zone), &replica).await
+                {
                     made.entry(zone).or_default().push((ordinal, replica, bytes));
                 }
             }
@@ -310,6 +316,34 @@ impl Repair {
             }
         }
         restored
+    }
+
+    /// Writes a chunk again from the good frames of its damaged copies or shards (B11), or records it as lost. Returns the number
+    /// of new copies.
+    async fn restore_from_frames(&self, blob: &Blob, chunk: u32) -> PortResult<u64> {
+        let replicator = &self.replicator;
+        let Ok(data) = replicator.combine_frames(blob, chunk, blob.whole(chunk), ReadError::Unavailable).await else {
+            return self.record_if_lost(blob.chunk_id(chunk)).await.map(|()| 0);
+        };
+        // The commit would be refused, and nothing would collect what was written for it (P5).
+        if replicator.catalog.sessions().await?.newest == SessionId(0) {
+            return Ok(0);
+        }
+        let intact = replicator.intact(blob, chunk).await;
+        let count = intact.content.vacant(chunk, &replicator.incarnations()).len() as u64;
+        let count = if write_again(replicator, blob, intact, (chunk, data)).await? { count } else { 0 };
+        self.context.advance(COPIES_REPAIRED, count);
+        Ok(count)
+    }
+
+    /// A retired copy may be found only by its locator, so the new copy that takes its slot must pass a read first (B14).
+    async fn may_replace_retired(&self, blob: &Blob, (ordinal, zone): (u32, ZoneIndex), new: &Replica) -> bool {
+        let is_readable = blob.content.replica(ordinal, zone).is_some_and(|old| self.replicator.is_source(zone, old));
+        let Some(shape) = blob.chunk(ordinal).filter(|_| is_readable).and_then(|stored| blob.shape(stored).ok()) else {
+            return true;
+        };
+        let read = self.replicator.read_back(zone, new, blob.chunk_id(ordinal), shape).await;
+        read.inspect_err(|_| self.context.add(REPAIRS_FAILED, 1)).is_ok()
     }
 
     /// Reads a verified copy of a chunk from a zone that is not in `except` (B1). Corrupt copies are added to `faults`.
@@ -459,7 +493,9 @@ impl Repair {
             Err(CopyError::Unavailable(_) | CopyError::Record(_)) => return Ok(()),
         }
         let restored = self.restore(&blob, &[(report.id.ordinal, zone)], ZoneSet::EMPTY.with(zone)).await;
-        let Some(pieces) = restored.and_then(|mut all| all.pop()) else { return self.record_if_lost(id).await };
+        let Some(pieces) = restored.and_then(|mut all| all.pop()) else {
+            return self.restore_from_frames(&blob, id.ordinal).await.map(drop);
+        };
         let clearance = ClearLocators { blob: blob.id, zone, replicas: vec![(report.id.ordinal, replica.clone())] };
         let used = &mut self.replicator.disks_beside(&blob.content, report.id.ordinal, zone);
         // After this commit the missing copy is recorded (invariant 5), even if this gateway crashes.

@@ -196,7 +196,10 @@ pub(crate) async fn write_again(
         }
     }
     // What is refused becomes an orphan, and the next sweep checks the chunk again.
-    let are_moved = replicator.catalog.move_locators(session.id(), moves).await?;
+    let are_moved = replicator.catalog.move_locators(session.id(), moves.clone()).await?;
+    for (MoveLocator { chunk, zone, from, .. }, _) in moves.into_iter().zip(&are_moved).filter(|(_, is_moved)| **is_moved) {
+        replicator.queue_delete(zone, from, chunk);
+    }
     replicator.catalog.add_locators(session.id(), additions).await?;
     Ok(is_filled && !are_moved.contains(&false))
 }

@@ -70,6 +70,18 @@ pub enum Rule {
     L11Marker,
     /// A version is committed only under an open session.
     S2,
+    /// Reads and repair combine the good frames of damaged copies or shards.
+    B11Frames,
+    /// Retired contents are deleted only after the current copies of their chunks have passed a read.
+    B14Verified,
+    /// A backup whose snapshot cannot be read takes another, from another zone.
+    S5Failover,
+    /// A backup leaves out the chunks that are accepted as lost, or that no version needs.
+    S5Gaps,
+    /// A backup leaves out no other chunk.
+    S5Accepted,
+    /// A backup keeps the earlier backup's copy of what the store has lost.
+    S6Kept,
     /// The commit that applies a lifecycle action decides again.
     E1,
     /// Appended batches are synced before they count.

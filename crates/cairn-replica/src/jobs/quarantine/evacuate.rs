@@ -153,6 +153,10 @@ impl Quarantine {
             self.context.record_error(format_args!("cannot move a chunk off a volume server: {error}"));
             ScanResult::Unread
         })?;
+        self.replicator.read_back(zone, &to, id, shape).await.map_err(|error| {
+            self.context.record_error(format_args!("cannot verify a chunk that was moved off a volume server: {error}"));
+            ScanResult::Unread
+        })?;
         Ok((MoveLocator { chunk: id, zone, from, to }, shape.stored_length()))
     }
 }
