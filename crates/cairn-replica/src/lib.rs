@@ -32,6 +32,7 @@ mod losses;
 pub mod recovery;
 pub mod redundancy;
 pub mod replicator;
+mod retired;
 pub mod shared_disks;
 pub mod tasks;
 mod volume_index;

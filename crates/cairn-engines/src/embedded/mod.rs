@@ -157,8 +157,9 @@ impl Engines {
                 }
             };
             jobs.start(Registration::per_zone("chunk-store", supervision.retry_after, supervisor));
-            let retired = move |_, zone: ZoneIndex| retired[zone.get()].clone();
-            jobs.start(Registration::per_zone("retired-contents", retired::CHECK_INTERVAL, retired).cancellable());
+            let check = move |context, zone: ZoneIndex| retired::Check { contents: retired[zone.get()].clone(), context };
+            let check = Registration::per_zone("retired-contents", retired::CHECK_INTERVAL, check);
+            jobs.start(check.rate_limit(retired::VERIFIED_BYTES_PER_SECOND, retired::VERIFIED_BYTES_PER_SECOND).cancellable());
             let key_shares = ShareSupervisor::new(environment.clone(), log.clone(), locations);
             Ok(Self { log, catalog, slots, key_shares, full_zones: full_zones.subscribe(), jobs, replicator })
         })

@@ -1,7 +1,7 @@
 //! Keeps the contents of a zone's earlier incarnations for as long as they may hold the last copy of a chunk (B13, B14).
 //!
 //! When a zone starts a new incarnation, its old contents move to `retired-…` in its directory. Reads and repair use their
-//! chunks. They are deleted when the store is healthy again.
+//! chunks. They are deleted when the store is healthy again, and the current copies of their chunks have passed a read.
 //!
 //! While the zone is short of space, the files that nothing needs are deleted earlier, oldest first. The directories of diverged
 //! histories (L12) are read too, but never deleted.
@@ -15,7 +15,7 @@ use cairn_catalog::embedded::log::rules::{Rule, holds};
 use cairn_catalog::embedded::log::supervisor::{ZonePhase, ZoneStatus};
 use cairn_disk::zone_directory::{self, Inspection};
 use cairn_disk::{Disk, Environment};
-use cairn_jobs::{Job, JobError, Round};
+use cairn_jobs::{Context, Job, JobError, Round};
 use cairn_replica::Replicator;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{StoreId, ZoneIndex, ZoneName};
@@ -28,6 +28,8 @@ use super::slot::ZoneSlot;
 
 /// How often the retired contents are checked.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// The rate at which all zones together read current copies, to verify them.
+pub(super) const VERIFIED_BYTES_PER_SECOND: u64 = 128 << 20;
 /// A zone that is short of space frees this multiple of what it needs to grow, so that repair can work until the next check.
 const FREED_FACTOR: u64 = 8;
 
@@ -51,12 +53,19 @@ pub(super) struct RetiredContents {
 /// A `retired-…` directory. Names are used again, so the inode identifies it.
 type Directory = (String, u64);
 
-impl Job for RetiredContents {
+/// The job that checks one zone's retired contents.
+pub(super) struct Check {
+    pub contents: RetiredContents,
+    pub context: Arc<Context>,
+}
+
+impl Job for Check {
     fn round(&mut self) -> Round<'_> {
         Box::pin(async {
-            match self.check().await {
+            let Self { contents, context } = &*self;
+            match contents.check(context).await {
                 // An offline zone may have no directory, and is reported elsewhere.
-                Err(error) if self.statuses[self.zone.get()].borrow().directory.is_some() => Err(error),
+                Err(error) if contents.statuses[contents.zone.get()].borrow().directory.is_some() => Err(error),
                 _ => Ok(false),
             }
         })
@@ -90,7 +99,7 @@ impl RetiredContents {
         blocking(&self.environment, async move { disk.free_bytes(&path).await }).await
     }
 
-    async fn check(&self) -> Result<(), JobError> {
+    async fn check(&self, context: &Context) -> Result<(), JobError> {
         // A directory that was refused must not be modified (L9).
         if matches!(self.statuses[self.zone.get()].borrow().phase, ZonePhase::Refused(_)) {
             return Ok(());
@@ -100,17 +109,35 @@ impl RetiredContents {
         let Some(replicator) = self.replicator.lock().upgrade().filter(|_| !retired.is_empty()) else { return Ok(()) };
         let is_short = self.free_bytes().await? < self.free_bytes_min;
         let are_all_online = ZoneIndex::ALL.into_iter().all(|zone| self.votes(zone) && replicator.zones().serves_reads(zone));
-        if (are_all_online && replicator.needs_no_retired_copy().await) || !holds(Rule::B14) {
+        let is_healthy = are_all_online && replicator.needs_no_retired_copy().await;
+        if !holds(Rule::B14) || (is_healthy && self.remove_verified(&replicator, &retired, context).await?) {
             for directory in &retired {
                 tracing::info!(zone = %self.name, contents = directory.0, "the store is healthy again: deleting retired contents");
                 self.remove(directory, Removal::Everything).await?;
             }
         } else if is_short {
             self.free_space(&replicator, &retired).await?;
-        } else {
+        } else if !is_healthy {
             return Ok(());
         }
         Ok(self.load().await.map(drop)?)
+    }
+
+    /// Deletes each segment as soon as its chunks are verified, so that a restart repeats little. Returns whether none is left.
+    async fn remove_verified(&self, replicator: &Replicator, retired: &[Directory], context: &Context) -> Result<bool, JobError> {
+        let mut has_unlisted = false;
+        for directory in retired.iter().filter(|_| holds(Rule::B14Verified)) {
+            for file in self.chunks.files(&self.path.join(&directory.0)) {
+                match self.chunks.chunks(&file).await {
+                    None => has_unlisted = true,
+                    Some(chunks) if replicator.are_intact(&chunks, context).await? => {
+                        self.remove(directory, Removal::File(file)).await?;
+                    }
+                    Some(_) => return Ok(false),
+                }
+            }
+        }
+        Ok((!has_unlisted || replicator.is_everything_intact(context).await?) && replicator.needs_no_retired_copy().await)
     }
 
     async fn free_space(&self, replicator: &Replicator, retired: &[Directory]) -> Result<(), JobError> {
