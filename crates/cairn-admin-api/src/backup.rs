@@ -38,6 +38,8 @@ pub enum BackupState {
     Running,
     /// The backup is complete and durable.
     Done,
+    /// The backup is durable, and has everything but some objects whose loss is accepted.
+    Partial,
     /// The run failed or was stopped. A previous backup in the directory is intact.
     Failed,
 }
@@ -60,6 +62,12 @@ pub struct Backup {
     pub bytes_copied: u64,
     /// The bytes of the blobs that the directory already had.
     pub bytes_reused: u64,
+    /// The first 100 of the objects that the backup lacks.
+    #[serde(default)]
+    pub lacking: Vec<BackupObject>,
+    /// The first 100 of the objects that the store has lost, and that the backup has kept from an earlier run.
+    #[serde(default)]
+    pub preserved: Vec<BackupObject>,
     /// Why the run failed.
     pub problem: Option<String>,
 }
@@ -80,6 +88,25 @@ pub struct BackupContents {
     pub blob_bytes: u64,
     /// The IDs of the master keys that a restore needs.
     pub master_keys: Vec<String>,
+    /// The number of versions and incomplete uploads whose data was lost, and is not in the backup.
+    #[serde(default)]
+    pub lacking_objects: u64,
+}
+
+/// An object version or an incomplete upload in a backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BackupObject {
+    /// The name of its tenant.
+    pub tenant: String,
+    /// The name of its bucket.
+    pub bucket: String,
+    /// Its key.
+    pub key: String,
+    /// The ID of a version.
+    pub version_id: Option<String>,
+    /// The ID of an incomplete upload.
+    pub upload_id: Option<String>,
 }
 
 /// A master key with its secret.

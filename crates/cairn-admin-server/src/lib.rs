@@ -46,7 +46,7 @@ pub use self::authority::Authority;
 pub use self::backend::{Backend, Destination, DestinationEngines, KeyVault, LoadDestination, Mode};
 pub use self::endpoints::{Endpoints, PublicUrl};
 pub use self::error::{ApiError, ApiResult};
-pub use self::handlers::backup::{Backups, backup_contents};
+pub use self::handlers::backup::{Backups, backup_contents, backup_objects};
 pub use self::handlers::directory::TenantNames;
 pub use self::handlers::limits::terminations;
 use self::handlers::migration;

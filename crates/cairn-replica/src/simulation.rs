@@ -22,6 +22,7 @@ mod checker;
 mod compaction;
 mod drivers;
 mod erasure;
+mod frames;
 mod gateway;
 mod leases;
 mod link;

@@ -1,4 +1,4 @@
-//! Backs up an embedded store while it serves, and builds a new store from the backup (S5 to S7, ADR 44).
+//! Backs up an embedded store while it serves, and builds a new store from the backup (S5 to S7, ADR 44, ADR 59).
 //!
 //! A backup has what a [migration](crate::migration) copies: the rows of the copied tables, and one copy of each live blob. The
 //! rows come from one snapshot of the catalog. Secrets stay encrypted, and the master keys are not included.
@@ -7,7 +7,9 @@
 
 mod create;
 mod files;
+mod needs;
 mod restore;
+mod rows;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,7 +20,8 @@ use cairn_types::codec::DecodeError;
 
 pub use self::create::{BackupProgress, BackupRun, last_backup_ms};
 pub use self::files::Manifest;
-pub use self::restore::{Backup, Damage};
+pub use self::needs::NamedObject;
+pub use self::restore::{Backup, Findings};
 use crate::api::StoreError;
 
 /// Why a backup could not be created, verified or restored.

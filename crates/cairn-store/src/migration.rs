@@ -18,11 +18,11 @@ use cairn_catalog::{
     AssignedNumbers, Catalog, CatalogError, CloseSilentSessions, ImportRows, ImportedRow, ListRows, WriteFreeze,
 };
 use cairn_replica::WriterSession;
-use cairn_replica::catalog_port::Blob;
+use cairn_replica::catalog_port::{Blob, PortError};
 use cairn_replica::transfer::{TransferError, transfer};
 use cairn_types::codec::{DecodeError, Record};
-use cairn_types::records::{AccessKeyRecord, BlobRecord, UsageRecord};
-use cairn_types::{BucketId, SessionId};
+use cairn_types::records::{AccessKeyRecord, BlobRecord, InlineId, UsageRecord};
+use cairn_types::{BucketId, ChunkId, SessionId};
 use futures::StreamExt;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -30,6 +30,7 @@ use tokio::time::Instant;
 
 use crate::api::StoreError;
 use crate::encryption::master_keys::migrated_setting;
+use crate::losses::{Condition, Losses};
 use crate::secrets::SecretError;
 use crate::store::Store;
 
@@ -372,21 +373,35 @@ impl StoreMigration {
         self.report.lock().rows_compared = 0;
         for (side, store) in [(Side::Source, &self.from), (Side::Target, &self.to)] {
             // Without the current incarnations, no copy would count as present.
-            let refreshed = store.core.replicator.refresh_incarnations().await;
-            refreshed.map_err(|error| MigrationError::Catalog(side, CatalogError::Unavailable(error.to_string())))?;
+            store.core.replicator.refresh_incarnations().await.map_err(unavailable(side))?;
         }
         // In every pass, because the upgrade may be finalized during the migration. The write freeze excludes that in the last
         // ones.
         self.from.propagate_format(std::slice::from_ref(&self.to)).await.map_err(MigrationError::Format)?;
         let mut changed = self.raise_numbers().await?;
+        let mut losses = self.from.core.replicator.losses().await.map_err(unavailable(Side::Source))?;
+        losses.retain(|_, loss| loss.is_settled());
         for spec in tables::ALL.iter().filter(|spec| spec.migration == tables::Migration::Copied) {
-            changed += self.table(spec.table).await?;
+            changed += self.table(spec.table, &losses).await?;
         }
+        self.copy_losses(losses).await?;
         let mut report = self.report.lock();
         report.passes += 1;
         report.rows_changed_last = changed;
         report.pass_took = began.elapsed();
         Ok(())
+    }
+
+    /// The target lacks the data whose loss is accepted or unneeded too, and must know why (B15).
+    async fn copy_losses(&self, losses: Losses) -> Result<(), MigrationError> {
+        let (source, target) = (&self.from.core.replicator, &self.to.core.replicator);
+        let known = target.losses().await.map_err(unavailable(Side::Target))?;
+        let changes = losses.into_iter().filter(|(id, loss)| known.get(id) != Some(loss)).map(|(id, loss)| (id, Some(loss)));
+        target.change_losses(changes.collect()).await.map_err(unavailable(Side::Target))?;
+        let bodies = source.lost_rows().await.map_err(unavailable(Side::Source))?.bodies.into_iter();
+        let bodies: Vec<_> =
+            bodies.filter(|(_, body)| body.condition == Condition::Accepted).map(|(id, body)| (InlineId(id), body)).collect();
+        if bodies.is_empty() { Ok(()) } else { target.record_lost_bodies(bodies).await.map_err(unavailable(Side::Target)) }
     }
 
     async fn raise_numbers(&self) -> Result<u64, MigrationError> {
@@ -421,7 +436,7 @@ impl StoreMigration {
         self.to.core.session(&mut retries).await.map_err(MigrationError::NotReady)
     }
 
-    async fn table(&self, table: Table) -> Result<u64, MigrationError> {
+    async fn table(&self, table: Table, losses: &Losses) -> Result<u64, MigrationError> {
         let mut source = Rows::of(&self.from, Side::Source, table);
         let mut target = Rows::of(&self.to, Side::Target, table);
         let (mut pending, mut blobs) = (PendingRows::default(), Vec::new());
@@ -436,7 +451,7 @@ impl StoreMigration {
             let (source_row, target_row) = (source.take(&key), target.take(&key));
             self.report.lock().rows_compared += 1;
             if table == tables::BLOBS {
-                match self.blob(&key, source_row, target_row)? {
+                match self.blob(&key, source_row, target_row, losses)? {
                     Compared::Same => continue,
                     Compared::Changed(row) => pending.push(row),
                     Compared::ToCopy(blob) => blobs.push(blob),
@@ -527,19 +542,28 @@ impl StoreMigration {
         Ok(Some(ImportedRow::Plain { table, key, value }))
     }
 
-    /// Compares a blob, ignoring its locators, which differ between the stores. Blobs pending deletion are not copied.
-    fn blob(&self, key: &Bytes, source_row: Option<Bytes>, target_row: Option<Bytes>) -> Result<Compared, MigrationError> {
+    /// Compares a blob, ignoring its locators, which differ between the stores. Blobs pending deletion are not copied. The
+    /// target may lack the chunks in `losses`.
+    fn blob(
+        &self,
+        key: &Bytes,
+        source_row: Option<Bytes>,
+        target_row: Option<Bytes>,
+        losses: &Losses,
+    ) -> Result<Compared, MigrationError> {
         let id = tables::read_blob_key(key).map_err(|error| MigrationError::Catalog(Side::Source, error))?;
         let source_row =
             source_row.map(|row| BlobRecord::decode(&row)).transpose()?.filter(|blob| blob.pending_deletion.is_none());
         let target_row = target_row.map(|row| BlobRecord::decode(&row)).transpose()?;
         let incarnations = self.to.core.replicator.incarnations();
+        let is_copied = |BlobRecord { content, .. }: &BlobRecord| {
+            let is_lost = |ordinal| losses.contains_key(&ChunkId { blob: id, ordinal });
+            content.ordinals().all(|chunk| content.margin(chunk, &incarnations) > Some(0) || is_lost(chunk))
+        };
         Ok(match (source_row, target_row) {
             (None, None) => Compared::Same,
             (None, Some(_)) => Compared::Changed(ImportedRow::Blob { id, record: None }),
-            (Some(source_row), Some(target_row))
-                if target_row.pending_deletion.is_none() && target_row.content.least_margin(&incarnations) > Some(0) =>
-            {
+            (Some(source_row), Some(target_row)) if target_row.pending_deletion.is_none() && is_copied(&target_row) => {
                 if source_row.references == target_row.references {
                     Compared::Same
                 } else {
@@ -593,6 +617,10 @@ impl StoreMigration {
         }
         failed.map_or(Ok(()), |error| Err(error.into()))
     }
+}
+
+fn unavailable(side: Side) -> impl Fn(PortError) -> MigrationError {
+    move |error| MigrationError::Catalog(side, CatalogError::Unavailable(error.to_string()))
 }
 
 /// A cutover whose session has had no heartbeat for this long counts as abandoned.

@@ -7,16 +7,16 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_admin_api::{BackupContents, Failure, FailureCode};
-use cairn_admin_client::commands::backup::{self as online, describe};
+use cairn_admin_api::{BackupContents, BackupObject, Failure, FailureCode};
+use cairn_admin_client::commands::backup::{self as online, describe, describe_lacking, exit_status};
 use cairn_admin_client::output::Output;
 use cairn_admin_client::{Client, ClientResult, Progress, count, percent};
-use cairn_admin_server::backup_contents;
+use cairn_admin_server::{backup_contents, backup_objects};
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
 use cairn_disk::{Clock, Environment, RealDisk, SystemClock};
 use cairn_engines::embedded::{EngineSettings, Engines};
 use cairn_engines::master_key::{FileKeys, WRAPPED_SINCE};
-use cairn_store::backup::{Backup, Damage};
+use cairn_store::backup::{Backup, Findings};
 use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_store::{Store, StoreConfig, StoreParts};
 use cairn_types::ZoneName;
@@ -58,7 +58,8 @@ pub struct BackupOptions {
 enum BackupCommand {
     #[command(flatten)]
     Online(online::BackupCommand),
-    /// Read a whole backup and verify its checksums, without changing it; exits with 1 if it is damaged
+    /// Read a whole backup and verify its checksums, without changing it; exits with 1 if it is damaged, and with 3 if it lacks
+    /// lost objects
     Verify {
         /// The backup directory
         #[arg(value_name = "DIR")]
@@ -67,7 +68,8 @@ enum BackupCommand {
         #[arg(long, value_name = "FILE")]
         master_key_file: Option<PathBuf>,
     },
-    /// Build a new store from a backup; the data directory and the zones must be empty
+    /// Build a new store from a backup; the data directory and the zones must be empty; exits with 3 if the backup lacks lost
+    /// objects
     Restore(RestoreOptions),
 }
 
@@ -94,16 +96,21 @@ struct Report {
     contents: BackupContents,
     /// What is wrong with each damaged blob file.
     damaged: Vec<String>,
+    /// The objects that were already lost when the backup was made.
+    lacking: Vec<BackupObject>,
 }
 
 impl Report {
-    fn print(output: Output, backup: &Backup, damage: &Damage, summary: &str) -> ClientResult<()> {
-        let damaged = damage.iter().map(ToString::to_string).collect();
-        let report = Self { contents: backup_contents(&backup.manifest), damaged };
+    /// Returns the exit status for a command that succeeds.
+    fn print(output: Output, backup: &Backup, Findings { damage, lacking }: Findings, summary: &str) -> ClientResult<ExitCode> {
+        let contents = BackupContents { lacking_objects: lacking.len() as u64, ..backup_contents(&backup.manifest) };
+        let report =
+            Self { contents, damaged: damage.iter().map(ToString::to_string).collect(), lacking: backup_objects(lacking) };
         output.result(&report, || {
             let lines: Vec<&str> = report.damaged.iter().map(String::as_str).chain([summary]).collect();
-            format!("{}{}\n", describe(&report.contents), lines.join("\n"))
-        })
+            format!("{}{}{}\n", describe(&report.contents), describe_lacking(&report.contents, &report.lacking), lines.join("\n"))
+        })?;
+        Ok(exit_status(report.contents.lacking_objects))
     }
 }
 
@@ -112,7 +119,7 @@ pub fn run(options: BackupOptions) -> ExitCode {
     let output = if options.json { Output::Json } else { Output::Text };
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(failed);
     match runtime.and_then(|runtime| runtime.block_on(dispatch(options, output))) {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(status) => status,
         Err(failure) => output.failure(&failure),
     }
 }
@@ -121,7 +128,7 @@ fn failed(error: impl Display) -> Failure {
     Failure::new(FailureCode::Other, error)
 }
 
-async fn dispatch(options: BackupOptions, output: Output) -> ClientResult<()> {
+async fn dispatch(options: BackupOptions, output: Output) -> ClientResult<ExitCode> {
     let BackupOptions { file_zones, data, vault, command, .. } = options;
     match command {
         BackupCommand::Verify { directory, master_key_file } => {
@@ -161,25 +168,27 @@ fn progress(output: Output, backup: &Backup, message: &'static str) -> impl FnMu
     }
 }
 
-async fn verify(directory: &Path, key_file: Option<&Path>, vault: &VaultOptions, output: Output) -> ClientResult<()> {
+async fn verify(directory: &Path, key_file: Option<&Path>, vault: &VaultOptions, output: Output) -> ClientResult<ExitCode> {
     let backup = open(directory).await?;
     if let Some(file) = key_file {
         select_keys(&backup, file, vault).await?;
     }
-    let damage = backup.verify(progress(output, &backup, "Verifying the backup.")).await.map_err(failed)?;
-    let summary = match (damage.is_empty(), key_file) {
-        (true, Some(_)) => "The backup is intact, and the master key file has its keys.",
-        (true, None) => "The backup is intact. Add --master-key-file to check the keys too.",
-        (false, _) => "The backup is DAMAGED.",
+    let findings = backup.verify(progress(output, &backup, "Verifying the backup.")).await.map_err(failed)?;
+    let damaged = findings.damage.len() as u64;
+    let subject = if findings.lacking.is_empty() { "The backup" } else { "The rest of the backup" };
+    let summary = match (damaged, key_file) {
+        (0, Some(_)) => format!("{subject} is intact, and the master key file has its keys."),
+        (0, None) => format!("{subject} is intact. Add --master-key-file to check the keys too."),
+        _ => "The backup is DAMAGED.".to_owned(),
     };
-    Report::print(output, &backup, &damage, summary)?;
-    if damage.is_empty() {
-        return Ok(());
+    let status = Report::print(output, &backup, findings, &summary)?;
+    if damaged == 0 {
+        return Ok(status);
     }
     Err(failed(format!(
-        "{} damaged. Delete the listed blob files and run `cairn backup create` again. If the store is lost, restore with \
+        "{} damaged. Move the listed blob files away and run `cairn backup create` again. If the store is lost, restore with \
          --skip-damaged.",
-        count(damage.len() as u64, "file is", "files are")
+        count(damaged, "file is", "files are")
     )))
 }
 
@@ -189,7 +198,7 @@ async fn restore(
     options: &RestoreOptions,
     vault: &VaultOptions,
     output: Output,
-) -> ClientResult<()> {
+) -> ClientResult<ExitCode> {
     let backup = open(&options.directory).await?;
     let (keys, file) = select_keys(&backup, &options.master_key_file, vault).await?;
     let data = std::path::absolute(data).map_err(failed)?;
@@ -206,7 +215,7 @@ async fn restore(
     // A gateway may have created a store before the lock was taken.
     check_empty(&directories, &options.directory)?;
     let zones = configured_locations(&locked.path, &options.zones, file_zones).map_err(Failure::invalid)?;
-    let damage = fill(&backup, (&locked, &zones), (&keys, &file), options.skip_damaged, output).await.map_err(|failure| {
+    let findings = fill(&backup, (&locked, &zones), (&keys, &file), options.skip_damaged, output).await.map_err(|failure| {
         failed(format!(
             "The restore failed: {}. Empty {} and the zones' directories before you try again. `cairn backup verify` lists \
              damaged files, and --skip-damaged restores the rest.",
@@ -214,10 +223,15 @@ async fn restore(
             data.display()
         ))
     })?;
-    let lost = if damage.is_empty() { "" } else { " WITHOUT the data of the files above" };
+    let lost = match (findings.damage.is_empty(), findings.lacking.is_empty()) {
+        (true, true) => "",
+        (true, false) => " WITHOUT the data of the objects above, whose loss stays accepted",
+        (false, true) => " WITHOUT the data of the files above",
+        (false, false) => " WITHOUT the data of the objects and files above",
+    };
     let with = if file.has_wrapped() { " with the same master key file and Vault options" } else { "" };
     let summary = format!("Restored the store to {}{lost}. Start it{with}, and run `cairn admin audit`.", data.display());
-    Report::print(output, &backup, &damage, &summary)
+    Report::print(output, &backup, findings, &summary)
 }
 
 /// Checks that the store's directories are outside the backup, and hold nothing but each other.
@@ -267,7 +281,7 @@ async fn fill(
     (keys, file): (&[MasterKey], &FileKeys),
     skips_damage: bool,
     output: Output,
-) -> ClientResult<Damage> {
+) -> ClientResult<Findings> {
     let (first, others) = keys.split_first().ok_or_else(|| failed("the manifest names no master key"))?;
     let clock = ResumedClock { system: SystemClock::new(), start: Duration::from_millis(backup.manifest.catalog_time_ms) };
     let environment = Environment { clock: Arc::new(clock), ..Environment::real() };

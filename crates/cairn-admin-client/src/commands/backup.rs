@@ -1,16 +1,20 @@
 //! The subcommands of `cairn backup` that need a running gateway.
 
 use std::path::PathBuf;
+use std::process::ExitCode;
 use std::time::Duration;
 
-use cairn_admin_api::{Backup, BackupContents, BackupState, Failure, FailureCode, NewBackup, endpoints};
+use cairn_admin_api::{Backup, BackupContents, BackupObject, BackupState, Failure, FailureCode, NewBackup, endpoints};
 use cairn_config::value::duration_in;
 use clap::Subcommand;
 
 use crate::output::Output;
 use crate::progress::{POLL_INTERVAL, Progress, percent};
-use crate::render::{bytes, count};
+use crate::render::{bytes, count, printable, row, table_of};
 use crate::{Client, ClientResult};
+
+/// The exit status for a backup that lacks objects whose loss is accepted.
+const PARTIAL: u8 = 3;
 
 /// The subcommands of `cairn backup` that the gateway performs.
 #[derive(Debug, Clone, Subcommand)]
@@ -18,7 +22,8 @@ pub enum BackupCommand {
     /// Back up the store while it serves; later runs copy only new data
     ///
     /// The gateway writes the files, so its user needs write access. The new backup replaces the directory's previous one when it
-    /// is complete. A restore also needs the file from `cairn admin master-key export`.
+    /// is complete. A restore also needs the file from `cairn admin master-key export`. Exits with 3 if the backup lacks
+    /// objects whose loss was accepted with `cairn admin loss accept`.
     Create {
         /// A new or empty directory, or one with a backup of this store
         #[arg(value_name = "DIR")]
@@ -27,14 +32,14 @@ pub enum BackupCommand {
         #[arg(long, value_name = "DURATION", value_parser = duration_in(Duration::from_secs(1)..=Duration::from_hours(7 * 24)))]
         hold: Option<Duration>,
     },
-    /// Show the running or most recent backup; exits with 1 if it failed
+    /// Show the running or most recent backup; exits with 1 if it failed, and with 3 if it lacks lost objects
     Status,
     /// Stop the running backup; the previous backup stays intact
     Stop,
 }
 
 /// Runs the command.
-pub async fn run(client: &Client, output: Output, command: BackupCommand) -> ClientResult<()> {
+pub async fn run(client: &Client, output: Output, command: BackupCommand) -> ClientResult<ExitCode> {
     let backup = match command {
         BackupCommand::Create { directory, hold } => {
             let path = std::path::absolute(&directory).unwrap_or(directory);
@@ -49,22 +54,33 @@ pub async fn run(client: &Client, output: Output, command: BackupCommand) -> Cli
             let backup = client.call(endpoints::StopBackup()).await?;
             let text = match backup.state {
                 BackupState::Running => "The backup has not stopped yet. Check whether its disk responds.\n",
-                BackupState::Done => "The backup was complete before it could be stopped.\n",
+                BackupState::Done | BackupState::Partial => "The backup was complete before it could be stopped.\n",
                 BackupState::Failed => "Stopped the backup. The next run reuses what was copied.\n",
             };
-            return output.result(&backup, || text.to_owned());
+            return output.result(&backup, || text.to_owned()).map(|()| ExitCode::SUCCESS);
         }
     };
     let Backup { directory, problem, contents, .. } = &backup;
     if let Some(problem) = problem {
         return Err(Failure::new(FailureCode::Other, format!("The backup failed: {problem}.")));
     }
+    let lacking =
+        contents.as_ref().filter(|_| backup.state == BackupState::Partial).map_or(0, |contents| contents.lacking_objects);
     output.result(&backup, || match contents {
-        Some(contents) if backup.state == BackupState::Done => {
-            format!("The backup in {directory} is complete. {}\n{}", copied(&backup), describe(contents))
+        Some(contents) if backup.state != BackupState::Running => {
+            let outcome = if lacking == 0 { "complete" } else { "PARTIAL" };
+            let details =
+                describe(contents) + &describe_lacking(contents, &backup.lacking) + &describe_preserved(&backup.preserved);
+            format!("The backup in {directory} is {outcome}. {}\n{details}", copied(&backup))
         }
         _ => format!("A backup to {directory} is running. {}\n", copied(&backup)),
-    })
+    })?;
+    Ok(exit_status(lacking))
+}
+
+/// The exit status of a command that has succeeded with a backup that lacks this many objects.
+pub fn exit_status(lacking: u64) -> ExitCode {
+    if lacking == 0 { ExitCode::SUCCESS } else { ExitCode::from(PARTIAL) }
 }
 
 /// Waits until this run has ended.
@@ -106,4 +122,40 @@ pub fn describe(contents: &BackupContents) -> String {
         bytes(contents.blob_bytes),
         contents.master_keys.join(", "),
     )
+}
+
+/// Lists what a backup lacks, if anything. `listed` may be only the first objects.
+pub fn describe_lacking(contents: &BackupContents, listed: &[BackupObject]) -> String {
+    if listed.is_empty() {
+        return String::new();
+    }
+    let rest = match contents.lacking_objects.saturating_sub(listed.len() as u64) {
+        0 => String::new(),
+        rest => format!("`cairn backup verify` also lists the other {rest}.\n"),
+    };
+    let lost = count(contents.lacking_objects, "object", "objects");
+    format!("\nThe backup LACKS the data of {lost} that the store had lost:\n{}{rest}", objects(listed))
+}
+
+fn describe_preserved(listed: &[BackupObject]) -> String {
+    if listed.is_empty() {
+        return String::new();
+    }
+    format!(
+        "\nThe store has lost these objects (at most 100 are listed), and the backup keeps their data from an earlier run:\n{}Restore \
+         the backup to a scratch store to get them back. If you delete them first, the next backup drops them.\n",
+        objects(listed)
+    )
+}
+
+fn objects(listed: &[BackupObject]) -> String {
+    table_of(listed, "", ["TENANT", "BUCKET", "KEY", "VERSION"], |object| {
+        let upload = object.upload_id.as_ref().map(|id| format!("incomplete upload {id}"));
+        row([
+            &object.tenant,
+            &object.bucket,
+            &printable(&object.key),
+            &upload.or_else(|| object.version_id.clone()).unwrap_or_default(),
+        ])
+    })
 }

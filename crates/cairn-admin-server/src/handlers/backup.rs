@@ -11,7 +11,7 @@ use cairn_admin_api::{
 use cairn_catalog::CatalogError;
 use cairn_disk::Environment;
 use cairn_jobs::RunEnd;
-use cairn_store::backup::{BackupRun, Manifest};
+use cairn_store::backup::{BackupRun, Manifest, NamedObject};
 use cairn_store::secrets::MasterKey;
 use parking_lot::Mutex;
 
@@ -51,13 +51,14 @@ impl Backups {
     /// The running or most recent backup since the gateway started.
     pub fn latest(&self) -> Option<api::Backup> {
         let (run, directory) = self.latest.lock().clone()?;
-        let (state, problem) = match run.control.end() {
+        let (end, progress) = (run.control.end(), run.progress());
+        let (state, problem) = match end {
             None => (BackupState::Running, None),
-            Some(RunEnd::Done) => (BackupState::Done, None),
+            Some(RunEnd::Done) if progress.lacking.is_empty() => (BackupState::Done, None),
+            Some(RunEnd::Done) => (BackupState::Partial, None),
             Some(RunEnd::Stopped) => (BackupState::Failed, Some("it was stopped".to_owned())),
             Some(RunEnd::Failed(problem)) => (BackupState::Failed, Some(problem)),
         };
-        let progress = run.progress();
         Some(api::Backup {
             id: format!("{:016x}", run.id()),
             state,
@@ -66,6 +67,8 @@ impl Backups {
             blobs_copied: progress.blobs_copied,
             bytes_copied: progress.bytes_copied,
             bytes_reused: progress.bytes_reused,
+            lacking: backup_objects(progress.lacking),
+            preserved: backup_objects(progress.preserved),
             problem,
         })
     }
@@ -88,7 +91,20 @@ pub fn backup_contents(manifest: &Manifest) -> api::BackupContents {
         blobs: manifest.blobs,
         blob_bytes: manifest.blob_bytes,
         master_keys: manifest.master_keys.clone(),
+        lacking_objects: manifest.lacking_objects,
     }
+}
+
+/// The API's form of a backup's objects.
+pub fn backup_objects(objects: Vec<NamedObject>) -> Vec<api::BackupObject> {
+    let object = |NamedObject { tenant, bucket, key, version_id, upload_id }| api::BackupObject {
+        tenant,
+        bucket,
+        key,
+        version_id,
+        upload_id,
+    };
+    objects.into_iter().map(object).collect()
 }
 
 fn start(admin: &Admin, request: NewBackup) -> ApiResult<api::Backup> {

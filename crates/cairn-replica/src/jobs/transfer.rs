@@ -10,7 +10,9 @@ use cairn_types::{ChunkId, ZoneIndex};
 use futures::future::join_all;
 
 use crate::catalog_port::{Blob, BlobContent, Layout, Replica};
+use crate::data_path::read::ReadError;
 use crate::data_path::rewrite::{DISKS_NEEDED, Spread, frame};
+use crate::redundancy::KnownLoss;
 use crate::replicator::Replicator;
 use crate::writer_session::WriterSession;
 
@@ -20,6 +22,12 @@ pub enum TransferError {
     /// No reachable zone has a good copy.
     #[error("no reachable zone has a good copy of chunk {0:?}")]
     NoCopy(ChunkId),
+    /// The chunk is a known loss (B15), so a retry would not help.
+    #[error(
+        "no reachable zone has a good copy of chunk {0:?}. `cairn admin loss list` names its objects: delete them, or run `cairn \
+         admin loss accept`"
+    )]
+    Lost(ChunkId, KnownLoss),
     /// The write did not reach a quorum (B3).
     #[error("{taken} of the target store's zones accepted a chunk, but two are required: {why}")]
     TooFewZones {
@@ -33,7 +41,8 @@ pub enum TransferError {
     Shard(String),
 }
 
-/// Copies all chunks of a blob and returns its content in the target store. The caller can retry after an error.
+/// Copies all chunks of a blob and returns its content in the target store. A lost chunk that is accepted or unneeded
+/// gets no locators. The caller can retry after an error.
 pub async fn transfer(
     from: &Arc<Replicator>,
     to: &Replicator,
@@ -45,9 +54,10 @@ pub async fn transfer(
         if has_disks(to) || !from.crowded_shards(&blob.content).is_empty() { blob.content.layout } else { Layout::ThreeCopies };
     let mut target = Blob { content: blob.content.unplaced(layout), ..*blob };
     for chunk in blob.content.ordinals() {
-        let data =
-            from.read_chunk(blob, chunk, &mut Vec::new()).await.map_err(|_| TransferError::NoCopy(blob.chunk_id(chunk)))?;
-        write_chunk(to, session, &mut target, chunk, data).await?;
+        match read(from, blob, chunk).await {
+            Err(TransferError::Lost(_, KnownLoss::Accepted | KnownLoss::Unneeded)) => {}
+            data => write_chunk(to, session, &mut target, chunk, data?).await?,
+        }
     }
     Ok(target.content)
 }
@@ -56,12 +66,28 @@ pub async fn transfer(
 /// error, because repair or a conversion may have moved the chunk.
 pub async fn read_current(from: &Arc<Replicator>, id: ChunkId) -> Result<Vec<Bytes>, TransferError> {
     let blob = from.catalog.blob(id.blob).await.ok().flatten().ok_or(TransferError::NoCopy(id))?;
-    let read = from.read_chunk(&blob, id.ordinal, &mut Vec::new()).await;
-    if read.is_err() {
-        // The copies may belong to incarnations that this gateway does not know yet.
-        let _ = from.refresh_incarnations().await;
+    read(from, &blob, id.ordinal).await
+}
+
+/// Like a client's read, it reports corrupt copies to repair and records a loss (B15).
+async fn read(from: &Arc<Replicator>, blob: &Blob, chunk: u32) -> Result<Vec<Bytes>, TransferError> {
+    let (id, mut faults) = (blob.chunk_id(chunk), Vec::new());
+    let error = match from.read_chunk(blob, chunk, &mut faults).await {
+        Ok(data) => {
+            for report in faults {
+                from.report_corruption_unless_moved(report).await;
+            }
+            return Ok(data);
+        }
+        Err(error) => error,
+    };
+    // The copies may belong to incarnations that this gateway does not know yet.
+    let _ = from.refresh_incarnations().await;
+    let _ = from.record_if_lost(id).await;
+    match from.loss(id).await {
+        Ok(Some(loss)) if loss.is_settled() || matches!(error, ReadError::Lost(_)) => Err(TransferError::Lost(id, loss)),
+        _ => Err(TransferError::NoCopy(id)),
     }
-    read.map_err(|_| TransferError::NoCopy(id))
 }
 
 /// Writes a chunk in the blob's layout, and adds the locators to `blob`.

@@ -1,31 +1,33 @@
 //! One run of `cairn backup create`, in the gateway.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::ops::Bound;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::embedded::keyvalue::Snapshot;
+use cairn_catalog::embedded::log::rules::{Rule, holds};
 use cairn_catalog::notes::{BACKUP_RUN, LAST_BACKUP, Note};
 use cairn_catalog::state::tables;
-use cairn_catalog::{Catalog, CatalogError, CatalogResult};
+use cairn_catalog::{Catalog, CatalogResult};
 use cairn_disk::{Environment, LockGuard};
 use cairn_jobs::Run;
 use cairn_replica::Hold;
-use cairn_replica::transfer::read_current;
+use cairn_replica::redundancy::{KnownLoss, Losses};
+use cairn_replica::transfer::{TransferError, read_current};
 use cairn_types::codec::Record;
 use cairn_types::records::{BlobContent, BlobRecord};
 use cairn_types::{BlobId, ChunkId, StoreId};
 use parking_lot::Mutex;
 
-use super::files::{BLOBS, CATALOG_PREFIX, Directory, FORMAT, MANIFEST, Manifest, OWNER, Owner, Page, Records, UNFINISHED};
-use super::files::{blob_directory, blob_file_length, blob_name, blob_of, catalog_name, copied_tables};
+use super::files::{BLOBS, CATALOG_PREFIX, Directory, FORMAT, MANIFEST, Manifest, OWNER, Owner, Records, UNFINISHED};
+use super::files::{blob_directory, blob_file_length, blob_name, blob_of, catalog_name};
+use super::needs::{Data, NamedObject, Need, objects_needing};
+use super::rows::{RowWriter, WrittenRows};
 use super::{BackupError, BackupResult, at};
-use crate::encryption::master_keys::master_keys_of_row;
-use crate::migration::{COMMIT_BYTES_MAX, COMMIT_ROWS_MAX};
+use crate::api::StoreError;
 use crate::secrets::MasterKeyId;
 use crate::store::Store;
 
@@ -33,6 +35,13 @@ const LOCK: &str = "lock";
 /// Blob files are synced in groups, which file systems do faster than one by one. These are a group's limits.
 const GROUP_FILES_MAX: usize = 64;
 const GROUP_BYTES_MAX: u64 = 256 << 20;
+/// The most snapshots that a run takes: two for each zone.
+const SNAPSHOTS_MAX: u32 = 6;
+/// The pause before the second snapshot. It doubles each time.
+const SNAPSHOT_PAUSE: Duration = Duration::from_millis(250);
+/// The most objects in each list of a run's progress, and in an error.
+const LISTED_MAX: usize = 100;
+const NAMED_MAX: usize = 10;
 
 /// The time of the snapshot of the last complete backup, in milliseconds since the Unix epoch.
 pub async fn last_backup_ms(catalog: &dyn Catalog) -> CatalogResult<Option<u64>> {
@@ -54,14 +63,36 @@ pub struct BackupProgress {
     pub bytes_copied: u64,
     /// The bytes of the blobs that the directory already had.
     pub bytes_reused: u64,
+    /// The first objects that the backup lacks.
+    pub lacking: Vec<NamedObject>,
+    /// The first objects that the store has lost, and that the backup has kept from an earlier run.
+    pub preserved: Vec<NamedObject>,
+}
+
+/// Why a run could not save some data, the worst last.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Gap {
+    /// Its loss is accepted, or the store no longer needs it.
+    Accepted,
+    Lost,
+    Unavailable,
+}
+
+/// The data that the store could not give.
+#[derive(Default)]
+pub(super) struct Shortfall {
+    /// What the backup lacks too.
+    pub gaps: BTreeMap<Data, Gap>,
+    /// What an earlier run had saved.
+    pub kept: BTreeSet<Data>,
 }
 
 /// One run of a backup.
 pub struct BackupRun {
     store_id: StoreId,
     id: u64,
-    environment: Environment,
-    directory: Directory,
+    pub(super) environment: Environment,
+    pub(super) directory: Directory,
     progress: Mutex<BackupProgress>,
     /// A stop makes the backup fail at its next chunk or page.
     pub control: Run,
@@ -85,49 +116,31 @@ impl BackupRun {
         self.progress.lock().clone()
     }
 
-    fn check_stop(&self) -> BackupResult<()> {
+    pub(super) fn check_stop(&self) -> BackupResult<()> {
         if *self.control.stop_signal().borrow() { Err(BackupError::Refused("it was stopped".to_owned())) } else { Ok(()) }
     }
 
-    /// Writes the backup. `snapshot` must return a view of the store's catalog that has every acknowledged commit (R1). Deletion
-    /// and compaction wait for at most `hold`. After an error, the directory still has its previous backup (S6).
+    /// Writes the backup. `snapshot` must return a view of the store's catalog that has every acknowledged commit (R1). It is
+    /// called again if that view fails. Deletion and compaction wait for at most `hold`. After an error, the directory still has
+    /// its previous backup (S6).
     pub async fn run(
         &self,
         store: &Store,
-        snapshot: impl FnOnce() -> CatalogResult<Box<dyn Snapshot>>,
+        snapshot: impl FnMut() -> CatalogResult<Box<dyn Snapshot>>,
         hold: Duration,
     ) -> BackupResult<()> {
         let _lock = self.claim(store).await?;
         // The hold comes first, so that it covers every blob of the snapshot (S5).
         let hold = store.core.replicator.hold(hold);
         let (taken_ms, keys) = (self.environment.clock.wall().as_millis() as u64, store.settings.key_ring());
-        let snapshot = snapshot()?;
-        let numbers = store.core.query(|catalog| catalog.assigned_numbers()).await?;
-        let mut manifest = Manifest {
-            format: FORMAT,
-            store: self.store_id,
-            run: self.id,
-            taken_ms,
-            catalog_time_ms: store.core.query(|catalog| catalog.time()).await?.0,
-            store_format: store.format_status().await?.format.0,
-            sequence: numbers.sequence,
-            session: numbers.session,
-            master_keys: Vec::new(),
-            rows: 0,
-            blobs: 0,
-            blob_bytes: 0,
-        };
+        let WrittenRows { mut manifest, keys: mut needed, mut shortfall } = self.write_catalog(store, snapshot, taken_ms).await?;
         // A key that the store has lost cannot be exported, and must not prevent a restore. A rotation may just have added one.
         let held: Vec<MasterKeyId> = keys.ids().chain(store.settings.key_ring().ids()).collect();
-        // After the snapshot, and before any of its blobs is in the directory (S7).
-        store.core.change(|catalog| run_note(self.id).save(catalog, 0, &Bytes::new())).await?;
-        self.directory.write_document(OWNER, &Owner { format: FORMAT, store: self.store_id, run: self.id }).await?;
-
-        let mut needed = self.write_rows(snapshot, &mut manifest).await?;
         needed.insert(keys.current().id());
         manifest.master_keys = needed.iter().filter(|id| held.contains(id)).map(MasterKeyId::to_string).collect();
         self.progress.lock().manifest = Some(manifest.clone());
-        let blobs = self.write_blobs(store, &hold).await?;
+        let blobs = self.write_blobs(store, &mut shortfall).await?;
+        self.account_for(shortfall, &mut manifest, &hold).await?;
         drop(hold);
         self.directory.write_document(MANIFEST, &manifest).await?;
 
@@ -177,44 +190,87 @@ impl BackupRun {
         Ok(lock)
     }
 
-    /// Writes the catalog file and counts its contents. Returns the master keys that the rows name. The snapshot pins files of
-    /// the key-value store, so it is released before any blob is copied.
-    async fn write_rows(&self, snapshot: Box<dyn Snapshot>, manifest: &mut Manifest) -> BackupResult<BTreeSet<MasterKeyId>> {
-        let mut writer = self.directory.writer(self.store_id, &catalog_name(self.id)).await?;
-        let mut keys = BTreeSet::new();
-        for table in copied_tables() {
-            let (mut page, mut page_bytes) = (Page { table, rows: Vec::new() }, 0);
-            for row in snapshot.range(table, Bound::Unbounded, Bound::Unbounded) {
-                let (key, mut value) = row.map_err(CatalogError::from)?;
-                if table == tables::BLOBS {
-                    let blob = BlobRecord::decode(&value)?;
-                    if blob.pending_deletion.is_some() {
-                        continue;
-                    }
-                    (manifest.blobs, manifest.blob_bytes) = (manifest.blobs + 1, manifest.blob_bytes + blob.content.length());
-                    value = BlobRecord { content: blob.content.unplaced(blob.content.layout), ..blob }.encode();
-                }
-                keys.extend(master_keys_of_row(table, &key, &value)?);
-                manifest.rows += 1;
-                page_bytes += key.len() + value.len();
-                page.rows.push((key, value));
-                if page.rows.len() >= COMMIT_ROWS_MAX || page_bytes >= COMMIT_BYTES_MAX {
-                    self.check_stop()?;
-                    writer.append(vec![page.encode()]).await?;
-                    (page.rows, page_bytes) = (Vec::new(), 0);
-                }
+    /// Writes the catalog file from the first snapshot that can be read.
+    async fn write_catalog(
+        &self,
+        store: &Store,
+        mut snapshot: impl FnMut() -> CatalogResult<Box<dyn Snapshot>>,
+        taken_ms: u64,
+    ) -> BackupResult<WrittenRows> {
+        let mut attempts = 0;
+        loop {
+            let written = match snapshot() {
+                Ok(snapshot) => self.write_snapshot(store, snapshot, taken_ms).await,
+                Err(error) => Err(error.into()),
+            };
+            let Err(BackupError::Catalog(error)) = written else { return written };
+            attempts += 1;
+            if attempts == SNAPSHOTS_MAX || !holds(Rule::S5Failover) {
+                return Err(BackupError::Refused(format!(
+                    "no zone's catalog can be read in full ({error}). Run `cairn admin zone status`, and repeat the backup when \
+                     Cairn has replaced the corrupt catalogs"
+                )));
             }
-            if !page.rows.is_empty() {
-                writer.append(vec![page.encode()]).await?;
-            }
+            tracing::warn!(%error, "the backup cannot read its snapshot of the catalog, and takes another");
+            tokio::time::sleep(SNAPSHOT_PAUSE * (1 << (attempts - 1))).await;
+            self.check_stop()?;
         }
-        drop(snapshot);
-        self.directory.publish(writer.finish().await?).await?;
-        Ok(keys)
+    }
+
+    async fn write_snapshot(&self, store: &Store, snapshot: Box<dyn Snapshot>, taken_ms: u64) -> BackupResult<WrittenRows> {
+        let numbers = store.core.query(|catalog| catalog.assigned_numbers()).await?;
+        let manifest = Manifest {
+            format: FORMAT,
+            store: self.store_id,
+            run: self.id,
+            taken_ms,
+            catalog_time_ms: store.core.query(|catalog| catalog.time()).await?.0,
+            store_format: store.format_status().await?.format.0,
+            sequence: numbers.sequence,
+            session: numbers.session,
+            master_keys: Vec::new(),
+            rows: 0,
+            blobs: 0,
+            blob_bytes: 0,
+            lacking_objects: 0,
+        };
+        // After the snapshot, and before any of its data is in the directory (S7). Each snapshot therefore has its own note.
+        let run = self.environment.random.next_u64();
+        store.core.change(|catalog| run_note(run).save(catalog, 0, &Bytes::new())).await?;
+        self.directory.write_document(OWNER, &Owner { format: FORMAT, store: self.store_id, run }).await?;
+        RowWriter::write(self, store, snapshot, manifest).await
+    }
+
+    /// Records the objects that the backup lacks. It fails if one of them is not an accepted loss (S5).
+    async fn account_for(&self, Shortfall { gaps, kept }: Shortfall, manifest: &mut Manifest, hold: &Hold) -> BackupResult<()> {
+        let needs = objects_needing(&self.directory, manifest, gaps.keys().copied().chain(kept).collect()).await?;
+        let worst = |need: &Need| need.data.iter().filter_map(|data| gaps.get(data).copied()).max();
+        let refused: Vec<&Need> = needs.iter().filter(|need| worst(need) > Some(Gap::Accepted)).collect();
+        if (!refused.is_empty() && holds(Rule::S5Accepted)) || (!gaps.is_empty() && !holds(Rule::S5Gaps)) {
+            let mut names: Vec<String> = refused.iter().take(NAMED_MAX).map(|need| need.object.to_string()).collect();
+            names.extend((refused.len() > NAMED_MAX).then(|| format!("{} more", refused.len() - NAMED_MAX)));
+            let step = if refused.iter().all(|need| worst(need) == Some(Gap::Lost)) {
+                "The data is lost: see `cairn admin loss list`. To back up everything else, run `cairn admin loss accept --confirm` \
+                 or delete what is lost, and repeat the backup"
+            } else if hold.has_expired() {
+                "The hold has expired, so the data may have been deleted. Repeat the backup with a longer --hold"
+            } else {
+                "Some copies are unavailable. Run `cairn admin zone status`, bring the zones back, and repeat the backup"
+            };
+            return Err(BackupError::Refused(format!("cannot read {}. {step}", names.join(", and "))));
+        }
+        let (lacking, preserved): (Vec<_>, Vec<_>) = needs.into_iter().partition(|need| worst(need).is_some());
+        manifest.lacking_objects = lacking.len() as u64;
+        let first = |needs: Vec<Need>| needs.into_iter().take(LISTED_MAX).map(|need| need.object).collect();
+        let mut progress = self.progress.lock();
+        (progress.manifest, progress.lacking, progress.preserved) = (Some(manifest.clone()), first(lacking), first(preserved));
+        Ok(())
     }
 
     /// Durably adds each blob of the catalog file that the directory lacks. Returns all of its blobs, in order.
-    async fn write_blobs(&self, store: &Store, hold: &Hold) -> BackupResult<Vec<BlobId>> {
+    async fn write_blobs(&self, store: &Store, shortfall: &mut Shortfall) -> BackupResult<Vec<BlobId>> {
+        let losses = store.core.replicator.losses().await.map_err(|error| StoreError::Unavailable(error.0))?;
+        let mut copier = Copier { run: self, store, losses, shortfall, may_retry: true };
         let directory = &self.directory;
         let subdirectories: Vec<String> = [BLOBS.to_owned()].into_iter().chain((0..=u8::MAX).map(blob_directory)).collect();
         for path in subdirectories.iter().map(|name| directory.path.join(name)) {
@@ -228,11 +284,12 @@ impl BackupRun {
                 let (id, content) = (tables::read_blob_key(&key)?, BlobRecord::decode(&value)?.content);
                 blobs.push(id);
                 let found = directory.disk.metadata(&directory.path.join(blob_name(id))).await;
-                if found.is_ok_and(|found| found.length == blob_file_length(&content)) {
+                // A file with a gap is shorter, so each run tries its chunks again. A file that may be the last copy is verified.
+                if found.is_ok_and(|found| found.length == blob_file_length(&content)) && !copier.has_loss(id) {
                     self.progress.lock().bytes_reused += content.length();
                     continue;
                 }
-                group.push(self.copy(store, hold, id, &content).await?);
+                group.push(copier.copy(id, &content).await?);
                 group_bytes += content.length();
                 if group.len() >= GROUP_FILES_MAX || group_bytes >= GROUP_BYTES_MAX {
                     self.publish(std::mem::take(&mut group)).await?;
@@ -255,33 +312,6 @@ impl BackupRun {
             self.directory.publish(file).await?;
         }
         Ok(())
-    }
-
-    /// Writes a blob's file, which is not durable yet.
-    async fn copy(&self, store: &Store, hold: &Hold, blob: BlobId, content: &BlobContent) -> BackupResult<Records> {
-        let mut writer = self.directory.writer(self.store_id, &blob_name(blob)).await?;
-        for (ordinal, chunk) in (0..).zip(&content.chunks) {
-            writer.append(self.read(store, hold, ChunkId { blob, ordinal }).await?).await?;
-            self.progress.lock().bytes_copied += u64::from(chunk.data_length);
-        }
-        self.progress.lock().blobs_copied += 1;
-        writer.finish().await
-    }
-
-    async fn read(&self, store: &Store, hold: &Hold, chunk: ChunkId) -> BackupResult<Vec<Bytes>> {
-        let mut retries = store.core.retry_budget();
-        loop {
-            self.check_stop()?;
-            let error = match read_current(&store.core.replicator, chunk).await {
-                Ok(data) => return Ok(data),
-                Err(error) => error,
-            };
-            if !retries.pause().await {
-                let expired = "The hold has expired, so the data may have been deleted. Repeat the backup with a longer --hold. ";
-                let expired = if hold.has_expired() { expired } else { "" };
-                return Err(BackupError::Refused(format!("{error}. {expired}`cairn admin audit` lists damaged objects")));
-            }
-        }
     }
 
     async fn remove_catalogs_except(&self, run: Option<u64>) -> BackupResult<()> {
@@ -307,6 +337,85 @@ impl BackupRun {
             }
         }
         Ok(())
+    }
+}
+
+/// Writes the files of blobs.
+struct Copier<'a> {
+    run: &'a BackupRun,
+    store: &'a Store,
+    losses: Losses,
+    shortfall: &'a mut Shortfall,
+    /// Only the first chunk that stays unavailable is waited for, or a large outage would take days to fail the run.
+    may_retry: bool,
+}
+
+impl Copier<'_> {
+    fn has_loss(&self, blob: BlobId) -> bool {
+        self.losses.range(ChunkId { blob, ordinal: 0 }..).next().is_some_and(|(id, _)| id.blob == blob)
+    }
+
+    /// Writes a blob's file, which is not durable yet. It has every intact chunk of the file that it replaces (S6).
+    async fn copy(&mut self, blob: BlobId, content: &BlobContent) -> BackupResult<Records> {
+        let (run, name) = (self.run, blob_name(blob));
+        let mut writer = run.directory.writer(run.store_id, &name).await?;
+        let (mut earlier, mut failure) = match run.directory.reader(run.store_id, &name).await {
+            Ok(file) => (Some(file).filter(|_| holds(Rule::S6Kept)), None),
+            Err(error) => (None, Some(error)),
+        };
+        let mut is_copied = false;
+        for (ordinal, chunk) in (0..).zip(&content.chunks) {
+            run.check_stop()?;
+            let (id, length) = (ChunkId { blob, ordinal }, u64::from(chunk.data_length));
+            if let Some(file) = &mut earlier {
+                match file.next_chunk(chunk.data_length).await {
+                    Ok(Some(data)) => {
+                        writer.append(vec![data]).await?;
+                        self.shortfall.kept.extend(self.losses.contains_key(&id).then_some(Data::Chunk(id)));
+                        run.progress.lock().bytes_reused += length;
+                        continue;
+                    }
+                    Err(error @ BackupError::Io(..)) => failure = Some(error),
+                    Ok(None) | Err(_) => {}
+                }
+            }
+            match self.read(id).await? {
+                Ok(data) => {
+                    writer.append(data).await?;
+                    run.progress.lock().bytes_copied += length;
+                    is_copied = true;
+                }
+                Err(gap) => {
+                    // The file that cannot be read now may have the last copy.
+                    if let Some(error @ BackupError::Io(..)) = failure.take() {
+                        return Err(error);
+                    }
+                    writer.append(Vec::new()).await?;
+                    self.shortfall.gaps.insert(Data::Chunk(id), gap);
+                }
+            }
+        }
+        run.progress.lock().blobs_copied += u64::from(is_copied);
+        writer.finish().await
+    }
+
+    async fn read(&mut self, chunk: ChunkId) -> BackupResult<Result<Vec<Bytes>, Gap>> {
+        let core = &self.store.core;
+        let mut retries = core.retry_budget();
+        loop {
+            match read_current(&core.replicator, chunk).await {
+                Ok(data) => return Ok(Ok(data)),
+                Err(TransferError::Lost(_, KnownLoss::Lost)) => return Ok(Err(Gap::Lost)),
+                Err(TransferError::Lost(..)) => return Ok(Err(Gap::Accepted)),
+                Err(_) => self.run.check_stop()?,
+            }
+            self.may_retry = self.may_retry && retries.pause().await;
+            if !self.may_retry {
+                // Without the catalog, no other chunk can be read either.
+                core.query(|catalog| catalog.time()).await?;
+                return Ok(Err(Gap::Unavailable));
+            }
+        }
     }
 }
 

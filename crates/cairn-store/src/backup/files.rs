@@ -5,7 +5,7 @@
 //! | `cairn-backup` | The [`Owner`] |
 //! | `manifest` | The [`Manifest`]. Replacing it commits a backup (S6). |
 //! | `catalog-RUN` | A record for each page of rows: the table's number, then each key and value after its length |
-//! | `blobs/XX/ID` | A record for each chunk of a blob. `XX` is the last byte of the ID. |
+//! | `blobs/XX/ID` | A record for each chunk of a blob. An empty one is a gap: the chunk was lost. `XX` is the ID's last byte. |
 //!
 //! The first two are JSON, followed by a line with its checksum. The others are sequences of records, and end with an empty one.
 //! A record holds its length (4 bytes), its checksum (8) and its payload. Numbers are little-endian. The checksum is XXH3, seeded
@@ -45,7 +45,7 @@ const CORRUPT: &str = "is corrupt";
 pub(super) struct Owner {
     pub format: u32,
     pub store: StoreId,
-    /// The latest run that may have added blobs.
+    /// The number of the note of the latest run that may have added data.
     pub run: u64,
 }
 
@@ -77,6 +77,9 @@ pub struct Manifest {
     pub blobs: u64,
     /// Their total size in bytes.
     pub blob_bytes: u64,
+    /// The number of versions and incomplete uploads whose data was lost, and is not in the backup (S6).
+    #[serde(default)]
+    pub lacking_objects: u64,
 }
 
 /// Rows of one table.
@@ -294,10 +297,18 @@ impl Records {
         Ok(payload)
     }
 
-    /// Reads a record that must have this length.
-    pub async fn next_chunk(&mut self, length: u32) -> BackupResult<Bytes> {
-        let chunk = self.next().await?;
-        if chunk.len() == length as usize { Ok(chunk) } else { Err(self.corrupt()) }
+    /// Reads a record that must have this length, or be empty, which gives `None`. After an error, it continues where the next
+    /// record should be.
+    pub async fn next_chunk(&mut self, length: u32) -> BackupResult<Option<Bytes>> {
+        let end = self.offset + HEADER_BYTES as u64 + u64::from(length);
+        let error = match self.next().await {
+            Ok(chunk) if chunk.is_empty() => return Ok(None),
+            Ok(chunk) if chunk.len() == length as usize => return Ok(Some(chunk)),
+            Ok(_) => self.corrupt(),
+            Err(error) => error,
+        };
+        self.offset = end;
+        Err(error)
     }
 
     /// Reads the next page of a catalog file; `None` after the last.

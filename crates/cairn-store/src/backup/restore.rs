@@ -1,5 +1,6 @@
 //! Reads a backup, to verify it or to fill a new store. Nothing here writes to the backup.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -10,14 +11,18 @@ use cairn_catalog::{AssignedNumbers, Catalog, ImportRows, ImportedRow};
 use cairn_disk::Disk;
 use cairn_replica::WriterSession;
 use cairn_replica::catalog_port::Blob;
+use cairn_replica::redundancy::KnownLoss;
 use cairn_replica::transfer::write_chunk;
 use cairn_types::codec::Record;
 use cairn_types::records::BlobRecord;
-use cairn_types::{StoreFormat, ZoneIndex};
+use cairn_types::{ChunkId, StoreFormat, ZoneIndex};
 use futures::StreamExt;
 
 use super::files::{Directory, MANIFEST, Manifest, blob_name, catalog_name};
+use super::needs::{Bodies, Data, NamedObject, Need, objects_needing};
 use super::{BackupError, BackupResult};
+use crate::api::StoreError;
+use crate::losses::{Condition, LostBody};
 use crate::migration::PendingRows;
 use crate::secrets::{KeyRing, MasterKey};
 use crate::store::Store;
@@ -27,8 +32,21 @@ const BLOB_CONCURRENCY: usize = 16;
 /// How far the restored store's counters skip ahead. Clients may hold version IDs that were assigned after the backup.
 const MARGINS: AssignedNumbers = AssignedNumbers { sequence: 1 << 32, session: 1 << 20 };
 
-/// The blob files that are missing, corrupt or unreadable.
-pub type Damage = Vec<BackupError>;
+/// What a backup cannot give.
+#[derive(Debug, Default)]
+pub struct Findings {
+    /// The files that are missing, corrupt or unreadable.
+    pub damage: Vec<BackupError>,
+    /// The objects that were already lost when the backup was made (S6).
+    pub lacking: Vec<NamedObject>,
+}
+
+/// A row, and what is wrong with its blob's file.
+struct ReadRow {
+    row: ImportedRow,
+    damage: Option<BackupError>,
+    gaps: Vec<ChunkId>,
+}
 
 /// A complete backup.
 pub struct Backup {
@@ -69,11 +87,12 @@ impl Backup {
     }
 
     /// Reads every file and verifies its checksums. `progress` gets the bytes of the blobs that are done.
-    pub async fn verify(&self, mut progress: impl FnMut(u64)) -> BackupResult<Damage> {
-        let mut damage = self.read(None, true, &mut progress).await?;
+    pub async fn verify(&self, mut progress: impl FnMut(u64)) -> BackupResult<Findings> {
+        let mut findings = self.read(None, true, &mut progress).await?;
         // A restore does not need this file, but the next backup does.
-        damage.extend(self.directory.owner().await.and_then(|owner| owner.ok_or_else(|| self.directory.lost_owner())).err());
-        Ok(damage)
+        let owner = self.directory.owner().await.and_then(|owner| owner.ok_or_else(|| self.directory.lost_owner()));
+        findings.damage.extend(owner.err());
+        Ok(findings)
     }
 
     /// Marks a new catalog, so that no gateway serves it until [`Backup::restore`] has finished (S6).
@@ -82,8 +101,8 @@ impl Backup {
     }
 
     /// Fills a new store that runs no background jobs. With `skips_damage`, a damaged blob is restored without its unreadable
-    /// chunks, so that an audit can name its objects.
-    pub async fn restore(&self, store: &Store, skips_damage: bool, mut progress: impl FnMut(u64)) -> BackupResult<Damage> {
+    /// chunks, so that an audit can name its objects. What the backup lacks is an accepted loss of the new store.
+    pub async fn restore(&self, store: &Store, skips_damage: bool, mut progress: impl FnMut(u64)) -> BackupResult<Findings> {
         let (core, Manifest { store_format, sequence, session, .. }) = (&store.core, &self.manifest);
         let mut retries = core.retry_budget();
         while ZoneIndex::ALL.into_iter().any(|zone| core.replicator.zones().incarnation(zone).is_none()) {
@@ -95,15 +114,15 @@ impl Backup {
         let numbers = AssignedNumbers { sequence: sequence + MARGINS.sequence, session: session + MARGINS.session };
         let session = core.session(&mut core.retry_budget()).await?;
         import((store, &session), vec![ImportedRow::Numbers(numbers)]).await?;
-        let damage = self.read(Some(store), skips_damage, &mut progress).await?;
+        let findings = self.read(Some(store), skips_damage, &mut progress).await?;
         core.change(|catalog| MIGRATION.update(catalog, |_| Some(MigrationMark::Clear))).await?;
-        Ok(damage)
+        Ok(findings)
     }
 
-    async fn read(&self, store: Option<&Store>, skips_damage: bool, progress: &mut impl FnMut(u64)) -> BackupResult<Damage> {
+    async fn read(&self, store: Option<&Store>, skips_damage: bool, progress: &mut impl FnMut(u64)) -> BackupResult<Findings> {
         let result = self.read_pages(store, skips_damage, progress).await;
         // Readers take no lock, because the backup may be read-only. A run that completed meanwhile has removed files.
-        if !result.as_ref().is_ok_and(Vec::is_empty)
+        if !result.as_ref().is_ok_and(|findings| findings.damage.is_empty())
             && let Ok(Some(now)) = self.directory.read_document::<Manifest>(MANIFEST).await
             && now != self.manifest
         {
@@ -117,10 +136,12 @@ impl Backup {
         store: Option<&Store>,
         skips_damage: bool,
         progress: &mut impl FnMut(u64),
-    ) -> BackupResult<Damage> {
+    ) -> BackupResult<Findings> {
         let mut catalog = self.directory.reader(self.manifest.store, &catalog_name(self.manifest.run)).await?;
-        let (mut damage, mut bytes) = (Damage::new(), 0);
+        let (mut damage, mut bytes) = (Vec::new(), 0);
+        let (mut missing, mut bodies) = (BTreeSet::new(), Bodies::default());
         while let Some(page) = catalog.next_page().await? {
+            bodies.add(&page)?;
             let session = match store {
                 Some(store) => Some(store.core.session(&mut store.core.retry_budget()).await?),
                 None => None,
@@ -130,13 +151,14 @@ impl Backup {
                 if table == tables::BLOBS {
                     self.read_blob(target, &key, &value).await
                 } else {
-                    Ok((ImportedRow::Plain { table, key, value: Some(value) }, None))
+                    Ok(ReadRow { row: ImportedRow::Plain { table, key, value: Some(value) }, damage: None, gaps: Vec::new() })
                 }
             });
             let (mut rows, mut pending) = (rows.buffered(BLOB_CONCURRENCY), Vec::new());
             // Nothing is committed meanwhile, because the blobs in flight make progress only while they are polled.
             while let Some(row) = rows.next().await {
-                let (row, damaged) = row?;
+                let ReadRow { row, damage: damaged, gaps } = row?;
+                missing.extend(gaps.into_iter().map(Data::Chunk));
                 match damaged {
                     Some(error) if !skips_damage => return Err(error),
                     damaged => damage.extend(damaged),
@@ -151,35 +173,58 @@ impl Backup {
                 import(target, pending).await?;
             }
         }
-        Ok(damage)
+        missing.extend(bodies.absent.keys().copied().map(Data::Body));
+        let needs = objects_needing(&self.directory, &self.manifest, missing.clone()).await?;
+        if let Some(store) = store.filter(|_| !missing.is_empty()) {
+            record_losses(store, &missing, &needs, &bodies).await?;
+        }
+        Ok(Findings { damage, lacking: needs.into_iter().map(|need| need.object).collect() })
     }
 
-    /// Verifies a blob's file, and writes its chunks to the target. Returns the blob's row, and what is wrong with the file.
-    async fn read_blob(
-        &self,
-        target: Option<Target<'_>>,
-        key: &[u8],
-        value: &Bytes,
-    ) -> BackupResult<(ImportedRow, Option<BackupError>)> {
+    /// Verifies a blob's file, and writes its chunks to the target.
+    async fn read_blob(&self, target: Option<Target<'_>>, key: &[u8], value: &Bytes) -> BackupResult<ReadRow> {
         let (id, record) = (tables::read_blob_key(key)?, BlobRecord::decode(value)?);
         let mut blob = Blob { id, content: record.content.clone(), pending_deletion: false };
+        let mut gaps = Vec::new();
         let copied = async {
             let mut file = self.directory.reader(self.manifest.store, &blob_name(id)).await?;
             for (ordinal, chunk) in (0..).zip(&record.content.chunks) {
-                let data = file.next_chunk(chunk.data_length).await?;
+                let Some(data) = file.next_chunk(chunk.data_length).await? else {
+                    gaps.push(ChunkId { blob: id, ordinal });
+                    continue;
+                };
                 if let Some((store, session)) = target {
                     write_chunk(&store.core.replicator, session, &mut blob, ordinal, vec![data]).await?;
                 }
             }
             file.next_chunk(0).await
         };
-        let damaged = match copied.await {
+        let damage = match copied.await {
             Ok(_) => None,
             Err(error @ (BackupError::Damaged(..) | BackupError::Io(..))) => Some(error),
             Err(error) => return Err(error),
         };
-        Ok((ImportedRow::Blob { id, record: Some(BlobRecord { content: blob.content, ..record }) }, damaged))
+        Ok(ReadRow { row: ImportedRow::Blob { id, record: Some(BlobRecord { content: blob.content, ..record }) }, damage, gaps })
     }
+}
+
+/// Records what the backup lacks, so that the new store is healthy and can be backed up (B15).
+async fn record_losses(store: &Store, missing: &BTreeSet<Data>, needs: &[Need], bodies: &Bodies) -> BackupResult<()> {
+    let needed: BTreeSet<&Data> = needs.iter().flat_map(|need| &need.data).collect();
+    let (mut chunks, mut lost_bodies) = (Vec::new(), Vec::new());
+    for data in missing {
+        match (*data, needed.contains(data)) {
+            (Data::Chunk(id), true) => chunks.push((id, Some(KnownLoss::Accepted))),
+            (Data::Chunk(id), false) => chunks.push((id, Some(KnownLoss::Unneeded))),
+            (Data::Body(id), true) => {
+                lost_bodies.push((id, LostBody { bytes: bodies.absent[&id] as u32, condition: Condition::Accepted }))
+            }
+            (Data::Body(_), false) => {}
+        }
+    }
+    let replicator = &store.core.replicator;
+    replicator.change_losses(chunks).await.map_err(|error| StoreError::Unavailable(error.0))?;
+    Ok(replicator.record_lost_bodies(lost_bodies).await.map_err(|error| StoreError::Unavailable(error.0))?)
 }
 
 /// Commits rows, in as many commits as their size requires.

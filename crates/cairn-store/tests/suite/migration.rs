@@ -303,3 +303,30 @@ async fn a_cutover_that_fails_early_leaves_nothing_behind() {
     assert!(world.catalog.open_session(OpenSession { gateway: "another".to_owned() }).await.is_ok());
     running.abort();
 }
+
+/// B15: a lost chunk blocks a migration only until its loss is accepted, and the target knows of the loss.
+#[tokio::test(start_paused = true)]
+async fn an_accepted_loss_is_migrated_with_everything_else() {
+    let world = World::new().await;
+    world.store.raise_format(cairn_types::StoreFormat::CURRENT).await.unwrap();
+    world.put("lost", &sample(100 * KIB, 1)).await.unwrap();
+    world.settled(Duration::from_secs(60)).await;
+    for zone in &world.zones {
+        let found = zone.enumerate(cairn_types::SessionId(0), None, 10).await.unwrap().found.remove(0);
+        zone.delete(&[(found.locator, found.id)]).await.remove(0).unwrap();
+    }
+    world.put("intact", &sample(100 * KIB, 2)).await.unwrap();
+    let other = Other::new(&world).await;
+    let target = other.start(false);
+    let moving = StoreMigration::new(world.store.clone(), target.clone());
+    moving.begin("here").await.unwrap();
+    moving.end();
+    let accept = async {
+        until(&moving, |report| report.problem.as_ref().is_some_and(|problem| problem.contains("loss accept"))).await;
+        world.store.accept_losses(false).await.unwrap();
+        until(&moving, |report| report.step == MigrationPhase::Done).await;
+    };
+    assert!(tokio::join!(moving.run(never()), accept).0);
+    let figures = target.replicator().verdict().await.figures.unwrap();
+    assert_eq!((figures.is_healthy(), figures.accepted.chunks, moving.report().bytes_copied), (true, 1, 200 * KIB as u64));
+}

@@ -353,7 +353,9 @@ async fn backups(text: &mut Exposition, admin: &Admin, database: &Database) {
     if let Ok(Ok(taken_ms)) = tokio::time::timeout(USAGE_TIMEOUT, cairn_store::backup::last_backup_ms(&*database.catalog)).await {
         text.single(&BACKUP_TIME, taken_ms.unwrap_or(0) / 1000);
     }
-    text.single(&BACKUP_FAILED, u8::from(admin.backups.latest().is_some_and(|latest| latest.state == api::BackupState::Failed)));
+    let latest = admin.backups.latest();
+    text.single(&BACKUP_FAILED, u8::from(latest.as_ref().is_some_and(|latest| latest.state == api::BackupState::Failed)));
+    text.single(&BACKUP_LACKING, latest.and_then(|latest| latest.contents).map_or(0, |contents| contents.lacking_objects));
 }
 
 /// Sums a value over all catalog databases.

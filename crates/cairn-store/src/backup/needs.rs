@@ -1,0 +1,199 @@
+//! Finds the objects of a backup that need some data, from the backup's own rows (S6).
+//!
+//! The store cannot tell: it has changed since the snapshot, and it may be gone when the backup is read.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use bytes::Bytes;
+use cairn_catalog::state::{Table, extents_of, tables, upload_id};
+use cairn_types::codec::Record;
+use cairn_types::records::{
+    BlobContent, BlobRecord, Body, BucketRecord, Extent, InlineId, ManifestId, PartRecord, TenantRecord, UploadRecord, VersionRow,
+};
+use cairn_types::{BlobId, BucketId, ChunkId};
+
+use super::BackupResult;
+use super::files::{Directory, Manifest, Page, catalog_name};
+
+/// What a backup can lack.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Data {
+    Chunk(ChunkId),
+    Body(InlineId),
+}
+
+/// An object version, or an incomplete upload.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NamedObject {
+    /// The name of its tenant.
+    pub tenant: String,
+    /// The name of its bucket, which may be in the trash.
+    pub bucket: String,
+    /// Its key.
+    pub key: String,
+    /// The ID of a version.
+    pub version_id: Option<String>,
+    /// The ID of an upload.
+    pub upload_id: Option<String>,
+}
+
+impl fmt::Display for NamedObject {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { tenant, bucket, key, version_id, upload_id } = self;
+        let (kind, id) = upload_id.as_ref().map_or(("version", version_id.as_ref()), |id| ("incomplete upload", Some(id)));
+        write!(formatter, "{key:?} ({kind} {}) in bucket {bucket} of tenant {tenant}", id.map_or("", String::as_str))
+    }
+}
+
+/// Finds the inline bodies that rows reference and that a catalog file lacks. It takes the pages in the file's order.
+#[derive(Default)]
+pub(super) struct Bodies {
+    /// The bodies that precede the references, in ascending order.
+    present: Vec<InlineId>,
+    /// The length of each missing body.
+    pub absent: BTreeMap<InlineId, u64>,
+}
+
+impl Bodies {
+    pub fn add(&mut self, page: &Page) -> BackupResult<()> {
+        for (key, value) in &page.rows {
+            // A row that cannot be decoded must not prevent a backup.
+            let extents = match page.table {
+                tables::INLINE => {
+                    let id = InlineId(tables::read_number(key)?);
+                    self.present.extend(self.absent.remove(&id).is_none().then_some(id));
+                    continue;
+                }
+                tables::PARTS => PartRecord::decode(value).map(|part| part.extents).unwrap_or_default(),
+                tables::CURRENT | tables::NONCURRENT => match VersionRow::decode(value) {
+                    Ok(VersionRow::Version(version)) => extents_of(version.details.body, version.summary.length),
+                    _ => continue,
+                },
+                _ => break,
+            };
+            for extent in extents {
+                if let Extent::Inline { id, length } = extent
+                    && self.present.binary_search(&id).is_err()
+                {
+                    self.absent.insert(id, length);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// An object, and what it needs of the data in question.
+pub(super) struct Need {
+    pub object: NamedObject,
+    pub data: BTreeSet<Data>,
+}
+
+/// The objects that need any of this data. Parts that wait to be released belong to no object.
+pub(super) async fn objects_needing(directory: &Directory, manifest: &Manifest, data: BTreeSet<Data>) -> BackupResult<Vec<Need>> {
+    if data.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut search = Search { data, ..Search::default() };
+    let mut catalog = directory.reader(manifest.store, &catalog_name(manifest.run)).await?;
+    while let Some(page) = catalog.next_page().await? {
+        for (key, value) in &page.rows {
+            search.add(page.table, key, value)?;
+        }
+    }
+    Ok(search.found)
+}
+
+/// One pass suffices, because each table follows those that it refers to.
+#[derive(Default)]
+struct Search {
+    data: BTreeSet<Data>,
+    tenants: BTreeMap<u64, String>,
+    /// An object without a key for each bucket.
+    buckets: BTreeMap<u64, NamedObject>,
+    /// The blobs that have some of the data.
+    blobs: BTreeMap<BlobId, BlobContent>,
+    /// What the parts of each upload or manifest need.
+    parts: BTreeMap<ManifestId, BTreeSet<Data>>,
+    found: Vec<Need>,
+}
+
+impl Search {
+    fn add(&mut self, table: Table, key: &[u8], value: &Bytes) -> BackupResult<()> {
+        match table {
+            tables::TENANTS => {
+                self.tenants.insert(tables::read_number(key)?, TenantRecord::decode(value)?.name.to_string());
+            }
+            tables::BUCKETS => {
+                let record = BucketRecord::decode(value)?;
+                let (tenant, name) =
+                    record.trashed.map_or((record.tenant, record.name), |trashed| (trashed.tenant, trashed.name));
+                let tenant = self.tenants.get(&tenant.0).cloned().unwrap_or_else(|| tenant.0.to_string());
+                self.buckets.insert(
+                    tables::read_number(key)?,
+                    NamedObject { tenant, bucket: name.to_string(), ..NamedObject::default() },
+                );
+            }
+            tables::BLOBS => {
+                let blob = tables::read_blob_key(key)?;
+                let [first, last] = [0, u32::MAX].map(|ordinal| Data::Chunk(ChunkId { blob, ordinal }));
+                if self.data.range(first..=last).next().is_some() {
+                    self.blobs.insert(blob, BlobRecord::decode(value)?.content);
+                }
+            }
+            tables::PARTS => {
+                let needed = self.needed_by(&PartRecord::decode(value)?.extents);
+                if !needed.is_empty() {
+                    self.parts.entry(tables::read_part_key(key)?.0).or_default().extend(needed);
+                }
+            }
+            tables::UPLOADS => {
+                let (bucket, key, number) = tables::read_upload_key(key)?;
+                if let Some(data) = self.parts.get(&ManifestId(number)).cloned() {
+                    let upload_id = Some(upload_id(UploadRecord::decode(value)?.nonce, number).to_string());
+                    self.found.push(Need { object: NamedObject { upload_id, ..self.name(bucket, &key) }, data });
+                }
+            }
+            tables::CURRENT => self.add_version(tables::read_current_key(key)?, value)?,
+            tables::NONCURRENT => {
+                let (bucket, key, _) = tables::read_noncurrent_key(key)?;
+                self.add_version((bucket, &key), value)?;
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn add_version(&mut self, (bucket, key): (BucketId, &[u8]), value: &Bytes) -> BackupResult<()> {
+        let VersionRow::Version(version) = VersionRow::decode(value)? else { return Ok(()) };
+        let data = match version.details.body {
+            Body::Manifest { id, .. } => self.parts.get(&id).cloned().unwrap_or_default(),
+            body => self.needed_by(&extents_of(body, version.summary.length)),
+        };
+        if !data.is_empty() {
+            let version_id = Some(version.summary.id.to_string());
+            self.found.push(Need { object: NamedObject { version_id, ..self.name(bucket, key) }, data });
+        }
+        Ok(())
+    }
+
+    fn needed_by(&self, extents: &[Extent]) -> BTreeSet<Data> {
+        let mut needed = BTreeSet::new();
+        for extent in extents {
+            match *extent {
+                Extent::Inline { id, .. } => needed.extend([Data::Body(id)]),
+                Extent::Blob { id: blob, offset, length } => {
+                    let chunks = self.blobs.get(&blob).into_iter().flat_map(|content| content.chunks_within(offset, length));
+                    needed.extend(chunks.map(|(ordinal, _)| Data::Chunk(ChunkId { blob, ordinal })));
+                }
+            }
+        }
+        needed.retain(|data| self.data.contains(data));
+        needed
+    }
+
+    fn name(&self, bucket: BucketId, key: &[u8]) -> NamedObject {
+        NamedObject { key: String::from_utf8_lossy(key).into_owned(), ..self.buckets.get(&bucket.0).cloned().unwrap_or_default() }
+    }
+}
