@@ -195,11 +195,12 @@ async fn erasure_coded_blobs_and_catalog_time_are_restored() {
     let scratch = Scratch::of(&service);
     assert_eq!(scratch.json(&service.data, "create backup")["bytesCopied"], body.len());
 
-    // The backup becomes ten days old.
+    // The backup becomes ten days old, and gets the manifest of release 0.4.0.
     let manifest = scratch.path("backup/manifest");
     let text = std::fs::read_to_string(&manifest).unwrap();
     let mut fields: Value = serde_json::from_str(text.rsplit_once("\ncrc32c ").unwrap().0).unwrap();
     fields["catalogTimeMs"] = (fields["catalogTimeMs"].as_u64().unwrap() - 864_000_000).into();
+    assert_eq!(fields.as_object_mut().unwrap().remove("lackingObjects"), Some(0.into()));
     let save = |fields: &Value| {
         let json = fields.to_string();
         std::fs::write(&manifest, format!("{json}\ncrc32c {:08x}\n", cairn_types::crc::of(json.as_bytes()))).unwrap();

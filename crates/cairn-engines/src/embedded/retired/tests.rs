@@ -10,7 +10,7 @@ use cairn_store::api::{
 };
 use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_store::{Store, StoreConfig, StoreParts};
-use cairn_testkit::sim_disk::SimDisk;
+use cairn_testkit::sim_disk::{Operation, SimDisk};
 use cairn_testkit::sim_engine::SimEngine;
 use cairn_testkit::sim_environment::{SimClock, environment, simulate};
 use cairn_types::{BucketId, ETag, Incarnation, ObjectMetadata, TenantId};
@@ -261,4 +261,33 @@ fn b2_what_a_zone_held_stays_until_its_chunks_are_copied_back() {
         tokio::time::sleep(CHECK_INTERVAL).await;
         assert_eq!(running.engines.slots[1].kept_aside(), Vec::<String>::new());
     });
+}
+
+/// Neither the rebuild nor the paused scrub reads lucerne, so only the verification can find its corrupt copy.
+#[test]
+fn b14_retired_contents_stay_until_the_current_copies_have_passed_a_read() {
+    for is_listable in [true, false] {
+        simulate(async {
+            let running = Running::start().await;
+            running.store.jobs().set_paused("scrub", true).await.unwrap();
+            running.put("object").await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            let mut files = running.disk.backup(&path(2)).into_iter();
+            let found = files.find_map(|(name, bytes)| Some((name, bytes.windows(100).position(|run| run == [7; 100])?)));
+            let (segment, offset) = found.unwrap();
+            assert!(running.disk.flip_bit(&path(2).join(segment), (offset as u64 + 50) * 8));
+            if !is_listable {
+                running.disk.fail(&path(1).join("retired-1-0/segments"), &[Operation::Read], io::ErrorKind::Other, 1);
+            }
+            running.lose_identity().await;
+            running.votes(2).await;
+            let began = tokio::time::Instant::now();
+            while !running.on_disk().await.is_empty() {
+                assert!(began.elapsed() < Duration::from_secs(600), "listable: {is_listable}");
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+            let found = running.store.replicator().counters().damage_found.load(std::sync::atomic::Ordering::Relaxed);
+            assert_eq!(found, 1, "listable: {is_listable}");
+        });
+    }
 }
