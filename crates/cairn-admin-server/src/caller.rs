@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use cairn_admin_api::tokens::tenant_of;
+use cairn_store::directory::{Actor, Reach};
 
 use crate::authority::Authority;
 
@@ -60,6 +61,16 @@ impl Caller {
             Self::Network { credential: Credential::Certificate(hash), .. } => format!("certificate {hash}"),
             Self::Network { credential: Credential::Person { id, .. }, .. } => id.clone(),
         }
+    }
+
+    /// The caller as the store's rules see them.
+    pub fn actor(&self) -> Actor {
+        let reach = match self.authority() {
+            Authority::Store => Reach::Store,
+            Authority::Tenant(_) => Reach::Tenant,
+            Authority::Member { .. } => Reach::OwnKeys,
+        };
+        Actor { name: self.name(), person: self.person().map(str::to_owned), reach }
     }
 
     /// Whether the caller is confined to a tenant, so that a response must leave out what belongs to the store.

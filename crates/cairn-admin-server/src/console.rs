@@ -9,8 +9,8 @@ use http::Request;
 
 use crate::caller::{Caller, Credential};
 use crate::connections::HttpResponse;
+pub use crate::handlers::keys::stored_access;
 pub use crate::handlers::lifecycle::preview as preview_lifecycle;
-pub use crate::handlers::sign_ons::{SignOn, record_sign_on, session_grants};
 use crate::router::{self, Routes};
 use crate::{Admin, ApiError, Authority, LinkIssuer};
 

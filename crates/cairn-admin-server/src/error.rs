@@ -69,14 +69,18 @@ impl From<AdministrationError> for ApiError {
             AdministrationError::Exists(what) => Self::new(FailureCode::Exists, format!("the {what} already exists")),
             AdministrationError::InUse(what) => Self::new(FailureCode::InUse, format!("the {what} is still in use")),
             AdministrationError::Invalid(why) => Self::invalid(why),
-            AdministrationError::Entity(refusal, why) => {
+            AdministrationError::Refused(refusal, why) => {
                 let code = match refusal {
                     Refusal::Missing => FailureCode::NotFound,
                     Refusal::Exists => FailureCode::Exists,
                     Refusal::InUse | Refusal::Limit | Refusal::Concurrent => FailureCode::InUse,
                     Refusal::MalformedPolicy | Refusal::Invalid => FailureCode::Invalid,
+                    Refusal::Forbidden => FailureCode::Forbidden,
+                    Refusal::TooManyBuckets => FailureCode::TooManyBuckets,
+                    Refusal::Unavailable => FailureCode::Unavailable,
+                    Refusal::OutcomeUnknown => FailureCode::OutcomeUnknown,
                 };
-                // The store's sentences are those of the IAM API, which has no commands and no choice of tenant.
+                // The sentences about entities are those of the IAM API, which has no commands and no choice of tenant.
                 let missing = EntityKind::ALL.into_iter().find(|kind| why.starts_with(&format!("The {kind} with name")));
                 let advice = missing.map(|kind| format!(" Check the tenant, and see `cairn admin {kind} list`."));
                 Self::new(code, why + &advice.unwrap_or_default())

@@ -28,7 +28,6 @@ mod request;
 mod router;
 mod socket;
 mod standing;
-mod tenant_deletion;
 mod write_timeout;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -39,6 +38,7 @@ use cairn_catalog::Catalog;
 use cairn_disk::Random;
 use cairn_store::Store;
 use cairn_store::api::{ObjectOwnership, ObjectStore};
+use cairn_store::directory::Directory;
 use cairn_types::ZoneName;
 use futures::future::BoxFuture;
 
@@ -48,7 +48,6 @@ pub use self::endpoints::{Endpoints, PublicUrl};
 pub use self::error::{ApiError, ApiResult};
 pub use self::handlers::backup::{Backups, backup_contents, backup_objects};
 pub use self::handlers::directory::TenantNames;
-pub use self::handlers::limits::terminations;
 use self::handlers::migration;
 pub use self::handlers::zones::status as zone_status;
 pub use self::listeners::Listeners;
@@ -72,6 +71,8 @@ pub struct Database {
     pub imports: Arc<cairn_remote::Imports>,
     /// The usage history and the limits of all databases.
     pub metering: Arc<cairn_store::metering::Metering>,
+    /// The rules for tenants, keys, people and the trash.
+    pub directory: Arc<Directory>,
     /// Where clients reach the S3 API. Only the first database's value is used.
     pub endpoints: Endpoints,
     /// The Object Ownership of new buckets. Only the first database's value is used.
@@ -129,8 +130,6 @@ pub struct Admin {
     console: OnceLock<std::sync::Weak<dyn LinkIssuer>>,
     /// The tokens of the network listener.
     tokens: OnceLock<network::TokenSource>,
-    /// Held during each mutation, so that what it has read is still true when it writes.
-    changing: tokio::sync::Mutex<()>,
     slow_count: parking_lot::Mutex<Option<handlers::impact::Count>>,
 }
 
@@ -151,7 +150,6 @@ impl Admin {
             oidc_issuers: OnceLock::new(),
             console: OnceLock::new(),
             tokens: OnceLock::new(),
-            changing: tokio::sync::Mutex::default(),
         })
     }
 
@@ -201,8 +199,7 @@ impl Admin {
 
     /// Records that the store is open, and starts the job that deletes tenants.
     pub fn opened(self: &Arc<Self>, database: Database) {
-        let store = &self.database.get_or_init(|| database).store;
-        store.jobs().start(tenant_deletion::job(self, store));
+        self.database.get_or_init(|| database).directory.start(Arc::<Self>::downgrade(self));
     }
 
     /// Records that the gateway is shutting down, which fails the readiness check.

@@ -63,7 +63,9 @@ impl Listeners {
         for running in self.running {
             let _ = running.await;
         }
-        if tokio::time::timeout(CHANGE_TIMEOUT, self.admin.changing.lock()).await.is_err() {
+        if let Ok(database) = self.admin.database()
+            && tokio::time::timeout(CHANGE_TIMEOUT, database.directory.lock()).await.is_err()
+        {
             tracing::warn!("shut down during an admin change; check whether it took effect");
         }
         self.admin.backups.stop().await;

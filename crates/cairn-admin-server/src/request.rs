@@ -8,6 +8,7 @@ use std::sync::Arc;
 use axum::extract::{FromRequestParts, RawPathParams, Request};
 use bytes::Bytes;
 use cairn_admin_api::{Endpoint, FailureCode, Inputs, Operation, encode};
+use cairn_store::directory::Directory;
 use http::Method;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
@@ -32,6 +33,11 @@ impl RequestContext {
     /// The first database, or `Unavailable` while the store is being opened.
     pub fn database(&self) -> ApiResult<&Database> {
         self.admin.database()
+    }
+
+    /// The rules for tenants, keys, people and the trash.
+    pub fn directory(&self) -> ApiResult<&Directory> {
+        Ok(&self.database()?.directory)
     }
 }
 

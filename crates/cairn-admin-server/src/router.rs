@@ -141,7 +141,7 @@ async fn serve(operation: Operation, prepare: &Prepare, request: Request<Body>) 
     let entry = Entry::new(&operation, action, caller, inputs);
     let mutation = async move {
         let database = admin.database()?;
-        let mutation_guard = admin.changing.lock().await;
+        let mutation_guard = database.directory.lock().await;
         let outcome = within_limits(is_confined.then(|| database.metering.clone()), work).await;
         entry.log(outcome.as_ref().map(|done| done.access_key_id.clone()));
         drop(mutation_guard);

@@ -4,15 +4,14 @@ use cairn_admin_api::endpoints::{
     CreateConsoleLink, GetTenantLimits, GetUsage, MakeBucketPrivate, NarrowKey, RemovePerson, RevokeKey,
 };
 use cairn_admin_api::{Endpoint as _, FailureCode, Operation};
-use cairn_store::administration::Tenant;
-use cairn_store::api::{SettingCondition, StoreError, StoreSettings as _};
-use cairn_types::records::{RetiredTokenRecord, Suspension};
+use cairn_store::directory::Gateway;
+use cairn_types::records::Suspension;
+use futures::future::BoxFuture;
 
-use crate::Admin;
 use crate::caller::Caller;
 use crate::error::{ApiError, ApiResult};
-use crate::handlers::directory::has_format_4;
 use crate::network::Tokens;
+use crate::{Admin, Database};
 
 /// A suspended customer needs these to check the bill.
 const ALWAYS_OPEN: [&str; 2] = [GetUsage::OPERATION.name, GetTenantLimits::OPERATION.name];
@@ -28,16 +27,11 @@ const OPEN_IF_READ_ONLY: [&str; 5] = [
 /// Checks a caller who is confined to the tenant with this name.
 pub(crate) async fn check(admin: &Admin, caller: &Caller, tenant: &str, operation: &Operation) -> ApiResult<()> {
     let (database, forbidden) = (admin.database()?, |message: &str| Err(ApiError::new(FailureCode::Forbidden, message)));
-    let tenant = database.store.tenant_by_name(tenant).await?;
-    if let Some(name) = caller.token()
-        && let Some(hash) = tokens(admin).await?.and_then(|tokens| tokens.hash_of(name))
-        && let Some(retired) = database.store.setting::<RetiredTokenRecord>(&hex::encode(hash)).await?
-        // The deletion may have failed.
-        && Some(retired.tenant) != tenant.as_ref().map(|tenant| tenant.id)
-    {
-        return forbidden("the tenant of this token was deleted; ask a store administrator for a new token");
-    }
-    let Some(tenant) = tenant else { return Ok(()) };
+    let token = match caller.token() {
+        Some(name) => tokens(admin).await?.and_then(|tokens| tokens.hash_of(name)),
+        None => None,
+    };
+    let Some(tenant) = database.directory.tenant_of_caller(tenant, token).await? else { return Ok(()) };
     match database.metering.tenant_limits(tenant.id).await?.suspension.filter(|_| !ALWAYS_OPEN.contains(&operation.name)) {
         Some(Suspension::Full) => forbidden("a store administrator has suspended this tenant; its data is kept"),
         Some(Suspension::ReadOnly) if operation.action.is_some() && !OPEN_IF_READ_ONLY.contains(&operation.name) => {
@@ -47,22 +41,18 @@ pub(crate) async fn check(admin: &Admin, caller: &Caller, tenant: &str, operatio
     }
 }
 
-/// Keeps a later tenant of the same name from inheriting the tokens that this gateway accepts for this one.
-pub(crate) async fn retire_tokens(admin: &Admin, tenant: &Tenant) -> ApiResult<()> {
-    let (store, record) = (&admin.database()?.store, RetiredTokenRecord { tenant: tenant.id });
-    // A file without a token counts as unreadable, and must not prevent the deletion.
-    let tokens = tokens(admin).await.inspect_err(|_| tracing::warn!("cannot read the token file, so no token is retired"));
-    let hashes = tokens.ok().flatten().map(|tokens| tokens.hashes_of_tenant(tenant.name.as_str())).unwrap_or_default();
-    if !hashes.is_empty() && has_format_4(store).await? {
-        for hash in hashes {
-            // A token stays with the first tenant that it was retired for.
-            match store.put_setting(&hex::encode(hash), &record, SettingCondition::Absent).await {
-                Err(StoreError::PreconditionFailed) => {}
-                saved => saved?,
-            }
-        }
+impl Gateway for Admin {
+    fn has_primaries(&self) -> bool {
+        self.database().is_ok_and(Database::has_primaries)
     }
-    Ok(())
+
+    fn token_hashes<'a>(&'a self, tenant: &'a str) -> BoxFuture<'a, Vec<[u8; 32]>> {
+        Box::pin(async move {
+            // A file without a token counts as unreadable, and must not prevent the deletion of a tenant.
+            let tokens = tokens(self).await.inspect_err(|_| tracing::warn!("cannot read the token file, so no token is retired"));
+            tokens.ok().flatten().map(|tokens| tokens.hashes_of_tenant(tenant)).unwrap_or_default()
+        })
+    }
 }
 
 async fn tokens(admin: &Admin) -> ApiResult<Option<Tokens>> {

@@ -94,6 +94,12 @@ impl From<ApiError> for Problem {
     }
 }
 
+impl From<cairn_store::administration::AdministrationError> for Problem {
+    fn from(error: cairn_store::administration::AdministrationError) -> Self {
+        ApiError::from(error).into()
+    }
+}
+
 impl From<S3Error> for Problem {
     fn from(error: S3Error) -> Self {
         Self::new(error.code().status, error.message())

@@ -3,15 +3,14 @@
 use std::sync::Arc;
 
 use cairn_admin_api::ConsoleLink;
-use cairn_admin_server::console::{Viewer, session_grants};
+use cairn_admin_server::console::{Viewer, stored_access};
 use cairn_admin_server::network::{Tokens, Verdict};
 use cairn_admin_server::{Authority, LinkIssuer, connections};
 use cairn_s3::SourceAddress;
 use cairn_s3::http::service::CONSOLE_COOKIE;
 use cairn_store::api::AccessKey;
-use cairn_store::api::StoreSettings as _;
+use cairn_store::directory::session_grants;
 use cairn_types::WallTime;
-use cairn_types::records::PersonRecord;
 use futures::future::BoxFuture;
 use http::StatusCode;
 use http::header::{COOKIE, SET_COOKIE};
@@ -159,8 +158,7 @@ pub async fn identify(visit: &Visit, realm: Realm, allows_stale: bool) -> Outcom
     let Some(record) = record.filter(is_valid) else { return Ok(None) };
     let identity = visit.console.identity(record.owner.clone()).await?;
     if let Some(Identity { owner: Owner::Person(person), key, .. }) = &identity {
-        let name = PersonRecord::name(key.as_ref().map(|key| key.tenant), &person.id);
-        let lookup = visit.console.settings.s3.shared().store.setting::<PersonRecord>(&name);
+        let lookup = visit.database()?.directory.person(key.as_ref().map(|key| key.tenant), &person.id);
         let stored = if allows_stale {
             tokio::time::timeout(STALE_AFTER, lookup).await.ok().and_then(Result::ok).flatten()
         } else {
@@ -272,7 +270,7 @@ impl Console {
             Owner::Key(id) => return Ok(self.find_key(id).await?.map(|key| with_key(owner, key))),
             Owner::Person(_) if self.settings.sso.is_none() => None,
             Owner::Person(Person { id, membership: Some((_, access)), .. }) => {
-                let key = self.find_key(id).await?.filter(|key| key.grants == session_grants(*access));
+                let key = self.find_key(id).await?.filter(|key| key.grants == session_grants(stored_access(*access)));
                 return Ok(key.map(|key| with_key(owner, key)));
             }
             Owner::Token(name) => self.tokens().await?.and_then(|tokens| tokens.hash_of(name)).map(Vec::from),

@@ -9,6 +9,7 @@ use cairn_disk::Environment;
 use cairn_jobs::{Context, Job, Registration, Round};
 use cairn_remote::{Imports, Remotes, TcpNetwork};
 use cairn_store::api::ObjectStore;
+use cairn_store::directory::Directory;
 use cairn_store::metering::Metering;
 use cairn_store::secrets::KeyRing;
 use cairn_store::sharding::{Reconciled, ShardedStore};
@@ -61,6 +62,7 @@ impl Services {
 
     /// The admin server's view of all databases.
     pub fn admin_view(&self, environment: &Environment, engines: &Engines) -> Database {
+        let directory = Directory::new(&self.databases, self.objects.clone(), self.metering.clone(), environment.clock.clone());
         let one = |store: &Arc<Store>, catalog, backend, additional| Database {
             endpoints: cairn_admin_server::Endpoints::default(),
             default_object_ownership: cairn_store::api::ObjectOwnership::default(),
@@ -72,6 +74,7 @@ impl Services {
             stores: self.databases.clone(),
             imports: self.imports.clone(),
             metering: self.metering.clone(),
+            directory: directory.clone(),
             additional,
         };
         let additional = self.databases.additional().iter().zip(engines.additional());

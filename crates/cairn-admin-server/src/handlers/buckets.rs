@@ -1,23 +1,21 @@
 //! Buckets, their settings and their usage.
 
-use std::sync::Arc;
-
 use cairn_catalog::ScanVersions;
 use cairn_s3::auth::authorizer;
-use cairn_store::Store;
 use cairn_store::administration as administered;
 use cairn_store::api::{self as stored, CreateBucket, ListBuckets, ObjectOwnership, StoreError, StoreSettings as _, Tags};
+pub use cairn_store::directory::find_bucket;
 use cairn_store::metering::within_limits;
+use cairn_types::BucketName;
 use cairn_types::records::{LegalHold, MetadataQuotaRecord, OwnershipRecord, UsageRecord, VersionRow, WebsiteRecord};
-use cairn_types::{BucketName, TenantId};
 
 use super::directory::{default_account, find_account, find_tenant, has_format_4, iso8601, wall_time};
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
 use crate::router::Routes;
 use cairn_admin_api::{
-    Bucket, BucketFilter, BucketRemoval, DefaultRetention, Empty, FailureCode, LIST_LIMIT_MAX, List, Locks, NewBucket,
-    ObjectLock, Quota, Retained, RetentionMode, SetVersioning, Usage, Versioning, endpoints,
+    Bucket, BucketFilter, BucketRemoval, DefaultRetention, Empty, FailureCode, List, Locks, NewBucket, ObjectLock, Quota,
+    Retained, RetentionMode, SetVersioning, Usage, Versioning, endpoints,
 };
 
 /// The largest page of buckets. It is small because each bucket's usage takes a separate read.
@@ -44,14 +42,6 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::DeleteBucket(name, query)| delete(context.database()?, &name, &query).await)
 }
 
-/// Finds a tenant's bucket by name.
-pub async fn find_bucket(store: &Store, tenant: &administered::Tenant, name: &str) -> ApiResult<stored::Bucket> {
-    let parsed: BucketName =
-        name.parse().map_err(|error: cairn_types::object::InvalidBucketName| ApiError::invalid(error.to_string()))?;
-    let found = store.find_bucket(tenant.id, &parsed).await?;
-    found.ok_or_else(|| ApiError::not_found(format!("the tenant {} has no bucket {name:?}", tenant.name)))
-}
-
 /// Finds a bucket with its settings, which [`find_bucket`] lacks for a bucket in an additional database.
 pub async fn find_with_settings(database: &Database, tenant: &administered::Tenant, name: &str) -> ApiResult<stored::Bucket> {
     let entry = find_bucket(&database.store, tenant, name).await?;
@@ -60,20 +50,6 @@ pub async fn find_with_settings(database: &Database, tenant: &administered::Tena
     }
     let cached = database.objects.bucket_by_id(entry.id).await?.ok_or(StoreError::NoSuchBucket)?;
     Ok(stored::Bucket { config: database.objects.bucket_config(entry.id).await?, ..stored::Bucket::clone(&cached) })
-}
-
-/// The names and IDs of all of a tenant's buckets outside the trash.
-pub(crate) async fn of_tenant(database: &Database, tenant: TenantId) -> ApiResult<Vec<Arc<stored::Bucket>>> {
-    let mut all = Vec::<Arc<stored::Bucket>>::new();
-    loop {
-        let after = all.last().map(|last| last.name.to_string());
-        let request = ListBuckets { tenant, prefix: String::new(), after, limit: LIST_LIMIT_MAX, with_owners: false };
-        let page = database.objects.list_buckets(request).await?;
-        all.extend(page.entries);
-        if !page.is_truncated {
-            return Ok(all);
-        }
-    }
 }
 
 /// Parses the name for a new or restored bucket.
@@ -129,7 +105,7 @@ pub async fn check_names_are_known(database: &Database) -> ApiResult<()> {
 pub async fn create(database: &Database, request: NewBucket) -> ApiResult<Bucket> {
     check_names_are_known(database).await?;
     let tenant = find_tenant(&database.store, request.tenant.as_deref()).await?;
-    super::limits::check_not_being_deleted(database, tenant.id).await?;
+    database.directory.check_not_being_deleted(tenant.id).await?;
     let name = parse_new_name(&request.name)?;
     let owner = match &request.account {
         Some(account) => find_account(&database.store, &tenant, account).await?.id,

@@ -80,7 +80,7 @@ async fn view(database: &Database, domain: String, record: DomainRecord) -> ApiR
         None => None,
     };
     let tenant = match &found {
-        Some(bucket) => database.store.tenant(bucket.tenant).await?.map(|tenant| tenant.name.to_string()),
+        Some(bucket) => database.directory.tenant(bucket.tenant).await?.map(|tenant| tenant.name.to_string()),
         None => None,
     };
     Ok(Domain { domain, alias, bucket: found.map(|bucket| bucket.name.to_string()), tenant, website: is_website })

@@ -133,12 +133,10 @@ async fn delete(store: &Store, kind: EntityKind, name: &str, query: EntityRemova
     let entities = of_tenant(store, query.tenant.as_deref()).await?;
     let found = entities.find(kind, name).await?;
     if with_keys {
-        for key in entities.keys(found.id).await? {
-            entities.delete_key(&key).await?;
-        }
+        entities.delete_keys(found.id).await?;
     }
     match entities.replace(&found, None).await {
-        Err(AdministrationError::Entity(Refusal::InUse, why)) => {
+        Err(AdministrationError::Refused(Refusal::InUse, why)) => {
             let advice = match kind {
                 EntityKind::User => "`--with-keys` revokes them.".to_owned(),
                 _ => format!("`cairn admin {kind} show {name}` names them."),

@@ -16,7 +16,6 @@ use cairn_store::entities::Entity;
 use cairn_types::records::EntityKind;
 
 use super::directory::{find_tenant, has_format_4};
-use super::keys;
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
 use crate::router::Routes;
@@ -102,12 +101,12 @@ impl<'a> Import<'a> {
         export: &ForeignExport,
     ) -> ApiResult<Self> {
         let (store, mut shared_keys) = (&database.store, BTreeSet::new());
-        let keys = keys::all(database, Some(tenant.id)).await?.into_iter().map(|key| (key.access_key_id.clone(), key));
+        let keys = database.directory.all_keys(Some(tenant.id)).await?.into_iter().map(|key| (key.access_key_id.clone(), key));
         let keys: BTreeMap<_, _> = keys.collect();
         for identity in &export.identities {
             let Some(id) = identity.access_key_id.as_ref().filter(|id| keys.contains_key(*id)) else { continue };
             if let Ok(credentials) = Credentials::existing(id, &identity.secret.0)
-                && store.has_credentials(&credentials).await?
+                && database.directory.has_credentials(&credentials).await?
             {
                 shared_keys.insert(id.clone());
             }

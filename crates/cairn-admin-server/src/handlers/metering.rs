@@ -33,7 +33,7 @@ async fn history(database: &Database, filter: UsageFilter) -> ApiResult<UsageHis
     }
     let now = wall_time();
     let tenant = match (&filter.tenant, &filter.bucket) {
-        (Some(name), _) => database.store.tenant_by_name(name).await?.map(|tenant| tenant.id),
+        (Some(name), _) => database.directory.tenant_by_name(name).await?.map(|tenant| tenant.id),
         (None, Some(_)) => Some(find_tenant(&database.store, None).await?.id),
         (None, None) => None,
     };
@@ -50,7 +50,7 @@ async fn history(database: &Database, filter: UsageFilter) -> ApiResult<UsageHis
     for ((tenant, _), found) in page.entries.into_iter().filter(is_selected) {
         let is_deleted = match items.last().filter(|last| last.tenant_id == tenant.0) {
             Some(last) => last.tenant_deleted,
-            None => database.store.tenant(tenant).await?.is_none(),
+            None => database.directory.tenant(tenant).await?.is_none(),
         };
         items.push(view(tenant, is_deleted, found));
     }

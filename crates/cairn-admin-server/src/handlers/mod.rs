@@ -28,7 +28,6 @@ pub mod private;
 pub mod public_access;
 pub mod remotes;
 pub mod roles;
-pub mod sign_ons;
 pub mod space;
 pub mod storage_classes;
 pub mod trash;

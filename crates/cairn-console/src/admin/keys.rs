@@ -78,7 +78,7 @@ pub async fn narrow(administrator: &Administrator<'_>) -> Outcome {
 /// A key in its creator's own account follows their role, and is revoked when they are removed.
 async fn own_account(administrator: &Administrator<'_>, tenant: &str) -> Outcome<Option<String>> {
     let Some(key) = &administrator.key else { return Ok(None) };
-    let own = administrator.visit.database()?.store.tenant(key.tenant).await.map_err(cairn_admin_server::ApiError::from)?;
+    let own = administrator.visit.database()?.directory.tenant(key.tenant).await?;
     Ok(own.filter(|own| own.name.as_str() == tenant).map(|_| key.account_name.to_string()))
 }
 

@@ -11,9 +11,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use cairn_admin_api::Access;
-use cairn_admin_server::console::{SignOn, record_sign_on};
+use cairn_admin_server::console::stored_access;
 use cairn_metrics::Counter;
 use cairn_s3::sts::{Claims, Issuer, IssuerConfig};
+use cairn_store::directory::SignOn;
 use cairn_types::AUDIT_LOG;
 use http::StatusCode;
 use serde_json::json;
@@ -143,8 +144,10 @@ impl SingleSignOn {
         let from = visit.address().to_string();
         let membership = choose(&tenants, visit.fields.typed("tenant"));
         let id_in = |tenant: &str| person::id(&name, self.verifier.name(), subject, tenant);
-        let sign_on = SignOn { id_in: &id_in, is_store_administrator, roles: &tenants, membership: membership.as_ref() };
-        let (id, removed) = record_sign_on(&visit.console.settings.admin, sign_on).await?;
+        let role = |(tenant, access): &(String, Access)| (tenant.clone(), stored_access(*access));
+        let (roles, chosen) = (tenants.iter().map(role).collect::<Vec<_>>(), membership.as_ref().map(role));
+        let sign_on = SignOn { id_in: &id_in, is_store_administrator, roles: &roles, membership: chosen.as_ref() };
+        let (id, removed) = visit.database()?.directory.record_sign_on(sign_on).await?;
         if membership.is_none() && !is_store_administrator {
             let omits_groups = claims.omits_groups();
             tracing::warn!(target: AUDIT_LOG, from, name, subject, omits_groups, "console: sign-in refused: the roles file gives this person no role");
@@ -220,7 +223,7 @@ impl SingleSignOn {
         let roles = tokio::task::spawn_blocking(move || Roles::load(&path)).await.map_err(Problem::internal)?;
         let mut granted = roles.map_err(Problem::internal)?.granted(|name, value| claims.has(name, value));
         for (tenant, access) in std::mem::take(&mut granted.tenants).into_iter().take(TENANTS_MAX) {
-            if visit.database()?.store.tenant_by_name(&tenant).await.map_err(cairn_admin_server::ApiError::from)?.is_some() {
+            if visit.database()?.directory.tenant_by_name(&tenant).await?.is_some() {
                 granted.tenants.push((tenant, access));
             } else {
                 tracing::warn!(tenant, "console: the roles file names a tenant that does not exist");

@@ -259,7 +259,7 @@ impl InBucket<'_> {
 
     /// A page that edits the bucket's configuration, which the operator may revert in a namespace's tenant.
     async fn editor(&self, template: &'static str, values: impl Values) -> Outcome {
-        let tenant = self.user.visit.database()?.store.tenant(self.user.key.tenant).await;
+        let tenant = self.user.visit.database()?.directory.tenant(self.user.key.tenant).await;
         let is_managed = tenant.ok().flatten().is_some_and(|tenant| tenant.uid.is_some());
         Ok(Reply::page(template, &self.with_bucket(is_managed, values).await?))
     }

@@ -1,4 +1,4 @@
-//! The administration of tenants, accounts and access keys, as methods of [`Store`] for the admin API.
+//! The records of tenants, accounts and access keys, as methods of [`Store`]. The APIs use them through [`crate::directory`].
 //!
 //! Secrets are encrypted before they reach the catalog (K1) and are returned only once, when they are created. Listings never
 //! include them (invariant 7).
@@ -49,9 +49,9 @@ pub enum AdministrationError {
     /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// A request about a user, a group or a policy is refused.
+    /// A rule refuses the request. The text has the cause and the next step.
     #[error("{1}")]
-    Entity(super::entities::Refusal, String),
+    Refused(super::entities::Refusal, String),
     /// The owner of a key has tried to enable it (A6).
     #[error("An administrator has disabled this key, so only an administrator can enable it.")]
     DisabledByAdministrator,
@@ -317,13 +317,13 @@ impl Store {
     }
 
     /// Binds a tenant, with everything it owns, to another external identity. Errors: [`AdministrationError::NotFound`].
-    pub async fn adopt_tenant(&self, tenant_id: TenantId, uid: Option<String>) -> AdministrationResult<Tenant> {
+    pub(super) async fn adopt_tenant(&self, tenant_id: TenantId, uid: Option<String>) -> AdministrationResult<Tenant> {
         let request = catalog::AdoptTenant { tenant: tenant_id, uid };
         self.administer(|catalog| catalog.adopt_tenant(request.clone())).await.map(tenant)
     }
 
     /// Sets a tenant's bucket limit. Existing buckets stay. Errors: [`AdministrationError::NotFound`].
-    pub async fn limit_tenant(&self, tenant_id: TenantId, buckets_max: Option<u64>) -> AdministrationResult<Tenant> {
+    pub(super) async fn limit_tenant(&self, tenant_id: TenantId, buckets_max: Option<u64>) -> AdministrationResult<Tenant> {
         let request = catalog::LimitTenant { tenant: tenant_id, buckets_max };
         self.administer(|catalog| catalog.limit_tenant(request.clone())).await.map(tenant)
     }
@@ -371,7 +371,12 @@ impl Store {
     }
 
     /// Creates an account without comparing its number with those of all others, so `id` must be random (ADR 55).
-    pub async fn create_account_with_id(&self, id: AccountId, tenant: TenantId, name: &str) -> AdministrationResult<Account> {
+    pub(super) async fn create_account_with_id(
+        &self,
+        id: AccountId,
+        tenant: TenantId,
+        name: &str,
+    ) -> AdministrationResult<Account> {
         let request = catalog::CreateAccount { id, tenant, name: name.to_owned() };
         self.administer(|catalog| catalog.create_account(request.clone())).await.map(account)
     }
@@ -384,7 +389,7 @@ impl Store {
     }
 
     /// Returns the account with this number. It scans all accounts.
-    pub async fn account_by_number(&self, number: AccountNumber) -> AdministrationResult<Option<Account>> {
+    pub(super) async fn account_by_number(&self, number: AccountNumber) -> AdministrationResult<Option<Account>> {
         self.find_account(|found| found.id.number() == number).await
     }
 
@@ -402,7 +407,7 @@ impl Store {
     }
 
     /// Returns the account that [`Store::ensure_own_account`] created for this tenant and name.
-    pub async fn own_account(&self, tenant: &Tenant, name: &str) -> AdministrationResult<Option<Account>> {
+    pub(super) async fn own_account(&self, tenant: &Tenant, name: &str) -> AdministrationResult<Option<Account>> {
         self.account(own_account_id(tenant, name)).await
     }
 
@@ -432,7 +437,7 @@ impl Store {
     }
 
     /// Lists accounts by id.
-    pub async fn list_accounts(&self, after: Option<AccountId>, limit: u32) -> AdministrationResult<Page<Account>> {
+    pub(super) async fn list_accounts(&self, after: Option<AccountId>, limit: u32) -> AdministrationResult<Page<Account>> {
         let request = catalog::ListAfter { after, limit };
         let page = self.core.query(|catalog| catalog.list_accounts(request.clone())).await?;
         Ok(page.map(account))
@@ -484,7 +489,7 @@ impl Store {
     }
 
     /// Enables or disables a key. Errors: [`AdministrationError::NotFound`], [`AdministrationError::DisabledByAdministrator`].
-    pub async fn set_key_state(&self, id: &str, enabled: bool, is_by_owner: bool) -> AdministrationResult<AccessKeyInfo> {
+    pub(super) async fn set_key_state(&self, id: &str, enabled: bool, is_by_owner: bool) -> AdministrationResult<AccessKeyInfo> {
         let request = catalog::UpdateAccessKey { enabled: Some(enabled), is_by_owner, ..catalog::UpdateAccessKey::of(id) };
         match self.administer(|catalog| catalog.update_access_key(request.clone())).await {
             Err(AdministrationError::Store(StoreError::PreconditionFailed)) => Err(AdministrationError::DisabledByAdministrator),
@@ -617,7 +622,7 @@ impl Store {
     }
 
     /// Whether a key with this ID and this secret exists.
-    pub async fn has_credentials(&self, credentials: &Credentials) -> AdministrationResult<bool> {
+    pub(super) async fn has_credentials(&self, credentials: &Credentials) -> AdministrationResult<bool> {
         Ok(self.stored_key(&credentials.access_key_id).await?.is_some_and(|found| self.has_secret(&found, credentials)))
     }
 
@@ -720,12 +725,12 @@ impl Store {
     }
 
     /// Returns a bucket that can be restored from the trash.
-    pub async fn trashed_bucket(&self, bucket: BucketId) -> StoreResult<Option<TrashedBucket>> {
+    pub(super) async fn trashed_bucket(&self, bucket: BucketId) -> StoreResult<Option<TrashedBucket>> {
         Ok(self.core.query(|catalog| catalog.bucket(bucket)).await?.and_then(trashed))
     }
 
     /// Ends a bucket's time in the trash, so that its contents are deleted. Errors: [`AdministrationError::NotFound`].
-    pub async fn expire_trashed_bucket(&self, bucket: BucketId) -> AdministrationResult<()> {
+    pub(super) async fn expire_trashed_bucket(&self, bucket: BucketId) -> AdministrationResult<()> {
         self.administer(|catalog| catalog.mark_bucket_for_purge(bucket)).await
     }
 

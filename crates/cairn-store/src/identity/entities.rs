@@ -14,7 +14,7 @@ pub use cairn_catalog::{FoundEntity as Entity, USER_KEYS_MAX};
 const ATTEMPTS_MAX: usize = 64;
 const PAGE: u32 = 1000;
 
-/// Why a request about an entity is refused. Each has its own code in the IAM API.
+/// Why a rule refuses a request. Each API has a code for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Refusal {
     /// Something that the request names does not exist.
@@ -31,12 +31,20 @@ pub enum Refusal {
     Invalid,
     /// The entity kept changing.
     Concurrent,
+    /// The caller may not do this.
+    Forbidden,
+    /// The tenant has reached its bucket quota.
+    TooManyBuckets,
+    /// The request can succeed later.
+    Unavailable,
+    /// The change may have been made.
+    OutcomeUnknown,
 }
 
 impl Refusal {
-    /// Returns the error. The message consists of sentences.
+    /// Returns the error. For the IAM API, the message consists of sentences.
     pub fn because(self, message: impl Into<String>) -> AdministrationError {
-        AdministrationError::Entity(self, message.into())
+        AdministrationError::Refused(self, message.into())
     }
 }
 
@@ -194,9 +202,22 @@ impl Entities<'_> {
         Ok(AccessKey { user, tenant_name, ..AccessKey::new("", "", self.tenant, account.id, &account.name, Vec::new()) })
     }
 
-    /// Enables or disables a key that [`Self::key`] has returned.
-    pub async fn set_key_state(&self, key: &AccessKeyInfo, enabled: bool, is_by_owner: bool) -> AdministrationResult<()> {
-        self.store.set_key_state(&key.access_key_id, enabled, is_by_owner).await.map(drop)
+    /// Enables or disables a key of this tenant.
+    pub async fn set_key_state(
+        &self,
+        key: &AccessKeyInfo,
+        enabled: bool,
+        is_by_owner: bool,
+    ) -> AdministrationResult<AccessKeyInfo> {
+        self.store.set_key_state(&key.access_key_id, enabled, is_by_owner).await
+    }
+
+    /// Deletes all keys of a user.
+    pub async fn delete_keys(&self, user: EntityId) -> AdministrationResult<()> {
+        for key in self.keys(user).await? {
+            self.delete_key(&key).await?;
+        }
+        Ok(())
     }
 
     /// Deletes a key that [`Self::key`] has returned.

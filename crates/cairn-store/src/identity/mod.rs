@@ -1,6 +1,7 @@
 //! Tenants, accounts, users and access keys, and the master key that encrypts their secrets.
 
 pub mod administration;
+pub mod directory;
 mod edits;
 pub mod entities;
 pub mod key_shares;

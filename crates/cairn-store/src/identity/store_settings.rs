@@ -19,4 +19,17 @@ impl Store {
         let entries = page.entries.into_iter().map(|(name, bytes)| Ok((name, T::decode(&bytes)?)));
         Ok(Page { entries: entries.collect::<StoreResult<_>>()?, is_truncated: page.is_truncated })
     }
+
+    /// Returns all pages of [`Self::list_settings`].
+    pub(crate) async fn all_settings<T: Registered<OfStore>>(&self, prefix: &str) -> StoreResult<Vec<(String, T)>> {
+        const PAGE: u32 = 1000;
+        let mut all = Vec::<(String, T)>::new();
+        loop {
+            let page = self.list_settings(prefix, all.last().map(|(name, _)| name.clone()), PAGE).await?;
+            all.extend(page.entries);
+            if !page.is_truncated {
+                return Ok(all);
+            }
+        }
+    }
 }

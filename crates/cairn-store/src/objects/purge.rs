@@ -44,7 +44,7 @@ pub(super) struct Purge<'a> {
 
 impl Store {
     /// Deletes the uploads and some of the versions of a bucket, for a job.
-    pub async fn purge(
+    pub(crate) async fn purge(
         &self,
         context: &Context,
         bucket: BucketId,

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use cairn_admin_server::{ApiResult, Database, TenantNames, terminations};
+use cairn_admin_server::{ApiResult, Database, TenantNames};
 use cairn_metrics::Exposition;
 
 use super::families::{BUCKET_PHYSICAL_SIZE, BUCKET_SIZE, TENANT_DELETION, TENANT_QUOTA, TENANT_SIZE, TENANT_SUSPENDED};
@@ -42,7 +42,7 @@ pub async fn collect(database: &Database) -> ApiResult<String> {
     for (name, _, limits) in &tenants {
         samples.sample(&[name], u64::from(limits.suspension.is_some()));
     }
-    let terminations = terminations(database).await?;
+    let terminations = database.directory.terminations().await?;
     let mut samples = text.family(&TENANT_DELETION);
     for (tenant, _, termination) in terminations {
         samples.sample(&[&names.known(tenant)], termination.due.wall.0 / 1000);

@@ -6,6 +6,7 @@ use std::time::Duration;
 use cairn_admin_api::IdentityOutcome::{Conflict, Created, Removed, Updated};
 use cairn_policy::foreign::ForeignEntity;
 use cairn_store::administration::{AdministrationError, NewAccessKey};
+use cairn_store::directory::{Actor, KeyName, Reach};
 use cairn_store::entities::{Edit, Entities, Refusal};
 use cairn_types::AUDIT_LOG;
 use cairn_types::records::{EntityId, EntityKind, EntityRecord, KeyDetails, KeyOrigin, KeyOwner};
@@ -16,7 +17,6 @@ use super::{CREATOR, EntityName, Import, entity_name};
 use crate::error::ApiResult;
 use crate::handlers::directory::{default_account, wall_time};
 use crate::handlers::keys::now;
-use crate::handlers::people::revoke;
 
 impl Import<'_> {
     fn entities(&self) -> Entities<'_> {
@@ -52,7 +52,7 @@ impl Import<'_> {
         }
         for ((kind, name), plan) in entities.iter_mut().rev().filter(|(_, plan)| plan.report.outcome == Removed) {
             match self.entities().replace(&self.entities().find(*kind, name).await?, None).await {
-                Err(AdministrationError::Entity(Refusal::InUse, why)) => {
+                Err(AdministrationError::Refused(Refusal::InUse, why)) => {
                     plan.report.outcome = Conflict;
                     plan.report.notes.push(if *kind == EntityKind::User { format!("It is now disabled. {why}") } else { why });
                 }
@@ -122,13 +122,13 @@ impl Import<'_> {
 
     /// Does the part of a key's plan that takes access away, once.
     async fn withdraw(&self, plan: &mut KeyPlan) -> ApiResult<()> {
-        let (store, id) = (&self.database.store, plan.report.access_key_id.as_deref().unwrap_or_default());
+        let id = plan.report.access_key_id.as_deref().unwrap_or_default();
         if std::mem::take(&mut plan.revokes) {
-            revoke(store, id).await?;
+            self.database.directory.ensure_revoked(id).await?;
             self.log("key", id, "removed");
         }
         if plan.enables.take_if(|enables| !*enables).is_some() {
-            store.set_key_state(id, false, false).await?;
+            self.set_key_state(id, false).await?;
             self.log("key", id, "disabled");
         }
         Ok(())
@@ -138,7 +138,7 @@ impl Import<'_> {
     async fn provide(&self, plan: &mut KeyPlan) -> ApiResult<()> {
         let (store, id) = (&self.database.store, plan.report.access_key_id.clone().unwrap_or_default());
         if plan.enables.take().is_some() {
-            store.set_key_state(&id, true, false).await?;
+            self.set_key_state(&id, true).await?;
             self.log("key", &id, "enabled");
         }
         let Some(wanted) = plan.creates.take() else { return Ok(()) };
@@ -161,7 +161,7 @@ impl Import<'_> {
         let user: String = plan.report.user.chars().filter(|character| !character.is_control()).take(200).collect();
         let description = format!("Imported from {}: {user}", self.product);
         let new = NewAccessKey { account, grants: wanted.grants(), expires, description, details };
-        match store.import_access_key(new, &wanted.credentials).await {
+        match self.database.directory.import_key(new, &wanted.credentials).await {
             Err(AdministrationError::Exists(_)) => plan.conclude(Conflict, "A key with this ID exists since the import started."),
             Err(AdministrationError::Invalid(why)) => plan.conclude(Conflict, format!("Cairn cannot store it: {why}.")),
             outcome => {
@@ -170,6 +170,12 @@ impl Import<'_> {
             }
         }
         Ok(())
+    }
+
+    async fn set_key_state(&self, id: &str, enabled: bool) -> ApiResult<()> {
+        let actor = Actor { name: CREATOR.to_owned(), person: None, reach: Reach::Store };
+        let name = KeyName { id, tenant: None, account: None };
+        Ok(self.database.directory.set_key_state(name, enabled, &actor).await.map(drop)?)
     }
 
     /// The request's own event has the caller, but cannot name what changed.

@@ -155,7 +155,7 @@ impl Import<'_> {
         plan.report.disabled = !wanted.enabled || user.is_some_and(|user| !user.enabled);
         let conflict = |difference: &str| format!("A key with this ID exists {difference}.");
         let Some(stored) = stored else {
-            if self.database.store.access_key_info(id).await?.is_some() {
+            if self.database.directory.has_key(id).await? {
                 plan.conclude(IdentityOutcome::Conflict, conflict("in another tenant"));
             } else if wanted.enabled {
                 (plan.report.outcome, plan.creates) = (IdentityOutcome::Created, Some(wanted));

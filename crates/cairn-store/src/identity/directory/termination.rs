@@ -6,12 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use cairn_admin_api::LIST_LIMIT_MAX;
 use cairn_catalog::{CatalogError, DeleteBucket, ListBuckets, VersionPosition};
 use cairn_jobs::{Context, Job, Registration, Round};
-use cairn_store::administration::{AdministrationError, Tenant};
-use cairn_store::api::{BucketConfigChange, SettingCondition, StoreError, StoreSettings as _, alias_bucket_id};
-use cairn_store::{Purged, Store, VERSIONS_PURGED};
 use cairn_types::codec::Record as _;
 use cairn_types::records::{
     DomainRecord, EntityKind, ImportRecord, KeyRecord, NotificationRecord, PublicBlockRecord, ReplicationRecord, Suspension,
@@ -20,24 +16,25 @@ use cairn_types::records::{
 use cairn_types::{BucketId, CatalogTime, Now, TenantId};
 use tokio::time::Instant;
 
-use crate::error::{ApiError, ApiResult};
-use crate::handlers::directory::{all_settings, remove_tenant, wall_time};
-use crate::handlers::{buckets, keys, limits, people};
-use crate::{Admin, Database};
+use super::{Directory, PAGE};
+use crate::administration::{AdministrationResult, Tenant};
+use crate::api::{BucketConfigChange, SettingCondition, StoreError, StoreSettings as _, alias_bucket_id};
+use crate::entities::Refusal;
+use crate::objects::purge::{Purged, VERSIONS_PURGED};
 
 const NAME: &str = "tenant-deletion";
 /// After an attempt that has left locked versions, the job waits this many times as long, up to the maximum.
 const LOCKED_WAIT_FACTOR: u32 = 50;
 const LOCKED_WAIT_MAX: Duration = Duration::from_hours(1);
 
-pub(crate) fn job(admin: &Arc<Admin>, store: &Store) -> Registration {
-    let admin = Arc::downgrade(admin);
-    let create = move |context| Deletion { admin: admin.clone(), context, started: None, attempts: BTreeMap::new() };
-    Registration::new(NAME, store.config().lifecycle.check_interval, create).lease(NAME).progress(VERSIONS_PURGED).pausable()
+pub(super) fn job(directory: &Arc<Directory>) -> Registration {
+    let (interval, directory) = (directory.store.config().lifecycle.check_interval, Arc::downgrade(directory));
+    let create = move |context| Deletion { directory: directory.clone(), context, started: None, attempts: BTreeMap::new() };
+    Registration::new(NAME, interval, create).lease(NAME).progress(VERSIONS_PURGED).pausable()
 }
 
 struct Deletion {
-    admin: Weak<Admin>,
+    directory: Weak<Directory>,
     context: Arc<Context>,
     /// When this gateway first looked for terminations.
     started: Option<CatalogTime>,
@@ -58,16 +55,15 @@ struct Attempt {
 impl Job for Deletion {
     fn round(&mut self) -> Round<'_> {
         Box::pin(async {
-            let Some(admin) = self.admin.upgrade() else { return Ok(false) };
-            let database = admin.database()?;
-            let now = Now { catalog: database.catalog.time().await?, wall: wall_time() };
+            let Some(directory) = self.directory.upgrade() else { return Ok(false) };
+            let now = directory.now().await?;
             let started = *self.started.get_or_insert(now.catalog);
             if !self.context.has_lease().await? {
                 return Ok(false);
             }
             // After a long outage, administrators get time to undo what has become due.
-            let is_starting = now.catalog.since(started) < database.store.config().lifecycle.start_delay;
-            let mut due = limits::terminations(database).await?;
+            let is_starting = now.catalog.since(started) < directory.store.config().lifecycle.start_delay;
+            let mut due = directory.terminations().await?;
             due.retain(|(_, _, order)| {
                 let is_held = is_starting && order.ordered.after(Now::TOLERANCE) < started;
                 order.has_begun || (now.catalog >= order.due.catalog && now.wall >= order.due.wall && !is_held)
@@ -75,12 +71,12 @@ impl Job for Deletion {
             self.attempts
                 .retain(|tenant, attempt| due.iter().any(|(id, _, order)| id == tenant && order.ordered == attempt.ordered));
             // After a rollback, the catalog may hold a termination that had been undone (P5).
-            if due.is_empty() || database.catalog.generations().await?.has_unreviewed_loss() {
+            if due.is_empty() || directory.store.core.catalog.generations().await?.has_unreviewed_loss() {
                 return Ok(false);
             }
             let mut has_more = false;
             for (tenant, limits, order) in due {
-                match self.advance(&admin, tenant, limits, order).await {
+                match self.advance(&directory, tenant, limits, order).await {
                     Ok(more) => has_more |= more,
                     Err(error) => {
                         self.context.record_error(format!("cannot delete the tenant with the ID {}: {error}", tenant.0));
@@ -94,19 +90,24 @@ impl Job for Deletion {
 
 impl Deletion {
     /// Returns whether the next round can do more.
-    async fn advance(&mut self, admin: &Admin, id: TenantId, limits: TenantLimitsRecord, order: Termination) -> ApiResult<bool> {
-        let database = admin.database()?;
+    async fn advance(
+        &mut self,
+        directory: &Directory,
+        id: TenantId,
+        limits: TenantLimitsRecord,
+        order: Termination,
+    ) -> AdministrationResult<bool> {
         if !order.has_begun {
             let termination = Some(Termination { has_begun: true, ..order });
             let begun = TenantLimitsRecord { suspension: Some(Suspension::Full), termination, ..limits };
             // Either this or a resumption succeeds.
             let condition = SettingCondition::Equals(limits.encode());
-            return match database.store.put_setting(&TenantLimitsRecord::name(id), &begun, condition).await {
+            return match directory.store.put_setting(&TenantLimitsRecord::name(id), &begun, condition).await {
                 Ok(()) | Err(StoreError::PreconditionFailed) => Ok(true),
                 Err(error) => Err(error.into()),
             };
         }
-        if let Some(tenant) = database.store.tenant(id).await? {
+        if let Some(tenant) = directory.store.tenant(id).await? {
             let new = || Attempt { ordered: order.ordered, began: Instant::now(), positions: BTreeMap::new(), repeat_at: None };
             let attempt = self.attempts.entry(id).or_insert_with(new);
             match attempt.repeat_at {
@@ -114,46 +115,46 @@ impl Deletion {
                 Some(_) => *attempt = new(),
                 None => {}
             }
-            if !delete_buckets(database, &self.context, &tenant, order.lifts_locks, &mut attempt.positions).await? {
+            if !delete_buckets(directory, &self.context, &tenant, order.lifts_locks, &mut attempt.positions).await? {
                 let has_more = attempt.positions.values().any(Option::is_some);
                 let wait = (attempt.began.elapsed() * LOCKED_WAIT_FACTOR).min(LOCKED_WAIT_MAX);
                 attempt.repeat_at = (!has_more).then(|| Instant::now() + wait);
                 return Ok(has_more);
             }
-            delete_identities(admin, &tenant).await?;
+            delete_identities(directory, &tenant).await?;
         }
-        delete_settings(&database.store, id).await.map(|()| false)
+        delete_settings(directory, id).await.map(|()| false)
     }
 }
 
 /// Gives each bucket one turn. Returns whether none is left.
 async fn delete_buckets(
-    database: &Database,
+    directory: &Directory,
     context: &Context,
     tenant: &Tenant,
     lifts_locks: bool,
     positions: &mut BTreeMap<BucketId, Option<VersionPosition>>,
-) -> ApiResult<bool> {
-    let trashed = expire_trash(database, tenant.id).await?;
-    let live: Vec<_> = buckets::of_tenant(database, tenant.id).await?.iter().map(|bucket| bucket.id).collect();
+) -> AdministrationResult<bool> {
+    let trashed = expire_trash(directory, tenant.id).await?;
+    let live: Vec<_> = directory.buckets(tenant.id).await?.iter().map(|bucket| bucket.id).collect();
     positions.retain(|bucket, _| live.contains(bucket) || trashed.contains(bucket));
-    for (name, domain) in all_settings::<DomainRecord>(&database.store, "").await? {
+    for (name, domain) in directory.store.all_settings::<DomainRecord>("").await? {
         if alias_bucket_id(&domain.alias).is_some_and(|bucket| live.contains(&bucket) || trashed.contains(&bucket)) {
-            database.store.delete_setting::<DomainRecord>(&name, SettingCondition::Equals(domain.encode())).await?;
+            directory.store.delete_setting::<DomainRecord>(&name, SettingCondition::Equals(domain.encode())).await?;
         }
     }
     for &bucket in live.iter().chain(&trashed) {
         let position = positions.get(&bucket).cloned();
         let turn = async {
             let after = match position {
-                Some(None) => return ApiResult::Ok(Some(None)),
+                Some(None) => return AdministrationResult::Ok(Some(None)),
                 Some(after) => after,
-                None => disconnect(database, bucket).await.map(|()| None)?,
+                None => disconnect(directory, bucket).await.map(|()| None)?,
             };
-            Ok(match database.stores.get(bucket.database())?.purge(context, bucket, after, lifts_locks).await? {
+            Ok(match directory.databases.get(bucket.database())?.purge(context, bucket, after, lifts_locks).await? {
                 Purged::Until(next) => Some(Some(next)),
                 Purged::Retained => Some(None),
-                Purged::All => (!delete_if_empty(database, bucket, trashed.contains(&bucket)).await?).then_some(None),
+                Purged::All => (!delete_if_empty(directory, bucket, trashed.contains(&bucket)).await?).then_some(None),
             })
         };
         // A failure does not block the other buckets.
@@ -170,15 +171,14 @@ async fn delete_buckets(
 }
 
 /// Returns all of a tenant's buckets in the trash, which then cannot be restored.
-async fn expire_trash(database: &Database, tenant: TenantId) -> ApiResult<Vec<BucketId>> {
+async fn expire_trash(directory: &Directory, tenant: TenantId) -> AdministrationResult<Vec<BucketId>> {
     let (mut found, mut after) = (Vec::new(), None);
     loop {
-        let request =
-            ListBuckets { tenant: TenantId::TRASH, prefix: String::new(), after, limit: LIST_LIMIT_MAX, with_owners: false };
-        let page = database.catalog.list_buckets(request).await.map_err(AdministrationError::from)?;
+        let request = ListBuckets { tenant: TenantId::TRASH, prefix: String::new(), after, limit: PAGE, with_owners: false };
+        let page = directory.store.core.catalog.list_buckets(request).await?;
         for bucket in page.entries.iter().filter(|bucket| bucket.record.trashed.as_ref().is_some_and(|old| old.tenant == tenant))
         {
-            database.store.expire_trashed_bucket(bucket.id).await?;
+            directory.store.expire_trashed_bucket(bucket.id).await?;
             found.push(bucket.id);
         }
         after = page.entries.last().map(|last| last.record.name.to_string());
@@ -189,30 +189,30 @@ async fn expire_trash(database: &Database, tenant: TenantId) -> ApiResult<Vec<Bu
 }
 
 /// Keeps the deletions from reaching the customer's subscribers and replicas.
-async fn disconnect(database: &Database, bucket: BucketId) -> ApiResult<()> {
-    let config = database.objects.bucket_config(bucket).await?;
+async fn disconnect(directory: &Directory, bucket: BucketId) -> AdministrationResult<()> {
+    let config = directory.objects.bucket_config(bucket).await?;
     if config.get::<ImportRecord>().map_err(StoreError::from)?.is_some_and(|import| import.phase.is_active()) {
-        return Err(ApiError::invalid("it is being imported; end that with `cairn admin import cancel`"));
+        return Err(Refusal::Invalid.because("it is being imported; end that with `cairn admin import cancel`"));
     }
     if !matches!(config.get::<NotificationRecord>(), Ok(None)) {
-        database.objects.change_bucket_config(bucket, BucketConfigChange::delete::<NotificationRecord>()).await?;
+        directory.objects.change_bucket_config(bucket, BucketConfigChange::delete::<NotificationRecord>()).await?;
     }
     if !matches!(config.get::<ReplicationRecord>(), Ok(None)) {
-        database.objects.change_bucket_config(bucket, BucketConfigChange::delete::<ReplicationRecord>()).await?;
+        directory.objects.change_bucket_config(bucket, BucketConfigChange::delete::<ReplicationRecord>()).await?;
     }
     Ok(())
 }
 
 /// Returns whether the bucket is gone.
-async fn delete_if_empty(database: &Database, bucket: BucketId, is_in_trash: bool) -> ApiResult<bool> {
+async fn delete_if_empty(directory: &Directory, bucket: BucketId, is_in_trash: bool) -> AdministrationResult<bool> {
     if is_in_trash {
-        return match database.catalog.delete_bucket(DeleteBucket { bucket, abort_uploads: true }).await {
+        return match directory.store.core.catalog.delete_bucket(DeleteBucket { bucket, abort_uploads: true }).await {
             Ok(()) | Err(CatalogError::NoSuchBucket) => Ok(true),
             Err(CatalogError::BucketNotEmpty) => Ok(false),
-            Err(error) => Err(AdministrationError::from(error).into()),
+            Err(error) => Err(error.into()),
         };
     }
-    match database.objects.delete_bucket(bucket).await {
+    match directory.objects.delete_bucket(bucket).await {
         Ok(()) | Err(StoreError::NoSuchBucket) => Ok(true),
         Err(StoreError::BucketNotEmpty) => Ok(false),
         Err(error) => Err(error.into()),
@@ -220,18 +220,17 @@ async fn delete_if_empty(database: &Database, bucket: BucketId, is_in_trash: boo
 }
 
 /// Deletes the keys, roles, users, groups, policies and accounts, and then the tenant.
-async fn delete_identities(admin: &Admin, tenant: &Tenant) -> ApiResult<()> {
-    let database = admin.database()?;
-    for key in keys::all(database, Some(tenant.id)).await? {
-        people::revoke(&database.store, &key.access_key_id).await?;
+async fn delete_identities(directory: &Directory, tenant: &Tenant) -> AdministrationResult<()> {
+    for key in directory.all_keys(Some(tenant.id)).await? {
+        directory.ensure_revoked(&key.access_key_id).await?;
     }
-    let entities = database.store.entities_of(tenant.id);
+    let entities = directory.store.entities_of(tenant.id);
     for kind in [EntityKind::User, EntityKind::Group, EntityKind::Policy] {
         for entity in entities.all(kind, None).await?.iter().filter(|entity| !entity.id.is_built_in()) {
             entities.replace(entity, None).await?;
         }
     }
-    remove_tenant(admin, tenant).await?;
+    directory.remove_tenant(tenant).await?;
     tracing::info!(
         target: cairn_types::AUDIT_LOG, job = NAME, action = "delete a terminated tenant", tenant = tenant.name.as_str(),
         "administration: done"
@@ -240,9 +239,10 @@ async fn delete_identities(admin: &Admin, tenant: &Tenant) -> ApiResult<()> {
 }
 
 /// Deletes the settings of a tenant that is gone, so that no object needs its encryption keys.
-async fn delete_settings(store: &Store, tenant: TenantId) -> ApiResult<()> {
-    people::forget_tenant(store, tenant).await?;
-    for (name, _) in all_settings::<KeyRecord>(store, &format!("{}/", tenant.0)).await? {
+async fn delete_settings(directory: &Directory, tenant: TenantId) -> AdministrationResult<()> {
+    let store = &directory.store;
+    directory.forget_tenant(tenant).await?;
+    for (name, _) in store.all_settings::<KeyRecord>(&format!("{}/", tenant.0)).await? {
         store.delete_setting::<KeyRecord>(&name, SettingCondition::None).await?;
     }
     store.delete_setting::<PublicBlockRecord>(&PublicBlockRecord::name(Some(tenant)), SettingCondition::None).await?;

@@ -1,0 +1,121 @@
+//! Finds, creates and deletes accounts.
+
+use cairn_types::{AccountId, AccountNumber, TenantId};
+
+use super::{Directory, PAGE, check_line, find_tenant, selected_tenant};
+use crate::administration::{Account, AdministrationError, AdministrationResult, Tenant};
+use crate::entities::Refusal;
+use crate::store::Store;
+
+/// The name of the account that owns what is created without one.
+pub(super) const DEFAULT_ACCOUNT: &str = "root";
+const NAME_LENGTH_MAX: usize = 128;
+
+/// Returns a tenant's accounts with this name. There can be several, because only [`Directory::create_account`] checks for
+/// duplicates, not the catalog.
+async fn accounts_by_name(store: &Store, tenant: TenantId, name: &str) -> AdministrationResult<Vec<Account>> {
+    accounts_where(store, |account| account.tenant == tenant && account.name == name).await
+}
+
+pub(super) async fn accounts_where(store: &Store, is_wanted: impl Fn(&Account) -> bool) -> AdministrationResult<Vec<Account>> {
+    let mut found = Vec::new();
+    let mut after = None;
+    loop {
+        let page = store.list_accounts(after, PAGE).await?;
+        after = page.entries.last().map(|last| last.id);
+        found.extend(page.entries.into_iter().filter(&is_wanted));
+        if !page.is_truncated {
+            return Ok(found);
+        }
+    }
+}
+
+/// Finds a tenant's account by canonical ID, number or name.
+pub async fn find_account(store: &Store, tenant: &Tenant, text: &str) -> AdministrationResult<Account> {
+    let missing = || {
+        Refusal::Missing.because(format!("the tenant {} has no account {text:?}; see `cairn admin account list`", tenant.name))
+    };
+    if let Some(id) = AccountId::parse(text) {
+        return store.account(id).await?.filter(|found| found.tenant == tenant.id).ok_or_else(missing);
+    }
+    if let Some(number) = AccountNumber::parse(text)
+        && let Some(found) = store.account_by_number(number).await?.filter(|found| found.tenant == tenant.id)
+    {
+        return Ok(found);
+    }
+    if text == DEFAULT_ACCOUNT
+        && let Some(found) = existing_default_account(store, tenant).await?
+    {
+        return Ok(found);
+    }
+    let mut matching = accounts_by_name(store, tenant.id, text).await?;
+    if matching.len() > 1 {
+        return Err(Refusal::Invalid.because(format!("{} accounts are named {text:?}; use the ID of one", matching.len())));
+    }
+    matching.pop().ok_or_else(missing)
+}
+
+/// Returns the tenant's default account, and creates it if needed. Concurrent calls on different gateways return the same
+/// account.
+pub async fn default_account(store: &Store, tenant: &Tenant) -> AdministrationResult<Account> {
+    match existing_default_account(store, tenant).await? {
+        Some(found) => Ok(found),
+        None => Ok(store.ensure_own_account(tenant, DEFAULT_ACCOUNT).await?),
+    }
+}
+
+async fn existing_default_account(store: &Store, tenant: &Tenant) -> AdministrationResult<Option<Account>> {
+    match store.own_account(tenant, DEFAULT_ACCOUNT).await? {
+        Some(found) => Ok(Some(found)),
+        // An administrator may have created an account with that name first.
+        None => Ok(accounts_by_name(store, tenant.id, DEFAULT_ACCOUNT).await?.into_iter().next()),
+    }
+}
+
+impl Directory {
+    /// Returns those of a page of accounts that belong to the tenant, and where the next page starts.
+    pub async fn list_accounts(
+        &self,
+        tenant: Option<&str>,
+        after: Option<AccountId>,
+        limit: u32,
+    ) -> AdministrationResult<(Vec<Account>, Option<AccountId>)> {
+        let only = selected_tenant(&self.store, tenant).await?.map(|tenant| tenant.id);
+        let mut page = self.store.list_accounts(after, limit).await?;
+        let next = page.entries.last().filter(|_| page.is_truncated).map(|last| last.id);
+        page.entries.retain(|found| only.is_none_or(|only| only == found.tenant));
+        Ok((page.entries, next))
+    }
+
+    /// Creates an account, and returns it with its tenant.
+    pub async fn create_account(&self, tenant: Option<&str>, name: &str) -> AdministrationResult<(Account, Tenant)> {
+        check_line("an account's name", name, NAME_LENGTH_MAX)?;
+        if name.is_empty() || AccountId::parse(name).is_some() {
+            return Err(Refusal::Invalid.because("an account's name must not be empty or have the form of an account ID"));
+        }
+        let tenant = find_tenant(&self.store, tenant).await?;
+        if !accounts_by_name(&self.store, tenant.id, name).await?.is_empty() {
+            return Err(Refusal::Exists.because(format!("the tenant {} already has an account {name:?}", tenant.name)));
+        }
+        Ok((self.store.create_account(tenant.id, name).await?, tenant))
+    }
+
+    /// Deletes the account with this canonical ID or number.
+    pub async fn delete_account(&self, id: &str) -> AdministrationResult<()> {
+        let parsed = match (AccountId::parse(id), AccountNumber::parse(id)) {
+            (Some(id), _) => id,
+            (_, Some(number)) => self.store.account_by_number(number).await?.ok_or(AdministrationError::NotFound("account"))?.id,
+            _ => {
+                return Err(
+                    Refusal::Invalid.because("an account ID must be 64 hexadecimal digits, or the account's number of 12 digits")
+                );
+            }
+        };
+        match self.store.delete_account(parsed).await {
+            Err(AdministrationError::InUse(_)) => {
+                Err(Refusal::InUse.because("the account has keys, buckets or users; delete those first. Nothing was changed."))
+            }
+            outcome => outcome,
+        }
+    }
+}

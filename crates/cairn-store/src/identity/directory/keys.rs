@@ -1,0 +1,285 @@
+//! Lists, narrows, expires, disables and revokes access keys and roles.
+
+use std::time::Duration;
+
+use cairn_types::records::{EntityKind, Grant, GrantScope, KeyDetails};
+use cairn_types::{AccountId, BucketId, TenantId};
+
+use super::new_keys::resolve_grants;
+use super::{Actor, Directory, NamedGrant, PAGE, Reach, find_account, find_bucket, find_tenant};
+use crate::administration::{
+    AccessKeyChange, AccessKeyInfo, AdministrationError, AdministrationResult, KeysOf, ROLE_ID_PREFIX, role_id,
+};
+use crate::api::Page;
+use crate::entities::Refusal;
+use crate::store::Store;
+
+/// One year.
+const EXPIRY_SECONDS_MAX: u64 = 31_536_000;
+
+/// Selects keys or roles by names. An account, a user or a bucket without a tenant is in the default tenant.
+#[derive(Debug, Clone, Default)]
+pub struct KeyFilter {
+    /// Their tenant.
+    pub tenant: Option<String>,
+    /// Their account.
+    pub account: Option<String>,
+    /// Their user.
+    pub user: Option<String>,
+    /// A bucket that they have a grant on.
+    pub bucket: Option<String>,
+    /// The start of their description.
+    pub description: Option<String>,
+}
+
+/// A key, and the owner that it must have. Another owner's key gets the same error as a missing one.
+#[derive(Debug, Clone, Copy)]
+pub struct KeyName<'a> {
+    /// The access key ID.
+    pub id: &'a str,
+    /// The name of its tenant.
+    pub tenant: Option<&'a str>,
+    /// Its account.
+    pub account: Option<&'a str>,
+}
+
+/// A page of keys or roles. It may be empty although more follow.
+#[derive(Debug, Clone)]
+pub struct KeyPage {
+    /// Those that pass the filter.
+    pub keys: Vec<AccessKeyInfo>,
+    /// Where the next page starts.
+    pub next: Option<String>,
+}
+
+/// A [`KeyFilter`] with IDs in place of its names.
+struct Selection<'a> {
+    tenant: Option<TenantId>,
+    account: Option<AccountId>,
+    bucket: Option<BucketId>,
+    description: &'a str,
+}
+
+impl<'a> Selection<'a> {
+    async fn new(store: &Store, filter: &'a KeyFilter) -> AdministrationResult<Self> {
+        let (tenant, account, bucket) = (filter.tenant.as_deref(), filter.account.as_deref(), filter.bucket.as_deref());
+        let description = filter.description.as_deref();
+        let mut selection = Self { tenant: None, account: None, bucket: None, description: description.unwrap_or_default() };
+        if tenant.or(account).or(bucket).is_none() {
+            return Ok(selection);
+        }
+        let tenant = find_tenant(store, tenant).await?;
+        selection.tenant = Some(tenant.id);
+        if let Some(account) = account {
+            selection.account = Some(find_account(store, &tenant, account).await?.id);
+        }
+        if let Some(bucket) = bucket {
+            selection.bucket = Some(find_bucket(store, &tenant, bucket).await?.id);
+        }
+        Ok(selection)
+    }
+
+    /// Whether a key passes every filter but the account, which the catalog applies.
+    fn contains(&self, key: &AccessKeyInfo) -> bool {
+        let has_grant_on = |id| key.grants.iter().any(|grant| grant.scope == GrantScope::Bucket(id));
+        self.tenant.is_none_or(|tenant| tenant == key.tenant)
+            && self.bucket.is_none_or(has_grant_on)
+            && key.description.starts_with(self.description)
+    }
+}
+
+pub(super) fn is_root(key: &AccessKeyInfo) -> bool {
+    key.grants.iter().any(|grant| grant.scope == GrantScope::Store)
+}
+
+/// A root key belongs to the store. Of their account's keys, a member has only those that no one else is known to have made (K4).
+fn is_visible(key: &AccessKeyInfo, actor: &Actor) -> bool {
+    let origin = &key.details.origin;
+    !(actor.is_confined() && is_root(key))
+        && (actor.reach != Reach::OwnKeys || origin.creator.is_none() || origin.person() == actor.person.as_deref())
+}
+
+fn no_such_key(access_key_id: &str) -> AdministrationError {
+    Refusal::Missing.because(format!("there is no key {access_key_id:?}; see `cairn admin key list`"))
+}
+
+impl Directory {
+    /// Lists the keys that the actor may see, by ID.
+    pub async fn list_keys(
+        &self,
+        filter: &KeyFilter,
+        mut after: Option<String>,
+        limit: u32,
+        actor: &Actor,
+    ) -> AdministrationResult<KeyPage> {
+        let selection = Selection::new(&self.store, filter).await?;
+        let mut of = KeysOf::from(selection.account);
+        if let Some(name) = &filter.user {
+            let tenant = find_tenant(&self.store, filter.tenant.as_deref()).await?.id;
+            if selection.account.is_some() {
+                return Err(Refusal::Invalid.because("name an account or a user, not both"));
+            }
+            of = KeysOf::User(tenant, self.store.entities_of(tenant).find(EntityKind::User, name).await?.id);
+        }
+        // The position of the next page must not reveal the ID of a key that the actor may not see.
+        loop {
+            let Page { entries: mut keys, is_truncated } = self.stored_keys(of, selection.tenant, after, limit).await?;
+            after = keys.last().map(|last| last.access_key_id.clone());
+            keys.retain(|key| selection.tenant.is_none_or(|tenant| tenant == key.tenant) && is_visible(key, actor));
+            if !keys.is_empty() || !is_truncated || after.is_none() {
+                let next = keys.last().filter(|_| is_truncated).map(|last| last.access_key_id.clone());
+                keys.retain(|key| key.details.role.is_none() && selection.contains(key));
+                return Ok(KeyPage { keys, next });
+            }
+        }
+    }
+
+    /// Lists roles by ID.
+    pub async fn list_roles(&self, filter: &KeyFilter, after: Option<&str>, limit: u32) -> AdministrationResult<KeyPage> {
+        let selection = Selection::new(&self.store, filter).await?;
+        // Keys are ordered by ID, so the roles are adjacent.
+        let after = after.unwrap_or_default().max(ROLE_ID_PREFIX).to_owned();
+        let Page { entries: mut keys, is_truncated } = self.store.list_access_keys(KeysOf::Store, Some(after), limit).await?;
+        let next =
+            keys.last().map(|last| last.access_key_id.clone()).filter(|last| is_truncated && last.starts_with(ROLE_ID_PREFIX));
+        keys.retain(|key| key.details.role.is_some() && selection.contains(key));
+        Ok(KeyPage { keys, next })
+    }
+
+    /// Returns all keys and roles of a tenant, or of the store.
+    pub async fn all_keys(&self, tenant: Option<TenantId>) -> AdministrationResult<Vec<AccessKeyInfo>> {
+        let (mut all, mut after) = (Vec::new(), None);
+        loop {
+            let page = self.stored_keys(KeysOf::Store, tenant, after, PAGE).await?;
+            after = page.entries.last().map(|last| last.access_key_id.clone());
+            all.extend(page.entries.into_iter().filter(|key| tenant.is_none_or(|tenant| tenant == key.tenant)));
+            if !page.is_truncated {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// Replaces a key's grants with some that allow no more.
+    pub async fn narrow_key(
+        &self,
+        name: KeyName<'_>,
+        grants: &[NamedGrant],
+        actor: &Actor,
+    ) -> AdministrationResult<AccessKeyInfo> {
+        let found = self.find_key(name, actor).await?;
+        if let Some(user) = &found.user {
+            return Err(
+                Refusal::Invalid.because(format!("this key has the permissions of the user {user}; change its policies instead"))
+            );
+        }
+        if found.details.own_buckets || found.details.origin.manages_users || is_root(&found) {
+            let kinds = "a root key, a key that manages users or a key with its own buckets";
+            return Err(Refusal::Invalid.because(format!("{kinds} cannot be narrowed; create a new key instead")));
+        }
+        let tenant = self.store.tenant(found.tenant).await?.ok_or_else(|| no_such_key(name.id))?;
+        let grants = resolve_grants(&self.store, &tenant, grants).await?.grants;
+        let covers = |old: &Grant, new: &Grant| {
+            let is_inside = (old.scope == GrantScope::Tenant && new.scope != GrantScope::Store) || old.scope == new.scope;
+            is_inside && old.access >= new.access
+        };
+        if !grants.iter().all(|new| found.grants.iter().any(|old| covers(old, new))) {
+            return Err(Refusal::Invalid.because("a key cannot gain access; create a new key for that. Nothing was changed."));
+        }
+        self.update_key(name.id, AccessKeyChange { grants: Some(grants), ..AccessKeyChange::default() }).await
+    }
+
+    /// Makes a key expire after `lifetime`. An earlier expiry stays in effect.
+    pub async fn expire_key(&self, name: KeyName<'_>, lifetime: Duration, actor: &Actor) -> AdministrationResult<AccessKeyInfo> {
+        let found = self.find_key(name, actor).await?;
+        if lifetime.as_secs() > EXPIRY_SECONDS_MAX {
+            return Err(Refusal::Invalid.because(format!("seconds must be at most {EXPIRY_SECONDS_MAX} (one year)")));
+        }
+        let now = self.now().await?;
+        let ends = now.deadline(found.expires.map_or(lifetime, |before| before.since(now.catalog).min(lifetime)));
+        let catalog = found.expires.map_or(ends.catalog, |before| before.min(ends.catalog));
+        let wall = found.details.expires_wall.map_or(ends.wall, |before| before.min(ends.wall));
+        // Until an upgrade is finalized, a key expires by catalog time alone (U1).
+        let has_wall = self.store.format_status().await?.format >= KeyDetails::KIND.since;
+        let change = AccessKeyChange {
+            expires: Some(Some(catalog)),
+            expires_wall: has_wall.then_some(Some(wall)),
+            ..AccessKeyChange::default()
+        };
+        self.update_key(name.id, change).await
+    }
+
+    /// Enables or disables a key. A member cannot enable one that an administrator has disabled (A6).
+    pub async fn set_key_state(&self, name: KeyName<'_>, enabled: bool, actor: &Actor) -> AdministrationResult<AccessKeyInfo> {
+        let found = self.find_key(name, actor).await?;
+        self.store.entities_of(found.tenant).set_key_state(&found, enabled, actor.reach == Reach::OwnKeys).await
+    }
+
+    /// Revokes a key. If the name has no owner, it can be the ID of a role too.
+    pub async fn revoke_key(&self, name: KeyName<'_>, actor: &Actor) -> AdministrationResult<()> {
+        if name.tenant.is_some() || name.account.is_some() {
+            self.find_key(name, actor).await?;
+        }
+        match self.store.revoke_access_key(name.id).await {
+            Err(AdministrationError::NotFound(_)) => Err(no_such_key(name.id)),
+            outcome => outcome,
+        }
+    }
+
+    /// Revokes a key that may be gone already.
+    pub async fn ensure_revoked(&self, id: &str) -> AdministrationResult<()> {
+        match self.store.revoke_access_key(id).await {
+            Err(AdministrationError::NotFound(_)) => Ok(()),
+            outcome => outcome,
+        }
+    }
+
+    /// Deletes a role, which ends its temporary credentials.
+    pub async fn delete_role(&self, tenant: Option<&str>, name: &str) -> AdministrationResult<()> {
+        let tenant = find_tenant(&self.store, tenant).await?.name;
+        match self.store.revoke_access_key(&role_id(tenant.as_str(), name)).await {
+            Err(AdministrationError::NotFound(_)) => Err(Refusal::Missing
+                .because(format!("there is no role {name:?} in the tenant {tenant}; see `cairn admin role list`"))),
+            outcome => outcome,
+        }
+    }
+
+    /// Uses the tenant's indexes if it can. Otherwise the page has other tenants' keys too.
+    async fn stored_keys(
+        &self,
+        of: KeysOf,
+        tenant: Option<TenantId>,
+        after: Option<String>,
+        limit: u32,
+    ) -> AdministrationResult<Page<AccessKeyInfo>> {
+        let has_indexes = of == KeysOf::Store && self.gateway().is_some_and(|gateway| gateway.has_primaries());
+        if let Some(tenant) = tenant.filter(|_| has_indexes)
+            && let Some(page) = self.store.list_tenant_keys(tenant, after.clone(), limit).await?
+        {
+            return Ok(page);
+        }
+        self.store.list_access_keys(of, after, limit).await
+    }
+
+    /// Finds a key that is not a role.
+    async fn find_key(&self, name: KeyName<'_>, actor: &Actor) -> AdministrationResult<AccessKeyInfo> {
+        let filter = KeyFilter {
+            tenant: name.tenant.map(str::to_owned),
+            account: name.account.map(str::to_owned),
+            ..KeyFilter::default()
+        };
+        let selection = Selection::new(&self.store, &filter).await?;
+        let is_owned =
+            |key: &AccessKeyInfo| selection.contains(key) && selection.account.is_none_or(|account| account == key.account);
+        // A root key belongs to the store, and not to its tenant.
+        let is_hidden = |key: &AccessKeyInfo| key.details.role.is_some() || (selection.tenant.is_some() && is_root(key));
+        let found = self.store.access_key_info(name.id).await?;
+        found.filter(|key| is_owned(key) && !is_hidden(key) && is_visible(key, actor)).ok_or_else(|| no_such_key(name.id))
+    }
+
+    async fn update_key(&self, id: &str, change: AccessKeyChange) -> AdministrationResult<AccessKeyInfo> {
+        match self.store.update_access_key(id, change).await {
+            Err(AdministrationError::NotFound(_)) => Err(no_such_key(id)),
+            outcome => outcome,
+        }
+    }
+}

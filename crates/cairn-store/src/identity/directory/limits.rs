@@ -1,0 +1,147 @@
+//! Changes the limits and the state of a tenant, and orders its termination (M4, M5, M7).
+
+use std::time::Duration;
+
+use cairn_types::TenantId;
+use cairn_types::codec::Record as _;
+use cairn_types::records::{RateLimitRecord, Suspension, TenantLimitsRecord, Termination};
+
+use super::tenants::check_not_default;
+use super::{Directory, has_format_4};
+use crate::administration::{AdministrationError, AdministrationResult, Tenant};
+use crate::api::{RetentionPeriod, SettingCondition, StoreError, StoreResult, StoreSettings as _};
+use crate::entities::Refusal;
+
+/// How often a change is tried while other gateways change the same tenant's limits.
+const ATTEMPTS: usize = 4;
+
+/// An administrator's order to delete a tenant. A later one replaces it.
+#[derive(Debug, Clone, Copy)]
+pub struct TerminationOrder {
+    /// The time until the deletion.
+    pub grace: Duration,
+    /// Whether the date of an earlier order applies instead of `grace`.
+    pub keeps_date: bool,
+    /// Whether governance retentions and legal holds are lifted.
+    pub lifts_locks: bool,
+    /// The tenant's state meanwhile.
+    pub suspension: Suspension,
+}
+
+fn being_deleted() -> AdministrationError {
+    Refusal::InUse.because("the tenant's grace period has ended, and its deletion has begun. Nothing was changed.")
+}
+
+impl Directory {
+    /// Replaces a tenant's rate limits.
+    pub async fn limit_rate(&self, tenant: &Tenant, rate: RateLimitRecord) -> AdministrationResult<()> {
+        self.change_limits(tenant.id, |limits| Ok(TenantLimitsRecord { rate, ..limits })).await
+    }
+
+    /// Sets or removes a tenant's size quota.
+    pub async fn limit_size(&self, tenant: &Tenant, size: Option<u64>) -> AdministrationResult<()> {
+        let counts_metadata = size.is_some() && has_format_4(&self.store).await?;
+        self.change_limits(tenant.id, |limits| Ok(TenantLimitsRecord { size, counts_metadata, ..limits })).await
+    }
+
+    /// Sets or removes the longest retention that a tenant may set.
+    pub async fn limit_retention(&self, tenant: &Tenant, retention_days_max: Option<u32>) -> AdministrationResult<()> {
+        if let Some(days_max) = retention_days_max {
+            if days_max > RetentionPeriod::DAYS_MAX {
+                return Err(Refusal::Invalid.because(format!("the limit must be at most {} days", RetentionPeriod::DAYS_MAX)));
+            }
+            self.check_format_4("a tenant's retention cannot be limited").await?;
+            for entry in self.buckets(tenant.id).await? {
+                let default = self.objects.bucket_by_id(entry.id).await?.and_then(|bucket| bucket.lock?.default_retention);
+                if let Some(days) = default.map(|default| default.period.days()).filter(|days| *days > days_max) {
+                    return Err(Refusal::InUse.because(format!(
+                        "the bucket {} has a default retention of {days} days, so its uploads would fail. Shorten that first. \
+                         Nothing was changed.",
+                        entry.name
+                    )));
+                }
+            }
+        }
+        self.change_limits(tenant.id, |limits| Ok(TenantLimitsRecord { retention_days_max, ..limits })).await
+    }
+
+    /// Suspends a tenant. `None` resumes it, and undoes a termination whose deletion has not begun.
+    pub async fn suspend(&self, tenant: &Tenant, suspension: Option<Suspension>) -> AdministrationResult<()> {
+        if suspension.is_some() {
+            self.check_format_4("a tenant cannot be suspended").await?;
+        }
+        let change = |limits: TenantLimitsRecord| match limits.termination {
+            Some(termination) if termination.has_begun && suspension.is_none() => Err(being_deleted()),
+            termination => {
+                Ok(TenantLimitsRecord { suspension, termination: termination.filter(|_| suspension.is_some()), ..limits })
+            }
+        };
+        self.change_limits(tenant.id, change).await
+    }
+
+    /// Suspends a tenant, and sets the date of its deletion.
+    pub async fn terminate(&self, tenant: &Tenant, order: TerminationOrder) -> AdministrationResult<()> {
+        check_not_default(tenant)?;
+        self.check_format_4("a tenant cannot be terminated").await?;
+        // The gateway that deletes the tenant may have another token file.
+        self.retire_tokens(tenant).await?;
+        let now = self.now().await?;
+        let change = |limits: TenantLimitsRecord| {
+            let has_begun = limits.termination.is_some_and(|earlier| earlier.has_begun);
+            let due = match limits.termination {
+                Some(earlier) if order.keeps_date || (has_begun && order.grace.is_zero()) => earlier.due,
+                _ if has_begun => return Err(being_deleted()),
+                _ => now.deadline(order.grace),
+            };
+            let termination = Some(Termination { ordered: now.catalog, due, lifts_locks: order.lifts_locks, has_begun });
+            Ok(TenantLimitsRecord { suspension: Some(order.suspension), termination, ..limits })
+        };
+        self.change_limits(tenant.id, change).await
+    }
+
+    /// The tenants that are to be deleted, with their limits. It reads the catalog, not the cache.
+    pub async fn terminations(&self) -> StoreResult<Vec<(TenantId, TenantLimitsRecord, Termination)>> {
+        let all = self.store.all_settings::<TenantLimitsRecord>("").await?;
+        Ok(all
+            .into_iter()
+            .filter_map(|(name, limits)| Some((TenantId(name.parse().ok()?), limits, limits.termination?)))
+            .collect())
+    }
+
+    /// Fails if a bucket that the tenant gets now would be deleted at once (M7).
+    pub async fn check_not_being_deleted(&self, tenant: TenantId) -> AdministrationResult<()> {
+        let termination = self.metering.tenant_limits(tenant).await?.termination;
+        if termination.is_some_and(|termination| termination.has_begun) { Err(being_deleted()) } else { Ok(()) }
+    }
+
+    async fn check_format_4(&self, refusal: &str) -> AdministrationResult<()> {
+        let message = || format!("{refusal} until the upgrade is finalized. Run `cairn admin upgrade finalize`");
+        has_format_4(&self.store).await?.then_some(()).ok_or_else(|| Refusal::InUse.because(message()))
+    }
+
+    /// The condition keeps a stale cache from undoing what another gateway has just set.
+    async fn change_limits(
+        &self,
+        tenant: TenantId,
+        change: impl Fn(TenantLimitsRecord) -> AdministrationResult<TenantLimitsRecord>,
+    ) -> AdministrationResult<()> {
+        let name = TenantLimitsRecord::name(tenant);
+        for _ in 0..ATTEMPTS {
+            let current = self.store.setting::<TenantLimitsRecord>(&name).await?;
+            let changed = change(current.unwrap_or_default())?;
+            let condition = current.map_or(SettingCondition::Absent, |current| SettingCondition::Equals(current.encode()));
+            let outcome = if changed != TenantLimitsRecord::default() {
+                self.store.put_setting(&name, &changed, condition).await
+            } else if self.metering.is_supported().await? {
+                self.store.delete_setting::<TenantLimitsRecord>(&name, condition).await
+            } else {
+                Ok(())
+            };
+            if outcome != Err(StoreError::PreconditionFailed) {
+                return Ok(outcome?);
+            }
+        }
+        Err(Refusal::Unavailable
+            .because("another administrator is changing the tenant's limits. Nothing was changed; try again."))
+    }
+}

@@ -1,0 +1,175 @@
+//! The rules for tenants, accounts, keys, people and the trash, and the job that deletes a tenant (ADR 63).
+//!
+//! The admin API and the console reach these records only through this module, and [`crate::entities`] has the rules for users.
+//! A lookup that needs only the first database is a function. Everything else is a method of [`Directory`].
+
+mod accounts;
+mod keys;
+mod limits;
+mod new_keys;
+mod people;
+mod private;
+mod sign_ons;
+mod tenants;
+mod termination;
+mod tokens;
+mod trash;
+
+use std::sync::{Arc, OnceLock, Weak};
+
+use cairn_disk::Clock;
+use cairn_types::{BucketId, BucketName, Now, StoreFormat, TenantId, WallTime};
+use futures::future::BoxFuture;
+
+pub use self::accounts::{default_account, find_account};
+pub use self::keys::{KeyFilter, KeyName, KeyPage};
+pub use self::limits::TerminationOrder;
+pub use self::new_keys::{CreatedKey, KeyRequest, NamedGrant, NamedScope};
+pub use self::people::{Person, RemovedPerson};
+pub use self::sign_ons::{SignOn, session_grants};
+pub use self::tenants::{TenantNames, find_tenant, selected_tenant};
+pub use self::trash::{DeletedBy, trash_id};
+use super::administration::{AdministrationResult, Tenant};
+use super::entities::Refusal;
+use crate::api::{Bucket, ListBuckets, ObjectStore, StoreResult};
+use crate::databases::Databases;
+use crate::metering::Metering;
+use crate::store::Store;
+
+/// The page size of a scan.
+const PAGE: u32 = 1000;
+
+/// What the rules need to know of the process that runs them.
+pub trait Gateway: Send + Sync {
+    /// Whether every catalog database has a primary. A standby does not serve all indexes.
+    fn has_primaries(&self) -> bool;
+    /// The hashes of the admin tokens that the gateway accepts for the tenant with this name.
+    fn token_hashes<'a>(&'a self, tenant: &'a str) -> BoxFuture<'a, Vec<[u8; 32]>>;
+}
+
+/// How much an [`Actor`] administers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reach {
+    /// The whole store.
+    Store,
+    /// One tenant.
+    Tenant,
+    /// The keys of their own account.
+    OwnKeys,
+}
+
+/// The sender of a request. The API has already confined the request to their tenant and account (K4).
+#[derive(Debug, Clone)]
+pub struct Actor {
+    /// Their name as the creator of a key.
+    pub name: String,
+    /// Their ID, if they use single sign-on.
+    pub person: Option<String>,
+    /// How much they administer.
+    pub reach: Reach,
+}
+
+impl Actor {
+    fn is_confined(&self) -> bool {
+        self.reach != Reach::Store
+    }
+}
+
+/// The tenants of all catalog databases, with everything that they own.
+pub struct Directory {
+    /// The first database.
+    store: Arc<Store>,
+    databases: Databases,
+    objects: Arc<dyn ObjectStore>,
+    metering: Arc<Metering>,
+    clock: Arc<dyn Clock>,
+    /// The gateway owns the directory, so this reference is weak.
+    gateway: OnceLock<Weak<dyn Gateway>>,
+    changing: tokio::sync::Mutex<()>,
+}
+
+impl Directory {
+    /// `objects` is the store as S3 clients see it.
+    #[must_use]
+    pub fn new(
+        databases: &Databases,
+        objects: Arc<dyn ObjectStore>,
+        metering: Arc<Metering>,
+        clock: Arc<dyn Clock>,
+    ) -> Arc<Self> {
+        let (store, databases) = (Arc::clone(databases.first()), databases.clone());
+        Arc::new(Self {
+            store,
+            databases,
+            objects,
+            metering,
+            clock,
+            gateway: OnceLock::new(),
+            changing: tokio::sync::Mutex::default(),
+        })
+    }
+
+    /// Starts the job that deletes terminated tenants. It ends with the first store.
+    pub fn start(self: &Arc<Self>, gateway: Weak<dyn Gateway>) {
+        if self.gateway.set(gateway).is_ok() {
+            self.store.jobs().start(termination::job(self));
+        }
+    }
+
+    /// Hold this during an administrator's change, so that what it has read is still true when it writes.
+    pub async fn lock(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.changing.lock().await
+    }
+
+    /// Reads both clocks.
+    pub async fn now(&self) -> AdministrationResult<Now> {
+        Ok(Now { catalog: self.store.core.catalog.time().await?, wall: self.wall_time() })
+    }
+
+    /// The names and IDs of all of a tenant's buckets outside the trash.
+    pub async fn buckets(&self, tenant: TenantId) -> StoreResult<Vec<Arc<Bucket>>> {
+        let mut all = Vec::<Arc<Bucket>>::new();
+        loop {
+            let after = all.last().map(|last| last.name.to_string());
+            let request = ListBuckets { tenant, prefix: String::new(), after, limit: PAGE, with_owners: false };
+            let page = self.objects.list_buckets(request).await?;
+            all.extend(page.entries);
+            if !page.is_truncated {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// The name of the bucket that a key has a grant on. `None` if it was deleted.
+    pub async fn bucket_name(&self, id: BucketId) -> AdministrationResult<Option<String>> {
+        Ok(self.store.core.catalog.bucket(id).await?.map(|found| found.record.name.to_string()))
+    }
+
+    fn gateway(&self) -> Option<Arc<dyn Gateway>> {
+        self.gateway.get()?.upgrade()
+    }
+
+    fn wall_time(&self) -> WallTime {
+        WallTime::default().after(self.clock.wall())
+    }
+}
+
+/// Whether the store has users, people and the creators of keys (U1).
+pub async fn has_format_4(store: &Store) -> AdministrationResult<bool> {
+    Ok(store.format_status().await?.format >= StoreFormat::V4)
+}
+
+/// Finds a tenant's bucket by name.
+pub async fn find_bucket(store: &Store, tenant: &Tenant, name: &str) -> AdministrationResult<Bucket> {
+    let parsed = name.parse::<BucketName>().map_err(|error| Refusal::Invalid.because(error.to_string()))?;
+    let found = store.find_bucket(tenant.id, &parsed).await?;
+    found.ok_or_else(|| Refusal::Missing.because(format!("the tenant {} has no bucket {name:?}", tenant.name)))
+}
+
+/// Checks that a text fits on one line of a table or log.
+fn check_line(what: &str, text: &str, length_max: usize) -> AdministrationResult<()> {
+    if text.chars().any(char::is_control) || text.chars().count() > length_max {
+        return Err(Refusal::Invalid.because(format!("{what} must be one line of at most {length_max} characters")));
+    }
+    Ok(())
+}

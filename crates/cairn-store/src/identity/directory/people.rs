@@ -1,0 +1,194 @@
+//! Keeps, lists and removes the records of people who use single sign-on (ADR 55).
+
+use std::collections::BTreeSet;
+
+use cairn_types::TenantId;
+use cairn_types::codec::Record as _;
+use cairn_types::records::{PeopleRecordedRecord, PersonRecord};
+
+use super::accounts::accounts_where;
+use super::keys::is_root;
+use super::{Actor, Directory, selected_tenant};
+use crate::administration::{AccessKeyInfo, AdministrationResult};
+use crate::api::{SettingCondition, StoreError, StoreSettings as _};
+use crate::entities::Refusal;
+use crate::store::Store;
+
+const ATTEMPTS_MAX: usize = 16;
+
+/// A person's role in a tenant, or as a store administrator.
+#[derive(Debug, Clone)]
+pub struct Person {
+    /// `None` for the store.
+    pub tenant: Option<TenantId>,
+    /// Their record there.
+    pub record: PersonRecord,
+}
+
+/// What the removal of a person has done with keys.
+#[derive(Debug, Clone, Default)]
+pub struct RemovedPerson {
+    /// The person's ID.
+    pub id: String,
+    /// The IDs of the revoked keys.
+    pub revoked: Vec<String>,
+    /// The keys that they have created for other accounts, directly or with another key. These still work.
+    pub made_for_others: Vec<AccessKeyInfo>,
+    /// The keys of their account that have no creator. These still work.
+    pub of_unknown_creator: Vec<AccessKeyInfo>,
+}
+
+/// Whether an account has the form of a person's: `NAME~HASH`.
+pub(super) fn is_person(account_name: &str) -> bool {
+    account_name.rsplit_once('~').is_some_and(|(_, hash)| hash.len() == 16 && hash.bytes().all(|byte| byte.is_ascii_hexdigit()))
+}
+
+/// Reads a record from the catalog. The cache may have an older time of the last sign-on.
+pub(super) async fn read(store: &Store, name: &str) -> AdministrationResult<Option<PersonRecord>> {
+    let mut page = store.list_settings::<PersonRecord>(name, None, 1).await?;
+    Ok(page.entries.pop().filter(|(found, _)| found == name).map(|(_, record)| record))
+}
+
+/// Replaces a record with what `change` makes of it, unless that is `None`. Returns the result of `change`.
+pub(super) async fn change(
+    store: &Store,
+    name: &str,
+    change: impl Fn(Option<PersonRecord>) -> Option<PersonRecord>,
+) -> AdministrationResult<Option<PersonRecord>> {
+    for _ in 0..ATTEMPTS_MAX {
+        let old = read(store, name).await?;
+        let condition = old.as_ref().map_or(SettingCondition::Absent, |old| SettingCondition::Equals(old.encode()));
+        let Some(new) = change(old) else { return Ok(None) };
+        match store.put_setting(name, &new, condition).await {
+            Err(StoreError::PreconditionFailed) => {}
+            outcome => return Ok(outcome.map(|()| Some(new))?),
+        }
+    }
+    Err(Refusal::Unavailable.because("other requests keep changing this person; try again"))
+}
+
+/// The records of one tenant, or all. Each has its name, which [`tenant_of`] reads.
+async fn records(store: &Store, tenant: Option<TenantId>) -> AdministrationResult<Vec<(String, PersonRecord)>> {
+    Ok(store.all_settings(&prefix(tenant)).await?)
+}
+
+fn prefix(tenant: Option<TenantId>) -> String {
+    tenant.map(|tenant| PersonRecord::name(Some(tenant), "")).unwrap_or_default()
+}
+
+fn tenant_of(name: &str) -> Option<TenantId> {
+    name.split_once('/')?.0.parse().ok().map(TenantId)
+}
+
+/// Returns all records of the one person who has this ID or name.
+async fn find(store: &Store, wanted: &str, only: Option<TenantId>) -> AdministrationResult<Vec<(String, PersonRecord)>> {
+    let mut all = records(store, only).await?;
+    let is_named =
+        |record: &PersonRecord| record.id == wanted || record.id.rsplit_once('~').is_some_and(|(name, _)| name == wanted);
+    let named: BTreeSet<_> = all.iter().filter(|(_, record)| is_named(record)).map(|(name, _)| name.clone()).collect();
+    // A record for the store joins those of one person.
+    let of_person = |(name, record): &(String, PersonRecord)| -> BTreeSet<String> {
+        record.tenants.iter().map(|(tenant, id)| PersonRecord::name(Some(*tenant), id)).chain([name.clone()]).collect()
+    };
+    let Some(own) = all.iter().map(of_person).filter(|own| !own.is_disjoint(&named)).max_by_key(BTreeSet::len) else {
+        return Err(Refusal::Missing.because(format!("there is no person {wanted:?}; see `cairn admin person list`")));
+    };
+    if !named.is_subset(&own) {
+        let message = format!("several people are named {wanted:?}; give the whole ID from `cairn admin person list`");
+        return Err(Refusal::Invalid.because(message));
+    }
+    all.retain(|(name, _)| own.contains(name));
+    Ok(all)
+}
+
+impl Directory {
+    /// Returns the people on one page of the records of a tenant or of all, and where the next page starts.
+    pub async fn list_people(
+        &self,
+        tenant: Option<&str>,
+        after: Option<String>,
+        limit: u32,
+    ) -> AdministrationResult<(Vec<Person>, Option<String>)> {
+        let only = selected_tenant(&self.store, tenant).await?.map(|tenant| tenant.id);
+        self.record_older_people().await?;
+        let page = self.store.list_settings::<PersonRecord>(&prefix(only), after, limit).await?;
+        let next = page.entries.last().filter(|_| page.is_truncated).map(|(name, _)| name.clone());
+        let has_role = |Person { tenant, record }: &Person| match tenant {
+            Some(_) => record.removed.is_none() || record.last_sign_on.is_some(),
+            None => record.is_store_administrator,
+        };
+        let people = page.entries.into_iter().map(|(name, record)| Person { tenant: tenant_of(&name), record });
+        Ok((people.filter(has_role).collect(), next))
+    }
+
+    /// Returns a person's record in a tenant or the store, within the staleness limit of rule R3.
+    pub async fn person(&self, tenant: Option<TenantId>, id: &str) -> Result<Option<PersonRecord>, StoreError> {
+        self.store.setting(&PersonRecord::name(tenant, id)).await
+    }
+
+    /// Removes the person with this ID or name. It can be repeated, after an interruption or to see the remaining keys again.
+    pub async fn remove_person(&self, wanted: &str, tenant: Option<&str>, actor: &Actor) -> AdministrationResult<RemovedPerson> {
+        let (store, now, is_confined) = (&self.store, self.wall_time(), actor.is_confined());
+        let only = selected_tenant(store, tenant).await?.map(|tenant| tenant.id);
+        self.record_older_people().await?;
+        let own = find(store, wanted, only).await?;
+        if is_confined && own.iter().any(|(_, record)| record.is_store_administrator) {
+            return Err(Refusal::Forbidden.because("only a store administrator may remove a store administrator"));
+        }
+        // This ends all their sessions and keys at once (K4).
+        for (name, _) in &own {
+            let cleared =
+                |old| PersonRecord { access: None, is_store_administrator: false, removed: Some(now), last_sign_on: None, ..old };
+            change(store, name, |old| old.map(cleared)).await?;
+        }
+        let is_theirs = |id: Option<&str>| own.iter().any(|(_, record)| Some(record.id.as_str()) == id);
+        let id = own.first().map(|(_, record)| record.id.clone()).unwrap_or_default();
+        let mut removed = RemovedPerson { id, ..RemovedPerson::default() };
+        let mut all = self.all_keys(only).await?;
+        all.retain(|key| !(is_confined && is_root(key)));
+        let made = all.iter().filter(|key| is_theirs(key.details.origin.creator.as_deref()));
+        let through_keys: BTreeSet<_> = made.map(|key| Some(format!("key {}", key.access_key_id))).collect();
+        for key in all {
+            let (origin, is_session) =
+                (&key.details.origin, key.access_key_id == key.account_name && is_theirs(Some(&key.account_name)));
+            if is_session && !key.enabled {
+                // It keeps the person from signing on.
+            } else if is_session || is_theirs(origin.person()) {
+                self.ensure_revoked(&key.access_key_id).await?;
+                removed.revoked.push(key.access_key_id);
+            } else if is_theirs(origin.creator.as_deref()) || through_keys.contains(&origin.creator) {
+                removed.made_for_others.push(key);
+            } else if origin.creator.is_none() && is_theirs(Some(&key.account_name)) {
+                removed.of_unknown_creator.push(key);
+            }
+        }
+        Ok(removed)
+    }
+
+    /// Gives a record to each person who has only an account. It scans the accounts once in the life of a store.
+    pub(super) async fn record_older_people(&self) -> AdministrationResult<()> {
+        let store = &self.store;
+        if store.setting::<PeopleRecordedRecord>("").await?.is_some() {
+            return Ok(());
+        }
+        let mut accounts = accounts_where(store, |account| is_person(&account.name)).await?;
+        // Of two accounts with one hash, the oldest counts.
+        accounts.sort_by_key(|account| account.created_ms);
+        for account in accounts {
+            let session_key = store.access_key_info(&account.name).await?.filter(|key| key.account == account.id);
+            let access = session_key.and_then(|key| Some(key.grants.first()?.access));
+            let record = PersonRecord { id: account.name, account: Some(account.id), access, ..PersonRecord::default() };
+            change(store, &PersonRecord::name(Some(account.tenant), &record.id), |old| old.is_none().then(|| record.clone()))
+                .await?;
+        }
+        Ok(store.put_setting("", &PeopleRecordedRecord { time: self.wall_time() }, SettingCondition::None).await?)
+    }
+
+    /// Deletes the records of a tenant that was deleted.
+    pub(super) async fn forget_people(&self, tenant: TenantId) -> AdministrationResult<()> {
+        for (name, _) in records(&self.store, Some(tenant)).await? {
+            self.store.delete_setting::<PersonRecord>(&name, SettingCondition::None).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,86 @@
+//! Makes a bucket private: when it is restored from the trash, and when it outlives its Kubernetes resource (rule A3).
+
+use cairn_policy::{Policy, PolicyKind};
+use cairn_types::BucketId;
+use cairn_types::records::{OwnershipRecord, PolicyRecord, PublicPrefixesRecord, WebsiteRecord};
+use serde_json::Value;
+
+use super::Directory;
+use crate::api::{BucketConfigChange, ObjectOwnership, PublicAccessBlock, StoreResult};
+
+impl Directory {
+    /// Leaves nothing that admits an anonymous client. No step grants anything, so an interrupted call can be repeated.
+    pub async fn make_private(&self, bucket: BucketId) -> StoreResult<()> {
+        let config = self.objects.bucket_config(bucket).await?;
+        // An unreadable record counts as public.
+        let is_public =
+            |record: &PolicyRecord| Policy::parse(&record.text, PolicyKind::Bucket).map_or(true, |policy| policy.is_public());
+        let is_policy_public = config.get().map_or(true, |record| record.is_some_and(is_public));
+        let has_acls =
+            !matches!(config.get(), Ok(None | Some(OwnershipRecord { ownership: ObjectOwnership::BucketOwnerEnforced })));
+        if is_policy_public || has_acls {
+            self.objects.set_public_access_block(bucket, Some(PublicAccessBlock::ALL)).await?;
+        }
+        let mut changes = Vec::new();
+        if !matches!(config.get::<PublicPrefixesRecord>(), Ok(None)) {
+            changes.push(BucketConfigChange::delete::<PublicPrefixesRecord>());
+        }
+        // A website's redirects need no permission.
+        if !matches!(config.get::<WebsiteRecord>(), Ok(None)) {
+            changes.push(BucketConfigChange::delete::<WebsiteRecord>());
+        }
+        // A statement for everyone in one network is not public by AWS's definition, so no block disables it.
+        if let (Ok(Some(record)), false) = (config.get::<PolicyRecord>(), is_policy_public) {
+            changes.extend(without_allows_for_everyone(record));
+        }
+        for change in changes {
+            self.objects.change_bucket_config(bucket, change).await?;
+        }
+        Ok(())
+    }
+}
+
+/// The change that removes a policy's statements that allow everyone; `None` if it has none.
+fn without_allows_for_everyone(record: &PolicyRecord) -> Option<BucketConfigChange> {
+    let mut document: Value = serde_json::from_str(record.text.trim_start_matches('\u{feff}')).ok()?;
+    let statements = document.get_mut("Statement")?;
+    let kept: Vec<Value> = elements(statements).iter().filter(|statement| !allows_everyone(statement)).cloned().collect();
+    if kept.len() == elements(statements).len() {
+        return None;
+    }
+    if kept.is_empty() {
+        return Some(BucketConfigChange::delete::<PolicyRecord>());
+    }
+    *statements = kept.into();
+    Some(BucketConfigChange::put(&PolicyRecord { text: document.to_string(), binding: record.binding.clone() }))
+}
+
+/// A policy may have one value wherever it may have a list.
+fn elements(value: &Value) -> &[Value] {
+    value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
+}
+
+fn allows_everyone(statement: &Value) -> bool {
+    let is_everyone = |principal: &Value| *principal == "*" || elements(&principal["AWS"]).iter().any(|name| *name == "*");
+    statement["Effect"] == "Allow" && statement.get("Principal").is_none_or(is_everyone)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_allows_for_everyone_are_withdrawn() {
+        for (statement, expected) in [
+            (json!({ "Effect": "Allow", "Principal": "*" }), true),
+            (json!({ "Effect": "Allow", "Principal": { "AWS": ["a", "*"] } }), true),
+            (json!({ "Effect": "Allow", "NotPrincipal": { "AWS": "a" } }), true),
+            (json!({ "Effect": "Allow", "Principal": { "AWS": "a" } }), false),
+            (json!({ "Effect": "Deny", "Principal": "*" }), false),
+        ] {
+            assert_eq!(allows_everyone(&statement), expected, "{statement}");
+        }
+    }
+}

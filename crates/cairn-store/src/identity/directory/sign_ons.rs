@@ -1,0 +1,152 @@
+//! Records a sign-on: the person's roles, their account and their session key (ADR 48, ADR 55).
+//!
+//! The account and the key have the person's ID as their name, so the access log and the audit log name the person. The key's
+//! secret is never disclosed: only the console signs with it.
+
+use cairn_types::records::{Access, Grant, GrantScope, KeyDetails, KeyOrigin, KeyOwner, PersonRecord};
+use cairn_types::{AUDIT_LOG, AccountId, TenantId, WallTime};
+
+use super::accounts::accounts_where;
+use super::{Directory, find_tenant, has_format_4, people};
+use crate::administration::{AdministrationError, AdministrationResult, Credentials, NewAccessKey, Tenant};
+use crate::entities::Refusal;
+use crate::store::Store;
+
+/// A person whom the provider has authenticated.
+pub struct SignOn<'a> {
+    /// Returns their ID in the tenant with this name. With the empty name, it is their ID in the store.
+    pub id_in: &'a (dyn Fn(&str) -> String + Sync),
+    /// Whether they are a store administrator.
+    pub is_store_administrator: bool,
+    /// Their roles in tenants that exist. It may be empty.
+    pub roles: &'a [(String, Access)],
+    /// The one of those that the session is for.
+    pub membership: Option<&'a (String, Access)>,
+}
+
+/// The grants of the session key of a person with this access.
+pub fn session_grants(access: Access) -> Vec<Grant> {
+    vec![Grant { scope: GrantScope::Tenant, access }]
+}
+
+/// Returns the ID under which a person first signed in to a tenant of a store before format 4. Only the hash in `id` identifies
+/// them, so a change of name cannot shed a Deny for their account.
+async fn established_id(store: &Store, tenant: TenantId, id: String) -> AdministrationResult<String> {
+    // An account with exactly this name is not enough: concurrent first sign-ins under two names create two. The oldest counts.
+    let suffix = &id[id.rfind('~').unwrap_or(0)..];
+    let accounts = accounts_where(store, |account| account.tenant == tenant && account.name.ends_with(suffix)).await?;
+    Ok(accounts.into_iter().min_by_key(|account| account.created_ms).map_or(id, |account| account.name))
+}
+
+impl Directory {
+    /// Records a sign-on, also one without a role. Returns the ID for the session, and when the person was last removed there.
+    pub async fn record_sign_on(&self, sign_on: SignOn<'_>) -> AdministrationResult<(String, Option<WallTime>)> {
+        let store = &self.store;
+        let is_recorded = has_format_4(store).await?;
+        let of_store = if is_recorded { self.record_roles(&sign_on).await? } else { None };
+        let Some((tenant, access)) = sign_on.membership else {
+            return Ok(of_store.map_or_else(|| ((sign_on.id_in)(""), None), |record| (record.id, record.removed)));
+        };
+        let (id, tenant) = ((sign_on.id_in)(tenant), find_tenant(store, Some(tenant)).await?);
+        let record = match people::read(store, &PersonRecord::name(Some(tenant.id), &id)).await? {
+            Some(record) => record,
+            None => PersonRecord { id: established_id(store, tenant.id, id).await?, ..PersonRecord::default() },
+        };
+        self.ensure_session_key(&tenant, &record, *access).await?;
+        Ok((record.id, record.removed))
+    }
+
+    /// Writes the person's role to their record for each tenant in which they have or had one. Returns that for the store.
+    async fn record_roles(&self, sign_on: &SignOn<'_>) -> AdministrationResult<Option<PersonRecord>> {
+        let (store, now, is_store_administrator) = (&self.store, self.wall_time(), sign_on.is_store_administrator);
+        self.record_older_people().await?;
+        let mut roles = Vec::new();
+        for (name, access) in sign_on.roles {
+            roles.push((find_tenant(store, Some(name)).await?.id, (sign_on.id_in)(name), *access));
+        }
+        let id = (sign_on.id_in)("");
+        // This comes first, so that a later sign-on finds every tenant even if this one is interrupted.
+        let of_store = people::change(store, &PersonRecord::name(None, &id), |old| {
+            let is_known = old.is_some() || is_store_administrator || !roles.is_empty();
+            let mut record = old.unwrap_or_else(|| PersonRecord { id: id.clone(), ..PersonRecord::default() });
+            for (tenant, id, _) in &roles {
+                if record.tenants.iter().all(|(known, _)| known != tenant) {
+                    record.tenants.push((*tenant, id.clone()));
+                }
+            }
+            is_known.then_some(PersonRecord { is_store_administrator, last_sign_on: Some(now), ..record })
+        })
+        .await?;
+        for (tenant, id) in of_store.iter().flat_map(|record| &record.tenants) {
+            let access = roles.iter().find(|(own, ..)| own == tenant).map(|(.., access)| *access);
+            let mut account = AccountId([0; 32]);
+            store.core.random.fill(&mut account.0);
+            let new = PersonRecord { id: id.clone(), account: Some(account), ..PersonRecord::default() };
+            let record = people::change(store, &PersonRecord::name(Some(*tenant), id), |old| {
+                let record = old.or_else(|| access.map(|_| new.clone()))?;
+                let last_sign_on = if access.is_some() { Some(now) } else { record.last_sign_on };
+                Some(PersonRecord {
+                    access,
+                    is_store_administrator: is_store_administrator && access.is_some(),
+                    last_sign_on,
+                    ..record
+                })
+            })
+            .await?;
+            // A session key from before format 4 has no cap. A disabled one must stay, or the next sign-on would replace it.
+            let Some(PersonRecord { id, .. }) = record else { continue };
+            let exceeds = |grant: &Grant| Some(grant.access) > access;
+            if store
+                .access_key_info(&id)
+                .await?
+                .is_some_and(|key| key.tenant == *tenant && key.enabled && key.grants.iter().any(exceeds))
+            {
+                self.ensure_revoked(&id).await?;
+            }
+        }
+        Ok(of_store)
+    }
+
+    /// Creates a person's account and session key if they are missing. A key with other access is replaced, which ends its
+    /// sessions.
+    async fn ensure_session_key(&self, tenant: &Tenant, person: &PersonRecord, access: Access) -> AdministrationResult<()> {
+        let (store, grants, id) = (&self.store, session_grants(access), person.id.as_str());
+        let existing = store.access_key_info(id).await?;
+        if existing.as_ref().is_some_and(|key| !key.enabled) {
+            let message =
+                format!("An administrator has disabled your access to {}. Ask them to enable the key {id}.", tenant.name);
+            return Err(Refusal::Forbidden.because(message));
+        }
+        if existing.as_ref().is_some_and(|key| key.tenant == tenant.id && key.grants == grants && key.expires.is_none()) {
+            return Ok(());
+        }
+        let _guard = self.lock().await;
+        // Another sign-in of the same person can make each change first.
+        if existing.is_some() {
+            self.ensure_revoked(id).await?;
+        }
+        let (account, origin) = match person.account {
+            None => (store.ensure_own_account(tenant, id).await?.id, KeyOrigin::default()),
+            Some(account) => match store.create_account_with_id(account, tenant.id, id).await {
+                Ok(_) | Err(AdministrationError::Exists(_)) => {
+                    let (creator, owner) = (Some(id.to_owned()), Some(KeyOwner::Person(id.to_owned())));
+                    (account, KeyOrigin { creator, owner, ..KeyOrigin::default() })
+                }
+                Err(error) => return Err(error),
+            },
+        };
+        let description = "Console sessions and share links".to_owned();
+        let new =
+            NewAccessKey { account, grants, expires: None, description, details: KeyDetails { origin, ..KeyDetails::default() } };
+        let credentials = Credentials { access_key_id: id.to_owned(), ..Credentials::generate(&*store.core.random) };
+        match store.import_access_key(new, &credentials).await {
+            Ok(_) => {
+                let (tenant, action) = (tenant.name.as_str(), "create a person's session key");
+                tracing::info!(target: AUDIT_LOG, person = id, action, tenant, access_key_id = id, ?access, "administration: done");
+                Ok(())
+            }
+            Err(AdministrationError::Exists(_)) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+}

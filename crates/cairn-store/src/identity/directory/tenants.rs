@@ -1,0 +1,206 @@
+//! Finds, creates, adopts and deletes tenants.
+
+use std::collections::BTreeMap;
+
+use cairn_types::TenantId;
+use cairn_types::records::{EntityKind, TenantName};
+
+use super::accounts::accounts_where;
+use super::{Directory, PAGE, check_line};
+use crate::administration::{Account, AdministrationError, AdministrationResult, Tenant};
+use crate::api::{ListBuckets, Page};
+use crate::entities::Refusal;
+use crate::store::Store;
+
+const UID_LENGTH_MAX: usize = 256;
+
+/// Caches tenant names by ID for the duration of a request.
+#[derive(Default)]
+pub struct TenantNames(BTreeMap<TenantId, String>);
+
+impl TenantNames {
+    /// Starts with one known tenant.
+    #[must_use]
+    pub fn of(tenant: &Tenant) -> Self {
+        Self(BTreeMap::from([(tenant.id, tenant.name.to_string())]))
+    }
+
+    /// Starts with all tenants.
+    pub async fn all(store: &Store) -> AdministrationResult<Self> {
+        let mut names = BTreeMap::new();
+        loop {
+            let page = store.list_tenants(names.keys().next_back().copied(), PAGE).await?;
+            names.extend(page.entries.into_iter().map(|tenant| (tenant.id, tenant.name.to_string())));
+            if !page.is_truncated {
+                return Ok(Self(names));
+            }
+        }
+    }
+
+    /// Stands for the name of a tenant that was deleted or could not be read.
+    pub fn unknown(id: TenantId) -> String {
+        format!("#{}", id.0)
+    }
+
+    /// Returns a name that has been read, or else `#ID`.
+    pub fn known(&self, id: TenantId) -> String {
+        self.0.get(&id).cloned().unwrap_or_else(|| Self::unknown(id))
+    }
+
+    /// Returns a tenant's name, or `#ID` if the tenant was deleted.
+    pub async fn name(&mut self, store: &Store, id: TenantId) -> AdministrationResult<String> {
+        if let Some(name) = self.0.get(&id) {
+            return Ok(name.clone());
+        }
+        let name = store.tenant(id).await?.map_or_else(|| Self::unknown(id), |tenant| tenant.name.to_string());
+        self.0.insert(id, name.clone());
+        Ok(name)
+    }
+}
+
+/// Finds a tenant by name. `None` means the default tenant.
+pub async fn find_tenant(store: &Store, name: Option<&str>) -> AdministrationResult<Tenant> {
+    let found = match name {
+        None => store.tenant(TenantId::DEFAULT).await?,
+        Some(name) => store.tenant_by_name(name).await?,
+    };
+    found.ok_or_else(|| match name {
+        None => Refusal::Unavailable.because("the store has no default tenant yet"),
+        Some(name) => Refusal::Missing.because(format!("there is no tenant {name:?}; see `cairn admin tenant list`")),
+    })
+}
+
+/// Finds the tenant of a filter. `None` selects all tenants.
+pub async fn selected_tenant(store: &Store, name: Option<&str>) -> AdministrationResult<Option<Tenant>> {
+    if name.is_some() { find_tenant(store, name).await.map(Some) } else { Ok(None) }
+}
+
+pub(super) fn check_not_default(tenant: &Tenant) -> AdministrationResult<()> {
+    if tenant.id == TenantId::DEFAULT { Err(Refusal::InUse.because("the default tenant cannot be deleted")) } else { Ok(()) }
+}
+
+impl Directory {
+    /// Returns a tenant by ID.
+    pub async fn tenant(&self, id: TenantId) -> AdministrationResult<Option<Tenant>> {
+        self.store.tenant(id).await
+    }
+
+    /// Returns a tenant by name.
+    pub async fn tenant_by_name(&self, name: &str) -> AdministrationResult<Option<Tenant>> {
+        self.store.tenant_by_name(name).await
+    }
+
+    /// Lists tenants in the order of their creation.
+    pub async fn list_tenants(&self, after: Option<TenantId>, limit: u32) -> AdministrationResult<Page<Tenant>> {
+        self.store.list_tenants(after, limit).await
+    }
+
+    /// Creates a tenant. `uid` identifies its owner, such as a Kubernetes namespace.
+    pub async fn create_tenant(&self, name: &str, uid: Option<String>) -> AdministrationResult<Tenant> {
+        let parsed = name.parse::<TenantName>().map_err(|error| Refusal::Invalid.because(error.to_string()))?;
+        check_line("a tenant's uid", uid.as_deref().unwrap_or_default(), UID_LENGTH_MAX)?;
+        match self.store.create_tenant(parsed, uid).await {
+            Err(AdministrationError::Exists(_)) => Err(Refusal::Exists.because(format!("the tenant {name:?} already exists"))),
+            outcome => outcome,
+        }
+    }
+
+    /// Sets or removes the limit on the number of a tenant's buckets.
+    pub async fn limit_buckets(&self, name: &str, buckets_max: Option<u64>) -> AdministrationResult<Tenant> {
+        self.store.limit_tenant(find_tenant(&self.store, Some(name)).await?.id, buckets_max).await
+    }
+
+    /// Transfers a tenant to another owner.
+    pub async fn adopt_tenant(&self, name: &str, uid: String) -> AdministrationResult<Tenant> {
+        let store = &self.store;
+        check_line("a tenant's uid", &uid, UID_LENGTH_MAX)?;
+        let found = find_tenant(store, Some(name)).await?;
+        if found.id == TenantId::DEFAULT || uid.is_empty() {
+            return Err(Refusal::Invalid.because("the default tenant cannot be adopted, and the UID must not be empty"));
+        }
+        // With two tenants for one UID, bucket lookups would be ambiguous. A namespace has one tenant per operator, and the
+        // operator's cluster name is the suffix of the tenant's name.
+        let operator = |tenant: &Tenant| tenant.name.as_str().split_once('.').map(|(_, operator)| operator.to_owned());
+        let mut after = None;
+        loop {
+            let page = store.list_tenants(after, PAGE).await?;
+            if let Some(other) = page
+                .entries
+                .iter()
+                .find(|other| other.uid.as_ref() == Some(&uid) && other.id != found.id && operator(other) == operator(&found))
+            {
+                let message = format!(
+                    "the UID {uid:?} already owns the tenant {}. Nothing was changed. If that tenant is unused, delete its buckets, its \
+                 accounts and the tenant first.",
+                    other.name
+                );
+                return Err(Refusal::InUse.because(message));
+            }
+            after = page.entries.last().map(|last| last.id);
+            if !page.is_truncated {
+                break;
+            }
+        }
+        store.adopt_tenant(found.id, Some(uid)).await
+    }
+
+    /// Deletes a tenant that owns nothing but accounts. They go with it, because keys and buckets create them implicitly.
+    pub async fn delete_tenant(&self, name: &str) -> AdministrationResult<()> {
+        self.remove_tenant(&find_tenant(&self.store, Some(name)).await?).await
+    }
+
+    pub(super) async fn remove_tenant(&self, found: &Tenant) -> AdministrationResult<()> {
+        let (store, name) = (&self.store, found.name.as_str());
+        check_not_default(found)?;
+        let in_use = |what: &str| Refusal::InUse.because(format!("the tenant {name:?} {what}"));
+        let accounts = accounts_where(store, |account| account.tenant == found.id).await?;
+        if let Some(possession) = self.first_possession(found.id, &accounts).await? {
+            return Err(in_use(&format!("still has {possession}. Nothing was changed.")));
+        }
+        // Afterwards, a crash would leave tokens for the next tenant of this name.
+        self.retire_tokens(found).await?;
+        let deletion = async {
+            for account in &accounts {
+                store.delete_account(account.id).await?;
+            }
+            store.delete_tenant(found.id).await
+        };
+        match deletion.await {
+            Err(AdministrationError::InUse(_)) => {
+                Err(in_use("has a bucket that is being purged, or has just got a bucket or a key; try again later"))
+            }
+            Err(error) => Err(error),
+            Ok(()) => self.forget_tenant(found.id).await,
+        }
+    }
+
+    /// Deletes what else refers to a tenant that was deleted.
+    pub(super) async fn forget_tenant(&self, tenant: TenantId) -> AdministrationResult<()> {
+        self.forget_people(tenant).await
+    }
+
+    /// Describes something that keeps a tenant from being deleted, with the next step.
+    async fn first_possession(&self, tenant: TenantId, accounts: &[Account]) -> AdministrationResult<Option<String>> {
+        let request = ListBuckets { tenant, prefix: String::new(), after: None, limit: 1, with_owners: false };
+        if let Some(bucket) = self.objects.list_buckets(request).await?.entries.first() {
+            return Ok(Some(format!("the bucket {}; delete its buckets first", bucket.name)));
+        }
+        for account in accounts {
+            if let Some(key) = self.store.list_access_keys(Some(account.id).into(), None, 1).await?.entries.first() {
+                return Ok(Some(match &key.details.role {
+                    Some(role) => format!("the role {}; delete its roles first, with `cairn admin role delete`", role.name),
+                    None => format!("the key {}; revoke its keys first", key.access_key_id),
+                }));
+            }
+        }
+        for kind in EntityKind::ALL.into_iter().rev() {
+            if let Some(entity) = self.store.entities_of(tenant).list(kind, None, None, 1).await?.entries.first() {
+                return Ok(Some(format!("the {kind} {}; delete it first, with `cairn admin {kind} delete`", entity.record.name)));
+            }
+        }
+        let trashed = self.trash_of(tenant).await?;
+        Ok(trashed
+            .first()
+            .map(|bucket| format!("the bucket {} in the trash; wait until it is purged, or restore and delete it", bucket.name)))
+    }
+}

@@ -1,0 +1,50 @@
+//! Keeps a later tenant of the same name from inheriting a deleted tenant's admin tokens (K4).
+
+use std::fmt::Write as _;
+
+use cairn_types::records::RetiredTokenRecord;
+
+use super::{Directory, has_format_4};
+use crate::administration::{AdministrationResult, Tenant};
+use crate::api::{SettingCondition, StoreError, StoreSettings as _};
+use crate::entities::Refusal;
+
+fn setting_name(hash: [u8; 32]) -> String {
+    hash.iter().fold(String::new(), |mut name, byte| {
+        let _ = write!(name, "{byte:02x}");
+        name
+    })
+}
+
+impl Directory {
+    /// Returns the tenant of a caller who is confined to this name. `token` is the hash of their token, if they have one.
+    pub async fn tenant_of_caller(&self, name: &str, token: Option<[u8; 32]>) -> AdministrationResult<Option<Tenant>> {
+        let tenant = self.store.tenant_by_name(name).await?;
+        if let Some(hash) = token
+            && let Some(retired) = self.store.setting::<RetiredTokenRecord>(&setting_name(hash)).await?
+            // The deletion may have failed.
+            && Some(retired.tenant) != tenant.as_ref().map(|tenant| tenant.id)
+        {
+            return Err(
+                Refusal::Forbidden.because("the tenant of this token was deleted; ask a store administrator for a new token")
+            );
+        }
+        Ok(tenant)
+    }
+
+    /// Binds the tokens that this gateway accepts for the tenant's name to its ID.
+    pub(super) async fn retire_tokens(&self, tenant: &Tenant) -> AdministrationResult<()> {
+        let gateway = self.gateway().ok_or_else(|| Refusal::Unavailable.because("the gateway is starting or stopping"))?;
+        let (hashes, record) = (gateway.token_hashes(tenant.name.as_str()).await, RetiredTokenRecord { tenant: tenant.id });
+        if !hashes.is_empty() && has_format_4(&self.store).await? {
+            for hash in hashes {
+                // A token stays with the first tenant that it was retired for.
+                match self.store.put_setting(&setting_name(hash), &record, SettingCondition::Absent).await {
+                    Err(StoreError::PreconditionFailed) => {}
+                    saved => saved?,
+                }
+            }
+        }
+        Ok(())
+    }
+}

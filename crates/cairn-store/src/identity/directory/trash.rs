@@ -1,0 +1,232 @@
+//! The trash: deleted buckets that can be restored with their contents.
+
+use std::time::Duration;
+
+use cairn_policy::{Policy, PolicyKind};
+use cairn_types::records::{PolicyRecord, Size, TrashRecord};
+use cairn_types::{BucketId, BucketName, TenantId};
+
+use super::{Actor, Directory, PAGE, selected_tenant};
+use crate::administration::{AdministrationError, AdministrationResult, Tenant, TrashedBucket};
+use crate::api::{Bucket, BucketConfigChange, Page, StoreError};
+use crate::entities::Refusal;
+use crate::metering::{Addition, SizeLimit};
+
+/// The number of a tenant's buckets in the trash at which only a store administrator can add more.
+const CONFINED_BUCKETS_MAX: usize = 1000;
+
+/// Who deletes a bucket (M6).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DeletedBy {
+    /// One of its tenant's administrators.
+    Tenant,
+    /// The Kubernetes operator. It acts for the tenant if a namespace owns that, and otherwise as a store administrator.
+    Operator,
+    /// A store administrator.
+    StoreAdministrator,
+}
+
+/// The ID under which a bucket is in the trash.
+#[must_use]
+pub fn trash_id(id: BucketId) -> String {
+    format!("trash-{}", id.0)
+}
+
+fn unknown(id: &str) -> AdministrationError {
+    Refusal::Missing.because(format!("there is no bucket {id:?} in the trash; use an ID from `cairn admin bucket trash`"))
+}
+
+/// A bucket without data needs no room for any.
+fn addition(size: Size) -> Addition {
+    Addition { data: Some(size.data).filter(|data| *data > 0), metadata: size.metadata }
+}
+
+impl Directory {
+    /// Lists the buckets of one tenant or of all, in the order of their IDs as text.
+    pub async fn list_trash(
+        &self,
+        tenant: Option<&str>,
+        mut after: Option<String>,
+        limit: u32,
+    ) -> AdministrationResult<Page<TrashedBucket>> {
+        let only = selected_tenant(&self.store, tenant).await?.map(|tenant| tenant.id);
+        // The next page must not start at the ID of another tenant's bucket.
+        loop {
+            let mut page = self.store.trash(after, limit).await?;
+            after = page.entries.last().map(|last| trash_id(last.id));
+            page.entries.retain(|found| only.is_none_or(|only| only == found.tenant));
+            if !page.entries.is_empty() || !page.is_truncated || after.is_none() {
+                return Ok(page);
+            }
+        }
+    }
+
+    /// All of a tenant's buckets in the trash.
+    pub(super) async fn trash_of(&self, tenant: TenantId) -> AdministrationResult<Vec<TrashedBucket>> {
+        let (mut found, mut after) = (Vec::new(), None);
+        loop {
+            let page = self.store.trash(after, PAGE).await?;
+            after = page.entries.last().filter(|_| page.is_truncated).map(|last| trash_id(last.id));
+            found.extend(page.entries.into_iter().filter(|bucket| bucket.tenant == tenant));
+            if after.is_none() {
+                return Ok(found);
+            }
+        }
+    }
+
+    /// How long the tenant can restore a bucket after its deletion: the retention, less what earlier stays have used (M6).
+    pub fn tenants_period(&self, found: &TrashedBucket) -> Duration {
+        self.store.config().trash.keep_for.saturating_sub(found.terms.settled.since(found.since.catalog))
+    }
+
+    /// Moves a bucket to the trash. Errors: [`StoreError::ObjectLock`] while a version may be locked.
+    pub async fn trash_bucket(&self, bucket: &Bucket, by: DeletedBy) -> AdministrationResult<TrashedBucket> {
+        let is_withheld = match by {
+            DeletedBy::Tenant => self.check_trash_size(bucket.tenant, bucket.id).await.map(|()| false)?,
+            DeletedBy::Operator => self.store.tenant(bucket.tenant).await?.is_none_or(|tenant| tenant.uid.is_none()),
+            DeletedBy::StoreAdministrator => true,
+        };
+        // The terms come first, so that the tenant has no moment in which to restore it (M6).
+        if is_withheld {
+            self.set_terms(bucket.id, TrashRecord { is_withheld, ..TrashRecord::default() }).await?;
+        }
+        let outcome = self.store.trash_bucket(bucket.id).await;
+        if is_withheld
+            && matches!(outcome, Err(AdministrationError::Store(StoreError::ObjectLock(_) | StoreError::BucketState(_))))
+        {
+            self.set_terms(bucket.id, bucket.config.get().ok().flatten().copied().unwrap_or_default()).await?;
+        }
+        match outcome {
+            Err(AdministrationError::Store(StoreError::BucketState(why))) => {
+                let name = &bucket.name;
+                Err(Refusal::InUse
+                    .because(format!("the bucket {name} is not empty, and {why}: empty it first. Nothing was changed.")))
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// Ends a bucket's time in the trash, so that its contents are deleted.
+    pub async fn purge_bucket(&self, id: &str) -> AdministrationResult<()> {
+        match self.store.expire_trashed_bucket(self.find_in_trash(id).await?.id).await {
+            Err(AdministrationError::NotFound(_)) => Err(unknown(id)),
+            outcome => outcome,
+        }
+    }
+
+    /// Restores a bucket as a private one, under its former name or a new one. With `tenant`, that tenant's quotas apply.
+    pub async fn restore_bucket(
+        &self,
+        id: &str,
+        tenant: Option<&str>,
+        name: Option<BucketName>,
+        actor: &Actor,
+    ) -> AdministrationResult<Bucket> {
+        let (trashed, tenant) = (self.find_in_trash(id).await?, selected_tenant(&self.store, tenant).await?);
+        if tenant.as_ref().is_some_and(|tenant| tenant.id != trashed.tenant) {
+            return Err(unknown(id));
+        }
+        let bucket = trashed.id;
+        let terms = if actor.is_confined() { self.terms_after_restoring(&trashed).await? } else { TrashRecord::default() };
+        self.check_not_being_deleted(trashed.tenant).await?;
+        if let Some(tenant) = tenant {
+            self.check_bucket_quota(&tenant).await?;
+            self.check_size_quota(&tenant, bucket).await?;
+        }
+        if name.as_ref().is_some_and(|name| *name != trashed.name)
+            && let Ok(Some(record)) = self.objects.bucket_config(bucket).await?.get::<PolicyRecord>()
+            && Policy::parse(&record.text, PolicyKind::Bucket).is_ok_and(|policy| policy.depends_on_bucket_name())
+        {
+            return Err(Refusal::Invalid.because(
+                "the bucket's policy matches its name with a wildcard, so a Deny could stop applying under another name. \
+             Restore it under its old name.",
+            ));
+        }
+        // No request reaches a bucket in the trash, so it is private before it is reachable again (A3).
+        self.make_private(bucket).await?;
+        let restored = self.store.restore_bucket(bucket, name).await.map_err(|error| match error {
+            AdministrationError::NotFound("bucket") => unknown(id),
+            AdministrationError::NotFound(_) => {
+                Refusal::Missing.because("the bucket cannot be restored, because its tenant was deleted")
+            }
+            AdministrationError::Store(StoreError::BucketExists { .. }) => {
+                Refusal::Exists.because("another bucket has that name; choose a new one with --as. Nothing was restored.")
+            }
+            other => other,
+        })?;
+        if terms != trashed.terms {
+            self.set_terms(bucket, terms).await?;
+        }
+        Ok(restored)
+    }
+
+    async fn find_in_trash(&self, id: &str) -> AdministrationResult<TrashedBucket> {
+        let bucket = id.strip_prefix("trash-").and_then(|id| id.parse().ok()).map(BucketId).ok_or_else(|| unknown(id))?;
+        self.store.trashed_bucket(bucket).await?.ok_or_else(|| unknown(id))
+    }
+
+    /// Before format 4, a tenant's right to restore has no limits.
+    async fn set_terms(&self, bucket: BucketId, terms: TrashRecord) -> AdministrationResult<()> {
+        let is_removed = terms == TrashRecord::default();
+        let change = if is_removed { BucketConfigChange::delete::<TrashRecord>() } else { BucketConfigChange::put(&terms) };
+        match self.objects.change_bucket_config(bucket, change).await {
+            Err(StoreError::UpgradeRequired(_)) => Ok(()),
+            outcome => Ok(outcome.map(drop)?),
+        }
+    }
+
+    /// Checks that the tenant may restore the bucket, and adds this stay to what it has used (M6).
+    async fn terms_after_restoring(&self, found: &TrashedBucket) -> AdministrationResult<TrashRecord> {
+        let refused = |why: &str| Err(Refusal::Forbidden.because(format!("{why}, so only a store administrator can restore it")));
+        if found.terms.is_withheld {
+            return refused("a store administrator has deleted this bucket");
+        }
+        let (now, since) = (self.now().await?.catalog, found.since.catalog);
+        if now.since(since) >= self.tenants_period(found) {
+            return refused("with its earlier stays, this bucket has been in the trash for the whole retention");
+        }
+        Ok(TrashRecord { is_withheld: false, settled: now.after(now.since(since) + found.terms.settled.since(since)) })
+    }
+
+    /// The trash does not count towards a quota. Without a bound of its own, a tenant could fill the store through it.
+    async fn check_trash_size(&self, tenant: TenantId, bucket: BucketId) -> AdministrationResult<()> {
+        let full = |why: &str| {
+            let advice = "Empty the bucket and delete it, or wait until older buckets are purged. Nothing was changed.";
+            Err(Refusal::InUse.because(format!("the tenant's trash {why}. {advice}")))
+        };
+        let trashed: Vec<BucketId> = self.trash_of(tenant).await?.iter().map(|found| found.id).collect();
+        if trashed.len() >= CONFINED_BUCKETS_MAX {
+            return full(&format!("already has {CONFINED_BUCKETS_MAX} buckets"));
+        }
+        let Some(quota) = SizeLimit::of_tenant(tenant, &self.metering.tenant_limits(tenant).await?) else { return Ok(()) };
+        let held: Size = self.store.sizes(&trashed).await?.into_iter().sum();
+        let added = self.databases.get(bucket.database())?.usage(bucket).await?.size();
+        // An empty trash takes any bucket, so that a tenant can get below a quota that was lowered.
+        if held != Size::default() && !quota.allows(held, addition(added)) {
+            return full("would be larger than its size quota");
+        }
+        Ok(())
+    }
+
+    /// A tenant could otherwise exceed its quota by refilling the space of a bucket in the trash, and then restoring that bucket.
+    async fn check_size_quota(&self, tenant: &Tenant, bucket: BucketId) -> AdministrationResult<()> {
+        let Some(quota) = SizeLimit::of_tenant(tenant.id, &self.metering.tenant_limits(tenant.id).await?) else { return Ok(()) };
+        let returning = self.store.usage(bucket).await?.size();
+        if !quota.allows(self.metering.tenant_size(tenant.id).await?, addition(returning)) {
+            let message =
+                format!("the bucket does not fit in the size quota of the tenant {}. Nothing was restored.", tenant.name);
+            return Err(Refusal::InUse.because(message));
+        }
+        Ok(())
+    }
+
+    async fn check_bucket_quota(&self, tenant: &Tenant) -> AdministrationResult<()> {
+        let Some(buckets_max) = tenant.buckets_max else { return Ok(()) };
+        if (self.buckets(tenant.id).await?.len() as u64) < buckets_max {
+            return Ok(());
+        }
+        let message =
+            format!("the tenant {} has reached its bucket quota; delete a bucket first. Nothing was restored.", tenant.name);
+        Err(Refusal::TooManyBuckets.because(message))
+    }
+}
