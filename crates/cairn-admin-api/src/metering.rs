@@ -233,7 +233,7 @@ pub enum TenantState {
     /// Everything that their permissions allow.
     #[default]
     Active,
-    /// They can read, and change nothing.
+    /// They can read and take access away, and change nothing else.
     ReadOnly,
     /// Nothing. Its administrators can still read its usage and limits.
     Suspended,

@@ -3,7 +3,7 @@
 use cairn_store::administration::AdministrationError;
 use cairn_store::api::{LockRefusal, StoreError};
 use cairn_store::entities::Refusal;
-use cairn_types::records::EntityKind;
+use cairn_types::records::{EntityKind, Suspension};
 use http::StatusCode;
 
 use cairn_admin_api::FailureCode;
@@ -110,6 +110,14 @@ impl From<StoreError> for ApiError {
             StoreError::QuotaExceeded => {
                 Self::new(FailureCode::InUse, "a quota is exceeded; delete versions, or ask for a higher quota")
             }
+            StoreError::Suspended(Suspension::Full) => {
+                Self::new(FailureCode::Forbidden, "a store administrator has suspended this tenant; its data is kept")
+            }
+            StoreError::Suspended(Suspension::ReadOnly) => Self::new(
+                FailureCode::Forbidden,
+                "a store administrator has made this tenant read-only; its data is kept. You can still take access away, but \
+                 cannot remove a Deny.",
+            ),
             StoreError::Destination(why) => Self::invalid(format!("{why}. Nothing was changed.")),
             StoreError::BucketState(why) => Self::invalid(format!("{why}. Nothing was changed.")),
             other => Self::new(FailureCode::Internal, other.to_string()),

@@ -1,11 +1,11 @@
 //! Refuses a tenant's own administrators and people once the tenant is suspended (M4), or their token is retired (K4).
 
 use cairn_admin_api::endpoints::{
-    CreateConsoleLink, GetTenantLimits, GetUsage, MakeBucketPrivate, NarrowKey, RemovePerson, RevokeKey,
+    ChangeEntity, CreateConsoleLink, DeleteBucketConfig, DeleteEntity, DeletePublicPrefixes, ExpireKey, GetTenantLimits,
+    GetUsage, MakeBucketPrivate, NarrowKey, RemovePerson, RevokeKey, SetKeyState, SetPublicPrefixes,
 };
-use cairn_admin_api::{Endpoint as _, FailureCode, Operation};
-use cairn_store::directory::Gateway;
-use cairn_types::records::Suspension;
+use cairn_admin_api::{Endpoint as _, Operation};
+use cairn_store::directory::{Demand, Gateway};
 use futures::future::BoxFuture;
 
 use crate::caller::Caller;
@@ -13,32 +13,34 @@ use crate::error::{ApiError, ApiResult};
 use crate::network::Tokens;
 use crate::{Admin, Database};
 
-/// A suspended customer needs these to check the bill.
-const ALWAYS_OPEN: [&str; 2] = [GetUsage::OPERATION.name, GetTenantLimits::OPERATION.name];
-/// The data of a read-only tenant can still leak, so its administrators can still take access away.
-const OPEN_IF_READ_ONLY: [&str; 5] = [
-    RevokeKey::OPERATION.name,
-    NarrowKey::OPERATION.name,
-    RemovePerson::OPERATION.name,
-    MakeBucketPrivate::OPERATION.name,
-    CreateConsoleLink::OPERATION.name,
+/// The operations that are neither a plain read nor a plain change.
+const DEMANDS: [(&str, Demand); 14] = [
+    (GetUsage::OPERATION.name, Demand::Bill),
+    (GetTenantLimits::OPERATION.name, Demand::Bill),
+    (CreateConsoleLink::OPERATION.name, Demand::Read),
+    (RevokeKey::OPERATION.name, Demand::Revocation),
+    (RemovePerson::OPERATION.name, Demand::Revocation),
+    (MakeBucketPrivate::OPERATION.name, Demand::Revocation),
+    (NarrowKey::OPERATION.name, Demand::Reduction),
+    (ExpireKey::OPERATION.name, Demand::Reduction),
+    (SetKeyState::OPERATION.name, Demand::Reduction),
+    (ChangeEntity::OPERATION.name, Demand::Reduction),
+    (DeleteEntity::OPERATION.name, Demand::Reduction),
+    (SetPublicPrefixes::OPERATION.name, Demand::Reduction),
+    (DeletePublicPrefixes::OPERATION.name, Demand::Reduction),
+    (DeleteBucketConfig::OPERATION.name, Demand::Reduction),
 ];
 
 /// Checks a caller who is confined to the tenant with this name.
 pub(crate) async fn check(admin: &Admin, caller: &Caller, tenant: &str, operation: &Operation) -> ApiResult<()> {
-    let (database, forbidden) = (admin.database()?, |message: &str| Err(ApiError::new(FailureCode::Forbidden, message)));
+    let directory = &admin.database()?.directory;
     let token = match caller.token() {
         Some(name) => tokens(admin).await?.and_then(|tokens| tokens.hash_of(name)),
         None => None,
     };
-    let Some(tenant) = database.directory.tenant_of_caller(tenant, token).await? else { return Ok(()) };
-    match database.metering.tenant_limits(tenant.id).await?.suspension.filter(|_| !ALWAYS_OPEN.contains(&operation.name)) {
-        Some(Suspension::Full) => forbidden("a store administrator has suspended this tenant; its data is kept"),
-        Some(Suspension::ReadOnly) if operation.action.is_some() && !OPEN_IF_READ_ONLY.contains(&operation.name) => {
-            forbidden("a store administrator has made this tenant read-only; its data is kept")
-        }
-        _ => Ok(()),
-    }
+    let plain = if operation.action.is_some() { Demand::Change } else { Demand::Read };
+    let demand = DEMANDS.iter().find(|(name, _)| *name == operation.name).map_or(plain, |(_, demand)| *demand);
+    Ok(directory.admit(tenant, token, demand).await?)
 }
 
 impl Gateway for Admin {

@@ -10,6 +10,7 @@ use cairn_policy::Reason;
 use cairn_store::api::{LockRefusal, StoreError};
 use cairn_store::encryption::KeyRefusal;
 use cairn_types::VersionId;
+use cairn_types::records::Suspension;
 use http::StatusCode;
 
 use crate::feature::Feature;
@@ -43,7 +44,8 @@ macro_rules! codes {
 
 codes! {
     ACCESS_DENIED = "AccessDenied", FORBIDDEN, "Access Denied";
-    ACCOUNT_PROBLEM = "AccountProblem", FORBIDDEN, "The provider has suspended this account, so it is read-only.";
+    ACCOUNT_PROBLEM = "AccountProblem", FORBIDDEN, "The provider has suspended this account, so it is read-only. \
+        It can still take access away, but cannot remove a Deny.";
     ALL_ACCESS_DISABLED = "AllAccessDisabled", FORBIDDEN, "The provider has suspended this account.";
     ACCESS_FORBIDDEN = "AccessForbidden", FORBIDDEN, "Access Forbidden";
     AUTHORIZATION_HEADER_MALFORMED = "AuthorizationHeaderMalformed", BAD_REQUEST, "The authorization header you provided is not valid.";
@@ -405,6 +407,8 @@ impl From<StoreError> for S3Error {
             StoreError::SourceChanged | StoreError::PartsChanged => &code::OPERATION_ABORTED,
             StoreError::OutOfSpace => &code::STORAGE_FULL,
             StoreError::QuotaExceeded => &code::QUOTA_EXCEEDED,
+            StoreError::Suspended(Suspension::ReadOnly) => &code::ACCOUNT_PROBLEM,
+            StoreError::Suspended(Suspension::Full) => &code::ALL_ACCESS_DISABLED,
             StoreError::BucketState(why) => return Self::with_message(&code::INVALID_BUCKET_STATE, *why),
             StoreError::Destination(why) => return Self::with_message(&code::INVALID_ARGUMENT, format!("{why}.")),
             StoreError::UpgradeRequired(_) => return Self::with_message(&NOT_IMPLEMENTED, format!("{error}.")),

@@ -5,7 +5,8 @@
 //!
 //! - `objects`: verified writes with one commit each, verified reads, and the trash.
 //! - `identity`: the records of tenants, accounts and keys ([`administration`]), the rules for them ([`directory`]) and for users
-//!   ([`entities`]), the settings cache (R3), and the encryption of secrets (K1, [`secrets`], [`key_shares`]).
+//!   ([`entities`]), suspensions ([`standing`]), the settings cache (R3), and the encryption of secrets (K1, [`secrets`],
+//!   [`key_shares`]).
 //! - [`encryption`]: server-side encryption of objects, and the keys for it.
 //! - [`storage_classes`]: the layout of each storage class, and the scan that applies it.
 //! - [`metering`]: the usage history, rate limits and the quotas of tenants.
@@ -38,7 +39,7 @@ mod upgrade;
 
 pub use config::StoreConfig;
 pub use databases::Databases;
-pub use identity::{administration, directory, entities, key_shares, secrets};
+pub use identity::{administration, directory, entities, key_shares, secrets, standing};
 pub use objects::import::StagedBody;
 pub use objects::lifecycle::{LifecycleConfig, LifecycleStatus};
 pub use objects::rewind::{Rewind, RewindAction, RewindStep, restoring_copy};

@@ -26,13 +26,13 @@ use cairn_types::{BucketId, StoreFormat, TenantId, WallTime};
 use parking_lot::Mutex;
 
 pub use self::history::{BucketHistory, HistoryQuery, PeriodUsage, Step};
-pub(crate) use self::limits::{LimitedBody, Room};
+pub(crate) use self::limits::{LimitedBody, Room, task_metering};
 pub use self::limits::{row_bytes, within_limits};
 pub use self::quota::{Addition, REFUSAL_AGE_MAX, SizeLimit};
 pub use self::sizes::BucketSize;
 pub use self::throttle::{Pacer, Starved, Throttle};
 pub use self::traffic::{BucketMeter, RequestKind, UNSAVED_SECONDS};
-use crate::api::{StoreResult, StoreSettings as _};
+use crate::api::{PublicAccessBlock, StoreResult, StoreSettings as _};
 use crate::databases::Databases;
 
 /// The meters and limiters of one gateway.
@@ -76,6 +76,11 @@ impl Metering {
     /// A tenant's limits, within the staleness limit of rule R3.
     pub async fn tenant_limits(&self, tenant: TenantId) -> StoreResult<TenantLimitsRecord> {
         Ok(self.databases.first().setting(&TenantLimitsRecord::name(tenant)).await?.unwrap_or_default())
+    }
+
+    /// Only the first database has this setting.
+    pub(crate) async fn inherited_block(&self, tenant: TenantId) -> StoreResult<PublicAccessBlock> {
+        self.databases.first().inherited_block(tenant).await
     }
 
     /// Whether the store's format has a usage history (U1).

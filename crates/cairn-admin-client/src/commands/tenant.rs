@@ -69,7 +69,7 @@ pub enum TenantCommand {
     Suspend {
         /// The tenant's name
         name: String,
-        /// Refuse only changes
+        /// Refuse only changes, apart from those that take access away
         #[arg(long)]
         read_only: bool,
     },

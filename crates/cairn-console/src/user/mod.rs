@@ -76,9 +76,7 @@ impl User<'_> {
         }
         let (store, tenant) = (&self.visit.database()?.objects, self.key.tenant);
         // Some pages show a bucket's size and settings without an S3 request (M4).
-        if self.visit.database()?.metering.tenant_limits(tenant).await?.suspension.is_some_and(|mode| mode.refuses(false)) {
-            return Err(Problem::forbidden("The provider has suspended this account."));
-        }
+        self.visit.database()?.metering.check_suspension(tenant, false).await?;
         let (found, inherited_block) = (store.bucket(tenant, name).await?, store.inherited_block(tenant).await?);
         Ok(InBucket { user: self, fields: &self.visit.fields, name, found, inherited_block })
     }

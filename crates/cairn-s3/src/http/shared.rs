@@ -8,7 +8,6 @@ use cairn_disk::Clock;
 use cairn_store::api::ObjectStore;
 use cairn_store::metering::Metering;
 use cairn_types::TenantId;
-use cairn_types::records::Suspension;
 use http::request::Parts;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -67,11 +66,7 @@ impl Shared {
     /// Refuses a request that the tenant's suspension covers (M4).
     pub(crate) async fn check_suspension(&self, tenant: TenantId, is_change: bool) -> S3Result<()> {
         let Some(metering) = self.metering.get() else { return Ok(()) };
-        match metering.tenant_limits(tenant).await?.suspension.filter(|suspension| suspension.refuses(is_change)) {
-            Some(Suspension::ReadOnly) => Err(S3Error::new(&code::ACCOUNT_PROBLEM)),
-            Some(Suspension::Full) => Err(S3Error::new(&code::ALL_ACCESS_DISABLED)),
-            None => Ok(()),
-        }
+        Ok(metering.check_suspension(tenant, is_change).await?)
     }
 
     /// Counts a rejected request and returns its `SlowDown` error.

@@ -11,6 +11,7 @@ use cairn_policy::{Decision, OwnKeyAction, Parameter, PlainContext, decide_own_k
 use cairn_store::administration::AdministrationError;
 use cairn_store::api::{AccessKey, GrantScope};
 use cairn_store::entities::{Entities, Refusal};
+use cairn_store::metering::within_limits;
 use cairn_types::{AUDIT_LOG, WallTime};
 
 use self::parameters::Parameters;
@@ -66,8 +67,9 @@ pub(crate) async fn run(incoming: &Incoming<'_>, key: &AccessKey, form: &Query<'
     let is_change = !action.starts_with("Get") && !action.starts_with("List");
     let outcome = async {
         authorize(incoming, &call, action)?;
-        incoming.shared.check_suspension(key.tenant, is_change).await?;
-        call.execute(action).await
+        // The store refuses each change of a read-only tenant that would give access.
+        incoming.shared.check_suspension(key.tenant, false).await?;
+        within_limits(incoming.shared.metering.get().cloned(), call.execute(action)).await
     };
     let outcome = outcome.await;
     if is_change {

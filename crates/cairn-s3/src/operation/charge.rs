@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use cairn_store::api::Bucket;
+use cairn_store::standing::may_reduce_access;
 use http::StatusCode;
 
 use super::authorize::denied;
@@ -16,7 +17,9 @@ use crate::observe::RequestInfo;
 impl S3Call<'_> {
     /// Refuses the request if the suspension of the bucket's tenant covers it.
     pub(super) async fn check_standing(&self, bucket: &Bucket) -> S3Result<()> {
-        match self.shared.check_suspension(bucket.tenant, !self.parts.method.is_safe()).await {
+        // The store refuses such a request if it would give access.
+        let is_change = !self.parts.method.is_safe() && !may_reduce_access(self.authorization.operation.action(false));
+        match self.shared.check_suspension(bucket.tenant, is_change).await {
             // The error must not reveal a private bucket (A3).
             Err(error) if error.code().status == StatusCode::FORBIDDEN && !self.is_decided() && !self.knows_of(bucket) => {
                 Err(denied("the tenant is suspended"))

@@ -1,6 +1,6 @@
 //! The errors of store operations.
 
-use cairn_types::records::{Kind, LockRefusal};
+use cairn_types::records::{Kind, LockRefusal, Suspension};
 use cairn_types::{AccountId, VersionId};
 
 use super::BodyFailed;
@@ -64,6 +64,9 @@ pub enum StoreError {
     /// The operation would exceed a quota.
     #[error("the quota is exceeded")]
     QuotaExceeded,
+    /// The tenant's suspension covers the request (M4).
+    #[error("the tenant is suspended")]
+    Suspended(Suspension),
     /// Object Lock forbids the operation.
     #[error(transparent)]
     ObjectLock(#[from] LockRefusal),

@@ -141,6 +141,7 @@ impl Entities<'_> {
         if old.is_some_and(|old| old.id.is_built_in()) {
             return Err(Refusal::Invalid.because(format!("The policy {name} is built in, and cannot be changed.")));
         }
+        self.admit(old, new).await?;
         new.map(check_limits).transpose()?;
         self.check_new_documents(old, new).await?;
         let request = ChangeEntity { tenant: self.tenant, old: old.map(|old| (old.id, old.record.clone())), new: new.cloned() };
@@ -178,6 +179,7 @@ impl Entities<'_> {
 
     /// Creates a key that has all permissions of a user.
     pub async fn create_key(&self, user: &Entity, creator: String) -> AdministrationResult<(AccessKeyInfo, Credentials)> {
+        self.admit_key(true).await?;
         if user.incoming_links >= USER_KEYS_MAX {
             return Err(Refusal::Limit.because(format!("A user can have {USER_KEYS_MAX} access keys.")));
         }
@@ -209,6 +211,7 @@ impl Entities<'_> {
         enabled: bool,
         is_by_owner: bool,
     ) -> AdministrationResult<AccessKeyInfo> {
+        self.admit_key(enabled).await?;
         self.store.set_key_state(&key.access_key_id, enabled, is_by_owner).await
     }
 

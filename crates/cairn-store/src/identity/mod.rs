@@ -9,5 +9,6 @@ mod owners;
 mod principals;
 pub mod secrets;
 pub(crate) mod settings_cache;
+pub mod standing;
 mod store_settings;
 mod temporary;

@@ -1,6 +1,6 @@
 //! Applies a tenant's size quotas and its longest retention where the store writes, whichever feature asks for the write (M5).
 //!
-//! The limits belong to the task. The S3 service and the admin API set them around a tenant's whole request. Jobs and the
+//! The limits belong to the task. The S3, IAM and admin APIs set them around a tenant's whole request. Jobs and the
 //! commands of store administrators run without them.
 
 use std::sync::Arc;
@@ -30,6 +30,11 @@ tokio::task_local! {
 /// Makes the writes of `work` obey the limits of their buckets' tenants. With `None`, they are exempt.
 pub fn within_limits<F: Future>(metering: Option<Arc<Metering>>, work: F) -> impl Future<Output = F::Output> {
     METERING.scope(metering, work)
+}
+
+/// Returns `None` if the task is exempt from limits.
+pub(crate) fn task_metering() -> Option<Arc<Metering>> {
+    METERING.try_with(Clone::clone).ok().flatten()
 }
 
 /// What a new version or upload adds besides its data.
@@ -78,7 +83,7 @@ impl Metering {
 impl Store {
     /// Returns `None` if the task is exempt or the bucket has no limit. The commit reports a missing bucket.
     pub(crate) async fn limits(&self, bucket: BucketId) -> StoreResult<Option<Limits>> {
-        let Some(metering) = METERING.try_with(Clone::clone).ok().flatten() else { return Ok(None) };
+        let Some(metering) = task_metering() else { return Ok(None) };
         let Some(bucket) = self.settings.bucket_by_id(&self.core, bucket).await? else { return Ok(None) };
         let tenant = metering.tenant_limits(bucket.tenant).await?;
         let has_any = tenant.size.is_some() || tenant.retention_days_max.is_some() || bucket.quota.bytes.is_some();

@@ -376,6 +376,7 @@ impl ObjectStore for Store {
 
     fn configure_bucket(&self, bucket: BucketId, setting: BucketSetting) -> BoxFuture<'_, StoreResult<()>> {
         Box::pin(async move {
+            let setting = self.admit_setting(bucket, setting).await?;
             if let (BucketSetting::Config(change), Some(validator)) = (&setting, self.config_validator.get()) {
                 let stopping = || StoreError::Unavailable("the gateway is stopping".to_owned());
                 validator.upgrade().ok_or_else(stopping)?.validate(bucket, change).await?;
@@ -420,6 +421,7 @@ impl ObjectStore for Store {
 
     fn change_object(&self, request: ChangeVersion) -> BoxFuture<'_, StoreResult<Changed>> {
         Box::pin(async move {
+            self.check_version_change(&request).await?;
             let _room = self.admit_change(&request).await?;
             self.core.change(|catalog| catalog.change_version(request.clone())).await
         })

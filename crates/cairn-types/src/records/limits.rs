@@ -94,7 +94,7 @@ pub struct MetadataQuotaRecord {
 /// What a suspended tenant has lost (M4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Suspension {
-    /// Every change.
+    /// Every change but one that takes access away.
     ReadOnly,
     /// All access.
     Full,

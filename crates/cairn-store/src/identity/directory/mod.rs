@@ -4,6 +4,7 @@
 //! A lookup that needs only the first database is a function. Everything else is a method of [`Directory`].
 
 mod accounts;
+mod admission;
 mod keys;
 mod limits;
 mod new_keys;
@@ -22,6 +23,7 @@ use cairn_types::{BucketId, BucketName, Now, StoreFormat, TenantId, WallTime};
 use futures::future::BoxFuture;
 
 pub use self::accounts::{default_account, find_account};
+pub use self::admission::Demand;
 pub use self::keys::{KeyFilter, KeyName, KeyPage};
 pub use self::limits::TerminationOrder;
 pub use self::new_keys::{CreatedKey, KeyRequest, NamedGrant, NamedScope};

@@ -18,7 +18,7 @@ fn setting_name(hash: [u8; 32]) -> String {
 
 impl Directory {
     /// Returns the tenant of a caller who is confined to this name. `token` is the hash of their token, if they have one.
-    pub async fn tenant_of_caller(&self, name: &str, token: Option<[u8; 32]>) -> AdministrationResult<Option<Tenant>> {
+    pub(super) async fn tenant_of_caller(&self, name: &str, token: Option<[u8; 32]>) -> AdministrationResult<Option<Tenant>> {
         let tenant = self.store.tenant_by_name(name).await?;
         if let Some(hash) = token
             && let Some(retired) = self.store.setting::<RetiredTokenRecord>(&setting_name(hash)).await?

@@ -1,0 +1,208 @@
+//! What a suspended tenant can still do (M4, ADR 63).
+//!
+//! An API refuses every change of a read-only tenant, apart from those that may take access away. The store then compares the
+//! old state with the new one, if the task runs [within the tenant's limits](crate::metering::within_limits).
+
+use std::collections::BTreeSet;
+
+use cairn_policy::{Action, Policy, PolicyKind, only_reduces};
+use cairn_types::codec::Record as _;
+use cairn_types::records::{
+    AclGrant, AclRecord, CorsRecord, EntityKind, EntityRecord, Grantee, OfBucket, OfVersion, Permission, PolicyRecord,
+    PublicPrefixesRecord, Registered, Suspension, WebsiteRecord,
+};
+use cairn_types::{BucketId, TenantId};
+
+use super::administration::AdministrationResult;
+use super::entities::{Entities, Entity};
+use crate::api::{
+    Bucket, BucketConfig, BucketConfigChange, BucketSetting, ChangeVersion, GetObject, ObjectStore as _, PublicAccessBlock,
+    StoreError, StoreResult, VersionChange,
+};
+use crate::metering::{Metering, task_metering};
+use crate::store::Store;
+
+/// Whether a request with this action can be one that only takes access away.
+#[must_use]
+pub fn may_reduce_access(action: Action) -> bool {
+    matches!(
+        action,
+        Action::PutBucketPolicy
+            | Action::DeleteBucketPolicy
+            | Action::PutBucketPublicAccessBlock
+            | Action::PutBucketAcl
+            | Action::PutObjectAcl
+            | Action::PutObjectVersionAcl
+            | Action::DeleteBucketWebsite
+            | Action::PutBucketCors
+    )
+}
+
+fn check(suspension: Option<Suspension>, is_change: bool) -> StoreResult<()> {
+    suspension.filter(|suspension| suspension.refuses(is_change)).map_or(Ok(()), |it| Err(StoreError::Suspended(it)))
+}
+
+impl Metering {
+    /// Refuses a request that the tenant's suspension covers. A request that may only take access away does not count as a
+    /// change. Errors: [`StoreError::Suspended`].
+    pub async fn check_suspension(&self, tenant: TenantId, is_change: bool) -> StoreResult<()> {
+        check(self.tenant_limits(tenant).await?.suspension, is_change)
+    }
+}
+
+/// The tenant's suspension, unless the task is exempt.
+async fn suspension(tenant: TenantId) -> StoreResult<Option<Suspension>> {
+    let Some(metering) = task_metering() else { return Ok(None) };
+    Ok(metering.tenant_limits(tenant).await?.suspension)
+}
+
+impl Store {
+    async fn suspension_of_bucket(&self, bucket: BucketId) -> StoreResult<Option<Suspension>> {
+        if task_metering().is_none() {
+            return Ok(None);
+        }
+        match self.settings.bucket_by_id(&self.core, bucket).await? {
+            Some(bucket) => suspension(bucket.tenant).await,
+            None => Ok(None),
+        }
+    }
+
+    /// Admits a change of a bucket's settings, and returns the one to commit.
+    pub(crate) async fn admit_setting(&self, id: BucketId, mut setting: BucketSetting) -> StoreResult<BucketSetting> {
+        // The operator sets Object Lock within a tenant's limits, and no suspension stops the operator.
+        let suspension =
+            if matches!(setting, BucketSetting::ObjectLock(_)) { None } else { self.suspension_of_bucket(id).await? };
+        let Some(metering) = task_metering().filter(|_| suspension.is_some()) else { return Ok(setting) };
+        let bucket = Bucket::from(self.core.query(|catalog| catalog.bucket(id)).await?.ok_or(StoreError::NoSuchBucket)?);
+        let block = bucket.public_access_block.unwrap_or(PublicAccessBlock::NONE);
+        let reduces = match &mut setting {
+            BucketSetting::PublicAccessBlock(new) => {
+                let new = new.unwrap_or(PublicAccessBlock::NONE);
+                new.union(block) == new
+            }
+            BucketSetting::Config(change) => {
+                let block = block.union(metering.inherited_block(bucket.tenant).await?);
+                keep_principals(&bucket.config, change);
+                // Otherwise the change could bring back what a concurrent one has taken away.
+                *change = change.clone().if_unchanged(&bucket.config);
+                config_reduces(&bucket.config, change, block)
+            }
+            _ => false,
+        };
+        check(suspension, !reduces).map(|()| setting)
+    }
+
+    /// Admits a change of a version.
+    pub(crate) async fn check_version_change(&self, request: &ChangeVersion) -> StoreResult<()> {
+        let suspension = self.suspension_of_bucket(request.bucket).await?;
+        let reduces = match &request.change {
+            VersionChange::Attribute(change)
+                if suspension.is_some() && change.kind == <AclRecord as Registered<OfVersion>>::KIND =>
+            {
+                let ChangeVersion { bucket, key, version_id, .. } = request.clone();
+                let old = self.head_object(GetObject { bucket, key, version_id, part_number: None }).await?.metadata.attributes;
+                acl_reduces(old.get().ok().flatten(), change.value.as_ref().map(AclRecord::decode).transpose()?.as_ref())
+            }
+            _ => false,
+        };
+        check(suspension, !reduces)
+    }
+}
+
+/// Makes the names in a new policy mean the same users as in the old one (A7), because the comparison sees only the names.
+fn keep_principals(config: &BucketConfig, change: &mut BucketConfigChange) {
+    if is_of::<PolicyRecord>(change)
+        && let (Ok(Some(old)), Some(Ok(new))) = (config.get::<PolicyRecord>(), change.value.as_ref().map(PolicyRecord::decode))
+        && Policy::of_record(old).is_ok_and(|policy| policy.needs_binding())
+    {
+        change.value = Some(PolicyRecord { binding: old.binding.clone(), ..new }.encode());
+    }
+}
+
+fn is_of<T: Registered<OfBucket>>(change: &BucketConfigChange) -> bool {
+    change.kind.number == T::KIND.number
+}
+
+fn config_reduces(old: &BucketConfig, change: &BucketConfigChange, block: PublicAccessBlock) -> bool {
+    let mut new = old.clone();
+    new.apply(change.clone());
+    if is_of::<PolicyRecord>(change) {
+        // An unreadable policy denies requests (A1).
+        let policy = |config: &BucketConfig| match config.get::<PolicyRecord>().ok()? {
+            Some(record) => Some(vec![Policy::parse(&record.text, PolicyKind::Bucket).ok()?]),
+            None => Some(Vec::new()),
+        };
+        policy(old).zip(policy(&new)).is_some_and(|(old, new)| {
+            // One public statement makes the block disable the other ones too.
+            let ends_restriction =
+                block.restrict_public_buckets && old.iter().any(Policy::is_public) && !new.iter().any(Policy::is_public);
+            only_reduces(&old, &new) && (!ends_restriction || only_reduces(&[], &new))
+        })
+    } else if is_of::<AclRecord>(change) {
+        new.get().is_ok_and(|new| acl_reduces(old.get().ok().flatten(), new))
+    } else if is_of::<PublicPrefixesRecord>(change) {
+        let old = old.get::<PublicPrefixesRecord>().ok().flatten().map_or(&[][..], |record| &record.prefixes);
+        let is_inside = |prefix: &String| old.iter().any(|old| prefix.starts_with(old));
+        new.get::<PublicPrefixesRecord>().is_ok_and(|new| new.is_none_or(|new| new.prefixes.iter().all(is_inside)))
+    } else {
+        change.value.is_none() && (is_of::<WebsiteRecord>(change) || is_of::<CorsRecord>(change))
+    }
+}
+
+/// `None` stands for the private ACL.
+fn acl_reduces(old: Option<&AclRecord>, new: Option<&AclRecord>) -> bool {
+    let Some(new) = new else { return true };
+    let Some(old) = old.filter(|old| old.owner == new.owner) else { return false };
+    new.grants.iter().all(|grant| {
+        let whole = AclGrant { grantee: grant.grantee, permission: Permission::FullControl };
+        grant.grantee == Grantee::Account(old.owner) || old.grants.contains(grant) || old.grants.contains(&whole)
+    })
+}
+
+impl Entities<'_> {
+    /// Admits a change of a key.
+    pub(super) async fn admit_key(&self, gives_access: bool) -> StoreResult<()> {
+        check(suspension(self.tenant).await?, gives_access)
+    }
+
+    /// Admits the creation, the change or the deletion of an entity.
+    pub(super) async fn admit(&self, old: Option<&Entity>, new: Option<&EntityRecord>) -> AdministrationResult<()> {
+        let suspension = suspension(self.tenant).await?;
+        let reduces = match (old, new) {
+            (Some(old), Some(new)) if suspension.is_some() => self.reduces(old, new).await?,
+            // The catalog deletes no entity that a key or another entity refers to.
+            _ => new.is_none(),
+        };
+        Ok(check(suspension, !reduces)?)
+    }
+
+    async fn reduces(&self, found: &Entity, new: &EntityRecord) -> AdministrationResult<bool> {
+        let old = &found.record;
+        // A policy can depend on a user's name, path and tags.
+        if (&new.name, &new.path, &new.tags) != (&old.name, &old.path, &old.tags) || (new.enabled && !old.enabled) {
+            return Ok(false);
+        }
+        let only_removes = new.links.iter().all(|link| old.links.contains(link))
+            && new.documents.iter().all(|document| old.documents.contains(document));
+        let is_in_use = match old.kind {
+            EntityKind::User => new.enabled && self.keys(found.id).await?.iter().any(|key| key.enabled),
+            EntityKind::Group | EntityKind::Policy => found.incoming_links > 0,
+        };
+        // The IAM API deletes only an entity without policies, so one that is unused must be able to lose a Deny.
+        if only_removes && !is_in_use {
+            return Ok(true);
+        }
+        Ok(self.policies(old).await?.zip(self.policies(new).await?).is_some_and(|(old, new)| only_reduces(&old, &new)))
+    }
+
+    /// The policies of an entity and of all that it links to. `None` if one is unreadable.
+    async fn policies(&self, record: &EntityRecord) -> AdministrationResult<Option<Vec<Policy>>> {
+        let mut all = vec![record.clone()];
+        for kind in [EntityKind::Group, EntityKind::Policy] {
+            let ids: BTreeSet<_> = all.iter().flat_map(|record| record.linked(kind)).collect();
+            all.extend(self.by_ids(ids.into_iter().collect()).await?.into_iter().map(|entity| entity.record));
+        }
+        let documents = all.iter().flat_map(EntityRecord::in_effect);
+        Ok(documents.map(|document| Policy::parse(&document.text, PolicyKind::Identity).ok()).collect())
+    }
+}
