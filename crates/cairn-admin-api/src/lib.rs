@@ -97,7 +97,8 @@ pub enum FailureCode {
     MethodNotAllowed,
     /// The request body is too large.
     TooLarge,
-    /// Too many authentication failures came from this address. Nothing was changed.
+    /// Too many authentication failures came from this address, or the tenant has used up its limit on requests. Nothing
+    /// was changed.
     TooManyAttempts,
     /// The resource already exists. Nothing was changed.
     Exists,

@@ -77,6 +77,7 @@ impl From<AdministrationError> for ApiError {
                     Refusal::MalformedPolicy | Refusal::Invalid => FailureCode::Invalid,
                     Refusal::Forbidden => FailureCode::Forbidden,
                     Refusal::TooManyBuckets => FailureCode::TooManyBuckets,
+                    Refusal::TooFast => FailureCode::TooManyAttempts,
                     Refusal::Unavailable => FailureCode::Unavailable,
                     Refusal::OutcomeUnknown => FailureCode::OutcomeUnknown,
                 };

@@ -172,6 +172,7 @@ codes! {
     VALIDATION_ERROR = "ValidationError", BAD_REQUEST, "The input fails to satisfy the constraints of the service.";
 
     // The further codes of IAM (IAM API reference).
+    THROTTLING = "Throttling", BAD_REQUEST, "Rate exceeded";
     CONCURRENT_MODIFICATION = "ConcurrentModification", CONFLICT, "Another request has changed the entity.";
     DELETE_CONFLICT = "DeleteConflict", CONFLICT, "The entity is still in use.";
     ENTITY_ALREADY_EXISTS = "EntityAlreadyExists", CONFLICT, "The entity already exists.";

@@ -9,7 +9,7 @@ mod xml;
 
 use cairn_policy::{Decision, OwnKeyAction, Parameter, PlainContext, decide_own_keys};
 use cairn_store::administration::AdministrationError;
-use cairn_store::api::{AccessKey, GrantScope};
+use cairn_store::api::{AccessKey, GrantScope, ObjectStore};
 use cairn_store::entities::{Entities, Refusal};
 use cairn_store::metering::within_limits;
 use cairn_types::{AUDIT_LOG, WallTime};
@@ -45,6 +45,7 @@ impl From<AdministrationError> for S3Error {
             AdministrationError::Refused(Refusal::Limit | Refusal::TooManyBuckets, _) => &code::LIMIT_EXCEEDED,
             AdministrationError::Refused(Refusal::MalformedPolicy, _) => &code::MALFORMED_POLICY_DOCUMENT,
             AdministrationError::Refused(Refusal::Invalid, _) | AdministrationError::Invalid(_) => &code::VALIDATION_ERROR,
+            AdministrationError::Refused(Refusal::TooFast, _) => &code::THROTTLING,
             AdministrationError::Refused(Refusal::Concurrent, _) => &code::CONCURRENT_MODIFICATION,
             AdministrationError::Refused(Refusal::Unavailable | Refusal::OutcomeUnknown, _) => &code::SERVICE_UNAVAILABLE,
             AdministrationError::Refused(Refusal::Forbidden, _) | AdministrationError::DisabledByAdministrator => {
@@ -57,9 +58,10 @@ impl From<AdministrationError> for S3Error {
 }
 
 /// Authorizes and executes a request that `key` has signed.
-pub(crate) async fn run(incoming: &Incoming<'_>, key: &AccessKey, form: &Query<'_>) -> S3Result<S3Response> {
+pub(crate) async fn run(incoming: &mut Incoming<'_>, key: &AccessKey, form: &Query<'_>) -> S3Result<S3Response> {
     let mut remaining = Remaining::new(incoming.request.query, form)?;
     let action = remaining.action(VERSION)?;
+    let revoked = revoked_key(action, &remaining);
     let now = WallTime(u64::try_from(incoming.shared.clock.wall().as_millis()).unwrap_or(u64::MAX));
     let entities = incoming.shared.store.credentials().entities(key.tenant);
     let mut call = Call { entities, key, parameters: Parameters::new(action, remaining), now };
@@ -67,8 +69,11 @@ pub(crate) async fn run(incoming: &Incoming<'_>, key: &AccessKey, form: &Query<'
     let is_change = !action.starts_with("Get") && !action.starts_with("List");
     let outcome = async {
         authorize(incoming, &call, action)?;
-        // The store refuses each change of a read-only tenant that would give access.
-        incoming.shared.check_suspension(key.tenant, false).await?;
+        match incoming.admit(key).await {
+            // The holder of a leaked key could otherwise keep it alive by using up the limit.
+            Err(error) if *error.code() == code::THROTTLING && is_working(&*incoming.shared.store, key, revoked).await? => {}
+            admitted => admitted?,
+        }
         within_limits(incoming.shared.metering.get().cloned(), call.execute(action)).await
     };
     let outcome = outcome.await;
@@ -86,6 +91,18 @@ pub(crate) async fn run(incoming: &Incoming<'_>, key: &AccessKey, form: &Query<'
         }
     }
     Ok(crate::sts::result(NAMESPACE, action, incoming.request_id, outcome?.write))
+}
+
+/// The ID of the key that a request deletes or disables.
+fn revoked_key<'a>(action: &str, parameters: &Remaining<'a>) -> Option<&'a str> {
+    let revokes = action == "DeleteAccessKey" || (action == "UpdateAccessKey" && parameters.0.get("Status") == Some(&"Inactive"));
+    parameters.0.get("AccessKeyId").copied().filter(|_| revokes)
+}
+
+/// Whether the key with this ID still works, and belongs to a user in the caller's tenant.
+async fn is_working(store: &dyn ObjectStore, caller: &AccessKey, id: Option<&str>) -> S3Result<bool> {
+    let Some(id) = id else { return Ok(false) };
+    Ok(store.access_key(id).await?.is_some_and(|key| key.tenant == caller.tenant && key.user.is_some()))
 }
 
 /// A6. The handlers confine a user's key to its own user.

@@ -98,7 +98,7 @@ impl<'a> ActiveRequest<'a> {
         // These are not server failures, so they do not count against the operation's error rate.
         let label = match status {
             StatusCode::NOT_IMPLEMENTED => OperationLabel::NotImplemented,
-            StatusCode::SERVICE_UNAVAILABLE if self.info.bill.is_refused => OperationLabel::RateLimited,
+            StatusCode::SERVICE_UNAVAILABLE | StatusCode::BAD_REQUEST if self.info.bill.is_refused => OperationLabel::RateLimited,
             _ => self.label(),
         };
         RequestRecord {

@@ -25,7 +25,7 @@ use crate::auth::{self, PayloadMode};
 use crate::body::{Expectations, Inbound, VerifiedBody};
 use crate::checksum::headers::DeclaredDigests;
 use crate::error::{S3Error, S3Result, code};
-use crate::http::admission::RequestPermit;
+use crate::http::admission::{Party, RequestPermit};
 use crate::http::query::Query;
 use crate::http::request_id::RequestId;
 use crate::http::response::S3Response;
@@ -71,11 +71,12 @@ pub(crate) async fn run(mut call: Incoming<'_>) -> S3Result<S3Response> {
     if form.get("Version").or(query.get("Version")).map_or(is_iam, |version| version == iam::VERSION && !is_sts) {
         call.info.operation = Some(OperationLabel::Iam);
         let key = call.authenticate("iam", &body).await?;
-        return iam::run(&call, &key, &form).await;
+        return iam::run(&mut call, &key, &form).await;
     }
     match parameters::parse(call.request.query, &form)? {
         Action::GetCallerIdentity => {
             let key = call.authenticate("sts", &body).await?;
+            call.admit(&key).await?;
             Ok(xml::caller_identity(&key, call.request_id))
         }
         Action::GetFederationToken(session) => {
@@ -95,7 +96,7 @@ pub(crate) async fn run(mut call: Incoming<'_>) -> S3Result<S3Response> {
             // The token comes first, so that a client without one learns nothing about roles.
             let claims = issuer::verify(&call.shared.config.oidc_issuers, token, &*call.shared.clock).await?;
             let role = call.trusting_role(role_arn, &claims).await?;
-            call.info.key = Some(Arc::clone(&role));
+            call.identify(&role).await?;
             call.issue("AssumeRoleWithWebIdentity", role, &session, Some(&claims)).await
         }
     }
@@ -154,8 +155,23 @@ impl Incoming<'_> {
     async fn authenticate(&mut self, service: &str, body: &[u8]) -> S3Result<Arc<AccessKey>> {
         let now = self.now_seconds();
         let key = auth::authenticate_sts(&*self.shared.store, self.request, service, body, now).await?;
-        self.info.key = Some(Arc::clone(&key));
+        self.identify(&key).await?;
         Ok(key)
+    }
+
+    /// Makes the request count against the share of the key's tenant (M2).
+    async fn identify(&mut self, key: &Arc<AccessKey>) -> S3Result<()> {
+        self.info.key = Some(Arc::clone(key));
+        let is_write = self.request.method != Method::GET.as_str();
+        self.permit.assign(Party::Tenant(key.tenant), is_write).await.map_err(|refused| self.shared.slow_down(refused))
+    }
+
+    /// Applies the tenant's suspension (M4) and its limit on requests (M2) to an allowed request. Errors: `Throttling`.
+    pub(crate) async fn admit(&mut self, key: &AccessKey) -> S3Result<()> {
+        // The store refuses each change of a read-only tenant that would give access.
+        self.shared.check_suspension(key.tenant, false).await?;
+        let charged = self.info.bill.charge(self.shared, Some(key)).await;
+        if self.info.bill.is_refused { Err(S3Error::new(&code::THROTTLING)) } else { charged }
     }
 
     /// Authenticates a request for temporary credentials. A second session would shed the policy and the expiry of the first.
@@ -193,7 +209,7 @@ impl Incoming<'_> {
         session: &SessionParameters<'_>,
         claims: Option<&Claims>,
     ) -> S3Result<S3Response> {
-        self.shared.check_suspension(parent.tenant, false).await?;
+        self.admit(&parent).await?;
         session.check_policy()?;
         let request = NewSession {
             parent: Arc::clone(&parent),

@@ -35,6 +35,8 @@ pub enum Refusal {
     Forbidden,
     /// The tenant has reached its bucket quota.
     TooManyBuckets,
+    /// The tenant has used up its limit on requests.
+    TooFast,
     /// The request can succeed later.
     Unavailable,
     /// The change may have been made.

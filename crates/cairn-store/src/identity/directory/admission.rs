@@ -1,7 +1,16 @@
-//! Applies a tenant's state to its own administrators and people (M4).
+//! Applies a tenant's state and its limit on requests to its own administrators and people (M2, M4).
+
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::Directory;
 use crate::administration::AdministrationResult;
+use crate::entities::Refusal;
+
+/// How long a change waits for the tenant's limit on requests. Unlike an SDK, the command line does not retry.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What a request to the admin API asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -10,7 +19,7 @@ pub enum Demand {
     Bill,
     /// Anything else that changes nothing.
     Read,
-    /// A change that ends some access, whatever its inputs are.
+    /// A change that ends some access, whatever its inputs are. The holder of a leaked key cannot delay it by using up the limit.
     Revocation,
     /// A change that may take access away. The store refuses it for a read-only tenant if it would give some.
     Reduction,
@@ -23,6 +32,17 @@ impl Directory {
     pub async fn admit(&self, tenant: &str, token: Option<[u8; 32]>, demand: Demand) -> AdministrationResult<()> {
         let Some(tenant) = self.tenant_of_caller(tenant, token).await?.filter(|_| demand != Demand::Bill) else { return Ok(()) };
         self.metering.check_suspension(tenant.id, demand == Demand::Change).await?;
+        if matches!(demand, Demand::Reduction | Demand::Change) {
+            let (throttle, deadline) = (self.metering.throttle(tenant.id, None, false).await?, Instant::now() + WAIT_MAX);
+            while !throttle.admit_request() {
+                if Instant::now() >= deadline {
+                    return Err(
+                        Refusal::TooFast.because("the tenant has used up its limit on requests. Nothing was changed; try again.")
+                    );
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        }
         Ok(())
     }
 }
