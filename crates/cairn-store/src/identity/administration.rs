@@ -20,6 +20,7 @@ use zeroize::Zeroizing;
 
 pub use cairn_catalog::KeysOf;
 
+use super::local_changes::Subject;
 pub use super::temporary::{ROLE_ID_PREFIX, role_id};
 use crate::api::{Bucket, SecretAccessKey, StoreError, StoreResult};
 use crate::error::store_error;
@@ -308,6 +309,15 @@ impl Store {
         Ok(self.core.with_retries(change).await?)
     }
 
+    async fn change_key<'a, T>(
+        &'a self,
+        id: &str,
+        change: impl FnMut(&'a dyn catalog::Catalog) -> catalog::CatalogFuture<'a, T>,
+    ) -> AdministrationResult<T> {
+        let _changing = self.settings.changing(Subject::Key(id));
+        Ok(self.core.with_retries(change).await?)
+    }
+
     // -- tenants ----------------------------------------------------------------------------------------------------------------
 
     /// Creates a tenant. A store's first tenant is its default. Errors: [`AdministrationError::Exists`].
@@ -472,7 +482,7 @@ impl Store {
         let sealed_secret = self.seal(credentials).await?;
         let access_key_id = credentials.access_key_id.clone();
         let request = catalog::CreateAccessKey { access_key_id, account, sealed_secret, grants, expires, description, details };
-        self.administer(|catalog| catalog.create_access_key(request.clone())).await.map(access_key)
+        self.change_key(&request.access_key_id, |catalog| catalog.create_access_key(request.clone())).await.map(access_key)
     }
 
     async fn seal(&self, credentials: &Credentials) -> AdministrationResult<bytes::Bytes> {
@@ -485,13 +495,13 @@ impl Store {
         let AccessKeyChange { grants, enabled, expires, expires_wall } = change;
         let request =
             catalog::UpdateAccessKey { grants, enabled, expires, expires_wall, ..catalog::UpdateAccessKey::of(access_key_id) };
-        self.administer(|catalog| catalog.update_access_key(request.clone())).await.map(access_key)
+        self.change_key(&request.access_key_id, |catalog| catalog.update_access_key(request.clone())).await.map(access_key)
     }
 
     /// Enables or disables a key. Errors: [`AdministrationError::NotFound`], [`AdministrationError::DisabledByAdministrator`].
     pub(super) async fn set_key_state(&self, id: &str, enabled: bool, is_by_owner: bool) -> AdministrationResult<AccessKeyInfo> {
         let request = catalog::UpdateAccessKey { enabled: Some(enabled), is_by_owner, ..catalog::UpdateAccessKey::of(id) };
-        match self.administer(|catalog| catalog.update_access_key(request.clone())).await {
+        match self.change_key(&request.access_key_id, |catalog| catalog.update_access_key(request.clone())).await {
             Err(AdministrationError::Store(StoreError::PreconditionFailed)) => Err(AdministrationError::DisabledByAdministrator),
             outcome => outcome.map(access_key),
         }
@@ -500,7 +510,7 @@ impl Store {
     /// Revokes a key on all gateways within a second (R3). Errors: [`AdministrationError::NotFound`].
     pub async fn revoke_access_key(&self, access_key_id: &str) -> AdministrationResult<()> {
         let name = catalog::AccessKeyName { access_key_id: access_key_id.to_owned() };
-        self.administer(|catalog| catalog.delete_access_key(name.clone())).await
+        self.change_key(access_key_id, |catalog| catalog.delete_access_key(name.clone())).await
     }
 
     /// Returns a key without its secret.
@@ -599,7 +609,7 @@ impl Store {
                 sealed_secret: Some(self.seal(credentials).await?),
                 ..catalog::UpdateAccessKey::of(&found.access_key_id)
             };
-            self.administer(|catalog| catalog.update_access_key(request.clone())).await?;
+            self.change_key(&request.access_key_id, |catalog| catalog.update_access_key(request.clone())).await?;
         }
         Ok(found.record.account)
     }
@@ -694,7 +704,7 @@ impl Store {
         let secret = keys.open(&found.record.sealed_secret, access_key_id)?;
         let sealed_secret = Some(keys.seal(&secret, access_key_id, &*self.core.random)?);
         let request = catalog::UpdateAccessKey { sealed_secret, ..catalog::UpdateAccessKey::of(access_key_id) };
-        match self.administer(|catalog| catalog.update_access_key(request.clone())).await {
+        match self.change_key(&request.access_key_id, |catalog| catalog.update_access_key(request.clone())).await {
             // Revoked meanwhile.
             Ok(_) | Err(AdministrationError::NotFound(_)) => Ok(ControlFlow::Continue(())),
             Err(error) => Err(error),

@@ -6,6 +6,7 @@ use cairn_types::{TenantId, WallTime};
 
 use super::administration::{AccessKeyInfo, AdministrationError, AdministrationResult, Credentials, NewAccessKey};
 pub use super::edits::{Edit, check_limits};
+use super::local_changes::Subject;
 use crate::api::{AccessKey, Page};
 use crate::store::Store;
 pub use cairn_catalog::{FoundEntity as Entity, USER_KEYS_MAX};
@@ -147,7 +148,7 @@ impl Entities<'_> {
         new.map(check_limits).transpose()?;
         self.check_new_documents(old, new).await?;
         let request = ChangeEntity { tenant: self.tenant, old: old.map(|old| (old.id, old.record.clone())), new: new.cloned() };
-        let _invalidate = crate::store::InvalidateOnDrop(&self.store.settings);
+        let _changing = self.store.settings.changing(Subject::Tenant(self.tenant));
         Err(match self.store.core.with_retries(|catalog| catalog.change_entity(request.clone())).await {
             Ok(id) => return Ok(Some(id)),
             Err(CatalogError::PreconditionFailed) => return Ok(None),

@@ -5,6 +5,7 @@ pub mod directory;
 mod edits;
 pub mod entities;
 pub mod key_shares;
+pub(crate) mod local_changes;
 mod owners;
 mod principals;
 pub mod secrets;

@@ -6,6 +6,9 @@
 //! waits for the catalog and fails if it does not respond, so a stale cache never grants access. A change through this store is
 //! visible to its next request.
 //!
+//! The changes that a tenant can make name their [`Subject`], and do not force a confirmation. Other entries are therefore read
+//! again at most once per [`SettingsConfig::refresh_after`], however many changes there are (ADR 63).
+//!
 //! Missing keys and buckets are not cached, because random names from an attacker would evict the entries in use. Most store
 //! settings that requests need do not exist, so their absence is cached, separately for the same reason.
 
@@ -22,6 +25,7 @@ use quick_cache::unsync::Cache;
 use tokio::time::Instant;
 
 use super::administration::key_scope;
+use super::local_changes::{LocalChanges, Subject};
 use super::owners::{ParsedPolicies, capped};
 use super::temporary::CredentialState;
 use crate::api::{AccessKey, Bucket, Kind, StoreError, StoreResult};
@@ -57,15 +61,18 @@ struct CachedKey {
 #[derive(Clone)]
 struct Entry<T> {
     epoch: u64,
+    /// [`LocalChanges::count`] before the value was read.
+    local: u64,
     value: T,
 }
 
 struct State {
     confirmed: Option<Confirmed>,
-    /// Counts local changes, so that a confirmation that was requested before a change is not used after it.
+    /// Counts local changes without a subject, so that a confirmation that was requested before one is not used after it.
     changes: u64,
-    /// The time of the last local change. Earlier confirmations are not used.
+    /// The time of the last such change. Earlier confirmations are not used.
     changed: Option<Instant>,
+    local: LocalChanges,
     access_keys: Cache<Box<str>, Entry<CachedKey>>,
     /// Buckets by tenant and name.
     buckets: Cache<(TenantId, Box<str>), Entry<Arc<Bucket>>>,
@@ -75,6 +82,29 @@ struct State {
     store_settings: Cache<StoreSettingName, Entry<Bytes>>,
     /// The epoch at which each of these settings did not exist.
     missing_settings: Cache<StoreSettingName, u64>,
+}
+
+impl State {
+    fn current_key(&self, id: &str, epoch: u64) -> Option<CachedKey> {
+        let entry = self.access_keys.get(id).filter(|entry| entry.epoch == epoch)?;
+        self.local
+            .is_unchanged([Subject::Key(id), Subject::Tenant(entry.value.key.tenant)], entry.local)
+            .then(|| entry.value.clone())
+    }
+
+    fn current_bucket(&self, entry: Option<&Entry<Arc<Bucket>>>, epoch: u64) -> Option<Arc<Bucket>> {
+        let Entry { local, value: bucket, .. } = entry.filter(|entry| entry.epoch == epoch)?;
+        self.local.is_unchanged([Subject::Bucket(bucket.id), Subject::Tenant(bucket.tenant)], *local).then(|| Arc::clone(bucket))
+    }
+}
+
+/// Invalidates a subject on drop, so also when a change's future is dropped: the change may have happened.
+pub(crate) struct Changing<'a>(&'a SettingsCache, Subject<'a>);
+
+impl Drop for Changing<'_> {
+    fn drop(&mut self) {
+        self.0.state.lock().local.record(self.1);
+    }
 }
 
 pub(crate) struct SettingsCache {
@@ -93,6 +123,7 @@ impl SettingsCache {
             confirmed: None,
             changes: 0,
             changed: None,
+            local: LocalChanges::new(),
             access_keys: Cache::new(config.access_keys_max),
             buckets: Cache::new(config.buckets_max),
             bodies: Cache::new(config.buckets_max),
@@ -127,6 +158,17 @@ impl SettingsCache {
         state.confirmed = None;
         state.changes += 1;
         state.changed = Some(Instant::now());
+    }
+
+    /// Like [`Self::changed`] for one subject. Hold the result during the change.
+    pub(crate) fn changing<'a>(&'a self, subject: Subject<'a>) -> Changing<'a> {
+        Changing(self, subject)
+    }
+
+    /// Returns a cached value, or else the count of local changes for the entry that the caller is about to read.
+    fn cached<T>(&self, find: impl FnOnce(&State) -> Option<T>) -> Result<T, u64> {
+        let state = self.state.lock();
+        find(&state).ok_or(state.local.count)
     }
 
     fn confirmed_within(&self, age_max: Duration) -> Option<Confirmed> {
@@ -200,10 +242,10 @@ impl SettingsCache {
     pub(crate) async fn key_or_role(&self, core: &Core, access_key_id: &str) -> StoreResult<Option<Arc<AccessKey>>> {
         let confirmed = self.confirmed(core).await?;
         let is_current = |cached: &CachedKey| cached.expires.is_none_or(|expires| confirmed.time_now() < expires);
-        let entry = self.state.lock().access_keys.get(access_key_id).cloned();
-        if let Some(entry) = entry.filter(|entry| entry.epoch == confirmed.epoch) {
-            return Ok(Some(entry.value).filter(is_current).map(|cached| cached.key));
-        }
+        let local = match self.cached(|state| state.current_key(access_key_id, confirmed.epoch)) {
+            Ok(cached) => return Ok(Some(cached).filter(is_current).map(|cached| cached.key)),
+            Err(local) => local,
+        };
         let name = AccessKeyName { access_key_id: access_key_id.to_owned() };
         // Read after the epoch. If the value is newer than that, the only cost is one extra read later.
         let found = core.query(|catalog| catalog.access_key(name.clone())).await?;
@@ -211,7 +253,7 @@ impl SettingsCache {
             self.state.lock().access_keys.remove(access_key_id);
             return Ok(None);
         };
-        let entry = Entry { epoch: confirmed.epoch, value: cached.clone() };
+        let entry = Entry { epoch: confirmed.epoch, local, value: cached.clone() };
         self.state.lock().access_keys.insert(access_key_id.into(), entry);
         Ok(Some(cached).filter(is_current).map(|cached| cached.key))
     }
@@ -263,16 +305,16 @@ impl SettingsCache {
         let Ok(valid) = name.parse::<BucketName>() else { return Ok(None) };
         let confirmed = self.confirmed(core).await?;
         let key: (TenantId, Box<str>) = (tenant, name.into());
-        let entry = self.state.lock().buckets.get(&key).cloned();
-        if let Some(entry) = entry.filter(|entry| entry.epoch == confirmed.epoch) {
-            return Ok(Some(entry.value));
-        }
+        let local = match self.cached(|state| state.current_bucket(state.buckets.get(&key), confirmed.epoch)) {
+            Ok(bucket) => return Ok(Some(bucket)),
+            Err(local) => local,
+        };
         let Some(found) = core.query(|catalog| catalog.bucket_by_name(tenant, valid.clone())).await? else {
             self.state.lock().buckets.remove(&key);
             return Ok(None);
         };
         let bucket = Arc::new(Bucket::from(found));
-        let (entry, mut state) = (Entry { epoch: confirmed.epoch, value: Arc::clone(&bucket) }, self.state.lock());
+        let (entry, mut state) = (Entry { epoch: confirmed.epoch, local, value: Arc::clone(&bucket) }, self.state.lock());
         // A write looks its limits up by the ID.
         state.buckets_by_id.insert(bucket.id, entry.clone());
         state.buckets.insert(key, entry);
@@ -281,16 +323,16 @@ impl SettingsCache {
 
     pub(crate) async fn bucket_by_id(&self, core: &Core, id: BucketId) -> StoreResult<Option<Arc<Bucket>>> {
         let confirmed = self.confirmed(core).await?;
-        let entry = self.state.lock().buckets_by_id.get(&id).cloned();
-        if let Some(entry) = entry.filter(|entry| entry.epoch == confirmed.epoch) {
-            return Ok(Some(entry.value));
-        }
+        let local = match self.cached(|state| state.current_bucket(state.buckets_by_id.get(&id), confirmed.epoch)) {
+            Ok(bucket) => return Ok(Some(bucket)),
+            Err(local) => local,
+        };
         let Some(found) = core.query(|catalog| catalog.bucket(id)).await?.filter(|found| found.record.trashed.is_none()) else {
             self.state.lock().buckets_by_id.remove(&id);
             return Ok(None);
         };
         let bucket = Arc::new(Bucket::from(found));
-        self.state.lock().buckets_by_id.insert(id, Entry { epoch: confirmed.epoch, value: Arc::clone(&bucket) });
+        self.state.lock().buckets_by_id.insert(id, Entry { epoch: confirmed.epoch, local, value: Arc::clone(&bucket) });
         Ok(Some(bucket))
     }
 
@@ -314,7 +356,7 @@ impl SettingsCache {
         let mut state = self.state.lock();
         if let Some(value) = found.clone() {
             state.missing_settings.remove(&name);
-            state.store_settings.insert(name, Entry { epoch, value });
+            state.store_settings.insert(name, Entry { epoch, local: 0, value });
         } else {
             state.store_settings.remove(&name);
             state.missing_settings.insert(name, epoch);
@@ -325,10 +367,10 @@ impl SettingsCache {
     /// Returns the bucket in this database that a name in the first database points to; `None` if it was deleted.
     pub(crate) async fn bucket_body(&self, core: &Core, name_entry: &Bucket) -> StoreResult<Option<Arc<Bucket>>> {
         let confirmed = self.confirmed(core).await?;
-        let entry = self.state.lock().bodies.get(&name_entry.id).cloned();
-        if let Some(entry) = entry.filter(|entry| entry.epoch == confirmed.epoch) {
-            return Ok(Some(entry.value));
-        }
+        let local = match self.cached(|state| state.current_bucket(state.bodies.get(&name_entry.id), confirmed.epoch)) {
+            Ok(bucket) => return Ok(Some(bucket)),
+            Err(local) => local,
+        };
         let found = core.query(|catalog| catalog.bucket(name_entry.id)).await?;
         // A database that was rolled back may have reused the id for another bucket.
         let is_same = |found: &FoundBucket| found.record.tenant == name_entry.tenant && found.record.name == name_entry.name;
@@ -338,7 +380,7 @@ impl SettingsCache {
         };
         // Only the first database has the accounts.
         let bucket = Arc::new(Bucket { owner_name: name_entry.owner_name.clone(), ..Bucket::from(found) });
-        self.state.lock().bodies.insert(name_entry.id, Entry { epoch: confirmed.epoch, value: Arc::clone(&bucket) });
+        self.state.lock().bodies.insert(name_entry.id, Entry { epoch: confirmed.epoch, local, value: Arc::clone(&bucket) });
         Ok(Some(bucket))
     }
 }

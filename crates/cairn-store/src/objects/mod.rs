@@ -32,6 +32,7 @@ use crate::api::{
 };
 use crate::encryption::KeyService;
 use crate::error::store_error;
+use crate::identity::local_changes::Subject;
 use crate::metering::{LimitedBody, Room};
 use crate::store::Store;
 
@@ -278,7 +279,8 @@ impl Store {
         // Object Lock requires versioning.
         let versioning = if lock.is_some() { Versioning::Enabled } else { Versioning::Unversioned };
         let request = catalog::CreateBucket { tenant, name, owner, versioning, tags, config, object_ownership, lock, part };
-        self.change_settings(|catalog| catalog.create_bucket(request.clone())).await.map(|found| Arc::new(found.into()))
+        let _changing = self.settings.changing(Subject::Tenant(tenant));
+        self.core.change(|catalog| catalog.create_bucket(request.clone())).await.map(|found| Arc::new(found.into()))
     }
 
     async fn delete_one(&self, mut request: DeleteVersion) -> StoreResult<Deleted> {
@@ -349,7 +351,8 @@ impl ObjectStore for Store {
     fn delete_bucket(&self, bucket: BucketId) -> BoxFuture<'_, StoreResult<()>> {
         Box::pin(async move {
             let request = catalog::DeleteBucket { bucket, abort_uploads: true };
-            self.change_settings(|catalog| catalog.delete_bucket(request)).await
+            let _changing = self.settings.changing(Subject::Bucket(bucket));
+            self.core.change(|catalog| catalog.delete_bucket(request)).await
         })
     }
 
@@ -387,14 +390,16 @@ impl ObjectStore for Store {
                 limits.check_default_retention(lock)?;
             }
             let request = catalog::ConfigureBucket { bucket, setting };
-            self.change_settings(|catalog| catalog.configure_bucket(request.clone())).await.map(drop)
+            let _changing = self.settings.changing(Subject::Bucket(bucket));
+            self.core.change(|catalog| catalog.configure_bucket(request.clone())).await.map(drop)
         })
     }
 
     fn set_versioning(&self, bucket: BucketId, versioning: Versioning) -> BoxFuture<'_, StoreResult<()>> {
         Box::pin(async move {
             let request = catalog::SetVersioning { bucket, versioning };
-            self.change_settings(|catalog| catalog.set_versioning(request)).await.map(|_| ())
+            let _changing = self.settings.changing(Subject::Bucket(bucket));
+            self.core.change(|catalog| catalog.set_versioning(request)).await.map(|_| ())
         })
     }
 

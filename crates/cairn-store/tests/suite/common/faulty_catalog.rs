@@ -38,6 +38,8 @@ pub struct Faults {
     pub has_unreviewed_loss: AtomicBool,
     /// How many pages of buckets with lifecycle rules were requested.
     pub lifecycle_pages: AtomicU64,
+    /// How many queries of the kinds that fill the settings cache were made.
+    pub settings_reads: AtomicU64,
 }
 
 impl Faults {
@@ -133,6 +135,9 @@ impl Backend for FaultyMachine {
     fn query(&self, query: Query) -> CatalogFuture<'_, QueryResult> {
         Box::pin(async move {
             self.faults.lifecycle_pages.fetch_add(matches!(query, Query::LifecycleBuckets(_)).into(), Ordering::SeqCst);
+            let is_setting =
+                matches!(query, Query::SettingsEpoch(()) | Query::AccessKey(_) | Query::BucketByName(_) | Query::StoreSetting(_));
+            self.faults.settings_reads.fetch_add(is_setting.into(), Ordering::SeqCst);
             let fault = *self.faults.queries.lock();
             match fault {
                 None => self.inner.machine().query(query).await,
