@@ -15,7 +15,7 @@ use super::Metering;
 use super::quota::{Addition, Reservation, SizeLimit};
 use crate::api::{
     BodyFailed, Bucket, ChangeVersion, DeleteTarget, Digests, GetObject, LockConfiguration, LockRefusal, ObjectBody, ObjectLock,
-    ObjectStore as _, Retention, StoreError, StoreResult, Tags, VersionChange, Versioning, WriteCondition,
+    ObjectStore as _, Retention, StoreError, StoreResult, Tags, UploadName, VersionChange, Versioning, WriteCondition,
 };
 use crate::encryption::BodyEncryption;
 use crate::store::Store;
@@ -99,16 +99,35 @@ impl Store {
         lock: Option<ObjectLock>,
     ) -> StoreResult<Room> {
         let Some(limits) = self.limits(bucket).await? else { return Ok(Room::default()) };
-        match lock.and_then(|lock| lock.retention) {
-            Some(retention) => limits.check_retention(retention)?,
-            None => limits.check_default_retention(limits.bucket.lock.unwrap_or_default())?,
-        }
+        limits.check_lock(lock)?;
         limits.room(Addition { data, metadata: row_bytes(key, metadata, tags) }).await
     }
 
+    /// Checks a version's own lock again before its commit, because a body can take long to arrive.
+    pub(crate) async fn check_lock(&self, bucket: BucketId, lock: Option<ObjectLock>) -> StoreResult<()> {
+        if lock.is_some()
+            && let Some(limits) = self.limits(bucket).await?
+        {
+            limits.check_lock(lock)?;
+        }
+        Ok(())
+    }
+
+    /// Checks the lock of an upload, which may have started before its tenant got a longest retention.
+    pub(crate) async fn check_upload(&self, upload: &UploadName) -> StoreResult<()> {
+        let is_capped = |limits: &Limits| limits.tenant.retention_days_max.is_some() && limits.bucket.lock.is_some();
+        let Some(limits) = self.limits(upload.bucket).await?.filter(is_capped) else { return Ok(()) };
+        match self.upload(upload.clone()).await {
+            // The commit reports that, or repeats the result of an earlier completion.
+            Err(StoreError::NoSuchUpload) => Ok(()),
+            found => Ok(limits.check_lock(found?.attributes.lock)?),
+        }
+    }
+
     /// Admits a part of an upload.
-    pub(crate) async fn admit_part(&self, bucket: BucketId, data: u64) -> StoreResult<Room> {
-        let Some(limits) = self.limits(bucket).await? else { return Ok(Room::default()) };
+    pub(crate) async fn admit_part(&self, upload: &UploadName, data: u64) -> StoreResult<Room> {
+        self.check_upload(upload).await?;
+        let Some(limits) = self.limits(upload.bucket).await? else { return Ok(Room::default()) };
         limits.room(Addition { data: Some(data), metadata: Size::ROW_BYTES }).await
     }
 
@@ -165,6 +184,14 @@ impl Store {
 impl Limits {
     async fn room(&self, added: Addition) -> StoreResult<Room> {
         Box::pin(self.metering.room(&self.bucket, &self.tenant, added)).await
+    }
+
+    /// Checks the retention that a new version with this lock gets.
+    fn check_lock(&self, lock: Option<ObjectLock>) -> Result<(), LockRefusal> {
+        match lock.and_then(|lock| lock.retention) {
+            Some(retention) => self.check_retention(retention),
+            None => self.check_default_retention(self.bucket.lock.unwrap_or_default()),
+        }
     }
 
     fn check_retention(&self, retention: Retention) -> Result<(), LockRefusal> {

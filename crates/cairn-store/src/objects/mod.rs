@@ -61,6 +61,7 @@ impl Store {
         let PutObject { event, bucket, key, metadata, tags, condition, lock, storage_class } = request;
         let room = self.admit_version(bucket, Some(LimitedBody::known_length(body)), (&key, &metadata, &tags), lock).await?;
         let ((stored, digests), _room) = self.take_body(body, room).await?;
+        self.check_lock(bucket, lock).await?;
         let encryption = body.encryption();
         let attributes =
             VersionAttributes { etag: digests.etag, checksum: digests.checksum, metadata, tags, storage_class, lock };
@@ -173,7 +174,7 @@ impl Store {
 
     async fn put_part(&self, request: UploadPart, body: &mut dyn ObjectBody) -> StoreResult<FoundUploadPart> {
         let UploadPart { upload, part_number } = request;
-        let room = self.admit_part(upload.bucket, LimitedBody::known_length(body)).await?;
+        let room = self.admit_part(&upload, LimitedBody::known_length(body)).await?;
         let ((stored, digests), _room) = self.take_body(body, room).await?;
         let encryption = body.encryption();
         let part = self.core.commit_body(stored, |catalog, session, content| {
@@ -192,7 +193,7 @@ impl Store {
     /// Like [`Store::copy`], for a part.
     pub(crate) async fn put_part_copy(&self, from: &Self, request: CopyPart) -> StoreResult<FoundUploadPart> {
         let CopyPart { upload, part_number, source, range, digests } = request;
-        let _room = self.admit_part(upload.bucket, range.end.saturating_sub(range.start)).await?.written();
+        let _room = self.admit_part(&upload, range.end.saturating_sub(range.start)).await?.written();
         let by_reference = || {
             self.core.commit(|catalog, session| {
                 catalog.copy_part(catalog::CopyPart {
@@ -228,6 +229,7 @@ impl Store {
     }
 
     async fn complete(&self, request: CompleteUpload) -> StoreResult<Written> {
+        self.check_upload(&request.upload).await?;
         let request = catalog::CompleteUpload {
             upload: request.upload,
             parts: request
