@@ -9,7 +9,7 @@ use cairn_types::{AccountId, BucketId, Now, TenantId};
 
 use super::accounts::DEFAULT_ACCOUNT;
 use super::people::{self, is_person};
-use super::{Actor, Directory, check_line, default_account, find_account, find_bucket, find_tenant, has_format_4};
+use super::{Actor, Directory, PAGE, check_line, default_account, find_account, find_bucket, find_tenant, has_format_4};
 use crate::administration::{
     AccessKeyInfo, AdministrationError, AdministrationResult, Credentials, KeysOf, NewAccessKey, Tenant, key_scope, role_id,
 };
@@ -19,7 +19,7 @@ use crate::store::Store;
 
 const GRANTS_MAX: usize = 100;
 /// The number of an account's keys at which only a store administrator can add more.
-const CONFINED_KEYS_MAX: u32 = 1000;
+const CONFINED_KEYS_MAX: usize = 1000;
 const DESCRIPTION_LENGTH_MAX: usize = 256;
 /// The limit of an object key.
 const PREFIX_BYTES_MAX: usize = 1024;
@@ -187,12 +187,20 @@ impl Directory {
     }
 }
 
+/// The keys of users have their own limit, and do not count.
 async fn check_key_count(store: &Store, account: AccountId) -> AdministrationResult<()> {
-    if store.list_access_keys(KeysOf::Account(account), None, CONFINED_KEYS_MAX - 1).await?.is_truncated {
-        let message = format!("the account already has {CONFINED_KEYS_MAX} keys; revoke one that is unused or has expired");
-        return Err(Refusal::InUse.because(message));
+    let (mut count, mut after) = (0, None);
+    loop {
+        let page = store.list_access_keys(KeysOf::Account(account), after, PAGE).await?;
+        count += page.entries.iter().filter(|key| key.details.origin.user().is_none()).count();
+        if count >= CONFINED_KEYS_MAX {
+            let message = format!("the account already has {CONFINED_KEYS_MAX} keys; revoke one that is unused or has expired");
+            return Err(Refusal::InUse.because(message));
+        } else if !page.is_truncated {
+            return Ok(());
+        }
+        after = page.entries.last().map(|last| last.access_key_id.clone());
     }
-    Ok(())
 }
 
 /// Rejects a request that mixes the ways in which a key gets its permissions.
