@@ -14,4 +14,5 @@ mod ranges;
 mod reference;
 mod settings;
 mod sharding;
+mod tenants;
 mod trash;

@@ -1,0 +1,228 @@
+//! A tenant's limits and state hold wherever it acts, and its changes cost other tenants little.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use cairn_catalog::prelude::*;
+use cairn_disk::Clock as _;
+use cairn_store::Databases;
+use cairn_store::administration::{AdministrationError, Tenant};
+use cairn_store::api::{
+    Access, BucketConfigChange, BucketTagsRecord, CreateBucket, CreateUpload, LockConfiguration, LockRefusal, ObjectLock,
+    ObjectStore as _, PublicAccessBlock, PutObject, Retention, RetentionMode, SettingCondition, StoreError, StoreSettings as _,
+    UploadAttributes, UploadName,
+};
+use cairn_store::directory::{Actor, Directory, KeyRequest, NamedGrant, NamedScope, Reach, default_account};
+use cairn_store::entities::{Edit, Entity, Refusal};
+use cairn_store::metering::{Metering, within_limits};
+use cairn_testkit::catalog_conformance::upgrade::Motto;
+use cairn_types::records::{EntityKind, EntityRecord, PolicyRecord, Suspension};
+use cairn_types::{AccountId, BucketId, StoreFormat, TenantId, WallTime};
+use tokio::time::sleep;
+
+use crate::common::{Body, World, key, new_bucket, sample};
+
+/// A store with the tenant `acme`, which has the bucket `data` with Object Lock.
+struct Provider {
+    world: World,
+    metering: Arc<Metering>,
+    directory: Arc<Directory>,
+    acme: Tenant,
+    account: AccountId,
+    bucket: BucketId,
+}
+
+impl Provider {
+    async fn new() -> Self {
+        let world = World::new().await;
+        world.catalog.raise_format(StoreFormat::CURRENT).await.unwrap();
+        let databases = Databases::new(&world.store, []);
+        let metering = Metering::start(&databases, world.clock.clone());
+        let directory = Directory::new(&databases, world.store.clone(), metering.clone(), world.clock.clone());
+        let acme = directory.create_tenant("acme", None).await.unwrap();
+        let account = default_account(&world.store, &acme).await.unwrap().id;
+        let request = CreateBucket { tenant: acme.id, lock: Some(LockConfiguration::default()), ..new_bucket("data", account) };
+        let bucket = world.store.create_bucket(request).await.unwrap().id;
+        Self { world, metering, directory, acme, account, bucket }
+    }
+
+    async fn as_tenant<T>(&self, work: impl Future<Output = T>) -> T {
+        within_limits(Some(self.metering.clone()), Box::pin(work)).await
+    }
+
+    async fn create(&self, kind: EntityKind, name: &str, edits: &[Edit]) -> Entity {
+        let record = EntityRecord::new(kind, name, self.account, WallTime(0));
+        self.world.store.entities_of(self.acme.id).create(record, edits).await.unwrap()
+    }
+}
+
+/// R3: the reads of the neighbour follow the time, and not the number of changes.
+#[tokio::test(start_paused = true)]
+async fn a_tenants_changes_do_not_make_each_request_of_another_read_the_catalog() {
+    let provider = Provider::new().await;
+    let (world, user) = (&provider.world, provider.create(EntityKind::User, "ann", &[]).await);
+    let (store, entities) = (&world.store, world.store.entities_of(provider.acme.id));
+    let (own, _) = entities.create_key(&user, "a test".to_owned()).await.unwrap();
+    for kind in ["user", "key", "bucket", "setting of the store"] {
+        let mut reads = 0;
+        for number in 0..500 {
+            let (text, is_even) = (number.to_string(), number % 2 == 0);
+            let tags = vec![("number".to_owned(), text.clone())];
+            match kind {
+                "user" => drop(entities.edit(EntityKind::User, "ann", &[Edit::Tag(tags.clone())], WallTime(0)).await.unwrap()),
+                "key" => drop(entities.set_key_state(&own, !is_even, false).await.unwrap()),
+                "bucket" => {
+                    let change = BucketConfigChange::put(&BucketTagsRecord { tags: tags.clone() });
+                    store.change_bucket_config(provider.bucket, change).await.unwrap();
+                }
+                _ => store.put_setting("a", &Motto(text), SettingCondition::None).await.unwrap(),
+            }
+            let before = world.faults.settings_reads.load(Ordering::SeqCst);
+            assert!(store.access_key("root").await.unwrap().is_some());
+            assert!(store.bucket(TenantId::DEFAULT, "bucket").await.unwrap().is_some());
+            provider.metering.tenant_limits(TenantId::DEFAULT).await.unwrap();
+            reads += world.faults.settings_reads.load(Ordering::SeqCst) - before;
+
+            // The tenant itself sees its change at once.
+            let (key, bucket) =
+                (store.access_key(&own.access_key_id).await.unwrap(), store.bucket(provider.acme.id, "data").await);
+            match kind {
+                "user" => assert_eq!(key.unwrap().user.as_ref().unwrap().tags, tags),
+                "key" => assert_eq!(key.is_none(), is_even),
+                "bucket" => assert_eq!(bucket.unwrap().unwrap().config.get(), Ok(Some(&BucketTagsRecord { tags }))),
+                _ => {}
+            }
+            sleep(Duration::from_millis(10)).await;
+        }
+        println!("500 changes of a {kind} in 5 s: {reads} reads for 500 requests of another tenant");
+        // Only a store administrator changes a setting of the store, which invalidates everything.
+        assert!(if kind == "setting of the store" { reads == 2000 } else { reads <= 44 }, "{kind}: {reads}");
+    }
+}
+
+/// M4: a read-only tenant's users lose access and never gain any, also not by losing a Deny.
+#[tokio::test(start_paused = true)]
+async fn a_read_only_tenant_can_only_take_access_away_from_users() {
+    use EntityKind::{Group, Policy, User};
+    let provider = Provider::new().await;
+    let entities = provider.world.store.entities_of(provider.acme.id);
+    let text = |effect, action| format!(r#"{{"Statement":{{"Effect":"{effect}","Action":"s3:{action}","Resource":"*"}}}}"#);
+    let inline = |name: &str, effect, action| Edit::PutInline(name.to_owned(), text(effect, action));
+    let (link, unlink) =
+        (|kind, name: &str| Edit::Link(kind, name.to_owned()), |kind, name: &str| Edit::Unlink(kind, name.to_owned()));
+    provider.create(Policy, "guard", &[Edit::Update(text("Deny", "DeleteObject"))]).await;
+    provider.create(Group, "guarded", &[link(Policy, "guard")]).await;
+    provider.create(Group, "writers", &[inline("write", "Allow", "PutObject")]).await;
+    let user =
+        provider.create(User, "ann", &[link(Group, "guarded"), link(Group, "writers"), inline("read", "Allow", "Get*")]).await;
+    let (key, _) = entities.create_key(&user, "a test".to_owned()).await.unwrap();
+    provider.directory.suspend(&provider.acme, Some(Suspension::ReadOnly)).await.unwrap();
+
+    let refusal = AdministrationError::Store(StoreError::Suspended(Suspension::ReadOnly));
+    let edit = async |kind, name: &str, edit: Edit, is_allowed: bool| {
+        let error = provider.as_tenant(entities.edit(kind, name, std::slice::from_ref(&edit), WallTime(0))).await.err();
+        assert_eq!(error, (!is_allowed).then(|| refusal.clone()), "{name}: {edit:?}");
+    };
+    edit(User, "ann", link(Policy, "AmazonS3FullAccess"), false).await;
+    edit(User, "ann", inline("read", "Allow", "*"), false).await;
+    edit(User, "ann", unlink(Group, "guarded"), false).await;
+    edit(Group, "guarded", unlink(Policy, "guard"), false).await;
+    edit(Policy, "guard", Edit::Update(text("Deny", "PutObject")), false).await;
+    edit(User, "ann", Edit::Rename("anna".to_owned()), false).await;
+    edit(User, "ann", Edit::Tag(vec![("team".to_owned(), "all".to_owned())]), false).await;
+    edit(User, "ann", inline("read", "Allow", "GetObject"), true).await;
+    edit(User, "ann", unlink(Group, "writers"), true).await;
+    edit(User, "ann", link(Group, "writers"), false).await;
+    edit(User, "ann", inline("stop", "Deny", "Get*"), true).await;
+    edit(User, "ann", Edit::DeleteDocument("stop".to_owned()), false).await;
+    assert_eq!(provider.as_tenant(entities.create_key(&user, String::new())).await.err(), Some(refusal.clone()));
+    provider.as_tenant(entities.set_key_state(&key, false, false)).await.unwrap();
+    assert_eq!(provider.as_tenant(entities.set_key_state(&key, true, false)).await.err(), Some(refusal.clone()));
+    // Without a working key, a Deny protects nothing.
+    edit(User, "ann", unlink(Group, "guarded"), true).await;
+    edit(User, "ann", Edit::Enable(false), true).await;
+    edit(User, "ann", Edit::Enable(true), false).await;
+    provider.as_tenant(entities.delete_key(&key)).await.unwrap();
+    provider.as_tenant(entities.replace(&entities.find(User, "ann").await.unwrap(), None)).await.unwrap();
+    // A store administrator is exempt.
+    provider.create(User, "bob", &[]).await;
+}
+
+/// M4: under `RestrictPublicBuckets`, a public statement disables the other statements, so its removal can give access.
+#[tokio::test(start_paused = true)]
+async fn a_read_only_tenant_cannot_lift_a_block_by_removing_a_statement() {
+    let provider = Provider::new().await;
+    let (store, bucket) = (&provider.world.store, provider.bucket);
+    let public = r#"{"Effect":"Allow","Principal":"*","Action":"s3:GetObject","Resource":"arn:aws:s3:::data/*"}"#;
+    let local = public.replace('}', r#","Condition":{"IpAddress":{"aws:SourceIp":"192.0.2.0/24"}}}"#);
+    let put = |statements: &str| {
+        let text = format!(r#"{{"Statement":[{statements}]}}"#);
+        store.change_bucket_config(bucket, cairn_policy::Policy::parse_bucket_policy(&text, "data").unwrap().bucket_change(&text))
+    };
+    let refused = Err(StoreError::Suspended(Suspension::ReadOnly));
+    provider.directory.suspend(&provider.acme, Some(Suspension::ReadOnly)).await.unwrap();
+    for (block, expected) in [(PublicAccessBlock::NONE, Ok(())), (PublicAccessBlock::ALL, refused.clone())] {
+        put(&format!("{public},{local}")).await.unwrap();
+        provider.as_tenant(store.set_public_access_block(bucket, Some(block))).await.unwrap();
+        assert_eq!(provider.as_tenant(put(&local)).await, expected);
+    }
+    assert_eq!(provider.as_tenant(store.set_public_access_block(bucket, None)).await, refused);
+    provider.as_tenant(store.change_bucket_config(bucket, BucketConfigChange::delete::<PolicyRecord>())).await.unwrap();
+}
+
+/// M5: the cap applies to data that arrives after it, although the request or the upload started before.
+#[tokio::test(start_paused = true)]
+async fn a_write_that_started_before_a_retention_cap_obeys_it() {
+    let provider = Provider::new().await;
+    let (world, bucket, data) = (&provider.world, provider.bucket, sample(10, 1));
+    let lock = |days: u64| {
+        let until = WallTime::default().after(world.clock.wall() + Duration::from_hours(24 * days));
+        Some(ObjectLock { retention: Some(Retention { mode: RetentionMode::Compliance, until }), ..ObjectLock::default() })
+    };
+    let too_long = StoreError::ObjectLock(LockRefusal::TooLong { days_max: 30 });
+    let mut uploads = Vec::new();
+    for (days, expected) in [(30, None), (31, Some(too_long.clone()))] {
+        let attributes = UploadAttributes { lock: lock(days), ..UploadAttributes::default() };
+        let request = CreateUpload { bucket, key: key("archive"), initiator: provider.account, attributes };
+        let upload_id = provider.as_tenant(world.store.create_upload(request)).await.unwrap();
+        let upload = UploadName { bucket, key: key("archive"), upload_id };
+        uploads.push((world.part(&upload, 1, &data).await.unwrap(), upload, expected));
+    }
+    let mut slow = Body::new(&data).delay(Duration::from_secs(2));
+    let put =
+        provider.as_tenant(world.store.put_object(PutObject { bucket, lock: lock(31), ..world.put_request("slow") }, &mut slow));
+    let (written, ()) = tokio::join!(put, async {
+        sleep(Duration::from_secs(1)).await;
+        provider.directory.limit_retention(&provider.acme, Some(30)).await.unwrap();
+    });
+    assert_eq!(written.err(), Some(too_long));
+    for (part, upload, expected) in uploads {
+        assert_eq!(provider.as_tenant(world.part(&upload, 2, &data)).await.err(), expected);
+        // A client may repeat a completion.
+        for _ in 0..2 {
+            assert_eq!(provider.as_tenant(world.complete(&upload, std::slice::from_ref(&part))).await.err(), expected);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_keys_of_users_do_not_count_towards_those_of_their_account() {
+    let provider = Provider::new().await;
+    let entities = provider.world.store.entities_of(provider.acme.id);
+    let create = async |reach| {
+        let grants = vec![NamedGrant { scope: NamedScope::Tenant, access: Access::Read }];
+        let request = KeyRequest { tenant: Some("acme".to_owned()), grants, ..KeyRequest::default() };
+        provider.directory.create_key(request, &Actor { name: "a test".to_owned(), person: None, reach }).await.map(drop)
+    };
+    let user = provider.create(EntityKind::User, "ann", &[]).await;
+    for _ in 0..1000 {
+        entities.create_key(&user, "a test".to_owned()).await.unwrap();
+    }
+    for _ in 0..999 {
+        create(Reach::Store).await.unwrap();
+    }
+    create(Reach::Tenant).await.unwrap();
+    assert!(matches!(create(Reach::Tenant).await, Err(AdministrationError::Refused(Refusal::InUse, _))));
+    create(Reach::Store).await.unwrap();
+}
