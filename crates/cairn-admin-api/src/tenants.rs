@@ -76,6 +76,12 @@ pub struct Tenant {
     /// The maximum number of buckets. Absent means no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub buckets_max: Option<u64>,
+    /// Whether it is suspended.
+    #[serde(default)]
+    pub state: crate::TenantState,
+    /// Present if it is to be deleted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub termination: Option<crate::Termination>,
 }
 
 /// A request to create an account.

@@ -431,9 +431,14 @@ pub fn keys(keys: &[Key]) -> String {
 
 /// A table of tenants.
 pub fn tenants(tenants: &[Tenant]) -> String {
-    table_of(tenants, "No tenants.\n", ["TENANT", "CREATED (UTC)", "MAX BUCKETS", "UID"], |tenant| {
+    table_of(tenants, "No tenants.\n", ["TENANT", "CREATED (UTC)", "MAX BUCKETS", "STATE", "UID"], |tenant| {
         let buckets = tenant.buckets_max.map_or_else(|| "-".to_owned(), number);
-        row([&tenant.name, &minute(&tenant.created), &buckets, tenant.uid.as_deref().unwrap_or_default()])
+        let deletion = tenant
+            .termination
+            .as_ref()
+            .map(|termination| format!(", deletion {}", crate::commands::limits::deletion(termination)));
+        let state = format!("{}{}", crate::commands::limits::state(tenant.state), deletion.unwrap_or_default());
+        row([&tenant.name, &minute(&tenant.created), &buckets, &state, tenant.uid.as_deref().unwrap_or_default()])
     })
 }
 

@@ -1,6 +1,6 @@
 //! The tenants and buckets of Kubernetes namespaces. The operator and the COSI driver both provision them here.
 
-use cairn_admin_api::Tenant;
+use cairn_admin_api::{Tenant, TenantState};
 use cairn_types::BucketName;
 use k8s_openapi::api::core::v1::Namespace;
 use kube::{Api, Client, ResourceExt};
@@ -42,11 +42,11 @@ impl Tenants {
 
     /// Returns the tenant that is bound to the namespace's UID. A recreated namespace has none at first.
     pub async fn find(&self, gateway: &Gateway, namespace: &str, uid: &str) -> GatewayResult<Option<String>> {
-        self.lookup(gateway, namespace, uid, false).await
+        Ok(self.lookup(gateway, namespace, uid, false).await?.map(|tenant| tenant.name))
     }
 
     /// Returns the tenant of a namespace that may get a new bucket, and creates it if there is none.
-    pub async fn provide(&self, gateway: &Gateway, namespace: &Namespace) -> Result<String, Failure> {
+    pub async fn provide(&self, gateway: &Gateway, namespace: &Namespace) -> Result<Tenant, Failure> {
         let (name, uid) = (namespace.name_any(), namespace.uid().unwrap_or_default());
         self.lookup(gateway, &name, &uid, true).await?.ok_or_else(|| Failure::Stalled {
             reason: "TenantTaken",
@@ -57,13 +57,13 @@ impl Tenants {
         })
     }
 
-    async fn lookup(&self, gateway: &Gateway, namespace: &str, uid: &str, create: bool) -> GatewayResult<Option<String>> {
+    async fn lookup(&self, gateway: &Gateway, namespace: &str, uid: &str, create: bool) -> GatewayResult<Option<Tenant>> {
         let is_ours = |found: &Tenant| found.uid.as_deref() == Some(uid);
         // Check both names before creating one: the first may have become free after the second was taken.
         let mut free = None;
         for candidate in self.names(namespace, uid) {
             match gateway.tenant(&candidate).await? {
-                Some(found) if is_ours(&found) => return Ok(Some(candidate)),
+                Some(found) if is_ours(&found) => return Ok(Some(found)),
                 Some(_) => {}
                 None => free = free.or(Some(candidate)),
             }
@@ -71,11 +71,26 @@ impl Tenants {
         let Some(free) = free.filter(|_| create) else { return Ok(None) };
         match gateway.create_tenant(&free, uid).await {
             // The first buckets of a namespace race to create its tenant.
-            Err(GatewayError::Exists(_)) if gateway.tenant(&free).await?.as_ref().is_some_and(is_ours) => {}
-            outcome => outcome?,
+            Err(error @ GatewayError::Exists(_)) => gateway.tenant(&free).await?.filter(is_ours).map(Some).ok_or(error),
+            outcome => outcome.map(Some),
         }
-        Ok(Some(free))
     }
+}
+
+/// Explains why the keys of a suspended tenant do not work. `None` for an active tenant.
+pub fn suspension(tenant: &Tenant) -> Option<Failure> {
+    let effect = match tenant.state {
+        TenantState::Active => return None,
+        TenantState::ReadOnly => "is read-only",
+        TenantState::Suspended => "refuses all requests",
+    };
+    let data = match &tenant.termination {
+        None => "Its data is kept".to_owned(),
+        Some(termination) if termination.has_begun => "Its data is being deleted".to_owned(),
+        Some(termination) => format!("Its data will be deleted after {}", termination.due),
+    };
+    let message = format!("a store administrator has suspended the tenant {}, so the bucket {effect}. {data}", tenant.name);
+    Some(Failure::Stalled { reason: "TenantSuspended", message })
 }
 
 /// Returns a bucket, and creates it if it does not exist.
@@ -102,5 +117,29 @@ pub async fn remove_bucket(gateway: &Gateway, tenant: &str, name: &BucketName, f
     match removed {
         Err(GatewayError::NotFound(_)) => Ok(()),
         outcome => outcome,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// M4. A gateway of an earlier release sends no state.
+    #[test]
+    fn a_suspension_is_reported_with_its_effect_and_the_date_of_a_deletion() {
+        let report =
+            |tenant| suspension(&serde_json::from_value(tenant).unwrap()).map(|failure| (failure.reason(), failure.to_string()));
+        assert_eq!(report(json!({ "name": "shop", "created": "" })), None);
+        let termination = json!({ "due": "2027-02-01T00:00:00.000Z", "liftsLocks": false, "hasBegun": false });
+        for (state, termination, end) in [
+            ("suspended", None, "refuses all requests. Its data is kept"),
+            ("read-only", Some(termination), "is read-only. Its data will be deleted after 2027-02-01T00:00:00.000Z"),
+        ] {
+            let (reason, message) =
+                report(json!({ "name": "shop", "created": "", "state": state, "termination": termination })).unwrap();
+            assert_eq!((reason, message.ends_with(end)), ("TenantSuspended", true), "{message}");
+        }
     }
 }

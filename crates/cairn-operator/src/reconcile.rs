@@ -26,7 +26,7 @@ use crate::finalizer::{Cleanup, CleanupResult};
 use crate::gateway::{BucketState, Credentials, Key, Permissions, Quota};
 use crate::metrics::DONE;
 use crate::operator::{Failure, MANAGER, Operator};
-use crate::provision::provide_bucket;
+use crate::provision::{provide_bucket, suspension};
 use crate::secrets::{self, Ownership};
 use crate::status::{self, COZYSTACK_SECRETS_READY, CREDENTIALS_READY, ConditionUpdate, READY, STALLED};
 use crate::{cosi, cozystack, quantity};
@@ -173,7 +173,12 @@ impl Operator {
             }
             self.check_pool(bucket)?;
             let tenant = self.tenants.provide(&self.gateway, &namespace).await?;
-            Reconcile::new(self, bucket, name, tenant).run(&mut report).await
+            let suspension = suspension(&tenant);
+            match Reconcile::new(self, bucket, name, tenant.name).run(&mut report).await {
+                // The spec still applies to a suspended tenant, but the probes of its keys fail.
+                Err(failure) if failure.reason() != NOT_ANSWERING => Err(failure),
+                outcome => suspension.map_or(outcome, Err),
+            }
         }
         .await;
         match outcome {
@@ -382,6 +387,8 @@ fn wanted_quota(quota: &crate::bucket::Quota) -> Result<Quota, Failure> {
 
 /// The condition reason for a Secret name that is taken.
 const CONFLICT: &str = "SecretNameConflict";
+/// The condition reason for a probe that has failed.
+const NOT_ANSWERING: &str = "NotAnswering";
 
 impl<'a> Reconcile<'a> {
     fn new(operator: &'a Operator, bucket: &'a Bucket, name: BucketName, tenant: String) -> Self {
@@ -511,7 +518,7 @@ impl<'a> Reconcile<'a> {
             self.write(self.primary_secret(listed, &wanted.name_any()).await?, wanted).await?;
         }
         let outcome = gateway.probe(endpoint, &self.name, permissions, credentials).await;
-        outcome.map_err(|message| Failure::Pending { reason: "NotAnswering", message })
+        outcome.map_err(|message| Failure::Pending { reason: NOT_ANSWERING, message })
     }
 
     /// Deletes the Secrets and keys of removed users, and the keys of earlier resources with the same name.

@@ -1,6 +1,6 @@
 //! The options and the output of the commands that set and show limits.
 
-use cairn_admin_api::{RateLimit, RetentionLimit, SizeQuota, TenantLimits, TenantState};
+use cairn_admin_api::{RateLimit, RetentionLimit, SizeQuota, TenantLimits, TenantState, Termination};
 use clap::Args;
 
 use crate::render::{bytes, count, minute, number, row, table};
@@ -60,7 +60,11 @@ pub(super) fn of_bucket(name: &str, rate: RateLimit) -> String {
     table(&[&[row(["BUCKET", name])][..], &rate_lines(rate)].concat())
 }
 
-pub(super) fn state(state: TenantState) -> &'static str {
+pub(crate) fn deletion(termination: &Termination) -> String {
+    if termination.has_begun { "begun".to_owned() } else { format!("after {} UTC", minute(&termination.due)) }
+}
+
+pub(crate) fn state(state: TenantState) -> &'static str {
     match state {
         TenantState::Active => "active",
         TenantState::ReadOnly => "read-only",
@@ -77,9 +81,6 @@ pub(super) fn of_tenant(limits: &TenantLimits) -> String {
         line("Longest retention", limits.retention_days_max.map(u64::from), |days| count(days, "day", "days")),
         row(["State", state(limits.state)]),
     ];
-    let deletion = limits.termination.iter().map(|termination| {
-        let when = if termination.has_begun { "begun".to_owned() } else { format!("after {} UTC", minute(&termination.due)) };
-        row(["Deletion", &when])
-    });
+    let deletion = limits.termination.iter().map(|termination| row(["Deletion", &deletion(termination)]));
     table(&[&[row(["TENANT", &limits.tenant])][..], &rate_lines(limits.rate), &quota, &deletion.collect::<Vec<_>>()].concat())
 }

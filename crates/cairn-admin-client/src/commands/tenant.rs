@@ -83,7 +83,7 @@ pub enum TenantCommand {
     /// Without --apply, it only shows what would be deleted and what is locked. During the grace period the tenant is suspended,
     /// and `cairn admin tenant resume` undoes the termination. The usage history is kept.
     Terminate(super::terminate::TerminateArguments),
-    /// List tenants
+    /// List tenants with their states
     List,
     /// Delete a tenant that has no buckets, keys, roles, users, groups or policies, and its accounts
     Delete {

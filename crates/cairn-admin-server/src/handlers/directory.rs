@@ -3,6 +3,7 @@
 use cairn_store::administration as administered;
 use cairn_store::api::Page;
 pub use cairn_store::directory::{TenantNames, default_account, find_account, find_tenant, has_format_4, selected_tenant};
+use cairn_types::records::TenantLimitsRecord;
 use cairn_types::{AccountId, TenantId};
 
 use crate::Database;
@@ -13,15 +14,17 @@ use cairn_admin_api::{Account, Empty, List, NewTenant, Tenant, TenantFilter, end
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(async |context, endpoints::ListTenants(query)| list_tenants(context.database()?, &query).await)
-        .on(async |context, endpoints::GetTenant(name)| Ok(tenant(find_tenant(&context.database()?.store, Some(&name)).await?)))
+        .on(async |context, endpoints::GetTenant(name)| {
+            with_state(context.database()?, find_tenant(&context.database()?.store, Some(&name)).await?).await
+        })
         .on(async |context, endpoints::CreateTenant(NewTenant { name, uid })| {
-            Ok(tenant(context.directory()?.create_tenant(&name, uid).await?))
+            Ok(tenant(context.directory()?.create_tenant(&name, uid).await?, None))
         })
         .on(async |context, endpoints::AdoptTenant(name, body)| {
-            Ok(tenant(context.directory()?.adopt_tenant(&name, body.uid).await?))
+            with_state(context.database()?, context.directory()?.adopt_tenant(&name, body.uid).await?).await
         })
         .on(async |context, endpoints::SetTenantQuota(name, body)| {
-            Ok(tenant(context.directory()?.limit_buckets(&name, body.buckets).await?))
+            with_state(context.database()?, context.directory()?.limit_buckets(&name, body.buckets).await?).await
         })
         .on(async |context, endpoints::DeleteTenant(name)| {
             Ok(context.directory()?.delete_tenant(&name).await.map(|()| Empty {})?)
@@ -52,18 +55,35 @@ pub fn list<T, U>(page: Page<T>, position: impl Fn(&T) -> String, view: impl FnM
     List { items: page.entries.into_iter().map(view).collect(), next }
 }
 
-fn tenant(found: administered::Tenant) -> Tenant {
-    Tenant { name: found.name.to_string(), uid: found.uid, created: iso8601(found.created_ms), buckets_max: found.buckets_max }
+fn tenant(found: administered::Tenant, limits: Option<&TenantLimitsRecord>) -> Tenant {
+    Tenant {
+        name: found.name.to_string(),
+        uid: found.uid,
+        created: iso8601(found.created_ms),
+        buckets_max: found.buckets_max,
+        state: super::limits::state(limits.and_then(|limits| limits.suspension)),
+        termination: limits.and_then(|limits| limits.termination).map(super::limits::termination),
+    }
+}
+
+async fn with_state(database: &Database, found: administered::Tenant) -> ApiResult<Tenant> {
+    let limits = database.metering.tenant_limits(found.id).await?;
+    Ok(tenant(found, Some(&limits)))
 }
 
 async fn list_tenants(database: &Database, filter: &TenantFilter) -> ApiResult<List<Tenant>> {
     if let Some(only) = selected_tenant(&database.store, filter.tenant.as_deref()).await? {
-        return Ok(List { items: vec![tenant(only)], next: None });
+        return Ok(List { items: vec![with_state(database, only).await?], next: None });
     }
     let invalid = |_| ApiError::invalid("`after` must be the `next` value of a page of tenants");
     let after = filter.after.as_deref().map(|text| text.parse().map(TenantId).map_err(invalid)).transpose()?;
     let page = database.directory.list_tenants(after, filter.limit.0).await?;
-    Ok(list(page, |last| last.id.0.to_string(), tenant))
+    let all_limits = database.directory.all_limits().await?;
+    let view = |found: administered::Tenant| {
+        let limits = all_limits.get(&found.id);
+        tenant(found, limits)
+    };
+    Ok(list(page, |last| last.id.0.to_string(), view))
 }
 
 fn account(found: administered::Account, tenant: String) -> Account {

@@ -77,8 +77,6 @@ fn view(RateLimitRecord { requests, bytes }: RateLimitRecord) -> RateLimit {
 async fn of_tenant(database: &Database, tenant: &Tenant) -> ApiResult<TenantLimits> {
     let limits = database.metering.tenant_limits(tenant.id).await?;
     let size = database.metering.tenant_size(tenant.id).await?;
-    let termination =
-        |Termination { due, lifts_locks, has_begun, .. }| api::Termination { due: iso8601(due.wall.0), lifts_locks, has_begun };
     Ok(TenantLimits {
         tenant: tenant.name.to_string(),
         rate: view(limits.rate),
@@ -88,12 +86,20 @@ async fn of_tenant(database: &Database, tenant: &Tenant) -> ApiResult<TenantLimi
         metadata_bytes: size.metadata,
         retention_days_max: limits.retention_days_max,
         termination: limits.termination.map(termination),
-        state: match limits.suspension {
-            None => TenantState::Active,
-            Some(Suspension::ReadOnly) => TenantState::ReadOnly,
-            Some(Suspension::Full) => TenantState::Suspended,
-        },
+        state: state(limits.suspension),
     })
+}
+
+pub(super) fn termination(Termination { due, lifts_locks, has_begun, .. }: Termination) -> api::Termination {
+    api::Termination { due: iso8601(due.wall.0), lifts_locks, has_begun }
+}
+
+pub(super) fn state(suspension: Option<Suspension>) -> TenantState {
+    match suspension {
+        None => TenantState::Active,
+        Some(Suspension::ReadOnly) => TenantState::ReadOnly,
+        Some(Suspension::Full) => TenantState::Suspended,
+    }
 }
 
 fn suspension(state: TenantState) -> Option<Suspension> {

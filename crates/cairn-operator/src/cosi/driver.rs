@@ -93,7 +93,7 @@ impl Driver {
         let namespace = self.resources.namespace(&id.owner).await?.ok_or_else(|| {
             Code::FailedPrecondition.because(format!("the namespace {} of the Bucket's claim does not exist", id.owner))
         })?;
-        let tenant = self.tenants.provide(&self.gateway, &namespace).await?;
+        let tenant = self.tenants.provide(&self.gateway, &namespace).await?.name;
         let found = provide_bucket(&self.gateway, &tenant, &id.name).await?;
         match lock {
             _ if lock == found.object_lock => {}

@@ -206,7 +206,9 @@ impl Gateway {
                 _ => status.is_success() && !is_write,
             };
             if !is_expected {
-                return Err(format!("{url} returned {status} {code} for a request with the bucket's key"));
+                let is_suspended = matches!(&*code, "AllAccessDisabled" | "AccountProblem");
+                let cause = if is_suspended { ", because a store administrator has suspended the tenant" } else { "" };
+                return Err(format!("{url} returned {status} {code} for a request with the bucket's key{cause}"));
             }
         }
         Ok(())
@@ -218,9 +220,9 @@ impl Gateway {
     }
 
     /// Creates a tenant. Errors: [`GatewayError::Exists`].
-    pub(crate) async fn create_tenant(&self, name: &str, uid: &str) -> GatewayResult<()> {
+    pub(crate) async fn create_tenant(&self, name: &str, uid: &str) -> GatewayResult<Tenant> {
         let new = NewTenant { name: name.to_owned(), uid: Some(uid.to_owned()) };
-        self.change(endpoints::CreateTenant(new)).await
+        Ok(self.write(endpoints::CreateTenant(new)).await?)
     }
 
     /// Returns a bucket of a tenant.

@@ -1,5 +1,6 @@
 //! Changes the limits and the state of a tenant, and orders its termination (M4, M5, M7).
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cairn_types::TenantId;
@@ -99,13 +100,15 @@ impl Directory {
         self.change_limits(tenant.id, change).await
     }
 
-    /// The tenants that are to be deleted, with their limits. It reads the catalog, not the cache.
-    pub async fn terminations(&self) -> StoreResult<Vec<(TenantId, TenantLimitsRecord, Termination)>> {
+    /// The limits of all tenants that have any. It reads the catalog, not the cache.
+    pub async fn all_limits(&self) -> StoreResult<BTreeMap<TenantId, TenantLimitsRecord>> {
         let all = self.store.all_settings::<TenantLimitsRecord>("").await?;
-        Ok(all
-            .into_iter()
-            .filter_map(|(name, limits)| Some((TenantId(name.parse().ok()?), limits, limits.termination?)))
-            .collect())
+        Ok(all.into_iter().filter_map(|(name, limits)| Some((TenantId(name.parse().ok()?), limits))).collect())
+    }
+
+    /// The tenants that are to be deleted, with their limits.
+    pub async fn terminations(&self) -> StoreResult<Vec<(TenantId, TenantLimitsRecord, Termination)>> {
+        Ok(self.all_limits().await?.into_iter().filter_map(|(id, limits)| Some((id, limits, limits.termination?))).collect())
     }
 
     /// Fails if a bucket that the tenant gets now would be deleted at once (M7).
