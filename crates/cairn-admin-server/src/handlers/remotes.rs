@@ -142,7 +142,12 @@ async fn change(database: &Database, name: String, mut request: RemoteChange) ->
     new.ca = request.ca.take().or(new.ca).filter(|ca| !ca.is_empty());
     new.backlog_max = check_backlog(request.backlog_limit.take().unwrap_or(new.backlog_max))?;
     let is_s3 = matches!(new.service, RemoteService::S3 { .. });
-    let removed = grants(database, std::mem::take(&mut request.disallow), is_s3).await?;
+    // A tenant that an earlier release has deleted left its grants behind.
+    let deleted = |grant: &RemoteGrant| TenantNames::parse_unknown(grant.tenant.as_deref()?);
+    let (by_id, by_name): (Vec<_>, _) =
+        std::mem::take(&mut request.disallow).into_iter().partition(|grant| deleted(grant).is_some());
+    let mut removed = grants(database, by_name, is_s3).await?;
+    removed.extend(by_id.into_iter().map(|grant| records::RemoteGrant { tenant: deleted(&grant), bucket: grant.bucket }));
     let added = grants(database, std::mem::take(&mut request.allow), is_s3).await?;
     if request != RemoteChange::default() {
         return Err(ApiError::invalid(format!(

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use cairn_types::TenantId;
-use cairn_types::records::{EntityKind, TenantName};
+use cairn_types::codec::Record as _;
+use cairn_types::records::{EntityKind, RemoteGrant, RemoteRecord, TenantName};
 
 use super::accounts::accounts_where;
 use super::{Directory, PAGE, check_line};
 use crate::administration::{Account, AdministrationError, AdministrationResult, Tenant};
-use crate::api::{ListBuckets, Page};
+use crate::api::{ListBuckets, Page, SettingCondition, StoreError, StoreSettings as _};
 use crate::entities::Refusal;
 use crate::store::Store;
 
@@ -40,6 +41,11 @@ impl TenantNames {
     /// Stands for the name of a tenant that was deleted or could not be read.
     pub fn unknown(id: TenantId) -> String {
         format!("#{}", id.0)
+    }
+
+    /// The inverse of [`Self::unknown`].
+    pub fn parse_unknown(name: &str) -> Option<TenantId> {
+        name.strip_prefix('#')?.parse().ok().map(TenantId)
     }
 
     /// Returns a name that has been read, or else `#ID`.
@@ -174,9 +180,25 @@ impl Directory {
         }
     }
 
-    /// Deletes what else refers to a tenant that was deleted.
+    /// Deletes the people of a tenant that was deleted, and its grants on remotes.
     pub(super) async fn forget_tenant(&self, tenant: TenantId) -> AdministrationResult<()> {
-        self.forget_people(tenant).await
+        self.forget_people(tenant).await?;
+        let is_own = |grant: &RemoteGrant| grant.tenant == Some(tenant);
+        loop {
+            let mut remotes = self.store.all_settings::<RemoteRecord>("").await?;
+            remotes.retain(|(_, remote)| remote.grants.iter().any(is_own));
+            if remotes.is_empty() {
+                return Ok(());
+            }
+            for (name, mut remote) in remotes {
+                let condition = SettingCondition::Equals(remote.encode());
+                remote.grants.retain(|grant| !is_own(grant));
+                match self.store.put_setting(&name, &remote, condition).await {
+                    Err(StoreError::PreconditionFailed) => {}
+                    saved => saved?,
+                }
+            }
+        }
     }
 
     /// Describes something that keeps a tenant from being deleted, with the next step.
