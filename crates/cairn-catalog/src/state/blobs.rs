@@ -249,7 +249,7 @@ pub(super) fn share(transaction: &mut Transaction<'_>, extents: Vec<Extent>) -> 
             return Err(CatalogError::SourceTooScattered);
         }
         let mut after = before.clone();
-        after.references = after.references.saturating_add(count);
+        after.references = after.references.saturating_add(if holds(Rule::B5Copies) { count } else { 0 });
         write_blob(transaction, id, Some(&before), Some(after))?;
     }
     // An inline body has exactly one owner, so it is copied.

@@ -455,7 +455,9 @@ pub(super) fn remove_current(
     bypasses_governance: bool,
 ) -> CatalogResult<()> {
     // Every removal of a version passes this check before it writes anything (K3).
-    version.check_removal(transaction.now(), bypasses_governance)?;
+    if holds(Rule::K3) {
+        version.check_removal(transaction.now(), bypasses_governance)?;
+    }
     let length = version.summary.length;
     transaction.delete(CURRENT, current_key(bucket, key));
     forget_id(transaction, bucket, key, version.summary.id);
@@ -474,7 +476,9 @@ pub(super) fn remove_noncurrent(
     row: VersionRow,
     bypasses_governance: bool,
 ) -> CatalogResult<()> {
-    if let VersionRow::Version(version) = &row {
+    if let VersionRow::Version(version) = &row
+        && holds(Rule::K3)
+    {
         version.check_removal(transaction.now(), bypasses_governance)?;
     }
     let (sequence, id) = match &row {

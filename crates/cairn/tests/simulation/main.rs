@@ -17,6 +17,7 @@ mod mutations;
 mod remotes;
 mod second_faults;
 mod settings;
+mod termination;
 mod verification;
 mod workload;
 mod world;

@@ -84,6 +84,28 @@ pub enum Rule {
     S6Kept,
     /// The commit that applies a lifecycle action decides again.
     E1,
+    /// A commit removes no version that Object Lock retains.
+    K3,
+    /// A copy counts as a reference to the blobs that it shares.
+    B5Copies,
+    /// The deletion of a tenant waits for the wall clock.
+    M7Wall,
+    /// The deletion of a tenant waits for catalog time.
+    M7CatalogTime,
+    /// No tenant is deleted while the catalog awaits review.
+    M7Review,
+    /// A gateway that starts waits before it begins the deletion of a tenant.
+    M7Start,
+    /// A compare-and-swap records that the deletion of a tenant begins.
+    M7Begin,
+    /// A tenant cannot be resumed once its deletion has begun.
+    M7Resume,
+    /// The deletion of a tenant lifts locks only if that was ordered.
+    M7Locks,
+    /// The deletion of a tenant leaves what other tenants have in the trash.
+    M7Trash,
+    /// A termination is deleted after everything else of its tenant.
+    M7Last,
     /// Appended batches are synced before they count.
     Sync,
     /// A new log file's directory is synced before the file's contents count.

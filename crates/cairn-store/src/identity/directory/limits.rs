@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use cairn_catalog::embedded::log::rules::{Rule, holds};
 use cairn_types::TenantId;
 use cairn_types::codec::Record as _;
 use cairn_types::records::{RateLimitRecord, Suspension, TenantLimitsRecord, Termination};
@@ -72,7 +73,7 @@ impl Directory {
             self.check_format_4("a tenant cannot be suspended").await?;
         }
         let change = |limits: TenantLimitsRecord| match limits.termination {
-            Some(termination) if termination.has_begun && suspension.is_none() => Err(being_deleted()),
+            Some(termination) if termination.has_begun && suspension.is_none() && holds(Rule::M7Resume) => Err(being_deleted()),
             termination => {
                 Ok(TenantLimitsRecord { suspension, termination: termination.filter(|_| suspension.is_some()), ..limits })
             }

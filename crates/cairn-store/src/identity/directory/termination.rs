@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use cairn_catalog::embedded::log::rules::{Rule, holds};
 use cairn_catalog::{CatalogError, DeleteBucket, ListBuckets, VersionPosition};
 use cairn_jobs::{Context, Job, Registration, Round};
 use cairn_types::codec::Record as _;
@@ -65,13 +66,17 @@ impl Job for Deletion {
             let is_starting = now.catalog.since(started) < directory.store.config().lifecycle.start_delay;
             let mut due = directory.terminations().await?;
             due.retain(|(_, _, order)| {
-                let is_held = is_starting && order.ordered.after(Now::TOLERANCE) < started;
-                order.has_begun || (now.catalog >= order.due.catalog && now.wall >= order.due.wall && !is_held)
+                let is_held = is_starting && order.ordered.after(Now::TOLERANCE) < started && holds(Rule::M7Start);
+                let is_due = (now.catalog >= order.due.catalog || !holds(Rule::M7CatalogTime))
+                    && (now.wall >= order.due.wall || !holds(Rule::M7Wall));
+                order.has_begun || (is_due && !is_held)
             });
             self.attempts
                 .retain(|tenant, attempt| due.iter().any(|(id, _, order)| id == tenant && order.ordered == attempt.ordered));
             // After a rollback, the catalog may hold a termination that had been undone (P5).
-            if due.is_empty() || directory.store.core.catalog.generations().await?.has_unreviewed_loss() {
+            if due.is_empty()
+                || (directory.store.core.catalog.generations().await?.has_unreviewed_loss() && holds(Rule::M7Review))
+            {
                 return Ok(false);
             }
             let mut has_more = false;
@@ -101,7 +106,7 @@ impl Deletion {
             let termination = Some(Termination { has_begun: true, ..order });
             let begun = TenantLimitsRecord { suspension: Some(Suspension::Full), termination, ..limits };
             // Either this or a resumption succeeds.
-            let condition = SettingCondition::Equals(limits.encode());
+            let condition = if holds(Rule::M7Begin) { SettingCondition::Equals(limits.encode()) } else { SettingCondition::None };
             return match directory.store.put_setting(&TenantLimitsRecord::name(id), &begun, condition).await {
                 Ok(()) | Err(StoreError::PreconditionFailed) => Ok(true),
                 Err(error) => Err(error.into()),
@@ -115,11 +120,18 @@ impl Deletion {
                 Some(_) => *attempt = new(),
                 None => {}
             }
-            if !delete_buckets(directory, &self.context, &tenant, order.lifts_locks, &mut attempt.positions).await? {
+            let lifts_locks = order.lifts_locks || !holds(Rule::M7Locks);
+            if !delete_buckets(directory, &self.context, &tenant, lifts_locks, &mut attempt.positions).await? {
                 let has_more = attempt.positions.values().any(Option::is_some);
                 let wait = (attempt.began.elapsed() * LOCKED_WAIT_FACTOR).min(LOCKED_WAIT_MAX);
                 attempt.repeat_at = (!has_more).then(|| Instant::now() + wait);
                 return Ok(has_more);
+            }
+            if !holds(Rule::M7Last) {
+                directory
+                    .store
+                    .delete_setting::<TenantLimitsRecord>(&TenantLimitsRecord::name(id), SettingCondition::None)
+                    .await?;
             }
             delete_identities(directory, &tenant).await?;
         }
@@ -176,7 +188,10 @@ async fn expire_trash(directory: &Directory, tenant: TenantId) -> Administration
     loop {
         let request = ListBuckets { tenant: TenantId::TRASH, prefix: String::new(), after, limit: PAGE, with_owners: false };
         let page = directory.store.core.catalog.list_buckets(request).await?;
-        for bucket in page.entries.iter().filter(|bucket| bucket.record.trashed.as_ref().is_some_and(|old| old.tenant == tenant))
+        for bucket in page
+            .entries
+            .iter()
+            .filter(|bucket| bucket.record.trashed.as_ref().is_some_and(|old| old.tenant == tenant || !holds(Rule::M7Trash)))
         {
             directory.store.expire_trashed_bucket(bucket.id).await?;
             found.push(bucket.id);
