@@ -1,4 +1,4 @@
-"""A provider suspends and resumes a customer (M4), and gives a deleted customer's name to another (K4)."""
+"""A provider limits (M2), suspends and resumes a customer (M4), and gives a deleted customer's name to another (K4)."""
 
 import csv
 import io
@@ -6,9 +6,11 @@ import json
 import secrets
 import time
 from collections import Counter
+from functools import partial
 
+from changes.receivers import Webhook
 from harness import eventually, http_get
-from tenants.iam import Caller, manager, outcome
+from tenants.iam import FULL_ACCESS, Caller, allow, deny, manager, outcome, policy
 from tenants.provider import Connection, Provider, Tenant
 
 PAGE = 100_000
@@ -46,8 +48,7 @@ class Customers(Provider):
         result = self.shell(f"cairn admin {command}", CAIRN_ADMIN_CA_CERT="tls.crt", **variables)
         return result.stderr if result.returncode else "OK"
 
-    def suspension(self) -> None:
-        acme, other = manager(self.gateway, "acme"), manager(self.gateway, "other")
+    def suspension(self, acme: Caller, other: Caller) -> None:
         acme.s3.put_object(Bucket="data", Key="public/index.html", Body=bytes(PAGE))
         for command in ["bucket config set data website website", "bucket publish data --prefix public/", "bucket show data"]:
             self.assertEqual(self.as_tenant(command), "OK")
@@ -63,7 +64,8 @@ class Customers(Provider):
 
         def reads() -> set[str]:
             found = {acme.read(), session.read(), outcome(acme.s3.list_buckets), outcome(acme.iam.list_users)}
-            found |= {outcome(acme.sts.get_session_token), outcome(outsider.s3.get_object, **public)}
+            found |= {outcome(acme.sts.get_session_token), outcome(acme.sts.get_caller_identity)}
+            found |= {outcome(outsider.s3.get_object, **public)}
             return found | {outcome(outsider.s3.copy_object, Bucket="data", Key="copy", CopySource=public)}
 
         def changes() -> set[str]:
@@ -105,7 +107,82 @@ class Customers(Provider):
         sample = 'cairn_tenant_suspended{tenant="acme"} 1'
         eventually("the metric shows it", lambda: sample in http_get(f"http://{self.metrics}/metrics/buckets"))
         eventually("storage is metered", lambda: self.used("--tenant acme --bucket data")["byteHours"])
+        self.assertRegex(self.admin("tenant list"), r"acme .* suspended\n(.|\n)*other .* active")
         self.admin("tenant resume acme")
+
+    def reductions(self, acme: Caller) -> None:
+        """A read-only tenant takes access away through each API, and gets none back."""
+        s3, iam, bucket = acme.s3, acme.iam, {"Bucket": "leaky"}
+        public, guard = allow("s3:GetObject", "leaky/*", Principal="*"), deny("s3:GetObject", "leaky/hr/*", Principal="*")
+        s3.create_bucket(**bucket, ObjectOwnership="ObjectWriter", ACL="public-read")
+        s3.put_object(**bucket, Key="file", ACL="public-read")
+        s3.put_bucket_website(**bucket, WebsiteConfiguration=DOCUMENTS["website"])
+        s3.put_bucket_lifecycle_configuration(**bucket, LifecycleConfiguration=DOCUMENTS["lifecycle"])
+        self.admin("bucket publish leaky --prefix a/ --prefix b/ --tenant acme")
+        users = {}
+        for name in ["ann", "bob", "eve"]:
+            arn = iam.create_user(UserName=name)["User"]["Arn"]
+            iam.attach_user_policy(UserName=name, PolicyArn=FULL_ACCESS)
+            users[name] = Caller(self.gateway, iam.create_access_key(UserName=name)["AccessKey"])
+        named = allow("s3:ListBucket", "leaky", Principal={"AWS": arn})
+        s3.put_bucket_policy(**bucket, Policy=policy(public, named, guard))
+        ann = {"UserName": "ann", "AccessKeyId": users["ann"].id}
+        url = f"{self.url}/{self.gateway.admin('bucket show leaky --tenant acme')['alias']}/file"
+        self.admin("tenant terminate acme --read-only --apply")
+        self.assertRegex(self.admin("tenant list"), "acme .* read-only, deletion after 2")
+        self.assertEqual(Connection(url).send()[0], 200)
+
+        refused, block = "AccountProblem", {"PublicAccessBlockConfiguration": {"BlockPublicPolicy": True}}
+        cors = {"CORSConfiguration": {"CORSRules": [{"AllowedMethods": ["GET"], "AllowedOrigins": ["*"]}]}}
+        for request, arguments, expected in [
+            (iam.update_access_key, ann | {"Status": "Inactive"}, "OK"),
+            (iam.update_access_key, ann | {"Status": "Active"}, refused),
+            (iam.create_access_key, {"UserName": "ann"}, refused),
+            (iam.delete_access_key, ann, "OK"),
+            (iam.detach_user_policy, {"UserName": "ann", "PolicyArn": FULL_ACCESS}, "OK"),
+            (iam.attach_user_policy, {"UserName": "ann", "PolicyArn": FULL_ACCESS}, refused),
+            (iam.delete_user, {"UserName": "ann"}, "OK"),
+            (s3.delete_bucket_policy, bucket, refused),
+            (s3.put_bucket_policy, bucket | {"Policy": policy(named, guard)}, "OK"),
+            (s3.put_bucket_policy, bucket | {"Policy": policy(public, named, guard)}, refused),
+            (s3.put_bucket_acl, bucket | {"ACL": "public-read-write"}, refused),
+            (s3.put_bucket_acl, bucket | {"ACL": "private"}, "OK"),
+            (s3.put_object_acl, bucket | {"Key": "file", "ACL": "private"}, "OK"),
+            (s3.put_object_acl, bucket | {"Key": "file", "ACL": "public-read"}, refused),
+            (s3.put_public_access_block, bucket | block, "OK"),
+            (s3.delete_public_access_block, bucket, refused),
+            (s3.put_bucket_cors, bucket | cors, refused),
+            (s3.delete_bucket_website, bucket, "OK"),
+        ]:
+            self.assertEqual(outcome(request, **arguments), expected, (request.__name__, arguments))
+        for command, expected in [
+            (f"key disable {users['bob'].id}", "OK"),
+            (f"key enable {users['bob'].id}", "read-only"),
+            ("user delete bob --with-keys", "OK"),
+            ("user disable eve", "OK"),
+            ("user enable eve", "read-only"),
+            ("bucket unpublish leaky --prefix a/", "OK"),
+            ("bucket publish leaky --prefix c/", "read-only"),
+            ("bucket config delete leaky lifecycle", "read-only"),
+        ]:
+            self.assertIn(expected, self.as_tenant(command), command)
+        self.assertEqual((Connection(url).send()[0], {user.read() for user in users.values()}), (403, {"InvalidAccessKeyId"}))
+        self.admin("tenant resume acme")
+
+    def request_limit(self, acme: Caller, other: Caller) -> None:
+        """IAM and STS spend the limit, but a used-up limit does not keep a key alive."""
+        keys = [acme.iam.create_access_key(UserName="eve")["AccessKey"]["AccessKeyId"] for _ in range(8)]
+        self.admin("user enable eve --tenant acme")
+        self.admin("tenant set-limit acme --requests 1")
+        tag = partial(acme.iam.tag_user, UserName="eve", Tags=[{"Key": "team", "Value": "hr"}])
+        for request in [tag, acme.iam.list_users, acme.sts.get_session_token, acme.sts.get_caller_identity]:
+            eventually("the limit refuses a request", lambda request=request: "Throttling" in [outcome(request) for _ in range(5)])
+        self.assertEqual({outcome(acme.iam.delete_access_key, UserName="eve", AccessKeyId=key) for key in keys}, {"OK"})
+        self.assertEqual({outcome(other.iam.list_users) for _ in range(5)}, {"OK"})
+        started = time.monotonic()
+        self.assertEqual({self.as_tenant(f"group create team-{number}") for number in range(4)}, {"OK"})
+        self.assertGreater(time.monotonic() - started, 1.9, "an administrator's changes wait for the limit")
+        self.admin("tenant set-limit acme --none")
 
     def error_document(self) -> None:
         """M2: a denial is free, but not the bytes of the page that the owner has chosen for it."""
@@ -124,7 +201,10 @@ class Customers(Provider):
         self.admin("bucket delete data --tenant acme")
         self.admin(f"key revoke {self.gateway.admin('key list --tenant acme')['items'][0]['accessKeyId']}")
         self.assertEqual(self.as_tenant("bucket list"), "OK")
+        self.admin(f"remote add events --webhook '{Webhook(self).url}' --tenant acme --tenant site")
         self.admin("tenant delete acme")
+        self.assertEqual(self.gateway.admin("remote list")["items"][0]["allow"], [{"tenant": "site"}])
+        self.refused("remote set events --remove-tenant '#999999'", "no such grant")
 
     def customers(self, script: str) -> None:
         self.start(script)
@@ -134,7 +214,10 @@ class Customers(Provider):
         self.assertIn("the tenant of this token was deleted", self.as_tenant("bucket list"))
         self.admin("tenant delete acme")
         self.new_token()
-        self.suspension()
+        acme, other = manager(self.gateway, "acme"), manager(self.gateway, "other")
+        self.suspension(acme, other)
+        self.reductions(acme)
+        self.request_limit(acme, other)
         self.assert_traffic("--tenant site", Counter(writes=1, bytesIn=PAGE, bytesOut=3 * PAGE))
         eventually("the counts are saved", lambda: self.traffic("--tenant acme").total())
         rows = csv.DictReader(io.StringIO(self.admin("usage --from yesterday --to now --by tenant --output csv")))
