@@ -163,7 +163,7 @@ impl Import {
         // A policy that protects the objects names their bucket, so it would not apply here.
         let arn = format!("arn:aws:s3:::{name}");
         let deny = json!({ "Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": [arn, format!("{arn}/*")] });
-        let policy = PolicyRecord { text: json!({ "Version": "2012-10-17", "Statement": [deny] }).to_string() };
+        let policy = PolicyRecord { text: json!({ "Version": "2012-10-17", "Statement": [deny] }).to_string(), binding: None };
         let mark = ImportRecord { phase: ImportPhase::Closed, documents: Vec::new(), notes: Vec::new(), ..self.record.clone() };
         CreateBucket {
             tenant: self.bucket.tenant,
