@@ -13,6 +13,7 @@ use cairn_disk::Environment;
 use cairn_disk::zone_directory::{IDENTITY_FORMAT, Inspection};
 use cairn_engines::embedded::space::DELETION_RESERVE_BYTES;
 use cairn_types::ZoneName;
+use cairn_types::ids::ZONE_COUNT;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 
