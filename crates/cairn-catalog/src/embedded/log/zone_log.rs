@@ -534,8 +534,12 @@ impl ZoneLog {
         if self.needs_room(frame_bytes) {
             let active = self.active_mut();
             let length = preallocation.length(active.end + frame_bytes, active.length, free);
-            extend(&*active.file, active.length, length).await?;
-            active.length = length;
+            match extend(&*active.file, active.length, length).await {
+                Ok(()) => active.length = length,
+                // The free space does not show a quota.
+                Err(_) if active.end + frame_bytes <= active.length => {}
+                Err(error) => return Err(error),
+            }
         }
         self.spares.record_length(self.active().length);
         Ok(())
