@@ -19,7 +19,7 @@ use cairn_disk::zone_directory::ZoneDirectory;
 use cairn_jobs::{Job, Registration, Round};
 use cairn_store::Store;
 use cairn_store::encryption::master_keys_in_use;
-use cairn_store::key_shares::{KeyShare, read_shares, recover, removable, remove_share, split, write_share};
+use cairn_store::key_shares::{KeyShare, THRESHOLD, read_shares, recover, removable, remove_share, split, write_share};
 use cairn_store::secrets::{KeyRing, MasterKey, MasterKeyId};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::records::ZoneSet;
@@ -53,8 +53,7 @@ pub async fn load_or_make(engines: &Engines) -> Result<KeyRing, ServeError> {
 pub async fn load_with_file(engines: &Engines, file: &FileKeys) -> Result<KeyRing, ServeError> {
     let supervisor = Arc::clone(&engines.key_shares);
     let directories = supervisor.directories_when(2).await?;
-    let online = ZoneIndex::ALL.into_iter().filter(|zone| directories[zone.get()].is_some()).collect();
-    let mut found = supervisor.read_at_startup(Search::Current(online)).await;
+    let mut found = supervisor.read_at_startup(Search::Current(online(&directories))).await;
     let in_use = master_keys_in_use(&*engines.catalog).await;
     let in_use = in_use.map_err(|error| ServeError(format!("cannot list the keys in the catalog: {error}")))?;
     if in_use.keys().any(|id| !file.contains(*id) && recover(&shares_of(&found, *id)).is_err()) {
@@ -72,7 +71,7 @@ pub async fn load_with_file(engines: &Engines, file: &FileKeys) -> Result<KeyRin
     let used = keys.iter().find(|key| in_use.contains_key(&key.id())).or(file.keys().next()).cloned();
     let current = match (used, recover(&found)) {
         (Some(used), _) => used,
-        (None, Ok(newest)) if !in_use.is_empty() || is_in_every_zone(&found) => newest.key,
+        (None, Ok(newest)) if !in_use.is_empty() || is_held_by(&found, ZoneSet::ALL) => newest.key,
         (None, Err(reason)) if !in_use.is_empty() => {
             return Err(supervisor.with_problems(ServeError(format!(
                 "cannot reconstruct the master key, which encrypts the access keys and the keys of encrypted objects: {reason}. \
@@ -106,10 +105,10 @@ fn next_generation(found: &[KeyShare]) -> u64 {
     found.iter().map(|share| share.generation).max().unwrap_or(0) + 1
 }
 
-/// Whether every zone holds its share of the newest generation. Two histories of a store may each have issued that generation
+/// Whether these zones hold their share of the newest generation. Two histories of a store may each have issued that generation
 /// (L12), so the shares must also fit together.
-fn is_in_every_zone(found: &[KeyShare]) -> bool {
-    recover(found).is_ok_and(|recovered| recovered.generation + 1 == next_generation(found) && recovered.zones == ZoneSet::ALL)
+fn is_held_by(found: &[KeyShare], zones: ZoneSet) -> bool {
+    recover(found).is_ok_and(|recovered| recovered.generation + 1 == next_generation(found) && recovered.zones == zones)
 }
 
 /// Checks that the shares in a stopped store's directories yield every master key that `zone` has a share of. A key
@@ -166,6 +165,10 @@ impl Job for ShareCheck {
 }
 
 type Directories = [Option<Arc<ZoneDirectory>>; ZONE_COUNT];
+
+fn online(directories: &Directories) -> ZoneSet {
+    ZoneIndex::ALL.into_iter().filter(|zone| directories[zone.get()].is_some()).collect()
+}
 
 impl ShareSupervisor {
     pub(crate) fn new(
@@ -313,7 +316,7 @@ impl ShareSupervisor {
         }
     }
 
-    /// Writes a new generation of shares. Fails unless all three zones accept theirs.
+    /// Writes a new generation of shares. Fails unless each of the directories accepts its share.
     async fn issue(&self, key: &MasterKey, generation: u64, directories: &Directories) -> Result<(), ServeError> {
         let shares = split(key, self.log.store(), generation, &*self.environment.random);
         let mut written = ZoneSet::EMPTY;
@@ -329,22 +332,26 @@ impl ShareSupervisor {
                 Err(error) => reasons.push(error.to_string()),
             }
         }
-        if written.len() < ZONE_COUNT {
-            let message = format!("cannot write master key shares to {ZONE_COUNT} zones: {}", reasons.join("; "));
+        if !reasons.is_empty() {
+            let message = format!("cannot write a master key share: {}", reasons.join("; "));
             return Err(ServeError(message));
         }
         self.holders.lock().insert(key.id(), written);
         Ok(())
     }
 
-    /// While all three zones are online: issues new shares of each key that lacks one, and otherwise deletes obsolete shares.
+    /// Issues new shares of each key that an online zone lacks. If all three zones have theirs, deletes the obsolete ones.
     async fn check(&self) -> Result<(), ServeError> {
         let keys = self.keys.lock().await;
-        let Ok(directories) = self.all_directories() else { return Ok(()) };
+        let directories = self.directories();
+        let online = online(&directories);
+        if online.len() < THRESHOLD {
+            return Ok(());
+        }
         let found = self.read(&directories).await?;
-        let lacks_share = |id| !self.is_wrapped(id) && !is_in_every_zone(&shares_of(&found, id));
+        let lacks_share = |id| !self.is_wrapped(id) && !is_held_by(&shares_of(&found, id), online);
         let incomplete: Vec<&MasterKey> = keys.iter().filter(|key| lacks_share(key.id())).collect();
-        if !incomplete.is_empty() {
+        if !incomplete.is_empty() || online != ZoneSet::ALL {
             let mut result = Ok(());
             for key in incomplete {
                 result = result.and(self.reissue(key, &directories).await);

@@ -12,7 +12,7 @@ use cairn_store::secrets::MasterKey;
 use cairn_types::ZoneIndex;
 use cairn_types::records::ZoneSet;
 
-use super::{Directories, ShareSupervisor, is_in_every_zone, shares_of};
+use super::{Directories, ShareSupervisor, is_held_by, online, shares_of};
 use crate::ServeError;
 use crate::embedded::with_timeout;
 
@@ -144,7 +144,7 @@ impl ShareSupervisor {
         let generation = self.unused_generation(directories).await?;
         let issued = self.issue(key, generation, directories).await;
         let shares = shares_of(&self.read(directories).await?, key.id());
-        if issued.is_ok() && is_in_every_zone(&shares) {
+        if issued.is_ok() && is_held_by(&shares, online(directories)) {
             tracing::info!(generation, "issued new master key shares");
             return Ok(());
         }
@@ -206,6 +206,12 @@ mod tests {
                 [vec![1, 3], vec![2, 3], vec![3]]
             );
             assert_eq!(engines.key_shares.share_count(key), 3);
+
+            // A restart would find one share, so the two online zones get new ones.
+            fail("/c", Operation::Lookup);
+            fail("/a/key-share-3", Operation::Read);
+            tokio::time::sleep(Duration::from_secs(20)).await;
+            assert_eq!([generations("/a").await, generations("/b").await], [vec![1, 3, 4], vec![2, 3, 4]]);
         });
     }
 }
