@@ -3,6 +3,7 @@
 import contextlib
 import os
 import shutil
+import signal
 import time
 from pathlib import Path
 
@@ -66,7 +67,16 @@ class Pairs(Store):
     def test_two_zones_are_offline_and_return(self) -> None:
         self.start()
         self.fill(inline=2, replicated=4, coded=2)
-        self.gland.stop()
+        # One zone that hangs, or that refuses connections, does not keep a gateway from starting.
+        for process in (server.process for server in (self.gland, *self.gland.servers)):
+            process.send_signal(signal.SIGSTOP)
+        for key in ("after-a-hang", "after-a-stop"):
+            self.gateway.stop()
+            self.gateway = self.start_gateway("geneva")
+            eventually("two zones serve", lambda: self.gateway.phases().count("serving") == 2)
+            self.gateway.put(key)
+            self.assertTrue(self.gateway.has(key))
+            self.gland.stop()
         self.lucerne.stop()
         self.assert_readable(self.named("inline") + self.named("replicated"))
         self.assertFalse(self.is_readable("coded-0"))

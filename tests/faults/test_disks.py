@@ -1,0 +1,49 @@
+"""Small disks, zones in memory, and files that one zone cannot read."""
+
+import os
+import shutil
+
+from faults.embedded import MIB, SMALL, Faults, Store
+from harness import Gateway
+
+# Root ignores permissions unless it drops these capabilities.
+AS_A_USER = "setpriv --bounding-set=-dac_override,-dac_read_search --inh-caps=-all " if os.geteuid() == 0 else ""
+
+
+class Disks(Faults):
+    def test_three_zones_in_411_mebibytes_of_memory_accept_writes_and_get_a_warning(self) -> None:
+        self.mount(self.directory / "store-disks", 411)
+        store = Store(self).start()
+        store.put("first", size=MIB)
+        store.wait()
+        self.assertLess(shutil.disk_usage(store.disks).used, 30 * MIB)
+        store.put("more", 4, 8 * MIB)
+        store.wait()
+        self.assertGreater(shutil.disk_usage(store.disks).free, (411 - 3 * (33 + 8)) * MIB)
+        self.assertEqual(store.unreadable(), [])
+        doctor = self.shell(f"cairn doctor --data store {store.zone_options}").stdout
+        for zone in store.zones:
+            self.assertIn(f"WARNING  Zone {zone} is in memory (tmpfs).", doctor)
+
+    def test_one_unreadable_key_share_is_replaced_and_two_are_named(self) -> None:
+        """K1."""
+        store = Store(self).start()
+        store.put("secret", size=SMALL, ServerSideEncryption="AES256")
+        store.stop()
+        first, second = (store.zones[zone] / "key-share-1" for zone in ("geneva", "gland"))
+        first.chmod(0)
+        second.rename(self.directory / "share")
+        second.mkdir()
+        gateway = Gateway(self, "store", AS_A_USER + store.command(), wait=False)
+        self.assertFalse(gateway.wait_until_started())
+        self.assertIn(f"\n  {first}: Permission denied", gateway.output())
+        self.assertIn(f"\n  {second}: Is a directory", gateway.output())
+
+        second.rmdir()
+        (self.directory / "share").rename(second)
+        doctor = self.shell(f"{AS_A_USER}cairn doctor --data store {store.zone_options} --listen 127.0.0.1:0").stdout
+        self.assertIn(f"WARNING  Zone geneva: cannot open {first}: Permission denied", doctor)
+        store.gateway = Gateway(self, "store", AS_A_USER + store.command(), port=store.port)
+        self.assertEqual(store.unreadable(), [])
+        store.wait()
+        self.assertTrue(first.exists() and first.with_name("key-share-2").exists())
