@@ -3,16 +3,23 @@
 //! A file in each store's directory holds the store's number, so the store is renamed, rolled back and deleted with its
 //! directory. As with the real engine, opening makes the directory's contents durable but not its own entry, which is left to the
 //! caller. Calls from a dead process fail.
+//!
+//! A test can corrupt single rows, or make a whole store unreadable. A store reports corruption once a read has met it, and
+//! forgets it when it is opened again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use cairn_catalog::embedded::keyvalue::model::ModelEngine;
-use cairn_catalog::embedded::keyvalue::{KeyValue, KeyValueEngine, KeyValueError, Position, Snapshot, Statistics, Table, Write};
+use cairn_catalog::embedded::keyvalue::{
+    KeyValue, KeyValueEngine, KeyValueError, Position, Rows, Snapshot, Statistics, Table, Write,
+};
+use parking_lot::Mutex;
 
 use crate::sim_disk::SimDisk;
 
@@ -25,13 +32,52 @@ pub struct SimEngine {
     disk: SimDisk,
     model: ModelEngine,
     number_next: Arc<AtomicU64>,
+    damage: Arc<Mutex<BTreeMap<u64, Arc<Mutex<Damage>>>>>,
+    scrubs: bool,
+}
+
+/// What is wrong with the files of one store.
+#[derive(Default)]
+pub struct Damage {
+    /// The rows that fail their checksum.
+    pub rows: BTreeSet<(Table, Bytes)>,
+    /// Whether a read has met one of them since the store was opened.
+    pub is_found: bool,
+    /// Whether opening and reading fail with an I/O error.
+    pub is_unreadable: bool,
+}
+
+impl Damage {
+    fn check_readable(&self) -> Result<(), KeyValueError> {
+        let error = || KeyValueError::Io { file: FILE.into(), source: io::Error::other("input/output error") };
+        if self.is_unreadable { Err(error()) } else { Ok(()) }
+    }
+
+    /// Fails if this existing row cannot be read.
+    fn check_row(&mut self, table: Table, key: &[u8]) -> Result<(), KeyValueError> {
+        self.check_readable()?;
+        let is_corrupt = self.rows.iter().any(|row| row.0 == table && row.1 == key);
+        self.is_found |= is_corrupt;
+        if is_corrupt { Err(corrupt()) } else { Ok(()) }
+    }
+
+    /// What a read of a key returns, if an intact store has this value.
+    fn read(&mut self, table: Table, key: &[u8], value: Option<Bytes>) -> Result<Option<Bytes>, KeyValueError> {
+        if value.is_some() { self.check_row(table, key) } else { self.check_readable() }.map(|()| value)
+    }
 }
 
 impl SimEngine {
     /// An engine without stores for this process.
     #[must_use]
     pub fn new(disk: &SimDisk) -> Self {
-        Self { disk: disk.clone(), model: ModelEngine::new(), number_next: Arc::default() }
+        Self { disk: disk.clone(), model: ModelEngine::new(), number_next: Arc::default(), damage: Arc::default(), scrubs: false }
+    }
+
+    /// With `scrubs`, the stores that this handle opens report corrupt rows that nothing has read.
+    #[must_use]
+    pub fn scrubbing(self, scrubs: bool) -> Self {
+        Self { scrubs, ..self }
     }
 
     /// The same stores as the next process sees them; see [`SimDisk::boot`].
@@ -52,12 +98,22 @@ impl SimEngine {
         }
     }
 
-    /// The store in this directory, if there is one.
+    /// The number of the store in this directory. No other store ever has it.
+    #[must_use]
+    pub fn number(&self, directory: &Path) -> Option<u64> {
+        std::str::from_utf8(self.disk.backup(directory).get(Path::new(FILE))?).ok()?.parse().ok()
+    }
+
+    /// The store in this directory, if there is one. Its reads ignore any damage.
     #[must_use]
     pub fn store(&self, directory: &Path) -> Option<Arc<dyn KeyValue>> {
-        let files = self.disk.backup(directory);
-        let number = std::str::from_utf8(files.get(Path::new(FILE))?).ok()?.parse().ok()?;
-        self.model.open(&name(number)).ok()
+        self.model.open(&name(self.number(directory)?)).ok()
+    }
+
+    /// The damage of the store with this number, for a test to inspect or to change.
+    #[must_use]
+    pub fn damage(&self, number: u64) -> Arc<Mutex<Damage>> {
+        self.damage.lock().entry(number).or_default().clone()
     }
 
     /// Like [`SimDisk::backup`], but each store among the files is a copy with a future of its own.
@@ -88,19 +144,24 @@ fn dead(directory: &Path) -> KeyValueError {
     KeyValueError::Io { file: directory.to_owned(), source: io::Error::other("the simulated process is dead") }
 }
 
+fn corrupt() -> KeyValueError {
+    KeyValueError::Corrupt { file: FILE.into(), detail: "checksum mismatch".to_owned() }
+}
+
 impl KeyValueEngine for SimEngine {
     fn open(&self, directory: &Path) -> Result<Arc<dyn KeyValue>, KeyValueError> {
         if !self.disk.is_alive() {
             return Err(dead(directory));
         }
-        let inner = if let Some(store) = self.store(directory) {
-            store
-        } else {
+        let number = self.number(directory).unwrap_or_else(|| {
             let number = self.number_next.fetch_add(1, Ordering::Relaxed);
             self.disk.write_inside(directory, &BTreeMap::from([(FILE.into(), number.to_string().into_bytes())]));
-            self.model.open(&name(number))?
-        };
-        Ok(Arc::new(SimStore { inner, directory: directory.to_owned(), disk: self.disk.clone() }))
+            number
+        });
+        let (inner, damage) = (self.model.open(&name(number))?, self.damage(number));
+        damage.lock().check_readable()?;
+        damage.lock().is_found = false;
+        Ok(Arc::new(SimStore { inner, directory: directory.to_owned(), disk: self.disk.clone(), damage, scrubs: self.scrubs }))
     }
 }
 
@@ -108,6 +169,8 @@ struct SimStore {
     inner: Arc<dyn KeyValue>,
     directory: PathBuf,
     disk: SimDisk,
+    damage: Arc<Mutex<Damage>>,
+    scrubs: bool,
 }
 
 impl SimStore {
@@ -133,14 +196,50 @@ impl KeyValue for SimStore {
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, KeyValueError> {
         self.alive()?;
-        self.inner.get(table, key)
+        self.damage.lock().read(table, key, self.inner.get(table, key)?)
     }
 
     fn snapshot(&self) -> Box<dyn Snapshot> {
-        self.inner.snapshot()
+        Box::new(SimSnapshot { inner: self.inner.snapshot(), damage: self.damage.clone() })
     }
 
     fn statistics(&self) -> Statistics {
         self.inner.statistics()
+    }
+
+    fn trouble(&self) -> Option<KeyValueError> {
+        let damage = self.damage.lock();
+        (damage.is_found || (self.scrubs && !damage.rows.is_empty())).then(corrupt)
+    }
+
+    fn mark_corrupt(&self) {
+        self.damage.lock().is_found = true;
+    }
+}
+
+struct SimSnapshot {
+    inner: Box<dyn Snapshot>,
+    damage: Arc<Mutex<Damage>>,
+}
+
+impl Snapshot for SimSnapshot {
+    fn applied(&self) -> Option<Position> {
+        self.inner.applied()
+    }
+
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, KeyValueError> {
+        self.damage.lock().read(table, key, self.inner.get(table, key)?)
+    }
+
+    fn range(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Rows<'_> {
+        let (damage, mut has_failed) = (self.damage.clone(), false);
+        Box::new(self.inner.range(table, from, to).filter_map(move |row| {
+            if has_failed {
+                return None;
+            }
+            let row = row.and_then(|row| damage.lock().check_row(table, &row.0).map(|()| row));
+            has_failed = row.is_err();
+            Some(row)
+        }))
     }
 }
