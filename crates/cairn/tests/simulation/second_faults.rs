@@ -1,16 +1,20 @@
-//! Pairs and triples of faults, also during a rebuild, in both layouts (invariant 6, L7, B2, B13 to B16).
+//! Pairs and triples of faults, also during a rebuild, in both layouts (invariant 6, L7, L11, B2, B11, B13 to B16, S5, S6, K1).
 //!
 //! An oracle reads the disks itself. At every check, Cairn has deleted no copy that it needs, no read has returned a wrong byte,
 //! and a healthy verdict is true. Once the store has settled, every object with enough copies is readable and repaired, and the
-//! verdict reports the others, also after a restart.
+//! verdict reports the others, also after a restart. Each backup is restored on another machine and read there.
 //!
 //! `CAIRN_SEED=n` runs one seed, and `CAIRN_LOG=info` traces it.
 
+mod backups;
+mod coverage;
 mod faults;
 mod objects;
 mod oracle;
 mod pairs;
+mod rows;
 mod schedule;
+mod shares;
 mod site;
 
 use std::time::Duration;
@@ -21,6 +25,7 @@ use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use self::faults::Fault::{self, *};
+use self::objects::Subject;
 use self::schedule::{Schedule, Stage};
 use self::site::{End, Pace, Stored};
 
@@ -28,7 +33,7 @@ const SEEDS: u64 = 16;
 const LONG_SEEDS: u64 = 1000;
 
 /// The faults of a stopped store. Those that most often start a rebuild are listed twice.
-const FAULTS: [Fault; 14] = [
+const FAULTS: [Fault; 20] = [
     Replaced,
     Restored,
     Restored,
@@ -43,10 +48,39 @@ const FAULTS: [Fault; 14] = [
     Diverged,
     DivergedAndChosen,
     Replaced,
+    TruncatedSegment,
+    ZeroedSegment,
+    CorruptShare,
+    CorruptShare,
+    ReadError,
+    ReadError,
+];
+
+/// The seeds take these in turn.
+const SUBJECTS: [Subject; 7] = [
+    Subject::Chunk,
+    Subject::Inline,
+    Subject::Frames,
+    Subject::Upload,
+    Subject::Chunk,
+    Subject::OutsideRange,
+    Subject::InsideRange,
 ];
 
 /// The faults that also hit a running store.
-const WHILE_SERVING: [Fault; 4] = [Replaced, Restored, LostIdentity, CorruptPayload];
+const WHILE_SERVING: [Fault; 11] = [
+    Replaced,
+    Restored,
+    LostIdentity,
+    CorruptPayload,
+    CorruptFrame,
+    CorruptRow,
+    CorruptShare,
+    MissingSegment,
+    TruncatedSegment,
+    ZeroedSegment,
+    ReadError,
+];
 
 fn trace_if_asked() {
     if let Ok(filter) = tracing_subscriber::EnvFilter::try_from_env("CAIRN_LOG") {
@@ -62,12 +96,19 @@ fn random_schedule(seed: u64) -> Schedule {
         6 => [Stored::Copies, Stored::Shards],
         _ => [Stored::Copies, Stored::JustConverted],
     };
+    let subject = SUBJECTS[(seed % SUBJECTS.len() as u64) as usize];
+    let aimed = match subject {
+        Subject::Chunk => None,
+        Subject::Inline => Some(CorruptRow),
+        Subject::Frames => Some(CorruptFrame),
+        Subject::Upload | Subject::InsideRange | Subject::OutsideRange => Some(CorruptPayload),
+    };
     let drops_locators = random.random_bool(0.2);
     let (mut stages, mut zone) = (Vec::<Stage>::new(), random.random_range(0..3));
     for _ in 0..random.random_range(2..=3) {
         // Faults in different zones are the dangerous ones.
         zone = (zone + usize::from(!random.random_bool(0.15))) % 3;
-        let fault = *FAULTS.choose(random).unwrap();
+        let fault = aimed.filter(|_| random.random_bool(0.55)).unwrap_or_else(|| *FAULTS.choose(random).unwrap());
         match (stages.last_mut(), random.random_range(0..4)) {
             (Some(stage), 0) if stage.while_serving.is_none() => stage.faults.push((fault, zone)),
             (Some(stage), 1) if WHILE_SERVING.contains(&fault) => stage.while_serving = Some((fault, zone)),
@@ -83,10 +124,12 @@ fn random_schedule(seed: u64) -> Schedule {
             }),
         }
     }
-    if let Some(stage) = stages.last_mut().filter(|_| random.random_bool(0.25)) {
+    // The free space of such a disk is sized for small chunks.
+    if let Some(stage) = stages.last_mut().filter(|_| subject != Subject::Frames && random.random_bool(0.25)) {
         stage.faults.push((ShortOfSpace, zone));
     }
-    Schedule { seed, stored, stages, pauses_recovery: false }
+    let (has_backups, accepts_losses) = (random.random_bool(0.4), random.random_bool(0.6));
+    Schedule { seed, stored, subject, stages, pauses_recovery: false, has_backups, accepts_losses }
 }
 
 #[test]

@@ -1,13 +1,18 @@
 //! What can happen to a zone's disk.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use cairn_disk::Disk;
+use cairn_disk::{Disk, OpenMode};
+use cairn_testkit::sim_disk::Operation;
 use rand::Rng;
+use rand::seq::IndexedRandom;
 
 use super::objects::COPY;
-use super::oracle::{RECORD_HEADER_BYTES, Record, Scan};
+use super::oracle::{FRAME_BYTES, RECORD_HEADER_BYTES, Record, Scan};
+use super::shares;
 use super::site::{DELETED_BY_DIVERGED_COPY, Site};
 use crate::settings::path;
 
@@ -30,8 +35,20 @@ pub enum Fault {
     CorruptPayload,
     /// A bit flips in its copy, or in one of its shards, of that chunk.
     BadSector,
+    /// Like `CorruptPayload`, but in a frame that depends on the zone.
+    CorruptFrame,
     /// The segment files with that copy or those shards are removed.
     MissingSegment,
+    /// Those files end before the copy or the shards.
+    TruncatedSegment,
+    /// Those files keep their length, but have only zeros from there on.
+    ZeroedSegment,
+    /// The body of the inline object fails its checksum in the zone's catalog.
+    CorruptRow,
+    /// A bit flips in each of its shares of the master key.
+    CorruptShare,
+    /// Any one of its files cannot be opened or read until the process ends.
+    ReadError,
     LostIdentity,
     CorruptLog,
     /// The zone is restored from a copy of the store that has written other data under the same chunk IDs.
@@ -47,6 +64,15 @@ impl Fault {
         matches!(self, Replaced | Restored | LostIdentity | CorruptLog | Diverged | DivergedAndChosen)
     }
 
+    /// The time that a running gateway has to notice it.
+    pub fn notice_within(self) -> Duration {
+        Duration::from_secs(match self {
+            Self::CorruptShare => 0,
+            Self::MissingSegment | Self::TruncatedSegment | Self::ZeroedSegment => 7,
+            _ => 2,
+        })
+    }
+
     pub fn needs_diverged_copy(self) -> bool {
         matches!(self, Self::Diverged | Self::DivergedAndChosen | Self::SegmentsDiverged)
     }
@@ -56,7 +82,7 @@ impl Site {
     /// Applies a fault, unless it would destroy the last catalog.
     pub async fn inject(&mut self, fault: Fault, zone: usize) -> Result<(), String> {
         let has_other_catalog = (0..3).any(|other| other != zone && self.zones[other].has_catalog);
-        if fault.costs_vote() && !has_other_catalog && fault != Fault::DivergedAndChosen {
+        if (fault.costs_vote() || fault == Fault::ReadError) && !has_other_catalog && fault != Fault::DivergedAndChosen {
             return Ok(());
         }
         let scan = self.check_disks()?;
@@ -84,15 +110,34 @@ impl Site {
                 self.silent.extend(deleted.map(|(chunk, piece)| (chunk, zone, piece)));
             }
             Fault::ZeroedHeader => self.zero_last_header(&scan, zone),
-            Fault::CorruptPayload | Fault::BadSector => {
+            Fault::CorruptPayload | Fault::BadSector | Fault::CorruptFrame => {
                 let count = if fault == Fault::BadSector { 1 } else { usize::MAX };
                 for record in self.targets(&scan, zone).into_iter().take(count) {
-                    let byte = record.offset + RECORD_HEADER_BYTES + self.random.random_range(0..512);
+                    let frame = if fault == Fault::CorruptFrame { zone % record.frames.len() } else { 0 };
+                    let byte = record.offset + RECORD_HEADER_BYTES + frame * FRAME_BYTES + self.random.random_range(0..512);
                     self.disk.flip_bit(&record.file, byte as u64 * 8);
                     self.silent.extend(record.holds.map(|(chunk, piece)| (chunk, zone, piece)));
                 }
             }
-            Fault::MissingSegment => self.targets(&scan, zone).iter().for_each(|record| self.disk.remove_tree(&record.file)),
+            Fault::MissingSegment | Fault::TruncatedSegment | Fault::ZeroedSegment => {
+                for record in self.targets(&scan, zone) {
+                    // Power may be lost at any operation.
+                    let _ = self.cut_segment(fault, record).await;
+                }
+                let is_left = |record: &Record| record.zone == zone && record.is_current;
+                self.zones[zone].may_be_rebuilt |= !self.scan().records.iter().any(is_left);
+            }
+            Fault::CorruptRow => self.corrupt_row(zone),
+            Fault::CorruptShare => {
+                for file in shares::files(&self.disk, zone) {
+                    self.disk.flip_bit(&file, self.random.random_range(0..shares::FILE_BYTES as u64 * 8));
+                }
+            }
+            Fault::ReadError => {
+                if let Some((file, _)) = self.disk.files(&path(zone)).choose(&mut self.random) {
+                    self.fail_reads(zone, file);
+                }
+            }
             Fault::LostIdentity => self.disk.remove_tree(&path(zone).join("identity")),
             Fault::CorruptLog => self.corrupt_log(zone),
             Fault::ShortOfSpace => {
@@ -102,15 +147,54 @@ impl Site {
                 self.zones[zone].is_short = true;
             }
         }
-        self.zones[zone].has_catalog &= !fault.costs_vote();
+        if fault.costs_vote() && fault != Fault::DivergedAndChosen {
+            self.abandon_catalog(zone);
+        }
         self.zones[zone].may_be_rebuilt |= fault.costs_vote();
         if let Some(copy) = self.diverged.as_ref().filter(|_| fault == Fault::DivergedAndChosen) {
             self.objects = copy.objects.clone();
-            self.accept_damage();
-            return self.choose_history(zone).await;
+            // The backup directory belongs to the other history (S7).
+            self.backups = super::backups::Backups::new();
+            self.choose_history(zone).await?;
         }
         self.accept_damage();
         Ok(())
+    }
+
+    async fn cut_segment(&self, fault: Fault, record: &Record) -> std::io::Result<()> {
+        if fault == Fault::MissingSegment {
+            self.disk.remove_tree(&record.file);
+            return Ok(());
+        }
+        let file = self.disk.boot().open(&record.file, OpenMode::Write).await?;
+        let length = file.metadata().await?.length;
+        file.set_length(length.min(record.offset as u64)).await?;
+        if fault == Fault::ZeroedSegment {
+            file.set_length(length).await?;
+        }
+        file.sync_data().await
+    }
+
+    /// Makes a file unreadable, which may cost the zone its vote.
+    pub fn fail_reads(&mut self, zone: usize, file: &Path) {
+        tracing::info!("{} is unreadable", file.display());
+        let kind = *[ErrorKind::PermissionDenied, ErrorKind::Other].choose(&mut self.random).unwrap();
+        self.disk.fail(file, &[Operation::Lookup, Operation::Read], kind, 1);
+        let store = file.parent().filter(|_| file.ends_with("store")).and_then(|directory| self.engine.number(directory));
+        if let Some(store) = store {
+            self.engine.damage(store).lock().is_unreadable = true;
+        }
+        self.unreadable.insert(file.to_owned(), store);
+        self.zones[zone].has_catalog = false;
+    }
+
+    /// Returns whether any file was unreadable.
+    pub fn end_read_errors(&mut self) -> bool {
+        self.disk.lift_all();
+        for store in self.unreadable.values().flatten() {
+            self.engine.damage(*store).lock().is_unreadable = false;
+        }
+        !std::mem::take(&mut self.unreadable).is_empty()
     }
 
     /// Mounts another disk with these files.

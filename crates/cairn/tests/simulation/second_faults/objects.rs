@@ -1,28 +1,72 @@
 //! The objects that the clients write, and what the zones should store for each.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use cairn_erasure::{SHARDS, compute, shard_length, split};
 use cairn_store::Store;
 use cairn_store::api::{
-    CompleteUpload, CreateUpload, DeleteTarget, DeleteVersion, Digests, GetObject, ListParts, ObjectStore, PutObject,
-    StorageClass, StoreResult, UploadAttributes, UploadName, UploadPart, WriteCondition,
+    CompleteUpload, CopyPart, CreateUpload, DeleteTarget, DeleteVersion, Digests, GetObject, ListParts, ObjectStore, PutObject,
+    SourceVersion, StorageClass, StoreResult, UploadAttributes, UploadName, UploadPart, WriteCondition,
 };
-use cairn_types::{AccountId, BucketId, ETag, ObjectMetadata};
+use cairn_types::{AccountId, BucketId, ETag, ObjectKey, ObjectMetadata};
 use futures::StreamExt;
 use md5::{Digest, Md5};
 use rand::RngCore;
 
 use crate::body::Body;
 
-/// The data in a full chunk: the simulation's largest chunk without its checksum.
-const CHUNK_DATA_BYTES: usize = (16 << 10) - 4;
-
 /// The lengths of each object's parts, by its number. Every history uses them, so that equal chunk IDs have equal lengths. No
 /// chunk is so short that a shard holds only padding.
 const PART_LENGTHS: [&[usize]; 5] = [&[30_000], &[9_000], &[20_000, 7_000], &[40_000], &[15_000]];
+
+/// The numbers of the objects that only some subjects have.
+pub const INLINE: usize = 100;
+/// It precedes its source, so the chunk that they share keeps its name when the source is deleted.
+pub const EXCERPT: usize = 101;
+pub const SOURCE: usize = 102;
+pub const UPLOAD: usize = 103;
+pub const LARGE: usize = 104;
+
+/// The range of the source that the excerpt has. It is inside the first of two chunks.
+const EXCERPT_RANGE: Range<usize> = 100..12_000;
+
+/// What the faults in single records and files hit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Subject {
+    /// A chunk of an ordinary object.
+    Chunk,
+    /// The same, and the store also has an inline object.
+    Inline,
+    /// A part of an incomplete upload.
+    Upload,
+    /// A chunk that a range copy shares with its source.
+    InsideRange,
+    /// A chunk that only the source needs, in a blob that the range copy keeps.
+    OutsideRange,
+    /// A chunk whose copies have six frames, and whose shards have two.
+    Frames,
+}
+
+impl Subject {
+    /// The objects that a store needs for it, in the order of their upload.
+    pub fn objects(self) -> &'static [usize] {
+        match self {
+            Self::Chunk => &[],
+            Self::Inline => &[INLINE],
+            Self::Upload => &[UPLOAD],
+            Self::InsideRange | Self::OutsideRange => &[SOURCE, EXCERPT],
+            Self::Frames => &[LARGE],
+        }
+    }
+
+    /// The size of the largest chunk, with its checksums.
+    pub fn chunk_bytes(self) -> usize {
+        if self == Self::Frames { 384 << 10 } else { 16 << 10 }
+    }
+}
 
 /// The index of a chunk's full copy in [`Pieces`]. Its shards come first.
 pub const COPY: usize = SHARDS;
@@ -35,20 +79,45 @@ pub type Objects = BTreeMap<usize, Arc<Object>>;
 
 pub struct Object {
     parts: Vec<Bytes>,
+    /// The chunks that it needs. An inline body counts as one.
     pub chunks: Vec<Pieces>,
+    /// Its upload, if that stays incomplete.
+    upload: OnceLock<UploadName>,
 }
 
 impl Object {
-    pub fn new(number: usize, random: &mut impl RngCore) -> Self {
+    pub fn new(number: usize, subject: Subject, earlier: &Objects, random: &mut impl RngCore) -> Self {
+        let upload = OnceLock::new();
+        let lengths: &[usize] = match number {
+            EXCERPT => {
+                let source = &earlier[&SOURCE];
+                return Self { parts: vec![source.parts[0].slice(EXCERPT_RANGE)], chunks: source.chunks[..1].to_vec(), upload };
+            }
+            INLINE => &[900],
+            SOURCE | UPLOAD => &[25_000],
+            LARGE => &[340_000],
+            _ => PART_LENGTHS[number % PART_LENGTHS.len()],
+        };
         let part = |length: &usize| {
             let mut bytes = vec![0; *length];
             random.fill_bytes(&mut bytes);
             Bytes::from(bytes)
         };
-        let parts: Vec<Bytes> = PART_LENGTHS[number % PART_LENGTHS.len()].iter().map(part).collect();
-        let chunks = parts.iter().flat_map(|part| part.chunks(CHUNK_DATA_BYTES).map(|data| pieces(part.slice_ref(data))));
-        Self { chunks: chunks.collect(), parts }
+        let parts: Vec<Bytes> = lengths.iter().map(part).collect();
+        // Only chunks of one frame are ever full, and they have one checksum.
+        let data_bytes = subject.chunk_bytes() - 4;
+        let chunks = parts.iter().flat_map(|part| part.chunks(data_bytes).map(|data| pieces(part.slice_ref(data))));
+        Self { chunks: chunks.collect(), parts, upload }
     }
+}
+
+/// No key is a part of another, so a message that contains one names that object.
+pub fn key(number: usize) -> ObjectKey {
+    format!("object-{number:03}").parse().unwrap()
+}
+
+pub fn number_of(key: &str) -> usize {
+    key.trim_start_matches("object-").parse().unwrap()
 }
 
 fn pieces(data: Bytes) -> Pieces {
@@ -73,11 +142,20 @@ pub struct Client {
 
 impl Client {
     pub async fn put(&self, number: usize, object: &Object) -> StoreResult<()> {
-        let [bytes] = &object.parts[..] else { return self.put_parts(number, &object.parts).await };
+        let bytes = match (number, &object.parts[..]) {
+            (EXCERPT, _) => return self.copy_range(object).await,
+            (UPLOAD, parts) => {
+                let upload = self.upload_parts(number, parts).await?;
+                object.upload.get_or_init(|| upload);
+                return Ok(());
+            }
+            (_, [bytes]) => bytes,
+            (_, parts) => return self.complete(self.upload_parts(number, parts).await?, parts).await,
+        };
         let request = PutObject {
             event: cairn_types::records::Event::Put,
             bucket: self.bucket,
-            key: number.to_string().parse().unwrap(),
+            key: key(number),
             metadata: ObjectMetadata::default(),
             tags: Vec::new(),
             condition: WriteCondition::None,
@@ -87,8 +165,8 @@ impl Client {
         self.store.put_object(request, &mut body(bytes)).await.map(drop)
     }
 
-    async fn put_parts(&self, number: usize, parts: &[Bytes]) -> StoreResult<()> {
-        let (bucket, key) = (self.bucket, || number.to_string().parse().unwrap());
+    async fn upload_parts(&self, number: usize, parts: &[Bytes]) -> StoreResult<UploadName> {
+        let (bucket, key) = (self.bucket, key(number));
         let attributes = UploadAttributes {
             metadata: ObjectMetadata::default(),
             tags: Vec::new(),
@@ -97,13 +175,38 @@ impl Client {
             storage_class: StorageClass::Standard,
         };
         let upload_id =
-            self.store.create_upload(CreateUpload { bucket, key: key(), initiator: self.account, attributes }).await?;
-        let (upload, mut digests) = (UploadName { bucket, key: key(), upload_id }, Md5::new());
+            self.store.create_upload(CreateUpload { bucket, key: key.clone(), initiator: self.account, attributes }).await?;
+        let upload = UploadName { bucket, key, upload_id };
         for (part_number, bytes) in (1..).zip(parts) {
-            let mut body = body(bytes);
-            digests.update(body.etag.digest);
-            self.store.upload_part(UploadPart { upload: upload.clone(), part_number }, &mut body).await?;
+            self.store.upload_part(UploadPart { upload: upload.clone(), part_number }, &mut body(bytes)).await?;
         }
+        Ok(upload)
+    }
+
+    async fn copy_range(&self, excerpt: &Object) -> StoreResult<()> {
+        let (bucket, upload) = (self.bucket, self.upload_parts(EXCERPT, &[]).await?);
+        let head = self.store.head_object(self.get(SOURCE)).await?;
+        let request = CopyPart {
+            upload: upload.clone(),
+            part_number: 1,
+            source: SourceVersion { bucket, key: key(SOURCE), version_id: head.version_id, sequence: head.sequence },
+            range: EXCERPT_RANGE.start as u64..EXCERPT_RANGE.end as u64,
+            digests: Digests { etag: body(&excerpt.parts[0]).etag, checksum: None },
+        };
+        self.store.copy_part(request).await?;
+        self.complete(upload, &excerpt.parts).await
+    }
+
+    /// Completes the object's upload if it was left incomplete, so that it can be read.
+    pub async fn finish(&self, object: &Object) -> StoreResult<()> {
+        match object.upload.get() {
+            Some(upload) => self.complete(upload.clone(), &object.parts).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn complete(&self, upload: UploadName, parts: &[Bytes]) -> StoreResult<()> {
+        let digests = parts.iter().fold(Md5::new(), |digests, part| digests.chain_update(body(part).etag.digest));
         let listed = self.store.list_parts(ListParts { upload: upload.clone(), after: 0, limit: 10 }).await?;
         let request = CompleteUpload {
             upload,
@@ -114,21 +217,29 @@ impl Client {
         self.store.complete_upload(request).await.map(drop)
     }
 
+    /// Deletes an object, or aborts its upload.
+    pub async fn remove(&self, number: usize, object: &Object) -> Result<(), String> {
+        let Some(upload) = object.upload.get() else { return self.delete(number).await };
+        self.store.abort_upload(upload.clone()).await.map_err(|error| format!("cannot abort upload {number}: {error}"))
+    }
+
     pub async fn delete(&self, number: usize) -> Result<(), String> {
-        let key = number.to_string().parse().unwrap();
+        let key = key(number);
         let target = DeleteTarget { key, version_id: None, condition: WriteCondition::None, bypasses_governance: false };
         let deleted = self.store.delete_object(DeleteVersion { bucket: self.bucket, target }).await;
         deleted.map(drop).map_err(|error| format!("cannot delete object {number}: {error}"))
     }
 
+    fn get(&self, number: usize) -> GetObject {
+        GetObject { bucket: self.bucket, key: key(number), version_id: None, part_number: None }
+    }
+
     /// Reads an object. The outer error is a wrong byte, and the inner one is the store's.
     pub async fn read(&self, number: usize, object: &Object) -> Result<StoreResult<()>, String> {
-        let key = number.to_string().parse().unwrap();
-        let opened =
-            match self.store.get_object(GetObject { bucket: self.bucket, key, version_id: None, part_number: None }).await {
-                Ok(opened) => opened,
-                Err(error) => return Ok(Err(error)),
-            };
+        let opened = match self.store.get_object(self.get(number)).await {
+            Ok(opened) => opened,
+            Err(error) => return Ok(Err(error)),
+        };
         let expected = object.parts.concat();
         let (mut rest, mut stream) = (&expected[..], opened.content.stream(0..opened.head.length));
         while let Some(piece) = stream.next().await {

@@ -8,13 +8,22 @@ use std::time::Duration;
 use cairn_testkit::sim_environment::simulate;
 
 use super::faults::Fault::{self, *};
+use super::objects::Subject;
 use super::schedule::{Schedule, Stage, becomes_healthy};
 use super::site::{End, Gateway, Pace, Site, Stored};
 use crate::settings::path;
 
 pub fn schedule(stored: Stored, stages: &[&[(Fault, usize)]]) -> Schedule {
     let stages = stages.iter().map(|faults| Stage::stalled(faults)).collect();
-    Schedule { seed: 0, stored: [stored; 2], stages, pauses_recovery: false }
+    Schedule {
+        seed: 0,
+        stored: [stored; 2],
+        subject: Subject::Chunk,
+        stages,
+        pauses_recovery: false,
+        has_backups: false,
+        accepts_losses: false,
+    }
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -110,7 +119,7 @@ fn a_full_disk_keeps_the_last_copies() {
 fn a_rebuild_finishes_on_a_full_disk() {
     super::trace_if_asked();
     for stored in [Stored::Copies, Stored::Shards] {
-        let mut site = Site::filled(0, [stored; 2], false).unwrap();
+        let mut site = Site::filled(0, [stored; 2], Subject::Chunk, false).unwrap();
         for fault in [LostIdentity, ShortOfSpace] {
             simulate(site.inject(fault, 0)).unwrap();
         }
@@ -146,7 +155,7 @@ fn orphans_are_used_as_last_copies() {
 #[test]
 fn a_loss_that_ends_leaves_no_corrupt_copy_unreported() {
     super::trace_if_asked();
-    let mut site = Site::filled(0, [Stored::Copies; 2], false).unwrap();
+    let mut site = Site::filled(0, [Stored::Copies; 2], Subject::Chunk, false).unwrap();
     let segments = path(0).join("segments");
     let files = site.disk.backup(&segments);
     for (fault, zone) in [(MissingSegment, 0), (CorruptPayload, 1), (CorruptPayload, 2)] {

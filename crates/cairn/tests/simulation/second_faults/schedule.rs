@@ -8,12 +8,11 @@ use cairn_store::jobs::scrub::SCRUB_SCANS;
 use cairn_testkit::sim_environment::simulate;
 use tokio::time::{Instant, sleep};
 
+use super::backups::Demand;
 use super::faults::Fault;
+use super::objects::{INLINE, Subject, UPLOAD};
 use super::oracle::{Scan, files_aside};
 use super::site::{CHECK_INTERVAL, End, Gateway, Pace, Site, Stored};
-
-/// The time that a running gateway has to notice that a zone's directory has changed.
-const NOTICE_WITHIN: Duration = Duration::from_secs(2);
 
 /// Faults while the store is stopped, and then one run of the process.
 #[derive(Debug, Clone)]
@@ -46,22 +45,30 @@ pub struct Schedule {
     pub seed: u64,
     /// The layout of the older copy, and that of the store.
     pub stored: [Stored; 2],
+    pub subject: Subject,
     pub stages: Vec<Stage>,
     /// Whether the job `recovery` is paused throughout.
     pub pauses_recovery: bool,
+    /// Whether the administrator takes a backup before the first fault, and in each stage with clients.
+    pub has_backups: bool,
+    /// Whether the administrator accepts the losses and takes a backup before deleting the lost objects.
+    pub accepts_losses: bool,
 }
 
 impl Schedule {
     /// Runs the schedule without one rule, or with all. Returns the number of objects that the faults destroyed.
     pub fn run(&self, without: Option<Rule>) -> Result<usize, String> {
         let mut faults = self.stages.iter().flat_map(|stage| stage.faults.iter().chain(&stage.while_serving));
-        let mut site = Site::filled(self.seed, self.stored, faults.any(|(fault, _)| fault.needs_diverged_copy()))?;
+        let mut site = Site::filled(self.seed, self.stored, self.subject, faults.any(|(fault, _)| fault.needs_diverged_copy()))?;
         let result = self.run_stages(&mut site, without);
         disable_rule(None);
         result
     }
 
     fn run_stages(&self, site: &mut Site, without: Option<Rule>) -> Result<usize, String> {
+        if self.has_backups {
+            site.run(Pace::Stalled, End::Kill, async |site, gateway| site.back_up(gateway, Demand::Succeeds).await)?;
+        }
         for (number, stage) in self.stages.iter().enumerate() {
             disable_rule(if stage.drops_locators { Some(Rule::B2) } else { without });
             for (fault, zone) in &stage.faults {
@@ -73,7 +80,7 @@ impl Schedule {
             let serving = async |site: &mut Site, gateway: &Gateway| {
                 // Without a quorum the job stays as it is.
                 let _ = gateway.set_paused("recovery", self.pauses_recovery || stage.drops_locators).await;
-                serve(site, gateway, stage).await
+                serve(site, gateway, stage, self.has_backups).await
             };
             site.run(stage.pace, stage.end, serving).map_err(|reason| format!("stage {number}: {reason}"))?;
         }
@@ -81,14 +88,32 @@ impl Schedule {
         let lost = site.run(Pace::Fast, End::PowerLoss, async |site, gateway| self.settle(site, gateway).await)?;
         if !lost.is_empty() {
             site.run(Pace::Stalled, End::Kill, remembers_losses).map_err(|reason| format!("after a restart: {reason}"))?;
-            site.run(Pace::Fast, End::Kill, async |site, gateway| {
-                for number in &lost {
-                    site.delete(gateway, *number).await?;
-                }
-                becomes_healthy(site, gateway).await
-            })?;
+            site.run(Pace::Fast, End::Kill, async |site, gateway| self.end_losses(site, gateway, &lost).await)?;
         }
         Ok(lost.len())
+    }
+
+    /// Does what the runbook says after a loss.
+    async fn end_losses(&self, site: &mut Site, gateway: &Gateway, lost: &BTreeSet<usize>) -> Result<(), String> {
+        let are_reported = async |site: &mut Site, scan: &Scan| Ok(reports_losses(site, gateway, scan).await);
+        site.wait(gateway, "the losses are reported again", are_reported).await?;
+        site.back_up(gateway, Demand::Succeeds).await?;
+        if self.accepts_losses {
+            site.accepted.clone_from(lost);
+            site.wait(gateway, "the losses are accepted", async |_, _| {
+                Ok(gateway.client.store.accept_losses(false).await.is_ok() && gateway.verdict().await.is_healthy())
+            })
+            .await?;
+            if gateway.listed_losses().await? != *lost {
+                return Err(format!("the accepted losses {lost:?} are not listed"));
+            }
+            site.back_up(gateway, Demand::Succeeds).await?;
+        }
+        for number in lost {
+            site.delete(gateway, *number).await?;
+        }
+        becomes_healthy(site, gateway).await?;
+        site.back_up(gateway, Demand::Succeeds).await
     }
 
     /// Waits until Cairn has repaired what it can and reports the rest. Returns the lost objects.
@@ -111,13 +136,15 @@ impl Schedule {
         for number in std::mem::take(&mut site.uncertain) {
             site.wait(gateway, "a deletion succeeds", async |_, _| Ok(gateway.client.delete(number).await.is_ok())).await?;
         }
-        let lost = lost_objects(&site.check(gateway).await?);
+        let lost = site.check(gateway).await?.lost_objects();
         if lost.is_empty() {
-            return becomes_healthy(site, gateway).await.map(|()| lost);
+            becomes_healthy(site, gateway).await?;
+            return site.back_up(gateway, Demand::Succeeds).await.map(|()| lost);
         }
         site.wait(gateway, "the losses are reported and the other objects are repaired", async |site, scan| {
             let is_repaired = scan.incomplete(&BTreeSet::new()).iter().all(|(number, _)| lost.contains(number));
-            Ok(is_repaired && reports_losses(site, gateway, scan).await)
+            // No zone can be rebuilt while an inline body is unreadable, until its loss is accepted.
+            Ok((is_repaired || lost.contains(&INLINE)) && reports_losses(site, gateway, scan).await)
         })
         .await?;
         // Recovery now finds candidates, some of which belong to another history.
@@ -131,29 +158,30 @@ fn is_short(site: &Site) -> bool {
     site.zones.iter().any(|zone| zone.is_short)
 }
 
-fn lost_objects(scan: &Scan) -> BTreeSet<usize> {
-    scan.lost().into_iter().map(|(number, _)| number).collect()
-}
-
-async fn serve(site: &mut Site, gateway: &Gateway, stage: &Stage) -> Result<(), String> {
+async fn serve(site: &mut Site, gateway: &Gateway, stage: &Stage, has_backups: bool) -> Result<(), String> {
     watch(site, gateway, stage.length / 2).await?;
     if stage.has_clients {
         let scan = site.check(gateway).await?;
-        read_all(site, gateway, &scan).await?;
+        let are_readable = read_all(site, gateway, &scan).await?;
         site.write(gateway).await;
-        sleep(CHECK_INTERVAL).await;
+        if has_backups {
+            // A backup can do what these clients have just done. They cannot read an incomplete upload.
+            let is_due = are_readable && scan.lost().is_empty() && site.uncertain.is_empty() && site.subject != Subject::Upload;
+            site.back_up(gateway, if is_due && !is_short(site) { Demand::Succeeds } else { Demand::MayFail }).await?;
+        }
+        site.expect_found_rows().await;
     }
     // A store without a quorum is restarted, which the next stage covers.
     let keeps_quorum = |zone: usize| (0..3).all(|other| other == zone || site.zones[other].has_catalog);
     if let Some((fault, zone)) = stage.while_serving.filter(|(_, zone)| keeps_quorum(*zone)) {
         site.inject(fault, zone).await?;
-        sleep(NOTICE_WITHIN).await;
+        sleep(fault.notice_within()).await;
     }
     watch(site, gateway, stage.length / 2).await
 }
 
 /// Checks the store for this long.
-async fn watch(site: &mut Site, gateway: &Gateway, length: Duration) -> Result<(), String> {
+pub async fn watch(site: &mut Site, gateway: &Gateway, length: Duration) -> Result<(), String> {
     let end = Instant::now() + length;
     while Instant::now() < end {
         site.check(gateway).await?;
@@ -163,9 +191,9 @@ async fn watch(site: &mut Site, gateway: &Gateway, length: Duration) -> Result<(
 }
 
 /// Reads every object, and fails at a wrong byte. Returns whether each object that has enough copies was readable.
-async fn read_all(site: &Site, gateway: &Gateway, scan: &Scan) -> Result<bool, String> {
-    let (lost, mut are_readable) = (lost_objects(scan), true);
-    for (number, object) in &site.objects {
+pub async fn read_all(site: &Site, gateway: &Gateway, scan: &Scan) -> Result<bool, String> {
+    let (lost, mut are_readable) = (scan.lost_objects(), true);
+    for (number, object) in site.objects.iter().filter(|(number, _)| **number != UPLOAD) {
         match (gateway.client.read(*number, object).await?, lost.contains(number)) {
             (Ok(()), true) => return Err(format!("object {number} is readable, although the oracle counts it as lost")),
             (Err(error), false) => {
@@ -178,18 +206,20 @@ async fn read_all(site: &Site, gateway: &Gateway, scan: &Scan) -> Result<bool, S
     Ok(are_readable)
 }
 
-/// Whether the verdict counts every lost chunk. It may count the other chunks of those objects too, since no ETag can prove them.
+/// Whether exactly the lost objects are listed, and the verdict counts every lost chunk. It may count the other chunks of those
+/// objects too, since no ETag can prove them.
 async fn reports_losses(site: &Site, gateway: &Gateway, scan: &Scan) -> bool {
-    let most = lost_objects(scan).iter().map(|number| site.objects[number].chunks.len() as u64).sum();
+    let most = scan.lost_objects().iter().map(|number| site.objects[number].chunks.len() as u64).sum();
     let figures = gateway.verdict().await.figures;
     figures.is_some_and(|figures| (scan.lost().len() as u64..=most).contains(&figures.unreadable.chunks))
+        && gateway.listed_losses().await == Ok(scan.lost_objects())
 }
 
 /// B15: the first figures after a restart have every loss, although nothing has read the chunks again.
 async fn remembers_losses(site: &mut Site, gateway: &Gateway) -> Result<(), String> {
-    site.wait(gateway, "the zones are open and the verdict is known", async |_, _| {
+    site.wait(gateway, "the zones are open and the verdict is known", async |_, scan| {
         let are_open = gateway.engines.zones().iter().all(|zone| zone.incarnation().is_some());
-        Ok(are_open && gateway.verdict().await.figures.is_some())
+        Ok((are_open || scan.lost_objects().contains(&INLINE)) && gateway.verdict().await.figures.is_some())
     })
     .await?;
     let scan = site.check(gateway).await?;

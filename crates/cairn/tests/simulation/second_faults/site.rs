@@ -9,20 +9,24 @@ use cairn_catalog::embedded::log::choose::examine;
 use cairn_catalog::embedded::log::supervisor::ZonePhase;
 use cairn_catalog::embedded::machine::CatalogMachine;
 use cairn_disk::Environment;
-use cairn_engines::embedded::Engines;
+use cairn_engines::embedded::{EngineSettings, Engines};
+use cairn_engines::master_key::{FileKey, FileKeys, load_with_file};
 use cairn_replica::redundancy::Verdict;
+use cairn_store::losses::Cursor;
 use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_store::{Store, StoreConfig, StoreParts};
 use cairn_testkit::sim_disk::SimDisk;
 use cairn_testkit::sim_engine::SimEngine;
-use cairn_testkit::sim_environment::{SimClock, SimRandom, environment, simulate};
+use cairn_testkit::sim_environment::{SimClock, environment, simulate};
 use cairn_types::records::{Layout, StorageClass, StorageClassRecord};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::time::{Instant, sleep};
 
-use super::objects::{Client, Object, Objects};
+use super::backups::Backups;
+use super::objects::{Client, EXCERPT, INLINE, LARGE, Object, Objects, SOURCE, Subject, UPLOAD, number_of};
 use super::oracle::{Chunk, Scan, files_aside};
+use super::shares::Shares;
 use crate::settings::{self, locations, path};
 use crate::world::set_up;
 
@@ -31,6 +35,9 @@ pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The virtual time within which the store must reach a state that it is waited for.
 pub const DEADLINE: Duration = Duration::from_secs(200);
+
+/// The same if a catalog may be corrupt. Its replacement waits for five minutes after a failed read.
+const CATALOG_DEADLINE: Duration = Duration::from_secs(500);
 
 /// The number of an object that only the original history keeps.
 pub const DELETED_BY_DIVERGED_COPY: usize = 1;
@@ -79,6 +86,7 @@ pub struct Site {
     pub disk: SimDisk,
     pub engine: SimEngine,
     pub stored: Stored,
+    pub subject: Subject,
     pub zones: [ZoneNotes; 3],
     pub objects: Objects,
     /// The objects whose upload failed, and that may exist anyway.
@@ -87,6 +95,17 @@ pub struct Site {
     pub target: Chunk,
     /// The chunk, the zone and the piece of each corruption that Cairn can find only by reading it.
     pub silent: BTreeSet<(Chunk, usize, usize)>,
+    /// The lost objects whose loss the administrator has accepted.
+    pub accepted: BTreeSet<usize>,
+    /// The files that cannot be read, each with the number of its key-value store if it has one.
+    pub unreadable: BTreeMap<PathBuf, Option<u64>>,
+    /// The numbers of the key-value stores that a fault has taken out of the store's history.
+    pub abandoned: BTreeSet<u64>,
+    /// The master key, which the administrator has exported after the first start.
+    pub key: Option<MasterKey>,
+    /// Whether the last fault left fewer than two matching shares. Otherwise the store must start without the exported key.
+    needs_key_file: bool,
+    pub backups: Backups,
     /// A copy of the zones from before the second half of the objects was written.
     pub older: SimDisk,
     /// A store that was started from that copy.
@@ -96,7 +115,7 @@ pub struct Site {
     /// Whether the blobs exceed one page, so that only a survey gives the verdict's figures.
     needs_surveys: bool,
     next_object: usize,
-    wall: Duration,
+    pub wall: Duration,
 }
 
 /// A running process.
@@ -110,8 +129,26 @@ impl Gateway {
         self.client.store.replicator().verdict().await
     }
 
-    fn votes(&self, zone: usize) -> bool {
+    pub fn votes(&self, zone: usize) -> bool {
         self.engines.log.zones()[zone].borrow().phase == ZonePhase::Voting
+    }
+
+    /// The objects and uploads that `cairn admin loss list` names.
+    pub async fn listed_losses(&self) -> Result<BTreeSet<usize>, String> {
+        let store = &self.client.store;
+        let losses = store.replicator().losses().await.map_err(|error| error.to_string())?;
+        let (mut listed, mut next) = (BTreeSet::new(), Some(Cursor::default()));
+        while let Some(from) = next {
+            let page;
+            (page, next) = store.unreadable_versions(from, &losses).await.map_err(|error| error.to_string())?;
+            listed.extend(page.iter().map(|found| number_of(&found.key)));
+        }
+        Ok(listed)
+    }
+
+    pub async fn stop(self) {
+        self.client.store.stop(Duration::from_secs(5)).await;
+        self.engines.close().await;
     }
 
     pub async fn set_paused(&self, job: &str, is_paused: bool) -> Result<(), String> {
@@ -120,21 +157,34 @@ impl Gateway {
 }
 
 impl Site {
-    fn empty(seed: u64, stored: Stored) -> Self {
+    pub fn empty(seed: u64, stored: Stored, subject: Subject) -> Self {
         let (disk, mut random) = (SimDisk::new(seed), ChaCha8Rng::seed_from_u64(seed));
         (0..3).for_each(|zone| disk.mount(&path(zone)));
         let zone = ZoneNotes { has_catalog: true, may_be_rebuilt: false, is_short: false, diverged: BTreeSet::new() };
         Self {
-            // Even seeds hit an object that the older copy lacks, and odd seeds one that it has.
-            target: (if seed.is_multiple_of(2) { 5 } else { 2 }, random.random_range(0..2)),
+            target: match subject {
+                // Even seeds hit an object that the older copy lacks, and odd seeds one that it has.
+                Subject::Chunk | Subject::Inline => (if seed.is_multiple_of(2) { 5 } else { 2 }, random.random_range(0..2)),
+                Subject::Upload => (UPLOAD, random.random_range(0..2)),
+                Subject::InsideRange => (EXCERPT, 0),
+                Subject::OutsideRange => (SOURCE, 1),
+                Subject::Frames => (LARGE, 0),
+            },
             random,
             engine: SimEngine::new(&disk),
             disk,
             stored,
+            subject,
             zones: [zone.clone(), zone.clone(), zone],
             objects: Objects::new(),
             uncertain: Vec::new(),
             silent: BTreeSet::new(),
+            accepted: BTreeSet::new(),
+            unreadable: BTreeMap::new(),
+            abandoned: BTreeSet::new(),
+            key: None,
+            needs_key_file: false,
+            backups: Backups::new(),
             older: SimDisk::new(seed),
             diverged: None,
             margins: BTreeMap::new(),
@@ -145,9 +195,17 @@ impl Site {
     }
 
     /// A healthy store that has just lost power. `first_half` is the layout of its older copy.
-    pub fn filled(seed: u64, [first_half, stored]: [Stored; 2], has_diverged_copy: bool) -> Result<Self, String> {
-        let mut site = Self::empty(seed, first_half);
-        site.run(Pace::Fast, End::Shutdown, async |site, gateway| site.fill(gateway).await)?;
+    pub fn filled(
+        seed: u64,
+        [first_half, stored]: [Stored; 2],
+        subject: Subject,
+        has_diverged_copy: bool,
+    ) -> Result<Self, String> {
+        let mut site = Self::empty(seed, first_half, subject);
+        site.run(Pace::Fast, End::Shutdown, async |site, gateway| {
+            site.fill(gateway, subject.objects()).await?;
+            site.persist_catalogs()
+        })?;
         site.stored = stored;
         (0..3).for_each(|zone| site.older.restore(&path(zone), &site.engine.backup(&site.disk, &path(zone))));
         let second_half = async |site: &mut Self, gateway: &Gateway| {
@@ -155,15 +213,15 @@ impl Site {
             for number in [0, 3] {
                 site.delete(gateway, number).await?;
             }
-            site.fill(gateway).await
+            site.fill(gateway, &[]).await
         };
         if has_diverged_copy {
-            let mut copy = Self { objects: site.objects.clone(), ..Self::empty(!seed, stored) };
+            let mut copy = Self { objects: site.objects.clone(), key: site.key.clone(), ..Self::empty(!seed, stored, subject) };
             (copy.engine, copy.next_object, copy.wall) = (site.engine.boot(&copy.disk), site.next_object, site.wall);
             (0..3).for_each(|zone| copy.install(zone, &site.engine.backup(&site.older, &path(zone))));
             copy.run(Pace::Fast, End::Shutdown, async |copy, gateway| {
                 copy.delete(gateway, DELETED_BY_DIVERGED_COPY).await?;
-                copy.fill(gateway).await
+                copy.fill(gateway, &[]).await
             })?;
             site.diverged = Some(Box::new(copy));
         }
@@ -182,17 +240,20 @@ impl Site {
         if is_reused { Ok(()) } else { Err("the diverged copy reuses no chunk ID".to_owned()) }
     }
 
-    /// Writes four objects, and waits until all objects have their layout.
-    async fn fill(&mut self, gateway: &Gateway) -> Result<(), String> {
+    /// Writes four ordinary objects and these others, and waits until all objects have their layout.
+    async fn fill(&mut self, gateway: &Gateway, others: &[usize]) -> Result<(), String> {
         self.wait(gateway, "three zones vote", async |_, _| Ok((0..3).all(|zone| gateway.votes(zone)))).await?;
         for _ in 0..4 {
             self.write(gateway).await;
         }
+        for number in others {
+            self.put(gateway, *number).await;
+        }
         self.wait(gateway, "the objects have their layout", async |site, scan| {
             let has_layout = |chunk: &Chunk| match (site.stored, scan.counts(*chunk)) {
-                (Stored::Copies, (copies, _)) => copies == 3,
+                (stored, (copies, _)) if stored == Stored::Copies || [INLINE, UPLOAD].contains(&chunk.0) => copies == 3,
                 (Stored::Shards, counts) => counts == (0, 9),
-                (Stored::JustConverted, (_, shards)) => shards == 9,
+                (_, (_, shards)) => shards == 9,
             };
             Ok(site.uncertain.is_empty() && scan.chunks.iter().all(has_layout))
         })
@@ -203,22 +264,32 @@ impl Site {
     }
 
     pub async fn write(&mut self, gateway: &Gateway) {
-        let (number, object) = (self.next_object, Object::new(self.next_object, &mut self.random));
         self.next_object += 1;
+        self.put(gateway, self.next_object - 1).await;
+    }
+
+    async fn put(&mut self, gateway: &Gateway, number: usize) {
+        let object = Object::new(number, self.subject, &self.objects, &mut self.random);
         if gateway.client.put(number, &object).await.is_ok() {
             self.margins.extend((0..object.chunks.len()).map(|position| ((number, position), Some(1))));
             self.objects.insert(number, Arc::new(object));
         } else {
             self.uncertain.push(number);
         }
+        self.note_write(gateway);
+    }
+
+    /// Records which zones may have missed a write.
+    pub fn note_write(&mut self, gateway: &Gateway) {
         for zone in (0..3).filter(|zone| !gateway.votes(*zone)) {
             self.zones[zone].has_catalog = false;
         }
     }
 
     pub async fn delete(&mut self, gateway: &Gateway, number: usize) -> Result<(), String> {
-        self.objects.remove(&number);
-        gateway.client.delete(number).await
+        self.accepted.remove(&number);
+        let object = self.objects.remove(&number).ok_or("no such object")?;
+        gateway.client.remove(number, &object).await
     }
 
     /// Runs one process.
@@ -238,47 +309,67 @@ impl Site {
             };
             let result = work(self, &gateway).await;
             if end == End::Shutdown {
-                gateway.client.store.stop(Duration::from_secs(5)).await;
-                gateway.engines.close().await;
+                gateway.stop().await;
             }
             self.wall += began.elapsed() + Duration::from_secs(1);
             result
         }));
         self.boot(end);
+        self.end_read_errors();
         result
     }
 
-    fn boot(&mut self, end: End) {
+    pub fn boot(&mut self, end: End) {
         self.disk = if end == End::PowerLoss { self.disk.crash() } else { self.disk.kill() };
         self.engine.crash(|pending| self.random.random_range(0..=pending));
     }
 
-    fn environment(&mut self) -> Environment {
+    pub fn environment(&mut self) -> Environment {
         let clock = SimClock::new();
         clock.jump_wall(i64::try_from(self.wall.as_secs()).unwrap());
         environment(&self.disk, Arc::new(clock), self.random.random())
     }
 
-    /// Starts the store. If it has no quorum, the administrator adds space or chooses the zone that has every write.
-    async fn start(&mut self, pace: Pace) -> Result<Gateway, String> {
+    pub fn engine_settings(&self, pace: Pace) -> EngineSettings {
+        let mut settings = settings::engines(self.engine.boot(&self.disk).scrubbing(pace == Pace::Fast));
+        if self.subject == Subject::Frames {
+            (settings.segments.chunk_bytes_max, settings.segments.segment_bytes) = (self.subject.chunk_bytes(), 400 << 10);
+        }
+        settings
+    }
+
+    async fn open(&self, environment: &Environment, pace: Pace) -> Result<(Engines, KeyRing), String> {
+        let engines = Engines::open(environment, &locations(), self.engine_settings(pace)).await;
+        let engines = engines.map_err(|error| error.to_string())?;
+        let exported = self.key.iter().filter(|_| self.needs_key_file);
+        let file: FileKeys = exported.map(|key| FileKey { key: key.clone(), ciphertext: None }).collect();
+        let keys = load_with_file(&engines, &file).await.map_err(|error| error.to_string())?;
+        Ok((engines, keys))
+    }
+
+    /// Starts the store. If it has no quorum, the administrator adds space, makes the files readable, or chooses the zone that has
+    /// every write.
+    pub async fn start(&mut self, pace: Pace) -> Result<Gateway, String> {
         let mut has_chosen = false;
-        let (engines, environment) = loop {
-            let (environment, settings) = (self.environment(), settings::engines(self.engine.boot(&self.disk)));
-            let error = match Engines::open(&environment, &locations(), settings).await {
-                Ok(engines) => break (engines, environment),
-                Err(error) if !self.disk.is_alive() => return Err(error.to_string()),
+        let ((engines, keys), environment) = loop {
+            let environment = self.environment();
+            let error = match self.open(&environment, pace).await {
+                Ok(opened) => break (opened, environment),
+                Err(error) if !self.disk.is_alive() => return Err(error),
                 Err(error) => error,
             };
             tracing::info!("the store did not start: {error}");
             self.disk = self.disk.kill();
             match (0..3).filter(|zone| self.zones[*zone].has_catalog).collect::<Vec<_>>()[..] {
                 _ if self.add_space() => {}
+                [_] if self.end_read_errors() => {}
                 [zone] if !std::mem::replace(&mut has_chosen, true) => self.choose_history(zone).await?,
                 _ => return Err(format!("the store did not start: {error}")),
             }
         };
-        // The master key comes from a file, because two lost disks would take two of its three shares with them.
-        let keys = KeyRing::new(MasterKey::generate(&SimRandom::new(0)));
+        if self.key.get_or_insert_with(|| keys.current().clone()).id() != keys.current().id() {
+            return Err("the store has started with another master key".to_owned());
+        }
         let (catalog, zones, random) = (engines.catalog.clone(), engines.zones(), environment.random.clone());
         let store = Store::start(StoreParts { catalog, zones, random, keys, config: self.config(pace) });
         engines.serve(&store);
@@ -287,7 +378,7 @@ impl Site {
         Ok(Gateway { engines, client: Client { store, account, bucket } })
     }
 
-    fn config(&self, pace: Pace) -> StoreConfig {
+    pub fn config(&self, pace: Pace) -> StoreConfig {
         let mut config = settings::store();
         if self.stored != Stored::Copies {
             let record = StorageClassRecord { layout: Layout::ErasureCoded, accepts_shared_disks: true };
@@ -313,14 +404,18 @@ impl Site {
     pub async fn choose_history(&mut self, zone: usize) -> Result<(), String> {
         tracing::info!("choosing the history of zone {zone}");
         self.add_space();
+        self.end_read_errors();
         let (environment, log) = (self.environment(), settings::engines(self.engine.clone()).log.log);
         let candidates = examine::<CatalogMachine>(&environment, &locations(), log).await.map_err(|error| error.to_string())?;
         let history = candidates.history_of(&locations()[zone].name).map_err(|error| error.to_string())?.clone();
         candidates.choose(&history).await.map_err(|error| error.to_string())?;
-        for (other, notes) in self.zones.iter_mut().enumerate() {
-            notes.has_catalog = other == zone;
-            notes.may_be_rebuilt |= other != zone;
+        self.zones[zone].has_catalog = true;
+        for other in (0..3).filter(|other| *other != zone) {
+            self.abandon_catalog(other);
+            self.zones[other].may_be_rebuilt = true;
         }
+        // The inline body is left with the copy in this zone.
+        self.margins.remove(&(INLINE, 0));
         Ok(())
     }
 
@@ -330,16 +425,27 @@ impl Site {
         self.zones.iter_mut().fold(false, |was_short, zone| std::mem::take(&mut zone.is_short) | was_short)
     }
 
+    pub fn scan(&self) -> Scan {
+        let mut scan = Scan::of(&self.disk, &self.objects);
+        scan.rows = self.intact_rows();
+        scan
+    }
+
+    fn shares(&self) -> Shares {
+        Shares::of(&self.disk, self.key.as_ref(), |file| !self.unreadable.contains_key(file))
+    }
+
     /// Makes the state after a fault the one that Cairn must preserve.
     pub fn accept_damage(&mut self) {
-        let scan = Scan::of(&self.disk, &self.objects);
+        let scan = self.scan();
+        self.needs_key_file = !self.shares().yield_the_key();
         self.margins = scan.chunks.iter().map(|chunk| (*chunk, scan.margin(*chunk).min(Some(1)))).collect();
         self.zones.iter_mut().for_each(|zone| zone.diverged.clear());
     }
 
     /// Checks that Cairn has deleted nothing that it needs, and has rebuilt no zone without a reason.
     pub fn check_disks(&mut self) -> Result<Scan, String> {
-        let scan = Scan::of(&self.disk, &self.objects);
+        let scan = self.scan();
         if let Some(chunk) =
             scan.chunks.iter().find(|chunk| self.margins.get(chunk).is_some_and(|min| scan.margin(**chunk) < *min))
         {
@@ -363,8 +469,13 @@ impl Site {
     pub async fn check(&mut self, gateway: &Gateway) -> Result<Scan, String> {
         let is_healthy = gateway.verdict().await.is_healthy();
         let scan = self.check_disks()?;
-        if let Some(chunk) = scan.incomplete(&self.silent).first().filter(|_| is_healthy) {
-            return Err(format!("the verdict is healthy, but {}", scan.describe(*chunk)));
+        if is_healthy {
+            if let Some(chunk) = scan.incomplete(&self.silent).into_iter().find(|chunk| !self.accepted.contains(&chunk.0)) {
+                return Err(format!("the verdict is healthy, but {}", scan.describe(chunk)));
+            }
+            if !self.shares().are_complete() {
+                return Err("the verdict is healthy, but a zone lacks its share of the master key".to_owned());
+            }
         }
         for zone in (0..3).filter(|zone| gateway.votes(*zone)) {
             self.zones[zone].has_catalog = true;
@@ -379,7 +490,7 @@ impl Site {
         what: &str,
         mut holds: impl AsyncFnMut(&mut Self, &Scan) -> Result<bool, String>,
     ) -> Result<(), String> {
-        let end = Instant::now() + DEADLINE;
+        let end = Instant::now() + if self.subject == Subject::Inline { CATALOG_DEADLINE } else { DEADLINE };
         loop {
             let scan = self.check(gateway).await?;
             if holds(self, &scan).await? {
@@ -388,8 +499,9 @@ impl Site {
             if Instant::now() > end {
                 let first = scan.incomplete(&BTreeSet::new()).into_iter().find(|chunk| scan.margin(*chunk).is_some());
                 let (verdict, first) = (gateway.verdict().await, first.map(|chunk| scan.describe(chunk)));
+                let listed = gateway.listed_losses().await;
                 return Err(format!(
-                    "timed out waiting until {what}; lost: {:?}; incomplete: {first:?}; {verdict:?}",
+                    "timed out waiting until {what}; lost: {:?}; listed: {listed:?}; incomplete: {first:?}; {verdict:?}",
                     scan.lost()
                 ));
             }

@@ -1,0 +1,138 @@
+//! Takes a backup, restores it on another machine, and compares what that store serves with what the clients wrote (S5, S6). It
+//! reads none of the backup's files itself.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_catalog::CatalogError;
+use cairn_disk::Environment;
+use cairn_engines::embedded::Engines;
+use cairn_engines::master_key::FileKeys;
+use cairn_store::backup::{Backup, BackupRun, NamedObject};
+use cairn_store::secrets::KeyRing;
+use cairn_store::{Store, StoreConfig, StoreParts};
+use cairn_testkit::sim_disk::SimDisk;
+use rand::Rng;
+
+use super::objects::{Objects, key, number_of};
+use super::site::{End, Gateway, Pace, Site, Stored};
+use crate::settings::locations;
+
+const DIRECTORY: &str = "/backup";
+const HOLD: Duration = Duration::from_hours(1);
+
+/// The backup's disk, which has no faults, and what its last complete backup must hold.
+pub struct Backups {
+    disk: SimDisk,
+    objects: Objects,
+    /// Those of the objects that the backup has reported as missing.
+    lacking: BTreeSet<usize>,
+}
+
+impl Backups {
+    pub fn new() -> Self {
+        Self { disk: SimDisk::new(0), objects: Objects::new(), lacking: BTreeSet::new() }
+    }
+
+    fn holds(&self, number: usize) -> bool {
+        self.objects.contains_key(&number) && !self.lacking.contains(&number)
+    }
+}
+
+/// What is expected of a run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Demand {
+    /// It completes, unless power is lost or it names a loss that is not accepted.
+    Succeeds,
+    MayFail,
+}
+
+fn numbers(objects: &[NamedObject]) -> BTreeSet<usize> {
+    objects.iter().map(|object| number_of(&object.key)).collect()
+}
+
+#[allow(clippy::needless_pass_by_value, reason = "passed to `map_err`")]
+fn text(error: impl ToString) -> String {
+    error.to_string()
+}
+
+impl Site {
+    /// Runs a backup. Whether or not it completes, the directory must then restore its last complete backup.
+    pub async fn back_up(&mut self, gateway: &Gateway, demand: Demand) -> Result<(), String> {
+        let (lost, log) = (self.scan().lost_objects(), gateway.engines.log.clone());
+        let environment = Environment { disk: Arc::new(self.backups.disk.clone()), ..self.environment() };
+        let run = BackupRun::new(environment, log.store(), DIRECTORY.into());
+        let snapshot = move || log.reader().map(|state| state.snapshot()).map_err(|error| CatalogError::Unavailable(text(error)));
+        let result = Box::pin(run.run(&gateway.client.store, snapshot, HOLD)).await.map_err(text);
+        tracing::info!("the backup ended with {result:?}");
+        self.note_write(gateway);
+        match result {
+            Ok(()) => {
+                let lacking = numbers(&run.progress().lacking);
+                if let Some(number) = lacking.difference(&self.accepted).next() {
+                    return Err(format!("the backup lacks object {number}, which is no accepted loss"));
+                }
+                if let Some(number) = lacking.iter().find(|number| self.backups.holds(**number)) {
+                    return Err(format!("the backup has discarded its copy of object {number}"));
+                }
+                (self.backups.objects, self.backups.lacking) = (self.objects.clone(), lacking);
+            }
+            Err(error) if demand == Demand::Succeeds && self.disk.is_alive() => {
+                let named: BTreeSet<usize> =
+                    self.objects.keys().copied().filter(|one| error.contains(key(*one).as_str())).collect();
+                if named.is_subset(&self.accepted) || !named.is_subset(&lost) {
+                    return Err(format!("the backup failed, and the lost objects are {lost:?}: {error}"));
+                }
+            }
+            Err(_) => {}
+        }
+        if self.backups.objects.is_empty() {
+            return Ok(());
+        }
+        Box::pin(self.check_restore()).await.map_err(|reason| format!("in the restored store: {reason}"))
+    }
+
+    async fn check_restore(&mut self) -> Result<(), String> {
+        let mut restored = Self::empty(self.random.random(), Stored::Copies, self.subject);
+        (restored.key, restored.wall) = (self.key.clone(), self.wall);
+        let Backups { disk, objects, lacking } = &self.backups;
+        let backup = Backup::open(Arc::new(disk.clone()), Path::new(DIRECTORY)).await.map_err(text)?;
+        let verified = backup.verify(drop).await.map_err(text)?;
+        if !verified.damage.is_empty() || numbers(&verified.lacking) != *lacking {
+            return Err(format!("the verification found {:?}, and {:?} missing", verified.damage, numbers(&verified.lacking)));
+        }
+        let reported = restored.restore(&backup).await?;
+        restored.boot(End::PowerLoss);
+        let gateway = restored.start(Pace::Stalled).await?;
+        let (listed, mut unreadable) = (gateway.listed_losses().await?, BTreeSet::new());
+        for (number, object) in objects {
+            if gateway.client.finish(object).await.is_err() || gateway.client.read(*number, object).await?.is_err() {
+                unreadable.insert(*number);
+            }
+        }
+        gateway.stop().await;
+        if [&reported, &listed, &unreadable] == [lacking; 3] {
+            return Ok(());
+        }
+        Err(format!(
+            "{unreadable:?} are unreadable, {listed:?} listed and {reported:?} reported, but the backup lacks {lacking:?}"
+        ))
+    }
+
+    /// Fills this empty site as `cairn backup restore` does. Returns the objects that it reports as missing.
+    async fn restore(&mut self, backup: &Backup) -> Result<BTreeSet<usize>, String> {
+        let (environment, exported) = (self.environment(), KeyRing::new(self.key.clone().ok_or("no key was exported")?));
+        let engines = Engines::open(&environment, &locations(), self.engine_settings(Pace::Stalled)).await.map_err(text)?;
+        Backup::begin_restore(&*engines.catalog).await.map_err(text)?;
+        engines.key_shares.install(&backup.select_keys(&exported).map_err(text)?, &FileKeys::default()).await.map_err(text)?;
+        let (catalog, zones, random) = (engines.catalog.clone(), engines.zones(), environment.random.clone());
+        let config = StoreConfig { runs_jobs: false, ..self.config(Pace::Stalled) };
+        let store = Store::start(StoreParts { catalog, zones, random, keys: exported, config });
+        let findings = backup.restore(&store, false, drop).await.map_err(text)?;
+        store.stop(Duration::from_secs(5)).await;
+        engines.close().await;
+        Ok(numbers(&findings.lacking))
+    }
+}
