@@ -43,12 +43,14 @@ impl Import {
                 local.insert(object.key, (object.version.length, object.version.etag));
             }
         }
-        let oldest = listed.iter().map(|object| object.last_modified).min().flatten();
-        let suspects = listed.into_iter().filter(|object| !self.has_copy(object, local.get(&object.key).copied()));
-        let checks: Vec<_> = suspects.map(|object| Box::pin(self.check_object(object))).collect();
-        if next.is_some() && !checks.is_empty() && self.is_newer_than_pass(oldest).await? {
-            return Ok(next);
+        let mut suspects = listed;
+        suspects.retain(|object| !self.has_copy(object, local.get(&object.key).copied()));
+        if !suspects.is_empty()
+            && let Some(horizon) = self.pass_horizon().await?
+        {
+            suspects.retain(|object| object.last_modified <= Some(horizon));
         }
+        let checks: Vec<_> = suspects.into_iter().map(|object| Box::pin(self.check_object(object))).collect();
         let mut checked = stream::iter(checks).buffer_unordered(LOOKUPS_AT_ONCE);
         while let Some(finding) = checked.try_next().await? {
             if let Some((known, is_imported)) = finding {

@@ -307,7 +307,7 @@ impl Importer {
 
         let is_new = through.is_some() && keys.values().all(|known| known.record.is_none());
         let oldest = keys.values().flat_map(|known| known.versions.iter().flatten()).map(|version| version.last_modified).min();
-        let is_skipped = is_new && import.is_newer_than_pass(oldest).await?;
+        let is_skipped = is_new && import.pass_horizon().await?.is_some_and(|horizon| oldest > Some(horizon));
 
         let (mut counts, mut work, mut work_bytes) = (pass.counts, Vec::new(), 0);
         for known in keys.into_values() {

@@ -9,6 +9,7 @@ use cairn_store::api::{
 };
 use cairn_types::records::{ImportCounts, ImportPhase, ImportedKeyRecord};
 use cairn_types::{BucketId, ObjectKey, VersionId, WallTime};
+use futures::{StreamExt as _, stream};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::Import;
@@ -17,6 +18,9 @@ use crate::{RemoteError, RemoteResult};
 
 /// How often an import starts over because another gateway imports the same key. Each time, that gateway has made progress.
 const ATTEMPTS_MAX: u32 = 20;
+/// How many small versions of one key are read at once. One per round trip would not keep up with a key that is rewritten often.
+const SMALL_VERSIONS_AT_ONCE: usize = 4;
+const SMALL_VERSION_BYTES: u64 = 64 << 10;
 /// The source's `Date` header has whole seconds.
 pub const CLOCK_RESOLUTION_MS: u64 = 1000;
 /// How [`ImportedKeyRecord::unreadable`] starts for an accepted key. Release 0.3.0 still counts that as a finding.
@@ -250,22 +254,28 @@ impl Import {
             record.has_changed = newest_first.iter().any(is_late);
         };
         let mut newest_unreadable = None;
-        for (index, version) in source.iter().enumerate().skip(next) {
-            let is_last = index + 1 == source.len();
-            let copied = match if version.is_marker { Ok(None) } else { self.copy(key, version).await.map(Some) } {
+        let are_small = source.iter().skip(next).all(|version| version.length <= SMALL_VERSION_BYTES);
+        let copy = |index: usize| {
+            let version = source[index];
+            async move { (index, if version.is_marker { Ok(None) } else { self.copy(key, version).await.map(Some) }) }
+        };
+        let mut copies = stream::iter(next..source.len()).map(copy).buffered(if are_small { SMALL_VERSIONS_AT_ONCE } else { 1 });
+        while let Some((index, copied)) = copies.next().await {
+            let (version, is_last) = (source[index], index + 1 == source.len());
+            let copied = match copied {
                 Err(RemoteError::Untransferable(why)) => {
                     steps.record.unreadable = Some(format!("the version {} was left out, because {why}", version.id));
-                    newest_unreadable = is_last.then_some(*version);
+                    newest_unreadable = is_last.then_some(version);
                     continue;
                 }
                 Err(error) if self.leaves_out(&error) => {
-                    newest_unreadable = is_last.then_some(*version);
+                    newest_unreadable = is_last.then_some(version);
                     continue;
                 }
                 copied => copied?,
             };
             if version.id == VersionId::Null {
-                steps.record.null_digest = Some(self.digest(std::slice::from_ref(*version)));
+                steps.record.null_digest = Some(self.digest(std::slice::from_ref(version)));
             }
             steps.record.is_unverified |= copied.as_ref().is_some_and(|copied| !copied.is_verified);
             if is_last {

@@ -57,14 +57,16 @@ impl Import {
         }
     }
 
-    /// Whether a pass may skip a page, because even its oldest entry was written after the pass began. Applications could
-    /// otherwise add pages faster than the pass copies them.
-    pub(super) async fn is_newer_than_pass(&self, oldest: Option<WallTime>) -> RemoteResult<bool> {
-        let Some(oldest) = oldest.filter(|_| self.record.phase == ImportPhase::Copying) else { return Ok(false) };
-        let Some(started) = load_note(&self.store, self.bucket.id).await?.pass_started else { return Ok(false) };
+    /// Before the switch, a date of the source after which a write is certainly newer than the running pass. Applications can
+    /// write faster than the job copies, so a pass must not follow them.
+    pub(super) async fn pass_horizon(&self) -> RemoteResult<Option<WallTime>> {
+        if self.record.phase != ImportPhase::Copying {
+            return Ok(None);
+        }
+        let Some(started) = load_note(&self.store, self.bucket.id).await?.pass_started else { return Ok(None) };
         let own = self.now();
         let on_source = self.source.now().await?.unwrap_or(own);
-        Ok(oldest.0 > (on_source.0 + CLOCK_RESOLUTION_MS).saturating_sub(own.0.saturating_sub(started)))
+        Ok(Some(WallTime((on_source.0 + CLOCK_RESOLUTION_MS).saturating_sub(own.0.saturating_sub(started)))))
     }
 
     fn now(&self) -> WallTime {
