@@ -204,7 +204,7 @@ impl Entities<'_> {
         let account = self.store.account(all[0].record.account).await?.ok_or(AdministrationError::NotFound("account"))?;
         let user = self.store.settings.policies.user(&all)?;
         let tenant_name = self.tenant_name().await?.into();
-        Ok(AccessKey { user, tenant_name, ..AccessKey::new("", "", self.tenant, account.id, &account.name, Vec::new()) })
+        Ok(AccessKey { tenant_name, user, ..AccessKey::new("", "", self.tenant, account.id, &account.name, Vec::new()) })
     }
 
     /// Enables or disables a key of this tenant.

@@ -29,7 +29,10 @@ fn beside_an_allow(denial: &Value) -> Value {
 }
 
 fn user(name: &str, names: UserNamesRecord) -> Case {
-    Case { user: Some(User { name: name.into(), names, ..User::default() }), ..Case::anonymous().signed(GUEST, Authority::User) }
+    Case {
+        user: Some(User { name: name.into(), names, path: "/".into(), ..User::default() }),
+        ..Case::anonymous().signed(GUEST, Authority::User)
+    }
 }
 
 fn reads(client: &Case, policy: &PolicyRecord) -> bool {
