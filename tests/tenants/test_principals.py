@@ -239,6 +239,9 @@ class Principals(Provider):
         held = {"Bucket": "locked", "Key": "held"}
         held["VersionId"] = s3.put_object(**held, ObjectLockLegalHoldStatus="ON")["VersionId"]
         put, deletion = "data/file --action PutObject", f"locked/held --action DeleteObject --version-id {held['VersionId']}"
+        s3.create_bucket(Bucket="blocked", ObjectOwnership="ObjectWriter")
+        s3.put_public_access_block(Bucket="blocked", PublicAccessBlockConfiguration={"BlockPublicAcls": True})
+        publication = "blocked --action PutBucketAcl --header x-amz-acl:public-read"
         copy = f"{put} --header x-amz-copy-source:locked/held"
         for caller, question, operation, arguments, expected in [
             (lister, "data/none", "get_object", file | {"Key": "none"}, "^Denied.* no policy"),
@@ -249,6 +252,7 @@ class Principals(Provider):
             (writer, copy, "copy_object", file | {"CopySource": "locked/held"}, "^Denied.* also needs s3:GetObject"),
             (keeper, put, "put_object", file, "^Denied.* may not overwrite"),
             (self.acme, deletion, "delete_object", held, "^Denied.* object lock"),
+            (self.acme, publication, "put_bucket_acl", {"Bucket": "blocked", "ACL": "public-read"}, "^Denied.* BlockPublicAcls"),
             (writer, "fresh --action CreateBucket", "create_bucket", {"Bucket": "fresh"}, "^Denied"),
         ]:
             self.assertRegex(self.explained(caller, question, operation, **arguments), expected)

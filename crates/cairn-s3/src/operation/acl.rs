@@ -238,6 +238,15 @@ pub(super) async fn put_object(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Resu
     Ok(response)
 }
 
+/// Checks the ACL in the headers of `PutBucketAcl` or `PutObjectAcl`, if there is one.
+pub(super) async fn check_headers(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<()> {
+    let Some(requested) = parse_acl_headers(call.headers)? else { return Ok(()) };
+    match if_enabled(call, bucket, requested)? {
+        Some(requested) => requested.check(call, bucket).await,
+        None => Ok(()),
+    }
+}
+
 /// Reads the ACL of `PutBucketAcl` or `PutObjectAcl`. Returns `None` if ACLs are disabled and the request sets the default.
 async fn read_request(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<Option<RequestedAcl>> {
     let is_enabled = call.bucket_facts(bucket).acls_enabled()?;
@@ -251,7 +260,11 @@ async fn read_request(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<Option
         (None, true) => return Err(S3Error::new(&code::MISSING_SECURITY_HEADER).field("MissingHeaderName", "x-amz-acl")),
         (None, false) => parse_acl(&document).map_err(unless_disabled)?,
     };
-    if is_enabled {
+    if_enabled(call, bucket, requested)
+}
+
+fn if_enabled(call: &S3Call<'_>, bucket: &Bucket, requested: RequestedAcl) -> S3Result<Option<RequestedAcl>> {
+    if call.bucket_facts(bucket).acls_enabled()? {
         Ok(Some(requested))
     } else if requested.is_default(bucket.owner) {
         Ok(None)

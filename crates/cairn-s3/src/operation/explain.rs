@@ -26,7 +26,8 @@ use super::encryption::Encryption;
 use super::route::Resource;
 use super::table::{ROUTES, STUBS};
 use super::{
-    Operation, S3Call, create_bucket, delete_object, empty_headers, list_buckets, object_lock, put_object, tagging, unsupported,
+    Operation, S3Call, acl, create_bucket, delete_object, empty_headers, list_buckets, object_lock, put_object, tagging,
+    unsupported,
 };
 use crate::auth::authorizer::{AccessRequest, Action};
 use crate::auth::{Authenticated, PayloadMode, wall_time};
@@ -178,6 +179,7 @@ async fn check(call: &S3Call<'_>, trace: &Trace, tags: Tags) -> S3Result<()> {
             let checked = match trace.action {
                 Action::PutObject => check_write(call, &bucket).await,
                 Action::DeleteObject | Action::DeleteObjectVersion => check_delete(call, &bucket).await,
+                Action::PutBucketAcl => acl::check_headers(call, &bucket).await,
                 action if action.needs_existing_object() => check_version(call, &bucket, tags).await,
                 _ => Ok(()),
             };
@@ -196,7 +198,8 @@ async fn check_version(call: &S3Call<'_>, bucket: &Bucket, tags: Tags) -> S3Resu
     }
     let found = call.head_version(bucket).await?;
     if operation != Operation::GetObject || (found.is_err() && call.query.has("versionId")) {
-        return found.map(drop).map_err(tagging::version_error);
+        found.map_err(tagging::version_error)?;
+        return if operation == Operation::PutObjectAcl { acl::check_headers(call, bucket).await } else { Ok(()) };
     }
     let mut head = found?;
     Encryption::of_version(call, &head)?.unlock(call, &mut head, true).await?;
