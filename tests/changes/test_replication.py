@@ -1,5 +1,6 @@
 """Replication to MinIO and to another Cairn, and the way back."""
 
+import io
 import json
 import os
 import re
@@ -156,6 +157,10 @@ class Replication(Changing):
                 for number in range(6):
                     old.s3.put_object(Bucket="data", Key=f"key-{number % 3}", Body=str(number).encode())
                 self.move_in_and_replicate_back(old)
+                # N8: a service's listing must agree with the ETags that it gives to uploads.
+                self.put("whole", bytes(9 << 20))
+                self.s3.upload_fileobj(io.BytesIO(bytes(17 << 20)), "data", "parts")
+                self.assertIn(" 0 by size only", self.admin("replication wait data --read-data"))
                 self.gateway.stop()
 
     def test_every_database_replicates_and_compares_after_a_restore(self) -> None:
@@ -171,7 +176,7 @@ class Replication(Changing):
             self.replicate(bucket, "far", bucket)
             self.notify(bucket, "hook")
             self.s3.put_object(Bucket=bucket, Key="sealed", Body=b"first", ServerSideEncryption="AES256")
-            self.admin(f"replication wait {bucket}")
+            self.assertIn("1 version by size and ETag", self.admin(f"replication wait {bucket}"))
             self.assertEqual(contents(other.s3, bucket), {"sealed": b"first"})
             # This stands for a write that the restore will lose.
             other.s3.put_object(Bucket=bucket, Key="sealed", Body=b"lost")

@@ -1,14 +1,48 @@
-"""`verify` and `wait` report only what the destination really has (N8), and its key cannot destroy a replica (N5)."""
+"""`verify` and `wait` report only what the destination really has (N8), and no key can destroy a replica (N5, N10)."""
 
 import contextlib
+import json
+from datetime import UTC, datetime
 from typing import Any
 
 from botocore.exceptions import ClientError
-from changes.receivers import EXISTING, Changing, contents, in_days, versioned, versions
-from harness import Minio, OtherCairn, Source, client, error_of, eventually
+from changes.receivers import EXISTING, Changing, contents, in_days, replication, versioned, versions
+from harness import KEY, SECRET, Minio, OtherCairn, Source, client, error_of, eventually
+
+
+def changing_client(url: str, key: tuple[str, str], query: str = "", **headers: str) -> Any:
+    """A client that adds a query and headers to each request."""
+
+    def change(request: Any, **_: Any) -> None:
+        request.url += query
+        for name, value in headers.items():
+            request.headers[name.replace("_", "-")] = value
+
+    s3 = client(url, key=key)
+    s3.meta.events.register("before-sign.s3", change)
+    return s3
+
+
+def retentions(s3: Any, bucket: str) -> dict[str, tuple[str, int] | None]:
+    """The mode and the remaining days of each current object's retention."""
+    found = {}
+    for row in s3.list_objects_v2(Bucket=bucket)["Contents"]:
+        head = s3.head_object(Bucket=bucket, Key=row["Key"])
+        until = head.get("ObjectLockRetainUntilDate")
+        found[row["Key"]] = until and (head["ObjectLockMode"], round((until - datetime.now(UTC)).total_seconds() / 86400))
+    return found
 
 
 class Verification(Changing):
+    def put_in_parts(self, key: str, bucket: str) -> None:
+        name = {"Bucket": bucket, "Key": key}
+        name["UploadId"] = self.s3.create_multipart_upload(**name)["UploadId"]
+        parts = [
+            {"PartNumber": number, "ETag": self.s3.upload_part(**name, PartNumber=number, Body=bytes(size))["ETag"]}
+            for number, size in [(1, 5 << 20), (2, 9)]
+        ]
+        self.s3.complete_multipart_upload(**name, MultipartUpload={"Parts": parts})
+
     def differences(self, bucket: str = "data", options: str = "") -> list[tuple[str, str]]:
         report = self.gateway.admin(f"replication verify {bucket} {options}")
         return [(difference["key"], difference["kind"]) for difference in report["differences"]]
@@ -21,6 +55,7 @@ class Verification(Changing):
         self.an_undelete(other)
         self.mistakes(other)
         self.a_schedule(other)
+        self.a_failover(other)
         self.s3.delete_bucket_replication(Bucket="shared")
         self.other_destinations(other)
 
@@ -65,6 +100,27 @@ class Verification(Changing):
         eventually("the first verification raises the alert", lambda: self.metric("cairn_replication_differences") == 1)
         self.s3.delete_bucket_replication(Bucket="nightly")
 
+    def a_failover(self, other: Source) -> None:
+        """N12: the other store takes over, and replicates to a new bucket here."""
+        self.pair(other, "first")
+        for number in range(3):
+            self.put(f"received-{number}", bucket="first")
+        self.admin("replication wait first")
+        self.s3.delete_bucket_replication(Bucket="first")
+        other.s3.put_object(Bucket="first", Key="received-0", Body=b"own")
+        versioned(self.s3, "third")
+        there = "cairn admin --data other"
+        self.output(f"{there} remote add near --s3 {self.url} --allow third")
+        other.s3.put_bucket_replication(Bucket="first", ReplicationConfiguration=replication("near", "third"))
+        self.assertIn("ExistingObjectReplication", self.shell(f"{there} replication send-received first").stderr)
+        other.s3.put_bucket_replication(Bucket="first", ReplicationConfiguration=replication("near", "third", **EXISTING))
+        self.assertRegex(self.output(f"{there} replication wait first"), "(?s)only a part.* 1 of 4 versions.* 3 versions")
+        self.assertIn(" 1 of 4 ", self.output(f"{there} replication status"))
+        self.output(f"{there} replication send-received first")
+        self.assertIn("Verified 4 versions", self.output(f"{there} replication wait first"))
+        self.assertEqual(contents(self.s3, "third"), contents(other.s3, "first"))
+        self.assertEqual(set(versions(self.s3, "third")["received-0"]), {b"own", b"x"})
+
     def an_undelete(self, other: Source) -> None:
         self.put("undeleted", b"data")
         marker = self.s3.delete_object(Bucket="data", Key="undeleted")["VersionId"]
@@ -102,6 +158,8 @@ class Verification(Changing):
         self.assertEqual(versions(minio.s3, "data"), versions(self.s3, "data"))
         minio.stop()
         self.refused("replication wait data", "cannot verify the replica")
+        self.put("late")
+        self.assertRegex(self.refused("replication wait data --timeout 2s", "timed out").stderr, r"The lag is \d+ second")
         self.output("rm -r minio")
         minio.start()
         versioned(minio.s3, "data", ObjectLockEnabledForBucket=True)
@@ -113,6 +171,7 @@ class Verification(Changing):
         self.embedded()
         minio = Minio(self)
         self.the_key_cannot_destroy_a_replica(minio)
+        self.a_default_retention(minio)
 
         # Without versioning, a deletion after the switch leaves nothing that could be replicated.
         minio.s3.create_bucket(Bucket="moved")
@@ -127,6 +186,79 @@ class Verification(Changing):
         self.replicate("moved", "old", "moved", **EXISTING)
         self.refused("replication wait moved", "1 deleted")
         self.assertEqual(self.differences("moved"), [("deleted", "deleted")])
+        minio.s3.delete_object(Bucket="moved", Key="deleted")
+        self.other_bytes(minio)
+
+    def other_bytes(self, minio: Source) -> None:
+        """N8: no version here has an ETag that is known to be an MD5. In MinIO, a PUT replaces the version that it names."""
+        self.admin("kms create own")
+        self.put("plain", b"plain", "moved")
+        self.put("sse-s3", b"sse-s3", "moved", ServerSideEncryption="AES256")
+        self.put("sse-kms", b"sse-kms", "moved", ServerSideEncryption="aws:kms", SSEKMSKeyId="own")
+        self.put_in_parts("parts", "moved")
+        self.assertIn("5 versions by size and ETag, and 0 by size only", self.admin("replication wait moved"))
+        keys = ["parts", "plain", "sse-kms", "sse-s3"]
+        for key in keys:
+            replica = minio.s3.head_object(Bucket="moved", Key=key)
+            in_place = changing_client(minio.url, (KEY, SECRET), f"?versionId={replica['VersionId']}")
+            in_place.put_object(Bucket="moved", Key=key, Body=b"!" * replica["ContentLength"], ServerSideEncryption="AES256")
+        self.assertEqual(self.differences("moved"), [(key, "different") for key in keys])
+        self.assertIn("Read the data of 5 of 5 versions", self.admin("replication wait moved --read-data"))
+        self.assertEqual(contents(minio.s3, "moved"), contents(self.s3, "moved"))
+        self.assertIn("Read the data of 1 of 5 versions", self.admin("replication verify moved --sample 0.0001%"))
+        self.refused("replication verify moved --sample 5", "such as 5%")
+
+    def a_default_retention(self, minio: Source) -> None:
+        """N10, beginning with the policy that release 0.4.0 printed."""
+        key, vault = self.restricted_key(minio, "vault"), {"Bucket": "vault"}
+        policy = json.loads((self.directory / "policy.json").read_text())
+        policy["Statement"][0]["Action"].remove("s3:GetBucketObjectLockConfiguration")
+        (self.directory / "released.json").write_text(json.dumps(policy))
+        self.output("mc admin policy create far vault released.json")
+        for s3 in [self.s3, minio.s3]:
+            versioned(s3, "vault", ObjectLockEnabledForBucket=True)
+        rule = {"DefaultRetention": {"Mode": "COMPLIANCE", "Days": 30}}
+        minio.s3.put_object_lock_configuration(**vault, ObjectLockConfiguration={"ObjectLockEnabled": "Enabled", "Rule": rule})
+        self.admin(f"remote add vault --s3 {minio.url} --allow vault --credentials {self.save_key('vault.ini', key)}")
+        self.replicate("vault", "vault", "vault")
+        self.put("old", bucket="vault")
+        purged = self.put("purged", bucket="vault")
+        self.assertIn("locks at the destination are unknown", self.admin("replication wait vault"))
+        self.assertIn("The locks of vault are unknown", self.admin("replication status"))
+        self.refused("replication lock vault", "replication policy")
+        self.s3.delete_object(**vault, Key="purged", VersionId=purged)
+
+        self.output("mc admin policy create far vault policy.json")
+        for name in ["new", "folder/"]:
+            self.put(name, b"", "vault")
+        self.put_in_parts("parts", "vault")
+        self.put("held", bucket="vault", ObjectLockLegalHoldStatus="ON")
+        for name, days in [("shorter", 1), ("longer", 90)]:
+            self.put(name, bucket="vault", ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=in_days(days))
+        self.refused("replication wait vault", "1 of the 6 replicas that were checked lack their retention")
+        self.assertEqual(self.differences("vault"), [("old", "unlocked")])
+        self.assertIn("Would lock 2 of 8 replicas", self.admin("replication lock vault"))
+        default = dict.fromkeys(["new", "parts", "held", "shorter"], ("COMPLIANCE", 30))
+        expected = default | {"longer": ("GOVERNANCE", 90), "folder/": None, "old": None, "purged": None}
+        self.assertEqual(retentions(minio.s3, "vault"), expected)
+        self.assertIn("Locked 2 of 8 replicas", self.admin("replication lock vault --apply"))
+        self.assertEqual(retentions(minio.s3, "vault"), expected | dict.fromkeys(["old", "purged"], ("COMPLIANCE", 30)))
+        self.s3.put_object_legal_hold(**vault, Key="held", LegalHold={"Status": "OFF"})
+        self.s3.delete_object(**vault, Key="folder/")
+        self.admin("replication wait vault")
+        self.assertIn("COMPLIANCE, 30 days; 6 checked", self.admin("replication status"))
+
+        ordinary = ("ordinary", "ordinary-secret")
+        self.output(f"mc admin user add far {' '.join(ordinary)}; mc admin policy attach far readwrite --user ordinary")
+        replicas = minio.s3.list_object_versions(**vault)["Versions"]
+        self.assertEqual(len(replicas), 7)
+        for s3 in [client(minio.url, key=key), client(minio.url, key=ordinary)]:
+            for row in replicas:
+                name = {"Key": row["Key"], "VersionId": row["VersionId"]}
+                bypass = {"BypassGovernanceRetention": row["Key"] != "longer"}
+                self.assertRaises(ClientError, s3.delete_object, **vault, **name, **bypass)
+                s3.delete_objects(**vault, Delete={"Objects": [name]}, **bypass)
+        self.assertEqual(minio.s3.list_object_versions(**vault)["Versions"], replicas)
 
     def the_key_cannot_destroy_a_replica(self, minio: Source) -> None:
         key = self.restricted_key(minio, "data")
@@ -137,14 +269,7 @@ class Verification(Changing):
         self.admin("replication wait data")
 
         def stolen(query: str = "", **headers: str) -> Any:
-            def change(request: Any, **_: Any) -> None:
-                request.url += query
-                for name, value in headers.items():
-                    request.headers[name.replace("_", "-")] = value
-
-            s3 = client(minio.url, key=key)
-            s3.meta.events.register("before-sign.s3", change)
-            return s3
+            return changing_client(minio.url, key, query, **headers)
 
         for row in minio.s3.list_object_versions(Bucket="data")["Versions"]:
             name, version = {"Bucket": "data", "Key": row["Key"]}, row["VersionId"]
