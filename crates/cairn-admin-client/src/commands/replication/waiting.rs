@@ -95,7 +95,7 @@ pub async fn drain(bucket: &impl Replicated, output: Output) -> ClientResult<Opt
     }
 }
 
-/// Waits for the changes from before this call, verifies the replica, and repairs it once. `None` if the caller may not verify it.
+/// Waits for the earlier changes, verifies the replica, and repairs it once. `None` if the caller may not verify it.
 pub async fn wait(bucket: &impl Replicated, output: Output, read_per_million: Option<u32>) -> ClientResult<Option<Report>> {
     let start = drain(bucket, output).await?;
     let sequence = start.as_ref().map(|start| start.sequence);
