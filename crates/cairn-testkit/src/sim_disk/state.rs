@@ -179,15 +179,17 @@ impl State {
     }
 
     fn lookup(&self, path: &Path) -> io::Result<Inode> {
-        let mut inode = self.root;
+        let (mut inode, mut parents) = (self.root, Vec::new());
         for component in path.components() {
             match component {
                 Component::RootDir | Component::CurDir => {}
+                Component::ParentDir => inode = parents.pop().unwrap_or(self.root),
                 Component::Normal(name) => {
+                    parents.push(inode);
                     let directory = self.directories.get(&inode).ok_or(io::ErrorKind::NotADirectory)?;
                     inode = *directory.current.get(name.to_string_lossy().as_ref()).ok_or_else(not_found)?;
                 }
-                _ => return Err(io::ErrorKind::InvalidInput.into()),
+                Component::Prefix(_) => return Err(io::ErrorKind::InvalidInput.into()),
             }
         }
         Ok(inode)
