@@ -271,7 +271,9 @@ impl Site {
     async fn put(&mut self, gateway: &Gateway, number: usize) {
         let object = Object::new(number, self.subject, &self.objects, &mut self.random);
         if gateway.client.put(number, &object).await.is_ok() {
-            self.margins.extend((0..object.chunks.len()).map(|position| ((number, position), Some(1))));
+            // An inline body is only in the logs at first.
+            let positions = 0..if number == INLINE { 0 } else { object.chunks.len() };
+            self.margins.extend(positions.map(|position| ((number, position), Some(1))));
             self.objects.insert(number, Arc::new(object));
         } else {
             self.uncertain.push(number);
