@@ -75,15 +75,16 @@ fn records(file: &[u8]) -> impl Iterator<Item = (usize, &[u8], &[u8])> {
 impl Scan {
     pub fn of(disk: &SimDisk, objects: &Objects) -> Self {
         let mut scan = Self { records: Vec::new(), chunks: Vec::new(), needs: Vec::new(), rows: Vec::new() };
-        let mut written = BTreeMap::<&[u8], (Chunk, usize)>::new();
+        // A copy and its first shard start with the same frame, so the key also has the length of the whole piece.
+        let mut written = BTreeMap::<(usize, &[u8]), (Chunk, usize)>::new();
         for (number, object) in objects {
             for (position, pieces) in object.chunks.iter().enumerate() {
-                let shared = written.get(&pieces[COPY][..]).map(|(chunk, _)| *chunk);
+                let shared = written.get(&(pieces[COPY].len(), &pieces[COPY][..])).map(|(chunk, _)| *chunk);
                 let chunk = shared.unwrap_or((*number, position));
                 scan.needs.push((*number, chunk));
                 scan.chunks.extend(shared.is_none().then_some(chunk));
                 for (index, piece) in pieces.iter().enumerate() {
-                    written.extend(piece.chunks(FRAME_DATA_BYTES).map(|frame| (frame, (chunk, index))));
+                    written.extend(piece.chunks(FRAME_DATA_BYTES).map(|frame| ((piece.len(), frame), (chunk, index))));
                 }
             }
         }
@@ -92,7 +93,8 @@ impl Scan {
                 let is_sealed = file.len() >= 512 && file[file.len() - 512..].starts_with(b"CAIRNIDX");
                 for (offset, header, payload) in records(&file) {
                     let data = payload.chunks(FRAME_BYTES).map(|frame| &frame[..frame.len().saturating_sub(TAG_BYTES)]);
-                    let found: Vec<_> = data.map(|data| written.get(data).copied()).collect();
+                    let length: usize = data.clone().map(<[u8]>::len).sum();
+                    let found: Vec<_> = data.map(|data| written.get(&(length, data)).copied()).collect();
                     let holds = found.iter().find_map(|holds| *holds);
                     if holds.is_none() && u64::from(crc::of(payload)) != number(header, 88, 4) {
                         continue;
