@@ -59,7 +59,7 @@ scenarios! {
         without_s5_for_accepted_losses: S5Gaps "the backup failed",
         without_s5_for_other_losses: S5Accepted "which is no accepted loss";
     a_backup_keeps_its_copy_of_a_lost_chunk: destroyed(Subject::Chunk, Plan::BackUpAndAccept) => 1,
-        without_s6: S6Kept "has discarded its copy";
+        without_s6: S6Kept "{5} missing";
     a_backup_keeps_its_copy_of_a_lost_inline_object: destroyed(Subject::Inline, Plan::BackUpAndAccept) => 1,
         without_s6: S6Kept "has discarded its copy";
     repair_combines_the_frames_of_copies: bad_frames(Stored::Copies, &[(Replaced, 0), (CorruptFrame, 1), (CorruptFrame, 2)]) => 0,
@@ -70,7 +70,7 @@ scenarios! {
         without_l11: L11Marker "after the restart: the verdict is healthy";
     corrupt_copies_are_remembered: audit_and_restart => 0,
         without_b15: B15Reports "the verdict is healthy";
-    a_corrupt_share_is_not_healthy: while_serving(CorruptShare) => 0,
+    a_corrupt_share_is_not_healthy: corrupt_share => 0,
         without_b16: B16Shares "lacks its share";
     a_truncated_segment_is_noticed: while_serving(TruncatedSegment) => 0,
         without_b16: B16Segments "the verdict is healthy";
@@ -142,6 +142,18 @@ async fn pause(gateway: &Gateway, jobs: &[&str]) -> Result<(), String> {
     }
     sleep(Duration::from_secs(3)).await;
     Ok(())
+}
+
+/// The verdict is taken between two checks of the job that replaces shares.
+fn corrupt_share(without: Option<Rule>) -> Outcome {
+    on_site(Stored::Copies, Subject::Chunk, without, |site| {
+        site.run(Pace::Stalled, End::Kill, async |site, gateway| {
+            becomes_healthy(site, gateway).await?;
+            sleep(Duration::from_millis(300)).await;
+            site.inject(CorruptShare, 0).await?;
+            becomes_healthy(site, gateway).await
+        })
+    })
 }
 
 /// The source is deleted before anything has read its corrupt chunk, so the backup is the first to meet it.

@@ -248,6 +248,8 @@ impl Site {
         }
         for number in others {
             self.put(gateway, *number).await;
+            // The zones that serve no reads apply their logs a little later.
+            sleep(CHECK_INTERVAL / 4).await;
         }
         self.wait(gateway, "the objects have their layout", async |site, scan| {
             let has_layout = |chunk: &Chunk| match (site.stored, scan.counts(*chunk)) {
