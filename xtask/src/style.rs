@@ -7,6 +7,7 @@ mod profiles;
 mod rules;
 mod rust;
 pub mod sources;
+mod suites;
 mod tasks;
 mod words;
 
@@ -38,6 +39,7 @@ const CHECKS: &[Check] = &[
     ("the profile of the packages optimizes every crate", |tree| profiles::unoptimized(&tree.sources)),
     ("tasks and threads start through cairn-jobs", |tree| tasks::bare_spawns(&tree.sources)),
     ("the APIs reach tenants, keys, people and the trash only through their rules", |tree| directory::bypasses(&tree.sources)),
+    ("every file of Python tests is in a suite", |tree| suites::files_without_suite(&tree.sources)),
     ("a cited rule exists", |tree| rules::unknown(&tree.sources)),
     ("every rule is cited by a test or listed as untested", |tree| rules::untested(&tree.sources)),
     ("the pages of docs/tools show only tested code", |tree| pages::drifted(&tree.sources)),
