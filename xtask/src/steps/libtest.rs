@@ -6,14 +6,13 @@ use std::process::Command;
 use serde::Deserialize;
 
 use super::Context;
+use super::cargo::Ignored;
 use crate::process::{self, Streams};
 use crate::results::{Outcome, Test};
 
 /// Cargo's option that lets the test programs of a stable toolchain print JSON. The same variable in cargo's own environment
 /// would rebuild the dependencies.
 pub const RUNNER: &str = "--config=target.'cfg(unix)'.runner=['env','RUSTC_BOOTSTRAP=1']";
-/// Starts the reason of an ignored test that another suite runs. The suite's name follows.
-const OTHER_SUITE: &str = "suite: ";
 /// Starts the reason of an ignored function that a test starts as a process.
 const NOT_A_TEST: &str = "not a test:";
 
@@ -99,11 +98,11 @@ impl Event {
 
 /// The outcome of an ignored test. It has none if another suite runs it.
 fn ignored(reason: &str) -> Option<Outcome> {
-    match reason.strip_prefix(OTHER_SUITE) {
-        Some(suite) if super::all().any(|step| step.name == suite) => None,
-        Some(suite) => Some(Outcome::Failed(format!("it is left to the suite {suite}, which does not exist"))),
-        None if reason.starts_with(NOT_A_TEST) => None,
-        None => Some(Outcome::Skipped(format!("ignored: {reason}"))),
+    match Ignored::suite_in(reason) {
+        Ok(Some(_)) => None,
+        Ok(None) if reason.starts_with(NOT_A_TEST) => None,
+        Ok(None) => Some(Outcome::Skipped(format!("ignored: {reason}"))),
+        Err(error) => Some(Outcome::Failed(error.to_string())),
     }
 }
 
@@ -120,7 +119,7 @@ mod tests {
 { "type": "test", "event": "timeout", "name": "hung" }
 seed 7{ "type": "test", "name": "a", "event": "ok", "exec_time": 1.5 }
 { "type": "test", "name": "b", "event": "failed", "stdout": "noise\nthread 'b' panicked at x.rs:1:\nboom\nnote: run with\n" }
-{ "type": "test", "name": "c", "event": "ignored", "message": "suite: unit" }
+{ "type": "test", "name": "c", "event": "ignored", "message": "suite: postgres" }
 { "type": "test", "name": "d", "event": "ignored", "message": "suite: missing" }
 { "type": "test", "name": "e", "event": "ignored", "message": "not a test: a process" }
 { "type": "test", "name": "f", "event": "ignored", "message": "too slow" }"#,
@@ -129,7 +128,7 @@ seed 7{ "type": "test", "name": "a", "event": "ok", "exec_time": 1.5 }
         let expected = [
             Test { seconds: 1.5, ..Test::new("a", Outcome::Passed) },
             failed("b", "thread 'b' panicked at x.rs:1:\nboom"),
-            failed("d", "it is left to the suite missing, which does not exist"),
+            failed("d", "it is left to the suite missing, which runs no ignored tests"),
             Test::new("f", Outcome::Skipped("ignored: too slow".to_owned())),
             failed("hung", "its program crashed or timed out"),
         ];

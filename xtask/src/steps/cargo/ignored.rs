@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use serde::Deserialize;
 
 use crate::process;
@@ -41,12 +41,18 @@ impl Ignored {
         Self::parse(&process::capture(&mut command)?, suites)
     }
 
+    /// The suite to which the reason of an ignored test leaves it, if any.
+    pub fn suite_in(reason: &str) -> anyhow::Result<Option<&str>> {
+        let Some(suite) = reason.strip_prefix("suite: ") else { return Ok(None) };
+        ensure!(SUITES.contains(&suite), "it is left to the suite {suite}, which runs no ignored tests");
+        Ok(Some(suite))
+    }
+
     fn parse(list: &str, suites: &[&str]) -> anyhow::Result<Self> {
         let mut names = Vec::new();
         for Listed { name, ignore_message } in list.lines().filter_map(|line| serde_json::from_str(line).ok()) {
-            let Some(suite) = ignore_message.strip_prefix("suite: ") else { continue };
-            ensure!(SUITES.contains(&suite), "{name} is left to the suite {suite}, which runs no ignored tests");
-            if suites.contains(&suite) {
+            let suite = Self::suite_in(&ignore_message).with_context(|| name.clone())?;
+            if suite.is_some_and(|suite| suites.contains(&suite)) {
                 names.push(name);
             }
         }
@@ -89,9 +95,9 @@ mod tests {
 { "type": "test", "event": "discovered", "name": "b", "ignore": true, "ignore_message": "suite: seaweedfs-vacuum" }
 { "type": "test", "event": "discovered", "name": "c", "ignore": true, "ignore_message": "not a test: a process" }"#;
         assert_eq!(Ignored::parse(list, &["seaweedfs"]).unwrap().0, ["a"]);
-        let error = |list: &str, suite| Ignored::parse(list, &[suite]).err().unwrap().to_string();
+        let error = |list: &str, suite| format!("{:#}", Ignored::parse(list, &[suite]).err().unwrap());
         assert_eq!(error(list, "postgres"), "no test is left to postgres");
         let misplaced = list.replace("seaweedfs-vacuum", "lint");
-        assert_eq!(error(&misplaced, "seaweedfs"), "b is left to the suite lint, which runs no ignored tests");
+        assert_eq!(error(&misplaced, "seaweedfs"), "b: it is left to the suite lint, which runs no ignored tests");
     }
 }
