@@ -108,16 +108,11 @@ struct Selected(Vec<String>);
 impl Selected {
     /// The names in [`pytest::ONLY`].
     fn from_environment() -> Self {
-        let only = std::env::var(pytest::ONLY).unwrap_or_default();
-        Self(only.split(',').map(Self::normalize).filter(|part| !part.is_empty()).collect())
+        Self(pytest::chosen_names())
     }
 
     fn includes(&self, name: &str) -> bool {
-        self.0.is_empty() || self.0.iter().any(|part| Self::normalize(name).contains(part))
-    }
-
-    fn normalize(name: &str) -> String {
-        name.trim().to_lowercase().replace(['-', '_'], " ")
+        self.0.is_empty() || self.0.iter().any(|part| pytest::normalize(name).contains(part))
     }
 }
 

@@ -57,23 +57,31 @@ impl<'a> Selection<'a> {
         if self.workers > 1 {
             arguments.push(format!("--numprocesses={}", self.workers).into());
         }
-        arguments.extend(["-k".into(), keywords(&std::env::var(ONLY).unwrap_or_default()).into()]);
+        arguments.extend(["-k".into(), chosen_names().join(" or ").into()]);
         arguments.extend(self.paths.iter().map(|path| tests.join(path).into()));
         arguments
     }
 }
 
-/// The expression for pytest's `-k` that selects the names in [`ONLY`].
-fn keywords(only: &str) -> String {
-    let names = only.split(',').map(str::trim).filter(|name| !name.is_empty());
-    names.map(|name| name.replace(['-', ' '], "_")).collect::<Vec<_>>().join(" or ")
+/// The names in [`ONLY`], each [normalized](normalize).
+pub fn chosen_names() -> Vec<String> {
+    names_in(&std::env::var(ONLY).unwrap_or_default())
+}
+
+fn names_in(list: &str) -> Vec<String> {
+    list.split(',').map(normalize).filter(|name| !name.is_empty()).collect()
+}
+
+/// Spells a name as that of a Python test. pytest's `-k` ignores letter case.
+pub fn normalize(name: &str) -> String {
+    name.trim().to_lowercase().replace(['-', ' '], "_")
 }
 
 #[cfg(test)]
 mod tests {
     #[test]
     fn names_are_accepted_with_hyphens_and_spaces() {
-        assert_eq!(super::keywords("node-is killed, Drain,"), "node_is_killed or Drain");
-        assert_eq!(super::keywords(""), "");
+        assert_eq!(super::names_in("node-is killed, Drain,"), ["node_is_killed", "drain"]);
+        assert!(super::names_in("").is_empty());
     }
 }
