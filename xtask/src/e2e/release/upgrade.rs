@@ -41,7 +41,7 @@ pub const SECOND: Release = Release {
     commit: "e982850",
     format: 2,
     variable: "CAIRN_SECOND_BINARY",
-    schema_refusal: "needs a Cairn that knows version 8; this one knows 6",
+    schema_refusal: "needs a Cairn that knows version 9; this one knows 6",
 };
 /// The third release.
 pub const THIRD: Release = Release {
@@ -49,11 +49,16 @@ pub const THIRD: Release = Release {
     commit: "a7fb70c",
     format: 3,
     variable: "CAIRN_THIRD_BINARY",
-    schema_refusal: "needs a Cairn that knows version 8; this one knows 7",
+    schema_refusal: "needs a Cairn that knows version 9; this one knows 7",
 };
 /// The latest release. Finalizing locks it out only if the current binary has a newer format.
-pub const PREVIOUS: Release =
-    Release { version: "0.4.0", commit: "de4187d", format: 4, variable: PREVIOUS_BINARY, schema_refusal: "this one knows 8" };
+pub const PREVIOUS: Release = Release {
+    version: "0.4.0",
+    commit: "de4187d",
+    format: 4,
+    variable: PREVIOUS_BINARY,
+    schema_refusal: "needs a Cairn that knows version 9; this one knows 8",
+};
 
 impl Release {
     /// The release's binary. Unless its variable names one, the first call builds it from this repository's history.
