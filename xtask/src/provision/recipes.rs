@@ -161,9 +161,11 @@ pub fn chromium(context: &mut Context<'_>, link: &Path) -> anyhow::Result<()> {
     let directory = link.with_file_name("");
     fresh_directory(&directory)?;
     if is_root_on_debian_12() {
-        debian(context, &["chromium"])?;
+        debian(context, &["chromium-headless-shell"])?;
     }
-    let installed = ["chromium", "chromium-browser", "google-chrome"].into_iter().find_map(prerequisites::on_path);
+    // The headless shell has no browser window to draw, so the tests take about half the CPU time.
+    let names = ["chromium-headless-shell", "chromium", "chromium-browser", "google-chrome"];
+    let installed = names.into_iter().find_map(prerequisites::on_path);
     let program = installed.map_or_else(|| download_chromium(context, &directory), Ok)?;
     std::os::unix::fs::symlink(program, link).with_context(|| format!("cannot create {}", link.display()))
 }
