@@ -30,6 +30,13 @@ class Backups(Faults):
     def listed(self, store: Store, command: str, status: int, field: str = "lacking") -> list[str]:
         return sorted(found["key"] for found in json.loads(self.backup(store, f"{command} --json", status).stdout)[field])
 
+    def accept(self, store: Store, count: int) -> None:
+        def are_accepted() -> bool:
+            store.admin("loss accept --confirm")
+            return [loss["state"] for loss in store.gateway.admin("loss list")["items"]] == ["accepted"] * count
+
+        eventually("the losses are known and accepted", are_accepted)
+
     def restore(self, store: Store, lacking: list[str]) -> Store:
         store.admin("master-key export key")
         restored = Store(self, "restored")
@@ -61,8 +68,7 @@ class Backups(Faults):
         self.backup(store, "create backup", 1, '"deed"', "bucket locked", upload, "loss accept --confirm")
         self.assertEqual(self.listed(store, "verify backup", 0), [])
         store.run("audit --settle-seconds 1")
-        eventually("all losses are known", lambda: len(store.gateway.admin("loss list")["items"]) == 4)
-        store.admin("loss accept --confirm")
+        self.accept(store, 4)
         self.backup(store, "create backup", PARTIAL, "is PARTIAL", "LACKS the data of 3 objects", "early-0")
         self.assertEqual(self.listed(store, "status", PARTIAL, "preserved"), ["early-0"])
         self.assertEqual([store.metric(f"cairn_backup_{name}") for name in ("lacking_objects", "failed")], [3, 0])
@@ -96,8 +102,7 @@ class Backups(Faults):
 
         failure = self.backup(store, "create backup", 1, '"small-0"', "loss accept --confirm").stderr
         self.assertNotRegex(failure, "early|small-[123]")
-        eventually("the losses are known", lambda: len(store.gateway.admin("loss list")["items"]) == 2)
-        store.admin("loss accept --confirm")
+        self.accept(store, 2)
         for _ in range(2):
             self.assertEqual(self.listed(store, "create backup", PARTIAL), ["small-0"])
         restored = self.restore(store, ["small-0"])

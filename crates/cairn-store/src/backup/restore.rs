@@ -217,7 +217,7 @@ async fn record_losses(store: &Store, missing: &BTreeSet<Data>, needs: &[Need], 
             (Data::Chunk(id), true) => chunks.push((id, Some(KnownLoss::Accepted))),
             (Data::Chunk(id), false) => chunks.push((id, Some(KnownLoss::Unneeded))),
             (Data::Body(id), true) => {
-                lost_bodies.push((id, LostBody { bytes: bodies.absent[&id] as u32, condition: Condition::Accepted }))
+                lost_bodies.push((id, LostBody { bytes: bodies.absent[&id] as u32, condition: Condition::Accepted }));
             }
             (Data::Body(_), false) => {}
         }

@@ -47,6 +47,8 @@ pub(super) struct RowWriter<'a> {
     snapshot: Option<Box<dyn Snapshot>>,
     file: Records,
     bodies: Bodies,
+    /// Only the first body that stays unavailable is waited for.
+    may_retry: bool,
     written: WrittenRows,
 }
 
@@ -61,7 +63,7 @@ impl<'a> RowWriter<'a> {
     ) -> BackupResult<WrittenRows> {
         let file = run.directory.writer(manifest.store, &catalog_name(manifest.run)).await?;
         let written = WrittenRows { manifest, keys: BTreeSet::new(), shortfall: Shortfall::default() };
-        let mut writer = Self { run, store, snapshot: Some(snapshot), file, bodies: Bodies::default(), written };
+        let mut writer = Self { run, store, snapshot: Some(snapshot), file, bodies: Bodies::default(), may_retry: true, written };
         for table in copied_tables() {
             match writer.write_table(table).await {
                 Err(BackupError::Catalog(_)) if table == tables::INLINE && holds(Rule::S5Failover) => {}
@@ -139,7 +141,7 @@ impl<'a> RowWriter<'a> {
                 let body = match found {
                     // Only the acceptance of its loss deletes a referenced body (B15).
                     Some(body) => body.ok_or(Gap::Accepted),
-                    None => body_of_any_zone(self.store, id).await?,
+                    None => self.body_of_any_zone(id).await?,
                 };
                 match body {
                     Ok(body) => rows.push((tables::inline_key(id), body)),
@@ -149,6 +151,29 @@ impl<'a> RowWriter<'a> {
             self.append(tables::INLINE, rows).await?;
         }
         Ok(())
+    }
+
+    /// Reads a body that the snapshot's zone cannot give.
+    async fn body_of_any_zone(&mut self, id: InlineId) -> BackupResult<Result<Bytes, Gap>> {
+        let store = self.store;
+        let mut retries = store.core.retry_budget();
+        loop {
+            match store.core.query(|catalog| catalog.inline_body(id)).await {
+                Ok(InlineBody::Intact(body)) => return Ok(Ok(body)),
+                // A corrupt zone is briefly offline while Cairn tries to replace its catalog (L11).
+                Ok(InlineBody::Unreachable) => self.run.check_stop()?,
+                // A new snapshot does not need it.
+                Ok(InlineBody::Absent) => {
+                    return Err(CatalogError::Unavailable("an unreadable body was deleted".to_owned()).into());
+                }
+                Err(StoreError::Corrupt(_)) => return Ok(Err(Gap::Lost)),
+                Err(error) => return Err(error.into()),
+            }
+            self.may_retry = self.may_retry && retries.pause().await;
+            if !self.may_retry {
+                return Ok(Err(Gap::Unavailable));
+            }
+        }
     }
 
     /// Takes the bodies that the store has lost from the previous backup (S6). An ID means the same body in both (S7).
@@ -190,16 +215,4 @@ fn page_after(snapshot: &dyn Snapshot, table: Table, after: Option<&[u8]>) -> Ca
         }
     }
     Ok(rows)
-}
-
-/// Reads a body that the snapshot's zone cannot give.
-async fn body_of_any_zone(store: &Store, id: InlineId) -> BackupResult<Result<Bytes, Gap>> {
-    match store.core.query(|catalog| catalog.inline_body(id)).await {
-        Ok(InlineBody::Intact(body)) => Ok(Ok(body)),
-        Ok(InlineBody::Unreachable) => Ok(Err(Gap::Unavailable)),
-        // A new snapshot does not need it.
-        Ok(InlineBody::Absent) => Err(CatalogError::Unavailable("an unreadable body was deleted meanwhile".to_owned()).into()),
-        Err(StoreError::Corrupt(_)) => Ok(Err(Gap::Lost)),
-        Err(error) => Err(error.into()),
-    }
 }

@@ -269,6 +269,7 @@ fn b14_retired_contents_stay_until_the_current_copies_have_passed_a_read() {
     for is_listable in [true, false] {
         simulate(async {
             let running = Running::start().await;
+            running.store.raise_format(cairn_types::StoreFormat::CURRENT).await.unwrap();
             running.store.jobs().set_paused("scrub", true).await.unwrap();
             running.put("object").await;
             tokio::time::sleep(CHECK_INTERVAL).await;
