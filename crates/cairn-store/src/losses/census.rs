@@ -202,7 +202,7 @@ impl Census {
             }
         }
         let mut candidates = Vec::new();
-        for some in Vec::from_iter(wanted.blobs.iter().copied()).chunks(BATCH) {
+        for some in wanted.blobs.iter().copied().collect::<Vec<_>>().chunks(BATCH) {
             for (id, blob) in self.query(self.core.catalog.blobs(some.to_vec())).await?.into_iter().flatten() {
                 let chunks = first.unneeded(id, &blob, losses);
                 candidates.extend((blob.references > 0 && !chunks.is_empty()).then_some((id, blob.references, chunks)));
@@ -252,9 +252,8 @@ impl Census {
                                 found.references.entry(id).or_default().insert(name, Reference { offset, length, is_live });
                             }
                             Extent::Inline { id, length } if is_live => {
-                                if wanted.bodies.contains(&id.0) || (probes && self.probe(id).await?.is_some()) {
-                                    found.bodies.insert(id.0, length as u32);
-                                }
+                                let is_wanted = wanted.bodies.contains(&id.0) || (probes && self.probe(id).await?.is_some());
+                                found.bodies.extend(is_wanted.then_some((id.0, length as u32)));
                             }
                             _ => {}
                         }
