@@ -241,6 +241,47 @@ class Volumes(Store):
         self.gateway.s3.delete_object(Bucket=BUCKET, Key="replicated-0")
         self.assertEqual(self.gateways[1].run("zone wait --timeout 150s").returncode, 0)
 
+    def test_every_kind_of_loss_is_named_and_ends(self) -> None:
+        """B15: found corruption, a small object, an open upload, and a chunk outside a copied range."""
+        self.start(servers=1)
+        self.fill(inline=1, replicated=1)
+        self.succeeds("job pause repair")
+        self.geneva.corrupt("replicated-0")
+        self.gland.corrupt("replicated-0")
+        self.fails("audit --settle-seconds 1")
+        self.gateway.kill()
+        self.gateway = self.start_gateway("geneva")
+        self.gateway.wait_for("serving")
+        eventually("the corruption is still known", lambda: self.status()["verdict"]["state"] == "atRisk")
+        self.fails("zone can-stop lucerne", "would make some data unreadable")
+        self.succeeds("job resume repair")
+        self.assert_recovered()
+
+        s3, first_chunk = self.gateway.s3, os.urandom(8 << 20)
+        s3.put_object(Bucket=BUCKET, Key="source", Body=first_chunk + content("replicated-1"))
+        uploads = {key: {"Bucket": BUCKET, "Key": key} for key in ["excerpt", "unfinished"]}
+        for upload in uploads.values():
+            upload["UploadId"] = s3.create_multipart_upload(**upload)["UploadId"]
+        s3.upload_part_copy(**uploads["excerpt"], PartNumber=1, CopySource=f"{BUCKET}/source", CopySourceRange="bytes=0-99999")
+        s3.upload_part(**uploads["unfinished"], PartNumber=1, Body=content("replicated-2"))
+        self.succeeds("zone wait --timeout 120s")
+        for zone in self.zones:
+            zone.corrupt("replicated-1")
+            zone.corrupt("replicated-2")
+        self.output(f"psql '{self.database}' -c 'SET search_path = cairn, public' -c 'DELETE FROM inline_bodies'")
+        self.fails("audit --settle-seconds 1")
+
+        def listed() -> list[tuple[str, str | None]]:
+            return [(loss["key"], loss.get("uploadId")) for loss in self.gateway.admin("loss list")["items"]]
+
+        expected = [("inline-0", None), ("source", None), ("unfinished", uploads["unfinished"]["UploadId"])]
+        eventually("the losses are listed", lambda: listed() == expected)
+        for key in ["inline-0", "source"]:
+            s3.delete_object(Bucket=BUCKET, Key=key)
+        s3.abort_multipart_upload(**uploads["unfinished"])
+        self.keys.remove("inline-0")
+        self.assert_recovered()
+
 
 class VolumeNumbers(Store):
     """A master restarts, and creates a volume on an empty server before the other servers connect (trap 13)."""

@@ -1,9 +1,10 @@
 """A store that has lost data, or that lacks copies, is not reported as healthy (B15, B16)."""
 
+import os
 import re
 
 from faults.embedded import MIB, SMALL, Faults, Store, records
-from harness import eventually
+from harness import BUCKET, ZONES, eventually
 
 WITHOUT_COPY = "cairn_chunks_without_copy"
 
@@ -74,3 +75,45 @@ class Verdict(Faults):
         store.assert_repaired()
         self.assertEqual(store.metric(WITHOUT_COPY), 0)
         self.assertNotIn("lost-", store.admin("loss list"))
+
+    def test_small_objects_are_covered_from_the_first_corrupt_catalog_to_the_accepted_loss(self) -> None:
+        store = Store(self).start()
+        # A random body is stored as it is, so the test can find it.
+        store.objects = {key: os.urandom(16_000) for key in ["intact", "last-copy", "lost"]}
+        store.create_bucket()
+        for key, body in store.objects.items():
+            store.s3.put_object(Bucket=BUCKET, Key=key, Body=body)
+
+        def restart_with_corrupt(key: str, zones: list[str]) -> None:
+            store.wait()
+            store.stop()
+            for zone in zones:
+                files = {path: path.read_bytes() for path in store.zones[zone].glob("checkpoint-*/tree/blobs/*")}
+                [path] = [path for path, data in files.items() if store.objects[key] in data]
+                path.write_bytes(files[path].replace(store.objects[key][:32], bytes(32)))
+            store.start().wait()
+
+        def catalogs() -> list[str]:
+            return [path.name for zone in ZONES for path in store.zones[zone].glob("checkpoint-*")]
+
+        restart_with_corrupt("last-copy", ["geneva", "gland"])
+        store.admin("audit --settle-seconds 1")
+        if store.run("zone can-stop lucerne").returncode:
+            store.wait()
+        self.assertEqual((catalogs(), store.unreadable()), (["checkpoint-1", "checkpoint-1", "checkpoint-0"], []))
+
+        restart_with_corrupt("lost", list(ZONES))
+        self.assertEqual(store.unreadable(), ["lost"])
+        eventually("the object is listed", lambda: re.search(r" lost +null .* lost\n", store.run("loss list").stdout))
+        eventually("the zones are marked", lambda: all(list(path.glob("checkpoint-*/corrupt")) for path in store.zones.values()))
+        store.stop()
+        doctor = self.shell(f"cairn doctor --data {store.name} {store.zone_options} --listen 127.0.0.1:0")
+        self.assertEqual(doctor.stdout.count("its copy of the catalog is corrupt"), 3, doctor.stdout)
+        store.start()
+        eventually("the loss is still known", lambda: store.metric(WITHOUT_COPY) == 1)
+        self.assert_fails(store.run("zone can-stop lucerne"), "Some data is unreadable.")
+
+        eventually("the loss is accepted", lambda: "Accepted the loss" in store.admin("loss accept --confirm"))
+        self.assertIn("Accepted as lost: 15.6 KiB in 1 chunk.", store.wait())
+        self.assertEqual((catalogs(), store.unreadable()), (["checkpoint-2", "checkpoint-2", "checkpoint-1"], ["lost"]))
+        self.assertRegex(store.admin("loss list"), r" lost +null .* accepted\n")

@@ -6,6 +6,7 @@ mod encryption;
 mod faults;
 mod jobs;
 mod lifecycle;
+mod losses;
 mod metering;
 mod migration;
 mod multipart;

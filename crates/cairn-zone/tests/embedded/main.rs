@@ -1,6 +1,7 @@
 //! Integration tests of the embedded engine. They share one binary to save build and link time.
 
 mod behaviour;
+mod changes;
 mod common;
 mod compaction;
 mod conformance;

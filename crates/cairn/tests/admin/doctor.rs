@@ -92,6 +92,20 @@ async fn a_stopped_gateway_is_checked_without_changing_anything() {
     assert_eq!((code, levels(&report, "zones")), (1, vec!["problem"]));
 }
 
+/// K1, B16.
+#[tokio::test]
+async fn the_shares_of_a_stopped_store_are_checked() {
+    let started = Service::start().stop_and_restart(|data| {
+        for (zone, expected) in [("geneva", (3, "good")), ("gland", (3, "warning")), ("lucerne", (1, "problem"))] {
+            let (code, report) = doctor(data, &["--listen", "127.0.0.1:0"]);
+            assert_eq!((code, levels(&report, "masterKeyShares")), (expected.0, vec![expected.1]), "{report:#}");
+            std::fs::write(data.join(zone).join("key-share-1"), "corrupt").unwrap();
+        }
+        assert_eq!(levels(&doctor(data, &["--listen", "127.0.0.1:0"]).1, "masterKeyShares"), ["problem"]);
+    });
+    assert!(started.is_err(), "the doctor predicted that the start fails");
+}
+
 #[tokio::test]
 async fn what_would_keep_a_zone_offline_is_a_problem() {
     let free = ["--listen", "127.0.0.1:0"];
