@@ -8,6 +8,7 @@ mod recovery;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::embedded::log::rules::{Rule, holds};
@@ -22,6 +23,7 @@ pub use cairn_replica::redundancy::{Amount, Condition, CopyState, Figures, Known
 use cairn_types::codec::Record as _;
 use cairn_types::records::{Body, Extent, InlineId, ManifestId, PartRecord, Salt, UploadRecord, VersionRow};
 use cairn_types::{BlobId, BucketId, ETag, ObjectMetadata, UploadId, VersionId};
+use tokio::time::Instant;
 
 pub(crate) use self::recovery::{job, recover_with_key};
 use crate::api::{StoreError, StoreResult};
@@ -34,6 +36,8 @@ use crate::store::Store;
 const PAGE: u32 = 500;
 /// The most blobs or parts in one query.
 const BATCH: usize = 64;
+/// How long an acceptance waits for a zone, which may be away for a copy of the catalog that fails at the lost row (L11).
+const REJOIN_WAIT: Duration = Duration::from_secs(5);
 
 /// The tables that the scan reads, in its order.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -259,10 +263,16 @@ impl Store {
     pub async fn accept_losses(&self, is_dry_run: bool) -> StoreResult<Amount> {
         let (core, replicator) = (&self.core, &self.core.replicator);
         let mut amount = replicator.accept_losses(is_dry_run).await.map_err(unavailable)?;
-        let (mut accepted, mut deletions) = (Vec::new(), Vec::new());
+        let (mut accepted, mut deletions, deadline) = (Vec::new(), Vec::new(), Instant::now() + REJOIN_WAIT);
         for (id, body) in replicator.lost_rows().await.map_err(unavailable)?.bodies {
             // The note may be out of date, and the deletion below is final.
-            let is_corrupt = match with_timeout(core.config.catalog_deadline, core.catalog.inline_body(InlineId(id))).await {
+            let read = loop {
+                match with_timeout(core.config.catalog_deadline, core.catalog.inline_body(InlineId(id))).await {
+                    Ok(InlineBody::Unreachable) if Instant::now() < deadline => tokio::time::sleep(REJOIN_WAIT / 50).await,
+                    read => break read,
+                }
+            };
+            let is_corrupt = match read {
                 Ok(InlineBody::Intact(_) | InlineBody::Unreachable) => continue,
                 Ok(InlineBody::Absent) => false,
                 Err(CatalogError::Corrupt(_)) => true,
