@@ -445,7 +445,9 @@ fn termination_removes_exactly_what_the_rules_allow() {
     let is_sample = seeds.end - seeds.start >= 4;
     for seed in seeds {
         let counts = run(seed).unwrap_or_else(|violation| panic!("run it alone with CAIRN_SEED={seed}: {violation}"));
-        counts.into_iter().for_each(|(what, count)| *all.entry(what).or_default() += count);
+        for (what, count) in counts {
+            *all.entry(what).or_default() += count;
+        }
     }
     println!("{all:?}");
     // Guards against a workload that never reaches a fault or an outcome.
@@ -455,21 +457,23 @@ fn termination_removes_exactly_what_the_rules_allow() {
 
 #[test]
 fn without_each_rule_of_termination_a_seed_fails() {
-    for (rule, expected) in [
-        (Rule::M7Wall, "too early"),
-        (Rule::M7CatalogTime, "too early"),
-        (Rule::M7Start, "too early"),
-        (Rule::M7Review, "during a review"),
-        (Rule::M7Begin, "without a termination"),
-        (Rule::M7Resume, "resumed too late"),
-        (Rule::M7Locks, "despite a lock"),
-        (Rule::K3, "despite a lock"),
-        (Rule::M7Trash, "the old/file of"),
-        (Rule::M7Last, "never deleted"),
-        (Rule::B5Copies, "unreadable"),
+    // Each search starts at a seed that is known to fail.
+    for (rule, first, expected) in [
+        (Rule::M7Wall, 0, "too early"),
+        (Rule::M7CatalogTime, 0, "too early"),
+        (Rule::M7Start, 2, "too early"),
+        (Rule::M7Review, 8, "during a review"),
+        (Rule::M7Begin, 2, "without a termination"),
+        (Rule::M7Resume, 1, "resumed too late"),
+        (Rule::M7Locks, 0, "despite a lock"),
+        (Rule::K3, 0, "despite a lock"),
+        (Rule::M7Trash, 0, "the old/file of"),
+        (Rule::M7Last, 13, "never deleted"),
+        (Rule::B5Copies, 1, "unreadable"),
     ] {
         disable_rule(Some(rule));
-        let found = (0..40).find_map(|seed| Some((seed, run(seed).err()?.to_string())).filter(|(_, why)| why.contains(expected)));
+        let found = (first..first + 100)
+            .find_map(|seed| Some((seed, run(seed).err()?.to_string())).filter(|(_, why)| why.contains(expected)));
         disable_rule(None);
         let (seed, violation) = found.unwrap_or_else(|| panic!("no seed notices that {rule:?} is left out"));
         println!("without {rule:?}, seed {seed}: {violation}");
