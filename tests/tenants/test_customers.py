@@ -132,7 +132,7 @@ class Customers(Provider):
         self.assertRegex(self.admin("tenant list"), "acme .* read-only, deletion after 2")
         self.assertEqual(Connection(url).send()[0], 200)
 
-        refused, block = "AccountProblem", {"PublicAccessBlockConfiguration": {"BlockPublicPolicy": True}}
+        refused, block = "AccountProblem", {"PublicAccessBlockConfiguration": {"BlockPublicAcls": True}}
         cors = {"CORSConfiguration": {"CORSRules": [{"AllowedMethods": ["GET"], "AllowedOrigins": ["*"]}]}}
         for request, arguments, expected in [
             (iam.update_access_key, ann | {"Status": "Inactive"}, "OK"),
@@ -176,7 +176,7 @@ class Customers(Provider):
         self.admin("tenant set-limit acme --requests 1")
         tag = partial(acme.iam.tag_user, UserName="eve", Tags=[{"Key": "team", "Value": "hr"}])
         for request in [tag, acme.iam.list_users, acme.sts.get_session_token, acme.sts.get_caller_identity]:
-            eventually("the limit refuses a request", lambda request=request: "Throttling" in [outcome(request) for _ in range(5)])
+            eventually("a request is refused", lambda request=request: "Throttling" in [outcome(request) for _ in range(5)])
         self.assertEqual({outcome(acme.iam.delete_access_key, UserName="eve", AccessKeyId=key) for key in keys}, {"OK"})
         self.assertEqual({outcome(other.iam.list_users) for _ in range(5)}, {"OK"})
         started = time.monotonic()
@@ -203,7 +203,7 @@ class Customers(Provider):
         self.assertEqual(self.as_tenant("bucket list"), "OK")
         self.admin(f"remote add events --webhook '{Webhook(self).url}' --tenant acme --tenant site")
         self.admin("tenant delete acme")
-        self.assertEqual(self.gateway.admin("remote list")["items"][0]["allow"], [{"tenant": "site"}])
+        self.assertEqual(self.gateway.admin("remote list")["items"][0]["allow"], [{"tenant": "site", "bucket": None}])
         self.refused("remote set events --remove-tenant '#999999'", "no such grant")
 
     def customers(self, script: str) -> None:
