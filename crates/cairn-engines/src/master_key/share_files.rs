@@ -29,7 +29,7 @@ type ShareFiles = Vec<(u64, Result<KeyShare, ShareError>)>;
 pub(super) enum Search {
     /// In the directories of these zones.
     Current(ZoneSet),
-    /// Also in the zones that do not vote, and in their retired contents.
+    /// Also in the zones that do not vote, and in their retired and diverged contents.
     Everywhere,
 }
 
@@ -41,7 +41,9 @@ async fn search_zone(disk: &dyn Disk, path: &Path, search: Search) -> io::Result
     let mut files = read_shares(disk, path).await?;
     if search == Search::Everywhere {
         // The zone's supervisor may be moving the shares there at this moment, so they are read second.
-        for name in zone_directory::retired(disk, path).await.unwrap_or_default() {
+        let mut names = zone_directory::retired(disk, path).await.unwrap_or_default();
+        names.extend(zone_directory::diverged(disk, path).await.unwrap_or_default());
+        for name in names {
             files.extend(read_shares(disk, &path.join(name)).await.unwrap_or_default());
         }
     }

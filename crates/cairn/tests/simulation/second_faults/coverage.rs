@@ -72,6 +72,7 @@ scenarios! {
         without_b15: B15Reports "the verdict is healthy";
     a_corrupt_share_is_not_healthy: corrupt_share => 0,
         without_b16: B16Shares "lacks its share";
+    a_share_that_was_set_aside_starts_the_store: corrupt_share_and_diverged_zone => 0;
     a_truncated_segment_is_noticed: while_serving(TruncatedSegment) => 0,
         without_b16: B16Segments "the verdict is healthy";
     a_zeroed_segment_is_noticed: while_serving(ZeroedSegment) => 0;
@@ -154,6 +155,11 @@ fn corrupt_share(without: Option<Rule>) -> Outcome {
             becomes_healthy(site, gateway).await
         })
     })
+}
+
+/// Startup moves the second of the two good shares into `diverged-*`.
+fn corrupt_share_and_diverged_zone(without: Option<Rule>) -> Outcome {
+    pairs::schedule(Stored::Copies, &[&[(CorruptShare, 0), (Diverged, 1)]]).run(without)
 }
 
 /// The source is deleted before anything has read its corrupt chunk, so the backup is the first to meet it.
