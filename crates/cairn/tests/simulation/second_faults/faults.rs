@@ -17,7 +17,7 @@ use super::site::{DELETED_BY_DIVERGED_COPY, Site};
 use crate::settings::path;
 
 /// The free space of a disk that is short of it. A new catalog fits, but a second copy of the chunks does not.
-const SHORT_FREE_BYTES: u64 = 300 << 10;
+const SHORT_FREE_BYTES: u64 = 110 << 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {

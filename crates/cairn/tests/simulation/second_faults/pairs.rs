@@ -77,7 +77,10 @@ rows! {
 /// The last shards, or the last copies, are in retired contents on a disk that has no space for the rebuild (B14).
 pub fn last_copies_on_a_full_disk(stored: Stored) -> Schedule {
     let first: &[_] = if stored == Stored::Copies { &[(Replaced, 0), (MissingSegment, 2)] } else { &[(Replaced, 0)] };
-    schedule(stored, &[first, &[(LostIdentity, 1), (ShortOfSpace, 1)]])
+    let mut schedule = schedule(stored, &[first, &[(LostIdentity, 1), (ShortOfSpace, 1)]]);
+    // The retired contents are checked before anything is repaired.
+    schedule.stages[1].length = Duration::from_secs(12);
+    schedule
 }
 
 /// Release 0.3.0 has retired every zone, and dropped their locators (B13).
