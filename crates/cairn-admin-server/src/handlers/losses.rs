@@ -130,7 +130,7 @@ async fn lost_object(
     names: &mut BTreeMap<BucketId, BucketNames>,
 ) -> ApiResult<Option<LostObject>> {
     if let Entry::Vacant(entry) = names.entry(found.bucket) {
-        entry.insert(bucket_names(database, found.bucket).await.map_err(unavailable)?);
+        entry.insert(bucket_names(database, found.bucket).await?);
     }
     let state = match found.condition {
         Condition::Accepted => LossState::Accepted,
@@ -146,15 +146,16 @@ async fn lost_object(
     Ok(names[&found.bucket].clone().map(object))
 }
 
-async fn bucket_names(database: &Database, bucket: BucketId) -> cairn_catalog::CatalogResult<BucketNames> {
+async fn bucket_names(database: &Database, bucket: BucketId) -> ApiResult<BucketNames> {
     let holder = database.databases().nth(bucket.database()).unwrap_or(database);
-    let Some(record) = holder.catalog.bucket(bucket).await?.map(|found| found.record) else { return Ok(None) };
+    let Some(record) = holder.catalog.bucket(bucket).await.map_err(unavailable)?.map(|found| found.record) else {
+        return Ok(None);
+    };
     let (tenant, name, trash_id) = match record.trashed {
         Some(trashed) => (trashed.tenant, trashed.name, Some(record.name.to_string())),
         None => (record.tenant, record.name, None),
     };
-    let tenant =
-        database.catalog.tenant(tenant).await?.map_or_else(|| tenant.0.to_string(), |found| found.record.name.to_string());
+    let tenant = database.directory.tenant(tenant).await?.map_or_else(|| tenant.0.to_string(), |found| found.name.to_string());
     Ok(Some((tenant, name.to_string(), trash_id)))
 }
 
