@@ -117,3 +117,21 @@ class Verdict(Faults):
         self.assertIn("Accepted as lost: 15.6 KiB in 1 chunk.", store.wait())
         self.assertEqual((catalogs(), store.unreadable()), (["checkpoint-2", "checkpoint-2", "checkpoint-1"], ["lost"]))
         self.assertRegex(store.admin("loss list"), r" lost +null .* accepted\n")
+
+    def test_the_loss_of_a_block_of_tiny_objects_ends_when_they_are_deleted(self) -> None:
+        """L11: no scan passes the block, so the catalogs are copied by key."""
+        store = Store(self).start()
+        store.put("tiny", 60, 300)
+        store.put_parts("part", 300)
+        store.wait()
+        store.stop()
+        body = store.objects["tiny-30"]
+        for path in store.disks.glob("*/checkpoint-*/tree/tables/*"):
+            path.write_bytes(path.read_bytes().replace(body, bytes(len(body))))
+        lost = store.start().unreadable()
+        self.assertIn("tiny-30", lost)
+        self.assertLess(len(lost), 30)
+        eventually("they are listed", lambda: {loss["key"] for loss in store.gateway.admin("loss list")["items"]} == set(lost))
+        store.delete(*lost)
+        store.wait()
+        self.assertEqual(store.unreadable(), [])

@@ -22,7 +22,8 @@ pub use self::permits::ReadSettings;
 use self::permits::{HangDetector, PendingRead, Progress, StorePermits};
 pub use self::reads::Unreadable;
 use self::reads::{MonitoredSnapshot, PointReadPool, ScanPool, is_point_read};
-use super::keyvalue::{KeyValue, KeyValueEngine, KeyValueError, Write};
+use super::keyvalue::{KeyValue, KeyValueEngine, KeyValueError, Snapshot, Table, Write};
+use super::log::events::Keys;
 use super::log::outline::Change;
 use super::log::replicated::{Replicated, Settings, StartError, ZoneLocation};
 use super::log::sequencer::{Context, Machine, Unavailable};
@@ -102,6 +103,12 @@ impl Machine for CatalogMachine {
     type Command = LogRequest;
     type Outcome = CatalogResult<Outcome>;
     type Batch = PendingBatch;
+
+    const REFERENCED_TABLE: Option<Table> = Some(crate::state::tables::INLINE);
+
+    fn referenced_keys(snapshot: &dyn Snapshot) -> Keys<'_> {
+        inline_body::referenced_keys(snapshot)
+    }
 
     fn begin(&self, state: Arc<dyn KeyValue>, context: Context) -> PendingBatch {
         let now = Now { catalog: CatalogTime(context.time_ms), wall: WallTime(context.wall_ms) };

@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use bytes::Bytes;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{Incarnation, StoreFormat, ZoneIndex};
 use parking_lot::{Mutex, RwLock};
@@ -18,7 +19,7 @@ use super::outline::{Change, any_write};
 use super::statistics::Statistics;
 use super::worker::{LogWorker, Report};
 use super::zone_log::Base;
-use crate::embedded::keyvalue::{KeyValue, KeyValueError, Snapshot, Write};
+use crate::embedded::keyvalue::{KeyValue, KeyValueError, Snapshot, Table, Write};
 
 /// The context in which commands are evaluated.
 #[derive(Debug, Clone, Copy)]
@@ -33,6 +34,9 @@ pub struct Context {
     pub index: u64,
 }
 
+/// Keys of one table, in any order.
+pub type Keys<'a> = Box<dyn Iterator<Item = Result<Bytes, KeyValueError>> + Send + 'a>;
+
 /// The state machine that the log replicates.
 pub trait Machine: Send + Sync + 'static {
     /// A request to change the state.
@@ -42,6 +46,13 @@ pub trait Machine: Send + Sync + 'static {
     /// The pending writes of a batch, layered over the previous state.
     type Batch: Send;
 
+    /// A table whose rows are all referenced by other rows. A copy that cannot scan it reads it by key (L11).
+    const REFERENCED_TABLE: Option<Table> = None;
+
+    /// The keys in [`Machine::REFERENCED_TABLE`] that the rows of this snapshot reference.
+    fn referenced_keys(_snapshot: &dyn Snapshot) -> Keys<'_> {
+        Box::new(std::iter::empty())
+    }
     /// Begins a batch.
     fn begin(&self, state: Arc<dyn KeyValue>, context: Context) -> Self::Batch;
     /// Evaluates a command after the earlier ones in the batch. An error means that the key-value store failed, and leaves no

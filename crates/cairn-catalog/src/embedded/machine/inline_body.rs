@@ -1,18 +1,47 @@
-//! Reads an inline body in each zone, to tell a corrupt copy from a lost body (B15).
+//! Reads an inline body in each zone, to tell a corrupt copy from a lost body, and lists the bodies in use (B15, L11).
 //!
 //! An inline body never changes, and its ID is never reused. A zone that lags can therefore lack it, but cannot have other bytes.
 
+use std::ops::Bound::Unbounded;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_types::ZoneIndex;
-use cairn_types::records::InlineId;
+use cairn_types::codec::Record as _;
+use cairn_types::records::{Extent, InlineId, PartRecord, VersionRow};
 
 use super::LogMachine;
-use crate::embedded::keyvalue::KeyValueError;
-use crate::state::tables::{INLINE, inline_key};
-use crate::state::{Query, QueryResult};
+use crate::embedded::keyvalue::{KeyValueError, Snapshot, Table};
+use crate::embedded::log::events::Keys;
+use crate::state::tables::{CURRENT, INLINE, NONCURRENT, PARTS, inline_key};
+use crate::state::{Query, QueryResult, extents_of};
 use crate::{CatalogError, CatalogResult, InlineBody};
+
+/// The keys of the inline bodies that the versions and parts reference.
+pub(super) fn referenced_keys(snapshot: &dyn Snapshot) -> Keys<'_> {
+    let tables = [CURRENT, NONCURRENT, PARTS].map(|table| (table, snapshot.range(table, Unbounded, Unbounded)));
+    let rows = tables.into_iter().flat_map(|(table, rows)| rows.map(move |row| keys_in(table, &row?.1)));
+    Box::new(rows.flat_map(|keys| match keys {
+        Ok(keys) => keys.into_iter().map(Ok).collect(),
+        Err(error) => vec![Err(error)],
+    }))
+}
+
+fn keys_in(table: Table, value: &Bytes) -> Result<Vec<Bytes>, KeyValueError> {
+    let extents = if table == PARTS {
+        PartRecord::decode(value).map(|part| part.extents)
+    } else {
+        VersionRow::decode(value).map(|row| match row {
+            VersionRow::Version(version) => extents_of(version.details.body, version.summary.length),
+            VersionRow::Marker(_) => Vec::new(),
+        })
+    };
+    let extents = extents.map_err(|error| KeyValueError::Stalled { detail: error.to_string() })?;
+    Ok(extents
+        .iter()
+        .filter_map(|extent| if let Extent::Inline { id, .. } = extent { Some(inline_key(*id)) } else { None })
+        .collect())
+}
 
 impl LogMachine {
     /// See [`crate::MaintenanceCatalog::inline_body`].

@@ -141,10 +141,15 @@ impl<M: Machine> Supervisor<M> {
     /// Copies all rows, starting with this snapshot. Returns the batch that the finished copy corresponds to.
     async fn copy_state(&mut self, copying: &mut Copying<'_>, mut view: View, mut base: Base) -> Result<Base, Failure> {
         let first = base.position.index;
-        let mut failed_at = None;
+        let (mut failed_at, mut reads_by_key, mut has_read_by_key) = (None, false, false);
         loop {
             let source = view.state.clone();
-            let why = match self.copy_rows(copying, view).await? {
+            let stop = if std::mem::take(&mut reads_by_key) {
+                self.copy_by_key(copying, view).await?
+            } else {
+                self.copy_rows(copying, view).await?
+            };
+            let why = match stop {
                 Stop::Finished => break,
                 Stop::Closed => "the source catalog was closed".to_owned(),
                 Stop::Unreadable(error) => {
@@ -157,7 +162,10 @@ impl<M: Machine> Supervisor<M> {
                     }
                     let why = format!("the source catalog cannot be read: {error}");
                     if failed_at.replace(copying.cursor.clone()).is_some_and(|before| before == copying.cursor) {
-                        return Err(Failure::Retry(why));
+                        if has_read_by_key || M::REFERENCED_TABLE != Some(Table::new(copying.cursor.0)) {
+                            return Err(Failure::Retry(why));
+                        }
+                        (reads_by_key, has_read_by_key) = (true, true);
                     }
                     why
                 }
@@ -204,6 +212,34 @@ impl<M: Machine> Supervisor<M> {
         }
         self.write(copying, &writes).await?;
         Ok(stop)
+    }
+
+    /// Like [`Supervisor::copy_rows`], but reads the rest of the current table by key. A scan cannot pass a corrupt block, even
+    /// after all the rows in it have been deleted.
+    async fn copy_by_key(&mut self, copying: &mut Copying<'_>, view: View) -> Result<Stop, Failure> {
+        let (table, after, mut writes) = (Table::new(copying.cursor.0), copying.cursor.1.clone(), Vec::new());
+        let keys = M::referenced_keys(&*view.snapshot);
+        for (count, key) in (1_usize..).zip(keys) {
+            let row = key.and_then(|key| {
+                let value =
+                    if after.as_ref().is_some_and(|after| key <= *after) { None } else { view.snapshot.get(table, &key)? };
+                Ok(value.map(|value| Write::Put { table, key, value }))
+            });
+            match row {
+                Ok(row) => writes.extend(row),
+                Err(error) => return Ok(Stop::Unreadable(error)),
+            }
+            if count.is_multiple_of(self.settings.copy_rows) {
+                copying.rows += writes.len() as u64;
+                self.write(copying, &std::mem::take(&mut writes)).await?;
+                if view.state.strong_count() == 0 {
+                    return Ok(Stop::Closed);
+                }
+            }
+        }
+        self.write(copying, &writes).await?;
+        copying.cursor = (table.number() + 1, None);
+        self.copy_rows(copying, view).await
     }
 
     /// Writes rows to the copy and checks that it may continue.
