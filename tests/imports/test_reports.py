@@ -137,7 +137,7 @@ class Reports(Importing):
         old, proxy, lengths = source.s3, Proxy(self, source), itertools.count(1)
         fill(old, "files", "hot", "zone")
         for number in range(30):
-            old.put_object(Bucket="files", Key=f"sealed/{number}", Body=b"x", ServerSideEncryption="AES256")
+            old.put_object(Bucket="files", Key=f"sealed/{number}", Body=b"x", ServerSideEncryption="aws:kms")
 
         def overwrite(target: str, content: bytes) -> bytes:
             if "versions=" in target:
