@@ -442,7 +442,8 @@ async fn run(seed: u64) {
 
 #[test]
 fn verify_and_wait_end_under_traffic_with_exact_counts() {
-    for seed in cairn_testkit::seeds::range(4, 200) {
+    // With the seed 16, a step fails after it has marked versions as altered, and is repeated.
+    for seed in cairn_testkit::seeds::range(4, 200).chain([16]) {
         simulate(Box::pin(run(seed)));
     }
 }

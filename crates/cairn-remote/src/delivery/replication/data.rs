@@ -132,7 +132,7 @@ impl<'a> Reader<'a> {
             }
         };
         match outcome {
-            Outcome::Altered => self.mark_altered(replica, row, version).await?,
+            Outcome::Altered if !version.has_other_data => self.mark_altered(replica, row, version).await?,
             // A version that was sent before store format 5 gets its receipt, unless it has changed or the format refuses it.
             Outcome::Equal if version.receipt.is_none() => {
                 let receipt = self.destination.sealed(version, found.receipt).await;

@@ -100,7 +100,7 @@ impl Cursor {
     /// The replicas of a page whose data is compared. A sample has at least one.
     fn to_read<'a>(&self, page: &'a JoinedPage, last: u64, per_million: u32) -> Vec<Replica<'a>> {
         let mut all = page.replicas(self.reading.as_ref(), last);
-        all.retain(|replica| replica.row.and_then(Row::version).is_some_and(|version| !version.has_other_data));
+        all.retain(|replica| replica.row.is_some());
         let draw = |replica: &Replica<'_>| replica.row.map_or(u64::MAX, |row| self.draw(row));
         let lowest = all.iter().map(draw).min().filter(|_| self.totals.checked.read == 0);
         all.retain(|replica| draw(replica) < u64::from(per_million) || Some(draw(replica)) == lowest);
