@@ -32,13 +32,13 @@ class Pairs(Store):
 
     def test_a_zone_is_lost_and_a_sector_is_bad(self) -> None:
         self.start()
-        self.fill(replicated=4, coded=2)
+        self.fill(replicated=4, multipart=1, coded=2)
         self.lucerne.erase()
         self.geneva.corrupt("replicated-0")
         self.gland.corrupt("coded-0")
-        # B11: no copy of this object is intact, but each frame is.
-        self.geneva.corrupt("replicated-1")
-        self.gland.corrupt("replicated-1", 200_000)
+        # B11: no copy of this object is intact, but each frame is. SeaweedFS serves no part of a small damaged needle.
+        self.geneva.corrupt("multipart-0")
+        self.gland.corrupt("multipart-0", 200_000)
         self.assert_readable()
         self.replace(self.lucerne)
         self.assert_recovered()

@@ -142,8 +142,8 @@ fn describe_preserved(listed: &[BackupObject]) -> String {
         return String::new();
     }
     format!(
-        "\nThe store has lost these objects (at most 100 are listed), and the backup keeps their data from an earlier run:\n{}Restore \
-         the backup to a scratch store to get them back. If you delete them first, the next backup drops them.\n",
+        "\nThe store has lost these objects (at most 100 are listed), and the backup keeps their data from an earlier run:\n\
+         {}Restore the backup to a scratch store to get them back. If you delete them first, the next backup drops them.\n",
         objects(listed)
     )
 }
