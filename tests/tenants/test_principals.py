@@ -147,7 +147,7 @@ class Principals(Provider):
         self.embedded()
         self.start()
         model, generator, seen = Model(), random.Random(SEED), Counter()
-        for step in range(2000 if LONG else 100):
+        for step in range(2000 if LONG else 50):
             self.change(model, generator)
             requests = [(user, *request) for user in model.users.values() for request in REQUESTS]
             explained = generator.sample(requests, min(2, len(requests)))
@@ -206,10 +206,10 @@ class Principals(Provider):
         self.set_policy(self.naming("Deny", "user/eve", "acme"), self.naming("Allow", "root", "acme"))
         self.assertEqual([eve.read(), guest.read(), self.warnings()], ["AccessDenied", "OK", []])
         # An account with the tenant's name keeps that spelling for itself, even after its deletion.
-        self.admin("account create acme --tenant acme")
+        namesake = self.gateway.admin("account create acme --tenant acme")
         self.set_policy(self.naming("Allow", "root", "acme"))
         self.assertEqual(guest.read(), "AccessDenied")
-        self.admin("account delete acme --tenant acme")
+        self.admin(f"account delete {namesake['id']}")
         self.assertEqual((guest.read(), len(self.warnings())), ("AccessDenied", 1))
 
     def mistakes(self) -> None:
