@@ -52,12 +52,18 @@ fn of_data(status: &StoreStatus, stopped: &Zone) -> Vec<String> {
     }
     // The verdict counts no copy in such a zone, so whatever it calls readable is readable without it.
     let is_offline = matches!(stopped.phase, ZonePhase::Away { .. } | ZonePhase::Refused { .. } | ZonePhase::Unreachable { .. });
+    // A zone that lacks its key share is not healthy, so only that zone passes the checks above.
+    let is_only_a_share = status.verdict.is_some_and(|verdict| {
+        verdict.master_key == Some(DataState::AtRisk)
+            && verdict.catalog < Some(DataState::AtRisk)
+            && verdict.figures.is_some_and(|figures| figures.at_risk.chunks == 0)
+    });
     reasons.extend(
         match status.data_state() {
             DataState::Healthy => None,
             // Repair may be waiting for the maintenance.
             DataState::Degraded if !stopped.is_healthy() => None,
-            DataState::AtRisk if is_offline => None,
+            DataState::AtRisk if is_offline || is_only_a_share => None,
             DataState::Degraded => Some("Repair has not finished."),
             DataState::AtRisk => Some("The loss of a zone would make some data unreadable."),
             DataState::Unknown => Some("The state of the data is not known yet."),
