@@ -23,8 +23,8 @@ pub trait MaintenanceCatalog {
     /// Returns a page of one table's raw rows in key order, for `import_rows` of another catalog. Each page is its own snapshot.
     fn rows(&self, request: ListRows) -> CatalogFuture<'_, RowPage>;
 
-    /// Reads an inline body. The embedded catalog reads it in every zone, and so finds its corrupt copies (B15). Errors: `Corrupt`
-    /// only if every copy is.
+    /// Reads an inline body. The embedded catalog reads it in every zone, and so finds its corrupt copies (B15). Errors:
+    /// `Corrupt` only if every copy is.
     fn inline_body(&self, id: InlineId) -> CatalogFuture<'_, InlineBody>;
 
     /// The highest sequence number and session id assigned so far.
