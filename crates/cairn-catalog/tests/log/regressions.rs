@@ -300,7 +300,7 @@ fn shutdown_finishes_under_load() {
                     loop {
                         append(&store, &responses, list % 4).await;
                         // Simulated time stops if a refused client retries without a pause.
-                    tokio::time::sleep(Duration::from_micros(u64::from(list) * 37 + 1)).await;
+                        tokio::time::sleep(Duration::from_micros(u64::from(list) * 37 + 1)).await;
                         if store.reader().is_err() {
                             return;
                         }
