@@ -25,6 +25,18 @@ class Disks(Faults):
         for zone in store.zones:
             self.assertIn(f"WARNING  Zone {zone} is in memory (tmpfs).", doctor)
 
+    def test_a_start_leaves_out_the_zone_with_the_newest_log_if_its_checkpoint_is_unreadable(self) -> None:
+        store = Store(self).start()
+        store.put("object", size=SMALL)
+        store.stop()
+        # Among equal logs, startup chooses the last zone's. Its retry without that zone must not be locked out of the others.
+        current = store.zones["lucerne"] / "checkpoint-0/tree/current"
+        current.unlink()
+        current.mkdir()
+        self.assertIn("the zone with the newest log cannot join", store.start().gateway.output())
+        store.put("later", size=SMALL)
+        self.assertEqual(store.unreadable(), [])
+
     def test_one_unreadable_key_share_is_replaced_and_two_are_named(self) -> None:
         """K1."""
         store = Store(self).start()

@@ -19,7 +19,7 @@ use super::events::{Event, IncarnationState, Machine, SequencerSettings, Shared,
 pub use super::location::ZoneLocation;
 use super::location::{Location, Probed};
 use super::sequencer::Sequencer;
-use super::start::{Ready, form, make_ready, newest, probe_all};
+use super::start::{Locks, Ready, form, make_ready, newest, probe_all};
 use super::statistics::Statistics;
 use super::supervisor::{Supervisor, SupervisorSettings, Task, ZonePhase, ZoneStatus};
 use super::zone_log::{Base, LogSettings};
@@ -76,11 +76,12 @@ impl<M: Machine> Replicated<M> {
         machine: M,
     ) -> Result<Self, StartError> {
         let machine = Arc::new(machine);
-        let mut excluded = [false; ZONE_COUNT];
+        let (mut excluded, mut locks) = ([false; ZONE_COUNT], Locks::default());
         loop {
             let locations = Location::all(&environment, &locations, settings.log, M::find_change);
             let names = locations[0].names.clone();
-            let decided = Box::pin(Decided::find(&environment, &locations, &settings, excluded)).await?;
+            let decided = Box::pin(Decided::find(&environment, &locations, &settings, excluded, locks)).await?;
+            locks = decided.ready.each_ref().map(|ready| ready.as_ref().map(|(directory, _)| directory.lock().clone()));
             let (source, others) = (decided.source, decided.ready.iter().flatten().count() - 1);
             let replicated = Self::spawn(&environment, locations, &settings, &engine, machine.clone(), decided);
             match replicated.establish(source, others >= 2, settings.supervisor.probe_timeout).await {
@@ -92,7 +93,7 @@ impl<M: Machine> Replicated<M> {
                     // Batches that only this zone has were never acknowledged, so the other two can start without it.
                     tracing::warn!(zone = %names[source.get()], %reason, "the zone with the newest log cannot join");
                     excluded[source.get()] = true;
-                    replicated.abandon(source).await;
+                    replicated.abandon(source, &mut locks).await;
                 }
             }
         }
@@ -198,13 +199,16 @@ impl<M: Machine> Replicated<M> {
         Established::Yes
     }
 
-    /// Aborts this startup so that it can be retried without one zone.
-    async fn abandon(self, without: ZoneIndex) {
+    /// Aborts this startup so that it can be retried without one zone. The retry inherits the lock of each zone whose supervisor
+    /// has stopped, because that thread may release its own handle only a moment later.
+    async fn abandon(self, without: ZoneIndex, locks: &mut Locks) {
         let _ = self.events.send(Event::Abandon);
         for zone in ZoneIndex::ALL {
             let limit = if zone == without { Duration::from_millis(200) } else { STOP_TIMEOUT };
             let mut status = self.zones[zone.get()].clone();
-            let _ = tokio::time::timeout(limit, async { while status.changed().await.is_ok() {} }).await;
+            if tokio::time::timeout(limit, async { while status.changed().await.is_ok() {} }).await.is_err() {
+                locks[zone.get()] = None;
+            }
         }
     }
 
@@ -363,10 +367,11 @@ impl Decided {
         locations: &[Location; ZONE_COUNT],
         settings: &Settings,
         excluded: [bool; ZONE_COUNT],
+        locks: Locks,
     ) -> Result<Self, StartError> {
         let limit = settings.supervisor.probe_timeout;
         let names = &locations[0].names;
-        let (mut probed, mut mount_points) = probe_all(locations, Default::default(), limit).await;
+        let (mut probed, mut mount_points) = probe_all(locations, locks, limit).await;
         let mut start = decide(names, &probed.each_ref().map(|probed| probed.found.clone()));
         if let Start::Form { store } = start {
             let locks = probed.map(|probed| probed.lock);
@@ -394,14 +399,10 @@ impl Decided {
             }
         }
         let mut ready = [const { None }; ZONE_COUNT];
-        let mut reasons = Vec::new();
         for (index, made) in futures::future::join_all(pending_starts).await {
             match made {
                 Ok(made) => ready[index] = Some(made),
-                Err(reason) => {
-                    reasons.push(format!("{}: {reason}", names[index]));
-                    roles[index] = Role::Out(reason);
-                }
+                Err(reason) => roles[index] = Role::Out(reason),
             }
         }
         // Zones that an administrator has emptied for another history have a later incarnation than their own logs record.
@@ -416,7 +417,14 @@ impl Decided {
             Some((source, history)) if ready.iter().flatten().count() >= 2 => {
                 Ok(Self { store, epoch, source, history, roles, probed, ready, mount_points })
             }
-            _ => Err(StartError::Failed(format!("the new epoch could not be promised in two zones: {}", reasons.join("; ")))),
+            _ => {
+                let reason = |(name, role): (_, &Role)| match role {
+                    Role::Out(reason) | Role::Lost(reason) | Role::RebuildCatalog(reason) => Some(format!("{name}: {reason}")),
+                    Role::Voter | Role::Diverged(_) => None,
+                };
+                let reasons: Vec<String> = names.iter().zip(&roles).filter_map(reason).collect();
+                Err(StartError::Failed(format!("the new epoch could not be promised in two zones: {}", reasons.join("; "))))
+            }
         }
     }
 }
