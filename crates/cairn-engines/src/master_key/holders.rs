@@ -14,8 +14,9 @@ use cairn_types::records::ZoneSet;
 use cairn_zone::CopyState;
 use tokio::time::{Instant, timeout_at};
 
+use super::share_files::READ_TIMEOUT as STARTUP_TIMEOUT;
 use super::{FileKeys, ShareSupervisor, shares_of};
-use crate::embedded::blocking;
+use crate::embedded::{blocking, with_timeout};
 
 /// The deadline for the zones to return their shares.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
@@ -87,7 +88,9 @@ pub struct SharedKey {
 pub async fn shared_keys(environment: &Environment, locations: &[ZoneLocation; ZONE_COUNT], file: &FileKeys) -> Vec<SharedKey> {
     let mut found = Vec::new();
     for (zone, location) in ZoneIndex::ALL.into_iter().zip(locations) {
-        found.extend(shares_in(environment, zone, &location.path).await);
+        let (own, path) = (environment.clone(), location.path.clone());
+        let read = async move { Ok(shares_in(&own, zone, &path).await) };
+        found.extend(with_timeout(environment, STARTUP_TIMEOUT, read).await.unwrap_or_default());
     }
     let ids: BTreeSet<MasterKeyId> = found.iter().map(|share| share.key_id).filter(|id| !file.contains(*id)).collect();
     let key = |id| match holders(&found, id) {

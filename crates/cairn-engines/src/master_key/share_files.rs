@@ -17,7 +17,7 @@ use crate::ServeError;
 use crate::embedded::with_timeout;
 
 /// Startup continues without the shares of a zone that does not respond for this long.
-const READ_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// No store reaches this generation. Counting on from a file with such a name could overflow.
 const GENERATION_MAX: u64 = u64::MAX / 2;
 

@@ -82,7 +82,12 @@ pub fn check(zone: &ZoneLocation, identity: &Identity) -> Option<Finding> {
     }
     let remedy = "Give the files to the user that runs `cairn serve`. Check the disk and the kernel log.";
     if let Some(found) = needed.sentence(zone) {
-        return Some(Finding::problem(CHECK, found, "The zone stays offline, and Cairn runs on the other two.", remedy));
+        return Some(Finding::problem(
+            CHECK,
+            found,
+            "A zone that needs such a file is offline, and Cairn runs on the other two.",
+            remedy,
+        ));
     }
     let means = "Cairn ignores this share of a master key. A gateway that has the key issues new shares.";
     shares.sentence(zone).map(|found| Finding::warning(CHECK, found, means, remedy))
