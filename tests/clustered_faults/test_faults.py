@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 
 from clustered_faults.zones import SIZES, Server, Store, Zone, content
-from harness import BUCKET, ZONES, Master, eventually
+from harness import BUCKET, ZONES, Gateway, Master, eventually
 
 
 class Pairs(Store):
@@ -72,7 +72,7 @@ class Pairs(Store):
             process.send_signal(signal.SIGSTOP)
         for key in ("after-a-hang", "after-a-stop"):
             self.gateway.stop()
-            self.gateway = self.start_gateway("geneva")
+            self.gateway = Gateway(self, "gateway-geneva", "cairn serve --config gateway-geneva.toml")
             eventually("two zones serve", lambda: self.gateway.phases().count("serving") == 2)
             self.gateway.put(key)
             self.assertTrue(self.gateway.has(key))
