@@ -84,6 +84,7 @@ fn only_requests_reject_unknown_fields() {
             "RemoteGrant",
             "RewindBucket",
             "VerifyReplica",
+            "LockReplicas",
             "ScheduleVerification",
             "RetryReplication",
             "EventSelection",
