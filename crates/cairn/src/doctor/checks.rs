@@ -78,6 +78,7 @@ pub async fn all(options: &ServeOptions) -> Vec<Finding> {
             // A running gateway reports on its catalogs and shares itself.
             if Address::of(&data).and_then(|address| UnixStream::connect(&address.path)).is_err() {
                 findings.extend(super::redundancy::corrupt_catalogs(&environment, &responding).await);
+                findings.extend(super::redundancy::corrupt_logs(&environment, &responding).await);
                 stopped = <[ZoneLocation; ZONE_COUNT]>::try_from(responding).ok();
             }
         }

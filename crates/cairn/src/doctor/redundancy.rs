@@ -1,12 +1,16 @@
 //! The checks that the console repeats: what would keep the store from surviving the loss of a zone, although all are healthy.
 
+use std::sync::atomic::AtomicU64;
+
 use cairn_admin_api::{CORRUPT_CATALOG_NOTICE, CatalogStatus, DataState, StoreStatus};
 use cairn_catalog::embedded::log::copies::CORRUPT_MARKER;
+use cairn_catalog::embedded::log::outline::any_write;
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
+use cairn_catalog::embedded::log::zone_log::{OpenError, ZoneLog};
 use cairn_catalog::postgres::{PostgresSettings, Replication, inspect};
 use cairn_console::WeakPoints;
 use cairn_disk::Environment;
-use cairn_disk::zone_directory::{self, Inspection};
+use cairn_disk::zone_directory::{self, Inspection, ZoneState};
 
 use super::checks;
 use super::finding::{Finding, Level};
@@ -86,6 +90,39 @@ pub(super) async fn corrupt_catalogs(environment: &Environment, locations: &[Zon
         }));
     }
     findings
+}
+
+/// Verifies the logs of a stopped store as a start does. A zone whose log is corrupt or missing cannot vote (L5).
+pub(super) async fn corrupt_logs(environment: &Environment, locations: &[ZoneLocation]) -> Option<Finding> {
+    let (disk, progress, mut reasons) = (&*environment.disk, AtomicU64::new(0), Vec::new());
+    for ZoneLocation { name, path } in locations {
+        let Ok(Inspection::Identity(identity)) = zone_directory::inspect(disk, path).await else { continue };
+        if identity.state != ZoneState::Formed {
+            continue;
+        }
+        let log = path.join(format!("log-{}", identity.catalog));
+        // The check of the zone's files reports those that cannot be opened.
+        if let Err(error @ (OpenError::Corruption(_) | OpenError::Missing)) =
+            ZoneLog::scan(disk, log, identity.store, any_write, &progress).await
+        {
+            reasons.push(format!("Zone {name} cannot vote: {error}."));
+        }
+    }
+    match reasons.len() {
+        0 => None,
+        1 => Some(Finding::warning(
+            "catalogLog",
+            reasons.join(" "),
+            "Cairn starts only with both other zones, and rebuilds this one from them.",
+            "Check its disk. Start Cairn with all three zones, and run `cairn admin zone wait`.",
+        )),
+        _ => Some(Finding::problem(
+            "catalogLog",
+            reasons.join(" "),
+            "`cairn serve` does not start without two zones that can vote.",
+            "Do not empty any zone. Restore a backup to new directories (docs/operations/backup-and-restore.md).",
+        )),
+    }
 }
 
 /// Whether a recent state of each PostgreSQL database can be restored.

@@ -106,6 +106,21 @@ async fn the_shares_of_a_stopped_store_are_checked() {
     assert!(started.is_err(), "the doctor predicted that the start fails");
 }
 
+/// L5, B16.
+#[tokio::test]
+async fn the_logs_of_a_stopped_store_are_verified() {
+    let started = Service::start().stop_and_restart(|data| {
+        let free = ["--listen", "127.0.0.1:0"];
+        assert!(levels(&doctor(data, &free).1, "catalogLog").is_empty());
+        for (zone, expected) in [("geneva", (3, "warning")), ("gland", (1, "problem"))] {
+            std::fs::write(data.join(zone).join("log-0/0000000000000001.log"), [7; 8192]).unwrap();
+            let (code, report) = doctor(data, &free);
+            assert_eq!((code, levels(&report, "catalogLog")), (expected.0, vec![expected.1]), "{report:#}");
+        }
+    });
+    assert!(started.is_err(), "the doctor predicted that the start fails");
+}
+
 #[tokio::test]
 async fn what_would_keep_a_zone_offline_is_a_problem() {
     let free = ["--listen", "127.0.0.1:0"];
