@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use cairn_policy::{Action, Policy, PolicyKind, only_reduces};
+use cairn_policy::{Action, Named, Policy, PolicyKind, only_reduces};
 use cairn_types::codec::Record as _;
 use cairn_types::records::{
     AclGrant, AclRecord, CorsRecord, EntityKind, EntityRecord, Grantee, OfBucket, OfVersion, Permission, PolicyRecord,
@@ -82,7 +82,7 @@ impl Store {
             }
             BucketSetting::Config(change) => {
                 let block = block.union(metering.inherited_block(bucket.tenant).await?);
-                keep_principals(&bucket.config, change);
+                keep_principals(&bucket.config, change, &self.entities_of(bucket.tenant).tenant_name().await?);
                 // Otherwise the change could bring back what a concurrent one has taken away.
                 *change = change.clone().if_unchanged(&bucket.config);
                 config_reduces(&bucket.config, change, block)
@@ -110,12 +110,19 @@ impl Store {
 }
 
 /// Makes the names in a new policy mean the same users as in the old one (A7), because the comparison sees only the names.
-fn keep_principals(config: &BucketConfig, change: &mut BucketConfigChange) {
+fn keep_principals(config: &BucketConfig, change: &mut BucketConfigChange, tenant_name: &str) {
     if is_of::<PolicyRecord>(change)
         && let (Ok(Some(old)), Some(Ok(new))) = (config.get::<PolicyRecord>(), change.value.as_ref().map(PolicyRecord::decode))
-        && Policy::of_record(old).is_ok_and(|policy| policy.needs_binding())
+        && let Some(policy) = Policy::of_record(old).ok().filter(Policy::needs_binding)
     {
-        change.value = Some(PolicyRecord { binding: old.binding.clone(), ..new }.encode());
+        let mut binding = old.binding.clone();
+        // A new Deny can be the first statement that names the whole tenant.
+        if let (Some(kept), Some(fresh)) = (&mut binding, &new.binding)
+            && !policy.named().any(|named| named == Named::Account(Some(tenant_name)))
+        {
+            kept.names_whole_tenant = fresh.names_whole_tenant;
+        }
+        change.value = Some(PolicyRecord { binding, ..new }.encode());
     }
 }
 

@@ -171,6 +171,29 @@ async fn a_read_only_tenant_cannot_lift_a_block_by_removing_a_statement() {
     provider.as_tenant(store.change_bucket_config(bucket, BucketConfigChange::delete::<PolicyRecord>())).await.unwrap();
 }
 
+/// M4, A7: the policy keeps its binding, in which the tenant's name has had no meaning so far.
+#[tokio::test(start_paused = true)]
+async fn a_read_only_tenant_can_add_a_deny_for_the_whole_tenant() {
+    let provider = Provider::new().await;
+    let (store, bucket) = (&provider.world.store, provider.bucket);
+    let entities = store.entities_of(provider.acme.id);
+    provider.create(EntityKind::User, "ann", &[]).await;
+    let statement = |effect: &str, name: &str| {
+        let principal = format!(r#"{{"AWS":"arn:aws:iam::acme:{name}"}}"#);
+        format!(r#"{{"Effect":"{effect}","Principal":{principal},"Action":"s3:GetObject","Resource":"arn:aws:s3:::data/*"}}"#)
+    };
+    let (allow, deny) = (statement("Allow", "user/ann"), statement("Deny", "root"));
+    for statements in [allow.clone(), format!("{allow},{deny}")] {
+        let text = format!(r#"{{"Statement":[{statements}]}}"#);
+        let policy = cairn_policy::Policy::parse_bucket_policy(&text, "data").unwrap();
+        let policy = entities.bind(policy, &store.bucket_config(bucket).await.unwrap(), false).await.unwrap();
+        provider.as_tenant(store.change_bucket_config(bucket, policy.bucket_change(&text))).await.unwrap();
+        provider.directory.suspend(&provider.acme, Some(Suspension::ReadOnly)).await.unwrap();
+    }
+    let unmatched = entities.principal_warnings(&store.bucket_config(bucket).await.unwrap()).await.unwrap();
+    assert_eq!(unmatched, Vec::<String>::new());
+}
+
 /// M5: the cap applies to data that arrives after it, although the request or the upload started before.
 #[tokio::test(start_paused = true)]
 async fn a_write_that_started_before_a_retention_cap_obeys_it() {
