@@ -2,9 +2,12 @@
 
 import contextlib
 import json
+import os
+import time
 from datetime import UTC, datetime
 from typing import Any
 
+import pytest
 from botocore.exceptions import ClientError
 from changes.receivers import EXISTING, Changing, contents, in_days, replication, versioned, versions
 from harness import KEY, SECRET, Minio, OtherCairn, Source, client, error_of, eventually
@@ -166,6 +169,18 @@ class Verification(Changing):
         self.put("next")
         self.admin("replication wait data --no-verify")
         self.assertEqual(versions(minio.s3, "data"), versions(self.s3, "data"))
+
+    @pytest.mark.extended
+    def test_reading_obeys_the_limit_on_bytes(self) -> None:
+        """At this limit, the object takes more than one step to read."""
+        self.embedded()
+        self.pair(Minio(self))
+        self.put("sealed", os.urandom(5 << 20), ServerSideEncryption="AES256")
+        self.admin("replication wait data")
+        self.admin("bucket set-limit data --bytes 256KiB")
+        started = time.monotonic()
+        self.assertIn("Read the data of 1 of 1 version (5.0 MiB)", self.admin("replication verify data --read-data"))
+        self.assertGreater(time.monotonic() - started, 16)
 
     def test_minio(self) -> None:
         self.embedded()
