@@ -2,6 +2,7 @@
 
 import itertools
 import re
+import threading
 import time
 from datetime import UTC, datetime
 from typing import Any
@@ -129,6 +130,27 @@ class Reports(Importing):
         self.admin("tenant set-quota acme --size 100KiB")
         self.assertRegex(self.admin("import switch old"), "Warning: .* uploads will get QuotaExceeded")
         self.assertEqual(error_of(lambda: new.put_object(Bucket="first", Key="b", Body=b"b")), (403, "QuotaExceeded"))
+
+    @pytest.mark.extended
+    def test_buckets_switch_at_the_same_time(self) -> None:
+        self.embedded()
+        source, buckets = Minio(self), ["first", "second"]
+        proxy, asked, met = Proxy(self, source), {bucket: threading.Event() for bucket in buckets}, dict[str, bool]()
+        for bucket in buckets:
+            fill(source.s3, bucket, "a")
+        for command in [f"remote add old --s3 {proxy.url}", "import start old", "import wait old", "job pause import"]:
+            self.admin(command)
+
+        def wait_for_the_other(target: str, content: bytes) -> bytes:
+            bucket = re.split("[/?]", target)[1]
+            if bucket in asked and "?versioning" in target:
+                asked[bucket].set()
+                met.setdefault(bucket, all(event.wait(8) for event in asked.values()))
+            return content
+
+        proxy.change = wait_for_the_other
+        self.admin("import switch old")
+        self.assertEqual(met, dict.fromkeys(buckets, True))
 
     @pytest.mark.extended
     def test_harmless_keys_neither_fail_nor_hide_a_failure(self) -> None:

@@ -21,7 +21,7 @@ crate::endpoint::endpoints! {
 
     /// Preview or apply one step of giving existing replicas the locks that they lack.
     LockReplicas path(name: BUCKET) query(InTenant) body(LockReplicas) -> LockedPage
-        = post("/v1/buckets/{name}/replication/lock", "lock the replicas of a bucket").fails(&[NotFound, InUse]);
+        = post("/v1/buckets/{name}/replication/lock", "lock the replicas of a bucket").fails(&[NotFound, InUse]).concurrent();
 
     /// Replicate the versions that the bucket has so far received as replicas.
     SendReceived path(name: BUCKET) query(InTenant) -> Empty

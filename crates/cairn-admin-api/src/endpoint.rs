@@ -77,6 +77,7 @@ pub enum Selector {
 
 /// The declaration of an endpoint, apart from its types.
 #[derive(Debug, Clone, Copy)]
+#[allow(clippy::struct_excessive_bools, reason = "independent properties of an endpoint")]
 pub struct Operation {
     /// The name of the request's type.
     pub name: &'static str,
@@ -102,6 +103,8 @@ pub struct Operation {
     pub is_socket_only: bool,
     /// The response waits until no gateway can still have the removed bucket in its cache. The next mutation does not wait.
     pub removes_bucket: bool,
+    /// The mutation waits for a remote, so it runs beside the others.
+    pub is_concurrent: bool,
 }
 
 /// Declares an endpoint that changes nothing.
@@ -119,6 +122,7 @@ pub(crate) const fn get(path: &'static str) -> Operation {
         body_bytes_max: BODY_BYTES_MAX,
         is_socket_only: false,
         removes_bucket: false,
+        is_concurrent: false,
     }
 }
 
@@ -160,6 +164,10 @@ impl Operation {
 
     pub(crate) const fn removes_bucket(self) -> Self {
         Self { removes_bucket: true, ..self }
+    }
+
+    pub(crate) const fn concurrent(self) -> Self {
+        Self { is_concurrent: true, ..self }
     }
 
     /// The `operationId` in the OpenAPI document and the audit log.

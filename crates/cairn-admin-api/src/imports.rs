@@ -18,14 +18,15 @@ crate::endpoint::endpoints! {
 
     /// Request another pass. After the switch, it compares.
     RequestImportPass path(id: IMPORT) -> Import
-        = post("/v1/imports/{id}/pass", "request a pass of an import").fails(&[NotFound, InUse]);
+        = post("/v1/imports/{id}/pass", "request a pass of an import").fails(&[NotFound, InUse]).concurrent();
 
     /// Hand the bucket to its clients. Stop all writes to the source first.
-    SwitchImport path(id: IMPORT) -> Import = post("/v1/imports/{id}/switch", "switch an import").fails(&[NotFound, InUse]);
+    SwitchImport path(id: IMPORT) -> Import
+        = post("/v1/imports/{id}/switch", "switch an import").fails(&[NotFound, InUse]).concurrent();
 
     /// Switch an import. If its source is lost, end it and hand over the copy as it is. `notes` then says what that lacks.
     ForceImportSwitch path(id: IMPORT) -> Import
-        = post("/v1/imports/{id}/force-switch", "force the switch of an import").fails(&[NotFound, InUse]);
+        = post("/v1/imports/{id}/force-switch", "force the switch of an import").fails(&[NotFound, InUse]).concurrent();
 
     /// Let an import continue although its source is another server, or is much emptier.
     ConfirmImportSource path(id: IMPORT) -> Import

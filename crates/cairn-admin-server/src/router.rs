@@ -1,6 +1,7 @@
 //! Routes authenticated requests with axum, and collects the OpenAPI document from the same routes with aide.
 //!
-//! Mutations run one at a time, run to completion even if the client disconnects, and are recorded in the audit log.
+//! Mutations run to completion even if the client disconnects, and are recorded in the audit log. They run one at a time, unless
+//! their operation is concurrent.
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -141,7 +142,7 @@ async fn serve(operation: Operation, prepare: &Prepare, request: Request<Body>) 
     let entry = Entry::new(&operation, action, caller, inputs);
     let mutation = async move {
         let database = admin.database()?;
-        let mutation_guard = database.directory.lock().await;
+        let mutation_guard = if operation.is_concurrent { None } else { Some(database.directory.lock().await) };
         let outcome = within_limits(is_confined.then(|| database.metering.clone()), work).await;
         entry.log(outcome.as_ref().map(|done| done.access_key_id.clone()));
         drop(mutation_guard);

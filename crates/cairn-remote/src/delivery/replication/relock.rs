@@ -16,7 +16,7 @@ use super::verify::{invalid_cursor, position};
 use super::{KEYS_AT_ONCE, Replication};
 use crate::{RemoteError, RemoteResult, Remotes};
 
-/// The other changes of administrators wait for a step, so it is short.
+/// A step must end well within the time limit of the admin API.
 const REPLICAS_PER_STEP: usize = 128;
 const STEP_TIME_MAX: Duration = Duration::from_secs(30);
 
