@@ -132,6 +132,18 @@ class Reports(Importing):
         self.assertEqual(error_of(lambda: new.put_object(Bucket="first", Key="b", Body=b"b")), (403, "QuotaExceeded"))
 
     @pytest.mark.extended
+    def test_metadata_can_fill_the_quota(self) -> None:
+        self.embedded()
+        source = Minio(self)
+        self.tenant()
+        fill(source.s3, "names")
+        for number in range(60):
+            source.s3.put_object(Bucket="names", Key=f"{number:0200}", Body=b"")
+        self.admin(f"remote add old --s3 {source.url}")
+        self.admin("tenant set-quota acme --size 10KiB")
+        self.refused("import plan old --tenant acme", "of data and metadata, so uploads will get QuotaExceeded")
+
+    @pytest.mark.extended
     def test_buckets_switch_at_the_same_time(self) -> None:
         self.embedded()
         source, buckets = Minio(self), ["first", "second"]

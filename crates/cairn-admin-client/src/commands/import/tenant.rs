@@ -11,6 +11,8 @@ use crate::{Client, ClientResult};
 
 /// The share of a size quota from which a plan mentions it. The alert on the quota fires there too.
 const NEARLY_FULL_PERCENT: u64 = 90;
+/// A size quota counts the metadata beyond a hundredth of it, or beyond this if that is more (M5).
+const METADATA_ALLOWANCE_MIN: u64 = 4096;
 
 /// What some buckets need of their tenant.
 #[derive(Default)]
@@ -92,6 +94,8 @@ fn compare(limits: &TenantLimits, needs: &Needs<'_>) -> Findings {
         let start = format!("The tenant {tenant} has a size quota of {}, and with the import it holds", bytes(quota));
         if data >= quota {
             refusals.push(format!("{start} {}, so uploads will get QuotaExceeded. {advice}", bytes(data)));
+        } else if all.saturating_sub((quota / 100).max(METADATA_ALLOWANCE_MIN)) >= quota {
+            refusals.push(format!("{start} {} of data and metadata, so uploads will get QuotaExceeded. {advice}", bytes(all)));
         } else if all >= quota / 100 * NEARLY_FULL_PERCENT {
             notes.push(format!("{start} {} of data and metadata, so uploads may get QuotaExceeded. {advice}", bytes(all)));
         }
