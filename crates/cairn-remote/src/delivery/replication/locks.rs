@@ -229,6 +229,9 @@ impl Replication {
         if !destination.may_read((key.as_str(), id), subresource).await? {
             return Ok(LockState::Unknown);
         }
-        Ok(LockState::Unlocked(Box::new(Unlocked { required: required.lock(), detail, headers })))
+        // A preview must show what `set_lock` will set, which keeps the date or the mode of a stronger retention.
+        let mut required = required.lock();
+        required.retention = stronger(found.retention.filter(|retention| retention.until > now), required.retention);
+        Ok(LockState::Unlocked(Box::new(Unlocked { required, detail, headers })))
     }
 }
