@@ -39,9 +39,10 @@ pub async fn run(client: &Client, output: Output, command: LossCommand) -> Clien
         _ if result.lost.chunks == 0 => {
             "There is no new loss to accept. Data that only waits for an offline zone or server is not lost.\n".to_owned()
         }
-        (lost, true) => format!("Accepted the loss of {lost}. Its objects stay unreadable unless their data returns.\n"),
+        (lost, true) => format!("Accepted the loss of {lost}. Its objects stay unreadable unless their chunks return.\n"),
         (lost, false) => format!(
-            "Dry run: --confirm accepts the loss of {lost}. `cairn admin loss list` names its objects. Nothing was changed.\n"
+            "Dry run: --confirm accepts the loss of {lost}. `cairn admin loss list` names its objects. Cairn then discards the \
+             data of a small object that is corrupt in all three catalogs. Nothing was changed.\n"
         ),
     })
 }
