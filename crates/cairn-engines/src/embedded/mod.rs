@@ -186,7 +186,7 @@ impl Engines {
     }
 }
 
-/// Runs disk I/O on its own worker, and fails with `TimedOut` after `limit`. A hung worker does not keep the process from exiting.
+/// Runs disk I/O on its own worker, and fails with `TimedOut` after `limit`. The process can exit while the worker hangs.
 pub async fn with_timeout<T: Send + 'static>(
     environment: &Environment,
     limit: Duration,

@@ -59,8 +59,8 @@ pub(super) async fn sparse(shared: Arc<Shared>, from: Option<Bytes>, count_max: 
     let settings = &shared.settings;
     let free = shared.free_bytes().await?;
     let available = free.saturating_sub(settings.keep_free_bytes);
-    // Without space for a whole segment, a new segment may hold a single record, and so be sparse itself. In that case, offer only
-    // segments that free more than they need, and only as many as fit.
+    // Without space for a whole segment, a new segment may hold a single record, and so be sparse itself. In that case, offer
+    // only segments that free more than they need, and only as many as fit.
     let is_short = available < settings.segment_bytes;
     let mut space_left = free.saturating_sub(settings.keep_free_always()).saturating_add(allocated_free_bytes(&shared));
     let (newest, can_punch) = (shared.table.read().newest(), shared.can_punch.load(Ordering::Relaxed));

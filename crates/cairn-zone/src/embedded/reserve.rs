@@ -4,7 +4,7 @@
 //! The writer never waits for it: without a spare, the writer allocates a file itself.
 //!
 //! Prewriting writes every byte twice to save a file system journal commit on each sync. It therefore runs only under small
-//! writes. Large writes need all the disk's bandwidth and few syncs. A small zone and a disk that is short of space have no spares.
+//! writes. Large writes need all the disk's bandwidth and few syncs. A small zone or a nearly full disk has no spares.
 
 use std::io;
 use std::sync::Arc;
