@@ -2,6 +2,7 @@
 
 import os
 import re
+import shutil
 
 from faults.embedded import MIB, SMALL, Faults, Store, records
 from harness import BUCKET, ZONES, eventually
@@ -125,6 +126,10 @@ class Verdict(Faults):
         store.put_parts("part", 300)
         store.wait()
         store.stop()
+        # The blocks of different zones can end at different rows. These copies give all three the same corrupt block.
+        for zone in ["gland", "lucerne"]:
+            shutil.rmtree(store.zones[zone] / "checkpoint-0")
+            shutil.copytree(store.zones["geneva"] / "checkpoint-0", store.zones[zone] / "checkpoint-0")
         body = store.objects["tiny-30"]
         for path in store.disks.glob("*/checkpoint-*/tree/tables/*"):
             path.write_bytes(path.read_bytes().replace(body, bytes(len(body))))
