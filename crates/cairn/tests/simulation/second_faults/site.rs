@@ -351,8 +351,8 @@ impl Site {
         Ok((engines, keys))
     }
 
-    /// Starts the store. If it has no quorum, the administrator adds space, makes the files readable, or chooses the zone that has
-    /// every write.
+    /// Starts the store. If it has no quorum, the administrator adds space, makes the files readable, or chooses the zone that
+    /// has every write.
     pub async fn start(&mut self, pace: Pace) -> Result<Gateway, String> {
         let mut has_chosen = false;
         let ((engines, keys), environment) = loop {
