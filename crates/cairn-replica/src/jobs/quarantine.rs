@@ -28,19 +28,14 @@
 //! | Event | Effect |
 //! |---|---|
 //! | The catalog is unavailable. | The scan resumes at the same blob. |
-//! | The zone or the copy's server is unavailable. | The same, until a timeout. The volume then counts as unread and is rescanned
-//! later. |
-//! | The zone is offline and reports no quarantine. | A page counts only if the incarnation and the quarantine are unchanged
-//! after it. |
-//! | The catalog is rolled back (P5). | It may reference released copies again, so all state is discarded and the scan restarts.
-//! |
-//! | The catalog may have lost commits and is unreviewed (P5). | It reports no newest session. Volumes are scanned but not
-//! released. |
+//! | The zone or the copy's server is unavailable. | The same, until a timeout. The volume then counts as unread and is rescanned later. |
+//! | The zone is offline and reports no quarantine. | A page counts only if the incarnation and the quarantine are unchanged after it. |
+//! | The catalog is rolled back (P5). | It may reference released copies again, so all state is discarded and the scan restarts. |
+//! | The catalog may have lost commits and is unreviewed (P5). | It reports no newest session. Volumes are scanned but not released. |
 //! | The lease moves to another gateway. | The scan restarts, because the volume may have been released and quarantined again. |
 //! | The job is paused. | The same. |
 //! | A volume is declared lost, returns or is drained. | It leaves the scan, and the next scan starts without a backoff. |
-//! | A chunk has no good copy in any zone. | The volume stays referenced and quarantined until an administrator accepts the loss
-//! (B15). |
+//! | A chunk has no good copy in any zone. | The volume stays referenced and quarantined until an administrator accepts the loss (B15). |
 //!
 //! While no volume is quarantined, the job sends no requests, not even for a lease.
 
