@@ -176,14 +176,17 @@ impl Replicated for Trial {
     }
 
     async fn verify(&self, request: VerifyReplica) -> ClientResult<VerifiedPage> {
-        let step = async || {
-            // The next write is a moment later, and the gateway needs no time to read its sequence number.
-            if request.after.is_none() && request.sequence.is_none() {
-                let written = self.written.lock().await.clone();
-                *self.earlier.lock() = Some(written);
-            }
-            Box::pin(self.remotes.verify(self.bucket.id, request.clone())).await
-        };
+        let mut repeated = request.clone();
+        // The next write is a moment later, and the gateway needs no time to read its sequence number.
+        if request.after.is_none() && request.sequence.is_none() {
+            *self.earlier.lock() = None;
+            repeated.sequence = self.backlog().await?.position.map(|position| position.sequence);
+        }
+        if let Ok(page) = Box::pin(self.remotes.verify(self.bucket.id, request)).await {
+            return Ok(page);
+        }
+        // A repeated first step keeps the start that the oracle knows.
+        let step = async || Box::pin(self.remotes.verify(self.bucket.id, repeated.clone())).await;
         Ok(eventually(self.seed, "a step of the verification", step).await)
     }
 
