@@ -3,6 +3,7 @@
 import os
 import re
 import shutil
+from pathlib import Path
 
 from faults.embedded import MIB, SMALL, Faults, Store, records
 from harness import BUCKET, ZONES, eventually
@@ -139,4 +140,44 @@ class Verdict(Faults):
         eventually("they are listed", lambda: {loss["key"] for loss in store.gateway.admin("loss list")["items"]} == set(lost))
         store.delete(*lost)
         store.wait()
+        self.assertEqual(store.unreadable(), [])
+
+    def test_the_loss_of_tiny_objects_ends_if_the_corrupt_blocks_overlap_in_part(self) -> None:
+        """L11: the copy takes each body from any zone that can read it, including the zone that is replaced."""
+        store = Store(self).start()
+        store.put("tiny", 140, 300)
+
+        def files_with(key: str, directory: Path) -> list[Path]:
+            return [path for path in directory.glob("checkpoint-*/tree/tables/*") if store.objects[key] in path.read_bytes()]
+
+        def stop_with_all_applied() -> bool:
+            # A zone that serves no reads applies its log later.
+            store.wait()
+            store.stop()
+            if all(files_with("tiny-139", directory) for directory in store.zones.values()):
+                return True
+            store.start()
+            return False
+
+        eventually("every zone has the bodies in its tables", stop_with_all_applied)
+        # A block holds about 14 bodies. No zone can read one of the blocks, and each zone has the last copy of another.
+        last_copies = dict(zip(ZONES, ["tiny-60", "tiny-85", "tiny-110"], strict=True))
+        for zone, directory in store.zones.items():
+            for key in {"tiny-30", *last_copies.values()} - {last_copies[zone]}:
+                body = store.objects[key]
+                [path] = files_with(key, directory)
+                path.write_bytes(path.read_bytes().replace(body, bytes(len(body))))
+        store.start()
+
+        def named_loss() -> set[str]:
+            # A last copy is unavailable while its zone attempts a copy.
+            lost = set(store.unreadable())
+            listed = {loss["key"] for loss in store.gateway.admin("loss list")["items"]}
+            return lost if lost == listed and lost <= {f"tiny-{number}" for number in range(15, 46)} else set()
+
+        lost = eventually("only the block that no zone can read is lost", named_loss)
+        self.assertIn("tiny-30", lost)
+        store.delete(*lost)
+        store.wait()
+        self.assertEqual(list(store.disks.glob("*/checkpoint-0")), [])
         self.assertEqual(store.unreadable(), [])

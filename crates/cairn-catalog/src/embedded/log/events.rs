@@ -46,7 +46,8 @@ pub trait Machine: Send + Sync + 'static {
     /// The pending writes of a batch, layered over the previous state.
     type Batch: Send;
 
-    /// A table whose rows are all referenced by other rows. A copy that cannot scan it reads it by key (L11).
+    /// A table whose rows are all referenced by other rows. A copy that cannot scan it reads it by key, in any zone (L11).
+    /// A row must therefore never change, and its key must never be reused.
     const REFERENCED_TABLE: Option<Table> = None;
 
     /// The keys in [`Machine::REFERENCED_TABLE`] that the rows of this snapshot reference.

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_disk::zone_directory::ZoneDirectory;
+use cairn_types::ZoneIndex;
 use tokio::time::Instant;
 
 use super::task::{Failure, Old, ZonePhase, gone};
@@ -218,11 +219,17 @@ impl<M: Machine> Supervisor<M> {
     /// after all the rows in it have been deleted.
     async fn copy_by_key(&mut self, copying: &mut Copying<'_>, view: View) -> Result<Stop, Failure> {
         let (table, after, mut writes) = (Table::new(copying.cursor.0), copying.cursor.1.clone(), Vec::new());
+        let old_state = self.open_old_state(copying).await?;
         let keys = M::referenced_keys(&*view.snapshot);
         for (count, key) in (1_usize..).zip(keys) {
             let row = key.and_then(|key| {
-                let value =
-                    if after.as_ref().is_some_and(|after| key <= *after) { None } else { view.snapshot.get(table, &key)? };
+                if after.as_ref().is_some_and(|after| key <= *after) {
+                    return Ok(None);
+                }
+                let value = match view.snapshot.get(table, &key) {
+                    Ok(value) => value,
+                    Err(error) => Some(self.read_in_any_zone(table, &key, old_state.as_ref()).ok_or(error)?),
+                };
                 Ok(value.map(|value| Write::Put { table, key, value }))
             });
             match row {
@@ -237,9 +244,33 @@ impl<M: Machine> Supervisor<M> {
                 }
             }
         }
+        drop(old_state);
         self.write(copying, &writes).await?;
         copying.cursor = (table.number() + 1, None);
         self.copy_rows(copying, view).await
+    }
+
+    /// Opens the store that is being replaced, if the zone could rejoin with it. It may have the last copy of a row.
+    async fn open_old_state(&self, copying: &mut Copying<'_>) -> Result<Option<Arc<dyn KeyValue>>, Failure> {
+        let end = Instant::now() + self.settings.source_timeout;
+        while copying.is_optional && Instant::now() < end {
+            copying.directory.check_present().await?;
+            match self.engine.open(&copying.directory.checkpoint_path()) {
+                // A reader still holds it.
+                Err(KeyValueError::InUse { .. }) => {}
+                opened => return Ok(opened.ok()),
+            }
+            self.yield_to_writes(copying).await?;
+            tokio::time::sleep(self.settings.retry_min).await;
+        }
+        Ok(None)
+    }
+
+    /// Reads a row of [`Machine::REFERENCED_TABLE`] wherever it is intact. These stores are at other batches than the source, so
+    /// `None` does not mean that the row was deleted.
+    fn read_in_any_zone(&self, table: Table, key: &[u8], old_state: Option<&Arc<dyn KeyValue>>) -> Option<Bytes> {
+        let linked = ZoneIndex::ALL.into_iter().filter_map(|zone| self.shared.copies.state(zone));
+        linked.chain(old_state.cloned()).find_map(|state| state.get(table, key).ok().flatten())
     }
 
     /// Writes rows to the copy and checks that it may continue.
