@@ -4,6 +4,7 @@
 //! register it (S2, B4). A blob stays erasure-coded unless its shards would have to share disks only in the target.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_types::{ChunkId, ZoneIndex};
@@ -15,6 +16,9 @@ use crate::data_path::rewrite::{DISKS_NEEDED, Spread, frame};
 use crate::redundancy::KnownLoss;
 use crate::replicator::Replicator;
 use crate::writer_session::WriterSession;
+
+/// How long after its start a target store may take to learn which disks its zones have.
+const STARTUP: Duration = Duration::from_secs(30);
 
 /// Why a blob could not be copied. Chunks that were already written are left to the garbage collector.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -49,6 +53,10 @@ pub async fn transfer(
     session: &WriterSession,
     blob: &Blob,
 ) -> Result<BlobContent, TransferError> {
+    // A write would wait for its zone, but only after the layout and the disks were chosen.
+    while blob.content.layout == Layout::ErasureCoded && to.disk_counts().contains(&0) && to.zones.now() < STARTUP {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
     let has_disks = |store: &Replicator| store.disk_counts().iter().all(|count| *count >= DISKS_NEEDED);
     let layout =
         if has_disks(to) || !from.crowded_shards(&blob.content).is_empty() { blob.content.layout } else { Layout::ThreeCopies };
