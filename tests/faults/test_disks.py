@@ -6,8 +6,9 @@ import shutil
 from faults.embedded import MIB, SMALL, Faults, Store
 from harness import Gateway
 
-# Root ignores permissions unless it drops these capabilities.
-AS_A_USER = "setpriv --bounding-set=-dac_override,-dac_read_search --inh-caps=-all " if os.geteuid() == 0 else ""
+# Root ignores permissions unless it drops these capabilities. So does an ordinary user in the suite's user namespace.
+DROPPED = "--bounding-set=-dac_override,-dac_read_search" if os.geteuid() == 0 else "--ambient-caps=-all"
+AS_A_USER = f"setpriv {DROPPED} --inh-caps=-all "
 
 
 class Disks(Faults):
