@@ -136,7 +136,7 @@ async fn inject(site: &mut Site, faults: &[(Fault, usize)]) -> Result<(), String
     Ok(())
 }
 
-/// Stands in for a store so large that these jobs take weeks.
+/// Simulates a store so large that these jobs take weeks.
 async fn pause(gateway: &Gateway, jobs: &[&str]) -> Result<(), String> {
     for job in jobs {
         gateway.set_paused(job, true).await?;
