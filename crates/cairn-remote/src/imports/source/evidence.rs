@@ -65,6 +65,10 @@ impl SourceBucket {
         // SeaweedFS serves an object that is also a directory only to a GET.
         let Some(head) = self.current_by(Method::GET, key.as_str()).await? else { return Ok(None) };
         let (software, version) = (Software::of(&head), unlisted(&head).ok_or_else(|| invalid_entry("length or date"))?);
+        // SeaweedFS stores no key with `//`. Asked for `a//b`, it lists and serves `a/b` under that name.
+        if software == Software::Seaweedfs && key.as_str().contains("//") {
+            return Ok(None);
+        }
         let may_be_directory = is_plain && version.length == 0 && matches!(software, Software::Seaweedfs | Software::Unknown);
         Ok((!may_be_directory || self.current_object(key).await?.is_some()).then_some(version))
     }
