@@ -2,7 +2,7 @@
 
 import time
 
-from harness import LONG, Cluster, VolumeServer, eventually
+from harness import Cluster, VolumeServer, eventually
 from scale.stores import Store, add_server
 
 
@@ -91,10 +91,9 @@ class Repair(Store):
 
     def test_three_gateways_rebuild_a_zone_together(self) -> None:
         self.start_store()
-        # At either size, the rebuild takes long enough for an estimate.
-        count, rate = (1500, "1MiB") if LONG else (375, "256KiB")
-        gateways = self.start_gateways(3, CAIRN_REPAIR_RATE=rate)
-        keys = [f"key-{number}" for number in range(count)]
+        # At the lowest rate, the rebuild takes long enough for an estimate.
+        gateways = self.start_gateways(3, CAIRN_REPAIR_RATE="1MiB")
+        keys = [f"key-{number}" for number in range(1500)]
         self.fill(keys)
         self.assertEqual(gateways[0].run("zone wait --timeout 60s").returncode, 0)
         before = [
