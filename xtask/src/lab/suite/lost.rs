@@ -40,9 +40,12 @@ impl Suite<'_, '_> {
         })?;
         let declared_lost = clock::now();
         self.administer(reporter, &["zone", "give-up-volume", zone.name(), &volume.to_string()])?;
-        life::wait_until("no volume is reported missing", RECOVERY_SECONDS_MAX, || {
+        // The repair queue is empty until a scan has found the volume's chunks, so only the verdict shows the end (B16).
+        life::wait_until("the volume is rebuilt", RECOVERY_SECONDS_MAX, || {
             let status = self.zone_status(zone, reporter)?;
             ensure!(status["notices"].is_null(), "{status}");
+            let status = self.administer(reporter, &["zone", "status"])?;
+            ensure!(status["verdict"]["state"] == "healthy", "{status}");
             Ok(())
         })?;
         self.audit()?;
