@@ -53,7 +53,8 @@ class Repair(Store):
             self.gateways[len(keys) % 2].put(keys[-1])
             return bool(self.zone()["drains"][0]["done"])
 
-        eventually("the server is drained", is_done, 360)
+        # A drain ends after a rotation of the sessions. They rotate after 2, 4 and 8 minutes.
+        eventually("the server is drained", is_done, 660)
         self.assertIn(
             "is drained and can be turned off", gateway.run("zone status").stdout
         )

@@ -129,8 +129,8 @@ pub const STEPS: &[Step] = &[
             "crates/cairn-zone/src/seaweedfs/",
         ],
         needs: CLUSTER,
-        seconds: 240,
-        cpu_seconds: 60,
+        seconds: 410,
+        cpu_seconds: 100,
         minutes_max: 20,
         run: |context| run(context, all(&["scale/test_repair.py"], 3)),
         ..SUITE
