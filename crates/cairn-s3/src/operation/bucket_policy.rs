@@ -13,7 +13,7 @@ use crate::http::response::{self, ResponseBody, S3Response};
 use crate::xml::writer::XmlWriter;
 
 /// An extension of a `PutBucketPolicy` request, so no client can set it. The console edits a policy on behalf of a client who has
-/// not named its principals anew, so they must keep their meaning (A7).
+/// not named its principals again, so they must keep their meaning (A7).
 #[derive(Debug, Clone, Copy)]
 pub struct KeepsBinding;
 
