@@ -18,7 +18,7 @@ from pages import ROOT, BrowserTest, Gateway, Session, extended
 from playwright.sync_api import Route, expect
 
 MIB = 1 << 20
-# The limit that docs/how-to/console.md states for the whole gateway, with a small catalog cache.
+# The limit that docs/reference/limits.md states for the whole gateway, with a small catalog cache.
 HEAP_MAX = 256 * MIB
 # A search reads this many names for each request, and pauses after each million.
 STEP, MILLION = 5_000, 1_000_000
