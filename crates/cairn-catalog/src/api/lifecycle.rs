@@ -6,7 +6,7 @@ use cairn_types::lifecycle::{Action, Day};
 use cairn_types::records::{BucketRecord, LifecycleCounts, LifecycleCursor, LifecycleProgress, LifecycleRecord};
 use cairn_types::{BucketId, CatalogTime, ObjectKey, UploadId, WallTime};
 
-use crate::{CatalogFuture, ListAfter, Page};
+use crate::{CatalogFuture, Deleted, ListAfter, Page};
 
 /// The application of lifecycle rules. The rules themselves are bucket configuration.
 pub trait LifecycleCatalog {
@@ -117,4 +117,17 @@ pub struct LifecycleApplied {
     pub counts: LifecycleCounts,
     /// The stored progress.
     pub progress: LifecycleProgress,
+    /// Its deletions, in order.
+    pub expired: Vec<Expired>,
+}
+
+/// A deletion by a lifecycle rule.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Expired {
+    /// The object key.
+    pub key: ObjectKey,
+    /// Whether it deleted a version or a delete marker permanently. Otherwise it added a delete marker.
+    pub is_removal: bool,
+    /// The result, as a client would get it.
+    pub deleted: Deleted,
 }

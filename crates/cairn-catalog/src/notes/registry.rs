@@ -65,6 +65,8 @@ pub const AUDIT_DAMAGED: Kind = Kind::new("audit-1 damaged", 1, Discard, Retry(u
 pub const JOB_REPORTS: Kind = Kind::new("jobs-1", 1, Discard, Yield);
 /// For each bucket, its latest rewind.
 pub const REWIND: Kind = Kind::new("rewind-1-", 1, Discard, Yield);
+/// Its entries are the bucket history, and its text lists the gateways that write them (H2).
+pub const HISTORY: Kind = Kind::new("history-1", 1, Discard, Retry(32));
 /// For each importing bucket, the age of its copy and the result of its last check (I6).
 pub const IMPORT: Kind = Kind::new("import-1-", 1, Discard, Retry(32));
 /// For each remote, the buckets that an administrator has decided not to import (I6).

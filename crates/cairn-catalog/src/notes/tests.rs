@@ -52,6 +52,7 @@ fn the_names_are_stable() {
         (AUDIT_DAMAGED, "audit-1 damaged"),
         (JOB_REPORTS, "jobs-1"),
         (REWIND, "rewind-1-"),
+        (HISTORY, "history-1"),
         (IMPORT, "import-1-"),
         (LEFT_OUT_BUCKETS, "left-out-1-"),
         (CONSOLE_SESSIONS, "console/sessions/"),

@@ -11,9 +11,9 @@
 
 use cairn_types::records::{
     AclRecord, BlobContent, BucketRecord, BucketTagsRecord, CorsRecord, EncryptionRecord, ImportRecord, Layout, LifecycleRecord,
-    LockConfiguration, MetadataQuotaRecord, ObjectEncryptionRecord, OfBucket, OfVersion, OwnershipRecord, PolicyRecord,
-    PublicPrefixesRecord, Quota, RateLimitRecord, Registered, ReplicaRecord, TrashRecord, UploadHeadersRecord, UsageRecord,
-    WebsiteRecord,
+    LockConfiguration, LoggingRecord, MetadataQuotaRecord, ObjectEncryptionRecord, OfBucket, OfVersion, OwnershipRecord,
+    PolicyRecord, PublicPrefixesRecord, Quota, RateLimitRecord, Registered, ReplicaRecord, TrashRecord, UploadHeadersRecord,
+    UsageRecord, WebsiteRecord,
 };
 
 use super::columns::VersionColumns;
@@ -35,6 +35,7 @@ pub(super) const BUCKET_KINDS: &[u8] = &[
     <RateLimitRecord as Registered<OfBucket>>::KIND.number,
     <MetadataQuotaRecord as Registered<OfBucket>>::KIND.number,
     <TrashRecord as Registered<OfBucket>>::KIND.number,
+    <LoggingRecord as Registered<OfBucket>>::KIND.number,
     subscribers::NOTIFICATIONS,
     subscribers::REPLICATION,
 ];

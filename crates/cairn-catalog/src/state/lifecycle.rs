@@ -26,8 +26,8 @@ use super::versions::{Stored, add_delete_marker, current, null_pointer, remove_c
 use super::{WRITES_SOFT_MAX, subscribers, uploads};
 use crate::embedded::log::rules::{Rule, holds};
 use crate::{
-    ApplyLifecycle, CatalogError, CatalogResult, LifecycleApplied, LifecycleBucket, LifecycleBuckets, LifecycleScan,
-    LifecycleTarget, ListAfter, Page, UploadName,
+    ApplyLifecycle, CatalogError, CatalogResult, Deleted, Expired, LifecycleApplied, LifecycleBucket, LifecycleBuckets,
+    LifecycleScan, LifecycleTarget, ListAfter, Page, UploadName,
 };
 
 /// The kind under which the rules are stored.
@@ -101,7 +101,8 @@ pub(super) fn apply(transaction: &mut Transaction<'_>, request: ApplyLifecycle) 
     let now = transaction.now();
     let counts = LifecycleCounts { examined: scanned.examined, locked: scanned.locked, ..LifecycleCounts::default() };
     let replication = subscribers::replication(transaction, bucket)?;
-    let mut batch = Batch { bucket, versioning: settings.versioning, rules, replication, moment: Moment { now, day }, counts };
+    let (versioning, moment) = (settings.versioning, Moment { now, day });
+    let mut batch = Batch { bucket, versioning, rules, replication, moment, counts, expired: Vec::new() };
 
     // Noncurrent rows come first. Their successor may be a current version that this batch removes.
     targets.sort_by_key(|target| !matches!(target, LifecycleTarget::Version { successor: Some(_), .. }));
@@ -115,7 +116,7 @@ pub(super) fn apply(transaction: &mut Transaction<'_>, request: ApplyLifecycle) 
         }
         let applied = match target {
             LifecycleTarget::Version { key, sequence, successor, action } => {
-                batch.apply_to_version(transaction, key.as_bytes(), sequence, successor, action)
+                batch.apply_to_version(transaction, &key, sequence, successor, action)
             }
             LifecycleTarget::Upload { key, id } => batch.abort(transaction, key, id),
         };
@@ -132,7 +133,7 @@ pub(super) fn apply(transaction: &mut Transaction<'_>, request: ApplyLifecycle) 
         None => LifecycleProgress { running: None, finished: Some(pass), ..expected },
     };
     transaction.put_record(LIFECYCLE, bucket_key(bucket), &progress);
-    Ok(LifecycleApplied { counts: batch.counts, progress })
+    Ok(LifecycleApplied { counts: batch.counts, progress, expired: batch.expired })
 }
 
 /// Whether expiring this current version deletes its data. Otherwise it stays behind a delete marker.
@@ -171,6 +172,7 @@ struct Batch {
     replication: Option<ReplicationRecord>,
     moment: Moment,
     counts: LifecycleCounts,
+    expired: Vec<Expired>,
 }
 
 impl Batch {
@@ -189,12 +191,12 @@ impl Batch {
     fn apply_to_version(
         &mut self,
         transaction: &mut Transaction<'_>,
-        key: &[u8],
+        name: &ObjectKey,
         sequence: u64,
         successor: Option<u64>,
         action: Action,
     ) -> CatalogResult<bool> {
-        let bucket = self.bucket;
+        let (bucket, key) = (self.bucket, name.as_bytes());
         let current = current(transaction, bucket, key)?;
         let found = match successor {
             Some(successor) => self.noncurrent_row(transaction, key, sequence, successor, current.as_ref())?,
@@ -215,6 +217,9 @@ impl Batch {
         count(&mut self.counts, &row, action, self.versioning);
         if action == Action::Remove || (action == Action::Expire && self.versioning == Versioning::Unversioned) {
             changes::log(transaction, bucket, key, Event::Expire, Subject::Removed(row_id(&row)))?;
+            let version_id = (self.versioning != Versioning::Unversioned).then(|| row_id(&row));
+            let deleted = Deleted { version_id, is_delete_marker: matches!(row, VersionRow::Marker(_)), changed: true };
+            self.expired.push(Expired { key: name.clone(), is_removal: true, deleted });
         }
         if let (Action::Remove, Standing::Noncurrent { since, .. }) = (action, standing) {
             super::history::gap_until(transaction, bucket, since.wall)?;
@@ -228,7 +233,8 @@ impl Batch {
                 // A `null` marker would replace a noncurrent `null` version, which no rule has selected (E3).
                 let has_older_null = null_pointer(transaction, bucket, key)?.is_some();
                 let versioning = if has_older_null { Versioning::Enabled } else { self.versioning };
-                add_delete_marker(transaction, bucket, key, versioning, current, Event::ExpireMarker)?;
+                let deleted = add_delete_marker(transaction, bucket, key, versioning, current, Event::ExpireMarker)?;
+                self.expired.push(Expired { key: name.clone(), is_removal: false, deleted });
             }
             (Action::Transition(class), VersionRow::Version(mut version)) => {
                 version.summary.storage_class = class;

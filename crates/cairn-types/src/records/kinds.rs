@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use super::access::{AclRecord, OwnershipRecord, PolicyRecord, PublicPrefixesRecord};
 use super::{BucketTagsRecord, CorsRecord, ReleasedNamesRecord, UploadHeadersRecord};
-use super::{DomainRecord, PublicBlockRecord, WebsiteRecord};
+use super::{DomainRecord, LoggingRecord, PublicBlockRecord, WebsiteRecord};
 use super::{EncryptionRecord, KeyRecord, MasterKeyRecord, ObjectEncryptionRecord, StoreEncryptionRecord};
 use super::{ImportRecord, LifecycleRecord, PausedJobRecord, RemoteRecord, StorageClassRecord};
 use super::{MetadataQuotaRecord, PeopleRecordedRecord, PersonRecord, RetiredTokenRecord, TrashRecord};
@@ -53,6 +53,7 @@ register! { OfBucket;
     13 => RateLimitRecord, "a rate limit", V3;
     14 => MetadataQuotaRecord, "a quota for metadata", V4;
     15 => TrashRecord, "the terms of the trash", V4;
+    16 => LoggingRecord, "server access logging", V5;
 }
 
 register! { OfVersion;

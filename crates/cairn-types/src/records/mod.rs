@@ -8,6 +8,7 @@ mod changes;
 mod directory;
 mod encryption;
 mod entity;
+mod history;
 mod import;
 mod jobs;
 mod kinds;
@@ -15,6 +16,7 @@ mod layout;
 mod lifecycle;
 mod limits;
 mod lock;
+mod logging;
 mod metering;
 mod public_names;
 mod remote;
@@ -47,6 +49,7 @@ pub use encryption::{
     KeyVersion, MasterKeyRecord, ObjectEncryptionRecord, Salt, StoreEncryptionRecord, encrypted_frame_count, encrypted_length,
 };
 pub use entity::{EntityId, EntityKind, EntityRecord, PeopleRecordedRecord, PersonRecord, PolicyDocument};
+pub use history::{Caller, DroppedRecord, Effect, HistoryEntry, HistoryRecord};
 pub use import::{ImportCounts, ImportPass, ImportPhase, ImportProgress, ImportRecord, ImportSurvey, ImportedKeyRecord};
 pub use jobs::PausedJobRecord;
 pub use kinds::{
@@ -63,6 +66,7 @@ pub use lock::{
     DefaultRetention, LegalHold, LockConfiguration, LockRefusal, ObjectLock, Retention, RetentionMode, RetentionPeriod,
     VersionChange,
 };
+pub use logging::{LogKeyFormat, LoggingRecord};
 pub use metering::{ByClass, Hour, Meter, MeterRecord, OtherBytes, Resolution, SizeSample, Traffic};
 pub use public_names::{DomainRecord, PublicBlockRecord};
 pub use remote::{RemoteGrant, RemoteRecord, RemoteService, SealedSecret};
