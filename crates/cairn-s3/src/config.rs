@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_store::api::ObjectOwnership;
+use cairn_store::requests::Views;
 use ipnet::IpNet;
 use tokio::sync::Semaphore;
 
@@ -28,6 +29,8 @@ pub struct Config {
     pub default_object_ownership: ObjectOwnership,
     /// Whether customer-provided encryption keys are accepted over a connection that is neither TLS nor loopback.
     pub allows_sse_c_without_tls: bool,
+    /// Receive the records of requests.
+    pub views: Views,
     /// The resource limits.
     pub limits: Limits,
 }
@@ -43,6 +46,7 @@ impl Default for Config {
             trusted_proxies: Vec::new(),
             oidc_issuers: Vec::new(),
             default_object_ownership: ObjectOwnership::BucketOwnerEnforced,
+            views: Views::default(),
             limits: Limits::default(),
         }
     }

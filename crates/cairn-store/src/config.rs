@@ -14,6 +14,7 @@ use cairn_replica::session::SessionConfig;
 use cairn_replica::zones::ZonesConfig;
 
 use crate::LifecycleConfig;
+use crate::requests::Views;
 use crate::storage_classes::ClassesConfig;
 
 /// The configuration of a store.
@@ -21,6 +22,8 @@ use crate::storage_classes::ClassesConfig;
 pub struct StoreConfig {
     /// This gateway's display name in the list of sessions.
     pub gateway: String,
+    /// Receive the deletions of lifecycle rules and rewinds.
+    pub views: Views,
     /// The number of the store's catalog database ([`crate::sharding`]); 0 for the first or only one.
     pub database: usize,
     /// Whether no other process can write (L10). Sessions that are open at start-up then belong to dead processes and are closed
@@ -114,6 +117,7 @@ impl Default for StoreConfig {
     fn default() -> Self {
         Self {
             gateway: "gateway".to_owned(),
+            views: Views::default(),
             database: 0,
             sole_writer: true,
             request_timeout: Duration::from_secs(30),

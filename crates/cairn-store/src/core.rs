@@ -5,6 +5,7 @@
 //! that deadline, and the outcome of a hung change is reported as unknown.
 
 use std::future::Future;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -19,6 +20,7 @@ use tokio::time::Instant;
 use crate::api::{StoreError, StoreResult};
 use crate::config::StoreConfig;
 use crate::error::store_error;
+use crate::requests::waits::{Wait, during};
 
 /// Shared by the store, its readers and its workers.
 pub(crate) struct Core {
@@ -49,6 +51,11 @@ impl RetryBudget {
             pause: config.retry_pause,
             backoff: Backoff { min: config.retry_pause, max: config.retry_pause_max },
         }
+    }
+
+    /// Like [`RetryBudget::pause`], and counts the time as `wait`.
+    pub(crate) async fn pause_for(&mut self, wait: Wait) -> bool {
+        during(wait, pin!(self.pause())).await
     }
 
     /// Sleeps before the next attempt; returns `false` if the deadline would pass.
@@ -113,9 +120,9 @@ impl Core {
     ) -> CatalogResult<T> {
         let mut retries = self.retry_budget();
         loop {
-            match within(retries.until, request(&*self.catalog)).await {
+            match within(retries.until, during(Wait::Catalog, request(&*self.catalog))).await {
                 Err(error @ (CatalogError::Busy(_) | CatalogError::Unavailable(_))) => {
-                    if self.has_lost_quorum(&retries) || !retries.pause().await {
+                    if self.has_lost_quorum(&retries) || !retries.pause_for(Wait::Catalog).await {
                         return Err(error);
                     }
                 }
@@ -142,7 +149,7 @@ impl Core {
     /// Waits until two zones are online.
     pub(crate) async fn wait_for_quorum(&self, retries: &mut RetryBudget) -> StoreResult<()> {
         while self.zones_online() < 2 {
-            if self.has_lost_quorum(retries) || !retries.pause().await {
+            if self.has_lost_quorum(retries) || !retries.pause_for(Wait::Zones).await {
                 return Err(self.too_few_zones());
             }
         }
@@ -171,7 +178,7 @@ impl Core {
                 _ => {
                     // Writes that waited for an administrator would use up the permits that reads need.
                     let cause = self.catalog.outage_cause();
-                    if cause.is_some() || !retries.pause().await {
+                    if cause.is_some() || !retries.pause_for(Wait::Catalog).await {
                         let cause = cause.unwrap_or("no writer session is open: the catalog does not respond");
                         return Err(StoreError::Unavailable(cause.to_owned()));
                     }

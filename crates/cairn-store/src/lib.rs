@@ -10,6 +10,7 @@
 //! - [`encryption`]: server-side encryption of objects, and the keys for it.
 //! - [`storage_classes`]: the layout of each storage class, and the scan that applies it.
 //! - [`metering`]: the usage history, rate limits and the quotas of tenants.
+//! - [`requests`]: the record of a request, and the views that receive it.
 //! - [`sharding`]: several catalog databases behind one [`api::ObjectStore`].
 //! - [`migration`]: copies a store to another deployment.
 //! - [`backup`]: copies an embedded store to a directory, and restores it.
@@ -32,6 +33,7 @@ pub mod losses;
 pub mod metering;
 pub mod migration;
 mod objects;
+pub mod requests;
 pub mod sharding;
 pub mod storage_classes;
 mod store;

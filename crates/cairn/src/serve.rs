@@ -135,6 +135,7 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
         trusted_proxies: options.trusted_proxies.clone(),
         oidc_issuers,
         default_object_ownership,
+        views: store.config().views.clone(),
         limits,
     };
     let service = S3Service::new(services.objects.clone(), config, environment.clock.clone(), &*environment.random);

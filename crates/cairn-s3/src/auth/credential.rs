@@ -112,7 +112,11 @@ pub fn parse_authorization_header(value: &[u8]) -> S3Result<AuthorizationHeader<
             Some(("Signature", value)) => signature.replace(value),
             // There are exactly three components, so an unknown one is reported below as a missing one.
             Some(_) => None,
-            None => return Err(malformed(&format!("the authorization component \"{component}\" is malformed."))),
+            None => {
+                // The component may be the signature, so the message must not be logged.
+                let error = malformed(&format!("the authorization component \"{component}\" is malformed."));
+                return Err(error.detail("a component of the Authorization header has no '='"));
+            }
         };
         if duplicate.is_some() {
             return Err(malformed(&format!("the authorization component \"{}\" is given twice.", name_of(component))));

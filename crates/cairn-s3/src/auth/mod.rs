@@ -13,6 +13,7 @@ mod coverage;
 mod credential;
 mod form;
 mod keys;
+mod mismatch;
 mod presigned;
 mod request;
 mod signing_key;
@@ -21,7 +22,7 @@ mod version_2;
 
 use std::sync::Arc;
 
-use cairn_s3_wire::sigv4::{Variant, canonical_request, string_to_sign};
+use cairn_s3_wire::sigv4::{SigningKey, Variant, canonical_request, string_to_sign};
 use cairn_store::api::{AccessKey, ObjectStore};
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
@@ -38,6 +39,7 @@ pub(crate) use sts::authenticate_sts;
 pub use version_2::{PresignedV2, is_presigned_v2, parse_presigned_v2};
 pub(crate) use version_2::{has_header_v2, request_timestamp_v2};
 
+use self::mismatch::{Mismatch, SearchBudget};
 use self::request::check_clock_skew;
 use crate::error::{S3Error, S3Result, code};
 use crate::http::headers::FindHeader as _;
@@ -48,6 +50,7 @@ use crate::text::{date, hexadecimal, latin1};
 #[derive(Default)]
 pub struct Authenticator {
     signing_keys: SigningKeyCache,
+    searches: SearchBudget,
 }
 
 impl Authenticator {
@@ -79,7 +82,7 @@ impl Authenticator {
         now: u64,
     ) -> S3Result<Authenticated> {
         if has_header_v2(request.headers) {
-            return version_2::parse_header(request, value, now)?.authenticate(store, request, now).await;
+            return version_2::parse_header(request, value, now)?.authenticate(store, request, &self.searches, now).await;
         }
         let header = parse_authorization_header(value)?;
         credential::CredentialLocation::Header.check_scope(&header.scope)?;
@@ -102,14 +105,14 @@ impl Authenticator {
         };
         let payload = PayloadMode::parse(payload_text)?;
         let key = request.find_key(store, header.scope.access_key_id, now).await?;
-        self.verify(key, request, &header, &timestamp_text, payload_text, payload)
+        self.verify(key, request, &header, &timestamp_text, (payload_text, payload), now)
     }
 
     async fn authenticate_query(&self, store: &dyn ObjectStore, request: &Request<'_>, now: u64) -> S3Result<Authenticated> {
         if is_presigned_v2(request.query) {
             let presigned = parse_presigned_v2(request.query)?;
             presigned.check_time(now)?;
-            return presigned.signature.authenticate(store, request, now).await;
+            return presigned.signature.authenticate(store, request, &self.searches, now).await;
         }
         let presigned = parse_presigned_query(request.query)?;
         credential::CredentialLocation::Query.check_scope(&presigned.authorization.scope)?;
@@ -121,7 +124,7 @@ impl Authenticator {
         let payload = PayloadMode::parse(payload_text)?;
         let timestamp_text = date::compact(presigned.timestamp);
         let key = request.find_key(store, presigned.authorization.scope.access_key_id, now).await?;
-        self.verify(key, request, &presigned.authorization, &timestamp_text, payload_text, payload)
+        self.verify(key, request, &presigned.authorization, &timestamp_text, (payload_text, payload), now)
     }
 
     fn verify(
@@ -130,8 +133,8 @@ impl Authenticator {
         request: &Request<'_>,
         authorization: &AuthorizationHeader<'_>,
         timestamp: &[u8; 16],
-        payload_text: &[u8],
-        payload: PayloadMode,
+        (payload_text, payload): (&[u8], PayloadMode),
+        now: u64,
     ) -> S3Result<Authenticated> {
         coverage::require_signed(request.headers, authorization.signed_headers)?;
         let access_key_id = authorization.scope.access_key_id;
@@ -143,7 +146,15 @@ impl Authenticator {
         if !Variant::of(request.signable()).any(|variant| signing_key.verify(&signed_texts(variant).0, &authorization.signature))
         {
             let (to_sign, canonical) = signed_texts(Variant::default());
-            return Err(signature_mismatch(access_key_id, &to_sign, &hex::encode(authorization.signature))
+            let AuthorizationHeader { scope, signed_headers, signature } = authorization;
+            let matches = |request: &Request<'_>, secret: &[u8]| {
+                let canonical = canonical_request(request.signable(), signed_headers, payload_text, Variant::default());
+                SigningKey::derive(secret, scope.date, scope.region)
+                    .verify(&string_to_sign(timestamp, scope, &canonical), signature)
+            };
+            let mismatch = Mismatch { request, secret: key.secret.expose(), signed_headers, matches: &matches };
+            return Err(signature_mismatch(access_key_id, &to_sign, &hex::encode(signature))
+                .detail(mismatch.explain(&self.searches, now))
                 .field("CanonicalRequest", latin1::decode_unless_utf8(&canonical))
                 .field("CanonicalRequestBytes", hex_dump(&canonical)));
         }

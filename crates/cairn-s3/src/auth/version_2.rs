@@ -12,6 +12,7 @@ use http::{HeaderMap, HeaderName};
 use sha1::Sha1;
 use subtle::ConstantTimeEq;
 
+use super::mismatch::{Mismatch, SearchBudget};
 use super::request::{
     Authenticated, CLOCK_SKEW_SECONDS_MAX, EXPIRES_SECONDS_MAX, PayloadMode, Request, check_clock_skew, missing_date,
     seconds_iso8601,
@@ -192,7 +193,13 @@ impl<'a> SignatureV2<'a> {
     }
 
     /// Finds the key and verifies the signature. The caller has checked the time.
-    pub(super) async fn authenticate(&self, store: &dyn ObjectStore, request: &Request<'_>, now: u64) -> S3Result<Authenticated> {
+    pub(super) async fn authenticate(
+        &self,
+        store: &dyn ObjectStore,
+        request: &Request<'_>,
+        searches: &SearchBudget,
+        now: u64,
+    ) -> S3Result<Authenticated> {
         let payload = match request.query.get(CONTENT_SHA256).map(str::trim) {
             Some(value) if !value.is_empty() && !request.headers.contains_key(CONTENT_SHA256) => {
                 PayloadMode::parse(value.as_bytes())?
@@ -203,8 +210,13 @@ impl<'a> SignatureV2<'a> {
             return Err(S3Error::invalid_request("Signed chunks require Signature Version 4."));
         }
         let key = request.find_key(store, self.access_key_id, now).await?;
-        if !signed_paths(request).into_iter().any(|path| self.verify(request, path, key.secret.expose())) {
-            return Err(S3Error::new(&code::SIGNATURE_DOES_NOT_MATCH).field("AWSAccessKeyId", self.access_key_id));
+        let matches = |request: &Request<'_>, secret: &[u8]| {
+            signed_paths(request).into_iter().any(|path| self.verify(request, path, secret))
+        };
+        if !matches(request, key.secret.expose()) {
+            let cause =
+                Mismatch { request, secret: key.secret.expose(), signed_headers: "", matches: &matches }.explain(searches, now);
+            return Err(S3Error::new(&code::SIGNATURE_DOES_NOT_MATCH).field("AWSAccessKeyId", self.access_key_id).detail(cause));
         }
         Ok(Authenticated { key: Some(key), payload, chunk_signer: None })
     }

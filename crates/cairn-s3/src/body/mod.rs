@@ -17,6 +17,7 @@ use bytes::Bytes;
 use cairn_digest::DigestThreads;
 use cairn_store::api::{BodyFailed, Digests, ObjectBody, ObjectBodyExt as _};
 use cairn_store::metering::{Pacer, Starved};
+use cairn_store::requests::waits::{self, Wait};
 use cairn_types::{Checksum, ChecksumAlgorithm, ETag};
 use h2::RecvStream;
 use http_body::Body as _;
@@ -135,6 +136,9 @@ impl Inbound {
             return Poll::Pending;
         }
         let polled = self.poll_source(context);
+        if polled.is_pending() {
+            waits::note(Wait::Client);
+        }
         if let (Some(pacer), Poll::Ready(Some(Ok(bytes)))) = (&self.pacer, &polled) {
             pacer.moved(bytes.len());
         }

@@ -20,9 +20,11 @@ mod turnstile;
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_store::requests::waits::{Wait, during};
 use cairn_types::TenantId;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -340,7 +342,8 @@ impl Admission {
             }
             Waiting { admission: self, requester, number, bytes, decision, is_done: false }
         };
-        match tokio::time::timeout(self.limits.wait_max, &mut waiting.decision).await {
+        let decided = during(Wait::Admission, pin!(tokio::time::timeout(self.limits.wait_max, &mut waiting.decision))).await;
+        match decided {
             Ok(Ok(true)) => Ok(waiting.admitted()),
             Ok(_) => {
                 waiting.is_done = true;
@@ -398,7 +401,7 @@ impl RequestPermit {
     pub async fn wait_for_turn(&self) {
         let party = Some(self.claim.lock().requester.party).filter(|party| *party != Party::Unverified);
         if let Some(turnstile) = party.and_then(|party| self.admission.turnstiles.of(party)) {
-            Box::pin(turnstile.pass()).await;
+            during(Wait::Admission, Box::pin(turnstile.pass())).await;
         }
     }
 

@@ -55,6 +55,12 @@ impl<'a> Query<'a> {
         self.0.iter().filter(move |(own, _)| own == name).map(|(_, value)| &**value)
     }
 
+    /// Returns a copy without the parameters of this name.
+    #[must_use]
+    pub(crate) fn without(&self, name: &str) -> Self {
+        Self(self.0.iter().filter(|(own, _)| own != name).cloned().collect())
+    }
+
     /// Returns all names and values, as a signature covers them.
     pub fn as_slice(&self) -> &[(Cow<'a, str>, Cow<'a, str>)] {
         &self.0

@@ -5,6 +5,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use cairn_store::api::{StoreError, StoreResult};
+use cairn_store::requests::waits::Wait;
 use futures::stream::BoxStream;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderName, LAST_MODIFIED};
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
@@ -13,7 +14,7 @@ use http_body::{Body, Frame, SizeHint};
 use super::admission::RequestPermit;
 use super::request_id::RequestId;
 use crate::error::{S3Error, code};
-use crate::observe::RequestRecord;
+use crate::observe::SendingRequest;
 use crate::text::date;
 use crate::xml::writer::XmlWriter;
 
@@ -24,7 +25,7 @@ pub type S3Response = Response<ResponseBody>;
 pub struct ResponseBody {
     content: Content,
     /// Holds the request's permit until the last byte is sent, and records the outcome.
-    record: Option<RequestRecord>,
+    record: Option<SendingRequest>,
 }
 
 enum Content {
@@ -72,7 +73,7 @@ impl ResponseBody {
     }
 
     /// Keeps the request's metrics and access log record until the body has been sent.
-    pub(crate) fn hold(&mut self, mut record: RequestRecord) {
+    pub(crate) fn hold(&mut self, mut record: SendingRequest) {
         if matches!(self.content, Content::Empty) {
             record.mark_complete();
         }
@@ -92,13 +93,8 @@ impl ResponseBody {
             }
         }
     }
-}
 
-impl Body for ResponseBody {
-    type Data = Bytes;
-    type Error = BodyError;
-
-    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+    fn poll_content(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         if self.size_hint().lower() > 0
             && let Some(pacer) = self.record.as_mut().and_then(|record| record.pacer.as_mut())
         {
@@ -125,13 +121,33 @@ impl Body for ResponseBody {
                     Some(Err(error)) => Some(Err(error.into())),
                 };
                 if let Some(Err(error)) = &outcome {
-                    let request_id = self.record.as_ref().map(RequestRecord::request_id);
+                    let request_id = self.record.as_ref().map(SendingRequest::request_id);
                     tracing::warn!(request_id = request_id.as_ref().map(RequestId::as_str), %error, "aborted a response body");
                 }
                 self.content = Content::Empty;
                 Poll::Ready(outcome)
             }
         }
+    }
+}
+
+impl Body for ResponseBody {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let Some(mut stopwatch) = self.record.as_mut().and_then(|record| record.stopwatch.take()) else {
+            return self.poll_content(context);
+        };
+        let polled = stopwatch.poll(|| self.poll_content(context));
+        if polled.is_ready() {
+            // The connection asks for the next piece when the client has made room for it.
+            stopwatch.start(Wait::Client);
+        }
+        if let Some(record) = &mut self.record {
+            record.stopwatch = Some(stopwatch);
+        }
+        polled
     }
 
     fn is_end_stream(&self) -> bool {

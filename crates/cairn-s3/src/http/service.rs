@@ -3,7 +3,9 @@
 //! No operation runs before the signature is verified and the access decision has allowed it. Until then the body is not read, so
 //! `100 Continue` is not sent.
 
+use std::future::poll_fn;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 
 use cairn_digest::DigestThreads;
@@ -36,7 +38,8 @@ use crate::config::Config;
 use crate::error::{S3Error, S3Result, code};
 use crate::feature;
 use crate::observe::{
-    AccessLog, ActiveRequest, DenialLimiter, OperationLabel, RequestInfo, RequestMetrics, TimeoutKind, is_billed,
+    AccessLog, ActiveRequest, DenialLimiter, OperationLabel, RequestInfo, RequestMetrics, TimeoutKind, claimed_key_id,
+    cut_at_credential, is_billed, reason_of,
 };
 use crate::operation;
 use crate::sts;
@@ -80,7 +83,6 @@ impl S3Service {
                 wait_max: config.limits.request_wait_max,
             }),
             metrics: RequestMetrics::new(config.limits.counted_buckets_max),
-            access_log: OnceLock::new(),
             metering: OnceLock::new(),
             health: OnceLock::new(),
             warned_at: Mutex::default(),
@@ -107,9 +109,9 @@ impl S3Service {
         &self.0.metrics
     }
 
-    /// Enables the access log. Only the first call has an effect.
+    /// Enables the access log.
     pub fn set_access_log(&self, log: AccessLog) {
-        let _ = self.0.access_log.set(log);
+        self.0.config.views.subscribe(&Arc::new(log));
     }
 
     /// Enables the usage history, rate limits and the quotas of tenants. Only the first call has an effect.
@@ -162,13 +164,9 @@ impl S3Service {
         let cors_bucket = OnceLock::new();
         let limits = &shared.config.limits;
         inbound.set_slow_client_timer(SlowClientTimer::new(limits.body_idle_timeout, limits.body_rate_min));
-        let (permit, outcome) = match shared.admit(&parts, observed.info.client.address, had_body).await {
-            Ok(permit) => {
-                let outcome = shared.handle(&parts, &mut inbound, &permit, &mut observed.info, &cors_bucket, request_id).await;
-                permit.wait_for_turn().await;
-                (Some(permit), shared.charge_late(&parts, &mut observed.info, outcome).await)
-            }
-            Err(error) => (None, Err(error)),
+        let (permit, outcome) = {
+            let mut work = pin!(shared.admit_and_handle(&parts, &mut inbound, &mut observed.info, &cors_bucket, request_id));
+            poll_fn(|context| observed.stopwatch.poll(|| work.as_mut().poll(context))).await
         };
         let (mut response, error) = match outcome {
             Ok(mut response) => {
@@ -213,11 +211,13 @@ impl S3Service {
                 (response, Some(error))
             }
         };
+        if permit.is_some() {
+            shared.attribute(&parts, &mut observed.info, error.as_ref()).await;
+        }
         let denial = error.as_ref().filter(|error| error.code().status == StatusCode::FORBIDDEN);
         if let Some(denial) = denial.or_else(|| response.extensions().get::<operation::DeniedEntry>().map(|entry| &entry.0)) {
             shared.log_denial(denial, &parts, &observed.info, &request_id);
         }
-        let is_stream = response.body().is_stream();
         if parts.version == Version::HTTP_2 && observed.info.key.is_none() {
             response.extensions_mut().insert(UnauthenticatedResponse);
         }
@@ -225,7 +225,7 @@ impl S3Service {
             // Otherwise only a bucket with CORS rules would send this header, and so reveal that it exists (A3).
             cors::set_vary(response.headers_mut());
         }
-        let record = observed.responded(response.status(), error.as_ref(), inbound.received(), is_stream, permit);
+        let record = observed.responded(&response, error.as_ref(), inbound.received(), permit);
         response.body_mut().hold(record);
         // `100 Continue` was sent exactly if there is a body and the handler polled it.
         let was_continued = had_body && inbound.is_polled();
@@ -257,6 +257,25 @@ impl S3Service {
 }
 
 impl Shared {
+    /// Returns the request's permit, if it was admitted, and its outcome.
+    async fn admit_and_handle(
+        &self,
+        parts: &Parts,
+        inbound: &mut Inbound,
+        info: &mut RequestInfo,
+        cors_bucket: &OnceLock<Arc<Bucket>>,
+        request_id: RequestId,
+    ) -> (Option<RequestPermit>, S3Result<S3Response>) {
+        match self.admit(parts, info.client.address, !inbound.is_at_end()).await {
+            Ok(permit) => {
+                let outcome = self.handle(parts, inbound, &permit, info, cors_bucket, request_id).await;
+                permit.wait_for_turn().await;
+                (Some(permit), self.charge_late(parts, info, outcome).await)
+            }
+            Err(error) => (None, Err(error)),
+        }
+    }
+
     /// Waits for the admission permit of a request that is not verified yet.
     async fn admit(&self, parts: &Parts, client: Option<IpAddr>, has_body: bool) -> S3Result<RequestPermit> {
         let source = client.map_or_else(SourceAddress::others, SourceAddress::of);
@@ -288,18 +307,18 @@ impl Shared {
     /// Logs a denied request with its reason, unless too many were logged recently.
     fn log_denial(&self, error: &S3Error, parts: &Parts, info: &RequestInfo, request_id: &RequestId) {
         let Some(suppressed) = self.denials.admit(info.key.is_some(), self.clock.monotonic()) else { return };
-        let claimed = || error.fields().iter().find(|(name, _)| *name == "AWSAccessKeyId").map(|(_, value)| value.as_str());
+        let claimed = claimed_key_id(parts, info, Some(error));
         // The client chooses the host, the path and a claimed ID, so their lengths are limited. The query may hold a signature.
         let excerpt = |text: &str| text.chars().take(256).collect::<String>();
         tracing::info!(
             request_id = request_id.as_str(),
-            operation = info.operation.unwrap_or(OperationLabel::Unknown).name(),
+            operation = info.label().name(),
             host = parts.headers.get(HOST).and_then(|host| host.to_str().ok()).map(excerpt),
-            path = excerpt(parts.uri.path()),
-            access_key_id = info.key.as_ref().map(|key| &*key.access_key_id).or_else(claimed).map(excerpt),
+            path = excerpt(&cut_at_credential(parts.uri.path())),
+            access_key_id = info.key.as_ref().map(|key| &*key.access_key_id).or(claimed.as_deref()).map(excerpt),
             client = info.client.address.map(tracing::field::display),
             code = error.code().name,
-            reason = excerpt(error.log_detail().unwrap_or_else(|| error.message())),
+            reason = excerpt(&reason_of(error, info)),
             suppressed = (suppressed > 0).then_some(suppressed),
             "access denied"
         );
@@ -440,6 +459,7 @@ fn log(error: &S3Error, parts: &Parts, request_id: &RequestId) {
     let (request_id, code, status) = (request_id.as_str(), error.code().name, error.code().status.as_u16());
     // The query is not logged, because it may contain a signature.
     let (method, path, detail) = (parts.method.as_str(), parts.uri.path(), error.log_detail().unwrap_or_default());
+    let path = &*cut_at_credential(path);
     if status >= 500 && status != 501 {
         tracing::warn!(request_id, method, path, code, status, detail, "request failed");
     } else {

@@ -18,7 +18,7 @@ use super::request_id::RequestIds;
 use crate::auth::Authenticator;
 use crate::config::Config;
 use crate::error::{S3Error, S3Result, code};
-use crate::observe::{AccessLog, DenialLimiter, RequestMetrics};
+use crate::observe::{DenialLimiter, RequestMetrics};
 
 /// The state shared by all requests.
 pub struct Shared {
@@ -32,7 +32,6 @@ pub struct Shared {
     pub default_tenant: TenantId,
     /// The request metrics.
     pub metrics: RequestMetrics,
-    pub(crate) access_log: OnceLock<AccessLog>,
     pub(crate) metering: OnceLock<Arc<Metering>>,
     pub(super) health: OnceLock<Arc<dyn Health>>,
     pub(super) authenticator: Authenticator,

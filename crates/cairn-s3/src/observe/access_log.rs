@@ -1,10 +1,12 @@
-//! The access log: selects the requests to log and formats their fields.
+//! The access log: the view that selects the records to log and formats their fields.
 
-use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use http::Method;
+use cairn_store::requests::waits::{Limit, Wait};
+use cairn_store::requests::{DeletionOutcome, Exchange, Origin, Outline, RequestRecord, View};
+use cairn_types::{ObjectKey, TenantId, WallTime};
 
 pub use super::line::AccessLogFormat;
 use super::line::Line;
@@ -62,38 +64,6 @@ pub struct AccessLog {
     seen: AtomicU64,
 }
 
-/// The fields that are known when the response starts or the request is abandoned.
-pub(crate) struct Entry<'a> {
-    pub wall: Duration,
-    pub request_id: &'a str,
-    pub peer: Option<SocketAddr>,
-    pub operation: &'static str,
-    pub method: &'a Method,
-    pub bucket: Option<&'a str>,
-    pub key: Option<&'a str>,
-    pub access_key_id: Option<&'a str>,
-    pub user_agent: Option<&'a str>,
-    pub status: u16,
-    pub error: Option<&'static str>,
-}
-
-/// A partial line that waits for the request to end.
-#[derive(Debug)]
-pub(crate) struct PendingLine {
-    line: Line,
-    /// Whether the line is written even if the request is not slow.
-    is_selected: bool,
-}
-
-/// The fields that are known when the request ends.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Completion {
-    pub duration: Duration,
-    pub received: u64,
-    pub sent: u64,
-    pub outcome: &'static str,
-}
-
 impl AccessLog {
     /// Creates a log that writes its lines to `sink`.
     #[must_use]
@@ -101,67 +71,111 @@ impl AccessLog {
         Self { config, sink, seen: AtomicU64::new(0) }
     }
 
-    /// Returns `None` if the request will not be logged, so that no [`Entry`] is built. Otherwise returns whether it is logged
-    /// even if it is not slow. `may_become_slow` means that the response is still streaming.
-    pub(crate) fn decide(&self, method: &Method, status: u16, so_far: &Completion, may_become_slow: bool) -> Option<bool> {
-        let is_error = status >= 400;
-        let is_read = matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS);
-        let is_wanted = match self.config.which {
+    fn passes_filter(&self, method: &str, status: u16) -> bool {
+        match self.config.which {
             AccessLogFilter::None => false,
-            AccessLogFilter::Errors => is_error,
-            AccessLogFilter::Changes => is_error || !is_read,
+            AccessLogFilter::Errors => status >= 400,
+            AccessLogFilter::Changes => status >= 400 || !matches!(method, "GET" | "HEAD" | "OPTIONS"),
             AccessLogFilter::All => true,
-        };
-        let is_selected = is_wanted && (is_error || self.is_sampled());
-        (is_selected || may_become_slow || self.is_slow(so_far)).then_some(is_selected)
+        }
     }
 
     fn is_sampled(&self) -> bool {
         self.config.one_in <= 1 || self.seen.fetch_add(1, Ordering::Relaxed).is_multiple_of(self.config.one_in)
     }
 
-    fn is_slow(&self, end: &Completion) -> bool {
-        let seconds = (end.received + end.sent) / self.config.slow_bytes_per_second.max(1);
-        end.duration >= self.config.slow_after.saturating_add(Duration::from_secs(seconds))
+    fn is_slow(&self, exchange: &Exchange) -> bool {
+        let seconds = (exchange.received + exchange.sent) / self.config.slow_bytes_per_second.max(1);
+        exchange.duration >= self.config.slow_after.saturating_add(Duration::from_secs(seconds))
     }
 
-    pub(crate) fn begin(&self, entry: &Entry<'_>, is_selected: bool) -> PendingLine {
+    fn begin(&self, log: &str, record: &RequestRecord) -> Line {
+        let exchange = record.exchange.as_ref();
+        let WallTime(time) = record.time.after(exchange.map_or(Duration::ZERO, |exchange| exchange.response_after));
         let mut line = Line::new(self.config.form);
-        let milliseconds = u64::try_from(entry.wall.as_millis()).unwrap_or(u64::MAX);
-        line.text("time", &String::from_utf8_lossy(&date::iso8601(milliseconds)));
-        line.text("log", "access").text("request_id", entry.request_id);
-        if let Some(peer) = entry.peer {
-            line.text("remote", &peer.to_string());
-        }
-        line.text("operation", entry.operation).text("method", entry.method.as_str());
-        line.number("status", entry.status.into());
-        let optional = [
-            ("error", entry.error),
-            ("bucket", entry.bucket),
-            ("key", entry.key),
-            ("access_key_id", entry.access_key_id),
-            ("user_agent", entry.user_agent),
-        ];
-        for (name, value) in optional {
-            if let Some(value) = value {
-                line.text(name, value);
-            }
-        }
-        PendingLine { line, is_selected }
+        line.text("time", &date::iso8601_string(time)).text("log", log);
+        line.optional("request_id", exchange.map(|exchange| &exchange.request_id));
+        line
     }
 
-    pub(crate) fn end(&self, pending: PendingLine, end: &Completion) {
-        let is_slow = self.is_slow(end);
-        if !pending.is_selected && !is_slow {
-            return;
-        }
-        let mut line = pending.line;
-        line.number("received_bytes", end.received).number("sent_bytes", end.sent);
-        line.milliseconds("duration_ms", end.duration.as_micros());
-        line.text("outcome", end.outcome);
+    fn log_request(&self, record: &RequestRecord, exchange: &Exchange, is_slow: bool) {
+        let mut line = self.begin("access", record);
+        line.optional("remote", exchange.peer.map(|peer| peer.to_string()));
+        line.text("operation", record.operation).text("method", &exchange.method).number("status", exchange.status.into());
+        line.optional("error", exchange.failure.as_ref().map(|failure| failure.code));
+        line.optional("bucket", record.bucket_name.as_ref()).optional("key", record.key.as_ref());
+        line.optional("access_key_id", record.caller.as_ref().map(|caller| &caller.access_key_id));
+        line.optional("user_agent", exchange.user_agent.as_ref());
+        line.number("received_bytes", exchange.received).number("sent_bytes", exchange.sent);
+        line.milliseconds("duration_ms", exchange.duration.as_micros()).text("outcome", exchange.ending.name());
         if is_slow {
             line.mark("slow");
         }
+        add_caller(&mut line, record);
+        line.optional("version_id", record.version_id.map(|id| id.to_string()));
+        for (name, wait) in ["admission_ms", "rate_limit_ms", "catalog_ms", "zones_ms", "client_ms"].into_iter().zip(Wait::ALL) {
+            if !exchange.waits.of(wait).is_zero() {
+                line.milliseconds(name, exchange.waits.of(wait).as_micros());
+            }
+        }
+        line.optional("limit", exchange.waits.limit.map(Limit::name));
+        line.optional("reason", exchange.failure.as_ref().map(|failure| &failure.reason));
         (self.sink)(line.finish());
+    }
+
+    fn log_deletions(&self, record: &RequestRecord) {
+        for deletion in &record.deletions {
+            let mut line = self.begin("deletion", record);
+            line.text("operation", record.operation).optional("bucket", record.bucket_name.as_ref());
+            line.text_up_to("key", &deletion.key, ObjectKey::LENGTH_MAX);
+            line.optional("version_id", deletion.version_id.map(|id| id.to_string())).text("result", deletion.result());
+            if let DeletionOutcome::Failed(code) = deletion.outcome {
+                line.text("error", code);
+            }
+            line.optional("access_key_id", record.caller.as_ref().map(|caller| &caller.access_key_id));
+            add_caller(&mut line, record);
+            (self.sink)(line.finish());
+        }
+    }
+}
+
+/// Adds who made the request, and for which tenant.
+fn add_caller(line: &mut Line, record: &RequestRecord) {
+    line.optional("client", record.client.map(|address| address.to_string()));
+    // A request must not wait for the lookup of a tenant's name, so only the tenant's own keys bring it.
+    match (record.caller_for_tenant().and_then(|caller| caller.identity.as_ref()), record.tenant) {
+        (Some(identity), _) => line.text("tenant", &identity.tenant_name),
+        (None, Some(TenantId(id))) => line.number("tenant_id", id),
+        (None, None) => line,
+    };
+    if let Some(identity) = record.caller.as_ref().and_then(|caller| caller.identity.as_ref()) {
+        line.text("account", &identity.account_name).optional("user", identity.user.as_ref());
+        line.optional("role", identity.role.as_ref()).optional("session", identity.session.as_ref());
+    }
+    line.optional("origin", (record.origin != Origin::Client).then(|| record.origin.name()));
+    line.optional("administrator", record.administrator.as_ref());
+}
+
+impl View for AccessLog {
+    fn wants(&self, request: &Outline<'_>) -> bool {
+        request.elapsed >= self.config.slow_after || self.passes_filter(request.method, request.status)
+    }
+
+    fn record(&self, record: &Arc<RequestRecord>) {
+        let Some(exchange) = &record.exchange else {
+            if matches!(self.config.which, AccessLogFilter::Changes | AccessLogFilter::All) {
+                self.log_deletions(record);
+            }
+            return;
+        };
+        let is_selected = self.passes_filter(&exchange.method, exchange.status) && (exchange.status >= 400 || self.is_sampled());
+        let is_slow = self.is_slow(exchange);
+        if is_selected || is_slow {
+            self.log_request(record, exchange, is_slow);
+        }
+        // The line of `DeleteObject` has its key.
+        if is_selected && record.key.is_none() {
+            self.log_deletions(record);
+        }
     }
 }

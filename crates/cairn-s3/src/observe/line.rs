@@ -30,13 +30,26 @@ impl Line {
 
     /// Adds a text field. A value longer than [`TEXT_LENGTH_MAX`] is truncated and ends in `…`.
     pub fn text(&mut self, name: &str, value: &str) -> &mut Self {
+        self.text_up_to(name, value, TEXT_LENGTH_MAX)
+    }
+
+    /// Adds a text field, if it has a value.
+    pub fn optional(&mut self, name: &str, value: Option<impl AsRef<str>>) -> &mut Self {
+        match value {
+            Some(value) => self.text(name, value.as_ref()),
+            None => self,
+        }
+    }
+
+    /// Like [`Line::text`], with another limit.
+    pub fn text_up_to(&mut self, name: &str, value: &str, length_max: usize) -> &mut Self {
         self.name(name);
         let is_quoted = self.form == AccessLogFormat::Json || !is_plain(value);
         if is_quoted {
             self.text.push('"');
         }
         for (count, character) in value.chars().enumerate() {
-            if count == TEXT_LENGTH_MAX {
+            if count == length_max {
                 self.text.push('…');
                 break;
             }

@@ -1,21 +1,22 @@
-//! Request metrics and the access log.
+//! Request metrics, the record of each request, and the access log.
 //!
 //! Guarantees:
 //!
 //! - Counting a request takes about a dozen relaxed atomic additions and two clock reads, with no lock and no allocation.
 //! - Clients cannot create label values. Operations come from a fixed list. Buckets must exist and be accessible to the client,
 //!   and their number is limited.
-//! - A log line contains no secret and nothing derived from one. The only header in it is `User-Agent`. The query is omitted,
-//!   because it can hold a signature. A line is never split, whatever names contain.
+//! - A record is built only if a view wants it, or if the response may still take long.
+//! - A record contains no secret and nothing derived from one. A log line is never split, whatever names contain.
 //! - A slow or stuck log reader never blocks a request.
 
 pub mod access_log;
 mod bill;
 mod buckets;
 mod denials;
-
+mod describe;
 mod line;
 mod record;
+mod redact;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -27,7 +28,9 @@ pub use access_log::{AccessLog, AccessLogConfig, AccessLogFilter, AccessLogForma
 pub(crate) use bill::is_billed;
 pub use buckets::{BucketCounts, BucketSlot, BucketTable};
 pub(crate) use denials::DenialLimiter;
-pub(crate) use record::{ActiveRequest, RequestInfo, RequestRecord};
+pub(crate) use describe::{claimed_key_id, reason_of};
+pub(crate) use record::{ActiveRequest, RequestInfo, SendingRequest};
+pub(crate) use redact::cut_at_credential;
 
 /// How a request ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,24 +1,26 @@
-//! Tracks one request, so that it is counted and logged however it ends.
+//! Tracks one request, so that it is counted and recorded however it ends.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_store::api::AccessKey;
+use cairn_store::api::{AccessKey, Bucket};
 use cairn_store::metering::{BucketMeter, Pacer};
-use http::header::USER_AGENT;
-use http::{StatusCode, request::Parts};
+use cairn_store::requests::waits::Stopwatch;
+use cairn_store::requests::{Deletion, Ending, Outline, RequestRecord};
+use cairn_types::{ObjectKey, TenantId};
+use http::{HeaderMap, StatusCode, request::Parts};
 
-use super::access_log::{Completion, Entry, PendingLine};
 use super::bill::{self, Bill};
+use super::describe::Described;
 use super::{BucketSlot, OperationLabel, Outcome, RequestSummary};
 use crate::error::S3Error;
 use crate::http::admission::RequestPermit;
 use crate::http::client::Client;
 use crate::http::endpoint::Endpoint;
 use crate::http::request_id::RequestId;
+use crate::http::response::S3Response;
 use crate::http::shared::Shared;
-use crate::text::latin1;
 
 /// The status logged if the client disconnected before the response. It is never sent.
 const STATUS_ABANDONED: u16 = 499;
@@ -28,6 +30,8 @@ const STATUS_ABANDONED: u16 = 499;
 pub(crate) struct RequestInfo {
     /// The ID in the response.
     pub request_id: Option<RequestId>,
+    /// The other end of the connection.
+    pub peer: Option<SocketAddr>,
     /// Where the request came from.
     pub client: Client,
     /// What the host addresses. A custom domain is known only once the request is admitted.
@@ -42,6 +46,28 @@ pub(crate) struct RequestInfo {
     pub key: Option<Arc<AccessKey>>,
     /// What the request costs its tenant.
     pub bill: Bill,
+    /// The bucket that the request addresses, even if the client may not access it.
+    pub addressed: Option<Arc<Bucket>>,
+    /// Whether that bucket has been looked up.
+    pub is_resolved: bool,
+    /// The tenant of the access key that a request without a verified signature claims.
+    pub claimed_tenant: Option<TenantId>,
+    /// The object key of a POST Object upload.
+    pub key_in_form: Option<ObjectKey>,
+    /// The keys to delete. A handler adds them before its commit, because the client may disconnect during it.
+    pub deletions: Vec<Deletion>,
+}
+
+impl RequestInfo {
+    /// The operation's label.
+    pub fn label(&self) -> OperationLabel {
+        self.operation.unwrap_or(OperationLabel::Unknown)
+    }
+
+    /// Records the result of looking up the request's bucket.
+    pub fn resolved(&mut self, bucket: Option<&Arc<Bucket>>) {
+        (self.addressed, self.is_resolved) = (bucket.cloned(), true);
+    }
 }
 
 /// A request that is being handled. If it is dropped before it has a response, it counts as abandoned.
@@ -49,19 +75,21 @@ pub(crate) struct ActiveRequest<'a> {
     shared: &'a Arc<Shared>,
     parts: &'a Parts,
     request_id: RequestId,
-    peer: Option<SocketAddr>,
     started: Duration,
     pub info: RequestInfo,
+    pub stopwatch: Stopwatch,
     has_response: bool,
 }
 
 /// A request whose response is being sent.
-pub(crate) struct RequestRecord {
+pub(crate) struct SendingRequest {
     shared: Arc<Shared>,
     request_id: RequestId,
     started: Duration,
     sum: RequestSummary,
-    line: Option<PendingLine>,
+    record: Option<Box<RequestRecord>>,
+    /// Set if there is a record.
+    pub stopwatch: Option<Stopwatch>,
     /// Keeps the request counted as running.
     permit: Option<RequestPermit>,
     /// Counts the response's bytes, if they are billed.
@@ -77,39 +105,45 @@ impl<'a> ActiveRequest<'a> {
         let endpoint = Endpoint::in_own_domain(&shared.config, parts);
         let info = RequestInfo {
             request_id: Some(request_id),
+            peer,
             client: Client::of(&shared.config, peer, parts.extensions.get().copied(), &parts.headers),
             ..RequestInfo { is_own_domain: endpoint.is_some(), endpoint: endpoint.unwrap_or_default(), ..RequestInfo::default() }
         };
-        Self { shared, parts, request_id, peer, started, info, has_response: false }
+        Self { shared, parts, request_id, started, info, stopwatch: Stopwatch::default(), has_response: false }
     }
 
-    /// Records the response. `is_stream` means that sending it may take long.
+    /// Records the response.
     pub fn responded(
         mut self,
-        status: StatusCode,
+        response: &S3Response,
         error: Option<&S3Error>,
         received: u64,
-        is_stream: bool,
         permit: Option<RequestPermit>,
-    ) -> RequestRecord {
+    ) -> SendingRequest {
         self.has_response = true;
-        let duration = self.duration();
+        let (status, is_stream, duration) = (response.status(), response.body().is_stream(), self.duration());
         let outcome = Outcome::Status(status.as_u16());
         // These are not server failures, so they do not count against the operation's error rate.
         let label = match status {
             StatusCode::NOT_IMPLEMENTED => OperationLabel::NotImplemented,
             StatusCode::SERVICE_UNAVAILABLE | StatusCode::BAD_REQUEST if self.info.bill.is_refused => OperationLabel::RateLimited,
-            _ => self.label(),
+            _ => self.info.label(),
         };
-        RequestRecord {
+        let pacer = self.info.bill.pacer().filter(|_| is_stream || status.is_success() || self.info.bill.has_error_document);
+        // Such a response may yet become slow, or end after a trace has started.
+        let may_take_long = is_stream || pacer.is_some();
+        let record = (may_take_long || self.is_wanted(status.as_u16(), duration))
+            .then(|| Box::new(self.record(status.as_u16(), error, response.headers(), received)));
+        SendingRequest {
             shared: Arc::clone(self.shared),
             request_id: self.request_id,
             started: self.started,
             sum: RequestSummary { label, bucket: self.info.bucket, outcome, duration, received, sent: 0 },
-            line: self.line(status.as_u16(), error, &Completion { duration, received, sent: 0, outcome: "" }, is_stream),
+            stopwatch: record.is_some().then(|| std::mem::take(&mut self.stopwatch)),
+            record,
             permit,
             meter: self.info.bill.count(self.shared, bill::kind_of(&self.parts.method, label), status, received),
-            pacer: self.info.bill.pacer().filter(|_| is_stream || status.is_success() || self.info.bill.has_error_document),
+            pacer,
             is_complete: false,
         }
     }
@@ -118,31 +152,15 @@ impl<'a> ActiveRequest<'a> {
         self.shared.clock.monotonic().saturating_sub(self.started)
     }
 
-    fn label(&self) -> OperationLabel {
-        self.info.operation.unwrap_or(OperationLabel::Unknown)
+    fn is_wanted(&self, status: u16, elapsed: Duration) -> bool {
+        let (operation, method, bucket) = (self.info.label().name(), self.parts.method.as_str(), self.info.addressed.as_deref());
+        self.shared.config.views.want(&Outline { operation, method, status, bucket, elapsed })
     }
 
-    fn line(&self, status: u16, error: Option<&S3Error>, so_far: &Completion, is_stream: bool) -> Option<PendingLine> {
-        let log = self.shared.access_log.get()?;
-        let is_selected = log.decide(&self.parts.method, status, so_far, is_stream)?;
-        let target = self.info.endpoint.target(self.parts).ok();
-        // For a rejected request, log the access key ID that it claimed, if the error names one.
-        let claimed = || error?.fields().iter().find(|(name, _)| *name == "AWSAccessKeyId").map(|(_, value)| value.as_str());
-        let user_agent = self.parts.headers.get(USER_AGENT).map(|value| latin1::decode_unless_utf8(value.as_bytes()));
-        let entry = Entry {
-            wall: self.shared.clock.wall(),
-            request_id: self.request_id.as_str(),
-            peer: self.peer,
-            operation: self.label().name(),
-            method: &self.parts.method,
-            bucket: target.as_ref().and_then(|target| target.bucket.as_deref()),
-            key: target.as_ref().and_then(|target| target.key.as_ref()).map(cairn_types::ObjectKey::as_str),
-            access_key_id: self.info.key.as_ref().map(|key| &*key.access_key_id).or_else(claimed),
-            user_agent: user_agent.as_deref(),
-            status,
-            error: error.map(|error| error.code().name),
-        };
-        Some(log.begin(&entry, is_selected))
+    fn record(&mut self, status: u16, error: Option<&S3Error>, response: &HeaderMap, received: u64) -> RequestRecord {
+        let (shared, parts, elapsed) = (&**self.shared, self.parts, self.duration());
+        let record = Described { shared, parts, info: &self.info, status, error, response, received, elapsed }.record();
+        RequestRecord { deletions: std::mem::take(&mut self.info.deletions), ..record }
     }
 }
 
@@ -152,18 +170,20 @@ impl Drop for ActiveRequest<'_> {
             return;
         }
         let duration = self.duration();
-        let (label, bucket) = (self.label(), self.info.bucket);
+        let (label, bucket) = (self.info.label(), self.info.bucket);
         self.shared.metrics.count(&RequestSummary { label, bucket, outcome: Outcome::Abandoned, duration, received: 0, sent: 0 });
-        let end = Completion { duration, received: 0, sent: 0, outcome: "abandoned" };
-        if let Some(line) = self.line(STATUS_ABANDONED, None, &end, false)
-            && let Some(log) = self.shared.access_log.get()
-        {
-            log.end(line, &end);
+        if self.is_wanted(STATUS_ABANDONED, duration) {
+            let waits = self.stopwatch.read();
+            let mut record = self.record(STATUS_ABANDONED, None, &HeaderMap::new(), 0);
+            if let Some(exchange) = &mut record.exchange {
+                (exchange.duration, exchange.waits, exchange.ending) = (exchange.response_after, waits, Ending::Abandoned);
+            }
+            self.shared.config.views.publish(record);
         }
     }
 }
 
-impl RequestRecord {
+impl SendingRequest {
     /// Returns the request's ID.
     pub fn request_id(&self) -> RequestId {
         self.request_id
@@ -191,17 +211,21 @@ impl RequestRecord {
     }
 }
 
-impl Drop for RequestRecord {
+impl Drop for SendingRequest {
     fn drop(&mut self) {
+        let waits = self.stopwatch.as_mut().map(Stopwatch::read).unwrap_or_default();
         let duration = self.shared.clock.monotonic().saturating_sub(self.started);
         let metrics = &self.shared.metrics;
         metrics.count(&RequestSummary { duration, ..self.sum });
         if !self.is_complete {
             metrics.aborted_responses.add(1);
         }
-        if let (Some(line), Some(log)) = (self.line.take(), self.shared.access_log.get()) {
-            let outcome = if self.is_complete { "answered" } else { "broken off" };
-            log.end(line, &Completion { duration, received: self.sum.received, sent: self.sum.sent, outcome });
+        let Some(mut record) = self.record.take() else { return };
+        if let Some(exchange) = &mut record.exchange {
+            (exchange.duration, exchange.waits, exchange.sent) = (duration, waits, self.sum.sent);
+            exchange.is_billed = self.meter.is_some();
+            exchange.ending = if self.is_complete { Ending::Answered } else { Ending::BrokenOff };
         }
+        self.shared.config.views.publish(*record);
     }
 }

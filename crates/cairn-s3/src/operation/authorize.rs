@@ -87,7 +87,9 @@ impl S3Call<'_> {
 
     /// Looks up the request's bucket, decides the operation's IAM action, and records the bucket for metrics and CORS.
     pub(super) async fn authorize(&self, info: &mut RequestInfo, cors_bucket: &OnceLock<Arc<Bucket>>) -> S3Result<Arc<Bucket>> {
-        let found = self.allowed_bucket().await;
+        let addressed = self.find_bucket(self.bucket_name).await?;
+        info.resolved(addressed.as_ref());
+        let found = self.allow(addressed).await;
         // A client that retries DeleteBucket treats NoSuchBucket as success, so every gateway must know of the deletion first.
         if self.authorization.operation == Operation::DeleteBucket
             && found.as_ref().is_err_and(|error| error.code() == &code::NO_SUCH_BUCKET)
@@ -104,11 +106,14 @@ impl S3Call<'_> {
 
     /// Returns the request's bucket unless the operation is denied. A denied client does not learn whether the bucket exists.
     pub(super) async fn allowed_bucket(&self) -> S3Result<Arc<Bucket>> {
+        self.allow(self.find_bucket(self.bucket_name).await?).await
+    }
+
+    async fn allow(&self, bucket: Option<Arc<Bucket>>) -> S3Result<Arc<Bucket>> {
         let operation = self.authorization.operation;
         let is_batch = operation == Operation::DeleteObjects;
         // The keys of a batch are in its body, and its handler decides each of them.
         let key = if is_batch { Some("") } else { self.key.as_ref().map(ObjectKey::as_str) };
-        let bucket = self.find_bucket(self.bucket_name).await?;
         let request = self.access_request(self.action(), bucket.as_deref(), key);
         let Some(bucket) = &bucket else { return Err(self.missing_bucket(&request, None)) };
         let is_pending = match self.decide(&request, None) {

@@ -78,7 +78,7 @@ pub(super) async fn run(call: &mut S3Call<'_>, info: &mut RequestInfo) -> S3Resu
         outcome => outcome,
     };
     match created {
-        Ok(_) => {}
+        Ok(bucket) => info.resolved(Some(&bucket)),
         // "If you re-create an existing bucket that you already own in us-east-1, Amazon S3 returns 200 OK" (AWS,
         // "CreateBucket"). If the request has tags or settings, 200 would falsely claim that they were applied.
         Err(StoreError::BucketExists { owner: other })

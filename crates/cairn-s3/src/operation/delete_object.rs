@@ -1,11 +1,12 @@
 //! `DeleteObject`.
 
 use cairn_store::api::{Bucket, DeleteTarget, DeleteVersion, Deleted};
+use cairn_store::requests::{Deletion, DeletionOutcome};
 use http::header::HeaderName;
 use http::{HeaderMap, HeaderValue, StatusCode};
 
 use super::{S3Call, object_lock};
-use crate::error::S3Result;
+use crate::error::{S3Error, S3Result};
 use crate::http::condition::delete_condition;
 use crate::http::response::{self, S3Response};
 
@@ -24,12 +25,26 @@ pub(super) async fn target(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<Delet
     })
 }
 
-pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, deletions: &mut Vec<Deletion>) -> S3Result<S3Response> {
     let target = target(call, bucket).await?;
-    let deleted = call.store().delete_object(DeleteVersion { bucket: bucket.id, target }).await?;
+    deletions.push(Deletion { key: target.key.to_string(), version_id: target.version_id, outcome: DeletionOutcome::Unknown });
+    let deleted = call.store().delete_object(DeleteVersion { bucket: bucket.id, target }).await.map_err(S3Error::from);
+    if let Some(deletion) = deletions.last_mut() {
+        deletion.outcome = outcome_of(&deleted);
+    }
+    let deleted = deleted?;
     let mut response = response::empty(StatusCode::NO_CONTENT);
     set_deleted(response.headers_mut(), &deleted);
     Ok(response)
+}
+
+/// What the request's record says about one key.
+pub(super) fn outcome_of(result: &S3Result<Deleted>) -> DeletionOutcome {
+    match result {
+        Ok(deleted) => DeletionOutcome::Done(deleted.clone()),
+        Err(error) if error.code().status == StatusCode::INTERNAL_SERVER_ERROR => DeletionOutcome::Unknown,
+        Err(error) => DeletionOutcome::Failed(error.code().name),
+    }
 }
 
 fn set_deleted(headers: &mut HeaderMap, deleted: &Deleted) {

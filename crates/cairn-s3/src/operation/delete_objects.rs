@@ -1,9 +1,11 @@
 //! `DeleteObjects`. It deletes up to 1,000 objects, and each succeeds or fails independently.
 
 use cairn_store::api::{Bucket, DeleteTarget, Deleted, WriteCondition};
+use cairn_store::requests::{Deletion, DeletionOutcome};
 use cairn_types::{ObjectKey, VersionId, object::InvalidObjectKey};
 
 use super::context::Values;
+use super::delete_object::outcome_of;
 use super::{S3Call, object_lock};
 use crate::auth::authorizer::Action;
 use crate::checksum::headers::DeclaredDigests;
@@ -43,7 +45,7 @@ pub struct DeleteEntry {
 #[derive(Clone)]
 pub(crate) struct DeniedEntry(pub(crate) S3Error);
 
-pub(super) async fn run(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn run(call: &mut S3Call<'_>, bucket: &Bucket, deletions: &mut Vec<Deletion>) -> S3Result<S3Response> {
     let declared = DeclaredDigests::parse(call.headers)?;
     if declared.md5.is_none() && declared.checksum.is_none() {
         // A digest is required, because a flipped bit could irreversibly delete the wrong object.
@@ -65,10 +67,15 @@ pub(super) async fn run(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Re
         names.push((entry.key, entry.version_id, outcome.as_ref().err().cloned()));
         allowed.extend(outcome.ok());
     }
+    deletions.extend(names.iter().map(|(key, version_id, refused)| Deletion {
+        key: key.chars().take(ObjectKey::LENGTH_MAX).collect(),
+        version_id: version_id.as_deref().and_then(VersionId::parse_any),
+        outcome: refused.as_ref().map_or(DeletionOutcome::Unknown, |error| DeletionOutcome::Failed(error.code().name)),
+    }));
     let mut outcomes = call.store().delete_objects(bucket.id, allowed).await?.into_iter();
     let mut writer = XmlWriter::new(256 + names.len() * 96);
     writer.open_root("DeleteResult");
-    for (key, version_id, refused) in &names {
+    for ((key, version_id, refused), deletion) in names.iter().zip(deletions) {
         let outcome = match refused {
             Some(error) => Err(error.clone()),
             None => match outcomes.next() {
@@ -76,6 +83,7 @@ pub(super) async fn run(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Re
                 None => Err(S3Error::new(&code::INTERNAL_ERROR)),
             },
         };
+        deletion.outcome = outcome_of(&outcome);
         match outcome {
             Ok(deleted) if !is_quiet => write_deleted(&mut writer, key, version_id.as_deref(), &deleted),
             Ok(_) => {}

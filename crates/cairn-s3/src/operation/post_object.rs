@@ -180,6 +180,7 @@ async fn upload(
     }
     let headers = form.headers()?;
     let key = form.key()?;
+    info.key_in_form = Some(key.clone());
     let tagging = form.value("tagging").filter(|document| !document.is_empty());
     let form_tags = tagging.map(|document| tagging::parse_tagging(document.as_bytes(), TagTarget::Object)).transpose()?;
     let mut authorization = Authorization::new(Operation::PostObject);

@@ -242,13 +242,13 @@ operations! {
         ListObjectsV2: GET Bucket [ParameterIs("list-type", "2")] ListBucket
             => list_objects::run(call, bucket, Version::Two).await;
         ListObjects: GET Bucket [] ListBucket => list_objects::run(call, bucket, Version::One).await;
-        DeleteObjects: POST Bucket [Parameter("delete")] DeleteObject => delete_objects::run(call, bucket).await;
+        DeleteObjects: POST Bucket [Parameter("delete")] DeleteObject => delete_objects::run(call, bucket, &mut info.deletions).await;
 
         GetObject: GET Object [] GetObject / GetObjectVersion => get_object::run(call, bucket, Wants::Bytes).await;
         HeadObject: HEAD Object [] GetObject / GetObjectVersion => get_object::run(call, bucket, Wants::Head).await;
         PutObject: PUT Object [] PutObject => put_object::run(call, bucket).await;
         CopyObject: PUT Object [COPY] PutObject => copy_object::run(call, bucket).await;
-        DeleteObject: DELETE Object [] DeleteObject / DeleteObjectVersion => delete_object::run(call, bucket).await;
+        DeleteObject: DELETE Object [] DeleteObject / DeleteObjectVersion => delete_object::run(call, bucket, &mut info.deletions).await;
         GetObjectAttributes: GET Object [Subresource("attributes")] GetObject / GetObjectVersion
             => get_object_attributes::run(call, bucket).await;
 

@@ -63,9 +63,9 @@ impl Visit<'_> {
         let target = self.info.endpoint.target(self.parts)?;
         let key = target.key.as_ref().map_or("", ObjectKey::as_str);
         let name = target.bucket.as_deref().unwrap_or_default();
-        let Some(bucket) = self.shared.resolve_bucket(self.shared.default_tenant, name).await? else {
-            return Err(denied("the bucket does not exist"));
-        };
+        let bucket = self.shared.resolve_bucket(self.shared.default_tenant, name).await?;
+        self.info.resolved(bucket.as_ref());
+        let Some(bucket) = bucket else { return Err(denied("the bucket does not exist")) };
         let configuration = bucket_website::configuration(&bucket)?;
         if let Err(error) = self.shared.check_suspension(bucket.tenant, false).await {
             // Redirects stop too. Only a client that may read here learns the reason.

@@ -12,6 +12,7 @@
 //! Missing keys and buckets are not cached, because random names from an attacker would evict the entries in use. Most store
 //! settings that requests need do not exist, so their absence is cached, separately for the same reason.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,6 +33,7 @@ use crate::api::{AccessKey, Bucket, Kind, StoreError, StoreResult};
 use crate::config::SettingsConfig;
 use crate::core::Core;
 use crate::encryption::key_cache::KeyCache;
+use crate::requests::waits::{Wait, during};
 use crate::secrets::KeyRing;
 
 /// The catalog's latest confirmation.
@@ -182,7 +184,7 @@ impl SettingsCache {
         }
         // One deadline covers the queue and the query. The margin lets the catalog's own error reach the first request.
         let timeout = core.config.request_timeout + core.config.retry_pause_max;
-        let refreshed = tokio::time::timeout(timeout, self.refresh(core)).await;
+        let refreshed = during(Wait::Catalog, pin!(tokio::time::timeout(timeout, self.refresh(core)))).await;
         refreshed.unwrap_or_else(|_| Err(StoreError::Unavailable("the catalog did not confirm settings in time".to_owned())))
     }
 

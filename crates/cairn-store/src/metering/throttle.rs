@@ -11,6 +11,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep};
 
+use crate::requests::waits::{self, Limit, Wait, during};
+
 /// A body checks for tokens at least this often, because its share can rise while it waits.
 const WAIT_MAX: Duration = Duration::from_millis(100);
 const WAIT_MIN: Duration = Duration::from_millis(5);
@@ -54,6 +56,12 @@ impl Limiter {
         self.refilled = now;
         1.0 + if is_anonymous { capacity / 2.0 } else { 0.0 } - self.tokens
     }
+
+    /// Names this limit in the record of the running request. `level` is its index in a [`Throttle`].
+    #[allow(clippy::cast_sign_loss, reason = "a limit is positive")]
+    fn note(&self, level: usize, is_on_bytes: bool) {
+        waits::note_limit(Limit { is_of_bucket: level == 0, is_on_bytes, per_second: self.limit as u64 });
+    }
 }
 
 pub(super) type Shared = Arc<Mutex<Limiter>>;
@@ -72,9 +80,14 @@ impl Throttle {
     pub fn admit_request(&self) -> bool {
         // Every request locks the bucket's limiter first.
         let mut limiters = self.requests.each_ref().map(|limiter| limiter.as_ref().map(|limiter| limiter.lock()));
-        let is_admitted = limiters.iter_mut().flatten().all(|limiter| {
+        let is_admitted = limiters.iter_mut().enumerate().all(|(level, limiter)| {
+            let Some(limiter) = limiter else { return true };
             limiter.asked[usize::from(self.is_anonymous)] += 1.0;
-            limiter.shortfall(self.is_anonymous) <= 0.0
+            let has_token = limiter.shortfall(self.is_anonymous) <= 0.0;
+            if !has_token {
+                limiter.note(level, false);
+            }
+            has_token
         });
         for limiter in limiters.iter_mut().flatten().filter(|_| is_admitted) {
             limiter.tokens -= 1.0;
@@ -104,7 +117,7 @@ impl Pacer {
     pub fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Starved>> {
         loop {
             if let Some((_, sleep)) = &mut self.waiting {
-                ready!(sleep.as_mut().poll(context));
+                ready!(Pin::new(&mut during(Wait::RateLimit, sleep.as_mut())).poll(context));
             }
             let since = self.waiting.take().map_or_else(Instant::now, |(since, _)| since);
             match self.delay() {
@@ -133,12 +146,13 @@ impl Pacer {
     }
 
     fn delay(&self) -> Option<Duration> {
-        self.limiters.iter().flatten().find_map(|limiter| {
-            let mut limiter = limiter.lock();
+        self.limiters.iter().enumerate().find_map(|(level, limiter)| {
+            let mut limiter = limiter.as_ref()?.lock();
             let shortfall = Some(limiter.shortfall(self.is_anonymous)).filter(|tokens| *tokens > 0.0)?;
             let delay = Duration::try_from_secs_f64(shortfall / (limiter.limit * limiter.share));
             let delay = delay.unwrap_or(WAIT_MAX).clamp(WAIT_MIN, WAIT_MAX);
             limiter.asked[usize::from(self.is_anonymous)] += delay.as_secs_f64() * limiter.limit * DEMAND_OF_A_BODY;
+            limiter.note(level, true);
             Some(delay)
         })
     }

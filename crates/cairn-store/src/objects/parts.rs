@@ -20,6 +20,7 @@ use super::read::{Pieces, mismatch};
 use crate::api::{StoreError, StoreResult};
 use crate::core::Core;
 use crate::encryption::Salt;
+use crate::requests::waits::{Wait, during};
 
 /// The cache is emptied at this age, so that reads find moved and repaired copies.
 const CACHED_FOR: Duration = Duration::from_secs(30);
@@ -148,7 +149,9 @@ struct Reader<Open> {
 impl<Open: Fn(Arc<Part>, Range<u64>) -> BoxFuture<'static, StoreResult<Pieces>>> Reader<Open> {
     async fn next(&mut self) -> StoreResult<Option<Pieces>> {
         let pieces = if let Some(mut ahead) = self.ahead.take() {
-            (&mut ahead.0).await.map_err(|_| StoreError::Unavailable("the read of a part was aborted".to_owned()))??
+            during(Wait::Zones, &mut ahead.0)
+                .await
+                .map_err(|_| StoreError::Unavailable("the read of a part was aborted".to_owned()))??
         } else if self.range.is_empty() {
             return Ok(None);
         } else {

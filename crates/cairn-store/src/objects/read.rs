@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -22,6 +23,7 @@ use super::parts::Parts;
 use crate::api::{ObjectContent, ObjectReader, StoreError, StoreResult, range_error};
 use crate::core::{Core, RetryBudget};
 use crate::error::read_error;
+use crate::requests::waits::{Wait, during};
 
 pub(super) type Pieces = BoxStream<'static, StoreResult<Bytes>>;
 
@@ -64,7 +66,8 @@ impl Version {
         }
         stream::unfold(Some(reading), |reading| async move {
             let mut reading = reading?;
-            match reading.next().await {
+            let next = during(Wait::Zones, pin!(reading.next())).await;
+            match next {
                 Some(Ok(bytes)) => Some((Ok(bytes), Some(reading))),
                 Some(Err(error)) => Some((Err(error), None)),
                 None => None,

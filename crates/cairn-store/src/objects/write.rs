@@ -7,6 +7,7 @@
 //!   commit may reference them. If it does not, the garbage collector removes them (S2).
 
 use std::collections::VecDeque;
+use std::pin::pin;
 
 use bytes::{Bytes, BytesMut};
 use cairn_catalog::{Catalog, CatalogError, CatalogFuture, CatalogResult, NewBlob, NewContent};
@@ -18,6 +19,7 @@ use crate::api::{Digests, ObjectBody, ObjectBodyExt, StoreError, StoreResult};
 use crate::core::Core;
 use crate::encryption::BodyEncryption;
 use crate::error::write_error;
+use crate::requests::waits::{Wait, during};
 
 /// The source of a body.
 pub(crate) enum BodySource<'a> {
@@ -88,7 +90,7 @@ impl Core {
         // Dropping the writer, on an error or with the request, discards the stored chunks.
         let writer = self.fill(BodySource::Client(&mut *body), length, true).await?;
         let digests = body.finish().await?;
-        Ok((StoredBody::Blobs(writer.finish().await.map_err(write_error)?), digests))
+        Ok((finish(writer).await?, digests))
     }
 
     /// Like [`Core::take_body`], for a body of unknown size. It is buffered up to the inline limit.
@@ -107,7 +109,7 @@ impl Core {
         let length = body.length();
         let writer = self.fill(BodySource::Buffered(held, &mut *body), length, false).await?;
         let digests = body.finish().await?;
-        Ok((StoredBody::Blobs(writer.finish().await.map_err(write_error)?), digests))
+        Ok((finish(writer).await?, digests))
     }
 
     /// Stores data that needs no verification except its length.
@@ -121,7 +123,7 @@ impl Core {
             return collect(source, length).await.map(StoredBody::Inline);
         }
         let writer = self.fill(source, length, true).await?;
-        Ok(StoredBody::Blobs(writer.finish().await.map_err(write_error)?))
+        finish(writer).await
     }
 
     fn is_inline(&self, length: u64) -> bool {
@@ -147,7 +149,7 @@ impl Core {
             };
             let Some(bytes) = next.transpose()? else { break };
             count.add(&bytes)?;
-            writer.push(bytes).await.map_err(write_error)?;
+            during(Wait::Zones, pin!(writer.push(bytes))).await.map_err(write_error)?;
         }
         count.end()?;
         writer.flush().map_err(write_error)?;
@@ -188,6 +190,11 @@ pub(super) fn with_encryption(content: NewContent, encryption: Option<BodyEncryp
         Some(BodyEncryption { length, salt }) => NewContent::Encrypted { stored: Box::new(content), length, salt },
         None => content,
     }
+}
+
+/// Waits until two zones hold every chunk.
+async fn finish(writer: BlobWriter) -> StoreResult<StoredBody> {
+    during(Wait::Zones, pin!(writer.finish())).await.map(StoredBody::Blobs).map_err(write_error)
 }
 
 async fn collect(mut source: BodySource<'_>, length: u64) -> StoreResult<Bytes> {
