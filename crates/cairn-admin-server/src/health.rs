@@ -2,19 +2,30 @@
 //!
 //! `/healthz` succeeds while the process responds. `/readyz` succeeds while the gateway accepts writes, is only out of space, or
 //! serves reads from PostgreSQL's standbys. Otherwise it gives the reason.
+//!
+//! The checks have their own thread. Behind the clients' requests they would time out in a surge, and a load balancer would move
+//! that surge to the remaining gateways.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
+use cairn_jobs::{spawn_essential, spawn_essential_thread};
 use http::{Method, StatusCode, Uri};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
 
 use super::Admin;
 use super::connections::{self, HttpResponse};
 use super::handlers::{space, zones};
 
 const CONNECTIONS_MAX: usize = 64;
+/// How often the threads that serve requests show that they run, and after how long without that both checks fail.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+const STALL_MAX: Duration = Duration::from_secs(30);
 
 impl Admin {
     /// Explains why clients get 507, if they do. The gateway stays ready then, because clients must reach it to delete objects.
@@ -41,19 +52,45 @@ impl Admin {
     }
 }
 
-/// Serves health checks until `stop` is true.
-pub async fn run(admin: Arc<Admin>, listener: TcpListener, stop: watch::Receiver<bool>) {
-    let handler = move |method: Method, uri: Uri| std::future::ready(respond(&admin, &method, uri.path()));
-    let slots = connections::serve_plain(listener, CONNECTIONS_MAX, stop, handler).await;
-    connections::all_closed(&slots, CONNECTIONS_MAX).await;
+/// Serves health checks until `stop` is true. The returned task ends after that.
+pub fn start(admin: Arc<Admin>, listener: TcpListener, stop: watch::Receiver<bool>) -> io::Result<JoinHandle<()>> {
+    let (progress, progressed) = watch::channel(Instant::now());
+    let listener = listener.into_std()?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let listener = {
+        let _entered = runtime.enter();
+        TcpListener::from_std(listener)?
+    };
+    spawn_essential_thread("health listener", move || {
+        runtime.block_on(async move {
+            let handler = move |method: Method, uri: Uri| {
+                let stalled_for = progressed.borrow().elapsed();
+                std::future::ready(respond(&admin, stalled_for, &method, uri.path()))
+            };
+            let slots = connections::serve_plain(listener, CONNECTIONS_MAX, stop, handler).await;
+            connections::all_closed(&slots, CONNECTIONS_MAX).await;
+        });
+    })?;
+    Ok(spawn_essential("health progress", async move {
+        loop {
+            tokio::select! {
+                () = progress.closed() => return,
+                () = sleep(PROGRESS_INTERVAL) => progress.send_modify(|at| *at = Instant::now()),
+            }
+        }
+    }))
 }
 
-fn respond(admin: &Admin, method: &Method, path: &str) -> HttpResponse {
+fn respond(admin: &Admin, stalled_for: Duration, method: &Method, path: &str) -> HttpResponse {
     if !matches!(path, "/healthz" | "/readyz") {
         return connections::text(StatusCode::NOT_FOUND, "This address serves only /healthz and /readyz.\n");
     }
     if method != Method::GET && method != Method::HEAD {
         return connections::text(StatusCode::METHOD_NOT_ALLOWED, "Use GET or HEAD.\n");
+    }
+    if stalled_for > STALL_MAX {
+        let reason = format!("stalled: no thread has been free to serve requests for {} s\n", stalled_for.as_secs());
+        return connections::text(StatusCode::SERVICE_UNAVAILABLE, reason);
     }
     match (path, admin.readiness()) {
         ("/healthz", _) => connections::text(StatusCode::OK, "alive\n"),
@@ -65,5 +102,29 @@ fn respond(admin: &Admin, method: &Method, path: &str) -> HttpResponse {
             connections::text(StatusCode::OK, format!("ready for reads only: {reason}\n"))
         }
         (_, Err(reason)) => connections::text(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read as _, Write as _};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn checks_do_not_wait_for_the_threads_that_serve_requests() {
+        let admin = Admin::new([], |_| Err(String::new()));
+        let (listener, stop) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), watch::Sender::new(false));
+        let address = listener.local_addr().unwrap();
+        let running = start(admin.clone(), listener, stop.subscribe()).unwrap();
+        // This client blocks the only thread of the test's runtime.
+        let (mut stream, mut response) = (std::net::TcpStream::connect(address).unwrap(), String::new());
+        stream.set_read_timeout(Some(STALL_MAX)).unwrap();
+        stream.write_all(b"GET /healthz HTTP/1.0\r\n\r\n").unwrap();
+        stream.read_to_string(&mut response).unwrap();
+        assert!(response.ends_with("alive\n"), "{response}");
+        stop.send_replace(true);
+        running.await.unwrap();
+        assert_eq!(respond(&admin, 2 * STALL_MAX, &Method::GET, "/healthz").status(), StatusCode::SERVICE_UNAVAILABLE);
     }
 }

@@ -42,9 +42,8 @@ impl Listeners {
         let mut listeners = Self { health: None, network: None, admin: admin.clone(), running: Vec::new(), stop };
         if let Some(listener) = health {
             listeners.health = listener.local_addr().ok();
-            listeners
-                .running
-                .push(spawn_essential("health listener", health::run(admin.clone(), listener, listeners.stop.subscribe())));
+            let running = health::start(admin.clone(), listener, listeners.stop.subscribe());
+            listeners.running.push(running.map_err(|error| format!("cannot start the health checks: {error}"))?);
         }
         if let Some((settings, listener)) = network {
             listeners.network = listener.local_addr().ok();
