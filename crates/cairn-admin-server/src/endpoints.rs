@@ -69,6 +69,8 @@ pub struct Endpoints {
     pub domains: Vec<String>,
     /// The base domains of websites.
     pub website_domains: Vec<String>,
+    /// Whether clients come through a proxy that cannot name them.
+    pub sees_only_proxies: bool,
 }
 
 impl Endpoints {
@@ -101,6 +103,7 @@ mod tests {
             url: " HTTPS://Store.example:443/".parse().unwrap(),
             domains: vec!["s3.example".to_owned()],
             website_domains: vec!["web.example".to_owned()],
+            ..Endpoints::default()
         };
         let BucketUrls { path, host, website } = endpoints.urls("a", true);
         let expected = ["https://store.example/a/", "https://a.s3.example/", "https://a.web.example/"];

@@ -95,6 +95,15 @@ impl Database {
         })
     }
 
+    /// A sentence for each part of a bucket's policy that does not have the effect that its text suggests.
+    pub async fn policy_warnings(&self, bucket: &cairn_store::api::Bucket) -> ApiResult<Vec<String>> {
+        let mut warnings = self.store.entities_of(bucket.tenant).principal_warnings(&bucket.config).await?;
+        let facts = cairn_s3::auth::authorizer::bucket_facts(bucket, cairn_store::api::PublicAccessBlock::NONE);
+        let policy = facts.policy().ok().flatten().filter(|_| self.endpoints.sees_only_proxies);
+        warnings.extend(policy.and_then(cairn_policy::Policy::source_ip_warning));
+        Ok(warnings)
+    }
+
     /// This database, then the additional ones.
     pub fn databases(&self) -> impl Iterator<Item = &Self> {
         std::iter::once(self).chain(&self.additional)

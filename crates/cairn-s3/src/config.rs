@@ -23,6 +23,8 @@ pub struct Config {
     pub is_tls: bool,
     /// The proxies whose `X-Forwarded-For` and `X-Forwarded-Proto` headers identify the client.
     pub trusted_proxies: Vec<IpNet>,
+    /// Whether clients come through a proxy that cannot name them. It only causes warnings.
+    pub sees_only_proxies: bool,
     /// The OpenID Connect issuers whose tokens can assume roles.
     pub oidc_issuers: Vec<Arc<Issuer>>,
     /// The Object Ownership of a bucket whose `CreateBucket` request names none.
@@ -44,6 +46,7 @@ impl Default for Config {
             is_tls: false,
             allows_sse_c_without_tls: false,
             trusted_proxies: Vec::new(),
+            sees_only_proxies: false,
             oidc_issuers: Vec::new(),
             default_object_ownership: ObjectOwnership::BucketOwnerEnforced,
             views: Views::default(),

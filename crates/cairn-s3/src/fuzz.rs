@@ -8,6 +8,7 @@ use crate::auth::{is_presigned, is_presigned_v2, parse_authorization_header, par
 use crate::body::chunked::{ChunkedDecoder, Event, Framing, TRAILER_LINES_MAX};
 use crate::form::multipart::{FileEvent, FormDecoder, FormError, FormHead, boundary_of};
 use crate::form::policy::{Fields, Policy};
+use crate::http::proxy_protocol::{self, Parsed};
 use crate::http::query::{PARAMETERS_MAX, Query};
 use crate::http::range::RangeRequest;
 use crate::http::target::{bucket_of_host, parse_copy_source, parse_target};
@@ -22,6 +23,31 @@ pub fn fuzz_authorization_header(data: &[u8]) {
     if let Ok(header) = parse_authorization_header(data) {
         assert!(!header.scope.access_key_id.is_empty() && !header.signed_headers.is_empty());
         let _ = crate::auth::CredentialLocation::Header.check_scope(&header.scope);
+    }
+}
+
+/// Fuzzes the PROXY protocol header. It is bounded, and the parser asks for no byte that follows it, however the bytes arrive.
+pub fn fuzz_proxy_header(data: &[u8]) {
+    let read = |piece_max: usize| {
+        let mut length = 0;
+        loop {
+            match proxy_protocol::parse(data.get(..length)?).ok()? {
+                Parsed::Lacks(bytes) => {
+                    assert!(bytes > 0 && length + bytes <= proxy_protocol::HEADER_BYTES_MAX);
+                    length += bytes.min(piece_max);
+                }
+                Parsed::Complete(client) => return Some((length, client)),
+            }
+        }
+    };
+    let header = read(usize::MAX);
+    assert_eq!(header, read(1));
+    if let Some((length, _)) = header {
+        let end = match data {
+            [b'P', ..] => data.iter().position(|byte| *byte == b'\n').map(|at| at + 1),
+            _ => data.get(14..16).map(|field| 16 + usize::from(field[0]) * 256 + usize::from(field[1])),
+        };
+        assert_eq!(Some(length), end);
     }
 }
 

@@ -13,6 +13,7 @@ use crate::root_key::{RootKey, SECRET_VARIABLE};
 
 pub struct Banner<'a> {
     pub s3: SocketAddr,
+    pub proxy_protocol: Option<SocketAddr>,
     pub is_tls: bool,
     pub region: &'a str,
     pub data: &'a Path,
@@ -48,6 +49,9 @@ impl Banner<'_> {
         }
         if let Some(url) = self.console {
             print(format!("The console is at {url} (sign in with a key, or run `cairn admin console`)."));
+        }
+        if let Some(address) = self.proxy_protocol {
+            print(format!("Load balancers connect to {address} with the PROXY protocol."));
         }
         if let Some(health) = self.health {
             print(format!("Health is at http://{health}/healthz and http://{health}/readyz."));

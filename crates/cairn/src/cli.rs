@@ -181,6 +181,19 @@ pub struct ServeOptions {
     #[arg(id = "s3.trusted_proxies", long = "trusted-proxy", env = "CAIRN_TRUSTED_PROXY", value_name = "CIDR")]
     #[arg(value_delimiter = ',', value_parser = cairn_s3::parse_network, help_heading = S3, hide_short_help = true)]
     pub trusted_proxies: Vec<cairn_s3::IpNet>,
+    /// Second address of the S3 API, for load balancers that send the PROXY protocol. Off by default
+    ///
+    /// Every connection to it must start with a header of version 1 or 2, which names the client. It uses TLS if the first
+    /// address does.
+    #[arg(id = "s3.proxy_protocol_listen", long = "proxy-protocol-listen", env = "CAIRN_PROXY_PROTOCOL_LISTEN")]
+    #[arg(value_name = "ADDR:PORT", value_parser = listen_address, help_heading = S3, hide_short_help = true)]
+    pub proxy_protocol_listen: Option<SocketAddr>,
+    /// Addresses or networks of the load balancers that may connect to that address
+    ///
+    /// Each can claim any client's address, so the list must contain no client.
+    #[arg(id = "s3.proxy_protocol_from", long = "proxy-protocol-from", env = "CAIRN_PROXY_PROTOCOL_FROM", value_name = "CIDR")]
+    #[arg(value_delimiter = ',', value_parser = cairn_s3::parse_balancer, help_heading = S3, hide_short_help = true)]
+    pub proxy_protocol_from: Vec<cairn_s3::IpNet>,
     /// Certificate chain (PEM). Enables HTTPS
     #[arg(id = "s3.tls_cert", long = "tls-cert", env = "CAIRN_TLS_CERT", value_name = "FILE", help_heading = S3)]
     pub tls_cert: Option<PathBuf>,
@@ -351,7 +364,9 @@ pub struct DoctorOptions {
 }
 
 /// Options that have no effect without another one: the first of each pair requires the second.
-const REQUIREMENTS: [(&str, &str); 13] = [
+const REQUIREMENTS: [(&str, &str); 15] = [
+    ("s3.proxy_protocol_listen", "s3.proxy_protocol_from"),
+    ("s3.proxy_protocol_from", "s3.proxy_protocol_listen"),
     ("s3.tls_cert", "s3.tls_key"),
     ("s3.tls_key", "s3.tls_cert"),
     ("admin_api.tls_cert", "admin_api.tls_key"),

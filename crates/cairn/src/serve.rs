@@ -10,7 +10,7 @@ use cairn_catalog::{Catalog, notes};
 use cairn_disk::Environment;
 use cairn_engines::ServeError;
 use cairn_jobs::spawn_essential;
-use cairn_s3::{Config, Limits, S3Service, Server};
+use cairn_s3::{Config, Limits, ProxyPort, S3Service, Server};
 use cairn_store::administration::AdministrationError;
 use cairn_store::migration::{self, MigrationState};
 use cairn_store::secrets::KeyRing;
@@ -72,6 +72,7 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     let (admin_api, admin_certificates) = network::settings(&options)?.unzip();
     let listener = listen(options.listen, options.limits.max_connections)
         .map_err(|error| cannot_listen(options.listen, options.sources.name("s3.listen"), &error))?;
+    let proxy_port = proxy_port(&options)?;
     let endpoints = endpoints(&options, listener.local_addr().unwrap_or(options.listen), tls.is_some());
     let root = root_key::load(&data.path)?;
     let admin = Admin::new(zones.clone(), load_destination);
@@ -133,6 +134,7 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
         is_tls: tls.is_some(),
         allows_sse_c_without_tls: options.allow_sse_c_without_tls,
         trusted_proxies: options.trusted_proxies.clone(),
+        sees_only_proxies: sees_only_proxies(&options),
         oidc_issuers,
         default_object_ownership,
         views: store.config().views.clone(),
@@ -153,6 +155,10 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     if let Some(tls) = tls {
         server = server.with_handshake(Arc::new(Tls(tls)));
     }
+    let proxy_protocol = proxy_port.as_ref().and_then(|port| port.listener.local_addr().ok());
+    if let Some(port) = proxy_port {
+        server = server.with_proxy_protocol(port);
+    }
     let address = listener.local_addr().unwrap_or(options.listen);
     if !certificates.is_empty() {
         store.jobs().start(crate::tls::reload_job(certificates, hangups));
@@ -163,6 +169,7 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     let log_format = options.monitoring.log_format;
     let banner = Banner {
         s3: address,
+        proxy_protocol,
         is_tls,
         region: &options.region,
         data: &data.path,
@@ -246,7 +253,22 @@ const TRASH_PURGE_INTERVAL_MIN: Duration = Duration::from_secs(5);
 
 fn endpoints(options: &ServeOptions, address: SocketAddr, is_tls: bool) -> Endpoints {
     let url = options.public_url.clone().unwrap_or_else(|| PublicUrl::of_listener(address, is_tls, &options.domains));
-    Endpoints { url, domains: options.domains.clone(), website_domains: options.website_domains.clone() }
+    let (domains, website_domains) = (options.domains.clone(), options.website_domains.clone());
+    Endpoints { url, domains, website_domains, sees_only_proxies: sees_only_proxies(options) }
+}
+
+/// Whether clients come through a proxy that cannot name them. A clustered store needs a load balancer, and a public URL is that
+/// of a proxy.
+fn sees_only_proxies(options: &ServeOptions) -> bool {
+    let has_proxy = options.postgresql.connection.is_some() || options.public_url.is_some();
+    has_proxy && options.trusted_proxies.is_empty() && options.proxy_protocol_listen.is_none()
+}
+
+fn proxy_port(options: &ServeOptions) -> Result<Option<ProxyPort>, ServeError> {
+    let Some(address) = options.proxy_protocol_listen else { return Ok(None) };
+    let listener = listen(address, options.limits.max_connections)
+        .map_err(|error| cannot_listen(address, options.sources.name("s3.proxy_protocol_listen"), &error))?;
+    Ok(Some(ProxyPort { listener, from: options.proxy_protocol_from.clone() }))
 }
 
 /// The configuration of each catalog database's store. Together they use the memory that a single one would.

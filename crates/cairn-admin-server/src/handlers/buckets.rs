@@ -86,7 +86,7 @@ async fn show(database: &Database, tenant: Option<&str>, name: &str) -> ApiResul
     if bucket.problem.is_none() {
         let tenant = find_tenant(&database.store, tenant).await?;
         let found = database.objects.bucket(tenant.id, name).await?.ok_or(StoreError::NoSuchBucket)?;
-        bucket.warnings = database.store.entities_of(tenant.id).principal_warnings(&found.config).await?;
+        bucket.warnings = database.policy_warnings(&found).await?;
     }
     Ok(bucket)
 }

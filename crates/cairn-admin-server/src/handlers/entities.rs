@@ -10,6 +10,7 @@ use cairn_store::entities::{Edit, Entities, Entity, Refusal};
 use cairn_types::records::{EntityKind, EntityRecord};
 
 use super::directory::{default_account, find_tenant, iso8601, wall_time};
+use crate::Database;
 use crate::error::{ApiError, ApiResult};
 use crate::router::Routes;
 
@@ -17,15 +18,15 @@ pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(async |context, endpoints::ListEntities(kind, query)| list(&context.database()?.store, parse(&kind)?, query).await)
         .on(async |context, endpoints::CreateEntity(kind, query, body)| {
-            create(&context.database()?.store, parse(&kind)?, query, body).await
+            create(context.database()?, parse(&kind)?, query, body).await
         })
         .on(async |context, endpoints::GetEntity(kind, name, query)| {
             let entities = of_tenant(&context.database()?.store, query.tenant.as_deref()).await?;
-            detailed(entities, entities.find(parse(&kind)?, &name).await?).await
+            detailed(context.database()?, entities, entities.find(parse(&kind)?, &name).await?).await
         })
         .on(async |context, endpoints::ChangeEntity(kind, name, query, body)| {
             let entities = of_tenant(&context.database()?.store, query.tenant.as_deref()).await?;
-            detailed(entities, entities.edit(parse(&kind)?, &name, &edits(body), wall_time()).await?).await
+            detailed(context.database()?, entities, entities.edit(parse(&kind)?, &name, &edits(body), wall_time()).await?).await
         })
         .on(async |context, endpoints::DeleteEntity(kind, name, query)| {
             delete(&context.database()?.store, parse(&kind)?, &name, query).await
@@ -100,7 +101,7 @@ async fn views(entities: Entities<'_>, found: Vec<Entity>, with_texts: bool) -> 
     Ok(found.into_iter().map(view).collect())
 }
 
-async fn detailed(entities: Entities<'_>, found: Entity) -> ApiResult<api::Entity> {
+async fn detailed(database: &Database, entities: Entities<'_>, found: Entity) -> ApiResult<api::Entity> {
     let mut used_by = Vec::new();
     if found.record.kind == EntityKind::User {
         used_by.extend(entities.keys(found.id).await?.iter().map(|key| format!("key {}", key.access_key_id)));
@@ -108,7 +109,12 @@ async fn detailed(entities: Entities<'_>, found: Entity) -> ApiResult<api::Entit
     for kind in EntityKind::ALL.into_iter().filter(|kind| *kind > found.record.kind) {
         used_by.extend(entities.all(kind, Some(found.id)).await?.iter().map(|holder| format!("{kind} {}", holder.record.name)));
     }
-    Ok(api::Entity { used_by, ..views(entities, vec![found], true).await?.pop().unwrap_or_default() })
+    let mut view = views(entities, vec![found], true).await?.pop().unwrap_or_default();
+    for document in view.documents.iter_mut().filter(|_| database.endpoints.sees_only_proxies) {
+        let policy = document.text.as_ref().and_then(|text| Policy::parse(text, PolicyKind::Identity).ok());
+        document.warnings.extend(policy.and_then(|policy| policy.source_ip_warning()));
+    }
+    Ok(api::Entity { used_by, ..view })
 }
 
 /// The built-in policies precede the first page.
@@ -121,10 +127,11 @@ async fn list(store: &Store, kind: EntityKind, filter: BucketFilter) -> ApiResul
     Ok(List { items: views(entities, found, false).await?, next })
 }
 
-async fn create(store: &Store, kind: EntityKind, query: InTenant, change: EntityChange) -> ApiResult<api::Entity> {
+async fn create(database: &Database, kind: EntityKind, query: InTenant, change: EntityChange) -> ApiResult<api::Entity> {
+    let store = &*database.store;
     let tenant = find_tenant(store, query.tenant.as_deref()).await?;
     let (entities, account) = (store.entities_of(tenant.id), default_account(store, &tenant).await?.id);
-    detailed(entities, entities.create(EntityRecord::new(kind, "", account, wall_time()), &edits(change)).await?).await
+    detailed(database, entities, entities.create(EntityRecord::new(kind, "", account, wall_time()), &edits(change)).await?).await
 }
 
 async fn delete(store: &Store, kind: EntityKind, name: &str, query: EntityRemoval) -> ApiResult<Empty> {

@@ -49,7 +49,7 @@ pub async fn explain(admin: &Admin, query: AccessQuery, is_confined: bool) -> Ap
         if version_id.is_some_and(|text| VersionId::parse_any(text).is_none_or(|id| !bucket.accepts(id))) {
             return Err(ApiError::invalid("a version ID is null or 32 hexadecimal digits"));
         }
-        explanation.notes.extend(database.store.entities_of(bucket.tenant).principal_warnings(&bucket.config).await?);
+        explanation.notes.extend(database.policy_warnings(bucket).await?);
     }
     Ok(view(action, explanation))
 }

@@ -1,6 +1,5 @@
 //! Public access and the bucket policy. Publishing a prefix adds one statement to the policy.
 
-use cairn_admin_server::ApiError;
 use cairn_policy::Action;
 use cairn_s3::auth::authorizer::bucket_facts;
 use cairn_s3::operation::KeepsBinding;
@@ -24,10 +23,7 @@ pub async fn page(bucket: &InBucket<'_>) -> Outcome<impl Values> {
     let facts = found.map(|found| bucket_facts(found, bucket.inherited_block));
     // They reveal which users exist, so only a key that may change the policy gets them.
     let warnings = match bucket.allowed(Action::PutBucketPolicy) {
-        Some(found) => {
-            let entities = bucket.user.visit.database()?.store.entities_of(found.tenant);
-            entities.principal_warnings(&found.config).await.map_err(ApiError::from)?
-        }
+        Some(found) => bucket.user.visit.database()?.policy_warnings(found).await?,
         None => Vec::new(),
     };
     Ok(values! {

@@ -219,6 +219,10 @@ impl Condition {
         !self.arn_accounts.is_empty()
     }
 
+    pub fn tests_source_ip(&self) -> bool {
+        self.key == Key::SourceIp
+    }
+
     /// Whether it needs a value that no request has.
     pub fn never_holds(&self) -> bool {
         matches!(self.key, Key::AwsOrigin | Key::Absent)

@@ -20,6 +20,16 @@ impl Policy {
         allows.filter_map(warning).collect()
     }
 
+    /// Returns a warning if the policy tests the client's address, for a gateway that sees only its proxies.
+    pub fn source_ip_warning(&self) -> Option<String> {
+        let tests = |statement: &Statement| statement.conditions.iter().any(Condition::tests_source_ip);
+        let number = self.statements.iter().position(tests)? + 1;
+        Some(format!(
+            "Statement {number} tests aws:SourceIp, but every client of a load balancer has the balancer's address here. An \
+             administrator must enable the PROXY protocol or list the trusted proxies (docs/how-to/reverse-proxy.md)."
+        ))
+    }
+
     /// Returns a sentence for each principal that matches none of `clients`, or a user who now has another name. `clients` must
     /// have each account, user, key and role of the tenant that [`Policy::named`] may refer to.
     pub fn principal_warnings(&self, clients: &[KeyFacts<'_>]) -> Vec<String> {

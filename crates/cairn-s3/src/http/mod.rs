@@ -13,6 +13,7 @@ mod http1;
 pub(crate) mod http2;
 pub(crate) mod minio;
 pub(crate) mod origin;
+pub(crate) mod proxy_protocol;
 pub mod query;
 pub mod range;
 pub mod request_id;

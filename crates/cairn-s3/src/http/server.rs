@@ -14,8 +14,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
 use super::client::TlsVersion;
+use super::proxy_protocol::{Balancers, ProxyPort};
 use super::service::S3Service;
-use super::sources::{ConnectionCounts, HeldConnection};
+use super::sources::ConnectionCounts;
 use super::transport::{Connection, stopped};
 use super::{http1, http2};
 use crate::observe::TimeoutKind;
@@ -49,19 +50,40 @@ pub trait Handshake: Send + Sync + 'static {
 pub struct Server {
     service: S3Service,
     handshake: Option<Arc<dyn Handshake>>,
+    proxied: Option<ProxiedListener>,
+}
+
+struct ProxiedListener {
+    listener: TcpListener,
+    balancers: Arc<Balancers>,
+}
+
+/// A connection that has a slot.
+struct Accepted {
+    stream: TcpStream,
+    peer: SocketAddr,
+    /// Set on the port of the PROXY protocol.
+    balancers: Option<Arc<Balancers>>,
 }
 
 impl Server {
     /// Creates a server for plain HTTP.
     #[must_use]
     pub fn new(service: S3Service) -> Self {
-        Self { service, handshake: None }
+        Self { service, handshake: None, proxied: None }
     }
 
     /// Performs this handshake on every connection.
     #[must_use]
     pub fn with_handshake(mut self, handshake: Arc<dyn Handshake>) -> Self {
         self.handshake = Some(handshake);
+        self
+    }
+
+    /// Also serves a port for load balancers. It has the same handshake, and shares the connection limits.
+    #[must_use]
+    pub fn with_proxy_protocol(mut self, ProxyPort { listener, from }: ProxyPort) -> Self {
+        self.proxied = Some(ProxiedListener { listener, balancers: Arc::new(Balancers::new(from)) });
         self
     }
 
@@ -78,9 +100,9 @@ impl Server {
                 let accepted = tokio::select! {
                     biased;
                     () = stopped(&mut stop) => break,
-                    accepted = accept(&listener, &slots) => accepted,
+                    accepted = accept(&listener, self.proxied.as_ref(), &slots) => accepted,
                 };
-                let (stream, peer, slot) = match accepted {
+                let (accepted, slot) = match accepted {
                     Ok(accepted) => accepted,
                     Err(error) => {
                         // The process is out of file descriptors, or the connection died in the queue. Back off so that others
@@ -90,21 +112,15 @@ impl Server {
                         continue;
                     }
                 };
-                let held = sources.as_ref().map(|sources| sources.hold(peer.ip()));
-                if let Some(None) = held {
-                    self.service.metrics().connections_refused.add(1);
-                    continue;
-                }
-                let _ = stream.set_nodelay(true);
-                let open =
-                    Open { _counted: Counted::new(&self.service), _slot: slot, _held: held.flatten(), _alive: alive.clone() };
-                let (service, handshake, stop) = (self.service.clone(), self.handshake.clone(), stop.clone());
+                let open = Open { _counted: Counted::new(&self.service), _slot: slot, _alive: alive.clone() };
+                let (service, handshake, sources) = (self.service.clone(), self.handshake.clone(), sources.clone());
+                let stop = stop.clone();
                 cairn_jobs::spawn_bounded(async move {
-                    serve_accepted(stream, peer, service, handshake, stop).await;
+                    serve_accepted(accepted, service, handshake, sources, stop).await;
                     drop(open);
                 });
             }
-            drop((listener, alive));
+            drop((listener, self.proxied, alive));
             if tokio::time::timeout(limits.shutdown_timeout, all_closed.recv()).await.is_err() {
                 tracing::warn!(requests = self.service.running(), "shutdown timed out with requests still running");
             }
@@ -116,21 +132,38 @@ impl Server {
 struct Open {
     _counted: Counted,
     _slot: OwnedSemaphorePermit,
-    _held: Option<HeldConnection>,
     _alive: mpsc::Sender<Infallible>,
 }
 
 async fn serve_accepted(
-    stream: TcpStream,
-    peer: SocketAddr,
+    Accepted { mut stream, peer, balancers }: Accepted,
     service: S3Service,
     handshake: Option<Arc<dyn Handshake>>,
+    sources: Option<Arc<ConnectionCounts>>,
     mut stop: watch::Receiver<bool>,
 ) {
-    let Some(handshake) = handshake else {
-        return http1::serve(stream, Some(peer), None, service, stop).await;
-    };
     let timeout = service.shared().config.limits.header_timeout;
+    let peer = match balancers {
+        None => Some(peer),
+        Some(balancers) => {
+            let named = tokio::select! {
+                biased;
+                named = balancers.client(&mut stream, peer, timeout, service.metrics()) => named,
+                () = stopped(&mut stop) => return,
+            };
+            let Ok(client) = named else { return };
+            client
+        }
+    };
+    let held = sources.zip(peer).map(|(sources, peer)| sources.hold(peer.ip()));
+    if let Some(None) = held {
+        service.metrics().connections_refused.add(1);
+        return;
+    }
+    let _ = stream.set_nodelay(true);
+    let Some(handshake) = handshake else {
+        return http1::serve(stream, peer, None, service, stop).await;
+    };
     let established = tokio::select! {
         established = tokio::time::timeout(timeout, handshake.accept(stream)) => established,
         // Shutdown does not wait for a handshake.
@@ -138,8 +171,8 @@ async fn serve_accepted(
     };
     match established {
         Ok(Ok(HandshakeResult { stream, protocol, tls_version })) => match protocol {
-            Protocol::Http1 => http1::serve(stream, Some(peer), tls_version, service, stop).await,
-            Protocol::Http2 => http2::serve(stream, Some(peer), tls_version, service, stop).await,
+            Protocol::Http1 => http1::serve(stream, peer, tls_version, service, stop).await,
+            Protocol::Http2 => http2::serve(stream, peer, tls_version, service, stop).await,
         },
         Ok(Err(error)) => {
             service.metrics().handshakes_failed.add(1);
@@ -168,10 +201,22 @@ impl Drop for Counted {
     }
 }
 
-async fn accept(listener: &TcpListener, slots: &Arc<Semaphore>) -> io::Result<(TcpStream, SocketAddr, OwnedSemaphorePermit)> {
+async fn accept(
+    listener: &TcpListener,
+    proxied: Option<&ProxiedListener>,
+    slots: &Arc<Semaphore>,
+) -> io::Result<(Accepted, OwnedSemaphorePermit)> {
     let slot = Arc::clone(slots).acquire_owned().await.map_err(io::Error::other)?;
-    let (stream, peer) = listener.accept().await?;
-    Ok((stream, peer, slot))
+    let from_balancer = async {
+        let Some(ProxiedListener { listener, balancers }) = proxied else { return std::future::pending().await };
+        (listener.accept().await, Some(balancers.clone()))
+    };
+    let (accepted, balancers) = tokio::select! {
+        accepted = listener.accept() => (accepted, None),
+        accepted = from_balancer => accepted,
+    };
+    let (stream, peer) = accepted?;
+    Ok((Accepted { stream, peer, balancers }, slot))
 }
 
 /// Serves HTTP/1.1 on one connection until it closes, or until `stop` is set and the current request has finished. `peer` is the

@@ -116,6 +116,8 @@ pub struct RequestMetrics {
     pub aborted_responses: Counter,
     /// Connections closed because their source was at its limit.
     pub connections_refused: Counter,
+    /// Connections to the PROXY protocol port from an unlisted address or without a valid header.
+    pub proxy_protocol_rejected: Counter,
     /// Failed TLS handshakes.
     pub handshakes_failed: Counter,
     timeouts: [Counter; TIMEOUT_LABELS.len()],
@@ -143,6 +145,7 @@ impl RequestMetrics {
             slowed_down: Counter::new(),
             aborted_responses: Counter::new(),
             connections_refused: Counter::new(),
+            proxy_protocol_rejected: Counter::new(),
             handshakes_failed: Counter::new(),
             timeouts: [const { Counter::new() }; TIMEOUT_LABELS.len()],
             connections: AtomicU64::new(0),

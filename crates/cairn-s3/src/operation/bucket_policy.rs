@@ -46,7 +46,12 @@ pub(super) async fn put(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Re
         let keeps_binding = call.parts.extensions.get::<KeepsBinding>().is_some();
         policy = call.store().credentials().entities(bucket.tenant).bind(policy, &replaced, keeps_binding).await?;
     }
+    let warning = policy.source_ip_warning().filter(|_| call.shared.config.sees_only_proxies);
     call.store().change_bucket_config(bucket.id, policy.bucket_change(text)).await?;
+    if let Some(warning) = warning {
+        // The response has no place for it.
+        tracing::warn!(bucket = bucket.name.as_str(), warning, "a new bucket policy may admit every client or none");
+    }
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 

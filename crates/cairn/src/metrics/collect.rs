@@ -126,6 +126,7 @@ fn requests(text: &mut Exposition, service: &S3Service) {
     }
     text.single(&S3_BROKEN_OFF, metrics.aborted_responses.get());
     text.single(&S3_CONNECTIONS_REFUSED, metrics.connections_refused.get());
+    text.single(&S3_PROXY_PROTOCOL_REJECTED, metrics.proxy_protocol_rejected.get());
     text.single(&S3_HANDSHAKES_FAILED, metrics.handshakes_failed.get());
     text.single(&S3_CONNECTIONS, metrics.connections());
 }

@@ -41,6 +41,8 @@ families! {
     S3_BROKEN_OFF = "cairn_s3_answers_broken_off_total" Counter [] "Responses whose body was not sent completely.";
     S3_CONNECTIONS_REFUSED = "cairn_s3_connections_refused_total" Counter []
         "Connections closed because the client address had reached its connection limit.";
+    S3_PROXY_PROTOCOL_REJECTED = "cairn_s3_proxy_protocol_rejected_total" Counter []
+        "Connections to the PROXY protocol port that were closed because of their address, or for lack of a valid header.";
     S3_HANDSHAKES_FAILED = "cairn_s3_handshakes_failed_total" Counter [] "Failed TLS handshakes.";
     S3_CONNECTIONS = "cairn_s3_connections" Gauge [] "Open S3 connections.";
     TLS_RELOADS = "cairn_tls_reloads_total" Counter ["listener", "result"]
