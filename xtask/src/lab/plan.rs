@@ -148,6 +148,8 @@ pub mod ports {
     pub const S3: u16 = 9000;
     /// A gateway's `/readyz` and admin API.
     pub const ADMIN: u16 = 9001;
+    /// A gateway's port for load balancers, which send the PROXY protocol.
+    pub const PROXY_PROTOCOL: u16 = 9003;
     /// A gateway's `/metrics`, reachable only inside its datacentre.
     pub const METRICS: u16 = 9100;
     /// The offset of the ports of a datacentre's second gateway, in scenarios that start one.
@@ -159,7 +161,7 @@ pub mod ports {
 
     /// The ports that the proxy forwards between networks.
     pub fn carried() -> Vec<u16> {
-        let mut ports = vec![ETCD, ETCD_PEER, POSTGRESQL, PATRONI, S3, S3 + SECOND_GATEWAY, ADMIN];
+        let mut ports = vec![ETCD, ETCD_PEER, POSTGRESQL, PATRONI, S3, S3 + SECOND_GATEWAY, ADMIN, PROXY_PROTOCOL];
         let of_seaweedfs = [MASTER, FILER, SEAWEEDFS_S3].into_iter().chain(VOLUME..VOLUME + VOLUME_SERVERS_MAX);
         ports.extend(of_seaweedfs.flat_map(|port| [port, port + GRPC]));
         ports

@@ -44,6 +44,8 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
 const KEEPALIVE_PROBES: u32 = 60;
 /// The precision of extra latency.
 const SLOWED_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// A real link drops no connection of a surge, whereas the standard library's backlog of 128 would.
+const BACKLOG: i32 = 4096;
 /// Backoff after `accept` fails because the process is out of file descriptors.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
 
@@ -254,6 +256,7 @@ fn listen(border: &str) -> anyhow::Result<Vec<StdListener>> {
         let mut listeners = Vec::new();
         for port in ports::carried() {
             let listener = StdListener::bind((Ipv4Addr::UNSPECIFIED, port))?;
+            rustix::net::listen(&listener, BACKLOG)?;
             listener.set_nonblocking(true)?;
             listeners.push(listener);
         }

@@ -170,6 +170,13 @@ mark() {
     mv "$1.new" "$1"
 }
 
+# postgresql_sizes DISK_MIB MEMORY_MIB: prints the settings of a new cluster. While a standby is down, its replication slot may
+# take a quarter of the disk. PostgreSQL shares the memory with SeaweedFS and the gateway.
+postgresql_sizes() {
+    printf 'bootstrap: {dcs: {postgresql: {parameters: {max_slot_wal_keep_size: %dMB, max_wal_size: %dMB, shared_buffers: %dMB}}}}\n' \
+        $(($1 / 4)) $(($1 < 10240 ? 1024 : $1 > 163840 ? 16384 : $1 / 10)) $(($2 < 1024 ? 128 : $2 > 65536 ? 8192 : $2 / 8))
+}
+
 install_service() {
     getent passwd "$user" >/dev/null || useradd --system --user-group --home-dir /nonexistent --shell /usr/sbin/nologin "$user"
     install -d -o root -g "$user" -m 750 "/etc/cairn/$configuration"
@@ -181,12 +188,11 @@ install_service() {
     # A reinstalled system may have given the user another ID.
     [ -z "$(find "$data" -maxdepth 1 ! -user "$user" -print -quit)" ] || chown -R "$user:$user" "$data"
     put "units/$unit.service" "$systemd/$unit.service" root 644
-    # While a standby is down, its replication slot may take a quarter of the disk.
     if [ "$unit" = cairn-patroni ] && [ ! -e /etc/cairn/patroni/wal-limit.yml ]; then
-        limit=$(df -Pm "$data" | awk 'END { printf "%dMB", $2 / 4 }')
-        echo "bootstrap: {dcs: {postgresql: {parameters: {max_slot_wal_keep_size: $limit}}}}" >/etc/cairn/patroni/wal-limit.yml
+        memory=$(awk '/^MemTotal:/ { printf "%d", $2 / 1024 }' /proc/meminfo)
+        postgresql_sizes "$(df -Pm "$data" | awk 'END { print $2 }')" "$memory" >/etc/cairn/patroni/wal-limit.yml
     fi
-    # So may the WAL that waits for a dead repository. pgBackRest then drops it, and cairn-backup takes a new backup.
+    # WAL that waits for a dead repository may take a quarter of the disk. pgBackRest then drops it, and cairn-backup takes a new backup.
     if [ "$unit" = cairn-backup ] && [ ! -e /etc/cairn/backup/conf.d/wal-limit.conf ]; then
         mkdir -p /etc/cairn/backup/conf.d
         df -Pm "$data" | awk 'END { printf "[global]\narchive-push-queue-max=%dMiB\n", $2 / 4 }' >/etc/cairn/backup/conf.d/wal-limit.conf

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use cairn_config::suggest::{did_you_mean, nearest};
 use cairn_config::value::{boolean, size_in};
+use cairn_s3::parse_balancer;
 use cairn_store::storage_classes::DISKS_NEEDED;
 use cairn_types::ZoneName;
 use cairn_types::ids::ZONE_COUNT;
@@ -17,8 +18,17 @@ use toml::de::DeTable;
 use super::backup::Backup;
 use crate::config::values::{ParseError, Value, any_strings, document, entries, error_at, scalar, string, tables, unknown_key};
 
-const KEYS: [&str; 8] =
-    ["hosts", "endpoints", "tls", "volume_size", "erasure_coded", "accept_shared_disks", "gateway_settings", "backup"];
+const KEYS: [&str; 9] = [
+    "hosts",
+    "endpoints",
+    "load_balancers",
+    "tls",
+    "volume_size",
+    "erasure_coded",
+    "accept_shared_disks",
+    "gateway_settings",
+    "backup",
+];
 const HOST_KEYS: [&str; 5] = ["name", "zone", "address", "disks", "database"];
 const HOSTS_MAX: usize = 300;
 /// The volume servers' ports start at 8080, and must stay below the S3 port.
@@ -36,6 +46,9 @@ pub struct ClusterFile {
     pub hosts: Vec<Host>,
     /// The names and addresses under which clients reach S3, besides the hosts' addresses.
     pub endpoints: Vec<String>,
+    /// The addresses and networks that may name a client with the PROXY protocol. They are never inferred, because any of them
+    /// can claim any client's address.
+    pub load_balancers: Vec<String>,
     pub tls: bool,
     pub volume_mib: u64,
     /// The storage classes that are erasure-coded.
@@ -77,6 +90,7 @@ impl ClusterFile {
         let mut layout = Self {
             hosts: Vec::new(),
             endpoints: Vec::new(),
+            load_balancers: Vec::new(),
             tls: true,
             volume_mib: VOLUME_MIB_MAX,
             erasure_coded: Vec::new(),
@@ -98,6 +112,12 @@ impl ClusterFile {
                     }
                 }
                 "endpoints" => layout.endpoints = endpoints(value)?,
+                "load_balancers" => {
+                    for address in any_strings(name, value)? {
+                        let network = parse_balancer(&address).map_err(|error| invalid(&format!("{address:?}: {error}")))?;
+                        layout.load_balancers.push(network.to_string());
+                    }
+                }
                 "tls" => (layout.tls, layout.tls_offset) = (boolean(&single).map_err(|error| invalid(&error))?, offset),
                 "volume_size" => {
                     layout.volume_mib = size_in(64 * MIB..=VOLUME_MIB_MAX * MIB)(&single).map_err(|error| invalid(&error))? / MIB;

@@ -6,6 +6,7 @@ mod backup;
 mod layout;
 mod output;
 mod plan;
+mod ports;
 mod render;
 mod secrets;
 mod state;
@@ -33,7 +34,9 @@ pub enum ClusterCommand {
     Init(InitOptions),
 }
 
-const EXAMPLE: &str = "The file has one such table for each host, with hosts in three zones:
+const EXAMPLE: &str = "The file has one [[hosts]] table for each host, with hosts in three zones:
+
+  load_balancers = [\"10.0.9.10\"]    # once, above the hosts: the addresses that they connect from
 
   [[hosts]]
   name = \"geneva-1\"

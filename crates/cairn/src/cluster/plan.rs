@@ -2,12 +2,15 @@
 
 use super::layout::{ClusterFile, Host};
 use super::output::{Files, HOSTS, Output};
+use super::ports::{HealthPort, PROXY_PROTOCOL};
 use super::render::{GATEWAY_FILE, S3_CERTIFICATE, Service, connections, services};
 use super::state::State;
 
 const WAIT: &str = "sudo cairn admin --config /etc/cairn/cairn.toml zone wait";
 const NO_BACKUP: &str = "\nwarning: the catalog has no backup, and the objects cannot be read without it. Set backup.destination \
     (docs/operations/hosts-backup.md).\n";
+const NO_BALANCERS: &str = "\nwarning: behind a load balancer, policies and logs see its address instead of the client's. Set \
+    load_balancers to the addresses that it connects from (docs/how-to/reverse-proxy.md).\n";
 const PATRONICTL: &str = "sudo patronictl -c /etc/cairn/patroni";
 
 /// Compares the new files with those in the output directory, so it must run before they are written.
@@ -22,13 +25,17 @@ pub fn describe(output: &Output, layout: &ClusterFile, previous: Option<&State>,
     };
     let has_changed = |prefix: &str| !changed_below(prefix).is_empty();
     let has_changed_settings = |prefix: &str| changed_below(prefix).iter().any(|path| !path.ends_with(S3_CERTIFICATE));
-    let balancers = format!("use {directory}/haproxy-ZONE.cfg in a datacentre, and {directory}/haproxy.cfg elsewhere.");
+    let balancers = balancer_advice(output, layout);
     let mut steps = Vec::new();
     let mut reminder = String::new();
     let heading = if let Some(previous) = previous {
         if layout.backup.is_some() && !previous.has_backup_passphrase {
             steps.push(format!("Back up {directory} again. It has a new passphrase, without which no backup can be restored."));
         }
+        // A load balancer must leave a port before the gateways close it, and must not use one before they have opened it.
+        let are_balancers_first = previous.has_proxy_protocol && layout.load_balancers.is_empty();
+        let mut update = has_changed("haproxy").then(|| format!("Update the load balancers, and reload them: {balancers}"));
+        steps.extend(update.take_if(|_| are_balancers_first));
         let (hosts, needed) = (layout.hosts.len(), connections(layout.hosts.len()));
         if needed > connections(previous.hosts.len()) {
             steps.push(format!("On one zone's first host: {PATRONICTL} edit-config -p max_connections={needed}"));
@@ -60,9 +67,7 @@ pub fn describe(output: &Output, layout: &ClusterFile, previous: Option<&State>,
                 steps.push(format!("On {}: sudo cairn-host restart", host.name));
             }
         }
-        if has_changed("haproxy") {
-            steps.push(format!("Update the load balancers, and reload them: {balancers}"));
-        }
+        steps.extend(update);
         if steps.is_empty() {
             return format!("{directory} is up to date. Finish any steps that an earlier run printed.\n{reminder}");
         }
@@ -78,6 +83,19 @@ pub fn describe(output: &Output, layout: &ClusterFile, previous: Option<&State>,
     if layout.backup.is_none() {
         reminder.push_str(NO_BACKUP);
     }
+    if layout.load_balancers.is_empty() {
+        reminder.push_str(NO_BALANCERS);
+    }
     let lines = (1..).zip(steps).map(|(number, step)| format!("{number:3}. {step}\n"));
     std::iter::once(heading + "\n\n").chain(lines).chain([reminder]).collect()
+}
+
+fn balancer_advice(output: &Output, layout: &ClusterFile) -> String {
+    let directory = output.directory.display();
+    let s3 = if layout.load_balancers.is_empty() { 9000 } else { PROXY_PROTOCOL };
+    let ports = HealthPort::of(layout).number().map_or(format!("port {s3}"), |health| format!("ports {s3} and {health}"));
+    format!(
+        "open {ports} of each host to HAProxy. Use {directory}/haproxy-ZONE.cfg in a datacentre, and {directory}/haproxy.cfg \
+         elsewhere."
+    )
 }

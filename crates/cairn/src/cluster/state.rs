@@ -18,6 +18,9 @@ pub struct State {
     /// Whether a run has generated the passphrase of the backups.
     #[serde(default)]
     pub has_backup_passphrase: bool,
+    /// Whether the load balancers use the PROXY protocol.
+    #[serde(default)]
+    pub has_proxy_protocol: bool,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,7 +54,8 @@ impl State {
             disks: host.disks.iter().map(|disk| (disk.path.clone(), disk.number)).collect(),
         };
         let has_backup_passphrase = layout.backup.is_some() || previous.is_some_and(|previous| previous.has_backup_passphrase);
-        Ok(Self { tls: layout.tls, hosts: layout.hosts.iter().map(known).collect(), has_backup_passphrase })
+        let (hosts, has_proxy_protocol) = (layout.hosts.iter().map(known).collect(), !layout.load_balancers.is_empty());
+        Ok(Self { tls: layout.tls, hosts, has_backup_passphrase, has_proxy_protocol })
     }
 
     /// etcd stores its members' names and URLs, and the store its zones' names and order.

@@ -105,6 +105,7 @@ fn parse(table: &str) -> Vec<(Zone, String)> {
         return Vec::new();
     };
     lines
+        .filter(|line| line.starts_with("cairn,"))
         .filter_map(|line| {
             let values: Vec<&str> = line.split(',').collect();
             Some((Zone::named(values.get(server)?)?, (*values.get(status)?).to_owned()))
@@ -118,7 +119,7 @@ mod tests {
 
     #[test]
     fn statistics_are_parsed_by_column_name() {
-        let table = "# pxname,svname,qcur,status,weight,\ns3,FRONTEND,,OPEN,,\ngateways,geneva,0,UP,1,\ngateways,gland,0,DOWN 1/2,1,\ngateways,BACKEND,0,UP,1,\n\n";
+        let table = "# pxname,svname,qcur,status,weight,\ns3,FRONTEND,,OPEN,,\ncairn,geneva,0,UP,1,\ncairn,gland,0,DOWN 1/2,1,\ncairn,BACKEND,0,UP,1,\nunchecked,gland,0,no check,1,\n\n";
         assert_eq!(parse(table), [(Zone::Geneva, "UP".to_owned()), (Zone::Gland, "DOWN 1/2".to_owned())]);
         assert!(parse("").is_empty());
     }

@@ -10,7 +10,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 
-use super::{ACCESS_KEY_ID, Programs, SECRET_ACCESS_KEY, Shape, configure, patroni};
+use super::{ACCESS_KEY_ID, Programs, SECRET_ACCESS_KEY, Shape, Stack, configure, gateway, patroni};
 use crate::lab::component::{self, Component, Home};
 use crate::lab::namespaces;
 use crate::lab::plan::{Name, Place, Zone, ports};
@@ -41,7 +41,7 @@ pub struct Unit<'a> {
 impl<'a> Generated<'a> {
     pub fn new(lab: &'a Name, shape: &Shape, programs: &'a Programs) -> anyhow::Result<Self> {
         let (file, directory) = (lab.directory().join("cluster.toml"), lab.directory().join("cluster"));
-        std::fs::write(&file, cluster_file(shape)?)?;
+        std::fs::write(&file, cluster_file(shape, speaks_proxy_protocol(shape, programs)?)?)?;
         // Fixed secrets let every lab command connect without reading them.
         let secrets = directory.join("secrets");
         std::fs::create_dir_all(&secrets)?;
@@ -121,9 +121,26 @@ pub fn disk(number: u16) -> String {
     format!("/mnt/disk{number}")
 }
 
-fn cluster_file(shape: &Shape) -> anyhow::Result<String> {
+/// Custom gateways and older releases have no port for it.
+fn speaks_proxy_protocol(shape: &Shape, programs: &Programs) -> anyhow::Result<bool> {
+    if shape.stack != Stack::Cairn || shape.gateway != gateway::CAIRN || shape.gateway_config.is_some() {
+        return Ok(false);
+    }
+    Ok(capture(Command::new(&programs.cairn).args(["serve", "--help"]))?.contains("--proxy-protocol-listen"))
+}
+
+fn cluster_file(shape: &Shape, has_proxy_protocol: bool) -> anyhow::Result<String> {
     let mut text = format!("tls = false\nendpoints = [\"s3.localhost\"]\nvolume_size = \"{}MiB\"\n", shape.volume_mib);
-    writeln!(text, "gateway_settings = '''\nhealth.listen = \":{}\"\nmetrics.listen = \":{}\"", ports::ADMIN, ports::METRICS)?;
+    if has_proxy_protocol {
+        // Connections come from a border's address through the lab's proxy, and benchmarks start load balancers in the zones.
+        let addresses: Vec<_> =
+            Place::ALL.iter().flat_map(|place| [place.address(), place.border()]).map(|ip| ip.to_string()).collect();
+        writeln!(text, "load_balancers = {addresses:?}")?;
+    }
+    // Stock SeaweedFS has no health port. With one on loopback, the load balancer checks the S3 port.
+    let health = if shape.stack == Stack::SeaweedFs { "127.0.0.1" } else { "" };
+    writeln!(text, "gateway_settings = '''\nhealth.listen = \"{health}:{}\"", ports::ADMIN)?;
+    writeln!(text, "metrics.listen = \":{}\"", ports::METRICS)?;
     for number in 1..shape.databases {
         writeln!(text, "[[additional_databases]]\nconnection = {:?}\nschema = \"cairn_{number}\"", patroni::connection_string())?;
     }

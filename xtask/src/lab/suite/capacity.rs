@@ -85,7 +85,7 @@ impl Suite<'_, '_> {
         let (from, to) = (first.directory(name), second.directory(name));
         let mut configuration = std::fs::read_to_string(from.join("cairn.toml"))?;
         configuration = configuration.replace(&*from.join("data").to_string_lossy(), &to.join("data").to_string_lossy());
-        for port in [ports::S3, ports::ADMIN, ports::METRICS] {
+        for port in [ports::S3, ports::PROXY_PROTOCOL, ports::ADMIN, ports::METRICS] {
             configuration = configuration.replace(&format!(":{port}\""), &format!(":{}\"", port + ports::SECOND_GATEWAY));
         }
         std::fs::create_dir_all(&to)?;

@@ -44,13 +44,13 @@ bootstrap:
     synchronous_mode_strict: true
     postgresql:
       use_pg_rewind: true
-      # install.sh adds max_slot_wal_keep_size, from the size of the disk.
+      # install.sh adds shared_buffers, max_wal_size and max_slot_wal_keep_size, from the sizes of the memory and the disk.
       parameters:
         max_connections: {{ connections }}
         max_locks_per_transaction: 256
         wal_keep_size: 256MB
         # A new primary acknowledges nothing until a standby has reconnected.
-        wal_retrieve_retry_interval: 500ms
+        wal_retrieve_retry_interval: 200ms
   initdb: [data-checksums, encoding: UTF8, locale: C.UTF-8]
   post_bootstrap: /usr/local/lib/cairn/postgresql/psql -X -v ON_ERROR_STOP=1 -f /etc/cairn/patroni/create-database.sql
 

@@ -1,0 +1,53 @@
+//! The gateways' ports for load balancers. `gateway_settings` may already use them, and then takes precedence.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use cairn_config::value::listen_address;
+
+use super::layout::ClusterFile;
+
+const HEALTH: u16 = 9001;
+pub const PROXY_PROTOCOL: u16 = 9003;
+
+/// Where load balancers check a gateway.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HealthPort {
+    Generated,
+    /// `gateway_settings` has a health port that load balancers can reach.
+    Own(u16),
+    /// It has one that they cannot reach, or uses the default port for something else. They check the S3 port.
+    Unavailable,
+}
+
+impl HealthPort {
+    pub fn of(layout: &ClusterFile) -> Self {
+        let listeners = own_listeners(layout);
+        match listeners.iter().find(|(key, _)| key == "health.listen") {
+            Some((_, address)) if address.ip().is_unspecified() => Self::Own(address.port()),
+            None if listeners.iter().all(|(_, address)| address.port() != HEALTH) => Self::Generated,
+            _ => Self::Unavailable,
+        }
+    }
+
+    pub fn number(self) -> Option<u16> {
+        match self {
+            Self::Generated => Some(HEALTH),
+            Self::Own(port) => Some(port),
+            Self::Unavailable => None,
+        }
+    }
+}
+
+/// The key of `gateway_settings` that takes the port of the PROXY protocol, if the cluster needs that port.
+pub fn proxy_protocol_conflict(layout: &ClusterFile) -> Option<String> {
+    let taken = own_listeners(layout).into_iter().find(|(_, address)| address.port() == PROXY_PROTOCOL);
+    taken.filter(|_| !layout.load_balancers.is_empty()).map(|(key, _)| key)
+}
+
+/// Invalid settings have none. They are reported with the whole gateway's file.
+fn own_listeners(layout: &ClusterFile) -> Vec<(String, SocketAddr)> {
+    let settings = crate::config::read::settings(&layout.gateway_settings, Path::new("/etc/cairn")).unwrap_or_default();
+    let listeners = settings.options.into_iter().filter(|(key, _)| key.ends_with("listen"));
+    listeners.filter_map(|(key, setting)| Some((key, listen_address(setting.value.to_str()?).ok()?))).collect()
+}
