@@ -255,6 +255,16 @@ tests:
       - expr: count(ALERTS{alertname="CairnEarlyFailoverAtRisk", alertstate="firing"})
         eval_time: 90m
         exp_samples: [{labels: '{}', value: 1}]
+  - name: a lasting risk of CloudNativePG is reported once, and a restart of its operator is not
+    interval: 1m
+    input_series:
+      - {series: 'cairn_operator_cloudnativepg_risk{job="cairn-operator", instance="a", risk="failover_quorum"}', values: 1+0x30}
+      - {series: 'cairn_operator_cloudnativepg_risk{job="cairn-operator", instance="b", risk="failover_quorum"}', values: 1+0x30}
+      - {series: 'cairn_operator_cloudnativepg_risk{job="cairn-operator", instance="a", risk="one_zone"}', values: 0+0x14 1+0x15}
+    promql_expr_test:
+      - expr: count by (risk) (ALERTS{alertname="CairnCloudNativePgAtRisk", alertstate="firing"})
+        eval_time: 20m
+        exp_samples: [{labels: '{risk="failover_quorum"}', value: 1}]
   - name: an early failover that was turned off is not at risk
     interval: 1m
     input_series:

@@ -100,6 +100,11 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations: {summary: "Fewer than two operator replicas can start an early failover."}
+      - alert: CairnCloudNativePgAtRisk
+        expr: max by (namespace, job, risk) (cairn_operator_cloudnativepg_risk{job="cairn-operator"}) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "CloudNativePG may not fail over, or may lose writes when it does: {{ $labels.risk }}."}
       - alert: CairnCosiFailing
         expr: |
           up{job="cairn-cosi"} == 0

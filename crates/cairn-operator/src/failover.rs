@@ -4,14 +4,16 @@
 //! read, and each deletion the pod's UID, so replicas can race or crash at any step.
 
 mod checks;
+mod survey;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_types::failover::{FailoverRecord, config_map_name};
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kube::api::{ApiResource, DeleteParams, DynamicObject, GroupVersionKind, PostParams, Preconditions};
+use kube::api::{ApiResource, DeleteParams, DynamicObject, GroupVersionKind, ListParams, PostParams, Preconditions};
 use kube::{Api, Client, Resource as _, ResourceExt as _};
 use tokio::time::{sleep, timeout};
 
@@ -29,6 +31,8 @@ pub struct Failover {
     clusters: Api<DynamicObject>,
     records: Api<ConfigMap>,
     pods: Api<Pod>,
+    leases: Api<Lease>,
+    client: Client,
     metrics: Arc<Metrics>,
 }
 
@@ -36,12 +40,17 @@ impl Failover {
     pub fn new(client: Client, cluster: String, metrics: Arc<Metrics>) -> Self {
         let resource = ApiResource::from_gvk(&GroupVersionKind::gvk("postgresql.cnpg.io", "v1", "Cluster"));
         let clusters = Api::default_namespaced_with(client.clone(), &resource);
-        let (records, pods) = (Api::default_namespaced(client.clone()), Api::default_namespaced(client));
-        Self { cluster, resource, clusters, records, pods, metrics }
+        let (records, pods) = (Api::default_namespaced(client.clone()), Api::default_namespaced(client.clone()));
+        let leases = Api::default_namespaced(client.clone());
+        Self { cluster, resource, clusters, records, pods, leases, client, metrics }
     }
 
     /// Never returns.
     pub async fn run(self) {
+        futures::join!(self.follow_record(), self.survey_periodically());
+    }
+
+    async fn follow_record(&self) {
         let mut logged = None;
         loop {
             let outcome = timeout(ROUND_TIMEOUT, self.round()).await;
@@ -72,32 +81,56 @@ impl Failover {
         if record.fence().is_none() && !record.has_quorum() {
             return Ok(None);
         }
-        let selector = format!("cnpg.io/cluster={},cnpg.io/podRole=instance", self.cluster);
-        let selector = kube::api::ListParams::default().labels(&selector);
-        let (cluster, pods) = futures::try_join!(self.clusters.get(&self.cluster), self.pods.list(&selector))?;
+        let (cluster, pods) = futures::try_join!(self.clusters.get(&self.cluster), self.instances())?;
         if let Some(uid) = record.fence() {
             match pods.iter().find(|pod| pod.metadata.uid.as_deref() == Some(uid)) {
                 Some(pod) if pod.metadata.deletion_timestamp.is_none() => self.delete(pod, false).await?,
-                None if checks::has_primary(&cluster, &pods.items) => self.store(stored, FailoverRecord::default()).await?,
+                Some(pod) if cluster.data["status"]["currentPrimary"] == pod.name_any() => self.release_lease(uid).await?,
+                None if checks::has_primary(&cluster, &pods) => self.store(stored, FailoverRecord::default()).await?,
                 _ => {}
             }
             return Ok(None);
         }
         // Declined votes must not count when the obstacle is gone, because the primary may have returned by then.
-        match checks::pod_to_fence(&record, &cluster, &pods.items) {
+        match checks::pod_to_fence(&record, &cluster, &pods) {
             Ok(pod) => {
                 // A fence without a deletion would block a primary that returns.
                 if let Err(error) = self.delete(pod, true).await {
                     self.store(stored, FailoverRecord::default()).await?;
                     return Err(error);
                 }
-                self.store(stored, record.with_fence(&pod.uid().unwrap_or_default())).await?;
+                let uid = pod.uid().unwrap_or_default();
+                self.store(stored, record.with_fence(&uid)).await?;
                 self.metrics.failovers.add(1);
                 tracing::warn!(pod = pod.name_any(), "gateways in two zones have lost the PostgreSQL primary; deleting its pod");
-                self.delete(pod, false).await.map(|()| None)
+                self.delete(pod, false).await?;
+                self.release_lease(&uid).await.map(|()| None)
             }
             Err(reason) => self.store(stored, FailoverRecord::default()).await.map(|()| Some(reason)),
         }
+    }
+
+    async fn instances(&self) -> Result<Vec<Pod>, kube::Error> {
+        let selector = format!("cnpg.io/cluster={},cnpg.io/podRole=instance", self.cluster);
+        Ok(self.pods.list(&ListParams::default().labels(&selector)).await?.items)
+    }
+
+    /// Releases CloudNativePG's primary Lease for the fenced pod, so that its successor need not wait for it (ADR 65).
+    ///
+    /// The Lease names only a pod, and a later pod gets the same name. The pods are therefore listed after the Lease was read.
+    async fn release_lease(&self, fenced: &str) -> Result<(), kube::Error> {
+        let lease = match self.leases.get_opt(&self.cluster).await {
+            Ok(Some(lease)) => lease,
+            // CloudNativePG has no Lease before 1.30. With the permissions of an older chart, the successor waits for it.
+            Ok(None) => return Ok(()),
+            Err(kube::Error::Api(status)) if status.code == 403 => return Ok(()),
+            Err(error) => return Err(error),
+        };
+        if let Some(released) = checks::released(lease, fenced, &self.instances().await?) {
+            self.leases.replace(&self.cluster, &PostParams::default(), &released).await?;
+            tracing::info!(cluster = self.cluster, "released the Lease of the fenced PostgreSQL primary");
+        }
+        Ok(())
     }
 
     /// The Cluster owns the record but does not control it, or each vote would make CloudNativePG poll the lost primary.

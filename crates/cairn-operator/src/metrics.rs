@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cairn_metrics::{Counter, Gauge, Histogram, HistogramSnapshot};
+use cairn_types::failover::ManagerReport;
 use parking_lot::Mutex;
 
 /// The outcome label of a successful reconcile.
@@ -24,6 +25,8 @@ pub struct Metrics {
     pub is_failover_ready: Mutex<Option<bool>>,
     /// The primaries that this replica has fenced.
     pub failovers: Counter,
+    /// What this replica last found out about CloudNativePG.
+    pub cloudnativepg: Mutex<ManagerReport>,
 }
 
 impl Default for Metrics {
@@ -35,6 +38,7 @@ impl Default for Metrics {
             failing: Gauge::default(),
             is_failover_ready: Mutex::default(),
             failovers: Counter::default(),
+            cloudnativepg: Mutex::default(),
         }
     }
 }

@@ -12,6 +12,12 @@ const VOTE: &str = "vote.";
 /// The number of zones whose votes allow a fence.
 const QUORUM: usize = 2;
 
+const VERSION: &str = "cairn/cloudnativepg-version";
+const ZONES: &str = "cairn/cloudnativepg-zones";
+const BLOCKED: &str = "cairn/cloudnativepg-blocked";
+/// The first releases of CloudNativePG that publish the failover quorum only after the standbys have caught up.
+const QUORUM_FIXED: [[u32; 3]; 2] = [[1, 30, 3], [1, 31, 0]];
+
 /// Returns the name of the ConfigMap that holds a Cluster's record.
 pub fn config_map_name(cluster: &str) -> String {
     format!("{cluster}-failover")
@@ -90,9 +96,77 @@ impl FailoverRecord {
     }
 }
 
+/// What the operator has found out about CloudNativePG. It is stored in the annotations of the record's ConfigMap, for `doctor`.
+/// `None` means unknown.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ManagerReport {
+    /// The version of CloudNativePG's operator.
+    pub version: Option<String>,
+    /// The number of zones in which that operator has a ready replica.
+    pub zones: Option<usize>,
+    /// Whether a plugin keeps it from reconciling the Cluster, and so from failing over.
+    pub is_blocked: Option<bool>,
+}
+
+impl ManagerReport {
+    /// Reads the report from annotations.
+    pub fn read(annotations: &BTreeMap<String, String>) -> Self {
+        Self {
+            version: annotations.get(VERSION).cloned(),
+            zones: annotations.get(ZONES).and_then(|zones| zones.parse().ok()),
+            is_blocked: annotations.get(BLOCKED).and_then(|is_blocked| is_blocked.parse().ok()),
+        }
+    }
+
+    /// Replaces the report in these annotations.
+    pub fn write(&self, annotations: &mut BTreeMap<String, String>) {
+        let (zones, is_blocked) = (self.zones.map(|zones| zones.to_string()), self.is_blocked.map(|is| is.to_string()));
+        for (key, value) in [(VERSION, self.version.clone()), (ZONES, zones), (BLOCKED, is_blocked)] {
+            annotations.remove(key);
+            annotations.extend(value.map(|value| (key.to_owned(), value)));
+        }
+    }
+
+    /// Whether this version can elect a standby that lacks acknowledged commits.
+    pub fn lacks_quorum_fix(&self) -> Option<bool> {
+        let version = self.version.as_deref()?.trim_start_matches('v');
+        let (release, suffix) = version.split_once('-').unwrap_or((version, ""));
+        let numbers: Vec<u32> = release.split('.').map(|number| number.parse().ok()).collect::<Option<_>>()?;
+        let numbers: [u32; 3] = numbers.try_into().ok()?;
+        // A candidate of the first fixed release of a branch may precede the fix.
+        let is_candidate = suffix.starts_with("rc") && QUORUM_FIXED.contains(&numbers);
+        Some(numbers < QUORUM_FIXED[0] || is_candidate)
+    }
+
+    /// Whether the loss of one zone can stop every replica of CloudNativePG's operator.
+    pub fn is_in_one_zone(&self) -> Option<bool> {
+        self.zones.map(|zones| zones < 2)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_report_replaces_the_previous_one_and_an_unknown_version_is_not_judged() {
+        let mut annotations = BTreeMap::new();
+        ManagerReport { version: None, zones: Some(1), is_blocked: Some(true) }.write(&mut annotations);
+        assert_eq!(ManagerReport::read(&annotations).is_in_one_zone(), Some(true));
+        for (version, lacks_fix) in [
+            ("1.28.2", Some(true)),
+            ("1.30.2", Some(true)),
+            ("1.31.0-rc2", Some(true)),
+            ("1.30.3", Some(false)),
+            ("1.30.10", Some(false)),
+            ("v1.31.0-ubi9", Some(false)),
+            ("main", None),
+        ] {
+            let report = ManagerReport { version: Some(version.to_owned()), ..ManagerReport::default() };
+            report.write(&mut annotations);
+            assert_eq!((report.lacks_quorum_fix(), ManagerReport::read(&annotations)), (lacks_fix, report), "{version}");
+        }
+    }
 
     /// P9
     #[test]

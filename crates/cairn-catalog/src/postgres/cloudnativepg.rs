@@ -13,18 +13,28 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use cairn_types::failover::ManagerReport;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 pub use self::api::CloudNativePgSettings;
-use self::api::ClusterApi;
+use self::api::{ClusterApi, REQUEST_TIMEOUT, TIMED_OUT};
 use self::early_failover::Evidence;
 use self::receivers::{Receiver, Receivers};
 pub use self::status::fuzz_status;
 use self::status::{ClusterStatus, Verdict};
 use super::settings::{EarlyFailover, LEASE_DURATION, PostgresSettings, Primary, Witness};
+
+/// What `cairn doctor` reports about CloudNativePG.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct CloudNativePgState {
+    /// What Cairn's operator has found out.
+    pub report: ManagerReport,
+    /// Whether the database has the function that frees a standby from a hung primary; `None` if unknown.
+    pub can_restart_receivers: Option<bool>,
+}
 
 /// The [`Witness`] for a PostgreSQL cluster that CloudNativePG manages.
 pub struct CloudNativePg {
@@ -50,9 +60,32 @@ impl CloudNativePg {
         })
     }
 
+    /// A slow API server may still respond while the standbys are queried, because they confirm nothing while one is offline.
     async fn confirm(&self, primary: &Primary) -> Result<(), String> {
+        let mut current = std::pin::pin!(self.refresh_status());
+        if let Ok(result) = timeout(REQUEST_TIMEOUT, &mut current).await {
+            return self.confirm_with(result, primary).await;
+        }
+        tokio::select! {
+            biased;
+            result = &mut current => self.confirm_with(result, primary).await,
+            Ok(()) = self.confirm_with(Err(TIMED_OUT.to_owned()), primary) => Ok(()),
+        }
+    }
+
+    /// Without a current status, the last one names the standbys and can still refuse.
+    async fn confirm_with(&self, current: Result<ClusterStatus, String>, primary: &Primary) -> Result<(), String> {
         let address = primary.endpoint.address.ok_or("a server on a Unix socket is not a CloudNativePG instance")?.ip();
-        let (status, api_error) = self.status().await?;
+        let (status, api_error) = match current {
+            Ok(status) => (status, None),
+            Err(error) => {
+                let Some(status) = self.last_status() else { return Err(error) };
+                if !self.is_api_failing.swap(true, Ordering::Relaxed) {
+                    tracing::warn!(error, "cannot read the CloudNativePG Cluster; all standbys must now confirm the primary");
+                }
+                (status, Some(error))
+            }
+        };
         let doubt = match (status.verdict(address), api_error) {
             (Verdict::Refused(reason), _) => return Err(reason),
             (Verdict::Confirmed, None) => return Ok(()),
@@ -71,32 +104,40 @@ impl CloudNativePg {
         Ok(())
     }
 
-    /// The current status, or else the last one with the reason why it may be stale.
-    async fn status(&self) -> Result<(ClusterStatus, Option<String>), String> {
+    async fn refresh_status(&self) -> Result<ClusterStatus, String> {
         let requested = Instant::now();
-        let result = self.api.status().await;
-        let was_failing = self.is_api_failing.swap(result.is_err(), Ordering::Relaxed);
+        let status = self.api.status_within_lease().await?;
+        if requested.elapsed() < REQUEST_TIMEOUT && self.is_api_failing.swap(false, Ordering::Relaxed) {
+            tracing::info!("the CloudNativePG Cluster is readable again");
+        }
         let mut last = self.last.lock();
-        match result {
-            Ok(status) => {
-                if was_failing {
-                    tracing::info!("the CloudNativePG Cluster is readable again");
-                }
-                if !status.has_failover_quorum && last.as_ref().is_none_or(|(_, last)| last.has_failover_quorum) {
-                    tracing::error!("a failover can lose commits: set postgresql.synchronous.failoverQuorum in the Cluster");
-                }
-                if last.as_ref().is_none_or(|(earlier, _)| *earlier <= requested) {
-                    *last = Some((requested, status.clone()));
-                }
-                Ok((status, None))
-            }
-            Err(error) => {
-                let Some((_, status)) = &*last else { return Err(error) };
-                if !was_failing {
-                    tracing::warn!(error, "cannot read the CloudNativePG Cluster; all standbys must now confirm the primary");
-                }
-                Ok((status.clone(), Some(error)))
-            }
+        if !status.has_failover_quorum && last.as_ref().is_none_or(|(_, last)| last.has_failover_quorum) {
+            tracing::error!("a failover can lose commits: set postgresql.synchronous.failoverQuorum in the Cluster");
+        }
+        if last.as_ref().is_none_or(|(earlier, _)| *earlier <= requested) {
+            *last = Some((requested, status.clone()));
+        }
+        Ok(status)
+    }
+
+    fn last_status(&self) -> Option<ClusterStatus> {
+        self.last.lock().as_ref().map(|(_, status)| status.clone())
+    }
+
+    /// Once CloudNativePG has named a successor, no standby needs a connection to the lost primary (ADR 65).
+    async fn redirect_standbys(&self, lost: &Primary) {
+        let (Some(status), Some(address)) = (self.last_status(), lost.endpoint.address) else { return };
+        if matches!(status.verdict(address.ip()), Verdict::Refused(_)) {
+            self.receivers.restart_stuck(&status.standbys(address.ip()), lost).await;
+        }
+    }
+
+    async fn inspect(&self) -> CloudNativePgState {
+        // Only an operator that handles the votes keeps its report current.
+        let stored = if self.voting_zone.is_some() { self.api.record(true).await.ok().flatten() } else { None };
+        CloudNativePgState {
+            report: stored.map(|stored| stored.report()).unwrap_or_default(),
+            can_restart_receivers: self.receivers.can_restart().await,
         }
     }
 
@@ -127,6 +168,14 @@ impl Witness for CloudNativePg {
 
     fn maintain<'a>(&'a self, primary: &'a Primary) -> BoxFuture<'a, ()> {
         Box::pin(self.note_receivers(primary))
+    }
+
+    fn recover<'a>(&'a self, lost: &'a Primary) -> BoxFuture<'a, ()> {
+        Box::pin(self.redirect_standbys(lost))
+    }
+
+    fn cloudnativepg(&self) -> BoxFuture<'_, Option<CloudNativePgState>> {
+        Box::pin(async move { Some(self.inspect().await) })
     }
 
     fn early_failover(&self) -> Option<&dyn EarlyFailover> {

@@ -49,7 +49,7 @@ pub use machine::{BackupReport, PostgresMachine};
 pub use members::Quorum;
 
 pub use crate::Generations;
-pub use cloudnativepg::{CloudNativePg, CloudNativePgSettings};
+pub use cloudnativepg::{CloudNativePg, CloudNativePgSettings, CloudNativePgState};
 pub use inspect::{InactiveSlot, Inspected, inspect};
 pub use patroni::{EtcdUser, Patroni, PatroniSettings};
 pub use schema::migrate;

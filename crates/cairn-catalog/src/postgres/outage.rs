@@ -47,12 +47,16 @@ async fn report_readiness(monitor: Arc<PrimaryMonitor>) {
     }
 }
 
-/// Lets the witness prepare for an outage.
+/// Lets the witness prepare for an outage, and help to end one.
 async fn maintain(monitor: Arc<PrimaryMonitor>, witness: Arc<dyn Witness>) {
+    let mut last = None;
     loop {
         sleep(HEARTBEAT_INTERVAL).await;
         if let Some(primary) = monitor.verified_primary() {
             witness.maintain(&primary).await;
+            last = Some(primary);
+        } else if let Some(lost) = &last {
+            witness.recover(lost).await;
         }
     }
 }

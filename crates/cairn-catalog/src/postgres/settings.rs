@@ -90,6 +90,16 @@ pub trait Witness: Send + Sync {
         Box::pin(std::future::ready(()))
     }
 
+    /// Called twice a second while the gateway has no lease, with the primary on which it last had one.
+    fn recover<'a>(&'a self, _lost: &'a Primary) -> BoxFuture<'a, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
+    /// The state of CloudNativePG, if that is the cluster manager.
+    fn cloudnativepg(&self) -> BoxFuture<'_, Option<super::CloudNativePgState>> {
+        Box::pin(std::future::ready(None))
+    }
+
     /// How to replace a lost primary before its lock expires, if the administrator has enabled that.
     fn early_failover(&self) -> Option<&dyn EarlyFailover> {
         None

@@ -21,6 +21,8 @@ struct Cluster {
     port: u16,
     instance: ServerInstance,
     response: Arc<Mutex<(u16, String)>>,
+    /// How long the API server takes for each response.
+    delay: Arc<Mutex<Duration>>,
     /// The ConfigMap with the votes.
     record: Arc<Mutex<Value>>,
     witness: CloudNativePg,
@@ -46,7 +48,8 @@ impl Cluster {
         let settings = settings(" Storage/db ", &format!("http://{}", api.local_addr().expect("an address")));
         let response = Arc::new(Mutex::new((403, String::new())));
         let record = Arc::new(Mutex::new(Value::Null));
-        tokio::spawn(serve_api(api, response.clone(), record.clone()));
+        let delay = Arc::new(Mutex::new(Duration::ZERO));
+        tokio::spawn(serve_api(api, response.clone(), record.clone(), delay.clone()));
         let witness = |zone: Option<&str>| {
             let connection = ConnectionString::new(format!("host=localhost port={port} user=cairn dbname=postgres"));
             let settings = CloudNativePgSettings { voting_zone: zone.map(str::to_owned), ..settings.clone() };
@@ -57,6 +60,7 @@ impl Cluster {
             port,
             instance,
             response,
+            delay,
             record,
             witness: witness(None),
             voters: [Some("gland"), Some("lucerne")].map(witness),
@@ -155,7 +159,12 @@ async fn forward(listener: TcpListener, socket: std::path::PathBuf) {
 }
 
 /// The ConfigMap is forbidden while it is null, and unavailable together with the Cluster.
-async fn serve_api(listener: TcpListener, response: Arc<Mutex<(u16, String)>>, record: Arc<Mutex<Value>>) {
+async fn serve_api(
+    listener: TcpListener,
+    response: Arc<Mutex<(u16, String)>>,
+    record: Arc<Mutex<Value>>,
+    delay: Arc<Mutex<Duration>>,
+) {
     while let Ok((client, _)) = listener.accept().await {
         let (mut client, mut head) = (BufReader::new(client), String::new());
         while client.read_line(&mut head).await.is_ok_and(|length| length > 2) {}
@@ -181,7 +190,11 @@ async fn serve_api(listener: TcpListener, response: Arc<Mutex<(u16, String)>>, r
                 Ok(_) => (409, String::new()),
             }
         };
-        let _ = client.write_all(format!("HTTP/1.1 {status} \r\nconnection: close\r\n\r\n{body}").as_bytes()).await;
+        let delay = *delay.lock();
+        tokio::spawn(async move {
+            sleep(delay).await;
+            client.write_all(format!("HTTP/1.1 {status} \r\nconnection: close\r\n\r\n{body}").as_bytes()).await
+        });
     }
 }
 
@@ -283,6 +296,50 @@ async fn a_primary_is_confirmed_only_while_it_has_no_successor() {
     cluster.expect("Ok(3s)").await;
     cluster.fail_api();
     cluster.expect("Unavailable, and only 1 of 2").await;
+    // Only the API server can confirm the primary now, so the witness waits for a slow one.
+    *cluster.delay.lock() = Duration::from_millis(1200);
+    cluster.report("db-1", "db-1");
+    cluster.expect("Ok(3s)").await;
+    cluster.report("db-1", "db-3");
+    cluster.expect("is promoting db-3").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "suite: postgres"]
+async fn receivers_that_wait_for_a_hung_primary_allow_a_vote_and_are_restarted() {
+    const RECEIVER: &str = "SELECT (SELECT pid FROM pg_stat_activity WHERE backend_type = 'walreceiver')";
+    let cluster = Cluster::start().await;
+    let (primary, standby) = (cluster.primary(), cluster.servers[2].connect().await);
+    let receiver = async || standby.query_one(RECEIVER, &[]).await.expect("a row").get::<_, Option<i32>>(0);
+    let can_restart = async || cluster.witness.cloudnativepg().await.expect("a state").can_restart_receivers;
+    assert_eq!(can_restart().await, Some(false));
+    let script = include_str!("../../../../charts/cairn/files/restart-wal-receiver.sql");
+    cluster.servers[0].connect().await.batch_execute(script).await.expect("the chart's function");
+    assert_eq!(can_restart().await, Some(true));
+    eventually(async || standby.query_one("SELECT cloudnativepg.restart_wal_receiver()", &[]).await.is_ok()).await;
+
+    // Like the kernel of a hung node, it accepts connections and never responds.
+    let hung = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = format!("host=127.0.0.1 port={}", hung.local_addr().expect("an address").port());
+    let streaming = receiver().await;
+    cluster.report("db-1", "db-2");
+    cluster.expect("is promoting db-2").await;
+    sleep(Duration::from_secs(2)).await;
+    cluster.witness.recover(&primary).await;
+    assert_eq!(receiver().await, streaming, "a streaming receiver was restarted");
+    for server in &cluster.servers[1..] {
+        server.set(&server.connect().await, "primary_conninfo", &address).await;
+    }
+    *cluster.record.lock() = json!({ "metadata": { "resourceVersion": "1" } });
+    cluster.report("db-1", "db-1");
+    cluster.vote_until(0, 1).await;
+    eventually(async || receiver().await.is_some_and(|pid| Some(pid) != streaming)).await;
+    let stuck = receiver().await;
+    eventually(async || {
+        cluster.witness.recover(&primary).await;
+        receiver().await != stuck
+    })
+    .await;
 }
 
 #[test]

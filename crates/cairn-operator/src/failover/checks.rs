@@ -1,6 +1,7 @@
 //! Decides from a Cluster and its instances' pods whether the primary may be fenced. No I/O.
 
 use cairn_types::failover::FailoverRecord;
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use kube::api::DynamicObject;
@@ -49,6 +50,13 @@ pub(super) fn pod_to_fence<'a>(
     }
 }
 
+/// Returns the Lease without its holder, if that is the pod with the fenced UID and the pod is being deleted.
+pub(super) fn released(mut lease: Lease, fenced: &str, pods: &[Pod]) -> Option<Lease> {
+    let holder = lease.spec.as_mut()?.holder_identity.take()?;
+    let pod = pods.iter().find(|pod| pod.metadata.uid.as_deref() == Some(fenced))?;
+    (pod.name_any() == holder && pod.metadata.deletion_timestamp.is_some()).then_some(lease)
+}
+
 #[cfg(test)]
 mod tests {
     use cairn_types::failover::Timeline;
@@ -73,6 +81,22 @@ mod tests {
         let timeline = Timeline { system: 1, number: 1 };
         let record = FailoverRecord::default().with_vote("gland", "db-1", [10, 0, 0, 1].into(), timeline).unwrap();
         pod_to_fence(&record, &cluster, &pods).map(|pod| pod.uid().unwrap())
+    }
+
+    /// P9
+    #[test]
+    fn only_the_lease_of_the_fenced_and_terminating_pod_is_released() {
+        let release = |holder: &str, uid: &str, deleted: Option<&str>| {
+            let lease = json!({ "metadata": { "resourceVersion": "7" }, "spec": { "holderIdentity": holder } });
+            let pod = json!({ "metadata": { "name": "db-1", "uid": uid, "deletionTimestamp": deleted } });
+            released(serde_json::from_value(lease).unwrap(), "fenced", &[serde_json::from_value(pod).unwrap()])
+        };
+        let deleted = Some("2026-01-01T00:00:00Z");
+        let lease = release("db-1", "fenced", deleted).unwrap();
+        assert_eq!((lease.resource_version().as_deref(), lease.spec.unwrap().holder_identity), (Some("7"), None));
+        assert_eq!(release("db-2", "fenced", deleted), None, "the successor holds it");
+        assert_eq!(release("db-1", "recreated", deleted), None, "a later pod has the name");
+        assert_eq!(release("db-1", "fenced", None), None, "the pod is not deleted yet");
     }
 
     /// P9

@@ -7,6 +7,7 @@
 
 pub mod certificate;
 mod checks;
+mod cloudnativepg;
 mod clusters;
 mod disk;
 mod file_system;

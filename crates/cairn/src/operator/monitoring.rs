@@ -25,6 +25,8 @@ families! {
     FAILOVER_READY = "cairn_operator_early_failover_ready" Gauge []
         "1 while this replica can read the gateways' votes. Absent without early failover.";
     FAILOVERS = "cairn_operator_early_failovers_total" Counter [] "PostgreSQL primaries that this replica has fenced.";
+    RISKS = "cairn_operator_cloudnativepg_risk" Gauge ["risk"]
+        "1 while CloudNativePG has this risk: failover_quorum, one_zone or plugin. Absent while that is unknown.";
 }
 
 /// The state of a process that these paths report.
@@ -81,6 +83,17 @@ impl Monitored for Metrics {
         if let Some(is_ready) = *self.is_failover_ready.lock() {
             exposition.single(&FAILOVER_READY, u64::from(is_ready));
             exposition.single(&FAILOVERS, self.failovers.get());
+            let report = self.cloudnativepg.lock().clone();
+            let mut risks = exposition.family(&RISKS);
+            for (risk, applies) in [
+                ("failover_quorum", report.lacks_quorum_fix()),
+                ("one_zone", report.is_in_one_zone()),
+                ("plugin", report.is_blocked),
+            ] {
+                if let Some(applies) = applies {
+                    risks.sample(&[risk], u64::from(applies));
+                }
+            }
         }
         exposition.finish()
     }
@@ -107,9 +120,11 @@ mod tests {
         let metrics = Metrics::default();
         metrics.record("Done", Duration::from_millis(7));
         metrics.is_failover_ready.lock().replace(true);
+        metrics.cloudnativepg.lock().zones = Some(1);
         assert_documented(&metrics, ALL, include_str!("../../../../docs/operations/kubernetes.md"));
         let exposition = metrics.exposition();
         assert!(exposition.contains(r#"cairn_operator_reconciliations_total{outcome="Done"} 1"#), "{exposition}");
+        assert!(exposition.contains(r#"{risk="one_zone"} 1"#) && !exposition.contains(r#"{risk="plugin"}"#), "{exposition}");
     }
 
     #[test]

@@ -6,17 +6,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_http::{Client, Limits, Origin, Server};
-use cairn_types::failover::{FailoverRecord, config_map_name};
+use cairn_types::failover::{FailoverRecord, ManagerReport, config_map_name};
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use tokio::time::timeout;
 
+use super::super::settings::LEASE_DURATION;
 use super::super::tls::TlsSettings;
 use super::status::ClusterStatus;
 
 /// Two requests that time out, and the interval between heartbeats, fit in a lease.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const TIMED_OUT: &str = "the Kubernetes API server does not respond within 1 s";
 /// The maximum size of a response, in bytes. etcd stores at most 1.5 MiB for a resource.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
@@ -37,6 +40,13 @@ pub struct CloudNativePgSettings {
 pub(super) struct StoredRecord {
     pub record: FailoverRecord,
     other: Map<String, Value>,
+}
+
+impl StoredRecord {
+    pub(super) fn report(&self) -> ManagerReport {
+        let annotations = self.other.get("metadata").and_then(|metadata| BTreeMap::deserialize(&metadata["annotations"]).ok());
+        ManagerReport::read(&annotations.unwrap_or_default())
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -73,7 +83,7 @@ impl ClusterApi {
             tls = Some(trusted.map_err(|_| format!("{} must hold a CA certificate in PEM format", ca.display()))?.config());
             authorization(token_file.insert(settings.credentials.join("token")))?;
         }
-        let client = Client::new(Server::tcp(&origin, tls), Limits::new(REQUEST_TIMEOUT, RESPONSE_BYTES_MAX));
+        let client = Client::new(Server::tcp(&origin, tls), Limits::new(LEASE_DURATION, RESPONSE_BYTES_MAX));
         Ok(Self { client, cluster, path, record_path, token_file })
     }
 
@@ -89,6 +99,11 @@ impl ClusterApi {
     }
 
     pub(super) async fn status(&self) -> Result<ClusterStatus, String> {
+        promptly(self.status_within_lease()).await
+    }
+
+    /// For a caller that has other work to do after [`REQUEST_TIMEOUT`].
+    pub(super) async fn status_within_lease(&self) -> Result<ClusterStatus, String> {
         let response = self.send(Method::GET, &self.path, Vec::new()).await?;
         let cluster = &self.cluster;
         match response.status() {
@@ -101,7 +116,7 @@ impl ClusterApi {
 
     /// Returns `None` if the ConfigMap does not exist, or if it is forbidden and not required.
     pub(super) async fn record(&self, is_required: bool) -> Result<Option<StoredRecord>, String> {
-        let response = self.send(Method::GET, &self.record_path, Vec::new()).await?;
+        let response = promptly(self.send(Method::GET, &self.record_path, Vec::new())).await?;
         match response.status() {
             StatusCode::OK => {
                 let ConfigMap { data, other } = serde_json::from_slice(response.body())
@@ -117,7 +132,7 @@ impl ClusterApi {
     /// Replaces the record. Returns false if it has changed since it was read.
     pub(super) async fn replace(&self, stored: StoredRecord, record: FailoverRecord) -> Result<bool, String> {
         let body = serde_json::to_vec(&ConfigMap { data: record.0, other: stored.other }).map_err(|error| error.to_string())?;
-        match self.send(Method::PUT, &self.record_path, body).await?.status() {
+        match promptly(self.send(Method::PUT, &self.record_path, body)).await?.status() {
             StatusCode::OK => Ok(true),
             StatusCode::CONFLICT | StatusCode::NOT_FOUND => Ok(false),
             other => Err(self.record_error(other)),
@@ -134,6 +149,10 @@ impl ClusterApi {
             format!("the Kubernetes API server returned {status}")
         }
     }
+}
+
+async fn promptly<T>(request: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+    timeout(REQUEST_TIMEOUT, request).await.map_err(|_| TIMED_OUT.to_owned())?
 }
 
 fn read(file: &Path) -> Result<String, String> {

@@ -1,28 +1,36 @@
-//! Queries the standbys' WAL receivers.
+//! Queries the standbys' WAL receivers, and restarts those that wait for a hung primary.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use futures::Stream;
+use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use crate::postgres::connection::{RawConnection, target_for};
 use crate::postgres::failure::Failure;
+use crate::postgres::schema;
 use crate::postgres::settings::{Endpoint, PostgresSettings, Primary};
 
 /// The timeout for one standby. With that of the API server, it fits in a lease.
 const TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// The view has a row from when a WAL receiver has connected until it exits. It reports `streaming` on a silent link until
-/// `wal_receiver_timeout`, so its last message must be recent too.
+/// The view has a row from when a WAL receiver has connected until it exits. PostgreSQL 19 also lists one that has no sender yet.
+/// It reports `streaming` on a silent link until `wal_receiver_timeout`, so its last message must be recent too.
 const RECEIVER: &str = "SELECT pid, (extract(epoch FROM pg_postmaster_start_time()) * 1e6)::bigint, \
     coalesce(pg_is_in_recovery() AND (SELECT system_identifier FROM pg_control_system()) = $1 AND status = 'streaming' \
-    AND received_tli = $2::bigint AND last_msg_receipt_time > now() - interval '2 s', false) FROM pg_stat_wal_receiver";
+    AND received_tli = $2::bigint AND last_msg_receipt_time > now() - interval '2 s', false) FROM pg_stat_wal_receiver \
+    WHERE status IS DISTINCT FROM 'connecting' OR sender_host IS NOT NULL";
 
-/// A WAL receiver process. It has one connection in its life.
+/// The chart's `restart-wal-receiver.sql` creates this function.
+const RESTART: &str = "SELECT cloudnativepg.restart_wal_receiver()";
+const CAN_RESTART: &str = "SELECT EXISTS (SELECT FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace \
+    JOIN pg_roles r ON r.oid = p.proowner WHERE nspname = 'cloudnativepg' AND proname = 'restart_wal_receiver' AND rolsuper)";
+
+/// A WAL receiver process. It exits when its stream fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Process {
     standby: IpAddr,
@@ -64,16 +72,41 @@ impl Receivers {
         standbys.iter().copied().map(query).collect::<FuturesUnordered<_>>()
     }
 
-    async fn of(&self, standby: IpAddr, primary: &Primary) -> Result<Receiver, Failure> {
-        let idle = self.idle.lock().remove(&standby).filter(|connection| !connection.client().is_closed());
-        let connection = if let Some(connection) = idle {
-            connection
-        } else {
-            // All instances have the same port and the same certificate.
-            let address = Some(SocketAddr::new(standby, primary.endpoint.port));
-            let target = target_for(&self.database, &Endpoint { address, ..primary.endpoint.clone() })?;
-            RawConnection::open_in_any_role(&self.database, &target).await?
+    /// Restarts the receivers that have been connecting for too long. The kernel of a hung node still accepts their connection,
+    /// and PostgreSQL has no timeout for the rest of the handshake.
+    pub(super) async fn restart_stuck(&self, standbys: &[IpAddr], lost: &Primary) {
+        let restart = |standby| async move {
+            let connection = self.connection(standby, lost).await?;
+            // A database without the function returns an error, and `doctor` reports that.
+            let row = connection.client().query_typed_one(RESTART, &[]).await;
+            self.idle.lock().insert(standby, connection);
+            if row?.try_get(0)? {
+                tracing::info!(%standby, "restarted a WAL receiver that could not connect");
+            }
+            Ok::<_, Failure>(())
         };
+        join_all(standbys.iter().map(|standby| timeout(TIMEOUT, restart(*standby)))).await;
+    }
+
+    /// Whether the database has the function for [`Self::restart_stuck`]; `None` if unknown.
+    pub(super) async fn can_restart(&self) -> Option<bool> {
+        let connection = schema::open(&self.database).await.ok()?;
+        Some(connection.client().query_typed_one(CAN_RESTART, &[]).await.ok()?.get(0))
+    }
+
+    async fn connection(&self, standby: IpAddr, primary: &Primary) -> Result<RawConnection, Failure> {
+        let idle = self.idle.lock().remove(&standby).filter(|connection| !connection.client().is_closed());
+        if let Some(connection) = idle {
+            return Ok(connection);
+        }
+        // All instances have the same port and the same certificate.
+        let address = Some(SocketAddr::new(standby, primary.endpoint.port));
+        let target = target_for(&self.database, &Endpoint { address, ..primary.endpoint.clone() })?;
+        Ok(RawConnection::open_in_any_role(&self.database, &target).await?)
+    }
+
+    async fn of(&self, standby: IpAddr, primary: &Primary) -> Result<Receiver, Failure> {
+        let connection = self.connection(standby, primary).await?;
         let row = connection.client().query_opt(RECEIVER, &[&primary.instance.system, &primary.instance.timeline]).await?;
         self.idle.lock().insert(standby, connection);
         Ok(match row {
