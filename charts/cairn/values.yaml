@@ -115,10 +115,13 @@ clusters:
       scope: ""
       # Patroni's `namespace` setting, a key prefix in etcd.
       namespace: ""
+      # Whether the gateways replace a lost primary before Patroni's lock expires. They need write access to etcd, and
+      # no other application may use the PostgreSQL cluster (docs/how-to/manual-setup.md#shorten-the-failover).
+      earlyFailover: false
     # Set to true only if the existing PostgreSQL primary is guaranteed to stop when its cluster manager fails.
     watchdog: false
-  # The catalog database that the chart creates. It needs CloudNativePG 1.28 or later, whose operator must have replicas
-  # in at least two zones.
+  # The catalog database that the chart creates. It needs CloudNativePG 1.30.3 or later, whose operator must have
+  # replicas in at least two zones.
   cloudNativePG:
     # Name of the Cluster. Defaults to the release's resource name plus `-catalog`. Change it only to restore a backup.
     name: ""
@@ -126,23 +129,26 @@ clusters:
     # `topologyZone`.
     instances: 3
     # Volume size of each instance. `max_slot_wal_keep_size` is set to a quarter of it, or to half of
-    # `spec.walStorage.size`.
+    # `spec.walStorage.size`. A new Cluster gets a tenth of the WAL's volume as `max_wal_size`, from 1 to 16 GiB.
     size: 20Gi
     # StorageClass of the PostgreSQL volumes.
     storageClass: ""
+    # A new Cluster gets a quarter of the memory request as `shared_buffers`, from 128 MiB to 8 GiB.
     resources:
       requests: {cpu: 500m, memory: 1Gi}
     # Whether the gateways connect to every instance and verify the primary with the API server. If false, they use the
     # `-rw` Service, and reads wait during a failover. `auto` is true unless `spec.certificates.serverTLSSecret` is set:
     # add the DNS name `NAME-instances` to that certificate, and then set true.
     witness: auto
-    # Whether the chart shortens the Cluster's `primaryLease` to 5 s, which needs CloudNativePG 1.30. `auto` is true
-    # unless the chart finds an older version. Set false for an older version under a plain `helm template`.
+    # Whether the chart sets the Cluster's `primaryLease`, so that a successor polls it every second. That needs
+    # CloudNativePG 1.30. `auto` is true unless the chart finds an older version. Set false for an older version under a
+    # plain `helm template`.
     primaryLease: auto
     # Whether a lost primary is replaced within seconds, before Kubernetes notices its node. It needs the witness and
     # the operator, which may then delete pods in the release's namespace. No other application may use the Cluster.
     earlyFailover: true
-    # Whether the installation warns about a control plane that would not survive a zone. It lists the Nodes for that.
+    # Whether the installation checks the zones of the control plane, and the version and zones of CloudNativePG. It
+    # lists the Nodes and reads CloudNativePG's pods for that.
     checkControlPlane: true
     # Continuous backup of the catalog to an S3 bucket outside this store (docs/how-to/restore-on-kubernetes.md).
     backup:

@@ -50,6 +50,35 @@ control plane has none.
 {{- if $risks }}{{ first $risks }}{{ else if and $isChecked (not $zones) }}The chart cannot see the control plane's nodes.{{ end -}}
 {{- end }}
 
+{{- /*
+The `version` of CloudNativePG's operator and the number of its `zones`, as JSON. Each is absent if it is unknown. The pods behind
+its webhook are its replicas.
+*/ -}}
+{{- define "cairn.cloudNativePGReport" -}}
+{{- $report := dict -}}
+{{- if and (dig "checkControlPlane" true .Values.clusters.cloudNativePG) (include "cairn.clusterFields" . | fromJson) -}}
+  {{- $configuration := lookup "admissionregistration.k8s.io/v1" "ValidatingWebhookConfiguration" "" "cnpg-validating-webhook-configuration" -}}
+  {{- with dig "clientConfig" "service" dict (first ($configuration.webhooks | default (list dict))) -}}
+    {{- $service := . -}}
+    {{- $zones := list -}}
+    {{- range (lookup "discovery.k8s.io/v1" "EndpointSlice" .namespace "").items -}}
+      {{- if eq (dig "metadata" "labels" "kubernetes.io/service-name" "" .) $service.name -}}
+        {{- range .endpoints -}}
+          {{- if dig "conditions" "ready" true . }}{{ $zones = append $zones (.zone | default .nodeName) }}{{ end -}}
+          {{- $pod := lookup "v1" "Pod" $service.namespace (dig "targetRef" "name" "unknown" .) -}}
+          {{- range dig "spec" "containers" list $pod -}}
+            {{- $version := regexFind "^v?[0-9]+[.][0-9]+[.][0-9]+" (splitList "@" .image | first | splitList ":" | last) -}}
+            {{- if and (eq .name "manager") $version }}{{ $_ := set $report "version" $version }}{{ end -}}
+          {{- end -}}
+        {{- end -}}
+      {{- end -}}
+    {{- end -}}
+    {{- $_ := set $report "zones" (len (uniq $zones)) -}}
+  {{- end -}}
+{{- end -}}
+{{- toJson $report -}}
+{{- end }}
+
 {{- define "cairn.databaseHost" -}}
 {{ include "cairn.databaseName" . }}-{{ ternary "rw" "instances" (empty (include "cairn.hasWitness" .)) }}
 {{- end }}
@@ -82,7 +111,33 @@ control plane has none.
   {{- $limit := div (include "cairn.walMebibytes" $spec) (ternary 4 2 (empty $spec.walStorage)) -}}
   {{- $_ := set $parameters "max_slot_wal_keep_size" (printf "%dMB" (max 1 $limit)) -}}
 {{- end -}}
+{{- $_ := merge $parameters (include "cairn.databaseSizes" (dict "root" . "spec" $spec) | fromYaml) -}}
 {{- toYaml $spec -}}
+{{- end }}
+
+{{- /*
+PostgreSQL's sizes for a `spec`. A change of shared_buffers restarts PostgreSQL, so an existing Cluster keeps what it has, and a
+restored one gets that of the Cluster that it replaces. Without lookups the Cluster may exist, so the chart sets none.
+*/ -}}
+{{- define "cairn.databaseSizes" -}}
+{{- $root := .root -}}
+{{- $existing := dict -}}
+{{- if $root.Capabilities.APIVersions.Has "postgresql.cnpg.io/v1" -}}
+  {{- range $name := list (include "cairn.databaseName" $root) (include "cairn.databaseInUse" $root) | compact -}}
+    {{- $existing = $existing | default (lookup "postgresql.cnpg.io/v1" "Cluster" $root.Release.Namespace $name) -}}
+  {{- end -}}
+{{- end -}}
+{{- $sizes := pick (dig "spec" "postgresql" "parameters" dict $existing) "shared_buffers" "max_wal_size" -}}
+{{- if and (not $existing) (or (include "cairn.clusterFields" $root | fromJson) (lookup "v1" "ConfigMap" $root.Release.Namespace "kube-root-ca.crt")) -}}
+  {{- /* CloudNativePG refuses buffers above the request. PostgreSQL's defaults are the lower bounds. */ -}}
+  {{- $resources := .spec.resources | default dict -}}
+  {{- $memory := ($resources.requests).memory | default ($resources.limits).memory | default 0 -}}
+  {{- $buffers := min 8192 (div (include "cairn.mebibytes" $memory) 4) -}}
+  {{- $wal := min 16384 (div (include "cairn.walMebibytes" .spec) 10) -}}
+  {{- if gt $buffers 128 }}{{ $_ := set $sizes "shared_buffers" (printf "%dMB" $buffers) }}{{ end -}}
+  {{- if gt $wal 1024 }}{{ $_ := set $sizes "max_wal_size" (printf "%dMB" $wal) }}{{ end -}}
+{{- end -}}
+{{- toYaml $sizes -}}
 {{- end }}
 
 {{- /* The size of the volume that holds the WAL, from a Cluster's spec. */ -}}
@@ -117,16 +172,22 @@ postgresql:
     max_locks_per_transaction: "256"
     # A new primary commits nothing until a standby has reconnected. The default is 5 s.
     wal_retrieve_retry_interval: 1s
+    # The votes and the election wait until the standbys have noticed a lost primary. CloudNativePG's default is 5 s.
+    wal_receiver_timeout: 3s
 probes:
-  # A primary that cannot reach the API server and one of its standbys shuts down without waiting for its clients. A hung
-  # instance manager ignores SIGTERM, and would block the failover for the pod's grace period of 30 minutes.
-  liveness: {isolationCheck: {enabled: true}, terminationGracePeriodSeconds: 10}
+  liveness:
+    # The check stops a healthy primary that reaches neither the API server nor one standby. From 1.31 on, a primary that cannot
+    # renew its Lease also stops without it, once a peer reports a failover. Other applications would still need it (ADR 65).
+    {{- $is131 := hasKey (include "cairn.clusterFields" $ | fromJson) "immediateShutdownTimeout" }}
+    isolationCheck: {enabled: {{ not (and $is131 (include "cairn.hasEarlyFailover" $)) }}}
+    # A hung instance manager ignores SIGTERM. Before 1.31 it would block the failover for the pod's grace period of 30 minutes.
+    terminationGracePeriodSeconds: 10
   # The operator fails over only from an unready pod, and standbys reach only a ready primary.
   readiness: {periodSeconds: 2, failureThreshold: 5}
 smartShutdownTimeout: 0
 {{- if and (include "cairn.hasWitness" $) (include "cairn.setsPrimaryLease" $) (not .spec.primaryLease) }}
-# A failover waits for this Lease, which must only outlast a gateway's lease of 3 s.
-primaryLease: {leaseDurationSeconds: 5, renewDeadlineSeconds: 4, retryPeriodSeconds: 1}
+# The Lease must outlast the grace period above by 5 s. An early failover does not wait for it, and a switchover polls it.
+primaryLease: {leaseDurationSeconds: 15, renewDeadlineSeconds: 10, retryPeriodSeconds: 1}
 {{- end }}
 {{- end }}
 {{- end }}
@@ -223,9 +284,10 @@ yes
     {{- end -}}
     {{- $_ := set $settings $field "cairn" -}}
   {{- end -}}
-  {{- /* The other methods copy a whole instance, including this grant. */ -}}
+  {{- /* The other methods copy a whole instance, including this grant and this function. */ -}}
   {{- if eq $method "initdb" -}}
     {{- $statements := append ($settings.postInitApplicationSQL | default list) "GRANT pg_read_all_stats TO cairn" -}}
+    {{- $statements = append $statements ($.Files.Get "files/restart-wal-receiver.sql") -}}
     {{- $_ := set $settings "postInitApplicationSQL" (uniq $statements) -}}
   {{- end -}}
 {{- end -}}

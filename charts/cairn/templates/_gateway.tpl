@@ -136,10 +136,11 @@ spec:
         - {name: metrics, containerPort: 9100}
         {{- end }}
       # At startup a gateway may replay its log or wait for a PostgreSQL primary. /healthz does not depend on the catalog
-      # or the zones, so a failover never restarts a gateway.
-      startupProbe: {httpGet: {path: /healthz, port: health}, periodSeconds: 2, failureThreshold: {{ add 300 (div $wait 2) }}}
-      livenessProbe: {httpGet: {path: /healthz, port: health}, periodSeconds: 10, failureThreshold: 6}
-      readinessProbe: {httpGet: {path: /readyz, port: health}, periodSeconds: 2, failureThreshold: 2, timeoutSeconds: 2}
+      # or the zones, so a failover never restarts a gateway. The timeouts are long, because a busy gateway that leaves the
+      # Service overloads the others. They delay no reaction to a lost node, whose kubelet is lost too, or to a status of 503.
+      startupProbe: {httpGet: {path: /healthz, port: health}, periodSeconds: 2, timeoutSeconds: 10, failureThreshold: {{ add 300 (div $wait 2) }}}
+      livenessProbe: {httpGet: {path: /healthz, port: health}, periodSeconds: 10, timeoutSeconds: 10, failureThreshold: 6}
+      readinessProbe: {httpGet: {path: /readyz, port: health}, periodSeconds: 2, timeoutSeconds: 10, failureThreshold: 2}
       lifecycle:
         # Gives load balancers time to remove the pod.
         preStop: {sleep: {seconds: 5}}

@@ -18,8 +18,8 @@
 {{- define "cairn.provisionerPorts" -}}
 ports:
   - {name: metrics, containerPort: 9001}
-livenessProbe: {httpGet: {path: /healthz, port: metrics}, periodSeconds: 10}
-readinessProbe: {httpGet: {path: /readyz, port: metrics}, periodSeconds: 5}
+livenessProbe: {httpGet: {path: /healthz, port: metrics}, periodSeconds: 10, timeoutSeconds: 10}
+readinessProbe: {httpGet: {path: /readyz, port: metrics}, periodSeconds: 5, timeoutSeconds: 5}
 {{- end }}
 
 {{- define "cairn.provisionerMounts" -}}

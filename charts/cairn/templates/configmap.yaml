@@ -81,6 +81,9 @@ data:
     {{- if .namespace }}
     namespace = {{ toJson .namespace }}
     {{- end }}
+    {{- if .earlyFailover }}
+    early_failover = true
+    {{- end }}
     {{- end }}
     {{- end }}
     {{- end }}

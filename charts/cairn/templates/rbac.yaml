@@ -26,6 +26,9 @@ rules:
   - {apiGroups: [""], resources: [configmaps], resourceNames: [{{ include "cairn.databaseName" . }}-failover], verbs: [update]}
   - {apiGroups: [postgresql.cnpg.io], resources: [clusters], resourceNames: [{{ include "cairn.databaseName" . | quote }}], verbs: [get]}
   - {apiGroups: [""], resources: [pods], verbs: [list, delete]}
+  - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [{{ include "cairn.databaseName" . | quote }}], verbs: [get, update]}
+  # This Service has CloudNativePG's version.
+  - {apiGroups: [""], resources: [services], resourceNames: [{{ include "cairn.databaseName" . }}-rw], verbs: [get]}
   {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -50,6 +53,10 @@ rules:
   # At startup the operator checks that the CRD exists and that no other API server serves the group.
   - {apiGroups: [apiextensions.k8s.io], resources: [customresourcedefinitions], resourceNames: [buckets.{{ $group }}], verbs: [get]}
   - {apiGroups: [apiregistration.k8s.io], resources: [apiservices], resourceNames: [v1alpha1.{{ $group }}], verbs: [get]}
+  {{- if include "cairn.hasEarlyFailover" . }}
+  # The zones of CloudNativePG's operator, which may be in any namespace.
+  - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list]}
+  {{- end }}
   {{- if not .Values.operator.watchNamespaces }}
   {{- include "cairn.watchedRules" . | nindent 2 }}
   {{- end }}

@@ -111,6 +111,9 @@ spec:
             - -port.grpc={{ add $port 10000 }}
             {{- if eq $role "master" }}
             - -mdir=/data
+            # Without -resumeState, SeaweedFS 4.18 reuses volume numbers. With it, a lone master waits for -electionTimeout.
+            - -resumeState=true
+            - -electionTimeout=1s
             - -defaultReplication={{ $zone.replication | default "000" }}
             - -volumeSizeLimitMB={{ int64 $weed.volumeSizeLimitMB }}
             - -telemetry=false

@@ -49,6 +49,9 @@
       {{- fail "networkPolicy.enabled must be true when the chart runs SeaweedFS, because SeaweedFS does not authenticate its clients" }}
     {{- end }}
   {{- end }}
+  {{- if and .Values.clusters.postgresql.patroni.earlyFailover (not .Values.clusters.postgresql.patroni.etcd) }}
+    {{- fail "clusters.postgresql.patroni.earlyFailover needs clusters.postgresql.patroni.etcd. The chart's own database has clusters.cloudNativePG.earlyFailover" }}
+  {{- end }}
   {{- if and (include "cairn.hasDatabase" .) .Values.clusters.postgresql.patroni.etcd }}
     {{- fail "clusters.postgresql.patroni.etcd needs clusters.postgresql.connection: the chart's own database runs under CloudNativePG, not Patroni" }}
   {{- end }}

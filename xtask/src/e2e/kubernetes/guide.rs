@@ -28,8 +28,8 @@ pub fn scenario(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<
     for block in blocks {
         match block.kind {
             Kind::Run(name) if name.starts_with("settings") => settings.push_str(&block.text),
-            // `pods-drain` has the nodes for a drain.
-            Kind::Run(name) if name != status::HEALTH && name != "drain a node" => {
+            // The suites with three nodes run the blocks that need pods.
+            Kind::Run(name) if name != status::HEALTH && name != "drain a node" && !name.starts_with("prepare") => {
                 suite.context.say(&format!("running the block {name:?}"))?;
                 let mut command = fixture.command(suite, &format!("{settings}{}", block.text));
                 suite.output(command.env("RCLONE_CA_CERT", &authority))?;

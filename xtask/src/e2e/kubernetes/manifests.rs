@@ -80,6 +80,7 @@ const REFUSED: &[(&str, &str)] = &[
     ("clusters.zones[0].replication=002", "needs 3 volume servers"),
     ("clusters.seaweedfs.volumeSizeLimitMB=30721", "above 30720"),
     ("clusters.postgresql.patroni.etcd={http://etcd:2379}", "not Patroni"),
+    ("clusters.postgresql.patroni.earlyFailover=true", "needs clusters.postgresql.patroni.etcd"),
     ("clusters.postgresql.primaryWait=601s", "between 10s and 10m"),
     ("clusters.cloudNativePG.spec.bootstrap.recovery.database=app", "must be \"cairn\""),
     (
@@ -254,6 +255,7 @@ fn seaweedfs(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
         let (master, volume) = (manifests.get("StatefulSet", &names[0])?, manifests.get("StatefulSet", &names[1])?);
         expect(container(volume), "/command", json!(["sh", "-c", script, "volume-slots", "/data", "30720", "weed"]))?;
         ensure!(container(master)["args"].to_string().contains("\"-volumeSizeLimitMB=30720\""), "{}", container(master));
+        ensure!(container(master)["args"].to_string().contains("\"-resumeState=true\""), "{}", container(master));
         ensure!(!container(volume)["args"].to_string().contains("-max"), "{}", container(volume));
     }
     Ok(())
@@ -306,6 +308,9 @@ fn options(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
         ensure!(found == expected, "{example} with {settings:?}: {found:?}");
         expect(gateway, "/spec/template/spec/serviceAccountName", Value::Null)?;
     }
+    let patroni = Manifests::of_example(fixture, suite, "existing", "clusters.postgresql.patroni.earlyFailover=true")?;
+    let config = patroni.get("ConfigMap", "")?["data"].to_string();
+    ensure!(config.contains("\\nearly_failover = true"), "{config}");
     Ok(())
 }
 
@@ -335,12 +340,12 @@ fn without_lookups(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<(
     let argo_1_30 = format!("{argo_1_29},postgresql.cnpg.io/v1/DatabaseRole");
     let catalog = r#"--set-json 'clusters.cloudNativePG.spec.imageCatalogRef={"apiGroup": "postgresql.cnpg.io", "kind": "ImageCatalog", "name": "own", "major": 17}'"#;
     for (arguments, image, lease) in [
-        ("", Some(POSTGRESQL_IMAGE), Some(5)),
-        ("--is-upgrade", None, Some(5)),
-        (&argo_1_30, None, Some(5)),
+        ("", Some(POSTGRESQL_IMAGE), Some(15)),
+        ("--is-upgrade", None, Some(15)),
+        (&argo_1_30, None, Some(15)),
         (argo_1_29, None, None),
-        (catalog, None, Some(5)),
-        ("--set clusters.cloudNativePG.spec.bootstrap.recovery.backup.name=nightly", None, Some(5)),
+        (catalog, None, Some(15)),
+        ("--set clusters.cloudNativePG.spec.bootstrap.recovery.backup.name=nightly", None, Some(15)),
         ("--set clusters.cloudNativePG.spec.imageName=own:16,clusters.cloudNativePG.primaryLease=false", Some("own:16"), None),
     ] {
         let values = format!("--values chart/ci/trial-values.yaml --set admin.tlsSecret=admin {arguments}");
@@ -348,6 +353,8 @@ fn without_lookups(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<(
         let cluster = manifests.get("Cluster", "-catalog")?;
         expect(cluster, "/spec/imageName", image).context(arguments.to_owned())?;
         expect(cluster, "/spec/primaryLease/leaseDurationSeconds", lease).context(arguments.to_owned())?;
+        expect(cluster, "/spec/postgresql/parameters/shared_buffers", Value::Null).context(arguments.to_owned())?;
+        expect(cluster, "/spec/probes/liveness/isolationCheck/enabled", true).context(arguments.to_owned())?;
     }
     let tested = POSTGRESQL_18.version().and_then(|version| version.split('.').next()).context("the tested version")?;
     ensure!(POSTGRESQL_IMAGE.contains(&format!(":{tested}.")), "the tests do not run the chart's major version of PostgreSQL");
@@ -370,6 +377,7 @@ fn tcp_windows(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
 }
 
 fn cluster_overrides(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
+    let function = std::fs::read_to_string(suite.scratch.join("chart/files/restart-wal-receiver.sql"))?;
     for (setting, pointer, expected) in [
         (
             "spec.backup.barmanObjectStore.destinationPath=s3://own",
@@ -383,7 +391,7 @@ fn cluster_overrides(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result
         (
             "spec.bootstrap.initdb.postInitApplicationSQL={SELECT 1}",
             "/spec/bootstrap/initdb/postInitApplicationSQL",
-            json!(["SELECT 1", "GRANT pg_read_all_stats TO cairn"]),
+            json!(["SELECT 1", "GRANT pg_read_all_stats TO cairn", function]),
         ),
         (
             "spec.bootstrap.pg_basebackup.source=old",

@@ -30,7 +30,9 @@ pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result
     check_later(fixture, suite, &SECOND)?;
     check_later(fixture, suite, &THIRD)?;
     from_latest(fixture, suite)?;
-    suite.check("a new Cluster gets the pinned image, and an upgrade keeps an existing one's", |suite| images(fixture, suite))?;
+    suite.check("a new Cluster gets the pinned image and its sizes, and an existing one keeps its own", |suite| {
+        images(fixture, suite)
+    })?;
     suite.check("the documented restore switches to a recovered catalog", |suite| restore(fixture, suite))?;
     suite.check("a CloudNativePG without failoverQuorum is refused", |suite| {
         // This makes the CRD look like that of 1.27. No later scenario uses it.
@@ -97,15 +99,22 @@ fn from_later(fixture: &Fixture, suite: &mut Suite<'_, '_>, version: &str) -> an
 fn images(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let cluster = "clusters.postgresql.cnpg.io clusters-cairn-catalog";
     expect(&fixture.get(suite, NAMESPACE, cluster)?, "/spec/imageName", Value::Null)?;
+    let sizes = "clusters.cloudNativePG.size=50Gi,clusters.cloudNativePG.resources.requests.memory=4Gi";
     // CloudNativePG's webhook writes its default image into a Cluster that names none.
     let script = format!(
         r#"kubectl --namespace {NAMESPACE} patch {cluster} --type=merge --patch '{{"spec": {{"imageName": "older:16"}}}}'
            helm upgrade clusters chart --namespace {NAMESPACE} --reuse-values
-           helm install new chart --namespace {NAMESPACE} --values chart/ci/trial-values.yaml --set admin.tlsSecret=admin,crd.install=false"#
+           helm install new chart --namespace {NAMESPACE} --values chart/ci/trial-values.yaml --set admin.tlsSecret=admin,crd.install=false,{sizes}
+           helm upgrade new chart --namespace {NAMESPACE} --reuse-values --set clusters.cloudNativePG.size=1Ti"#
     );
     fixture.shell(suite, &script)?;
-    expect(&fixture.get(suite, NAMESPACE, cluster)?, "/spec/imageName", "older:16")?;
+    let old = fixture.get(suite, NAMESPACE, cluster)?;
+    expect(&old, "/spec/imageName", "older:16")?;
+    expect(&old, "/spec/postgresql/parameters/shared_buffers", Value::Null)?;
     let new = fixture.get(suite, NAMESPACE, "clusters.postgresql.cnpg.io new-cairn-catalog")?;
+    expect(&new, "/spec/postgresql/parameters/shared_buffers", "1024MB")?;
+    expect(&new, "/spec/postgresql/parameters/max_wal_size", "5120MB")?;
+    expect(&new, "/spec/probes/liveness/isolationCheck/enabled", false)?;
     expect(&new, "/spec/imageName", POSTGRESQL_IMAGE)
 }
 
