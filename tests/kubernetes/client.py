@@ -52,17 +52,15 @@ class Client:
         return response
 
     def repeat(self, operation: Callable[[], Any]) -> None:
-        result = self.results[operation.__name__] = {"requests": 0, "retries": 0, "pause": 0.0, "failures": []}
+        result = self.results[operation.__name__] = {"requests": 0, "retries": 0, "failures": [], "ends": []}
         while not self.stopped.wait(INTERVAL):
             started = time.monotonic()
             try:
                 result["retries"] += operation()["ResponseMetadata"]["RetryAttempts"]
             except Exception as error:
                 result["failures"].append(f"{time.strftime('%X')} {error!r}")
-            seconds = time.monotonic() - started
-            result.update(requests=result["requests"] + 1, pause=max(result["pause"], seconds))
-            if seconds > 2:
-                print(time.strftime("%X"), self.s3.meta.endpoint_url, f"{operation.__name__}: {seconds:.1f} s", file=sys.stderr)
+            result["requests"] += 1
+            result["ends"].append({"time": time.time(), "seconds": time.monotonic() - started})
 
     def run(self) -> None:
         self.put()

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import subprocess
 import time
@@ -99,6 +100,13 @@ def write(path: Path, content: Any) -> Path:
 def setting(name: str) -> Path:
     """A path that xtask passes in a variable."""
     return Path(os.environ[f"CAIRN_TEST_{name}"])
+
+
+def marked_block(page: str, block: str) -> str:
+    """The commands of a marked block of a page in docs."""
+    found = re.search(f"<!-- run: {block} -->\n```sh\n(.*?)```", (REPOSITORY / "docs" / page).read_text(), re.DOTALL)
+    assert found, f"{page} has no block {block!r}"
+    return found[1]
 
 
 def report(message: str) -> None:

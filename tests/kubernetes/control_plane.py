@@ -51,6 +51,7 @@ def start_all() -> None:
         ip link add nodes address 02:00:00:00:00:01 type bridge
         ip address add {CONTROL_PLANE}/24 dev nodes
         ip link set nodes up
+        ip link add nowhere type bridge
     """)
     create_credentials()
     start_daemon(f"etcd --unsafe-no-fsync --data-dir={STATE}/etcd")

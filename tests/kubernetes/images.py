@@ -19,7 +19,8 @@ CAIRN = "localhost/cairn"
 # It is also the pause image.
 TOOLBOX = "localhost/toolbox:test"
 SEAWEEDFS = "localhost/seaweedfs:test"
-CLOUDNATIVEPG = "localhost/cloudnative-pg:test"
+# The chart reads the version from the tag.
+CLOUDNATIVEPG = "localhost/cloudnative-pg"
 COSI = "localhost/cosi-sidecar:test"
 # CloudNativePG reads the major version from the tag.
 POSTGRESQL = "localhost/postgresql:15"
@@ -116,11 +117,15 @@ def seaweedfs() -> None:
     image.save(SEAWEEDFS)
 
 
+def cloudnativepg_version() -> str:
+    return run(setting("CLOUDNATIVEPG_MANAGER"), "version").split("Version:")[1].split()[0]
+
+
 def cloudnativepg() -> None:
     image = Image()
-    image.add(program("manager"), f"/operator/manager_{ARCHITECTURE}")
+    image.add(setting("CLOUDNATIVEPG_MANAGER"), f"/operator/manager_{ARCHITECTURE}")
     image.links["/manager"] = f"operator/manager_{ARCHITECTURE}"
-    image.save(CLOUDNATIVEPG, User="65532:65532")
+    image.save(f"{CLOUDNATIVEPG}:{cloudnativepg_version()}", User="65532:65532")
 
 
 def cosi() -> None:

@@ -92,10 +92,18 @@ class Node:
         sandbox.remove_cgroups(self.name)
 
     def cut(self) -> None:
-        shell(f"ip link set {self.name} nomaster")
+        """A link without a bridge would still deliver the node's packets to the control plane."""
+        shell(f"ip link set {self.name} master nowhere")
 
     def heal(self) -> None:
         shell(f"ip link set {self.name} master nodes")
+
+    def hang(self) -> None:
+        """Stops all processes. The node's kernel still accepts connections and acknowledges data."""
+        sandbox.set_freezer(self.name, "FROZEN")
+
+    def resume(self) -> None:
+        sandbox.set_freezer(self.name, "THAWED")
 
     def volumes(self) -> list[dict[str, Any]]:
         """Creates directories and returns their PersistentVolumes."""
@@ -161,7 +169,8 @@ class Node:
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description="Injects a fault into a node, or ends it.")
-    parser.add_argument("action", choices=["kill", "start", "cut", "heal", "init"], metavar="{kill,start,cut,heal}")
+    actions = ["kill", "start", "cut", "heal", "hang", "resume"]
+    parser.add_argument("action", choices=[*actions, "init"], metavar=f"{{{','.join(actions)}}}")
     parser.add_argument("node", choices=ZONES, type=str.lower)
     arguments = parser.parse_args()
     if not KUBECONFIG.exists():

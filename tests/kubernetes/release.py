@@ -1,14 +1,13 @@
 """Installs CloudNativePG and the chart as the getting-started guide describes, and inspects the release."""
 
 import base64
-import json
 import re
 import secrets
 from pathlib import Path
 from typing import Any
 
 import images
-from commands import REPOSITORY, STATE, ZONES, get, is_ready, kubectl, run, setting, wait_for, write
+from commands import REPOSITORY, STATE, ZONES, get, is_ready, kubectl, marked_block, run, setting, shell, wait_for, write
 
 CHART = REPOSITORY / "charts/cairn"
 GATEWAYS = "app.kubernetes.io/component=gateway"
@@ -26,17 +25,13 @@ THREE_NODES = ONE_NODE | {
 
 
 def install_cloudnativepg() -> None:
-    """Applies the release manifest with the local image, and with replicas in two zones."""
-    manifest = next(setting("CLOUDNATIVEPG").glob("cnpg-*.yaml")).read_text()
-    manifest = re.sub(r"\S+/cloudnative-pg/cloudnative-pg:[\d.]+", images.CLOUDNATIVEPG, manifest)
+    """Applies the release manifest with the local image, and prepares it as documented."""
+    manifest = (setting("CLOUDNATIVEPG") / f"cnpg-{images.cloudnativepg_version()}.yaml").read_text()
+    manifest = re.sub(r"\S+/cloudnative-pg/cloudnative-pg(?=:\d)", images.CLOUDNATIVEPG, manifest)
     manifest = manifest.replace("imagePullPolicy: Always", "imagePullPolicy: Never")
     run("kubectl", "create", "--filename=-", stdin=manifest.replace("\n  replicas: 1\n", "\n  replicas: 0\n"))
-    selector = {"matchLabels": {"app.kubernetes.io/name": "cloudnative-pg"}}
-    term = {"topologyKey": "topology.kubernetes.io/zone", "labelSelector": selector}
-    pod = {"affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}}
-    deployment = "--namespace=cnpg-system deployment/cnpg-controller-manager"
-    kubectl(f"patch {deployment} --patch", json.dumps({"spec": {"replicas": 2, "template": {"spec": pod}}}))
-    kubectl(f"rollout status {deployment} --timeout=7m")
+    shell(marked_block("operations/kubernetes.md", "prepare CloudNativePG"))
+    kubectl("rollout status --namespace=cnpg-system deployment/cnpg-controller-manager --timeout=7m")
 
 
 def install(is_clustered: bool, chart: Path, tag: str) -> None:

@@ -89,6 +89,11 @@ def reap_until(child: subprocess.Popen[bytes]) -> int:
             return os.waitstatus_to_exitcode(status)
 
 
+def set_freezer(name: str, state: str) -> None:
+    files = [cgroup / "freezer.state" for cgroup in child_cgroups(name)]
+    next(file for file in files if file.exists()).write_text(state)
+
+
 def remove_cgroups(name: str) -> None:
     """Removes child cgroups once their processes have exited."""
 

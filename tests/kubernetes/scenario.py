@@ -3,16 +3,18 @@
 import contextlib
 import json
 import os
-import re
 import subprocess
 import sys
 import time
 import unittest
 from collections.abc import Iterator
+from dataclasses import dataclass, field
+from math import inf
 from typing import Any
 
 import boto3
 import release
+import timelines
 from client import BUCKET
 from commands import (
     CONTROL_PLANE,
@@ -25,6 +27,7 @@ from commands import (
     apply,
     get,
     kubectl,
+    marked_block,
     report,
     resource,
     run,
@@ -63,9 +66,7 @@ def admin(command: str) -> str:
 
 def documented(page: str, block: str, variables: str = "") -> None:
     """Runs a marked block of a page in docs."""
-    found = re.search(f"<!-- run: {block} -->\n```sh\n(.*?)```", (REPOSITORY / "docs" / page).read_text(), re.DOTALL)
-    assert found, f"{page} has no block {block!r}"
-    shell(f"cd {STATE}; RELEASE=cairn NAMESPACE={NAMESPACE} CHART={release.CHART} {variables}\n{found[1]}")
+    shell(f"cd {STATE}; RELEASE=cairn NAMESPACE={NAMESPACE} CHART={release.CHART} {variables}\n{marked_block(page, block)}")
 
 
 def primary() -> Any:
@@ -105,6 +106,34 @@ def switch_over(node: Node) -> None:
         release.wait_until_ready()
 
 
+@dataclass(frozen=True)
+class Phase:
+    """A part of a scenario, and the longest that a request may take if it ends there, in seconds."""
+
+    name: str
+    reads_max: float = inf
+    writes_max: float = inf
+    start: float = field(default_factory=time.time)
+
+    def judge(self, end: float, clients: dict[Node, Any]) -> list[str]:
+        """Reports the pauses and the timeline. Returns the pauses that are too long."""
+        slow, excesses = [], []
+        for operation, limit in {"get": self.reads_max, "list": self.reads_max, "put": self.writes_max}.items():
+            pauses = {}
+            for node, results in clients.items():
+                requests = [request for request in results[operation]["ends"] if self.start <= request["time"] < end]
+                pauses[node.name] = round(max((request["seconds"] for request in requests), default=0), 1)
+                for request in sorted(requests, key=lambda request: -request["seconds"])[:3]:
+                    if request["seconds"] > 1.5:
+                        text = f"{operation} ends after {request['seconds']:.1f} s"
+                        slow.append(timelines.Event(request["time"], f"{node.name}/client", text))
+            report(f"measured: {self.name}; Service; longest {operation}: {pauses} s")
+            if max(pauses.values()) > limit:
+                excesses.append(f"{self.name}: {operation} took {pauses} s, and the limit is {limit} s")
+        timelines.show(self.start, end, slow)
+        return excesses
+
+
 class Scenario(unittest.TestCase):
     @classmethod
     def setUpClass(cls) -> None:
@@ -131,7 +160,8 @@ class Scenario(unittest.TestCase):
         gateways = [f"http://{pod['status']['podIP']}:9000" for pod in get(f"pods --selector={release.GATEWAYS}")["items"]]
         marker, path = STATE / "running", LOGS / f"history-{time.time_ns()}.json"
         command = [sys.executable, str(REPOSITORY / "tests/lab/continuity.py"), str(marker), str(flood_threads), *gateways]
-        environment = os.environ | {"AWS_ENDPOINT_URL": BALANCER}
+        # At the lab's rate, this client alone would take half a core from the nodes.
+        environment = os.environ | {"AWS_ENDPOINT_URL": BALANCER, "CAIRN_TEST_INTERVAL_SECONDS": "1"}
         with path.open("w") as output, subprocess.Popen(command, stdout=output, env=environment) as process:
             try:
                 wait_for("the clients", marker.exists)
@@ -145,30 +175,41 @@ class Scenario(unittest.TestCase):
             self.assertEqual(result["failures"], [])
 
     @contextlib.contextmanager
-    def under_load(self, name: str, avoiding: Node | None = None) -> Iterator[None]:
+    def under_load(self, name: str, avoiding: Node | None = None, flood_threads: int = 0) -> Iterator[list[Phase]]:
         """Runs clients through the balancer, and through the Service on two nodes that stay up.
 
-        A lost write or a failed request fails the scenario. Pauses depend on the machine, so they are only reported.
+        A lost write or a failed request fails the scenario. So does a pause above the limit of a phase that the caller appends.
         """
         nodes = [node for node in map(Node, ZONES) if node != avoiding][:2]
         client = [sys.executable, str(HERE / "client.py"), f"http://{get('service/cairn')['spec']['clusterIP']}"]
-        failures = []
-        with self.history(name), contextlib.ExitStack() as stack:
-            clients = {}
+        phases: list[Phase] = []
+        with contextlib.ExitStack() as stack:
+            processes, results = {}, {}
             for node in nodes:
                 command = ["nsenter", "--net", f"--target={node.pid}", *client]
-                clients[node] = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE))
-                self.assertEqual(clients[node].stdout.readline(), b"started\n")
-            time.sleep(3)
-            report(name)
-            yield
-            release.wait_until_ready()
-            for node, process in clients.items():
-                output, _ = process.communicate()
-                self.assertEqual(process.returncode, 0, "an acknowledged write is not readable")
-                for operation, result in json.loads(output).items():
-                    summary = "longest {pause:.1f} s, {requests} requests, {retries} retries, failed: {failures}".format(**result)
-                    report(f"measured: {name}; Service in {node.name}; {operation}: {summary}")
-                    failures += result["failures"]
-        self.assertEqual(failures, [])
+                processes[node] = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE))
+                self.assertEqual(processes[node].stdout.readline(), b"started\n")
+            whole = Phase(name)
+            try:
+                with self.history(name, flood_threads):
+                    time.sleep(3)
+                    report(name)
+                    yield phases
+                    release.wait_until_ready()
+            finally:
+                # The timeline matters most when the scenario has failed.
+                for node, process in processes.items():
+                    output, _ = process.communicate()
+                    self.assertEqual(process.returncode, 0, "an acknowledged write is not readable")
+                    results[node] = json.loads(output)
+                phases = phases or [whole]
+                ends = [*(phase.start for phase in phases[1:]), inf]
+                excesses = [excess for phase, end in zip(phases, ends, strict=True) for excess in phase.judge(end, results)]
+        every = [result for operations in results.values() for result in operations.values()]
+        failures = [failure for result in every for failure in result["failures"]]
+        requests, retries = (sum(result[count] for result in every) for count in ("requests", "retries"))
+        report(f"measured: {name}; Service: {requests} requests, {retries} retries, failed: {failures}")
+        # These clients belong to the tenant that floods, so they can use up their retries.
+        self.assertEqual([failure for failure in failures if not (flood_threads and "SlowDown" in failure)], [])
         self.assertFalse(json.loads(admin("--json catalog status"))["mayLack"], "the catalog may have lost commits (P5)")
+        self.assertEqual(excesses, [])

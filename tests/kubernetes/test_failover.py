@@ -6,9 +6,25 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from commands import ZONES, get, is_ready, run, wait_for
+import backups
+from commands import ZONES, get, kubectl, run, wait_for
 from node import Node
-from scenario import Scenario, failover_record, node_of, node_of_cloudnativepg_leader, node_other_than, primary, switch_over
+from scenario import (
+    Phase,
+    Scenario,
+    failover_record,
+    node_of,
+    node_of_cloudnativepg_leader,
+    node_other_than,
+    primary,
+    switch_over,
+    timeline,
+)
+
+# The longest that a request may take, in seconds.
+PAUSE_MAX = 5
+FAILOVER_MAX = 20
+FAILOVER_WITH_LEADER_MAX = 25
 
 
 def instance_manager(pod: Any) -> int:
@@ -17,18 +33,33 @@ def instance_manager(pod: Any) -> int:
     return next(int(pid) for pid in pids if variable in Path(f"/proc/{pid}/environ").read_bytes())
 
 
+def node_of_primary_alone() -> Node:
+    """Moves the primary away from CloudNativePG's leader."""
+    if node_of(primary()) == (leader := node_of_cloudnativepg_leader()):
+        switch_over(node_other_than(leader))
+    return node_of(primary())
+
+
 class Failover(Scenario):
+    def setUp(self) -> None:
+        super().setUp()
+        # A standby looks for WAL in the bucket before it is promoted, and before it streams.
+        backups.enable()
+
     def lose(self, node: Node, fault: Callable[[], None], recovery: Callable[[], None]) -> None:
         """The node stays lost until Kubernetes has noticed. A primary on it must be replaced behind a fence (P9)."""
-        has_primary = node_of(primary()) == node
-        roles = ("primary" if has_primary else "standby") + (", leader" if node_of_cloudnativepg_leader() == node else "")
-        with self.under_load(f"{fault.__name__} {node.name} ({roles})", node):
+        has_primary, has_leader = node_of(primary()) == node, node_of_cloudnativepg_leader() == node
+        name = f"{fault.__name__} {node.name} ({'primary' if has_primary else 'standby'}{', leader' * has_leader})"
+        failover_max = FAILOVER_WITH_LEADER_MAX if has_leader else FAILOVER_MAX
+        with self.under_load(name, node) as phases:
+            phases.append(Phase(name, PAUSE_MAX, failover_max if has_primary else PAUSE_MAX))
             fault()
             try:
-                wait_for("Kubernetes to notice", lambda: not is_ready(get(f"node/{node.name}")))
+                kubectl(f"wait node/{node.name} --for=condition=Ready=Unknown --timeout=3m")
                 wait_for("a primary on another node", lambda: node_of(primary()) != node)
                 self.write()
                 self.assertEqual("fence" in failover_record(), has_primary)
+                phases.append(Phase(f"{recovery.__name__} {node.name}", PAUSE_MAX, PAUSE_MAX))
             finally:
                 recovery()
         wait_for("the fence to go", lambda: not failover_record())
@@ -42,9 +73,34 @@ class Failover(Scenario):
         self.write()
 
     def test_kill_primary_alone(self) -> None:
-        node = node_other_than(node_of_cloudnativepg_leader())
-        switch_over(node)
+        node = node_of_primary_alone()
         self.lose(node, node.kill, node.start)
+
+    def test_kill_on_1_30(self) -> None:
+        """xtask installs the previous version of CloudNativePG."""
+        self.test_kill_primary_alone()
+
+    def test_hang_primary_alone(self) -> None:
+        node = node_of_primary_alone()
+        self.lose(node, node.hang, node.resume)
+
+    def test_partition_primary_alone(self) -> None:
+        node = node_of_primary_alone()
+        self.lose(node, node.cut, node.heal)
+
+    def test_return_during_election(self) -> None:
+        """The old primary is still running when its partition heals behind the fence."""
+        node, before = node_of_primary_alone(), timeline()
+        name = f"cut {node.name} (primary) until the fence"
+        with self.under_load(name, node) as phases:
+            phases.append(Phase(name))
+            node.cut()
+            try:
+                kubectl("wait configmap/cairn-catalog-failover --for=jsonpath={.data.fence} --timeout=1m")
+            finally:
+                node.heal()
+            wait_for("the fence to go", lambda: not failover_record())
+        self.assertEqual(timeline(), before + 1)
 
     def test_kill_standby(self) -> None:
         node = node_of_cloudnativepg_leader()
@@ -62,8 +118,7 @@ class Failover(Scenario):
         switch_over(second)
         self.lose(second, second.kill, second.start)
 
-    def test_partition(self) -> None:
-        """The node has the primary and CloudNativePG's leader."""
+    def test_partition_primary_with_leader(self) -> None:
         node = node_of_cloudnativepg_leader()
         switch_over(node)
         self.lose(node, node.cut, node.heal)

@@ -28,7 +28,7 @@ KEYS = ["shared/a", "shared/b", "shared/c"]
 # These change so rarely that the standbys can serve some of their reads (P10).
 CALM_KEYS = ["calm/a", "calm/b", "calm/c"]
 IMAGE = os.urandom(100_000)
-INTERVAL_SECONDS = 0.2
+INTERVAL_SECONDS = float(os.environ.get("CAIRN_TEST_INTERVAL_SECONDS", "0.2"))
 DEADLINE = time.monotonic() + 1200
 # A retry could apply one write twice, which no linearizable store can hide.
 NO_RETRIES = Config(retries={"total_max_attempts": 1}, connect_timeout=2, read_timeout=12)

@@ -29,14 +29,13 @@ pub const THREE_NODES: &[&Tool] = &[
     &provision::ETCD,
     &provision::CURL,
     // One node needs none of the following.
-    &provision::SEAWEEDFS,
+    &provision::SEAWEEDFS_LARGE_DISK,
     &provision::WGET,
     &provision::POSTGRESQL,
     &provision::LIBPQ,
     &provision::BARMAN,
     &provision::HAPROXY,
     &provision::CLOUDNATIVEPG_MANIFEST,
-    &provision::CLOUDNATIVEPG_MANAGER,
     &provision::COSI_CRDS,
     &provision::COSI_PROTO,
     &provision::GRPCURL,
@@ -55,24 +54,55 @@ enum Nodes {
     Three,
 }
 
+/// A tested version of CloudNativePG. Each takes minutes to compile, so it is installed only for a cluster that runs it.
+#[derive(Clone, Copy, ValueEnum)]
+enum CloudNativePg {
+    #[value(name = "1.31")]
+    Current,
+    #[value(name = "1.30")]
+    Previous,
+}
+
+impl CloudNativePg {
+    /// Earlier releases of the chart were installed on the previous version.
+    fn of(scenario: &Scenario) -> Self {
+        if scenario.name().starts_with("from_") || scenario.name().ends_with("_on_1_30") { Self::Previous } else { Self::Current }
+    }
+
+    /// Installs this version, and passes it to the command that starts a cluster.
+    fn provide(self, context: &mut Context<'_>, cluster: &mut Command) -> anyhow::Result<()> {
+        let tool = match self {
+            Self::Current => &provision::CLOUDNATIVEPG_MANAGER,
+            Self::Previous => &provision::CLOUDNATIVEPG_MANAGER_1_30,
+        };
+        tool.provide(context).context(Unavailable(tool.name))?;
+        cluster.env("CAIRN_TEST_CLOUDNATIVEPG_MANAGER", tool.program(&context.workspace.tools()));
+        Ok(())
+    }
+}
+
 /// The arguments of `cargo xtask kubernetes`.
 #[derive(Args)]
 pub struct Arguments {
     /// The number of nodes.
     #[arg(long, default_value = "1")]
     nodes: Nodes,
+    /// The version of CloudNativePG on three nodes.
+    #[arg(long, default_value = "1.31")]
+    cloudnativepg: CloudNativePg,
     /// Run this `cairn` binary instead of building the release binary.
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
-    /// Run this command instead of a shell.
+    /// Run this command instead of a shell, and then check the histories that its scenarios have recorded.
     #[arg(last = true)]
     command: Vec<String>,
 }
 
-/// Replaces this process with the cluster's, so that its shell gets the terminal.
+/// Without a command, replaces this process with the cluster's, so that its shell gets the terminal.
 pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let (mut context, log) = Context::of_command("kubernetes", workspace, 120)?;
-    let mut command = cluster(&context, arguments.nodes, &workspace.logs().join(context.name))?;
+    let logs = workspace.logs().join(context.name);
+    let mut command = cluster(&context, arguments.nodes, &logs)?;
     println!("preparing the tools and the binary; the output is in {}", log.display());
     match &arguments.binary {
         Some(path) => {
@@ -83,8 +113,18 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitC
     for tool in tools(arguments.nodes) {
         tool.provide(&mut context).context(Unavailable(tool.name))?;
     }
+    if matches!(arguments.nodes, Nodes::Three) {
+        arguments.cloudnativepg.provide(&mut context, &mut command)?;
+    }
     command.envs(std::env::var_os("TERM").map(|terminal| ("TERM", terminal)));
-    Err(command.arg("--").args(&arguments.command).exec()).context("cannot start the cluster")
+    if arguments.command.is_empty() {
+        return Err(command.exec()).context("cannot start the cluster");
+    }
+    let status = command.arg("--").args(&arguments.command).status().context("cannot start the cluster")?;
+    for path in histories(&logs)? {
+        println!("{}: {}", path.display(), check_history(&path)?);
+    }
+    Ok(status.code().and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from))
 }
 
 /// Uses a Bucket from a pod on one node.
@@ -107,21 +147,30 @@ pub fn three_nodes(context: &mut Context<'_>, file: &str) -> anyhow::Result<()> 
 fn on_new_cluster(context: &mut Context<'_>, scenario: &Scenario) -> anyhow::Result<()> {
     let logs = context.workspace.logs().join(context.name).join(scenario.name());
     let mut command = cluster(context, Nodes::Three, &logs)?;
+    CloudNativePg::of(scenario).provide(context, &mut command)?;
     if let Some(release) = scenario.release()? {
         command.arg("--previous").arg(release.binary(context)?).args(["--previous-version", release.version]);
     }
     scenario.run(context, command.args(["--", "python"]))?;
-    for entry in std::fs::read_dir(logs)? {
-        let path = entry?.path();
-        if path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("history-")) {
-            context.check(&format!("{}: the history is linearizable", scenario.name()), |context| {
-                let report: crate::history::Report = serde_json::from_slice(&std::fs::read(&path)?)?;
-                let requests = report.check().with_context(|| format!("{} is not linearizable", path.display()))?;
-                context.say(&format!("measured: {requests} requests are linearizable"))
-            })?;
-        }
+    for path in histories(&logs)? {
+        let name = format!("{}: the history is linearizable", scenario.name());
+        context.check(&name, |context| context.say(&check_history(&path)?))?;
     }
     Ok(())
+}
+
+fn histories(logs: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let mut paths = std::fs::read_dir(logs)?.map(|entry| Ok(entry?.path())).collect::<anyhow::Result<Vec<_>>>()?;
+    paths.retain(|path| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("history-")));
+    paths.sort();
+    Ok(paths)
+}
+
+/// Returns the line for the log.
+fn check_history(path: &Path) -> anyhow::Result<String> {
+    let report: crate::history::Report = serde_json::from_slice(&std::fs::read(path)?)?;
+    let requests = report.check().with_context(|| format!("{} is not linearizable", path.display()))?;
+    Ok(format!("measured: {requests} requests are linearizable"))
 }
 
 fn tools(nodes: Nodes) -> &'static [&'static Tool] {

@@ -251,7 +251,7 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "pods-failover",
-        what: "a Kubernetes node is killed or partitioned, or the primary's pod hangs, and no request fails",
+        what: "a Kubernetes node is killed, hung or partitioned, requests pause for seconds, and none fails",
         tier: Tier::Release,
         seconds: 3200,
         cpu_seconds: 4400,
