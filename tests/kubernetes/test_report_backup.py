@@ -1,4 +1,4 @@
-"""The last restorable point that the chart's reporter finds in a repository. These tests need no cluster."""
+"""The last restorable point that the chart's reporter finds in a repository, and its repairs. These tests need no cluster."""
 
 import gzip
 import io
@@ -21,6 +21,10 @@ def at(minute: int) -> datetime:
 def position(segment: int) -> str:
     """A position in the middle of a segment."""
     return f"{segment >> 8:X}/{(segment & 0xFF) * SIZE + 4096:X}"
+
+
+def mark(minute: int, timeline: int, segment: int) -> Any:
+    return reporter.Mark(at(minute), SYSTEM, f"{timeline:08X}{segment >> 8:08X}{segment & 0xFF:08X}", segment * SIZE + 100)
 
 
 class Bucket:
@@ -64,7 +68,7 @@ class LastPoint(unittest.TestCase):
 
     def expect(self, minute: int | None, *marks: tuple[int, int, int]) -> None:
         """A mark is a minute, a timeline and a segment."""
-        known = [reporter.Mark(at(minute), SYSTEM, timeline, segment * SIZE + 100) for minute, timeline, segment in marks]
+        known = [mark(*fields) for fields in marks]
         point = reporter.Repository(self.bucket, "s3://backups/c").last_point(SYSTEM, known)
         self.assertEqual(point.time, minute and at(minute))
 
@@ -115,3 +119,53 @@ class LastPoint(unittest.TestCase):
         self.bucket.add_history(4)
         self.bucket.add_backup(8, begin=6, end=7)
         self.expect(5, (5, 1, 3), (9, 2, 6))
+
+
+class Repairs(unittest.TestCase):
+    def setUp(self) -> None:
+        self.bucket = Bucket()
+        self.bucket.add_backup(1, begin=2, end=3)
+        self.marks = [mark(segment, 1, segment) for segment in range(4, 9)]
+        self.spec = {"cluster": {"name": "c"}, "method": "plugin"}
+        self.resources: list[Any] = []
+        self.repair = reporter.Repair(self.spec, self.api)
+
+    def api(self, body: Any = None) -> Any:
+        if not body:
+            return {"items": self.resources}
+        self.resources.append(body | {"metadata": {"name": "new"}})
+        return self.resources[-1]
+
+    def requests(self, now: float = 0) -> bool:
+        """Whether a round at this time requests a base backup."""
+        repository, before = reporter.Repository(self.bucket, "s3://backups/c"), len(self.resources)
+        if archived := repository.archived_mark(self.marks):
+            self.repair.check(archived, repository.last_point(SYSTEM, self.marks), now)
+        return len(self.resources) > before
+
+    def test_a_late_or_stopped_archive_needs_no_backup(self) -> None:
+        for segment in (2, 3, 4, 5, 6, 8, 7):
+            self.bucket.add_wal(1, segment)
+            self.assertFalse(self.requests(), segment)
+
+    def test_a_gap_needs_one_backup_at_a_time(self) -> None:
+        self.bucket.add_wal(1, 2, 3, 4, 6)
+        self.resources.append({"spec": {"cluster": {"name": "other"}}})
+        self.assertTrue(self.requests())
+        self.assertEqual(self.resources[-1]["spec"], self.spec)
+        self.assertFalse(self.requests(10_000))
+        self.resources[-1]["status"] = {"phase": "started"}
+        self.assertFalse(self.requests(20_000))
+        self.resources[-1]["status"] = {"phase": "completed"}
+        self.bucket.add_backup(7, begin=6, end=6)
+        self.assertFalse(self.requests(30_000))
+
+    def test_failed_backups_are_retried_with_backoff(self) -> None:
+        self.bucket.files.clear()
+        self.bucket.add_wal(1, 6)
+        times = []
+        for now in range(0, 1000, 30):
+            if self.requests(now):
+                self.resources[-1]["status"] = {"phase": "failed"}
+                times.append(now)
+        self.assertEqual(times, [0, 120, 360, 840])

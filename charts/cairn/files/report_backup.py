@@ -2,6 +2,7 @@
 
 The upload time of a WAL segment does not say how old its content is. So each round commits a transaction, and records the time
 and the WAL position as a mark. A mark is restorable when the repository has a base backup and all WAL from there to the mark.
+If a mark is archived and still not restorable, only a new base backup helps, so the reporter requests one from CloudNativePG.
 
 The variables PG* name the primary. The variables AWS_*, and the files in the arguments, give access to the repository.
 """
@@ -9,18 +10,22 @@ The variables PG* name the primary. The variables AWS_*, and the files in the ar
 import argparse
 import bz2
 import gzip
+import json
 import logging
 import math
+import os
 import posixpath
 import re
 import signal
+import ssl
 import sys
 import time
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from datetime import datetime
+from http.client import HTTPSConnection
 from pathlib import Path
 from typing import Any
 
@@ -29,6 +34,12 @@ INTERVAL_SECONDS = 30
 MARKS_MAX = 7 * 86400 // INTERVAL_SECONDS
 # After a start, the first mark needs about this many rounds to reach the repository.
 WARM_UP_ROUNDS = 4
+# The age, in rounds, of the mark that shows a gap. Segments are uploaded in parallel, so a younger one could be ahead of others.
+GAP_ROUNDS = 2
+RETRY_SECONDS_MIN = 120
+RETRY_SECONDS_MAX = 6 * 3600
+UNFINISHED = {"", "pending", "started", "running", "finalizing"}
+SERVICE_ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 WAL_FILE = re.compile(r"([0-9A-F]{24}|[0-9A-F]{8}\.history)(\.(gz|bz2|xz|snappy|lz4|zst))?")
 
 
@@ -38,8 +49,12 @@ class Mark:
 
     time: datetime
     system: str
-    timeline: int
+    segment: str
     position: int
+
+    @property
+    def timeline(self) -> int:
+        return int(self.segment[:8], 16)
 
 
 @dataclass(frozen=True)
@@ -98,6 +113,13 @@ class Repository:
         matches = ((WAL_FILE.fullmatch(posixpath.basename(key)), key) for key in self.keys("wals", after=first[:16]))
         return {match[1]: key for match, key in matches if match}
 
+    def archived_mark(self, marks: Sequence[Mark]) -> Mark | None:
+        """Returns the mark of a few rounds ago if its segment is here, which shows that the primary can write to the bucket."""
+        if len(marks) <= GAP_ROUNDS:
+            return None
+        mark = marks[-1 - GAP_ROUNDS]
+        return mark if mark.segment in self.wal(mark.segment) else None
+
     def timelines(self, first: int, wal: dict[str, str]) -> dict[int, float]:
         """Returns the end position of each timeline that a recovery follows. Like PostgreSQL, it chooses the latest."""
         latest = first
@@ -138,6 +160,46 @@ def follow(wal: dict[str, str], timelines: dict[int, float], begin: int, size: i
         position += size
 
 
+def call_backups_api(body: Any = None) -> Any:
+    """Lists the Backup resources of the pod's namespace, or creates one."""
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    tls.load_verify_locations(SERVICE_ACCOUNT / "ca.crt")
+    host, port = os.environ["KUBERNETES_SERVICE_HOST"], int(os.environ["KUBERNETES_SERVICE_PORT"])
+    path = f"/apis/postgresql.cnpg.io/v1/namespaces/{(SERVICE_ACCOUNT / 'namespace').read_text()}/backups"
+    headers = {"Authorization": f"Bearer {(SERVICE_ACCOUNT / 'token').read_text()}", "Content-Type": "application/json"}
+    # Unlike urllib, this ignores the proxy that the bucket may need.
+    with closing(HTTPSConnection(host, port, timeout=30, context=tls)) as connection:
+        connection.request("POST" if body else "GET", path, body and json.dumps(body), headers)
+        response = connection.getresponse()
+        text = response.read().decode()
+    if response.status >= 300:
+        raise OSError(f"the API server responded with {response.status}: {text}")
+    return json.loads(text)
+
+
+class Repair:
+    """Requests base backups, one at a time and with backoff, until the archived WAL is restorable."""
+
+    def __init__(self, spec: dict[str, Any], api: Callable[..., Any] = call_backups_api) -> None:
+        self.spec, self.api = spec, api
+        self.delay, self.not_before = RETRY_SECONDS_MIN, -math.inf
+
+    def check(self, archived: Mark, point: Point, now: float) -> None:
+        if point.time and point.time >= archived.time:
+            self.delay = RETRY_SECONDS_MIN
+            return
+        if now < self.not_before:
+            return
+        cluster = self.spec["cluster"]["name"]
+        backups = (backup for backup in self.api()["items"] if backup["spec"]["cluster"]["name"] == cluster)
+        if any(backup.get("status", {}).get("phase", "") in UNFINISHED for backup in backups):
+            return
+        metadata = {"generateName": f"{cluster}-"}
+        created = self.api({"apiVersion": "postgresql.cnpg.io/v1", "kind": "Backup", "metadata": metadata, "spec": self.spec})
+        logging.warning("the archived WAL cannot be restored; requested the base backup %s", created["metadata"]["name"])
+        self.delay, self.not_before = min(2 * self.delay, RETRY_SECONDS_MAX), now + self.delay
+
+
 def commit_mark(cursor: Any) -> Mark:
     # A recovery to a time fails unless it finds a later commit. Assigning a transaction ID makes this statement write one.
     cursor.execute("SELECT now(), pg_current_xact_id()")
@@ -147,10 +209,10 @@ def commit_mark(cursor: Any) -> Mark:
         " FROM pg_control_system(), pg_current_wal_insert_lsn() AS position"
     )
     system, segment, position = cursor.fetchone()
-    return Mark(started, system, int(segment[:8], 16), parse_position(position))
+    return Mark(started, system, segment, parse_position(position))
 
 
-def report(arguments: argparse.Namespace, marks: deque[Mark]) -> None:
+def report(arguments: argparse.Namespace, marks: deque[Mark], repair: Repair | None) -> None:
     # Imported here, so that the tests of `Repository` need no database driver.
     import boto3
     import psycopg2
@@ -170,12 +232,21 @@ def report(arguments: argparse.Namespace, marks: deque[Mark]) -> None:
         connection.autocommit = True
         cursor = connection.cursor()
         marks.append(commit_mark(cursor))
-        point = Repository(s3, arguments.repository).last_point(marks[-1].system, marks)
+        repository = Repository(s3, arguments.repository)
+        # In this order, a segment that arrives between the two listings does not look like a gap.
+        archived = repository.archived_mark(marks)
+        point = repository.last_point(marks[-1].system, marks)
         if point.time and not point.is_marked and len(marks) <= WARM_UP_ROUNDS:
-            logging.info("waiting for the first mark to be archived; %s", point.limit)
-            return
-        cursor.execute(sql.SQL("SELECT {}.report_backup(%s)").format(sql.Identifier(arguments.schema)), [point.time])
-    logging.info("%s; %s", f"restorable to {point.time.isoformat()}" if point.time else "nothing can be restored", point.limit)
+            state = "waiting for the first mark to be archived"
+        else:
+            cursor.execute(sql.SQL("SELECT {}.report_backup(%s)").format(sql.Identifier(arguments.schema)), [point.time])
+            state = f"restorable to {point.time.isoformat()}" if point.time else "nothing can be restored"
+    logging.info("%s; %s", state, point.limit)
+    if repair and archived:
+        try:
+            repair.check(archived, point, time.monotonic())
+        except OSError as error:
+            logging.error("cannot request a base backup: %s", error)
 
 
 def main() -> None:
@@ -185,14 +256,16 @@ def main() -> None:
     parser.add_argument("--credentials", type=Path, required=True, help="a directory with accessKeyID and secretAccessKey")
     parser.add_argument("--password-file", type=Path, required=True)
     parser.add_argument("--schema", default="cairn")
+    parser.add_argument("--base-backup", type=json.loads, help="the spec of the Backup to create after a gap, as JSON")
     arguments = parser.parse_args()
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
     # The first process of a container ignores a signal that has no handler.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     marks: deque[Mark] = deque(maxlen=MARKS_MAX)
+    repair = Repair(arguments.base_backup) if arguments.base_backup else None
     while True:
         try:
-            report(arguments, marks)
+            report(arguments, marks, repair)
         except Exception as error:
             # The last report then ages, which raises the alert.
             logging.error("cannot report the last restorable point: %s: %s", type(error).__name__, error)
