@@ -23,14 +23,14 @@ s3:
   region: us-east-1
   # Base domains for virtual-hosted-style requests.
   domains: []
-  # Base domain of static websites, such as `web.example`. It must differ from the S3 domains. The Ingress gets the host
-  # `*.DOMAIN`.
+  # Base domain of static websites, such as `web.example`. It must differ from the S3 domains. The HTTPRoute and the
+  # Ingress get the host `*.DOMAIN`.
   websiteDomain: ""
   # Object Ownership of new buckets: `bucket-owner-enforced`, `bucket-owner-preferred` or `object-writer`. The last two
   # enable ACLs, so that every read-write key can make objects public.
   defaultObjectOwnership: bucket-owner-enforced
-  # Addresses or networks (CIDR) of the Ingress controller. Bucket policies then see the client's address and its use of
-  # TLS, from X-Forwarded-For and X-Forwarded-Proto. Any pod in these networks can claim any address.
+  # Addresses or networks (CIDR) of the Gateway or Ingress controller. Bucket policies then see the client's address and
+  # its use of TLS, from X-Forwarded-For and X-Forwarded-Proto. Any pod in these networks can claim any address.
   trustedProxies: []
   # TLS Secret with which the gateways serve HTTPS. Not needed behind an Ingress that terminates TLS.
   tlsSecret: ""
@@ -152,6 +152,11 @@ clusters:
     checkControlPlane: true
     # Continuous backup of the catalog to an S3 bucket outside this store (docs/how-to/restore-on-kubernetes.md).
     backup:
+      # `plugin` uses the Barman Cloud plugin, which you install first. `barmanObjectStore` uses the support that is
+      # built into CloudNativePG up to 1.31. A change restarts PostgreSQL.
+      method: barmanObjectStore
+      # The plugin's sidecar image, in which the backup reporter runs with `method: plugin`.
+      image: ghcr.io/cloudnative-pg/plugin-barman-cloud-sidecar:v0.15.0
       # Bucket and path, such as `s3://backups/cairn`. The bucket must exist. If empty, the chart configures no backup.
       destination: ""
       # URL of the S3 server. Defaults to Amazon S3.
@@ -300,8 +305,17 @@ crd:
 
 # The web console.
 console:
-  # Whether the gateways serve the console. Without its Ingress, only `kubectl port-forward` to port 9002 reaches it.
+  # Whether the gateways serve the console. Without a route, only `kubectl port-forward` to port 9002 reaches it.
   enabled: true
+  httpRoute:
+    # Whether to create a Service and an HTTPRoute for the console. Requires `s3.trustedProxies`.
+    enabled: false
+    # Gateways that serve the route and terminate TLS. Defaults to `httpRoute.parentRefs`.
+    parentRefs: []
+    # Host name of the console. It must be outside the S3 and website domains.
+    host: ""
+    # Annotations of the HTTPRoute.
+    annotations: {}
   ingress:
     # Whether to create a Service and an Ingress for the console. Requires `s3.trustedProxies`.
     enabled: false
@@ -313,7 +327,7 @@ console:
     tlsSecret: ""
     # Merged over the chart's ingress-nginx annotations.
     annotations: {}
-  # Single sign-on (docs/how-to/single-sign-on.md). Requires `console.ingress.enabled`.
+  # Single sign-on (docs/how-to/single-sign-on.md). Requires `console.httpRoute` or `console.ingress`.
   sso:
     # URL of the OpenID Connect provider, exactly as in its `iss` claim. Empty disables single sign-on.
     issuer: ""
@@ -331,6 +345,17 @@ console:
     jwksURL: ""
     # Lines of the roles file, such as `read-write research groups Research Staff`. A change needs no restart.
     roles: []
+
+# An HTTPRoute of the Gateway API for S3.
+httpRoute:
+  # Whether to create the HTTPRoute. With `s3.tlsSecret`, add a BackendTLSPolicy for its Service.
+  enabled: false
+  # Gateways that serve the route and terminate TLS, such as `[{name: public, namespace: gateways}]`.
+  parentRefs: []
+  # Host names that S3 clients use, such as `s3.example` and `*.s3.example`.
+  hosts: []
+  # Annotations of the HTTPRoute.
+  annotations: {}
 
 # An Ingress for S3.
 ingress:

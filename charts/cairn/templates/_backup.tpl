@@ -1,17 +1,23 @@
 {{- /*
-Backups of the catalog, with the Barman Cloud support that is built into CloudNativePG. Its successor, the Barman Cloud plugin, runs
-as one pod, and CloudNativePG does not fail over while a Cluster's plugin is unreachable.
+Backups of the catalog with Barman Cloud, through its plugin or the support that is built into CloudNativePG up to 1.31. Both write
+the same files to the same directory, so either restores the backups of the other (ADR 66).
 */ -}}
 
 {{- /* clusters.cloudNativePG.backup, with the defaults that an upgrade with --reuse-values lacks. */ -}}
 {{- define "cairn.backup" -}}
-{{- $backup := merge (deepCopy (.Values.clusters.cloudNativePG.backup | default dict)) (dict "schedule" "0 2 * * *" "retention" "14d") -}}
+{{- $defaults := dict "schedule" "0 2 * * *" "retention" "14d" "image" "ghcr.io/cloudnative-pg/plugin-barman-cloud-sidecar:v0.15.0" -}}
+{{- $backup := merge (deepCopy (.Values.clusters.cloudNativePG.backup | default dict)) $defaults -}}
 {{- toYaml (set $backup "destination" (regexReplaceAll "/+$" ($backup.destination | default "") "")) -}}
 {{- end }}
 
 {{- /* Whether the chart's values make the Cluster archive its WAL. */ -}}
 {{- define "cairn.archivesWal" -}}
 {{- with include "cairn.backup" . | fromYaml }}{{ if and .destination (not .suspend) }}yes{{ end }}{{ end -}}
+{{- end }}
+
+{{- /* The name of the plugin, if the chart's backup uses it. */ -}}
+{{- define "cairn.backupPlugin" -}}
+{{- with include "cairn.backup" . | fromYaml }}{{ if and .destination (eq (.method | default "") "plugin") }}barman-cloud.cloudnative-pg.io{{ end }}{{ end -}}
 {{- end }}
 
 {{- /* The Cluster whose backups a new Cluster restores, if any. */ -}}
@@ -38,42 +44,119 @@ s3Credentials:
 {{- end }}
 {{- end }}
 
-{{- /* The fields of the Cluster's spec that archive its WAL. */ -}}
+{{- /* The settings of Barman Cloud, as fields of a Cluster's spec.backup. */ -}}
+{{- define "cairn.barmanSettings" -}}
+{{- with include "cairn.backup" . | fromYaml -}}
+retentionPolicy: {{ quote .retention }}
+barmanObjectStore:
+  {{- include "cairn.objectStore" $ | nindent 2 }}
+  {{- $encoding := merge (dict "compression" "gzip") (ternary (dict "encryption" .encryption) dict (not (empty .encryption))) }}
+  # Each upload starts a Python process, so one at a time would not keep up with heavy writes.
+  wal: {{ toJson (merge (dict "maxParallel" 4) $encoding) }}
+  data: {{ toJson (merge (dict "immediateCheckpoint" true) $encoding) }}
+{{- end }}
+{{- end }}
+
+{{- /* The defaults of a Cluster that archives its WAL. */ -}}
 {{- define "cairn.backupSpec" -}}
 {{- if include "cairn.archivesWal" . -}}
-{{- with include "cairn.backup" . | fromYaml -}}
 postgresql:
   parameters: {archive_timeout: 30s}
 backup:
-  retentionPolicy: {{ quote .retention }}
   # A standby's backup starts at its last restartpoint, whose WAL may be older than the archive.
   target: primary
-  barmanObjectStore:
-    {{- include "cairn.objectStore" $ | nindent 4 }}
-    {{- $encoding := merge (dict "compression" "gzip") (ternary (dict "encryption" .encryption) dict (not (empty .encryption))) }}
-    # Each upload starts a Python process, so one at a time would not keep up with heavy writes.
-    wal: {{ toJson (merge (dict "maxParallel" 4) $encoding) }}
-    data: {{ toJson (merge (dict "immediateCheckpoint" true) $encoding) }}
+  {{- include "cairn.barmanSettings" . | nindent 2 }}
 {{- end }}
+{{- end }}
+
+{{- /* Leaves only the chosen archiver in a Cluster's spec, or none while the backup is suspended. Takes `root` and `spec`. */ -}}
+{{- define "cairn.selectArchiver" -}}
+{{- $plugin := include "cairn.backupPlugin" .root -}}
+{{- $isArchiving := include "cairn.archivesWal" .root -}}
+{{- if and (include "cairn.backup" .root | fromYaml).destination .spec.backup (or $plugin (not $isArchiving)) -}}
+  {{- $_ := set .spec "backup" (omit .spec.backup "barmanObjectStore" "retentionPolicy") -}}
+{{- end -}}
+{{- if and $plugin $isArchiving -}}
+  {{- $entry := dict "name" $plugin "enabled" true "isWALArchiver" true "parameters" (dict "barmanObjectName" (include "cairn.databaseName" .root)) -}}
+  {{- $_ := set .spec "plugins" (append (.spec.plugins | default list) $entry) -}}
+{{- end -}}
+{{- end }}
+
+{{- /* The spec of a base backup. */ -}}
+{{- define "cairn.baseBackup" -}}
+cluster: {name: {{ include "cairn.databaseName" . }}}
+{{- with include "cairn.backupPlugin" . }}
+method: plugin
+pluginConfiguration: {name: {{ . }}}
+{{- else }}
+method: barmanObjectStore
 {{- end }}
 {{- end }}
 
 {{- /* The entry of the Cluster's externalClusters that a restore reads. */ -}}
 {{- define "cairn.restoreCluster" -}}
 name: {{ include "cairn.restoreSource" . | quote }}
+{{- if include "cairn.backupPlugin" . }}
+plugin:
+  name: {{ include "cairn.backupPlugin" . }}
+  parameters: {barmanObjectName: {{ include "cairn.databaseName" . }}, serverName: {{ include "cairn.restoreSource" . | quote }}}
+{{- else }}
 barmanObjectStore:
   {{- include "cairn.objectStore" . | nindent 2 }}
   # A day has at least 2,880 segments.
   wal: {maxParallel: 8}
 {{- end }}
+{{- end }}
 
-{{- /* An image with Python, boto3 and psycopg2. The Cluster's has them for barman-cloud, and is on the nodes already. */ -}}
-{{- define "cairn.reporterImage" -}}
+{{- /* The image that the Cluster runs, or will run. */ -}}
+{{- define "cairn.clusterImage" -}}
 {{- $image := (include "cairn.databaseSpec" . | fromYaml).imageName -}}
 {{- if and (not $image) (.Capabilities.APIVersions.Has "postgresql.cnpg.io/v1") -}}
   {{- $image = dig "status" "image" "" (lookup "postgresql.cnpg.io/v1" "Cluster" .Release.Namespace (include "cairn.databaseName" .)) -}}
 {{- end -}}
 {{ $image | default (include "cairn.pinnedDatabaseImage" .) }}
+{{- end }}
+
+{{- /*
+How CloudNativePG reaches the plugin: through a `service`, which takes precedence, a `sidecar`, or `none`. It is empty if the chart
+cannot see the operator, which needs cluster-wide permissions.
+*/ -}}
+{{- define "cairn.pluginInstallation" -}}
+{{- $found := "" -}}
+{{- if and (include "cairn.backupPlugin" .) (or .Values.operator.enabled (include "cairn.installsCrd" .)) -}}
+  {{- range (lookup "apps/v1" "Deployment" "" "").items -}}
+    {{- if eq (dig "metadata" "labels" "app.kubernetes.io/name" "" .) "cloudnative-pg" -}}
+      {{- $found = ternary "sidecar" ($found | default "none") (contains "barman-cloud" (toJson .spec.template.spec)) -}}
+      {{- range (lookup "v1" "Service" .metadata.namespace "").items -}}
+        {{- if eq (dig "metadata" "labels" "cnpg.io/pluginName" "" .) (include "cairn.backupPlugin" $) }}{{ $found = "service" }}{{ end -}}
+      {{- end -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{ $found }}
+{{- end }}
+
+{{- /* CloudNativePG accepts a Cluster whose plugin is missing, and then stops managing it. */ -}}
+{{- define "cairn.checkPlugin" -}}
+{{- $apis := .Capabilities.APIVersions -}}
+{{- $lacksCrd := and ($apis.Has "postgresql.cnpg.io/v1") (not ($apis.Has "barmancloud.cnpg.io/v1")) -}}
+{{- if or $lacksCrd (eq (include "cairn.pluginInstallation" .) "none") -}}
+  {{- fail "clusters.cloudNativePG.backup.method is plugin, but CloudNativePG lacks the Barman Cloud plugin, so the catalog could not fail over. See docs/how-to/restore-on-kubernetes.md#install-the-plugin" -}}
+{{- end -}}
+{{- end }}
+
+{{- define "cairn.checkBuiltInBackup" -}}
+{{- $key := "clusters.cloudNativePG.backup" -}}
+{{- $advice := printf "Set %s.method to plugin, as described in docs/how-to/restore-on-kubernetes.md" $key -}}
+{{- $image := include "cairn.clusterImage" . -}}
+{{- if regexMatch "/cloudnative-pg/postgresql:.*-(minimal|standard)-" $image -}}
+  {{- fail (printf "%s needs barman-cloud, which %s lacks. %s" $key $image $advice) -}}
+{{- end -}}
+{{- with include "cairn.clusterFields" . | fromJson -}}
+  {{- if not (dig "backup" "properties" "barmanObjectStore" dict .) -}}
+    {{- fail (printf "%s needs the built-in Barman Cloud support, which the installed CloudNativePG lacks. %s" $key $advice) -}}
+  {{- end -}}
+{{- end -}}
 {{- end }}
 
 {{- define "cairn.checkBackup" -}}
@@ -97,7 +180,7 @@ barmanObjectStore:
     {{- $name := include "cairn.name" $ -}}
     {{- $service := printf "%s.%s" $name $.Release.Namespace -}}
     {{- $own := list $name $service (print $service ".svc") (print $service ".svc.cluster.local") -}}
-    {{- $own = concat $own (ternary ($.Values.ingress.hosts | default list) list $.Values.ingress.enabled) -}}
+    {{- $own = concat $own (include "cairn.s3Hosts" $ | fromJsonArray) -}}
     {{- if or (has (lower (urlParse .).hostname) $own) (eq (trimSuffix "/" .) (trimSuffix "/" $.Values.s3.endpoint)) -}}
       {{- fail (printf "%s.endpoint: %s is this store, which cannot serve the backups once its catalog is lost. Use another one" $key .) -}}
     {{- end -}}
@@ -116,17 +199,11 @@ barmanObjectStore:
     {{- fail "clusters.cloudNativePG.spec.backup.barmanObjectStore.wal.compression must be gzip or bzip2: the backup reporter reads no other" -}}
   {{- end -}}
   {{- range $spec.plugins -}}
-    {{- if .isWALArchiver }}{{ fail (printf "%s.destination conflicts with the WAL archiver %s. Remove one of them" $key .name) }}{{ end -}}
-  {{- end -}}
-  {{- $image := include "cairn.reporterImage" $ -}}
-  {{- if regexMatch "/cloudnative-pg/postgresql:.*-(minimal|standard)-" $image -}}
-    {{- fail (printf "%s needs barman-cloud, which %s lacks. Set clusters.cloudNativePG.spec.imageName to the `system` image of that version" $key $image) -}}
-  {{- end -}}
-  {{- with include "cairn.clusterFields" $ | fromJson -}}
-    {{- if not (dig "backup" "properties" "barmanObjectStore" dict .) -}}
-      {{- fail (printf "%s needs the built-in Barman Cloud support, which the installed CloudNativePG lacks. Configure its plugin under clusters.cloudNativePG.spec instead" $key) -}}
+    {{- if or .isWALArchiver (eq .name (include "cairn.backupPlugin" $)) -}}
+      {{- fail (printf "%s.destination conflicts with %s in clusters.cloudNativePG.spec.plugins. Remove one of them" $key .name) -}}
     {{- end -}}
   {{- end -}}
+  {{- include (ternary "cairn.checkBuiltInBackup" "cairn.checkPlugin" (empty (include "cairn.backupPlugin" $))) $ -}}
 {{- else if or .endpoint .credentialsSecret .caSecret .region .encryption -}}
   {{- fail (printf "%s.destination is empty, so nothing would be backed up. Set it to s3://BUCKET/PATH. To stop the backups, set %s.suspend" $key $key) -}}
 {{- else if include "cairn.restoreSource" $ -}}

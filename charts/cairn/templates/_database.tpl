@@ -87,9 +87,7 @@ its webhook are its replicas.
 {{- define "cairn.databaseSpec" -}}
 {{- $spec := mergeOverwrite (include "cairn.databaseDefaults" . | fromYaml) (include "cairn.backupSpec" . | fromYaml) -}}
 {{- $spec = mergeOverwrite $spec (deepCopy .Values.clusters.cloudNativePG.spec) -}}
-{{- if and (include "cairn.backup" . | fromYaml).destination $spec.backup (not (include "cairn.archivesWal" .)) -}}
-  {{- $_ := unset $spec.backup "barmanObjectStore" -}}
-{{- end -}}
+{{- include "cairn.selectArchiver" (dict "root" . "spec" $spec) -}}
 {{- if include "cairn.restoreSource" . -}}
   {{- $_ := set $spec "externalClusters" (append ($spec.externalClusters | default list) (include "cairn.restoreCluster" . | fromYaml)) -}}
 {{- end -}}
@@ -217,10 +215,10 @@ then, so the chart leaves the image to CloudNativePG, which chooses it once.
     {{- toYaml (pick $existing.spec "imageName" "imageCatalogRef") -}}
   {{- end -}}
 {{- else if include "cairn.restoreSource" . -}}
-  {{- /* The backup reporter has the image of the lost Cluster. */ -}}
+  {{- /* The backup reporter records the image of the lost Cluster. That of chart 0.4.0 runs in it. */ -}}
   {{- $reporter := lookup "apps/v1" "Deployment" .Release.Namespace (printf "%s-backup-reporter" (include "cairn.name" .)) -}}
   {{- if $reporter -}}
-imageName: {{ (first $reporter.spec.template.spec.containers).image }}
+imageName: {{ dig "metadata" "annotations" "cairn/postgresql-image" (first $reporter.spec.template.spec.containers).image $reporter }}
   {{- else if $isNew -}}
 imageName: {{ include "cairn.pinnedDatabaseImage" . }}
   {{- end -}}
@@ -229,8 +227,9 @@ imageName: {{ include "cairn.pinnedDatabaseImage" . }}
 {{- end -}}
 {{- end }}
 
+{{- /* Only the deprecated `system` images have barman-cloud, which the built-in backup needs. */ -}}
 {{- define "cairn.pinnedDatabaseImage" -}}
-ghcr.io/cloudnative-pg/postgresql:18.7-system-trixie
+ghcr.io/cloudnative-pg/postgresql:18.7-{{ ternary "system" "standard" (empty (include "cairn.backupPlugin" .)) }}-trixie
 {{- end }}
 
 {{- /*

@@ -31,10 +31,10 @@
   {{- $_ := set $variables "CAIRN_OIDC_JWKS_URL" ($identity.jwksURL | default "https://kubernetes.default.svc/openid/v1/jwks") -}}
 {{- end -}}
 {{- $console := $root.Values.console | default dict -}}
-{{- $exposesConsole := dig "ingress" "enabled" false $console -}}
+{{- $exposesConsole := include "cairn.consoleHost" $root -}}
 {{- if $exposesConsole -}}
   {{- $_ := set $variables "CAIRN_CONSOLE_LISTEN" (printf "%s:9002" $root.Values.gateway.listenAddress) -}}
-  {{- $_ := set $variables "CAIRN_CONSOLE_URL" (printf "https://%s" $console.ingress.host) -}}
+  {{- $_ := set $variables "CAIRN_CONSOLE_URL" (printf "https://%s" (include "cairn.consoleHost" $root)) -}}
 {{- else if not (dig "enabled" true $console) -}}
   {{- $_ := set $variables "CAIRN_CONSOLE_LISTEN" "off" -}}
 {{- end -}}

@@ -7,12 +7,17 @@
 {{- $labels := include "cairn.labels" $component -}}
 {{- $name := printf "%s-backup-reporter" (include "cairn.name" .) -}}
 {{- $script := .Files.Get "files/report_backup.py" -}}
-# Checks the repository, and reports the last restorable point to the catalog.
+{{- $plugin := include "cairn.backupPlugin" . -}}
+{{- $isArchiving := include "cairn.archivesWal" . -}}
+# Checks the repository, reports the last restorable point to the catalog, and requests a base backup after a gap.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ $name }}
   labels: {{- $labels | nindent 4 }}
+  annotations:
+    # A restore needs it after the Cluster is gone.
+    cairn/postgresql-image: {{ include "cairn.clusterImage" . | quote }}
 spec:
   replicas: 1
   selector:
@@ -23,20 +28,24 @@ spec:
       annotations:
         checksum/script: {{ sha256sum $script }}
     spec:
-      automountServiceAccountToken: false
+      serviceAccountName: {{ $name }}
       securityContext: {{- include "cairn.podSecurity" . | nindent 8 }}
       {{- with merge (pick $spec "imagePullSecrets") (pick $spec.affinity "nodeSelector" "tolerations") }}
       {{- toYaml . | nindent 6 }}
       {{- end }}
       containers:
         - name: reporter
-          image: {{ include "cairn.reporterImage" . }}
+          # The image that runs barman-cloud has Python, boto3 and psycopg2, and is on the nodes already.
+          image: {{ ternary (include "cairn.clusterImage" .) $backup.image (empty $plugin) }}
           command:
             - python3
             - /etc/cairn/script/report_backup.py
             - {{ printf "%s/%s" $backup.destination $cluster | quote }}
             {{- with $backup.endpoint }}
             - {{ printf "--endpoint=%s" . | quote }}
+            {{- end }}
+            {{- if $isArchiving }}
+            - {{ include "cairn.baseBackup" . | fromYaml | toJson | print "--base-backup=" | quote }}
             {{- end }}
             - --credentials=/etc/cairn/credentials
             - --password-file=/etc/cairn/postgresql/password
@@ -86,6 +95,52 @@ metadata:
   labels: {{- $labels | nindent 4 }}
 data:
   report_backup.py: {{ quote $script }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ $name }}
+  labels: {{- $labels | nindent 4 }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: {{ $name }}
+  labels: {{- $labels | nindent 4 }}
+rules:
+  - {apiGroups: [postgresql.cnpg.io], resources: [backups], verbs: [list, create]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: {{ $name }}
+  labels: {{- $labels | nindent 4 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
+subjects:
+  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace }}}
+{{- if $plugin }}
+{{- $own := dig "backup" dict (.Values.clusters.cloudNativePG.spec | default dict) | default dict }}
+{{- $settings := mergeOverwrite (include "cairn.barmanSettings" . | fromYaml) (deepCopy $own) }}
+---
+apiVersion: barmancloud.cnpg.io/v1
+kind: ObjectStore
+metadata:
+  name: {{ $cluster }}
+  labels: {{- $labels | nindent 4 }}
+  annotations:
+    # The Cluster outlives the release, and does not fail over without it.
+    helm.sh/resource-policy: keep
+spec:
+  retentionPolicy: {{ quote $settings.retentionPolicy }}
+  configuration: {{- toYaml $settings.barmanObjectStore | nindent 4 }}
+  instanceSidecarConfiguration:
+    resources:
+      requests: {cpu: 50m, memory: 128Mi}
+      {{- /* A quota that demands limits of PostgreSQL demands them of its sidecar too. */}}
+      {{- with ($spec.resources).limits }}
+      limits: {{ pick . "cpu" "memory" | toJson }}
+      {{- end }}
+{{- end }}
 {{- with $backup.region }}
 ---
 # CloudNativePG reads the region only from a Secret.
@@ -100,7 +155,7 @@ metadata:
 data:
   region: {{ b64enc . }}
 {{- end }}
-{{- if include "cairn.archivesWal" . }}
+{{- if $isArchiving }}
 ---
 apiVersion: postgresql.cnpg.io/v1
 kind: ScheduledBackup
@@ -109,10 +164,10 @@ metadata:
   name: {{ $cluster }}-{{ print $backup.endpoint $backup.destination | sha256sum | trunc 6 }}
   labels: {{- $labels | nindent 4 }}
 spec:
-  cluster: {name: {{ $cluster }}}
-  method: barmanObjectStore
+  {{- include "cairn.baseBackup" . | nindent 2 }}
   # CloudNativePG's first field is the second.
   schedule: {{ print "0 " $backup.schedule | quote }}
+  # It fails on a running Cluster whose pods do not have the plugin yet. The reporter then requests another.
   immediate: true
   # Deleting a Backup resource leaves its files in the bucket.
   backupOwnerReference: self

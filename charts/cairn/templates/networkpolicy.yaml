@@ -24,7 +24,7 @@ spec:
             matchLabels: {{- include "cairn.selector" (dict "root" $ "component" "cosi") | nindent 14 }}
         {{- end }}
         {{- with .adminFrom }}{{ toYaml . | nindent 8 }}{{ end }}
-    {{- if dig "ingress" "enabled" false ($.Values.console | default dict) }}
+    {{- if include "cairn.consoleHost" $ }}
     - ports: [{port: console}]
     {{- end }}
     {{- if $.Values.metrics.enabled }}

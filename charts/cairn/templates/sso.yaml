@@ -1,5 +1,5 @@
 {{- if dig "sso" "issuer" "" (.Values.console | default dict) }}
-{{- if not (dig "ingress" "enabled" false .Values.console) }}{{ fail "console.sso.issuer needs console.ingress.enabled: the provider returns to the console's host name" }}{{ end -}}
+{{- if not (include "cairn.consoleHost" .) }}{{ fail "console.sso.issuer needs console.ingress.enabled or console.httpRoute.enabled: the provider returns to the console's host name" }}{{ end -}}
 {{- if not .Values.console.sso.roles }}{{ fail "console.sso.issuer needs console.sso.roles: a person without a role cannot sign in" }}{{ end }}
 # Separate from the gateways' ConfigMap, whose changes restart them.
 apiVersion: v1
