@@ -3,49 +3,90 @@
 import json
 import secrets
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import Any
 
 import boto3
 import control_plane
+import images
 import release
-from commands import CONTROL_PLANE, STATE, kubectl, report, run, setting, start, wait_for, write
-from scenario import admin
+from commands import CONTROL_PLANE, STATE, get, kubectl, report, run, setting, start, wait_for, write
+from scenario import admin, documented
 
 ADDRESS = f"{CONTROL_PLANE}:9200"
 BUCKET = "backups"
 REGION = "elsewhere"
+GUIDE = "how-to/restore-on-kubernetes.md"
 
 
 def now() -> datetime:
     return datetime.now(UTC)
 
 
-def enable() -> Any:
-    """Starts the store, sets the chart's values and waits for the first backup. Returns a client of the store."""
+def start_store() -> None:
     key_id, secret = "backups", secrets.token_hex(16)
     variables = f"CAIRN_ROOT_ACCESS_KEY_ID={key_id}", f"CAIRN_ROOT_SECRET_ACCESS_KEY={secret}"
     options = f"--data={STATE}/backups --listen={ADDRESS} --region={REGION}"
     tls = f"--tls-cert={control_plane.CERTIFICATE} --tls-key={control_plane.KEY}"
     start("backups", "env", *variables, setting("BINARY"), "serve", *options.split(), *tls.split())
-    endpoint = f"https://{ADDRESS}"
-    wait_for("the backup store", lambda: run("curl", "--include", "--cacert", control_plane.CA, endpoint))
-    s3 = boto3.Session(key_id, secret, region_name=REGION).client("s3", endpoint_url=endpoint, verify=str(control_plane.CA))
-    s3.create_bucket(Bucket=BUCKET)
+    wait_for("the backup store", lambda: run("curl", "--include", "--cacert", control_plane.CA, f"https://{ADDRESS}"))
     kubectl(f"create secret generic cairn-backup --from-literal=accessKeyID={key_id} --from-literal=secretAccessKey={secret}")
     kubectl(f"create secret generic backup-ca --from-file={control_plane.CA}")
+    store().create_bucket(Bucket=BUCKET)
+
+
+def store() -> Any:
+    key = release.secret("cairn-backup")
+    session = boto3.Session(key["accessKeyID"], key["secretAccessKey"], region_name=REGION)
+    return session.client("s3", endpoint_url=f"https://{ADDRESS}", verify=str(control_plane.CA))
+
+
+def keys(directory: str) -> list[str]:
+    """The files of the first Cluster in `base` or `wals`."""
+    listing = store().list_objects_v2(Bucket=BUCKET, Prefix=f"cairn/cairn-catalog/{directory}/")
+    return [entry["Key"] for entry in listing["Contents"]]
+
+
+def install_plugin() -> None:
+    operator = "OPERATOR=cnpg-controller-manager OPERATOR_NAMESPACE=cnpg-system ACCOUNT=cnpg-manager"
+    documented(GUIDE, "install the plugin", f"{operator} IMAGE={images.BARMAN_CLOUD} CRDS={setting('BARMAN_CLOUD_CRDS')}")
+
+
+def wait_for_sidecars(expected: bool = True) -> None:
+    """Waits until CloudNativePG has restarted every instance with the plugin's sidecar, or without it."""
+
+    def have_sidecar() -> list[bool]:
+        pods = get("pods --selector=cnpg.io/podRole=instance")["items"]
+        return [any(container["name"] == "plugin-barman-cloud" for container in pod["spec"]["initContainers"]) for pod in pods]
+
+    wait_for("the instances to restart", lambda: have_sidecar() == [expected] * 3)
+    release.wait_until_ready()
+
+
+def configure(chart: Path, **more: str) -> None:
+    """Starts the store, and sets the chart's values."""
+    assert "NO BACKUP" in run("helm", "get", "notes", "cairn")
+    start_store()
     backup = {
         "destination": f"s3://{BUCKET}/cairn/",
-        "endpoint": endpoint,
+        "endpoint": f"https://{ADDRESS}",
         "region": REGION,
         "credentialsSecret": "cairn-backup",
         "caSecret": "backup-ca",
         "encryption": "AES256",
     }
-    values = write(STATE / "backup.json", {"clusters": {"cloudNativePG": {"backup": backup}}})
-    notes = run("helm", "upgrade", "cairn", release.CHART, "--reuse-values", "--values", values)
+    values = write(STATE / "backup.json", {"clusters": {"cloudNativePG": {"backup": backup | more}}})
+    notes = run("helm", "upgrade", "cairn", chart, "--reuse-values", "--values", values)
     assert f"backed up to s3://{BUCKET}/cairn/cairn-catalog." in notes, notes
-    wait_until_restorable("the backup is configured")
-    return s3
+
+
+def enable() -> None:
+    """Sets up the backup as documented, unless the release has one. This restarts CloudNativePG's operator and PostgreSQL."""
+    if not get("scheduledbackups")["items"]:
+        install_plugin()
+        configure(release.CHART, method="plugin", image=images.BARMAN_CLOUD)
+        wait_for_sidecars()
+        wait_until_restorable("the backup is configured")
 
 
 def status() -> Any:

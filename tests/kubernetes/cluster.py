@@ -28,6 +28,7 @@ def build_images(arguments: argparse.Namespace) -> None:
         images.cloudnativepg()
         images.cosi()
         images.postgresql()
+        images.barman_cloud()
 
 
 def bring_up(arguments: argparse.Namespace) -> None:

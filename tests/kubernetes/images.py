@@ -22,15 +22,16 @@ SEAWEEDFS = "localhost/seaweedfs:test"
 # The chart reads the version from the tag.
 CLOUDNATIVEPG = "localhost/cloudnative-pg"
 COSI = "localhost/cosi-sidecar:test"
+BARMAN_CLOUD = "localhost/barman-cloud:test"
 # CloudNativePG reads the major version from the tag.
 POSTGRESQL = "localhost/postgresql:15"
 # Large parts of PostgreSQL and Python that no test uses.
 OMITTED = re.compile(r"llvmjit|/bitcode/|/man/|/(test|idlelib|tkinter|pip|config-3[^/]*)/|_tkinter|\.opt-\d\.pyc$")
 
 
-def add_bytes(archive: tarfile.TarFile, name: str, data: bytes) -> None:
+def add_bytes(archive: tarfile.TarFile, name: str, data: bytes, modified: int = 0) -> None:
     entry = tarfile.TarInfo(name.lstrip("/"))
-    entry.size, entry.mode = len(data), 0o755
+    entry.size, entry.mode, entry.mtime = len(data), 0o755, modified
     archive.addfile(entry, io.BytesIO(data))
 
 
@@ -70,7 +71,11 @@ class Image:
         with tempfile.NamedTemporaryFile(dir=STATE) as file, tarfile.open(path, "w") as archive:
             with tarfile.open(file.name, "w") as layer:
                 for target, source in self.files.items():
-                    add_bytes(layer, target, source if isinstance(source, bytes) else source.read_bytes())
+                    if isinstance(source, bytes):
+                        add_bytes(layer, target, source)
+                    else:
+                        # With another time, Python would ignore its bytecode and compile each module at every start.
+                        add_bytes(layer, target, source.read_bytes(), int(source.stat().st_mtime))
                 for target, destination in self.links.items():
                     link = tarfile.TarInfo(target.lstrip("/"))
                     link.type, link.linkname = tarfile.SYMTYPE, destination
@@ -137,12 +142,9 @@ def cosi() -> None:
     image.save(COSI, Entrypoint=["/bin/sh", "-c", "trap exit TERM; sleep 2147483647 & wait"])
 
 
-def postgresql() -> None:
-    """PostgreSQL with barman-cloud, like CloudNativePG's `system` images."""
+def with_barman() -> Image:
     image = Image()
     image.add_busybox()
-    for directory in ("/usr/lib/postgresql/15", "/usr/share/postgresql/15", "/usr/share/zoneinfo/Etc"):
-        image.add_tree(Path(directory))
     barman = program("barman-cloud-backup").parent
     query = "import sysconfig; print(sysconfig.get_path('stdlib')); print(sysconfig.get_path('purelib'))"
     for directory in run(barman / "python", "-c", query).splitlines():
@@ -154,4 +156,19 @@ def postgresql() -> None:
         image.add(file)
     image.files["/etc/passwd"] = b"postgres:x:26:26::/var/lib/postgresql:/bin/sh\n"
     image.files["/etc/group"] = b"postgres:x:26:\n"
+    return image
+
+
+def postgresql() -> None:
+    """PostgreSQL with barman-cloud, like CloudNativePG's `system` images."""
+    image = with_barman()
+    for directory in ("/usr/lib/postgresql/15", "/usr/share/postgresql/15", "/usr/share/zoneinfo/Etc"):
+        image.add_tree(Path(directory))
     image.save(POSTGRESQL, User="26", Env=["PATH=/usr/lib/postgresql/15/bin:/usr/bin:/bin", "AWS_EC2_METADATA_DISABLED=true"])
+
+
+def barman_cloud() -> None:
+    """Like the sidecar image of the Barman Cloud plugin."""
+    image = with_barman()
+    image.add(setting("BARMAN_CLOUD"), "/manager")
+    image.save(BARMAN_CLOUD, User="26:26", Entrypoint=["/manager"], Env=["PATH=/usr/bin:/bin", "AWS_EC2_METADATA_DISABLED=true"])

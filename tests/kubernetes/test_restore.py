@@ -1,20 +1,14 @@
 """The catalog's backup on three nodes: its documented repairs and restores."""
 
-import re
 import shutil
-import time
-from datetime import datetime
 from pathlib import Path
-from typing import Any
 
 import backups
 import release
-from client import BUCKET, body
 from commands import CONTROL_PLANE, ZONES, CommandError, get, kubectl, report, run, wait_for
 from node import Node
-from scenario import Scenario, admin, documented, node_of, node_other_than, primary, switch_over
-
-RESTORE = "how-to/restore-on-kubernetes.md"
+from restoring import Restoring
+from scenario import documented, node_of, node_other_than, primary, switch_over
 
 
 def catalog_volumes() -> list[Path]:
@@ -23,42 +17,11 @@ def catalog_volumes() -> list[Path]:
     return [Node(node).disk / f"volume-{number}" for node, number in names]
 
 
-class Restore(Scenario):
+class Restore(Restoring):
     def setUp(self) -> None:
         super().setUp()
-        self.assertIn("NO BACKUP", run("helm", "get", "notes", "cairn"))
         self.write()
-        self.backup_store = backups.enable()
-
-    def write_objects(self, prefix: str, seconds: float) -> dict[str, datetime]:
-        """Returns the time at which each object was acknowledged."""
-        acknowledged, end = {}, time.monotonic() + seconds
-        while time.monotonic() < end:
-            key = f"{prefix}/{len(acknowledged):06}"
-            self.s3.put_object(Bucket=BUCKET, Key=key, Body=body(key))
-            acknowledged[key] = backups.now()
-            time.sleep(0.2)
-        return acknowledged
-
-    def readable(self, prefix: str) -> set[str]:
-        """Returns the listed keys, whose content must be intact."""
-        pages = self.s3.get_paginator("list_objects_v2").paginate(Bucket=BUCKET, Prefix=f"{prefix}/")
-        keys = {entry["Key"] for page in pages for entry in page.get("Contents", [])}
-        for key in keys:
-            self.assertEqual(self.s3.get_object(Bucket=BUCKET, Key=key)["Body"].read(), body(key))
-        return keys
-
-    def restore(self, old: str, new: str, point: str = "") -> None:
-        started = time.monotonic()
-        for block in ("restore", "wait for the recovery", "start the gateways"):
-            documented(RESTORE, block, f"OLD={old} NEW={new} TIME={point}")
-        wait_for("the takeover", lambda: admin("catalog restored"))
-        release.wait_until_ready()
-        report(f"measured: restore {old} to {point or 'the latest state'}: {time.monotonic() - started:.0f} s")
-        report(admin("audit"))
-        review = re.search(r"cairn admin (catalog reviewed[^`\n]*)", admin("catalog status"))
-        self.assertIsNotNone(review, "garbage collection is not paused")
-        report(admin(review[1]))
+        backups.enable()
 
     def restore_latest_state(self) -> None:
         """Replaces the running catalog with its backup, which must have every object."""
@@ -68,22 +31,17 @@ class Restore(Scenario):
         self.assertEqual(self.readable("latest"), set(written))
         kubectl("delete clusters.postgresql.cnpg.io cairn-catalog")
 
-    def lose_backups(self, store: Any) -> None:
-        """The reported point follows the bucket's content, and the documented commands repair the backup."""
-
-        def keys(directory: str) -> list[str]:
-            listing = store.list_objects_v2(Bucket=backups.BUCKET, Prefix=f"cairn/cairn-catalog/{directory}/")
-            return [entry["Key"] for entry in listing["Contents"]]
-
-        before = backups.restorable_to()
-        for key in keys("wals")[-3:]:
+    def lose_backups(self) -> None:
+        """The reported point follows the bucket's content, and the reporter repairs the backup."""
+        store, before = backups.store(), backups.restorable_to()
+        for key in backups.keys("wals")[-3:]:
             store.delete_object(Bucket=backups.BUCKET, Key=key)
         wait_for("the gap to be reported", lambda: (point := backups.restorable_to()) is None or point < before, 120)
-        for key in keys("base"):
+        backups.wait_until_restorable("a gap")
+        for key in backups.keys("base"):
             store.delete_object(Bucket=backups.BUCKET, Key=key)
         wait_for("no restorable point", lambda: backups.restorable_to() is None, 120)
-        documented(RESTORE, "take a base backup", "CLUSTER=cairn-catalog")
-        backups.wait_until_restorable("a new base backup")
+        backups.wait_until_restorable("the loss of all base backups")
 
     def lose_bucket(self) -> None:
         """Suspending the backup releases the WAL that an unusable bucket holds back, and resuming it takes a base backup."""
@@ -97,13 +55,15 @@ class Restore(Scenario):
         run(*upgrade, f"{endpoint}=https://{CONTROL_PLANE}:9201")
         wait_for("unarchived WAL", lambda: unarchived() >= 2)
         self.write()
-        documented(RESTORE, "suspend the backup")
+        documented(backups.GUIDE, "suspend the backup")
         wait_for("PostgreSQL to release the WAL", lambda: unarchived() == 0)
+        backups.wait_for_sidecars(expected=False)
         run(*upgrade, f"{endpoint}=https://{backups.ADDRESS},clusters.cloudNativePG.backup.suspend=false")
+        backups.wait_for_sidecars()
         backups.wait_until_restorable("the backup is resumed")
 
     def test_lost_backups(self) -> None:
-        self.lose_backups(self.backup_store)
+        self.lose_backups()
         self.restore_latest_state()
 
     def test_lost_bucket(self) -> None:

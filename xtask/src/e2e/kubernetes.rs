@@ -3,6 +3,7 @@
 //! `CAIRN_TEST_SCENARIOS` selects scenarios by parts of their names. Those of COSI and of chart upgrades need the earlier ones of
 //! their group.
 
+mod backup;
 mod buckets;
 mod changes;
 mod chart;
@@ -50,6 +51,8 @@ pub const CHART_TOOLS: &[&Tool] = &[
     &AWS_CLI_1,
     &COSI_CRDS,
     &provision::CLOUDNATIVEPG,
+    &provision::BARMAN_CLOUD_CRDS,
+    &provision::GATEWAY_API,
     &provision::PROMETHEUS_OPERATOR,
     &provision::RCLONE,
     &provision::MC,
@@ -99,6 +102,7 @@ pub fn chart(context: &mut Context<'_>) -> anyhow::Result<()> {
     with_cluster(context, |fixture, suite| {
         suite.check("the commands in the Kubernetes pages work", |suite| guide::scenario(fixture, suite))?;
         manifests::scenarios(fixture, suite)?;
+        backup::scenarios(fixture, suite)?;
         suite
             .check("SeaweedFS pods are ready only while their zone can serve", |suite| probes::follow_the_zone(fixture, suite))?;
         upgrade::scenarios(fixture, suite)

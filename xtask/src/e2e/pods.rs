@@ -39,6 +39,8 @@ pub const THREE_NODES: &[&Tool] = &[
     &provision::COSI_CRDS,
     &provision::COSI_PROTO,
     &provision::GRPCURL,
+    &provision::BARMAN_CLOUD_CRDS,
+    &provision::BARMAN_CLOUD_MANAGER,
 ];
 /// The tools of a cluster with one node.
 pub const ONE_NODE: &[&Tool] = THREE_NODES.split_at(12).0;
@@ -201,6 +203,8 @@ fn cluster(context: &Context<'_>, nodes: Nodes, logs: &Path) -> anyhow::Result<C
         .env("PATH", std::env::join_paths(path)?)
         .env("PYTHONPATH", scripts)
         .env("CAIRN_TEST_BINARY", context.cairn())
+        .env("CAIRN_TEST_BARMAN_CLOUD", provision::BARMAN_CLOUD_MANAGER.program(&installed))
+        .env("CAIRN_TEST_BARMAN_CLOUD_CRDS", provision::BARMAN_CLOUD_CRDS.program(&installed))
         .env("CAIRN_TEST_COSI_CRDS", provision::COSI_CRDS.program(&installed))
         .env("CAIRN_TEST_COSI_PROTO", provision::COSI_PROTO.program(&installed))
         .env("CAIRN_TEST_CLOUDNATIVEPG", provision::CLOUDNATIVEPG_MANIFEST.program(&installed));

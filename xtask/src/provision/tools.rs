@@ -303,6 +303,44 @@ pub const CLOUDNATIVEPG_MANAGER_1_30: Tool = Tool {
     },
 };
 
+const BARMAN_CLOUD_MODULE: &str = "github.com/cloudnative-pg/plugin-barman-cloud";
+const BARMAN_CLOUD_VERSION: &str = "v0.15.0";
+const BARMAN_CLOUD_SUM: &str = "h1:gNVytrzzYUE08wxLDrjfJqy1FPPSFkMe1OEr4s4pVI0=";
+
+/// The custom resource definition of CloudNativePG's Barman Cloud plugin.
+pub const BARMAN_CLOUD_CRDS: Tool = Tool {
+    name: "barman-cloud-plugin",
+    recipe: Recipe::GoFiles {
+        module: BARMAN_CLOUD_MODULE,
+        version: BARMAN_CLOUD_VERSION,
+        sum: BARMAN_CLOUD_SUM,
+        files: &["config/crd/bases/barmancloud.cnpg.io_objectstores.yaml"],
+    },
+};
+
+/// That plugin's server and sidecar, which are one program.
+pub const BARMAN_CLOUD_MANAGER: Tool = Tool {
+    name: "barman-cloud-plugin-manager",
+    recipe: Recipe::GoBuild {
+        module: BARMAN_CLOUD_MODULE,
+        version: BARMAN_CLOUD_VERSION,
+        sum: BARMAN_CLOUD_SUM,
+        package: "./cmd/manager",
+        program: "manager",
+    },
+};
+
+/// The Gateway API's definition of `HTTPRoute`.
+pub const GATEWAY_API: Tool = Tool {
+    name: "gateway-api",
+    recipe: Recipe::GoFiles {
+        module: "sigs.k8s.io/gateway-api",
+        version: "v1.6.3",
+        sum: "h1:lKpJa5bGlraC/QeACvCpsHLdmO6y0iKfzVl6gzaFEYc=",
+        files: &["config/crd/standard/gateway.networking.k8s.io_httproutes.yaml"],
+    },
+};
+
 /// COSI's custom resource definitions.
 pub const COSI_CRDS: Tool = Tool {
     name: "cosi-crds",

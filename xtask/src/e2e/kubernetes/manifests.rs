@@ -7,7 +7,7 @@ use super::super::Suite;
 use super::chart::NAMESPACE;
 use super::fixture::Fixture;
 use crate::process::capture;
-use crate::provision::{CLOUDNATIVEPG, POSTGRESQL_18, PROMETHEUS_OPERATOR};
+use crate::provision::{BARMAN_CLOUD_CRDS, CLOUDNATIVEPG, GATEWAY_API, POSTGRESQL_18, PROMETHEUS_OPERATOR};
 
 /// The image that the chart gives a new Cluster.
 pub const POSTGRESQL_IMAGE: &str = "ghcr.io/cloudnative-pg/postgresql:18.7-system-trixie";
@@ -55,6 +55,13 @@ const EXPECTED: &[(&str, &str, &str, &str)] = &[
     ("clusters", "Cluster", "/spec/backup/volumeSnapshot/className", "snapshots"),
     ("clusters", "ScheduledBackup", "/spec/schedule", "0 0 2 * * *"),
     ("clusters", "Deployment", "/spec/template/spec/containers/0/command/2", "s3://backups/cairn/check-cairn-catalog"),
+    ("routes", "HTTPRoute", "/spec/hostnames/2", "*.web.example"),
+    ("routes", "HTTPRoute", "/spec/rules/0/backendRefs/0/name", "check-cairn"),
+    ("routes", "HTTPRoute", "/spec/rules/0/backendRefs/0/name", "check-cairn-console"),
+    ("routes", "HTTPRoute", "/spec/rules/0/timeouts/request", "0s"),
+    ("routes", "HTTPRoute", "/spec/hostnames/0", "console.example"),
+    ("routes", "Service", "/spec/ports/0/targetPort", "console"),
+    ("routes", "NetworkPolicy", "/spec/ingress/2/ports/0/port", "console"),
     ("cosi", "Deployment", "/metadata/name", "check-cairn-cosi"),
     ("trial", "Service", "/spec/trafficDistribution", "PreferClose"),
     ("trial", "Role", "/rules/1/resourceNames/0", "check-cairn-catalog-failover"),
@@ -116,6 +123,12 @@ const REFUSED: &[(&str, &str)] = &[
     ("cosi.enabled=true,operator.watchNamespaces={shop}", "Secrets of every namespace"),
     ("cosi.pools={ssd-lock}", "name of another class"),
     ("ingress.hosts=null", "ingress.hosts"),
+    ("httpRoute.enabled=true,httpRoute.parentRefs[0].name=public", "httpRoute.hosts is empty"),
+    ("httpRoute.enabled=true,httpRoute.hosts={s3.example}", "httpRoute.parentRefs is empty"),
+    ("httpRoute.enabled=true,httpRoute.parentRefs[0].name=public,httpRoute.hosts={backups.example}", "is this store"),
+    ("httpRoute.enabled=true,httpRoute.parentRefs[0].name=public,httpRoute.hosts={console.example}", "a host name of its own"),
+    ("console.httpRoute.enabled=true,console.httpRoute.host=console.example", "console.httpRoute.parentRefs is empty"),
+    ("console.httpRoute.enabled=true,console.httpRoute.host=other.example", "one host name"),
 ];
 
 /// Installs the CRDs that the chart's resources need, and runs every scenario.
@@ -200,7 +213,7 @@ pub fn expect(resource: &Value, pointer: &str, expected: impl Into<Value>) -> an
 
 fn install_crds(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let tools = suite.context.workspace.tools();
-    for crds in [&CLOUDNATIVEPG, &PROMETHEUS_OPERATOR] {
+    for crds in [&CLOUDNATIVEPG, &BARMAN_CLOUD_CRDS, &GATEWAY_API, &PROMETHEUS_OPERATOR] {
         fixture.shell(suite, &format!("kubectl apply --server-side -f {}", crds.program(&tools).display()))?;
     }
     super::cosi::install_crds(fixture, suite)?;

@@ -1,0 +1,90 @@
+//! The chart's backup through the Barman Cloud plugin, on a real API server. It needs the CRDs of the manifests' scenarios.
+
+use anyhow::ensure;
+use serde_json::{Value, json};
+
+use super::super::Suite;
+use super::fixture::Fixture;
+use super::manifests::{Manifests, POSTGRESQL_IMAGE, container, expect};
+use crate::process::capture;
+
+const PLUGIN: &str = "barman-cloud.cloudnative-pg.io";
+const VALUES: &str = "clusters.cloudNativePG";
+const NAMESPACE: &str = "plugin";
+
+/// Runs every scenario.
+pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    suite.check("the backup plugin gets the settings of the built-in backup", |suite| settings(fixture, suite))?;
+    suite.check("the backup plugin must be installed, and restores with the lost Cluster's image", |suite| {
+        installation(fixture, suite)
+    })
+}
+
+fn settings(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
+    let render = |setting: &str| Manifests::of_example(fixture, suite, "routes", &format!("{VALUES}.backup.{setting}"));
+    let (old, new, suspended) = (render("method=barmanObjectStore")?, render("method=plugin")?, render("suspend=true")?);
+    let built_in = &old.get("Cluster", "-catalog")?["spec"]["backup"];
+    let store = new.get("ObjectStore", "-catalog")?;
+    expect(store, "/spec/configuration", built_in["barmanObjectStore"].clone())?;
+    expect(store, "/spec/configuration/wal/maxParallel", 8)?;
+    expect(store, "/spec/retentionPolicy", built_in["retentionPolicy"].clone())?;
+    expect(store, "/metadata/annotations/helm.sh~1resource-policy", "keep")?;
+    let cluster = new.get("Cluster", "-catalog")?;
+    expect(cluster, "/spec/backup", json!({ "target": "primary" }))?;
+    let parameters = json!({ "barmanObjectName": "check-cairn-catalog" });
+    expect(
+        cluster,
+        "/spec/plugins",
+        json!([{ "name": PLUGIN, "enabled": true, "isWALArchiver": true, "parameters": parameters }]),
+    )?;
+    let schedules: Vec<_> = old.of_kind("ScheduledBackup").chain(new.of_kind("ScheduledBackup")).collect();
+    ensure!(schedules.len() == 2, "{schedules:?}");
+    expect(schedules[1], "/metadata/name", schedules[0]["metadata"]["name"].clone())?;
+    expect(schedules[1], "/spec/pluginConfiguration/name", PLUGIN)?;
+
+    expect(suspended.get("Cluster", "-catalog")?, "/spec/plugins", Value::Null)?;
+    for (manifests, repairs) in [(&new, true), (&suspended, false)] {
+        let command = container(manifests.get("Deployment", "-backup-reporter")?)["command"].to_string();
+        ensure!(command.contains("--base-backup") == repairs, "{command}");
+    }
+    Ok(())
+}
+
+fn installation(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    let kubectl = format!("kubectl --namespace {NAMESPACE}");
+    let operator = format!(
+        "kubectl create namespace {NAMESPACE}
+         {kubectl} create deployment operator --image=cloudnative-pg
+         {kubectl} label deployment operator app.kubernetes.io/name=cloudnative-pg"
+    );
+    fixture.shell(suite, &operator)?;
+    let upgrade = format!(
+        "helm upgrade --install cairn chart --namespace {NAMESPACE} --values chart/ci/routes-values.yaml --set admin.tlsSecret=admin,crd.install=false"
+    );
+    suite.fails_with(&mut fixture.command(suite, &upgrade), "lacks the Barman Cloud plugin")?;
+    let sidecar = json!({ "spec": { "template": { "spec": { "initContainers": [{ "name": "barman-cloud", "image": "a" }] } } } });
+    let service = format!(
+        "{kubectl} create service clusterip plugin --tcp=9090
+         {kubectl} label service plugin cnpg.io/pluginName={PLUGIN}"
+    );
+    for (change, warns) in [(format!("{kubectl} patch deployment operator --patch '{sidecar}'"), false), (service, true)] {
+        let notes = capture(&mut fixture.command(suite, &format!("{change}\n{upgrade}")))?;
+        ensure!(notes.contains("through a Service") == warns, "{notes}");
+    }
+
+    let cluster = "clusters.postgresql.cnpg.io";
+    let image = POSTGRESQL_IMAGE.replace("system", "standard");
+    expect(&fixture.get(suite, NAMESPACE, &format!("{cluster} cairn-catalog"))?, "/spec/imageName", image)?;
+    let restore = format!(
+        "{upgrade},{VALUES}.spec.imageName=older:16
+         {kubectl} delete {cluster} cairn-catalog
+         {upgrade},gateway.replicas=0,{VALUES}.name=catalog-2,{VALUES}.restore.from=cairn-catalog
+         {kubectl} delete deployment operator"
+    );
+    fixture.shell(suite, &restore)?;
+    let restored = fixture.get(suite, NAMESPACE, &format!("{cluster} catalog-2"))?;
+    expect(&restored, "/spec/imageName", "older:16")?;
+    let source = json!({ "barmanObjectName": "catalog-2", "serverName": "cairn-catalog" });
+    expect(&restored, "/spec/externalClusters/0/plugin/parameters", source)?;
+    fixture.get(suite, NAMESPACE, "objectstores cairn-catalog").map(drop)
+}
