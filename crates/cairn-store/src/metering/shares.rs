@@ -3,12 +3,15 @@
 //! A gateway with requests under a limit publishes its demand once per second, and reads that of the others in the same commit.
 //! While the catalog is unavailable, it keeps its shares, but takes at least an equal part: the clients of a failed
 //! gateway may have moved to it.
+//!
+//! A burst can reach all gateways before any has heard of the others' demand, so a new limiter starts with an equal part.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use cairn_catalog::ExchangeDemand;
+use cairn_catalog::{Catalog, ExchangeDemand};
 use cairn_jobs::{Job, JobError, Registration, Round};
 use cairn_replica::catalog_port::with_timeout;
 use cairn_types::TenantId;
@@ -28,6 +31,10 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const FIRST_DELAY: Duration = Duration::from_millis(200);
 /// An exchange that takes longer counts as failed.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often the gateways are counted.
+const COUNT_INTERVAL: Duration = Duration::from_secs(5);
+/// A session counts as a gateway while its last heartbeat is at most this much older than the newest.
+const SILENCE_MAX: Duration = Duration::from_secs(6);
 /// A limiter without demand for this long is dropped.
 const IDLE_MAX: Duration = Duration::from_secs(15);
 /// A gateway's demand counts up to this multiple of the limit, so that a flood on one leaves something for the others.
@@ -46,6 +53,8 @@ struct Entry {
     demand: Demand,
     measured: Instant,
     used: Instant,
+    /// Whether it has yet to take part in an exchange.
+    is_new: bool,
 }
 
 /// The limiters that this gateway has used recently.
@@ -53,16 +62,23 @@ struct Entry {
 pub(super) struct Limiters {
     entries: Mutex<BTreeMap<Subject, Entry>>,
     added: Notify,
+    /// The number of running gateways, or 0 if they have not been counted.
+    gateways: AtomicU32,
 }
 
 impl Limiters {
+    fn equal_part(&self) -> f64 {
+        1.0 / f64::from(self.gateways.load(Ordering::Relaxed).max(1))
+    }
+
     #[allow(clippy::cast_precision_loss, reason = "limits are far below 2^53")]
     fn get(&self, subject: Subject, limit: Option<u64>) -> Option<Shared> {
         let limit = limit? as f64;
         let new = || {
             self.added.notify_one();
-            let (limiter, now) = (Arc::new(Mutex::new(Limiter::new(limit))), Instant::now());
-            Entry { limiter, demand: Demand::default(), measured: now, used: now }
+            let (mut limiter, now) = (Limiter::new(limit), Instant::now());
+            (limiter.share, limiter.burst) = (self.equal_part(), self.equal_part());
+            Entry { limiter: Arc::new(Mutex::new(limiter)), demand: Demand::default(), measured: now, used: now, is_new: true }
         };
         let limiter = Arc::clone(&self.entries.lock().entry(subject).or_insert_with(new).limiter);
         limiter.lock().limit = limit;
@@ -99,8 +115,18 @@ impl Limiters {
             let total = totals.entry(subject).or_default();
             *total = [total[0] + keys, total[1] + anonymous];
         }
-        for (subject, entry) in &*self.entries.lock() {
-            entry.limiter.lock().share = share(entry.demand, totals.get(subject).copied().unwrap_or_default());
+        let equal_part = self.equal_part();
+        for (subject, entry) in &mut *self.entries.lock() {
+            let (others, mut limiter) = (totals.get(subject).copied().unwrap_or_default(), entry.limiter.lock());
+            limiter.share = share(entry.demand, others);
+            // Any gateway may need the part of the limit that is unused.
+            let used = entry.demand.iter().chain(&others).sum::<f64>().min(1.0);
+            limiter.burst = used * limiter.share + (1.0 - used) * equal_part;
+            if std::mem::take(&mut entry.is_new) {
+                // The others may publish their demand a moment later, so the next exchange follows soon.
+                (limiter.share, limiter.burst) = (limiter.share.min(equal_part), limiter.burst.min(equal_part));
+                self.added.notify_one();
+            }
         }
     }
 }
@@ -135,13 +161,23 @@ impl Metering {
 }
 
 pub(super) fn job(metering: Weak<Metering>) -> Registration {
-    Registration::new("rate-limits", INTERVAL, move |_| Exchange { metering: metering.clone(), gateways: 1 }).cancellable()
+    Registration::new("rate-limits", INTERVAL, move |_| Exchange { metering: metering.clone(), gateways: 1, counted: None })
+        .cancellable()
 }
 
 struct Exchange {
     metering: Weak<Metering>,
     /// How many gateways took part in the last exchange.
     gateways: u32,
+    /// When the running gateways were last counted.
+    counted: Option<Instant>,
+}
+
+/// Gateways without requests under a limit take part in no exchange, but each has a session.
+async fn count_gateways(catalog: &dyn Catalog) -> Option<u32> {
+    let open = with_timeout(EXCHANGE_TIMEOUT, catalog.sessions()).await.ok()?.open;
+    let newest = open.iter().map(|(_, session)| session.heartbeat).max()?;
+    Some(open.iter().filter(|(_, session)| newest.since(session.heartbeat) <= SILENCE_MAX).count() as u32)
 }
 
 impl Job for Exchange {
@@ -156,6 +192,12 @@ impl Job for Exchange {
                 self.gateways = others.len() as u32 + 1;
                 let decode = |demand: &bytes::Bytes| serde_json::from_slice::<Vec<_>>(demand).unwrap_or_default();
                 metering.limiters.divide(others.iter().flat_map(decode));
+            }
+            if core.catalog.is_shared() && self.counted.is_none_or(|at| at.elapsed() >= COUNT_INTERVAL) {
+                self.counted = Some(Instant::now());
+                if let Some(count) = count_gateways(&*core.catalog).await {
+                    metering.limiters.gateways.store(count, Ordering::Relaxed);
+                }
             }
             Ok::<_, JobError>(false)
         })
@@ -185,6 +227,35 @@ mod tests {
         assert_eq!(percentages(), ["75", "0"]);
         limiters.raise_shares(1.0 / 3.0);
         assert_eq!(percentages(), ["75", "33"]);
+    }
+
+    /// The requests that three gateways admit in each second, when these of them get 100 each in every tenth of a second.
+    async fn admitted(flooded: &[usize]) -> [usize; 3] {
+        let gateways = [(); 3].map(|()| Limiters { gateways: AtomicU32::new(3), ..Limiters::default() });
+        let (mut published, mut admitted) = ([const { Vec::new() }; 3], [0; 3]);
+        for tick in 0..30 {
+            for &own in flooded {
+                let throttle = Throttle {
+                    requests: [gateways[own].get(Subject::Requests(1, None), Some(300)), None],
+                    ..Throttle::default()
+                };
+                admitted[tick / 10] += (0..100).filter(|_| throttle.admit_request()).count();
+                if tick == 2 || tick % 10 == 4 {
+                    published[own] = gateways[own].measure();
+                    gateways[own].divide((0..3).filter(|other| *other != own).flat_map(|other| published[other].clone()));
+                }
+            }
+            tokio::time::advance(INTERVAL / 10).await;
+        }
+        admitted
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_burst_through_all_gateways_is_one_second_and_one_gateway_gets_the_whole_rate() {
+        let [first, rest @ ..] = admitted(&[0, 1, 2]).await;
+        assert!((550..=600).contains(&first) && rest.iter().all(|count| (285..=315).contains(count)), "{first}, {rest:?}");
+        let [_, rest @ ..] = admitted(&[0]).await;
+        assert!(rest.iter().all(|count| (295..=305).contains(count)), "{rest:?}");
     }
 
     /// M3.

@@ -1,7 +1,8 @@
 //! The token buckets that apply a rate limit on one gateway.
 //!
-//! A bucket holds one second of the whole limit, and refills at this gateway's share of it. Anonymous clients take tokens only
-//! from its upper half. They therefore get what the tenant's keys leave, and cannot use up what those need (M3).
+//! The buckets of all gateways together hold one second of the limit, and each refills at its gateway's share of it. Anonymous
+//! clients take tokens only from a bucket's upper half. They therefore get what the tenant's keys leave, and cannot use up what
+//! those need (M3).
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -37,6 +38,8 @@ pub(super) struct Limiter {
     pub limit: f64,
     /// The part of it that this gateway has.
     pub share: f64,
+    /// The part of one second's tokens that it may save up.
+    pub burst: f64,
     /// The demand since the shares were last divided.
     pub asked: Demand,
     /// Negative after a body has taken more than there was.
@@ -46,12 +49,12 @@ pub(super) struct Limiter {
 
 impl Limiter {
     pub fn new(limit: f64) -> Self {
-        Self { limit, share: 1.0, asked: Demand::default(), tokens: f64::INFINITY, refilled: Instant::now() }
+        Self { limit, share: 1.0, burst: 1.0, asked: Demand::default(), tokens: f64::INFINITY, refilled: Instant::now() }
     }
 
     /// How many tokens are missing before a client may take one.
     fn shortfall(&mut self, is_anonymous: bool) -> f64 {
-        let (now, capacity) = (Instant::now(), self.limit.max(2.0));
+        let (now, capacity) = (Instant::now(), (self.limit * self.burst).max(2.0));
         self.tokens = capacity.min(self.tokens + (now - self.refilled).as_secs_f64() * self.limit * self.share);
         self.refilled = now;
         1.0 + if is_anonymous { capacity / 2.0 } else { 0.0 } - self.tokens
