@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 #[allow(clippy::wildcard_imports, reason = "this module implements the whole API")]
 use crate::api::*;
+use crate::commit_queue::CommitQueue;
 use crate::state::{Command, Outcome, Query, QueryResult};
 use crate::{Catalog, CatalogError, CatalogFuture, CatalogResult, Limits};
 
@@ -26,6 +27,14 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Evaluates a query on a state that includes every acknowledged command (R1).
     fn query(&self, query: Query) -> CatalogFuture<'_, QueryResult>;
+
+    /// The most commits of S3 clients that may run at once. The default fills one batch of the embedded log.
+    fn client_commits_max(&self) -> usize {
+        512
+    }
+
+    /// See [`Catalog::add_load`].
+    fn add_load(&self, _load: &mut CatalogLoad) {}
 
     /// See [`Catalog::outage_cause`].
     fn outage_cause(&self) -> Option<&'static str> {
@@ -79,6 +88,7 @@ pub struct BackendCatalog<Machine> {
     machine: Machine,
     /// Commands in progress share this lock. A write freeze holds it exclusively.
     writes: Arc<RwLock<()>>,
+    queue: CommitQueue,
 }
 
 /// Implements methods that each submit one [`Command`].
@@ -87,9 +97,14 @@ pub struct BackendCatalog<Machine> {
 macro_rules! commands {
     ($($method:ident = $variant:ident ( $name:ident : $input:ty ) -> $output:ty;)*) => {
         $(fn $method(&self, $name: $input) -> CatalogFuture<'_, $output> {
-            fn submit<'a>(machine: &'a dyn Backend, writes: &Arc<RwLock<()>>, $name: $input) -> CatalogFuture<'a, $output> {
+            fn submit<'a>(
+                machine: &'a dyn Backend,
+                writes: &Arc<RwLock<()>>,
+                queue: &'a CommitQueue,
+                $name: $input,
+            ) -> CatalogFuture<'a, $output> {
                 let command = Command::$variant($name);
-                let submitted = admit(writes, &command).map(|admitted| (admitted, machine.submit(command)));
+                let submitted = admit(writes, &command).map(|admitted| (admitted, enqueue(machine, queue, command)));
                 Box::pin(async move {
                     let (_admitted, outcome) = submitted?;
                     match outcome.await? {
@@ -98,7 +113,7 @@ macro_rules! commands {
                     }
                 })
             }
-            submit(&self.machine, &self.writes, $name)
+            submit(&self.machine, &self.writes, &self.queue, $name)
         })*
     };
 }
@@ -120,6 +135,10 @@ macro_rules! queries {
             query(&self.machine, $($name),*)
         })*
     };
+}
+
+fn enqueue<'a>(machine: &'a dyn Backend, queue: &'a CommitQueue, command: Command) -> CatalogFuture<'a, Outcome> {
+    queue.run(move || machine.submit(command))
 }
 
 /// Rejects a command during a write freeze. Sessions, leases and notes are exempt.
@@ -148,7 +167,7 @@ fn wrong_variant(method: &str) -> CatalogError {
 impl<Machine: Backend> BackendCatalog<Machine> {
     /// Wraps a backend.
     pub fn new(machine: Machine) -> Self {
-        Self { machine, writes: Arc::default() }
+        Self { queue: CommitQueue::new(machine.client_commits_max()), machine, writes: Arc::default() }
     }
 
     /// The backend.
@@ -172,6 +191,11 @@ impl<Machine: Backend> Catalog for BackendCatalog<Machine> {
 
     fn outage_cause(&self) -> Option<&'static str> {
         self.machine.outage_cause()
+    }
+
+    fn add_load(&self, load: &mut CatalogLoad) {
+        self.queue.add_load(load);
+        self.machine.add_load(load);
     }
 
     queries! {

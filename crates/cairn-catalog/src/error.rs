@@ -115,6 +115,9 @@ pub enum CatalogError {
     /// The catalog is overloaded. Retry later.
     #[error("too busy: {0}")]
     Busy(String),
+    /// The commit of an S3 client waited too long for its turn (M8). Only the client may retry it.
+    #[error("too many writes are queued for the catalog")]
+    Overloaded,
     /// The catalog has no quorum, or is starting or stopping. Retry later. The text holds no secrets and no paths.
     #[error("unavailable: {0}")]
     Unavailable(String),

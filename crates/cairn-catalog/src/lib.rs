@@ -22,6 +22,7 @@
 
 mod api;
 mod backend;
+mod commit_queue;
 pub mod embedded;
 mod error;
 mod limits;
@@ -67,6 +68,7 @@ pub async fn with_timeout<T>(deadline: Duration, request: CatalogFuture<'_, T>) 
 /// | a method that | may return |
 /// |---|---|
 /// | does anything | `Busy`, `Unavailable`, `OutcomeUnknown`, `OutOfSpace`, `Corrupt`, `Refused` (an invalid request) |
+/// | commits for a [`Submitter`] | `Overloaded` |
 /// | takes a bucket | `NoSuchBucket` |
 /// | adds data to a bucket | `QuotaExceeded` |
 /// | takes a session | `SessionClosed` |
@@ -98,6 +100,9 @@ pub trait Catalog:
     fn outage_cause(&self) -> Option<&'static str> {
         None
     }
+
+    /// Adds the load of this catalog to that of the gateway's others.
+    fn add_load(&self, load: &mut CatalogLoad);
 
     /// The current catalog time (T1).
     fn time(&self) -> CatalogFuture<'_, CatalogTime>;

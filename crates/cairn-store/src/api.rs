@@ -45,7 +45,7 @@ pub use cairn_catalog::{
     ListVersions, ListedObject, ListedRow, ListedVersion, ObjectPage, Page, SettingCondition, SourceVersion, UploadName,
     UploadPage, UploadPosition, UploadState, VersionPage, VersionPosition, Written,
 };
-pub use cairn_catalog::{on_behalf_of, requester};
+pub use cairn_catalog::{Party, Submitter, on_behalf_of, requester};
 pub use cairn_types::WriteCondition;
 pub use cairn_types::records::{
     Access, BucketConfig, BucketConfigChange, BucketTagsRecord, CorsMethod, CorsRecord, CorsRule, DefaultRetention, Event, Grant,

@@ -29,6 +29,7 @@ pub(crate) fn store_error(error: CatalogError) -> StoreError {
         CatalogError::BucketState(why) => StoreError::BucketState(why),
         CatalogError::UpgradeRequired(kind) => StoreError::UpgradeRequired(kind),
         CatalogError::Busy(why) => StoreError::Busy(why),
+        CatalogError::Overloaded => StoreError::Busy(error.to_string()),
         CatalogError::Unavailable(why) => StoreError::Unavailable(why),
         CatalogError::OutcomeUnknown(why) => StoreError::OutcomeUnknown(why),
         CatalogError::Corrupt(why) => StoreError::Corrupt(why),

@@ -22,7 +22,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
-use tokio_postgres::error::Severity;
+use tokio_postgres::error::{Severity, SqlState};
 use tokio_postgres::{AsyncMessage, Client, Config, NoTls, Row, Statement};
 
 use super::failure::{Failure, describe};
@@ -251,6 +251,20 @@ impl Connection {
         Ok(Self { raw, statements: Mutex::default(), lane, server: Arc::new(primary), last_number: 0, used: Instant::now() })
     }
 
+    /// Waits until the server has finished every request whose response was abandoned, and ends an open transaction.
+    pub(super) async fn drain(&self) -> Result<(), Failure> {
+        self.client().batch_execute("ROLLBACK").await?;
+        // Clears earlier warnings.
+        self.has_warned();
+        Ok(())
+    }
+
+    /// Replaces the lane, and keeps the prepared statements.
+    pub(super) async fn on_another_lane(self, settings: &PostgresSettings) -> Result<Self, Failure> {
+        let renewed = Self::with_new_lane(settings, self.raw, (*self.server).clone()).await?;
+        Ok(Self { statements: self.statements, ..renewed })
+    }
+
     /// Connects to this process of a standby (P6). The connection has no lane, so it can commit nothing after a promotion either.
     pub(super) async fn open_on_standby(
         settings: &PostgresSettings,
@@ -319,7 +333,10 @@ where
         match message {
             // Messages arrive in order, so the flag is set before the response that the warning concerns.
             Ok(AsyncMessage::Notice(notice)) if notice.parsed_severity() != Some(Severity::Notice) => {
-                tracing::warn!(code = notice.code().code(), text = notice.message(), "the catalog database sent a warning");
+                // `drain` cannot know whether a transaction is open.
+                if *notice.code() != SqlState::NO_ACTIVE_SQL_TRANSACTION {
+                    tracing::warn!(code = notice.code().code(), text = notice.message(), "the catalog database sent a warning");
+                }
                 warned.store(true, Ordering::Release);
             }
             Ok(_) => {}

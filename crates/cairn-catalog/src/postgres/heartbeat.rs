@@ -5,6 +5,9 @@
 //! separate timeout, so one slow server does not affect another. All hosts are tried concurrently, with one attempt per host at a
 //! time. An old primary that accepts connections but acknowledges nothing neither delays finding the new one nor fills up with
 //! hung attempts.
+//!
+//! New connections cost an overloaded server more than heartbeats do. A connection whose heartbeat was only late is therefore
+//! kept, and the standbys are not tried while the primary is only slow.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,13 +18,14 @@ use cairn_jobs::Registration;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_postgres::Config;
 
-use super::connection::{Connection, RawConnection, Target, address, first, hosts, resolve_targets};
+use super::connection::{Connection, RawConnection, Target, address, endpoint_of, first, hosts, resolve_targets};
 use super::failure::Failure;
 use super::primary_monitor::{HEARTBEAT_INTERVAL, PrimaryMonitor};
-use super::settings::{LEASE_DURATION, PostgresSettings};
+use super::settings::{Endpoint, LEASE_DURATION, PostgresSettings};
 use crate::CatalogError;
 
 /// The maximum number of heartbeats in flight.
@@ -41,6 +45,8 @@ struct Heartbeats {
     hosts: Vec<Config>,
     idle: Vec<Connection>,
     beats: FuturesUnordered<BoxFuture<'static, Result<Connection, Failure>>>,
+    /// Returns the connections that have responded after their heartbeats timed out.
+    late: mpsc::UnboundedSender<Connection>,
     openings: FuturesUnordered<BoxFuture<'static, Opened>>,
     opening: BTreeSet<usize>,
     /// The hosts whose last attempt failed, with the error if an administrator must resolve it.
@@ -61,6 +67,7 @@ async fn run(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, clock: Ar
         Err(Failure::Rejected(error)) => return monitor.refuse(Some(error)),
         Err(_) => return,
     };
+    let (late, mut responded_late) = mpsc::unbounded_channel();
     let mut heartbeats = Heartbeats {
         monitor,
         settings,
@@ -68,6 +75,7 @@ async fn run(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, clock: Ar
         hosts,
         idle: Vec::new(),
         beats: FuturesUnordered::new(),
+        late,
         openings: FuturesUnordered::new(),
         opening: BTreeSet::new(),
         failed: BTreeMap::new(),
@@ -79,6 +87,7 @@ async fn run(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, clock: Ar
         tokio::select! {
             biased;
             Some(ended) = heartbeats.beats.next() => heartbeats.ended(ended),
+            Some(connection) = responded_late.recv() => heartbeats.keep(connection),
             Some(opened) = heartbeats.openings.next() => heartbeats.opened(opened),
             () = tokio::time::sleep_until(next) => {
                 // Jitter keeps gateways that lost the same server from all reconnecting at once.
@@ -100,11 +109,17 @@ impl Heartbeats {
         if expires_lanes {
             self.next_lane_expiry = Instant::now() + LANE_EXPIRY_INTERVAL;
         }
+        let late = self.late.clone();
         self.beats.push(Box::pin(async move {
-            match tokio::time::timeout(LEASE_DURATION, monitor.beat(&settings, &*clock, &mut connection)).await {
-                Ok(result) => result?,
-                Err(_) => return Err(Failure::Unreachable("the catalog database does not acknowledge a heartbeat".to_owned())),
-            }
+            let Ok(result) = tokio::time::timeout(LEASE_DURATION, monitor.beat(&settings, &*clock, &mut connection)).await else {
+                cairn_jobs::spawn_bounded(async move {
+                    if let Ok(Ok(())) = tokio::time::timeout(settings.attempt_max(), connection.drain()).await {
+                        drop(late.send(connection));
+                    }
+                });
+                return Err(Failure::Unreachable("the catalog database does not acknowledge a heartbeat".to_owned()));
+            };
+            result?;
             if expires_lanes { expire_lanes(connection).await } else { Ok(connection) }
         }));
     }
@@ -124,15 +139,26 @@ impl Heartbeats {
         }
     }
 
+    /// The connections to a replaced server would take the places of those to its successor.
+    fn keep(&mut self, connection: Connection) {
+        if self.beats.len() + self.idle.len() < IN_FLIGHT_MAX && !self.monitor.is_replaced(&connection.server) {
+            self.idle.push(connection);
+        }
+    }
+
     /// Starts a connection attempt to every host that has none in progress.
     fn open(&mut self) {
         if self.beats.len() >= IN_FLIGHT_MAX {
             return;
         }
+        let slow_primary = self.monitor.verified_primary().filter(|_| !self.beats.is_empty());
         for (index, host) in self.hosts.iter().enumerate() {
-            if !self.opening.insert(index) {
+            let Endpoint { host: name, port, .. } = endpoint_of(host);
+            let is_standby = slow_primary.as_ref().is_some_and(|slow| slow.endpoint.host != name || slow.endpoint.port != port);
+            if is_standby || !self.opening.insert(index) {
                 continue;
             }
+            self.monitor.connection_attempts.add(1);
             self.failed.remove(&index);
             let (monitor, settings, host) = (self.monitor.clone(), self.settings.clone(), host.clone());
             self.openings.push(Box::pin(async move {

@@ -27,8 +27,8 @@ use crate::state::quota::growing_bucket;
 use crate::state::reader::{Overlay, Table, Write};
 use crate::state::{Command, Outcome, Query, QueryResult, sequence, tables};
 use crate::{
-    Backend, CatalogError, CatalogFuture, CatalogResult, CloseSilentSessions, ConfirmedSettings, Fence, Generations, Limits,
-    SessionView,
+    Backend, CatalogError, CatalogFuture, CatalogLoad, CatalogResult, CloseSilentSessions, ConfirmedSettings, Fence, Generations,
+    Limits, SessionView,
 };
 
 /// The maximum number of attempts of a command under contention.
@@ -183,6 +183,14 @@ impl Backend for PostgresMachine {
 
     fn outage_cause(&self) -> Option<&'static str> {
         self.inner.pool.monitor().outage_cause()
+    }
+
+    fn client_commits_max(&self) -> usize {
+        self.inner.pool.settings().client_connections_max()
+    }
+
+    fn add_load(&self, load: &mut CatalogLoad) {
+        self.inner.pool.add_load(load);
     }
 
     fn is_shared(&self) -> bool {

@@ -21,6 +21,7 @@ mod fence;
 mod folders;
 pub mod fuzz;
 mod heartbeat;
+mod idle;
 mod inspect;
 mod locks;
 mod lookups;

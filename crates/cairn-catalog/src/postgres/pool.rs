@@ -9,29 +9,28 @@ use std::time::Duration;
 
 use cairn_disk::Clock;
 use cairn_jobs::Runner;
+use cairn_metrics::Histogram;
 use cairn_types::{Now, WallTime};
-use parking_lot::Mutex;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::Instant;
 use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
 
 use super::connection::{Connection, Link, RawConnection, is_dns_name, target_for};
 use super::failure::{Failure, WARNED, describe};
+use super::idle::Idle;
 use super::primary_monitor::{HEARTBEAT_INTERVAL, NOT_PROVEN, PrimaryMonitor, poll_until};
 use super::settings::{PostgresSettings, Primary, Replication};
 use super::standbys::Standbys;
 use super::{heartbeat, outage, probes};
 use crate::state::Outcome;
-use crate::{CatalogError, CatalogResult};
+use crate::{CatalogError, CatalogLoad, CatalogResult};
 
 /// The delay before a failed connection attempt is retried.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 /// The most connection attempts at once. Each costs the server a process and a TLS handshake, and ends when the lease does. One
 /// for each waiting request would keep an overloaded server too busy to renew the leases.
 const OPENINGS_MAX: usize = 4;
-/// An idle connection is closed after this long, because a firewall or NAT may have dropped it.
-const IDLE_MAX: Duration = Duration::from_mins(1);
 /// The same limit as for a client's clock.
 const SERVER_CLOCK_LEAD_MAX: Duration = Duration::from_mins(15);
 
@@ -62,13 +61,12 @@ pub(super) enum Resolution {
 pub(super) struct Pool {
     settings: PostgresSettings,
     monitor: Arc<PrimaryMonitor>,
-    /// Idle connections with the time of their last use, oldest first.
-    idle: Mutex<Vec<(Instant, Connection)>>,
-    /// Wakes a request that waits for its turn to connect.
-    released: Notify,
+    idle: Arc<Idle>,
     openings: Semaphore,
     free: Arc<Semaphore>,
     clock: Arc<dyn Clock>,
+    read_waits: Histogram,
+    write_waits: Histogram,
     /// They keep the lease on the primary (P4), so none can be paused.
     pub(super) jobs: Runner,
 }
@@ -99,8 +97,16 @@ impl Pool {
         if is_probed || settings.replication == Replication::Required {
             jobs.start(outage::job(monitor.clone(), &settings, is_probed));
         }
-        let openings = Semaphore::new(OPENINGS_MAX);
-        Self { settings, monitor, idle: Mutex::default(), released: Notify::new(), openings, free, clock, jobs }
+        let (openings, idle) = (Semaphore::new(OPENINGS_MAX), Idle::new(settings.connections_max));
+        let (read_waits, write_waits) = (Histogram::of_times(), Histogram::of_times());
+        Self { settings, monitor, idle, openings, free, clock, read_waits, write_waits, jobs }
+    }
+
+    pub(super) fn add_load(&self, load: &mut CatalogLoad) {
+        load.read_waits.add(&self.read_waits.snapshot());
+        load.write_waits.add(&self.write_waits.snapshot());
+        load.connection_attempts += self.monitor.connection_attempts.get();
+        load.lease_lapses += self.monitor.lapses.get();
     }
 
     /// Limits how far the server's wall clock is ahead of the gateway's. A client chooses a retain-until date by a clock that is
@@ -151,6 +157,14 @@ impl Pool {
 
     /// Waits for a server that allows this access, and returns a connection to it.
     pub(super) async fn take(&self, access: Access, until: Instant) -> CatalogResult<PooledConnection> {
+        let began = Instant::now();
+        let taken = self.wait_for_connection(access, until).await;
+        let waits = if access == Access::Write { &self.write_waits } else { &self.read_waits };
+        waits.observe_time(began.elapsed());
+        taken
+    }
+
+    async fn wait_for_connection(&self, access: Access, until: Instant) -> CatalogResult<PooledConnection> {
         let for_writing = access == Access::Write;
         let readable_standbys = || if access == Access::Read { self.monitor.readable_standbys() } else { None };
         loop {
@@ -173,7 +187,7 @@ impl Pool {
                 let Some((reader, standbys)) = readable_standbys() else { continue };
                 (Arc::new(reader), Some(standbys))
             };
-            let connection = match self.take_idle(&server, for_writing) {
+            let connection = match self.idle.take(&server, for_writing) {
                 Some(connection) => Ok(Ok(connection)),
                 None => tokio::time::timeout_at(until, Box::pin(self.reuse_or_connect(&server, for_writing))).await,
             };
@@ -213,10 +227,10 @@ impl Pool {
         loop {
             tokio::select! {
                 biased;
-                () = self.released.notified() => {}
+                () = self.idle.released.notified() => {}
                 _turn = &mut turn => return self.connect(server).await,
             }
-            if let Some(connection) = self.take_idle(server, for_writing) {
+            if let Some(connection) = self.idle.take(server, for_writing) {
                 return Ok(connection);
             }
         }
@@ -225,6 +239,7 @@ impl Pool {
     /// Connects to exactly this server, even if another is closer. The attempt ends when the server becomes unusable, because a
     /// hung server accepts connections.
     async fn connect(&self, server: &Primary) -> Result<Connection, Failure> {
+        self.monitor.connection_attempts.add(1);
         let target = target_for(&self.settings, &server.endpoint)?;
         let opened = if server.instance.is_primary() {
             let open = async {
@@ -249,26 +264,9 @@ impl Pool {
         }
     }
 
-    /// Returns a usable idle connection to this server, and closes the unusable ones.
-    fn take_idle(&self, server: &Primary, for_writing: bool) -> Option<Connection> {
-        let mut idle = self.idle.lock();
-        idle.retain(|(used, connection)| {
-            used.elapsed() < IDLE_MAX && connection.is_open() && connection.server.instance == server.instance
-        });
-        while let Some((_, connection)) = idle.pop() {
-            if !(for_writing && connection.has_old_lane()) {
-                return Some(connection);
-            }
-        }
-        None
-    }
-
     /// Returns a connection to the pool. Its transaction must have ended with a known outcome.
     pub(super) fn release(&self, taken: PooledConnection) {
-        if taken.connection.is_open() {
-            self.idle.lock().push((Instant::now(), taken.connection));
-            self.released.notify_one();
-        }
+        self.idle.put(taken.connection);
     }
 
     /// Runs a query that returns one row, with retries until the wait for a primary ends.
@@ -309,7 +307,7 @@ impl Pool {
     }
 
     /// Disposes of a connection after a failure. If the server rejected the transaction, the connection is rolled back and kept.
-    /// Otherwise it is closed.
+    /// If only the lease has lapsed, it waits for the next one. Otherwise it is closed.
     pub(super) async fn release_after_failure(&self, connection: PooledConnection, failure: &Failure) {
         match failure {
             // The cause is unknown and may be permanent for this connection.
@@ -320,7 +318,14 @@ impl Pool {
                     self.release(connection);
                 }
             }
-            Failure::Unreachable(_) | Failure::Unknown(_) => self.discard_failed(connection),
+            Failure::Unreachable(reason) | Failure::Unknown(reason) => {
+                // The idle connections that have not been used since this one was taken may share its network fault.
+                let mut suspects = self.idle.take_unused_since(connection.since);
+                suspects.push(connection.connection);
+                for suspect in suspects.into_iter().filter(|_| reason == NOT_PROVEN) {
+                    self.idle.put_after_lapse(suspect, self.monitor.clone(), self.settings.clone());
+                }
+            }
         }
     }
 
@@ -356,14 +361,6 @@ impl Pool {
             }
         }
         Resolution::Unknown
-    }
-
-    /// Closes a failed connection, and the idle ones that have not been used since it was taken, because they may share its
-    /// network fault.
-    fn discard_failed(&self, taken: PooledConnection) {
-        let since = taken.since;
-        drop(taken);
-        self.idle.lock().retain(|(used, _)| *used >= since);
     }
 }
 

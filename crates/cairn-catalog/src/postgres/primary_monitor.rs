@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cairn_disk::Clock;
+use cairn_metrics::Counter;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{CatalogTime, Incarnation, StoreFormat};
 use parking_lot::Mutex;
@@ -119,6 +120,8 @@ pub(super) struct PrimaryMonitor {
     pub(super) acked: Mutex<AckedCommits>,
     /// An error that an administrator must resolve before any server can be used.
     refused: Mutex<Option<CatalogError>>,
+    pub(super) lapses: Counter,
+    pub(super) connection_attempts: Counter,
 }
 
 /// Returns once the condition holds.
@@ -165,6 +168,8 @@ impl PrimaryMonitor {
             time: Mutex::default(),
             acked: Mutex::default(),
             refused: Mutex::default(),
+            lapses: Counter::new(),
+            connection_attempts: Counter::new(),
         })
     }
 
@@ -276,6 +281,7 @@ impl PrimaryMonitor {
             } else if only_to_renew && !last.as_ref().is_some_and(|last| last.is_of(beat.primary.instance)) {
                 result = Ok(false);
             } else if last.as_ref().is_none_or(|last| last.is_revoked || last.sent <= beat.sent) {
+                self.lapses.add(last.as_ref().is_some_and(|last| !last.has_lease()).into());
                 *last = Some(beat.clone());
                 return true;
             }
@@ -405,7 +411,7 @@ impl PrimaryMonitor {
     }
 
     /// Whether another primary was seen on a later timeline or, if there is no witness to choose between them, on the same one.
-    fn is_replaced(&self, primary: &Primary) -> bool {
+    pub(super) fn is_replaced(&self, primary: &Primary) -> bool {
         let Primary { endpoint, instance } = primary;
         self.probes.lock().iter().any(|(at, probe)| {
             let is_rival = || {

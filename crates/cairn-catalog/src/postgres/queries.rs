@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use cairn_types::CatalogTime;
 use futures::future::BoxFuture;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::connection::Connection;
@@ -16,7 +17,7 @@ use super::reads;
 use super::row_cache::RowCache;
 use super::rows::{BEGIN_SNAPSHOT, EVALUATIONS_MAX, Fetches, Purpose, fetch_missing, send};
 use crate::state::{Query, QueryResult, run_query};
-use crate::{CatalogError, CatalogResult, GetVersion, Limits};
+use crate::{CatalogError, CatalogResult, GetVersion, Limits, Submitter};
 
 /// The maximum number of attempts of a query whose connection fails.
 const ATTEMPTS_MAX: u32 = 16;
@@ -32,6 +33,8 @@ pub(super) struct Queries {
     limits: Limits,
     pub lookups: Lookups,
     early_reads: EarlyReads,
+    /// Keeps a flood of listings out of the pool's queue, where heartbeats and administrators wait. Lookups share connections.
+    client_permits: Arc<Semaphore>,
 }
 
 pub(super) fn aborted<T>() -> CatalogResult<T> {
@@ -40,7 +43,8 @@ pub(super) fn aborted<T>() -> CatalogResult<T> {
 
 impl Queries {
     pub(super) fn new(pool: Arc<Pool>, limits: Limits) -> Arc<Self> {
-        Arc::new(Self { pool, limits, lookups: Lookups::default(), early_reads: EarlyReads::default() })
+        let client_permits = Arc::new(Semaphore::new(pool.settings().client_connections_max()));
+        Arc::new(Self { pool, limits, lookups: Lookups::default(), early_reads: EarlyReads::default(), client_permits })
     }
 
     pub(super) async fn run(self: &Arc<Self>, query: Query) -> CatalogResult<QueryResult> {
@@ -62,8 +66,14 @@ impl Queries {
             }
             statements = |queries, connection, query| Box::pin(queries.state_machine(connection, query));
         }
-        let queries = self.clone();
-        let task = async move { queries.with_retries(reads::access_for(&query), &query, statements).await? };
+        let (queries, access) = (self.clone(), reads::access_for(&query));
+        // A query that waits for a primary must not keep out those that the standbys can serve.
+        let is_limited = access == Access::Read && Submitter::current().is_some();
+        let permit = if is_limited { self.client_permits.clone().acquire_owned().await.ok() } else { None };
+        let task = async move {
+            let _permit = permit;
+            queries.with_retries(access, &query, statements).await?
+        };
         cairn_jobs::spawn_bounded(task).await.unwrap_or_else(|_| aborted())
     }
 

@@ -233,6 +233,11 @@ impl PostgresSettings {
         witness.readmit(primary).await.map_err(|reason| Failure::Unreachable(format!("cannot take a lease: {reason}")))
     }
 
+    /// How many connections the commits of S3 clients may hold, and how many their queries. Neither can then fill the pool.
+    pub(super) fn client_connections_max(&self) -> usize {
+        (self.connections_max - self.connections_max.div_ceil(8)).max(1)
+    }
+
     /// The timeout of one attempt, which allows for a lock wait and a slow server. After it, the connection is closed and the
     /// commit's outcome is resolved.
     pub(super) fn attempt_max(&self) -> Duration {

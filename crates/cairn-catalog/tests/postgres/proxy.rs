@@ -35,7 +35,7 @@ struct State {
     late: Mutex<Vec<(OwnedWriteHalf, Vec<u8>)>>,
     cuts: AtomicU64,
     /// The latency that is added to responses.
-    delay: Duration,
+    delay: Mutex<Duration>,
     /// Requests that followed a response, excluding heartbeats.
     round_trips: AtomicU64,
 }
@@ -62,7 +62,7 @@ impl Proxy {
             kind: Mutex::new(Cut::Request),
             late: Mutex::default(),
             cuts: AtomicU64::new(0),
-            delay,
+            delay: Mutex::new(delay),
             round_trips: AtomicU64::new(0),
         });
         let shared = state.clone();
@@ -82,6 +82,11 @@ impl Proxy {
     /// Forwards new connections to another server. Open connections are not affected.
     pub fn redirect_to(&self, server: PathBuf) {
         *self.state.server.lock().expect("a lock") = server;
+    }
+
+    /// Changes the latency of later responses.
+    pub fn set_delay(&self, delay: Duration) {
+        *self.state.delay.lock().expect("a lock") = delay;
     }
 
     /// The proxy's `host` in a connection string.
@@ -126,7 +131,7 @@ async fn forward(client: UnixStream, state: Arc<State>) {
     let (mut from_server, mut to_server) = server.into_split();
     let (silence, mut is_silent) = watch::channel(false);
     let has_response = Arc::new(AtomicBool::new(true));
-    let (responded, delay, shared) = (has_response.clone(), state.delay, state.clone());
+    let (responded, shared) = (has_response.clone(), state.clone());
     let responses = tokio::spawn(async move {
         let mut buffer = vec![0; 64 * 1024];
         while let Ok(count) = from_server.read(&mut buffer).await {
@@ -146,6 +151,7 @@ async fn forward(client: UnixStream, state: Arc<State>) {
                 }
                 break;
             }
+            let delay = *shared.delay.lock().expect("a lock");
             tokio::time::sleep(delay).await;
             responded.store(true, Ordering::SeqCst);
             if to_client.write_all(buffer.get(..count).unwrap_or_default()).await.is_err() {

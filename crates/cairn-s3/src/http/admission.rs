@@ -15,6 +15,8 @@
 //! - Requests without a body overtake those that wait only for memory.
 //! - Writes hold at most three quarters of the permits, and each client's writes have a queue of their own. Writes that wait for
 //!   a catalog failover therefore do not keep reads out.
+//!
+//! An admitted write waits again for its turn to commit, in the catalog's commit queue (M8).
 
 mod turnstile;
 
@@ -24,8 +26,9 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use cairn_store::api::Party;
+use cairn_store::api::Submitter;
 use cairn_store::requests::waits::{Wait, during};
-use cairn_types::TenantId;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -39,17 +42,6 @@ const PARTY_SHARE_OF_FREE: u64 = 32;
 
 /// One in this many permits is reserved for reads.
 const READ_RESERVE: usize = 4;
-
-/// On whose behalf a request runs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Party {
-    /// Not known yet.
-    Unverified,
-    /// The access keys of a tenant.
-    Tenant(TenantId),
-    /// The anonymous clients of a tenant's buckets.
-    Anonymous(TenantId),
-}
 
 /// Who requests a permit, and for what. Each has its own queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -390,6 +382,7 @@ impl RequestPermit {
         if requester.party != Party::Unverified {
             return Ok(());
         }
+        Submitter::join(party);
         if !self.transfer(Requester { party, is_write, ..requester }) {
             Box::pin(self.queue_again(bytes.unwrap_or(0))).await?;
         }

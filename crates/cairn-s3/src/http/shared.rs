@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use cairn_digest::DigestThreads;
 use cairn_disk::Clock;
-use cairn_store::api::ObjectStore;
+use cairn_store::api::{ObjectStore, Submitter};
 use cairn_store::metering::Metering;
 use cairn_types::TenantId;
+use futures::FutureExt as _;
 use http::request::Parts;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -60,6 +61,24 @@ impl Shared {
     /// Counts a request against its party's share from now on.
     pub(crate) async fn assign(&self, permit: &RequestPermit, party: Party, parts: &Parts) -> S3Result<()> {
         permit.assign(party, !parts.method.is_safe()).await.map_err(|refused| self.slow_down(refused))
+    }
+
+    /// Runs a request whose commits take turns with those of other parties. `SlowDown` promises that a write changed nothing (M8).
+    pub(super) fn with_commit_queue<T>(
+        &self,
+        parts: &Parts,
+        request: impl Future<Output = S3Result<T>>,
+    ) -> impl Future<Output = S3Result<T>> {
+        Submitter::run(self.config.limits.request_wait_max, request).map(move |(outcome, submitter)| match outcome {
+            Err(error) if *error.code() != code::SLOW_DOWN => Err(error),
+            Err(error) if submitter.may_have_committed() && !parts.method.is_safe() => {
+                Err(S3Error::new(&code::SERVICE_UNAVAILABLE).detail(error.log_detail().unwrap_or_default().to_owned()))
+            }
+            Err(error) if submitter.was_rejected() => {
+                Err(self.slow_down(Refused).detail(error.log_detail().unwrap_or_default().to_owned()))
+            }
+            outcome => outcome,
+        })
     }
 
     /// Refuses a request that the tenant's suspension covers (M4).

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use std::pin::pin;
 
 use bytes::{Bytes, BytesMut};
-use cairn_catalog::{Catalog, CatalogError, CatalogFuture, CatalogResult, NewBlob, NewContent};
+use cairn_catalog::{Catalog, CatalogError, CatalogFuture, CatalogResult, NewBlob, NewContent, Submitter};
 use cairn_replica::{BlobWriter, FinishedWrite};
 use cairn_types::SessionId;
 use futures::stream::{BoxStream, StreamExt};
@@ -20,6 +20,9 @@ use crate::core::Core;
 use crate::encryption::BodyEncryption;
 use crate::error::write_error;
 use crate::requests::waits::{Wait, during};
+
+/// The commit queue rejects no body of this size. Storing it again would cost far more than its commit.
+const EXEMPT_BYTES: u64 = 4 << 20;
 
 /// The source of a body.
 pub(crate) enum BodySource<'a> {
@@ -171,6 +174,10 @@ impl Core {
                 let session = stored.session();
                 let blobs: Vec<NewBlob> =
                     stored.contents().iter().map(|(id, content)| NewBlob { id: *id, content: content.clone() }).collect();
+                let chunks = blobs.iter().flat_map(|blob| &blob.content.chunks);
+                if chunks.map(|chunk| u64::from(chunk.data_length)).sum::<u64>() >= EXEMPT_BYTES {
+                    Submitter::exempt();
+                }
                 let result = self.with_retries(|catalog| commit(catalog, session, NewContent::Blobs(blobs.clone()))).await;
                 match &result {
                     Ok(_) => stored.committed(),

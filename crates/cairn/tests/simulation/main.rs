@@ -14,6 +14,7 @@ mod history;
 mod imports;
 mod lifecycle;
 mod mutations;
+mod overload;
 mod remotes;
 mod second_faults;
 mod settings;

@@ -75,8 +75,13 @@ impl Endpoint {
 
     /// Sends a client's request, which no fault affects.
     pub async fn call(&self, request: Request) -> Result<Bytes, ErrorResponse> {
+        self.call_as(ROOT, request).await
+    }
+
+    /// The same with another access key that has [`SECRET`].
+    pub async fn call_as(&self, access_key_id: &str, request: Request) -> Result<Bytes, ErrorResponse> {
         let now = self.environment.clock.wall().as_secs();
-        let signer = Signer { access_key_id: ROOT, secret: SECRET.as_bytes(), region: REGION, host: "s3", now };
+        let signer = Signer { access_key_id, secret: SECRET.as_bytes(), region: REGION, host: "s3", now };
         let (head, body) = self.serve(request.sign(&signer).unwrap()).await.into_parts();
         if head.status.is_success() { Ok(body) } else { Err(ErrorResponse::read(head.status, &head.headers, &body)) }
     }

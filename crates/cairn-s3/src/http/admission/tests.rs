@@ -2,6 +2,8 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
+use cairn_types::TenantId;
+
 use super::*;
 
 type Admitting = Pin<Box<dyn Future<Output = Result<RequestPermit, Refused>>>>;
