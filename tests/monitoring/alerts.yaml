@@ -115,6 +115,12 @@ tests:
         values: 0+10x240
       - series: 'cairn_zone_catalog_sync_seconds_bucket{job="cairn", zone="a", le="+Inf"}'
         values: 0+10x240
+      - series: 'cairn_catalog_commit_duration_seconds_bucket{job="cairn", stage="queued", le="1"}'
+        values: 0+95x119 11305+50x120
+      - series: 'cairn_catalog_commit_duration_seconds_bucket{job="cairn", stage="queued", le="2.5"}'
+        values: 0+100x240
+      - series: 'cairn_catalog_commit_duration_seconds_bucket{job="cairn", stage="queued", le="+Inf"}'
+        values: 0+100x240
       - series: 'cairn_catalog_time_lag_seconds{job="cairn"}'
         values: 90+0x119 -7200+0x120
       - series: 'process_open_fds{job="cairn"}'
@@ -166,6 +172,7 @@ tests:
           - {labels: '{alertname="CairnCatalogTimeLag"}', value: 1}
           - {labels: '{alertname="CairnCertificate"}', value: 1}
           - {labels: '{alertname="CairnSlowsDown"}', value: 1}
+          - {labels: '{alertname="CairnWritesSlow"}', value: 1}
           - {labels: '{alertname="CairnServerErrors"}', value: 1}
           - {labels: '{alertname="CairnDiskSlow"}', value: 1}
           - {labels: '{alertname="CairnFilesShort"}', value: 1}

@@ -246,6 +246,13 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "The gateway is overloaded and responds with SlowDown."}
+      - alert: CairnWritesSlow
+        expr: |
+          histogram_quantile(0.9,
+            sum by (namespace, job, stage, le) (rate(cairn_catalog_commit_duration_seconds_bucket{job="cairn"}[2m]))) > 1
+        for: 3m
+        labels: {severity: warning}
+        annotations: {summary: "A tenth of the writes are {{ $labels.stage }} in the catalog for over 1 s."}
       - alert: CairnServerErrors
         expr: |
           sum by (namespace, job) (rate(cairn_s3_requests_total{job="cairn", status="5xx", operation!~"NotImplemented|RateLimited"}[5m]))

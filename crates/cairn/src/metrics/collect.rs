@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use cairn_admin_api::{self as api, ZonePhase};
 use cairn_admin_server::{Admin, Database, TenantNames, zone_status};
+use cairn_catalog::CatalogLoad;
 use cairn_console::sso::SignOnCounts;
 use cairn_metrics::Exposition;
 use cairn_remote::{delivery_counters, import_counters};
@@ -35,6 +36,8 @@ const OTHER_BUCKETS: &str = "_other";
 const MICROSECONDS: u32 = 1_000_000;
 /// The deadline for querying the usage of all buckets.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The deadline for the names of the tenants whose commits wait.
+const TENANT_NAMES_TIMEOUT: Duration = Duration::from_secs(1);
 /// How many buckets' usage is queried concurrently.
 const USAGE_CONCURRENCY: usize = 16;
 /// The values of the `state` label.
@@ -74,6 +77,7 @@ pub async fn collect(
             let stores: Vec<_> = first.databases().map(|database| database.store.status()).collect();
             zones(&mut text, first, &status, &stores);
             catalog(&mut text, first);
+            load(&mut text, first).await;
             review(&mut text, first).await;
             backups(&mut text, admin, first).await;
             if let Some(lag) = status.catalog_time_lag_seconds {
@@ -156,6 +160,12 @@ fn tls(text: &mut Exposition, certificates: &[Arc<Certificates>]) {
     }
 }
 
+/// The scrape must succeed without a catalog primary, in order to report that.
+async fn tenant_name(names: &mut TenantNames, database: &Database, tenant: TenantId, until: Instant) -> String {
+    let name = tokio::time::timeout_at(until, names.name(&database.store, tenant)).await;
+    name.ok().and_then(Result::ok).unwrap_or_else(|| TenantNames::unknown(tenant))
+}
+
 async fn buckets(text: &mut Exposition, service: &S3Service, database: &Database) {
     let table = &service.metrics().buckets;
     let mut names = TenantNames::default();
@@ -164,10 +174,7 @@ async fn buckets(text: &mut Exposition, service: &S3Service, database: &Database
     let mut used = BTreeMap::new();
     let until = Instant::now() + USAGE_TIMEOUT;
     for (tenant, bucket, counts) in table.each() {
-        // The scrape must succeed without a catalog primary, in order to report that.
-        let name = tokio::time::timeout_at(until, names.name(&database.store, tenant)).await;
-        let name = name.ok().and_then(Result::ok).unwrap_or_else(|| TenantNames::unknown(tenant));
-        let series = (name, bucket.to_string());
+        let series = (tenant_name(&mut names, database, tenant, until).await, bucket.to_string());
         used.entry(series.clone()).or_insert((tenant, bucket));
         counted.entry(series).or_default().push(counts);
     }
@@ -326,6 +333,29 @@ fn catalog(text: &mut Exposition, first: &Database) {
     text.single(&CATALOG_BATCH, statistics.last_batch.get());
     text.single(&CATALOG_KEPT, log.kept_batches());
     text.single(&CATALOG_EPOCH, log.epoch());
+}
+
+async fn load(text: &mut Exposition, first: &Database) {
+    let mut load = CatalogLoad::default();
+    first.databases().for_each(|database| database.catalog.add_load(&mut load));
+    let (mut names, until) = (TenantNames::default(), Instant::now() + TENANT_NAMES_TIMEOUT);
+    let mut waiting = BTreeMap::from([("default".to_owned(), 0)]);
+    for (tenant, count) in load.waiting {
+        *waiting.entry(tenant_name(&mut names, first, tenant, until).await).or_default() += count;
+    }
+    let mut samples = text.family(&COMMITS_WAITING);
+    for (tenant, count) in &waiting {
+        samples.sample(&[tenant], *count);
+    }
+    let mut samples = text.family(&COMMIT_TIMES);
+    samples.histogram(&["queued"], &load.queue_times, MICROSECONDS);
+    samples.histogram(&["running"], &load.commit_times, MICROSECONDS);
+    let mut samples = text.family(&POOL_WAITS);
+    samples.histogram(&["read"], &load.read_waits, MICROSECONDS);
+    samples.histogram(&["write"], &load.write_waits, MICROSECONDS);
+    text.single(&COMMITS_LIMIT, load.running_max);
+    text.single(&CONNECTION_ATTEMPTS, load.connection_attempts);
+    text.single(&LEASE_LAPSES, load.lease_lapses);
 }
 
 async fn review(text: &mut Exposition, first: &Database) {

@@ -32,7 +32,8 @@ families! {
         "Request body bytes received on the wire, for requests that got a response.";
     S3_SENT = "cairn_s3_sent_bytes_total" Counter ["operation"] "Response body bytes sent.";
     S3_RUNNING = "cairn_s3_requests_running" Gauge [] "S3 requests in progress.";
-    S3_SLOWED_DOWN = "cairn_s3_requests_slowed_down_total" Counter [] "Requests rejected with SlowDown by admission control.";
+    S3_SLOWED_DOWN = "cairn_s3_requests_slowed_down_total" Counter []
+        "Requests rejected with SlowDown by admission control or by the commit queue.";
     S3_WAITING = "cairn_s3_requests_waiting" Gauge [] "S3 requests queued for admission.";
     S3_BODY_MEMORY = "cairn_s3_body_memory_bytes" Gauge []
         "Memory reserved for incoming request bodies, excluding the store's write buffers.";
@@ -107,6 +108,18 @@ families! {
         "Catalog log batches that are not yet known to be durable in the zone.";
     ZONE_SYNCS = "cairn_zone_catalog_sync_seconds" Histogram ["zone"] "Latency of fdatasync on the zone's catalog log.";
 
+    COMMIT_TIMES = "cairn_catalog_commit_duration_seconds" Histogram ["stage"]
+        "Time that the commits of S3 clients spent waiting for their turn (queued) and in the catalog (running).";
+    COMMITS_WAITING = "cairn_catalog_commits_waiting" Gauge ["tenant"]
+        "Commits of S3 clients that wait for their turn. A tenant other than default appears only while it has some.";
+    COMMITS_LIMIT = "cairn_catalog_commits_limit" Gauge []
+        "How many commits of S3 clients may run at once. It falls while commits take more than 0.5 s.";
+    POOL_WAITS = "cairn_catalog_pool_wait_seconds" Histogram ["access"]
+        "Time that a read or a write waited for a PostgreSQL connection, including a failover. Empty in embedded mode.";
+    CONNECTION_ATTEMPTS = "cairn_catalog_connection_attempts_total" Counter []
+        "Attempts to open a PostgreSQL connection for the pool or for heartbeats. Always 0 in embedded mode.";
+    LEASE_LAPSES = "cairn_catalog_lease_lapses_total" Counter []
+        "Times that the gateway had no verified primary, counted when it has one again. Always 0 in embedded mode.";
     CATALOG_COMMANDS = "cairn_catalog_batch_commands" Histogram [] "Commands per batch of the catalog log.";
     CATALOG_BYTES = "cairn_catalog_batch_bytes" Histogram [] "Bytes per batch of the catalog log.";
     CATALOG_APPENDED = "cairn_catalog_appended_bytes_total" Counter [] "Bytes appended to the catalog log, per copy.";
