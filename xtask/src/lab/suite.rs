@@ -9,6 +9,7 @@ mod clients;
 mod continuity;
 mod databases;
 mod encryption;
+mod flood;
 mod gateways;
 mod itself;
 mod lost;

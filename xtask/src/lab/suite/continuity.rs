@@ -32,7 +32,7 @@ const FEW_REQUESTS: u32 = 32;
 
 impl Suite<'_, '_> {
     /// Runs the clients during a disturbance, which gets the primary's datacentre. Checks their history, and heals the lab.
-    fn disturb(
+    pub(super) fn disturb(
         &mut self,
         flood_threads: u32,
         disturbance: impl FnOnce(&mut Self, Zone) -> anyhow::Result<()>,
@@ -69,7 +69,7 @@ impl Suite<'_, '_> {
         Ok(report)
     }
 
-    fn wait_for_successor_of(&self, old: Zone) -> anyhow::Result<()> {
+    pub(super) fn wait_for_successor_of(&self, old: Zone) -> anyhow::Result<()> {
         let name = self.name()?;
         let is_primary = |zone: Zone| {
             http::get(name, Place::Zone(zone), zone.at(ports::PATRONI), "/primary").is_ok_and(|response| response.status == 200)
@@ -92,7 +92,7 @@ impl Suite<'_, '_> {
         self.context.run(command.arg("-c").arg(configuration).args(arguments))
     }
 
-    fn without_failover(&mut self, scenario: impl FnOnce(&mut Self) -> anyhow::Result<Report>) -> anyhow::Result<()> {
+    pub(super) fn without_failover<T>(&mut self, scenario: impl FnOnce(&mut Self) -> anyhow::Result<T>) -> anyhow::Result<()> {
         self.wait_until_healthy()?;
         let name = self.name()?.clone();
         let timeline =

@@ -191,6 +191,17 @@ pub const SUITES: &[(&str, &[Scenario])] = &[
         ],
     ),
     (
+        "lab-flood",
+        &[
+            own("five_minutes", "2,100 writers are slowed down, another tenant is not, and the alert fires", |suite| {
+                suite.flood()
+            }),
+            own("primary_killed", "requests are linearizable when the primary's datacentre is killed in a flood", |suite| {
+                suite.failover_in_flood()
+            }),
+        ],
+    ),
+    (
         "lab-read-pauses",
         &[
             shared("primary_killed", "the primary's datacentre is killed, and reads of an old object hardly pause", |suite| {

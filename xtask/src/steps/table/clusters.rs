@@ -111,6 +111,25 @@ pub const STEPS: &[Step] = &[
         ..LAB
     },
     Step {
+        name: "lab-flood",
+        what: "a flood of writes slows only its own tenant down, raises the alert, and loses nothing in a failover",
+        paths: &["crates/cairn-catalog/src/commit_queue", "xtask/src/lab/suite/flood.rs", "tests/lab/flood.py"],
+        needs: &[
+            &provision::NAMESPACES,
+            &provision::SEAWEEDFS,
+            &provision::POSTGRESQL,
+            &provision::ETCD,
+            &provision::PATRONI,
+            &provision::HAPROXY,
+            &provision::BOTO3,
+            &provision::PROMTOOL,
+        ],
+        load: Load::Exclusive,
+        seconds: 600,
+        cpu_seconds: 900,
+        ..LAB
+    },
+    Step {
         name: "lab-read-pauses",
         what: "the loss of the primary's datacentre delays the read of an old object by at most 1.5 s",
         // It checks a latency target, which the debug binary and slow machines miss.
