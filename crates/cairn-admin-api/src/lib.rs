@@ -37,6 +37,7 @@ pub mod socket;
 mod storage_classes;
 mod tenants;
 pub mod tokens;
+mod trace;
 mod upgrade;
 mod zones;
 
@@ -66,7 +67,7 @@ macro_rules! resources {
 
 resources! {
     audit, backup, buckets, changes, console, drains, encryption, entities, explain, identity_imports, imports, jobs, keys,
-    lifecycle, metering, migration, openapi, public_access, redundancy, remotes, storage_classes, tenants, upgrade, zones,
+    lifecycle, metering, migration, openapi, public_access, redundancy, remotes, storage_classes, tenants, trace, upgrade, zones,
 }
 
 /// The account that owns a tenant's keys and buckets unless another is specified.

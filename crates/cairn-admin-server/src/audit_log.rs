@@ -292,7 +292,7 @@ mod tests {
         for methods in document["paths"].as_object().unwrap().values() {
             for operation in ["post", "delete"].iter().filter_map(|method| methods.get(method)) {
                 // A query with a body is not a mutation.
-                if operation["operationId"] == "previewLifecycle" {
+                if operation["operationId"] == "previewLifecycle" || operation["operationId"] == "traceRequests" {
                     continue;
                 }
                 let parameters = operation["parameters"].as_array().into_iter().flatten();

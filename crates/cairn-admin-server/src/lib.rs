@@ -28,6 +28,7 @@ mod request;
 mod router;
 mod socket;
 mod standing;
+mod trace;
 mod write_timeout;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -139,6 +140,7 @@ pub struct Admin {
     console: OnceLock<std::sync::Weak<dyn LinkIssuer>>,
     /// The tokens of the network listener.
     tokens: OnceLock<network::TokenSource>,
+    tracer: OnceLock<Arc<trace::Tracer>>,
     slow_count: parking_lot::Mutex<Option<handlers::impact::Count>>,
 }
 
@@ -159,6 +161,7 @@ impl Admin {
             oidc_issuers: OnceLock::new(),
             console: OnceLock::new(),
             tokens: OnceLock::new(),
+            tracer: OnceLock::new(),
         })
     }
 

@@ -145,6 +145,7 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     service.set_access_log(log.map_err(|error| ServeError(format!("cannot start the access log's thread: {error}")))?);
     service.set_metering(services.metering.clone());
     admin.set_s3(&service);
+    admin.start_tracing(gateway_name(listener.local_addr().unwrap_or(options.listen)));
     service.set_health(cairn_admin_server::Probes::new(admin.clone()));
     telemetry.metrics.serving(service.clone());
     let (stop, stopped) = watch::channel(false);
@@ -250,6 +251,12 @@ fn lifecycle_config(options: &ServeOptions) -> cairn_store::LifecycleConfig {
 
 /// The shortest interval between two purges of the trash.
 const TRASH_PURGE_INTERVAL_MIN: Duration = Duration::from_secs(5);
+
+/// The gateway's name in traces. On Kubernetes, the host name is the pod's.
+fn gateway_name(address: SocketAddr) -> String {
+    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_else(|_| address.ip().to_string());
+    format!("{}:{}", host.trim(), address.port())
+}
 
 fn endpoints(options: &ServeOptions, address: SocketAddr, is_tls: bool) -> Endpoints {
     let url = options.public_url.clone().unwrap_or_else(|| PublicUrl::of_listener(address, is_tls, &options.domains));

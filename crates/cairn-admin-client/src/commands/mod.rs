@@ -31,6 +31,7 @@ pub mod role;
 pub mod storage_class;
 pub mod tenant;
 pub mod terminate;
+pub mod trace;
 pub mod upgrade;
 pub mod usage;
 pub mod usage_history;

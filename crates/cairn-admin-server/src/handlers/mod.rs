@@ -73,6 +73,7 @@ pub fn routes() -> Routes {
         zones::routes,
         crate::console::routes,
         crate::openapi::routes,
+        crate::trace::routes,
     ];
     modules.into_iter().fold(Routes::default(), |routes, add| add(routes))
 }

@@ -106,6 +106,7 @@ fn only_requests_reject_unknown_fields() {
             "ReviewedCatalog",
             "RestoredCatalog",
             "PreviewLifecycle",
+            "TraceQuery",
             "NewBucket",
             "AdoptTenant",
             "TenantQuota",

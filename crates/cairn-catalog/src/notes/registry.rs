@@ -63,6 +63,8 @@ pub const AUDIT_DAMAGED: Kind = Kind::new("audit-1 damaged", 1, Discard, Retry(u
 
 /// The status of each job on the gateway that holds its lease.
 pub const JOB_REPORTS: Kind = Kind::new("jobs-1", 1, Discard, Yield);
+/// The running traces. Its entries are the requests that gateways have collected for them.
+pub const TRACES: Kind = Kind::new("traces-1", 1, Discard, Retry(16));
 /// For each bucket, its latest rewind.
 pub const REWIND: Kind = Kind::new("rewind-1-", 1, Discard, Yield);
 /// Its entries are the bucket history, and its text lists the gateways that write them (H2).

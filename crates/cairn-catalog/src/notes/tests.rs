@@ -51,6 +51,7 @@ fn the_names_are_stable() {
         (AUDIT_LOST, "audit-1 lost"),
         (AUDIT_DAMAGED, "audit-1 damaged"),
         (JOB_REPORTS, "jobs-1"),
+        (TRACES, "traces-1"),
         (REWIND, "rewind-1-"),
         (HISTORY, "history-1"),
         (IMPORT, "import-1-"),

@@ -98,7 +98,11 @@ pub(super) fn header(name: &HeaderName, value: &HeaderValue) -> String {
     let (name, value) = (name.as_str(), latin1::decode_unless_utf8(value.as_bytes()));
     let is_plain = PLAIN_HEADERS.contains(&name) || PLAIN_HEADER_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
     match name {
-        "referer" => cut_at_credential(value.split(['?', '#']).next().unwrap_or_default()).into_owned(),
+        "referer" => match value.split(['?', '#']).next().unwrap_or_default() {
+            // The URL has a user name and perhaps a password.
+            url if url.split('/').nth(2).is_some_and(|authority| authority.contains('@')) => REDACTED.to_owned(),
+            url => cut_at_credential(url).into_owned(),
+        },
         "authorization" => match crate::auth::parse_authorization_header(value.as_bytes()) {
             Ok(header) => format!("{REDACTED} SignedHeaders={}", cut_at_credential(header.signed_headers)),
             Err(_) => REDACTED.to_owned(),
@@ -148,6 +152,7 @@ mod tests {
             assert_eq!(shown(name, "S"), REDACTED, "{name}");
         }
         assert_eq!(shown("referer", "https://a.example/page?session=S"), "https://a.example/page");
+        assert_eq!(shown("referer", "https://me:S@a.example/"), REDACTED);
         assert_eq!(shown("x-amz-meta-colour", "red"), "red");
     }
 }

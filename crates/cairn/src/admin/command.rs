@@ -12,7 +12,7 @@ use cairn_admin_client::commands::{
 use cairn_admin_client::commands::{
     changes, console, domain, import, job, public_access, remote, replication, storage_class, usage_history,
 };
-use cairn_admin_client::commands::{entity, person};
+use cairn_admin_client::commands::{entity, person, trace};
 use cairn_admin_client::endpoint::{Endpoint, EndpointFiles, TOKEN_VARIABLE};
 use cairn_admin_client::output::Output;
 use cairn_admin_client::{Client, ClientResult};
@@ -128,6 +128,10 @@ pub enum AdminCommand {
     /// Explain why a request is allowed or denied
     #[command(subcommand)]
     Access(explain::AccessCommand),
+    /// Show the requests of all gateways as they finish, and why they failed or were slow
+    ///
+    /// A request appears when it ends, even if it began before the trace. With --json, each request is one line.
+    Trace(Box<trace::TraceOptions>),
     /// Show or change whether the store encrypts every new object
     #[command(subcommand)]
     Encryption(encryption::EncryptionCommand),
@@ -300,6 +304,7 @@ async fn dispatch(options: AdminOptions) -> ClientResult<()> {
         AdminCommand::Job(command) => job::run(&client, output, command).await,
         AdminCommand::Lifecycle(command) => lifecycle::run(&client, output, command).await,
         AdminCommand::Access(command) => explain::run(&client, output, command).await,
+        AdminCommand::Trace(options) => trace::run(&client, output, *options).await,
         AdminCommand::Encryption(command) => encryption::run(&client, output, command).await,
         AdminCommand::Kms(command) => encryption::run_kms(&client, output, command).await,
         AdminCommand::MasterKey(command) => encryption::run_master_key(&client, output, command).await,

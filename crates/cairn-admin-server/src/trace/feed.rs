@@ -1,0 +1,192 @@
+//! What one gateway has collected for one trace. Its memory is bounded: a request that finds no room is only counted.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use cairn_admin_api::{TraceCounts, TraceTotal, TraceTotalKind as Kind, TracedRequest};
+use cairn_store::directory::TenantNames;
+use cairn_store::requests::RequestRecord;
+use cairn_types::TenantId;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::filter::{Filter, bucket_of, milliseconds};
+
+/// The most batches of a feed that wait for their reader, in memory and in the catalog.
+pub(super) const BATCHES_MAX: usize = 12;
+/// The most names of one kind that a batch counts, and how many of them it reports.
+const NAMES_COUNTED_MAX: usize = 2000;
+const NAMES_REPORTED_MAX: usize = 100;
+/// A client can send a longer name, but only for a bucket that does not exist.
+const NAME_LENGTH_MAX: usize = 1100;
+
+/// The requests of a feed between two reports. Gateways share it as JSON.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Batch {
+    /// Identifies the feed.
+    pub source: u64,
+    /// Counts the feed's batches, from 1.
+    pub number: u64,
+    pub gateway: String,
+    pub requests: Vec<TracedRequest>,
+    pub totals: Vec<TraceTotal>,
+    pub dropped: u64,
+}
+
+pub(super) struct Feed {
+    pub filter: Filter,
+    pub source: u64,
+    gateway: String,
+    /// The only lock that requests take.
+    open: Mutex<Open>,
+    pub sealed: Mutex<Sealed>,
+    pub lease: Mutex<Lease>,
+    /// Queries take turns, so that a reader cannot multiply its commits.
+    pub turn: tokio::sync::Mutex<()>,
+}
+
+/// The batch that requests add to.
+#[derive(Default)]
+struct Open {
+    records: Vec<Arc<RequestRecord>>,
+    totals: BTreeMap<Kind, BTreeMap<Name, TraceCounts>>,
+    dropped: u64,
+    /// The bytes used and allowed. The last record may exceed the room, and the next batches pay for that.
+    used: usize,
+    room: usize,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Name {
+    tenant: Option<TenantId>,
+    text: String,
+}
+
+/// The batches that neither the reader nor the catalog has confirmed.
+#[derive(Default)]
+pub(super) struct Sealed {
+    pub batches: VecDeque<Batch>,
+    last_number: u64,
+}
+
+/// The signs that the reader is still there.
+pub(super) struct Lease {
+    pub renewed: Instant,
+    /// The count of renewals that the catalog had last.
+    pub renewals: Option<u64>,
+    /// When the reader last queried this gateway.
+    pub queried: Option<Instant>,
+}
+
+impl Feed {
+    /// Creates a feed whose first batch has `room` bytes.
+    pub fn new(filter: Filter, source: u64, gateway: &str, room: usize) -> Self {
+        Self {
+            gateway: if filter.is_confined { format!("gateway-{:06x}", source >> 40) } else { gateway.to_owned() },
+            filter,
+            source,
+            open: Mutex::new(Open { room, ..Open::default() }),
+            sealed: Mutex::default(),
+            lease: Mutex::new(Lease { renewed: Instant::now(), renewals: None, queried: None }),
+            turn: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Adds a record if it matches.
+    pub fn offer(&self, record: &Arc<RequestRecord>) {
+        if !self.filter.matches(record) {
+            return;
+        }
+        if self.filter.is_summary {
+            return self.count(record);
+        }
+        let (size, mut open) = (size_of_record(record), self.open.lock());
+        if open.used < open.room {
+            open.used += size;
+            open.records.push(Arc::clone(record));
+        } else {
+            open.dropped += 1;
+        }
+    }
+
+    fn count(&self, record: &RequestRecord) {
+        let Some(exchange) = &record.exchange else { return };
+        let counts = TraceCounts {
+            requests: 1,
+            errors: (exchange.status >= 400).into(),
+            received_bytes: exchange.received,
+            sent_bytes: exchange.sent,
+            duration_ms: milliseconds(exchange.duration),
+        };
+        let (tenant, bucket) = (record.tenant, bucket_of(record).filter(|name| name.len() <= NAME_LENGTH_MAX));
+        let signer = self.filter.caller(record).filter(|caller| caller.identity.is_some());
+        let names = [
+            (Kind::All, None, Some(String::new())),
+            (Kind::Tenant, tenant, Some(String::new())),
+            (Kind::Bucket, tenant, bucket.map(str::to_owned)),
+            (Kind::AccessKey, tenant, signer.map(|caller| caller.access_key_id.clone())),
+            (Kind::Object, tenant, bucket.zip(record.key.as_ref()).map(|(bucket, key)| format!("{bucket}/{key}"))),
+            (Kind::Client, None, record.client.map(|address| address.to_string())),
+        ];
+        let mut open = self.open.lock();
+        for (kind, tenant, text) in names {
+            let Some(name) = text.map(|text| Name { tenant, text }) else { continue };
+            let totals = open.totals.entry(kind).or_default();
+            if totals.len() < NAMES_COUNTED_MAX || totals.contains_key(&name) {
+                *totals.entry(name).or_default() += counts;
+            }
+        }
+    }
+
+    /// Closes the open batch, even if it is empty, and gives the next one `room` bytes.
+    pub fn seal(&self, room: usize) {
+        let mut sealed = self.sealed.lock();
+        let Open { records, totals, dropped, .. } = {
+            let mut open = self.open.lock();
+            let used = open.used.saturating_sub(open.room);
+            std::mem::replace(&mut *open, Open { used, room, ..Open::default() })
+        };
+        sealed.last_number += 1;
+        let batch = Batch {
+            source: self.source,
+            number: sealed.last_number,
+            gateway: self.gateway.clone(),
+            requests: records.iter().map(|record| self.filter.show(record, &self.gateway)).collect(),
+            totals: totals.into_iter().flat_map(|(kind, totals)| busiest(kind, totals, room / 4)).collect(),
+            dropped,
+        };
+        if sealed.batches.len() == BATCHES_MAX {
+            sealed.batches.pop_front();
+        }
+        sealed.batches.push_back(batch);
+    }
+
+    /// Forgets the batches up to this number.
+    pub fn confirm(&self, number: u64) {
+        self.sealed.lock().batches.retain(|batch| batch.number > number);
+    }
+}
+
+fn busiest(kind: Kind, totals: BTreeMap<Name, TraceCounts>, room: usize) -> impl Iterator<Item = TraceTotal> {
+    let mut totals: Vec<_> = totals.into_iter().collect();
+    totals.sort_by_key(|(_, counts)| std::cmp::Reverse(counts.requests));
+    let total =
+        move |(Name { tenant, text }, counts)| TraceTotal { kind, tenant: tenant.map(TenantNames::unknown), name: text, counts };
+    let mut used = 0;
+    let fits = move |(name, _): &(Name, TraceCounts)| {
+        used += 150 + name.text.len();
+        used <= room
+    };
+    totals.into_iter().take(NAMES_REPORTED_MAX).take_while(fits).map(total)
+}
+
+/// About the size of its JSON.
+fn size_of_record(record: &RequestRecord) -> usize {
+    let of_exchange = record.exchange.iter().map(|exchange| {
+        let headers: usize = exchange.headers.iter().map(|(name, value)| 6 + name.len() + value.len()).sum();
+        let reason = exchange.failure.as_ref().map_or(0, |failure| failure.reason.len());
+        2 * exchange.target.len() + exchange.method.len() + exchange.user_agent.as_ref().map_or(0, String::len) + headers + reason
+    });
+    of_exchange.chain(record.deletions.iter().map(|deletion| 80 + deletion.key.len())).sum::<usize>() + 500
+}

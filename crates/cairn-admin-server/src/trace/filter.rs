@@ -1,0 +1,206 @@
+//! Selects the records of a trace, and what its reader may see of each (K4).
+
+use std::time::Duration;
+
+use cairn_admin_api::{TraceQuery, TracedCaller, TracedDeletion, TracedExchange, TracedLimit, TracedRequest, TracedWaits};
+use cairn_s3::observe::OperationLabel;
+use cairn_s3::text::date;
+use cairn_store::directory::TenantNames;
+use cairn_store::requests::waits::Wait;
+use cairn_store::requests::{Caller, DeletionOutcome, Exchange, Origin, Outline, RequestRecord};
+use cairn_types::{ObjectKey, TenantId};
+use serde::{Deserialize, Serialize};
+
+use crate::error::{ApiError, ApiResult};
+
+/// The most operations and statuses in a filter.
+const CHOICES_MAX: usize = 32;
+
+/// A validated query. Gateways share it as JSON.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Filter {
+    pub tenant: Option<u64>,
+    /// Whether the reader administers only that tenant.
+    pub is_confined: bool,
+    bucket: Option<String>,
+    prefix: Option<String>,
+    key: Option<String>,
+    access_key_id: Option<String>,
+    operations: Vec<String>,
+    statuses: Vec<std::ops::RangeInclusive<u16>>,
+    min_duration_ms: Option<u64>,
+    pub has_headers: bool,
+    pub is_summary: bool,
+}
+
+impl Filter {
+    /// Validates a query whose tenant has been looked up.
+    pub fn new(query: TraceQuery, tenant: Option<TenantId>, is_confined: bool) -> ApiResult<Self> {
+        let TraceQuery { bucket, prefix, key, access_key_id, operations, statuses, min_duration_ms, headers, summary, .. } =
+            query;
+        if [&bucket, &prefix, &key, &access_key_id].into_iter().flatten().any(|text| text.len() > ObjectKey::LENGTH_MAX) {
+            return Err(ApiError::invalid(format!("a name in a filter can have at most {} bytes", ObjectKey::LENGTH_MAX)));
+        }
+        if [&bucket, &key, &access_key_id].into_iter().flatten().any(String::is_empty) {
+            return Err(ApiError::invalid(
+                "the bucket, the key and the access key ID of a filter cannot be empty; leave them out",
+            ));
+        }
+        if bucket.as_ref().is_some_and(|name| name.contains('/')) {
+            return Err(ApiError::invalid("a bucket's name has no '/'; select its objects with a prefix or a key"));
+        }
+        if operations.len().max(statuses.len()) > CHOICES_MAX {
+            return Err(ApiError::invalid(format!("a filter can have at most {CHOICES_MAX} operations and as many statuses")));
+        }
+        Ok(Self {
+            tenant: tenant.map(|tenant| tenant.0),
+            is_confined,
+            bucket,
+            prefix,
+            key,
+            access_key_id,
+            operations: operations.iter().map(|name| parse_operation(name)).collect::<ApiResult<_>>()?,
+            statuses: statuses.iter().map(|text| parse_status(text)).collect::<ApiResult<_>>()?,
+            min_duration_ms,
+            has_headers: headers,
+            is_summary: summary,
+        })
+    }
+
+    /// Whether the request's record could match. It spares other tenants the cost of a record.
+    pub fn may_match(&self, request: &Outline<'_>) -> bool {
+        self.has_status(Some(request.status)) && request.bucket.is_none_or(|bucket| self.has_tenant(Some(bucket.tenant)))
+    }
+
+    pub fn matches(&self, record: &RequestRecord) -> bool {
+        let exchange = record.exchange.as_ref();
+        let is_bucket = |name: &String| {
+            record.bucket_name.as_ref() == Some(name) || record.bucket.as_ref().is_some_and(|bucket| bucket.name.as_str() == name)
+        };
+        let is_caller = |id: &String| {
+            self.caller(record).is_some_and(|caller| {
+                caller.access_key_id == *id || caller.identity.as_ref().is_some_and(|it| it.temporary_id.as_ref() == Some(id))
+            })
+        };
+        let is_operation = |name: &String| name == record.operation || name == record.origin.name();
+        let mut keys = record.key.iter().chain(record.deletions.iter().map(|deletion| &deletion.key));
+        self.has_tenant(record.tenant)
+            && self.has_status(exchange.map(|exchange| exchange.status))
+            && self.bucket.as_ref().is_none_or(is_bucket)
+            && self.access_key_id.as_ref().is_none_or(is_caller)
+            && (self.operations.is_empty() || self.operations.iter().any(is_operation))
+            && self.min_duration_ms.is_none_or(|least| exchange.is_some_and(|it| it.duration >= Duration::from_millis(least)))
+            && ((self.prefix.is_none() && self.key.is_none()) || keys.any(|key| self.has_key(key)))
+    }
+
+    fn has_tenant(&self, tenant: Option<TenantId>) -> bool {
+        self.tenant.map_or(!self.is_confined, |own| tenant == Some(TenantId(own)))
+    }
+
+    fn has_status(&self, status: Option<u16>) -> bool {
+        self.statuses.is_empty() || status.is_some_and(|status| self.statuses.iter().any(|range| range.contains(&status)))
+    }
+
+    fn has_key(&self, key: &str) -> bool {
+        self.key.as_ref().is_none_or(|own| own == key) && self.prefix.as_ref().is_none_or(|prefix| key.starts_with(prefix))
+    }
+
+    /// The caller as the reader may see them.
+    pub fn caller<'a>(&self, record: &'a RequestRecord) -> Option<&'a Caller> {
+        if self.is_confined { record.caller_for_tenant() } else { record.caller.as_ref() }
+    }
+
+    /// Converts a matching record. Its tenant is `#ID` until the reader's gateway has looked the name up.
+    pub fn show(&self, record: &RequestRecord, gateway: &str) -> TracedRequest {
+        let deletions = record.deletions.iter().filter(|deletion| self.has_key(&deletion.key)).map(|deletion| TracedDeletion {
+            key: deletion.key.clone(),
+            version_id: deletion.version_id.map(|id| id.to_string()),
+            result: deletion.result().to_owned(),
+            error: if let DeletionOutcome::Failed(code) = deletion.outcome { Some(code.to_owned()) } else { None },
+        });
+        TracedRequest {
+            time: date::iso8601_string(record.time.0),
+            gateway: gateway.to_owned(),
+            origin: record.origin.name().to_owned(),
+            operation: record.operation.to_owned(),
+            tenant: record.tenant.map(TenantNames::unknown),
+            bucket: bucket_of(record).map(str::to_owned),
+            key: record.key.clone(),
+            version_id: record.version_id.map(|id| id.to_string()),
+            deletions: deletions.collect(),
+            caller: self.caller(record).map(show_caller),
+            // The address from which a store administrator has ordered a rewind is not the tenant's business.
+            client: record.client.filter(|_| record.exchange.is_some() || !self.is_confined).map(|address| address.to_string()),
+            http: record.exchange.as_ref().map(|exchange| self.show_exchange(exchange)),
+        }
+    }
+
+    fn show_exchange(&self, exchange: &Exchange) -> TracedExchange {
+        let [admission_ms, rate_limit_ms, catalog_ms, zones_ms, client_ms] =
+            Wait::ALL.map(|wait| milliseconds(exchange.waits.of(wait)));
+        let failure = exchange.failure.as_ref();
+        let headers = exchange.headers.iter().filter(|_| self.has_headers);
+        TracedExchange {
+            request_id: exchange.request_id.clone(),
+            method: exchange.method.clone(),
+            status: exchange.status,
+            error: failure.map(|failure| failure.code.to_owned()),
+            reason: failure.filter(|failure| !(self.is_confined && failure.is_confidential)).map(|it| it.reason.clone()),
+            outcome: exchange.ending.name().to_owned(),
+            received_bytes: exchange.received,
+            sent_bytes: exchange.sent,
+            duration_ms: milliseconds(exchange.duration),
+            waits: TracedWaits { admission_ms, rate_limit_ms, catalog_ms, zones_ms, client_ms },
+            limit: exchange.waits.limit.map(|limit| TracedLimit { name: limit.name().to_owned(), per_second: limit.per_second }),
+            user_agent: exchange.user_agent.clone(),
+            target: self.has_headers.then(|| exchange.target.clone()),
+            headers: headers.map(|(name, value)| format!("{name}: {value}")).collect(),
+        }
+    }
+}
+
+fn show_caller(caller: &Caller) -> TracedCaller {
+    let identity = caller.identity.as_ref();
+    TracedCaller {
+        access_key_id: caller.access_key_id.clone(),
+        verified: identity.is_some(),
+        account: identity.map(|identity| identity.account_name.clone()),
+        user: identity.and_then(|identity| identity.user.clone()),
+        role: identity.and_then(|identity| identity.role.clone()),
+        session: identity.and_then(|identity| identity.session.clone()),
+    }
+}
+
+/// The bucket's own name, or else what the client sent.
+pub(super) fn bucket_of(record: &RequestRecord) -> Option<&str> {
+    record.bucket.as_ref().map(|bucket| bucket.name.as_str()).or(record.bucket_name.as_deref())
+}
+
+/// Rounded to microseconds.
+pub(super) fn milliseconds(duration: Duration) -> f64 {
+    (duration.as_secs_f64() * 1e6).round() / 1e3
+}
+
+fn parse_operation(text: &str) -> ApiResult<String> {
+    let name = text.trim().trim_start_matches("s3:");
+    // Only the metrics have that label.
+    let labels = OperationLabel::ALL.into_iter().filter(|label| *label != OperationLabel::RateLimited);
+    let mut known = labels.map(OperationLabel::name).chain([Origin::Lifecycle, Origin::Rewind].map(Origin::name));
+    known.find(|known| known.eq_ignore_ascii_case(name)).map(str::to_owned).ok_or_else(|| {
+        ApiError::invalid(format!(
+            "{text:?} is not an operation; use a name of the S3 API, such as GetObject or ListObjectsV2, or Lifecycle or Rewind"
+        ))
+    })
+}
+
+fn parse_status(text: &str) -> ApiResult<std::ops::RangeInclusive<u16>> {
+    let lower = text.trim().to_ascii_lowercase();
+    let range = match lower.strip_suffix("xx") {
+        Some(class) => class.parse::<u8>().ok().map(|class| u16::from(class) * 100).map(|first| first..=first + 99),
+        None if matches!(&*lower, "error" | "errors") => Some(400..=599),
+        None => lower.parse().ok().map(|status| status..=status),
+    };
+    range.filter(|range| (200..600).contains(range.start())).ok_or_else(|| {
+        ApiError::invalid(format!("{text:?} is not a status; use a number such as 403, a class such as 5xx, or errors"))
+    })
+}

@@ -1,0 +1,220 @@
+//! Traces: the view of the request records that administrators read while they are made (ADR 71).
+//!
+//! A reader queries any gateway about twice a second. Every gateway collects the matching records in a [`Feed`]. The queried one
+//! serves its own from memory, and the others [`relay`] theirs through the catalog. A request never waits for any of that.
+
+mod feed;
+mod filter;
+mod reader;
+mod relay;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use cairn_admin_api::{TracePage, TraceQuery, endpoints};
+use cairn_catalog::{Catalog, CatalogResult};
+use cairn_disk::Random;
+use cairn_jobs::{Job, Registration, Round};
+use cairn_store::Store;
+use cairn_store::directory::{TenantNames, selected_tenant};
+use cairn_store::requests::{Outline, RequestRecord, View};
+use parking_lot::RwLock;
+use tokio::time::{Instant, timeout};
+
+use self::feed::Feed;
+use self::filter::Filter;
+use self::relay::Relay;
+use crate::Admin;
+use crate::error::{ApiError, ApiResult};
+use crate::request::RequestContext;
+use crate::router::Routes;
+
+/// How often a gateway looks for traces, and reports to them.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// A trace ends this long after its last query.
+const LEASE: Duration = Duration::from_secs(10);
+/// A gateway relays its batches when the reader has not queried it for this long.
+const QUERIED_WITHIN: Duration = Duration::from_secs(2);
+/// The bytes that a gateway relays in a round, for all traces together.
+const RELAYED_ROOM: usize = 512 << 10;
+/// The most of that for a tenant administrator's trace, because the catalog's WAL and its backups grow by it.
+const RELAYED_ROOM_OF_TENANT: usize = 32 << 10;
+/// How long a query waits for what it can do without.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+
+const TRACES_MAX: usize = 16;
+/// Tenant administrators leave some traces to store administrators, and to each other.
+const OF_TENANTS_MAX: usize = 12;
+const OF_A_TENANT_MAX: usize = 4;
+
+/// One gateway's part in all traces.
+pub(crate) struct Tracer {
+    gateway: String,
+    /// Set if other gateways share it.
+    catalog: Option<Arc<dyn Catalog>>,
+    random: Arc<dyn Random>,
+    feeds: RwLock<BTreeMap<String, Arc<Feed>>>,
+    /// Whether there is a feed. Until then, a request reads only this.
+    is_watched: AtomicBool,
+}
+
+fn has_room<'a>(running: impl Iterator<Item = &'a Filter> + Clone, new: &Filter) -> bool {
+    let confined = running.clone().filter(|filter| filter.is_confined);
+    let of_tenant = confined.clone().filter(|filter| filter.tenant == new.tenant).count();
+    running.count() < TRACES_MAX && (!new.is_confined || (confined.count() < OF_TENANTS_MAX && of_tenant < OF_A_TENANT_MAX))
+}
+
+impl Feed {
+    fn mark_queried(&self) {
+        let mut lease = self.lease.lock();
+        (lease.renewed, lease.queried) = (Instant::now(), Some(Instant::now()));
+    }
+
+    fn is_queried_here(&self) -> bool {
+        self.lease.lock().queried.is_some_and(|queried| queried.elapsed() < QUERIED_WITHIN)
+    }
+
+    fn has_expired(&self) -> bool {
+        self.lease.lock().renewed.elapsed() > LEASE
+    }
+}
+
+impl Tracer {
+    fn new(gateway: String, catalog: Option<Arc<dyn Catalog>>, random: Arc<dyn Random>) -> Arc<Self> {
+        Arc::new(Self { gateway, catalog, random, feeds: RwLock::default(), is_watched: AtomicBool::new(false) })
+    }
+
+    fn relay(&self) -> Option<Relay<'_>> {
+        self.catalog.as_deref().map(Relay::new)
+    }
+
+    /// Returns a trace's feed, or creates it unless there are too many.
+    fn feed(&self, id: &str, filter: &Filter, room: usize) -> Option<Arc<Feed>> {
+        let mut feeds = self.feeds.write();
+        if !feeds.contains_key(id) && has_room(feeds.values().map(|feed| &feed.filter), filter) {
+            feeds.insert(id.to_owned(), Arc::new(Feed::new(filter.clone(), self.random.next_u64(), &self.gateway, room)));
+            self.is_watched.store(true, Ordering::Relaxed);
+        }
+        feeds.get(id).cloned()
+    }
+
+    fn retain(&self, is_kept: impl Fn(&str, &Feed) -> bool) {
+        let mut feeds = self.feeds.write();
+        feeds.retain(|id, feed| is_kept(id, feed));
+        self.is_watched.store(!feeds.is_empty(), Ordering::Relaxed);
+    }
+
+    /// Joins the traces that have started, leaves those that have ended, and relays what it has collected for the rest.
+    async fn round(&self) -> CatalogResult<()> {
+        let relayed = match self.relay() {
+            Some(relay) => self.exchange(&relay).await,
+            None => Ok(()),
+        };
+        self.retain(|_, feed| !feed.has_expired());
+        relayed
+    }
+
+    async fn exchange(&self, relay: &Relay<'_>) -> CatalogResult<()> {
+        let traces = relay.traces().await?;
+        self.retain(|id, feed| traces.contains_key(id) || feed.is_queried_here());
+        let (room, mut feeds, mut batches) = (RELAYED_ROOM / traces.len().max(1), Vec::new(), Vec::new());
+        for (id, listed) in &traces {
+            let room = if listed.filter.is_confined { room.min(RELAYED_ROOM_OF_TENANT) } else { room };
+            let Some(feed) = self.feed(id, &listed.filter, room) else { continue };
+            if feed.lease.lock().renewals.replace(listed.renewals) != Some(listed.renewals) {
+                feed.lease.lock().renewed = Instant::now();
+            }
+            if feed.has_expired() {
+                relay.end(id).await?;
+            } else if !feed.is_queried_here() {
+                feed.seal(room);
+                batches.extend(feed.sealed.lock().batches.iter().map(|batch| (id.as_str(), batch.clone())));
+                feeds.push(feed);
+            }
+        }
+        if !batches.is_empty() && relay.publish(&batches).await? {
+            for (_, batch) in &batches {
+                feeds.iter().filter(|feed| feed.source == batch.source).for_each(|feed| feed.confirm(batch.number));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl View for Tracer {
+    fn wants(&self, request: &Outline<'_>) -> bool {
+        self.is_watched.load(Ordering::Relaxed) && self.feeds.read().values().any(|feed| feed.filter.may_match(request))
+    }
+
+    fn wants_headers(&self) -> bool {
+        self.is_watched.load(Ordering::Relaxed) && self.feeds.read().values().any(|feed| feed.filter.has_headers)
+    }
+
+    fn record(&self, record: &Arc<RequestRecord>) {
+        if self.is_watched.load(Ordering::Relaxed) {
+            self.feeds.read().values().for_each(|feed| feed.offer(record));
+        }
+    }
+}
+
+struct TraceJob(Arc<Tracer>);
+
+impl Job for TraceJob {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(async {
+            self.0.round().await?;
+            Ok(false)
+        })
+    }
+}
+
+impl Admin {
+    /// Lets traces see this gateway's requests, under this name. Call it once, after [`Admin::opened`].
+    pub fn start_tracing(&self, gateway: String) {
+        let Some(database) = self.database.get() else { return };
+        let catalog = database.catalog.is_shared().then(|| Arc::clone(&database.catalog));
+        let tracer = Arc::clone(self.tracer.get_or_init(|| Tracer::new(gateway, catalog, Arc::clone(&database.random))));
+        database.store.config().views.subscribe(&tracer);
+        database.store.jobs().start(Registration::new("trace", INTERVAL, move |_| TraceJob(Arc::clone(&tracer))).cancellable());
+    }
+}
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes.on(async |context, endpoints::TraceRequests(query)| trace(&context, query).await)
+}
+
+async fn trace(context: &RequestContext, query: TraceQuery) -> ApiResult<TracePage> {
+    let store = &context.database()?.store;
+    let tracer = context.admin.tracer.get().ok_or_else(|| ApiError::unavailable("the S3 service is not running"))?;
+    let tenant = selected_tenant(store, query.tenant.as_deref()).await?.map(|tenant| tenant.id);
+    let (cursor, is_last) = (query.cursor.clone(), query.last);
+    let filter = Filter::new(query, tenant, context.caller.is_confined())?;
+    let mut page = tracer.read(filter, cursor.as_deref(), is_last).await?;
+    name_tenants(store, &mut page).await;
+    if cursor.is_none()
+        && let Ok(Ok(status)) = timeout(LOOKUP_TIMEOUT, store.format_status()).await
+        && status.fence.has_older_gateways
+    {
+        page.warnings.push("Some gateways run an older release, so their requests are missing.".to_owned());
+    }
+    Ok(page)
+}
+
+/// Replaces each `#ID` by the tenant's name, as far as the catalog responds.
+async fn name_tenants(store: &Store, page: &mut TracePage) {
+    let (of_requests, of_totals) = (page.requests.iter_mut(), page.totals.iter_mut());
+    let tenants: Vec<&mut String> =
+        of_requests.filter_map(|it| it.tenant.as_mut()).chain(of_totals.filter_map(|it| it.tenant.as_mut())).collect();
+    let (mut names, deadline) = (TenantNames::default(), Instant::now() + LOOKUP_TIMEOUT);
+    for tenant in tenants {
+        let Some(id) = TenantNames::parse_unknown(tenant) else { continue };
+        if Instant::now() < deadline {
+            let _ = tokio::time::timeout_at(deadline, names.name(store, id)).await;
+        }
+        *tenant = names.known(id);
+    }
+}

@@ -1,0 +1,135 @@
+//! Several gateways on one catalog, in simulated time.
+
+use cairn_admin_api::{FailureCode, TraceTotalKind};
+use cairn_catalog::{InMemoryCatalog, Limits};
+use cairn_disk::Environment;
+use cairn_store::requests::Exchange;
+use cairn_types::{StoreFormat, TenantId};
+
+use super::*;
+
+struct Cluster {
+    catalog: Arc<dyn Catalog>,
+    gateways: [Arc<Tracer>; 3],
+}
+
+impl Cluster {
+    async fn start() -> Self {
+        let environment = Environment::real();
+        let catalog: Arc<dyn Catalog> = Arc::new(InMemoryCatalog::in_memory(Limits::default(), environment.clock));
+        catalog.raise_format(StoreFormat::CURRENT).await.unwrap();
+        let gateways =
+            ["a", "b", "c"].map(|name| Tracer::new(name.to_owned(), Some(catalog.clone()), environment.random.clone()));
+        for gateway in gateways.clone() {
+            cairn_jobs::spawn_bounded(async move {
+                loop {
+                    gateway.round().await.unwrap();
+                    tokio::time::sleep(INTERVAL).await;
+                }
+            });
+        }
+        Self { catalog, gateways }
+    }
+
+    async fn read(&self, gateway: usize, filter: &Filter, cursor: Option<&str>) -> TracePage {
+        self.gateways[gateway].read(filter.clone(), cursor, false).await.unwrap()
+    }
+
+    fn serve(&self, gateway: usize, tenant: u64, key: &str) {
+        let (tenant, key, exchange) = (Some(TenantId(tenant)), Some(key.to_owned()), Some(Exchange::default()));
+        let bucket_name = Some("data".to_owned());
+        self.gateways[gateway].record(&Arc::new(RequestRecord {
+            tenant,
+            bucket_name,
+            key,
+            exchange,
+            ..RequestRecord::default()
+        }));
+    }
+
+    async fn stored_batches(&self) -> usize {
+        Relay::new(&*self.catalog).batches("").await.unwrap().len()
+    }
+}
+
+fn of_tenant(tenant: u64) -> Filter {
+    Filter::new(TraceQuery::default(), Some(TenantId(tenant)), true).unwrap()
+}
+
+fn keys(page: &TracePage) -> impl Iterator<Item = String> {
+    page.requests.iter().filter_map(|request| request.key.clone())
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_request_arrives_once_whichever_gateways_are_queried_and_whichever_responses_are_lost() {
+    let (cluster, filter) = (Cluster::start().await, Filter::default());
+    let mut page = cluster.read(0, &filter, None).await;
+    assert_eq!(page.gateways, ["a", "b", "c"]);
+    let (mut sent, mut seen) = (Vec::new(), Vec::new());
+    for step in 0..60 {
+        for gateway in (0..3).filter(|_| step < 50) {
+            sent.push(format!("{step:02} {gateway}"));
+            cluster.serve(gateway, 1, &format!("{step:02} {gateway}"));
+        }
+        let next = cluster.read(if step < 20 { step % 3 } else { step / 7 % 3 }, &filter, Some(&page.cursor)).await;
+        assert_eq!((next.dropped, next.warnings.len()), (0, 0), "{next:?}");
+        if step % 5 != 2 {
+            seen.extend(keys(&next));
+            page = next;
+        }
+    }
+    seen.sort();
+    assert_eq!(seen, sent);
+}
+
+/// K4.
+#[tokio::test(start_paused = true)]
+async fn a_cursor_does_not_lead_to_the_trace_of_another_tenant() {
+    let cluster = Cluster::start().await;
+    let cursor = cluster.read(0, &of_tenant(1), None).await.cursor;
+    (0..3).for_each(|gateway| cluster.serve(gateway, 1, "private"));
+    for _ in 0..4 {
+        assert_eq!(keys(&cluster.read(0, &of_tenant(2), Some(&cursor)).await).count(), 0);
+    }
+    assert_eq!(keys(&cluster.read(0, &of_tenant(1), Some(&cursor)).await).count(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_trace_without_a_reader_ends_and_leaves_nothing() {
+    let (cluster, filter) = (Cluster::start().await, Filter::default());
+    let cursor = cluster.read(0, &filter, None).await.cursor;
+    for _ in 0..100 {
+        cluster.read(0, &filter, Some(&cursor)).await;
+    }
+    assert!((1..=2 * (feed::BATCHES_MAX + 1)).contains(&cluster.stored_batches().await));
+    assert_eq!(cluster.read(0, &filter, Some(&cursor)).await.warnings.len(), 3, "each gateway has dropped batches");
+    tokio::time::sleep(LEASE + 3 * INTERVAL).await;
+    assert_eq!((cluster.stored_batches().await, Relay::new(&*cluster.catalog).traces().await.unwrap().len()), (0, 0));
+    assert!(cluster.gateways.iter().all(|gateway| !gateway.is_watched.load(Ordering::Relaxed)));
+    assert!(cluster.read(0, &filter, Some(&cursor)).await.warnings[0].contains("interrupted"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flood_is_counted_where_it_cannot_be_shown() {
+    let cluster = Cluster::start().await;
+    let filters = [false, true].map(|summary| Filter::new(TraceQuery { summary, ..TraceQuery::default() }, None, false).unwrap());
+    let cursors = [cluster.read(0, &filters[0], None).await.cursor, cluster.read(0, &filters[1], None).await.cursor];
+    (0..6000).for_each(|number| cluster.serve(1, 1, &if number % 2 == 0 { "hot".to_owned() } else { number.to_string() }));
+    tokio::time::sleep(INTERVAL).await;
+    let page = cluster.read(0, &filters[0], Some(&cursors[0])).await;
+    assert!(page.dropped > 0 && page.dropped + page.requests.len() as u64 == 6000, "{}", page.dropped);
+    let totals = cluster.read(0, &filters[1], Some(&cursors[1])).await.totals;
+    let first = |kind| totals.iter().find(|total| total.kind == kind).map(|total| (&*total.name, total.counts.requests));
+    assert_eq!((first(TraceTotalKind::All), first(TraceTotalKind::Object)), (Some(("", 6000)), Some(("data/hot", 3000))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn tenants_cannot_use_up_the_traces_of_others() {
+    let cluster = Cluster::start().await;
+    let start = async |number: usize, filter| cluster.gateways[number % 3].read(filter, None, false).await.map(drop);
+    let filters = (0..20).map(|number| of_tenant(number / 5)).chain([Filter::default()]);
+    let outcomes = futures::future::join_all(filters.enumerate().map(|(number, filter)| start(number, filter))).await;
+    let started: Vec<usize> = outcomes.chunks(5).map(|five| five.iter().flatten().count()).collect();
+    assert_eq!(started, [4, 4, 4, 0, 1]);
+    assert!(outcomes.iter().filter_map(|outcome| outcome.as_ref().err()).all(|error| error.code == FailureCode::InUse));
+}
