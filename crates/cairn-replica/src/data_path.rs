@@ -7,6 +7,7 @@ pub mod budget;
 pub(crate) mod chunk_cache;
 pub(crate) mod copy;
 mod frames;
+pub(crate) mod large_reads;
 pub mod placement;
 pub mod probe;
 pub mod progress;
@@ -16,7 +17,6 @@ pub(crate) mod rewrite;
 pub(crate) mod shard_read;
 pub mod sizing;
 mod stragglers;
-pub(crate) mod whole_reads;
 pub mod write;
 
 use std::sync::Arc;

@@ -14,10 +14,10 @@ use tokio::sync::{Notify, mpsc};
 use crate::catalog_port::{Blob, BlobCatalog, Incarnations, PerZone, PortResult, Replica};
 use crate::data_path::budget::MemoryBudget;
 use crate::data_path::chunk_cache::ChunkCache;
+use crate::data_path::large_reads::LargeReads;
 use crate::data_path::placement::PlacementConfig;
 use crate::data_path::progress::Straggler;
 use crate::data_path::read_plan::HedgeConfig;
-use crate::data_path::whole_reads::WholeReads;
 use crate::jobs::corruption_queue::{CorruptionQueue, CorruptionReport};
 use crate::jobs::salvage::Salvage;
 use crate::leaseholder::Gateway;
@@ -32,8 +32,8 @@ use crate::zones::Zones;
 pub struct ReplicatorConfig {
     /// The memory for all uploads together, in bytes.
     pub write_memory: usize,
-    /// The memory for all downloads together, in bytes. It determines the size of read pieces. Whole chunks, for zones that
-    /// prefer them, have a second budget of this size.
+    /// The memory for all downloads together, in bytes. It determines the size of read pieces. Larger pieces, for zones that
+    /// prefer them and for decoding, have a second budget of this size.
     pub read_memory: usize,
     /// The size of the chunk cache in bytes, or 0 to disable it. The cache helps when zones are on other machines.
     pub chunk_cache_memory: usize,
@@ -160,7 +160,7 @@ pub struct Replicator {
     pub(crate) catalog: Arc<BlobCatalog>,
     pub(crate) config: ReplicatorConfig,
     pub(crate) budget: Arc<MemoryBudget>,
-    pub(crate) whole_reads: WholeReads,
+    pub(crate) large_reads: LargeReads,
     pub(crate) chunk_cache: Option<ChunkCache>,
     pub(crate) readers: AtomicUsize,
     /// A running count of piece reads.
@@ -217,7 +217,7 @@ impl Replicator {
             zones,
             catalog,
             budget: MemoryBudget::new(config.write_memory),
-            whole_reads: WholeReads::new(config.read_memory),
+            large_reads: LargeReads::new(config.read_memory),
             chunk_cache: ChunkCache::new(config.chunk_cache_memory),
             config,
             readers: AtomicUsize::new(0),

@@ -24,15 +24,16 @@ mod drivers;
 mod erasure;
 mod frames;
 mod gateway;
+mod large_reads;
 mod leases;
 mod link;
 mod probes;
 mod quarantine;
+mod ranges;
 mod rate_limits;
 mod scale;
 mod sweeps;
 mod verdict;
-mod whole_reads;
 mod world;
 mod zone;
 

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use cairn_metrics::{Histogram, HistogramSnapshot};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{ChunkId, Incarnation, Locator, SessionId, ZoneIndex};
-use cairn_zone::{Capabilities, CopyState, Page, Placed, RetiredContents, VolumeTask, Zone, ZoneError};
+use cairn_zone::{Capabilities, CopyState, Page, Placed, ReadSize, RetiredContents, VolumeTask, Zone, ZoneError};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -50,7 +50,7 @@ impl Default for ZonesConfig {
     }
 }
 
-/// Operations above each of these sizes have separate latency statistics. Only whole chunks exceed the second.
+/// Operations above each of these sizes have separate latency statistics. Only chunks and large pieces exceed the second.
 const SIZE_CLASSES: [usize; 2] = [256 << 10, 2 << 20];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -235,8 +235,12 @@ impl Drop for Running<'_> {
             operations.abandoned += 1;
             let waited = now.saturating_sub(self.sent);
             operations.breaker.abandoned(now, waited);
-            // It would have taken at least this long. Omitting the sample would make a slow zone appear fast.
-            operations.latency_mut(self.bytes).record(waited);
+            // It would have taken at least this long, so omitting the sample would make a slow zone appear fast. But so would the
+            // sample of a hedged read that was cancelled just after it was sent.
+            let latency = operations.latency_mut(self.bytes);
+            if self.kind == OperationKind::Write || latency.typical().is_some_and(|typical| waited > typical) {
+                latency.record(waited);
+            }
         }
     }
 }
@@ -561,9 +565,9 @@ impl Zones {
         }
     }
 
-    /// Whether [`Zone::prefers_whole_reads`] holds for any zone.
-    pub(crate) fn prefer_whole_reads(&self) -> bool {
-        ZoneIndex::ALL.into_iter().any(|zone| self.member(zone).zone.prefers_whole_reads())
+    /// The largest [`Zone::read_size`] of any zone.
+    pub(crate) fn read_size(&self) -> ReadSize {
+        self.members.iter().map(|member| member.zone.read_size()).fold(ReadSize::Small, Ord::max)
     }
 
     /// The zone's quarantined volumes, which are known to have lost data (L7).

@@ -74,6 +74,17 @@ pub struct Usage {
 /// Returns the volume that a locator refers to.
 pub type VolumeFinder = fn(&Locator) -> Option<u32>;
 
+/// The size of read requests that suits a zone, in ascending order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ReadSize {
+    /// A request costs almost nothing, so pieces should fit the processor's cache.
+    Small,
+    /// Each request has a cost that larger pieces save.
+    Large,
+    /// Reading a chunk in parts costs much more than reading it at once.
+    Whole,
+}
+
 /// What must happen to the copies in a quarantined volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum VolumeTask {
@@ -226,9 +237,9 @@ pub trait Zone: Send + Sync + 'static {
     /// The zone's used and free capacity. Cheap enough to call every few seconds.
     fn usage(&self) -> BoxFuture<'_, Result<Usage, ZoneError>>;
 
-    /// Whether reading a chunk in parts costs much more than reading it at once. Does no I/O.
-    fn prefers_whole_reads(&self) -> bool {
-        false
+    /// The size of the requests in which a long range is read most cheaply. Does no I/O.
+    fn read_size(&self) -> ReadSize {
+        ReadSize::Small
     }
 
     /// What the zone knows of a copy of its current incarnation. Does no I/O.

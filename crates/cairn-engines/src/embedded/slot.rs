@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_types::{ChunkId, Incarnation, Locator, SessionId};
-use cairn_zone::{Capabilities, CopyState, Page, Placed, RetiredContents, Usage, VolumeFinder, VolumeTask, Zone, ZoneError};
+use cairn_zone::{
+    Capabilities, CopyState, Page, Placed, ReadSize, RetiredContents, Usage, VolumeFinder, VolumeTask, Zone, ZoneError,
+};
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
 
@@ -140,8 +142,8 @@ impl Zone for ZoneSlot {
         Box::pin(async move { self.get()?.usage().await })
     }
 
-    fn prefers_whole_reads(&self) -> bool {
-        self.get().is_ok_and(|zone| zone.prefers_whole_reads())
+    fn read_size(&self) -> ReadSize {
+        self.get().map_or(ReadSize::Small, |zone| zone.read_size())
     }
 
     fn copy_state(&self, locator: &Locator) -> CopyState {

@@ -3,9 +3,10 @@
 //! A chunk is immutable, so no entry is ever stale. The catalog still decides whether a version exists and who may read it before
 //! any chunk is read (R3, S4). The cache only saves reads from the zones.
 //!
-//! A frame is admitted on its second miss, so data that is read once is never copied. A long read admits it only on the fourth,
-//! because filling the cache nearly doubles such a read's CPU time. Each entry has its own allocation. It therefore keeps no
-//! larger buffer alive, and the memory limit holds.
+//! A frame is admitted on its second miss, so data that is read once is never copied. A read of only a part of it admits it on
+//! the third, because a scan in unaligned ranges touches it twice. A long read admits it on the fourth, because filling the cache
+//! nearly doubles such a read's CPU time. Each entry has its own allocation. It therefore keeps no larger buffer alive, and the
+//! memory limit holds.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::Range;
@@ -82,35 +83,42 @@ impl ChunkCache {
         found
     }
 
-    /// Caches the complete frames of a range that were missed often enough. `chunk_length` is the data length of the whole
-    /// chunk, and `read_length` that of the read to which the range belongs.
-    pub fn offer(&self, id: ChunkId, chunk_length: u64, read_length: u64, data: &Range<u64>, slices: &[Bytes]) {
-        let misses_needed = if read_length > SHORT_READ_BYTES_MAX { 4 } else { 2 };
-        let mut start = data.start.next_multiple_of(FRAME);
-        while start < data.end {
-            let end = (start + FRAME).min(chunk_length);
-            let Ok(index) = u32::try_from(start / FRAME) else { return };
-            if end > data.end {
-                return;
-            }
-            if self.count_miss((id, index)) >= misses_needed {
-                let from = (start - data.start) as usize;
-                self.frames.insert((id, index), copied(slices, from..from + (end - start) as usize));
-            }
-            start = end;
+    /// Records a miss of each frame that a range touches, and returns the whole frames that are now to be cached. `chunk_length`
+    /// is the data length of the chunk, and `read_length` that of the read to which the range belongs.
+    pub fn record_misses(&self, id: ChunkId, chunk_length: u64, read_length: u64, data: &Range<u64>) -> Vec<Range<u64>> {
+        let frames = (data.start / FRAME..data.end.div_ceil(FRAME)).map(|at| at * FRAME..((at + 1) * FRAME).min(chunk_length));
+        let is_admitted = |frame: &Range<u64>| {
+            let is_partial = frame.start < data.start || frame.end > data.end;
+            let misses_needed = if read_length > SHORT_READ_BYTES_MAX { 4 } else { 2 + u32::from(is_partial) };
+            let key = key_of(id, frame);
+            self.count_miss(key, misses_needed) && !self.frames.contains_key(&key)
+        };
+        frames.filter(is_admitted).collect()
+    }
+
+    /// Caches these frames. `slices` hold them, and start at the offset `start` of the chunk.
+    pub fn insert(&self, id: ChunkId, frames: &[Range<u64>], start: u64, slices: &[Bytes]) {
+        for frame in frames {
+            self.frames.insert(key_of(id, frame), copied(slices, (frame.start - start) as usize..(frame.end - start) as usize));
         }
     }
 
-    /// Records a miss, and returns how often the frame was missed recently, up to four.
-    fn count_miss(&self, name: FrameKey) -> u32 {
+    /// Records a miss, and returns whether the frame was now missed this often, at most four times. Its count then starts again,
+    /// because the read that is to fill the cache may fail.
+    fn count_miss(&self, name: FrameKey, needed: u32) -> bool {
         let hash = Hashes::default().hash_one(name);
         // 0 marks an empty slot.
         let (slot, mark) = (&self.missed[hash as usize % MISSED], ((hash >> 32) as u32 | 1 << 31) & !COUNT_BITS);
         let before = slot.load(Ordering::Relaxed);
         let earlier = if before & !COUNT_BITS == mark { ((before & COUNT_BITS) + 1).min(COUNT_BITS) } else { 0 };
-        slot.store(mark | earlier, Ordering::Relaxed);
-        earlier + 1
+        let is_reached = earlier + 1 >= needed;
+        slot.store(if is_reached { 0 } else { mark | earlier }, Ordering::Relaxed);
+        is_reached
     }
+}
+
+fn key_of(id: ChunkId, frame: &Range<u64>) -> FrameKey {
+    (id, (frame.start / FRAME) as u32)
 }
 
 /// Copies a range of the concatenated slices into a new allocation.
@@ -145,6 +153,12 @@ mod tests {
         wanted.chunks(50_000).map(|piece| wanted.slice_ref(piece)).collect()
     }
 
+    /// Misses a range of a chunk in a read of this length.
+    fn miss(cache: &ChunkCache, id: ChunkId, data: &Bytes, read_length: u64, range: &Range<u64>) {
+        let length = data.len() as u64;
+        cache.insert(id, &cache.record_misses(id, length, read_length, range), 0, &cut(data, &(0..length)));
+    }
+
     #[test]
     fn frames_are_cached_on_the_second_read() {
         let cache = ChunkCache::new(10 << 20).unwrap();
@@ -152,27 +166,35 @@ mod tests {
         let data = bytes(length);
         let whole = 0..length;
         assert!(cache.leading(chunk(1), &whole).is_empty());
-        cache.offer(chunk(1), length, length, &whole, &cut(&data, &whole));
+        miss(&cache, chunk(1), &data, length, &whole);
         assert!(cache.leading(chunk(1), &whole).is_empty(), "data that is read once is not cached");
         // This range starts inside the first frame and ends inside the last, so it contains two complete frames.
-        let middle = 10..length - 1;
-        cache.offer(chunk(1), length, length, &middle, &cut(&data, &middle));
+        miss(&cache, chunk(1), &data, length, &(10..length - 1));
         assert!(cache.leading(chunk(1), &whole).is_empty(), "the first frame is not there");
         for range in [FRAME..3 * FRAME, FRAME + 7..3 * FRAME - 7, FRAME..length] {
             let found = cache.leading(chunk(1), &range).concat();
             let end = range.end.min(3 * FRAME);
             assert!(found == data[range.start as usize..end as usize], "{range:?}: {} bytes", found.len());
         }
-        cache.offer(chunk(1), length, length, &whole, &cut(&data, &whole));
+        miss(&cache, chunk(1), &data, length, &whole);
         assert_eq!(cache.leading(chunk(1), &whole).concat(), data, "with the short last one");
         assert!(cache.leading(chunk(2), &whole).is_empty());
+    }
+
+    #[test]
+    fn a_scan_in_unaligned_ranges_caches_nothing() {
+        let (cache, data) = (ChunkCache::new(10 << 20).unwrap(), bytes(1_000_000));
+        for start in (0..10).map(|number| number * 100_000) {
+            miss(&cache, chunk(1), &data, 100_000, &(start..start + 100_000));
+        }
+        assert!(cache.frames.is_empty());
     }
 
     #[test]
     fn a_long_read_is_cached_on_the_fourth() {
         let (cache, data) = (ChunkCache::new(10 << 20).unwrap(), bytes(FRAME));
         for reads in 1..=4 {
-            cache.offer(chunk(1), FRAME, 10 << 20, &(0..FRAME), std::slice::from_ref(&data));
+            miss(&cache, chunk(1), &data, 10 << 20, &(0..FRAME));
             assert_eq!(cache.leading(chunk(1), &(0..FRAME)).is_empty(), reads < 4);
         }
     }
@@ -184,7 +206,7 @@ mod tests {
         let data = bytes(FRAME);
         for number in 0..400 {
             for _ in 0..2 {
-                cache.offer(chunk(number), FRAME, FRAME, &(0..FRAME), std::slice::from_ref(&data));
+                miss(&cache, chunk(number), &data, FRAME, &(0..FRAME));
             }
             assert!(cache.frames.weight() <= memory as u64);
         }

@@ -9,7 +9,8 @@
 //! Frequently read frames come from the [`chunk_cache`](super::chunk_cache), which bypasses the zones and their circuit breakers.
 //!
 //! A reader holds the current piece and one piece of read-ahead. Pieces get smaller as the number of readers grows
-//! ([`sizing::read_data_length`]). If a zone prefers it, a piece is a whole chunk instead.
+//! ([`sizing::read_data_length`]). If a zone prefers it, a piece grows up to a whole chunk instead
+//! ([`large_reads`](super::large_reads)).
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -21,7 +22,7 @@ use bytes::Bytes;
 use cairn_jobs::OwnedTask;
 use cairn_types::frame::{ChunkShape, FRAME_DATA_LENGTH, Span};
 use cairn_types::{Backoff, ChunkId, ZoneIndex};
-use cairn_zone::ZoneError;
+use cairn_zone::{ReadSize, ZoneError};
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
@@ -31,7 +32,7 @@ use crate::catalog_port::{Blob, ChunkRecord, Layout, PortResult, Replica};
 use crate::data_path::budget::MemoryPermit;
 use crate::data_path::copy::indicates_bad_copy;
 use crate::data_path::read_plan::{self, Candidate, ReadAttempt, ReadStep};
-use crate::data_path::shard_read::ShardRead;
+use crate::data_path::shard_read::{ShardRead, slice};
 use crate::data_path::sizing;
 use crate::jobs::corruption_queue::CorruptionReport;
 use crate::replicator::{Counters, Replicator};
@@ -84,8 +85,6 @@ struct ReadAhead {
 struct Fetched {
     slices: Vec<Bytes>,
     changed: Option<Arc<Blob>>,
-    /// The rest of a whole chunk, if it has to be read again in small pieces.
-    unread: Option<Piece>,
 }
 
 /// A range of one chunk.
@@ -93,8 +92,6 @@ struct Fetched {
 struct Piece {
     ordinal: u32,
     data: Range<u64>,
-    /// Whether it is a whole copy, which is read from one zone without hedging.
-    is_whole: bool,
 }
 
 /// Counts a reader as active until it is dropped.
@@ -116,7 +113,7 @@ pub struct BlobReader {
     fetched: u64,
     ahead: Option<ReadAhead>,
     ready: VecDeque<Bytes>,
-    /// The memory of the current piece, if that is a whole chunk.
+    /// The memory of the current piece, if that is a large one.
     permit: Option<MemoryPermit>,
     ended: bool,
     fresh: Fresh,
@@ -184,12 +181,11 @@ impl BlobReader {
             };
             match fetched {
                 Ok(fetched) => {
-                    self.ready.extend(fetched.slices);
-                    if let Some(Piece { ordinal, data, .. }) = fetched.unread {
-                        self.next = (ordinal, data.start);
-                        self.unfetched += data.end - data.start;
-                        self.fetched -= data.end - data.start;
+                    if let Some(permit) = self.permit.as_mut().filter(|_| self.request.blob.content.layout == Layout::ThreeCopies)
+                    {
+                        permit.shrink_to(fetched.slices.iter().map(Bytes::len).sum());
                     }
+                    self.ready.extend(fetched.slices);
                     // If copies were moved, read the next pieces from their new locators.
                     self.request.blob = fetched.changed.unwrap_or_else(|| Arc::clone(&self.request.blob));
                 }
@@ -219,30 +215,47 @@ impl BlobReader {
         let readers = replicator.readers.load(Ordering::Relaxed);
         let most = sizing::read_data_length(replicator.config.read_memory, readers, self.fetched, self.unfetched);
         let furthest = (start + self.unfetched).min(chunk_length.max(start));
-        let mut permit = None;
-        let covers_chunk = start == 0 && furthest == chunk_length;
-        let is_coded = self.request.blob.content.layout == Layout::ErasureCoded;
-        let prefers_whole = || {
-            (replicator.zones.prefer_whole_reads() && !replicator.whole_reads.is_paused())
-                || (is_coded
-                    && ShardRead { replicator, blob: &self.request.blob, chunk: ordinal, is_urgent: true }.needs_decoding())
+        // End pieces at frame boundaries, so that no frame is read twice.
+        let end_after = |most: u64| {
+            let end = start.saturating_add(most);
+            if end < furthest { end - end % FRAME_DATA_LENGTH as u64 } else { furthest }
         };
-        if covers_chunk && most < chunk_length && prefers_whole() {
-            // Decoding up to two of five shards needs memory beside the five that are read.
-            let memory = if is_coded { chunk_length * 7 / 5 } else { chunk_length };
-            permit = replicator.whole_reads.budget.try_acquire(memory as usize);
-            if permit.is_none() && self.permit.is_some() {
-                return None;
+        let (mut end, mut permit) = (end_after(most), None);
+        if end < furthest {
+            let is_coded = self.request.blob.content.layout == Layout::ErasureCoded;
+            let size = self.read_size(ordinal, start == 0 && furthest == chunk_length);
+            let large_end = match size {
+                ReadSize::Small => end,
+                ReadSize::Large => end_after(sizing::large_read_length(self.fetched)),
+                ReadSize::Whole => furthest,
+            };
+            if large_end > end {
+                // Beside the five shards that are read, up to two are decoded. A copy may be read a second time by a hedged read.
+                let memory = if is_coded { (large_end - start) * 7 / 5 } else { (large_end - start) * 2 };
+                permit = replicator.large_reads.budget.try_acquire(memory as usize);
+                if permit.is_some() {
+                    end = large_end;
+                } else if size == ReadSize::Whole && self.permit.is_some() {
+                    return None;
+                }
             }
         }
-        // End pieces at frame boundaries, so that no frame is read twice.
-        let most = start + most;
-        let end = if most < furthest && permit.is_none() { most - most % FRAME_DATA_LENGTH as u64 } else { furthest };
         let length = end - start;
         self.next = if end >= chunk_length { (ordinal + 1, 0) } else { (ordinal, end) };
         self.unfetched -= length;
         self.fetched += length;
-        Some((Piece { ordinal, data: start..end, is_whole: permit.is_some() && !is_coded }, permit))
+        Some((Piece { ordinal, data: start..end }, permit))
+    }
+
+    /// The best size of the pieces of a chunk. `covers_chunk` means that all of it is still to be read.
+    fn read_size(&self, chunk: u32, covers_chunk: bool) -> ReadSize {
+        let (replicator, blob) = (&self.guard.0, &self.request.blob);
+        let preferred = if replicator.large_reads.is_paused() { ReadSize::Small } else { replicator.zones.read_size() };
+        if blob.content.layout == Layout::ThreeCopies {
+            return if covers_chunk { preferred } else { preferred.min(ReadSize::Large) };
+        }
+        let needs_decoding = || ShardRead { replicator, blob, chunk, is_urgent: true }.needs_decoding();
+        if covers_chunk && (preferred == ReadSize::Whole || needs_decoding()) { ReadSize::Whole } else { ReadSize::Small }
     }
 }
 
@@ -256,36 +269,37 @@ async fn fetch(
     recheck(&replicator, &request).await?;
     let (mut slices, piece) = from_cache(&replicator, &request.blob, piece);
     if piece.data.is_empty() {
-        return Ok(Fetched { slices, changed: None, unread: None });
+        return Ok(Fetched { slices, changed: None });
     }
-    let fetched = if piece.is_whole {
-        let read = tokio::time::timeout(replicator.config.hedge.failover_after, fetch_whole(&replicator, &request.blob, &piece));
-        let Ok(Some(slices)) = read.await else {
-            replicator.whole_reads.pause();
-            return Ok(Fetched { slices, changed: None, unread: Some(piece) });
-        };
-        Fetched { slices, changed: None, unread: None }
-    } else {
-        fetch_from_zones(&replicator, &request, &piece, &fresh_record).await?
+    let (blob, id) = (&request.blob, request.blob.chunk_id(piece.ordinal));
+    let admitted = replicator.chunk_cache.as_ref().zip(blob.content.chunks.get(piece.ordinal as usize)).map(|(cache, chunk)| {
+        cache.record_misses(id, chunk.data_length.into(), request.range.end - request.range.start, &piece.data)
+    });
+    let mut admitted = admitted.unwrap_or_default();
+    let cover = |data: Range<u64>, frame: &Range<u64>| data.start.min(frame.start)..data.end.max(frame.end);
+    let mut read = Piece { ordinal: piece.ordinal, data: admitted.iter().fold(piece.data.clone(), cover) };
+    let began = Instant::now();
+    let fetched = loop {
+        match fetch_from_zones(&replicator, &request, &read, &fresh_record).await {
+            // Shards have frames of their own, so the added bytes can be unreadable although the piece is not (B11).
+            Err(ReadError::Lost(_) | ReadError::Unavailable)
+                if read.data != piece.data && blob.content.layout == Layout::ErasureCoded =>
+            {
+                (read, admitted) = (piece.clone(), Vec::new());
+            }
+            fetched => break fetched,
+        }
     };
-    Counters::add(&replicator.counters.bytes_from_zones, fetched.slices.iter().map(Bytes::len).sum());
-    if let (Some(cache), Some(chunk)) = (&replicator.chunk_cache, request.blob.content.chunks.get(piece.ordinal as usize)) {
-        let read_length = request.range.end - request.range.start;
-        cache.offer(request.blob.chunk_id(piece.ordinal), chunk.data_length.into(), read_length, &piece.data, &fetched.slices);
+    if began.elapsed() >= replicator.config.hedge.failover_after {
+        replicator.large_reads.pause();
     }
-    slices.extend(fetched.slices);
+    let fetched = fetched?;
+    Counters::add(&replicator.counters.bytes_from_zones, (piece.data.end - piece.data.start) as usize);
+    if let Some(cache) = &replicator.chunk_cache {
+        cache.insert(id, &admitted, read.data.start, &fetched.slices);
+    }
+    slices.extend(slice(fetched.slices, &(piece.data.start - read.data.start..piece.data.end - read.data.start)));
     Ok(Fetched { slices, ..fetched })
-}
-
-/// Reads a whole chunk from the best zone. Returns the verified data (B1), or `None` after any failure.
-async fn fetch_whole(replicator: &Arc<Replicator>, blob: &Blob, piece: &Piece) -> Option<Vec<Bytes>> {
-    let (chunk, id) = (blob.chunk(piece.ordinal)?, blob.chunk_id(piece.ordinal));
-    let shape = blob.shape(chunk).ok()?;
-    // Ranking can start a circuit breaker's probe, which must stay small.
-    let zone = *rank(replicator, copies_of(chunk, id), &shape.span(0..1).ok()?).first()?;
-    let (replica, span) = (chunk.replicas.get(zone.get())?.as_ref()?, shape.span(piece.data.clone()).ok()?);
-    let stored = replicator.zones.read(zone, replica, id, span.stored.start, span.stored_length()).await.ok()?;
-    shape.verify_pieces(id, &span, &stored).ok()
 }
 
 /// Splits a piece into its cached prefix and the rest.
@@ -311,7 +325,14 @@ async fn fetch_from_zones(
     // A chunk is lost only if every round finds every copy corrupt. A bit flip in transit while other zones are offline is not a
     // loss.
     let mut outcome = None;
+    let is_large =
+        blob.content.layout == Layout::ThreeCopies && piece.data.end - piece.data.start > sizing::SMALL_READ_MAX as u64;
+    let slow_at = Instant::now() + replicator.config.hedge.failover_after;
     for round in 0..replicator.config.read_rounds_max.max(1) {
+        // A large piece may never meet its deadline. The caller resumes the read, and then gets small ones.
+        if is_large && outcome == Some(ReadError::Unavailable) && Instant::now() >= slow_at {
+            break;
+        }
         if round > 0 && !std::mem::take(&mut has_moved) {
             tokio::time::sleep(pause).await;
             pause = backoff.after(pause);
@@ -363,7 +384,7 @@ async fn fetch_from_zones(
         match fetched {
             Ok(slices) => {
                 let changed = (!Arc::ptr_eq(&blob, &request.blob)).then_some(blob);
-                return Ok(Fetched { slices, changed, unread: None });
+                return Ok(Fetched { slices, changed });
             }
             Err(error @ ReadError::Record(_)) => return Err(error),
             Err(error) if outcome.as_ref().is_none_or(|before| *before == error) => outcome = Some(error),
@@ -520,8 +541,8 @@ fn copies_of(chunk: &ChunkRecord, id: ChunkId) -> impl Iterator<Item = (ZoneInde
 fn probe(replicator: &Arc<Replicator>, zone: ZoneIndex, replica: Replica, id: ChunkId, span: Span) {
     let zones = Arc::clone(&replicator.zones);
     replicator.tasks.spawn(async move {
-        // The result matters only to the circuit breaker.
-        let _ = zones.read(zone, &replica, id, span.stored.start, span.stored_length()).await;
+        // The result matters only to the circuit breaker. No memory is reserved for it, so it stays small.
+        let _ = zones.read(zone, &replica, id, span.stored.start, span.stored_length().min(FRAME_DATA_LENGTH)).await;
     });
 }
 

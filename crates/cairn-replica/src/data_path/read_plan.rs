@@ -83,10 +83,22 @@ const SAMPLES_MIN: u32 = 16;
 pub fn hedge_after(config: &HedgeConfig, current: &Latency, next: &Latency) -> Duration {
     [current, next]
         .into_iter()
-        .filter(|recent| recent.samples() >= SAMPLES_MIN)
-        .filter_map(|recent| recent.percentile(config.percent))
+        .filter_map(|recent| known_percentile(recent, config.percent))
         .min()
         .map_or(config.after_max, |high| high.clamp(config.after_min, config.after_max))
+}
+
+/// The delay before a shard is decoded from five others: twice the median of its own zone, plus the high percentile of the
+/// slowest other zone. A stalled disk does not raise that median, and a distant zone is not mistaken for a slow one.
+#[must_use]
+pub fn decode_after(config: &HedgeConfig, own: &Latency, others: &[Latency]) -> Duration {
+    let usual = known_percentile(own, 50).map_or(config.after_max, |median| (median * 2).min(config.after_max));
+    let decoding = others.iter().filter_map(|other| known_percentile(other, config.percent)).max();
+    (usual + decoding.unwrap_or_default()).max(config.after_min).min(config.failover_after)
+}
+
+fn known_percentile(recent: &Latency, percent: u32) -> Option<Duration> {
+    recent.percentile(percent).filter(|_| recent.samples() >= SAMPLES_MIN)
 }
 
 /// The state of reading one span from up to three zones.

@@ -5,6 +5,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_erasure::{BLOCK, DATA_SHARDS, SHARDS};
@@ -45,7 +46,7 @@ fn unreadable(error: FrameError) -> ReadError {
 }
 
 /// The bytes of `pieces` in this range.
-fn slice(pieces: Vec<Bytes>, range: &Range<u64>) -> impl Iterator<Item = Bytes> + use<> {
+pub(super) fn slice(pieces: Vec<Bytes>, range: &Range<u64>) -> impl Iterator<Item = Bytes> + use<> {
     let (mut skip, mut left) = (range.start as usize, (range.end - range.start) as usize);
     pieces.into_iter().filter_map(move |mut piece| {
         skip -= piece.split_to(skip.min(piece.len())).len();
@@ -125,6 +126,18 @@ impl<'a> ShardRead<'a> {
         sources
     }
 
+    /// How long to wait for the pending shards before others are requested in their place.
+    fn hedge_after(self, pending: &[StoredShard<'_>], span: &Span) -> Duration {
+        let zones = &self.replicator.zones;
+        let latency = |zone| zones.with_read_latency(zone, span.stored_length(), Clone::clone);
+        let delay = |own| {
+            let others = ZoneIndex::ALL.into_iter().filter(|zone| *zone != own && zones.serves_reads(*zone));
+            read_plan::decode_after(&self.replicator.config.hedge, &latency(own), &others.map(latency).collect::<Vec<_>>())
+        };
+        let awaited = ZoneIndex::ALL.into_iter().filter(|zone| pending.iter().any(|source| source.zone == *zone));
+        awaited.map(delay).max().unwrap_or_default()
+    }
+
     /// Reads or decodes the same range of the `wanted` shards. The range is aligned to [`BLOCK`].
     async fn shards(
         self,
@@ -159,11 +172,7 @@ impl<'a> ShardRead<'a> {
                 pending.push(source);
                 last_sent = zones.now();
             }
-            let delay = unsent.first().filter(|_| may_hedge).map_or(config.failover_after, |next| {
-                let latency = |zone| zones.with_read_latency(zone, span.stored_length(), Clone::clone);
-                let delay = |source: &StoredShard<'_>| read_plan::hedge_after(config, &latency(source.zone), &latency(next.zone));
-                pending.iter().map(delay).max().unwrap_or_default()
-            });
+            let delay = if may_hedge { self.hedge_after(&pending, span) } else { config.failover_after };
             let response = match unsent.first() {
                 Some(_) => tokio::time::timeout_at(zones.instant(last_sent + delay), reads.next()).await,
                 None => Ok(reads.next().await),

@@ -36,17 +36,27 @@ pub fn least_data_length(remaining: Option<u64>, chunks_left: usize) -> usize {
     usize::try_from(share).unwrap_or(usize::MAX)
 }
 
+/// The most data bytes of a piece that needs no memory beyond its reader's share.
+pub const SMALL_READ_MAX: usize = 16 * FRAME_DATA_LENGTH;
+
 /// The data bytes of a read's next piece. The first piece of a long read is small, for a short time to first byte. Other pieces
 /// are as large as the read budget allows. A reader holds up to three: the current one, the read-ahead and a hedged read.
 #[must_use]
 pub fn read_data_length(budget: usize, readers: usize, done: u64, remaining: u64) -> u64 {
     const FIRST: usize = 4 * FRAME_DATA_LENGTH;
-    const MOST: usize = 16 * FRAME_DATA_LENGTH;
     let fair = budget / (3 * readers.max(1));
     // SeaweedFS reads a needle of up to 1 MiB in full for every range.
-    let wanted = if done == 0 && remaining > MOST as u64 { FIRST } else { MOST };
+    let wanted = if done == 0 && remaining > SMALL_READ_MAX as u64 { FIRST } else { SMALL_READ_MAX };
     let frames = (fair.min(wanted) / FRAME_DATA_LENGTH).max(1);
     (frames * FRAME_DATA_LENGTH) as u64
+}
+
+/// The data bytes of a read's next piece, if the zones prefer large pieces. It grows with what was read, so the client can
+/// receive one piece while the next is fetched, and a client that disconnects early wastes little.
+#[must_use]
+pub fn large_read_length(done: u64) -> u64 {
+    const GROWTH: u64 = 4;
+    done.saturating_mul(GROWTH)
 }
 
 /// The maximum time that a commit waits for the third zone.

@@ -74,7 +74,8 @@ impl Fixture {
         assert_eq!(ledger.problems, [""; 0]);
     }
 
-    fn operations(&self) -> [u64; 3] {
+    /// The requests to each zone since the last call.
+    pub(super) fn operations(&self) -> [u64; 3] {
         self.zones.each_ref().map(|zone| std::mem::take(&mut zone.state.lock().operations))
     }
 }

@@ -20,8 +20,8 @@ use crate::replicator::ReplicatorConfig;
 use crate::zones::ZonesConfig;
 
 /// One chunk. Each of its shards has three frames.
-const LENGTH: usize = 700_000;
-const LAYOUTS: [Layout; 2] = [Layout::ThreeCopies, Layout::ErasureCoded];
+pub(super) const LENGTH: usize = 700_000;
+pub(super) const LAYOUTS: [Layout; 2] = [Layout::ThreeCopies, Layout::ErasureCoded];
 
 async fn convert(fixture: &Fixture, layout: Layout) {
     let task = (fixture.blobs(1).await[0].id, Task { layout, spread: Spread::Preferred, references: 1 });
@@ -31,19 +31,29 @@ async fn convert(fixture: &Fixture, layout: Layout) {
     assert_eq!(job.counts()[BLOBS_CONVERTED], 1, "to {layout:?}");
 }
 
-/// Stores object 1, and corrupts one frame in each copy or shard. `frame` selects it by the slot's position.
-async fn damaged(layout: Layout, frame: fn(usize) -> usize) -> Fixture {
+/// Stores object 1.
+pub(super) async fn stored(layout: Layout, chunk_cache_memory: usize) -> Fixture {
     let zones = [1, 2, 3].map(|seed| SimZone::new(seed).with_chunk_bytes_max(1 << 20));
     let limits = ZonesConfig { write_bytes_max: 8 << 20, straggler_bytes_max: 8 << 20, ..zones_configuration() };
-    let fixture = Fixture::with_zones(zones, limits, ReplicatorConfig { write_memory: 8 << 20, ..configuration() }).await;
+    let config = ReplicatorConfig { write_memory: 8 << 20, chunk_cache_memory, ..configuration() };
+    let fixture = Fixture::with_zones(zones, limits, config).await;
     fixture.put(1, LENGTH).await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
     if layout == Layout::ErasureCoded {
         convert(&fixture, layout).await;
     }
+    fixture
+}
+
+async fn damaged(layout: Layout, frame: fn(usize) -> usize) -> Fixture {
+    damage(stored(layout, 0).await, frame).await
+}
+
+/// Corrupts one frame in each copy or shard of object 1. `frame` selects it by the slot's position.
+pub(super) async fn damage(fixture: Fixture, frame: fn(usize) -> usize) -> Fixture {
     let blob = fixture.blobs(1).await.remove(0);
     assert_eq!(blob.content.chunks.len(), 1);
-    for (position, (ordinal, zone)) in layout.slots(0).into_iter().enumerate() {
+    for (position, (ordinal, zone)) in blob.content.layout.slots(0).into_iter().enumerate() {
         let (_, serial) = parse(&blob.content.replica(ordinal, zone).unwrap().locator);
         fixture.zones[zone.get()]
             .state

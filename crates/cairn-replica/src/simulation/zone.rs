@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use cairn_types::{ChunkId, Incarnation, Locator, SessionId};
-use cairn_zone::{Capabilities, Found, Page, Placed, Usage, VolumeTask, Zone, ZoneError};
+use cairn_zone::{Capabilities, Found, Page, Placed, ReadSize, Usage, VolumeTask, Zone, ZoneError};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use rand::{Rng, SeedableRng};
@@ -45,7 +45,6 @@ impl Stored {
     }
 }
 
-#[allow(clippy::struct_excessive_bools, reason = "each is an independent fault")]
 pub(super) struct ZoneState {
     pub incarnation: u64,
     pub health: Health,
@@ -69,7 +68,11 @@ pub(super) struct ZoneState {
     pub operations: u64,
     /// The number of delete requests, whatever their size.
     pub deletes: u64,
-    pub prefers_whole_reads: bool,
+    pub read_size: ReadSize,
+    /// The time that the distance to the zone adds to each operation.
+    pub distance: Duration,
+    /// Volumes whose reads never return while the zone is healthy.
+    pub stalled_volumes: BTreeSet<u32>,
     /// Whether it acknowledges writes and stores other bytes.
     pub corrupts_writes: bool,
     /// The usage that the zone reports.
@@ -151,7 +154,9 @@ impl SimZone {
                 random: ChaCha8Rng::seed_from_u64(seed),
                 operations: 0,
                 deletes: 0,
-                prefers_whole_reads: false,
+                read_size: ReadSize::Small,
+                distance: Duration::ZERO,
+                stalled_volumes: BTreeSet::new(),
                 corrupts_writes: false,
                 usage: Usage { free_bytes: Some(1 << 40), ..Usage::default() },
             })),
@@ -201,7 +206,7 @@ impl SimZone {
         let mut state = self.state.lock();
         state.operations += 1;
         let slow = if state.health == Health::Slow { 40 } else { 1 };
-        let delay = Duration::from_micros(state.random.random_range(100..8_000) * slow);
+        let delay = Duration::from_micros(state.random.random_range(100..8_000) * slow) + state.distance;
         if !state.faulty {
             return (Fault::Good, delay);
         }
@@ -323,6 +328,9 @@ impl Zone for SimZone {
     ) -> BoxFuture<'a, Result<Bytes, ZoneError>> {
         Box::pin(async move {
             let (incarnation, serial) = parse(locator);
+            if self.state.lock().stalled_volumes.contains(&volume_of(serial)) {
+                return std::future::pending().await;
+            }
             self.perform(move |state| {
                 if state.offline_volumes.contains(&volume_of(serial)) {
                     return Err(ZoneError::VolumeUnavailable("a server is off".into()));
@@ -409,8 +417,8 @@ impl Zone for SimZone {
         Box::pin(async move { Ok(usage) })
     }
 
-    fn prefers_whole_reads(&self) -> bool {
-        self.state.lock().prefers_whole_reads
+    fn read_size(&self) -> ReadSize {
+        self.state.lock().read_size
     }
 
     fn quarantined_volumes(&self) -> BTreeSet<u32> {

@@ -71,7 +71,7 @@ use self::core::Core;
 use self::format::NeedleAddress;
 use self::http_client::joined;
 use self::record::ClusterRecordStore;
-use crate::{Capabilities, CopyState, Page, Placed, Usage, VolumeFinder, VolumeTask, Zone, ZoneError};
+use crate::{Capabilities, CopyState, Page, Placed, ReadSize, Usage, VolumeFinder, VolumeTask, Zone, ZoneError};
 
 /// Parameters for opening a zone.
 pub struct Opening {
@@ -254,8 +254,8 @@ impl Zone for SeaweedZone {
         self.core.usage().boxed()
     }
 
-    fn prefers_whole_reads(&self) -> bool {
-        self.core.versions.any_is_recent()
+    fn read_size(&self) -> ReadSize {
+        if self.core.versions.any_is_recent() { ReadSize::Whole } else { ReadSize::Large }
     }
 
     fn copy_state(&self, locator: &Locator) -> CopyState {

@@ -234,7 +234,7 @@ async fn by_default_every_version_gets_a_sync_request() {
         write(&zone, counter).await.expect("writing");
     }
     assert_eq!(["put ", "unforwarded ", "sync "].map(|kind| fake.logged(kind).len()), [3, 0, 3]);
-    assert!(!zone.prefers_whole_reads());
+    assert_eq!(zone.read_size(), crate::ReadSize::Large);
 }
 
 /// Trap 1: each response decides, because an administrator can downgrade a server at any time.
@@ -252,10 +252,10 @@ async fn with_skip_index_sync_only_an_old_version_gets_a_sync_request() {
         ["put ", "unforwarded ", "sync "].map(|kind| fake.logged(kind).len())
     };
     assert_eq!(requests_of(1, &[old]).await, [1, 0, 1]);
-    assert!(!zone.prefers_whole_reads());
+    assert_eq!(zone.read_size(), crate::ReadSize::Large);
     assert_eq!(requests_of(2, &[recent]).await, [1, 0, 1], "this write may have been forwarded");
     assert_eq!(requests_of(3, &[recent]).await, [1, 1, 0]);
-    assert!(zone.prefers_whole_reads(), "trap 25");
+    assert_eq!(zone.read_size(), crate::ReadSize::Whole, "trap 25");
     // Deleting the first attempt's needle can add a sync.
     assert!(matches!(requests_of(4, &[old, old]).await, [2, 1, (1..)]), "a downgrade repeats the write: {:?}", fake.log());
 }

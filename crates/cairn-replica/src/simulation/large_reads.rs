@@ -1,0 +1,119 @@
+//! Tests of reads from zones that prefer large pieces or whole chunks.
+
+use std::ops::Range;
+use std::sync::LazyLock;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_types::ZoneIndex;
+use cairn_types::frame::FRAME_DATA_LENGTH;
+use cairn_zone::ReadSize;
+use tokio::time::Instant;
+
+use super::checker::body;
+use super::drivers::{Fixture, read_to_end};
+use super::zone::{Health, SimZone, parse, volume_of};
+use crate::data_path::read::{BlobReader, ReadError};
+use crate::replicator::ReplicatorConfig;
+use crate::zones::ZonesConfig;
+
+/// Three chunks, of 54, 53 and 53 frames.
+const ALL: Range<usize> = 0..10 << 20;
+static BODY: LazyLock<Bytes> = LazyLock::new(|| body(1, ALL.end));
+/// Room for one chunk, and for the next with its hedged read.
+const MEMORY: usize = 160 * FRAME_DATA_LENGTH;
+
+async fn stored(read_size: ReadSize) -> Fixture {
+    let zones = [1, 2, 3].map(|seed| SimZone::new(seed).with_chunk_bytes_max(4 << 20));
+    zones[1].state.lock().read_size = read_size;
+    let config = ReplicatorConfig { read_memory: MEMORY, ..ReplicatorConfig::default() };
+    let fixture = Fixture::with_zones(zones, ZonesConfig::default(), config).await;
+    fixture.put(1, ALL.end).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    fixture
+}
+
+async fn reader(fixture: &Fixture, range: &Range<usize>) -> BlobReader {
+    fixture.reader(&fixture.blobs(1).await[0], range.start as u64..range.end as u64).unwrap()
+}
+
+/// Verifies a range, and returns the number of pieces that it was read in.
+async fn pieces(fixture: &Fixture, range: Range<usize>) -> u64 {
+    let before = fixture.replicator.reads.load(Ordering::Relaxed);
+    assert!(read_to_end(reader(fixture, &range).await).await.unwrap() == BODY[range]);
+    fixture.replicator.reads.load(Ordering::Relaxed) - before
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_zones_preference_decides_the_number_of_requests() {
+    for (size, all, inner) in [(ReadSize::Small, 13, 13), (ReadSize::Large, 5, 5), (ReadSize::Whole, 3, 5)] {
+        let fixture = stored(size).await;
+        fixture.operations();
+        assert_eq!((pieces(&fixture, ALL).await, fixture.operations()), (all, [all, 0, 0]), "{size:?}");
+        assert_eq!(pieces(&fixture, 1..ALL.end - 1).await, inner, "{size:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stalled_reader_holds_its_memory_and_blocks_no_other() {
+    let fixture = stored(ReadSize::Large).await;
+    let (mut stalled, free) = (reader(&fixture, &ALL).await, || fixture.replicator.large_reads.budget.free());
+    let mut received = stalled.next().await.unwrap().unwrap().len();
+    assert_eq!(free(), MEMORY, "a client that reads little gets small pieces");
+    while received < 4 << 20 {
+        received += stalled.next().await.unwrap().unwrap().len();
+    }
+    assert_eq!(free(), MEMORY - (53 + 2 * 53) * FRAME_DATA_LENGTH);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(pieces(&fixture, ALL).await, 13);
+    drop(stalled);
+    assert_eq!((pieces(&fixture, ALL).await, free()), (5, MEMORY));
+}
+
+#[tokio::test(start_paused = true)]
+async fn b1_the_last_frame_of_a_large_piece_is_verified() {
+    let fixture = stored(ReadSize::Large).await;
+    for stored in fixture.zones[0].state.lock().chunks.values_mut() {
+        stored.flip_bit(stored.bytes.len() - 100);
+    }
+    assert_eq!((pieces(&fixture, ALL).await, fixture.corruption_found()), (5, 3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_piece_on_a_stalled_disk_or_in_a_hung_zone_is_hedged() {
+    let fixture = stored(ReadSize::Whole).await;
+    let (_, serial) = parse(&fixture.blobs(1).await[0].content.replica(1, ZoneIndex(0)).unwrap().locator);
+    let hedged = async || {
+        let (began, hedged) = (Instant::now(), &fixture.replicator.counters().reads_hedged);
+        assert_eq!(pieces(&fixture, ALL).await, 3);
+        assert!(began.elapsed() < Duration::from_millis(900), "{:?}", began.elapsed());
+        hedged.swap(0, Ordering::Relaxed)
+    };
+    fixture.zones[0].state.lock().stalled_volumes = [volume_of(serial)].into();
+    assert_eq!(hedged().await, 1);
+    fixture.zones[0].set_health(Health::Hung);
+    assert_eq!(hedged().await, 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_congested_link_pauses_large_pieces() {
+    let fixture = stored(ReadSize::Large).await;
+    for distance in [Duration::from_millis(1_200), Duration::ZERO] {
+        fixture.zones.iter().for_each(|zone| zone.state.lock().distance = distance);
+        assert_eq!(pieces(&fixture, ALL).await, 13);
+    }
+    tokio::time::sleep(Duration::from_secs(31)).await;
+    assert_eq!(pieces(&fixture, ALL).await, 5);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_large_piece_that_misses_its_deadline_is_resumed_in_small_ones() {
+    let (fixture, deadline) = (stored(ReadSize::Whole).await, ZonesConfig::default().read_deadline);
+    fixture.zones.iter().for_each(|zone| zone.state.lock().distance = deadline);
+    let began = Instant::now();
+    assert_eq!(reader(&fixture, &ALL).await.next().await, Some(Err(ReadError::Unavailable)));
+    assert!(began.elapsed() < deadline * 2, "{:?}", began.elapsed());
+    fixture.zones.iter().for_each(|zone| zone.state.lock().distance = Duration::ZERO);
+    assert_eq!(pieces(&fixture, ALL).await, 13);
+}
