@@ -25,6 +25,7 @@ mod targets;
 mod traffic;
 mod variants;
 mod workloads;
+mod write_scaling;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -39,6 +40,8 @@ use subject::Endpoint as _;
 
 /// The time limit of a benchmark run.
 const HOURS_MAX: u64 = 3;
+/// The packages that a benchmark runs. Each has a program of the same name.
+const PROGRAMS: [&str; 2] = ["cairn", "cairn-load"];
 
 /// The options of `cargo xtask bench`.
 #[allow(clippy::struct_excessive_bools, reason = "command-line flags")]
@@ -52,7 +55,7 @@ pub struct Arguments {
     #[arg(long, exclusive = true)]
     render: bool,
     /// Measure only these operations: put, get, uncached, multipart, list, mixed. The first three take a size, as in put-4k: 4k,
-    /// 64k, 256k, 1m or 10m.
+    /// 64k, 256k, 1m or 10m. --workloads and --write-scaling list their own names.
     #[arg(long, value_name = "OPERATION", value_delimiter = ',')]
     only: Vec<String>,
     /// The numbers of concurrent connections to measure.
@@ -61,7 +64,7 @@ pub struct Arguments {
     /// The services to measure: cairn, seaweedfs, minio, garage.
     ///
     /// These are variants of Cairn: previous (another binary), policy (a bucket policy of 20 statements), anonymous (the same
-    /// policy, with GETs that have no credentials) and sse-s3 (default encryption).
+    /// policy, with GETs that have no credentials), sse-s3 (default encryption) and logging (server access logs).
     #[arg(long, value_name = "PEER", value_delimiter = ',', default_value = "cairn,seaweedfs,minio")]
     peers: Vec<String>,
     /// Add the peer `previous` with this binary, which should be a release build. That peer defaults to `CAIRN_PREVIOUS_BINARY`.
@@ -77,6 +80,9 @@ pub struct Arguments {
     /// The duration of one measurement, in seconds. With --publish the default is 1.
     #[arg(long, default_value_t = 2.0, default_value_if("publish", "true", "1"))]
     seconds: f64,
+    /// The same for GETs of 10 MiB, of which each connection finishes only a few per second.
+    #[arg(long, value_name = "SECONDS", default_value_t = 10.0)]
+    large_get_seconds: f64,
     /// The number of rounds.
     #[arg(long, default_value_t = 3)]
     rounds: usize,
@@ -86,6 +92,9 @@ pub struct Arguments {
     /// Use the existing release binaries.
     #[arg(long)]
     no_build: bool,
+    /// Build nothing, and measure the programs cairn and cairn-load in this directory, such as target/debug.
+    #[arg(long, value_name = "DIRECTORY", conflicts_with_all = ["publish", "size"])]
+    binaries: Option<PathBuf>,
     /// Also write the results to this file as JSON.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
@@ -112,9 +121,17 @@ pub struct Arguments {
     /// get at 4k, 256k, 1m and 10m. The client reads at random what it has just written.
     #[arg(long, requires = "clusters", group = "lab", conflicts_with_all = ["recent_seaweedfs", "unsigned"])]
     balancer: bool,
-    /// Run DuckDB, the AWS CLI, restic and reads of ranges through the load balancer.
-    #[arg(long, requires = "clusters", group = "lab", conflicts_with_all = ["only", "json"])]
+    /// Run DuckDB, the AWS CLI, restic and reads of ranges through the load balancer. The names for --only are ranges,
+    /// ranges-coded, duckdb, upload, download, download-coded and restic.
+    #[arg(long, requires = "clusters", group = "lab", conflicts_with = "json")]
     workloads: bool,
+    /// Measure 4 KiB PUTs to one bucket through one, two and three gateways, each with --connections. The names for --only are
+    /// plain, quota and retention. No peer is measured.
+    #[arg(long, requires = "clusters", group = "lab", conflicts_with = "json")]
+    write_scaling: bool,
+    /// Turn off the chunk cache of Cairn's gateways in the lab, as if the data were far larger than their memory.
+    #[arg(long, requires = "clusters")]
+    no_chunk_cache: bool,
     /// Measure the round trips of a PUT after a pause, on a link that delays packets. No peer is measured.
     #[arg(long, requires = "clusters", group = "lab", conflicts_with_all = ["only", "json"])]
     idle: bool,
@@ -140,7 +157,14 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitC
         return publish::render(workspace.root());
     }
     // Mistakes in the options are reported before the build.
-    cases::select(&arguments.only, &arguments.connections)?;
+    if arguments.workloads {
+        workloads::select(&arguments.only)?;
+    } else if arguments.write_scaling {
+        write_scaling::select(&arguments.only)?;
+    } else {
+        cases::select(&arguments.only, &arguments.connections)?;
+    }
+    let binaries = arguments.binaries.as_deref().map(binaries_in).transpose()?;
     let mut peers = arguments.peers.iter().map(|name| Peer::named(name)).collect::<anyhow::Result<Vec<_>>>()?;
     peers.extend(arguments.long.then_some(Peer::Garage));
     peers.extend(arguments.previous.is_some().then_some(Peer::Previous));
@@ -151,9 +175,10 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitC
     peers.contains(&Peer::Previous).then(|| embedded::previous_binary(arguments)).transpose()?;
     ensure!(!peers.is_empty() && arguments.rounds > 0, "nothing to measure");
     let (mut context, log_path) = Context::of_command("bench", workspace, HOURS_MAX * 60)?;
+    context.binaries = binaries;
     println!("building and installing the peers; the output is in {}", log_path.display());
     // Build them separately, so that Cairn has exactly the features of a release.
-    let packages: &[&str] = if arguments.no_build { &[] } else { &["cairn", "cairn-load"] };
+    let packages: &[&str] = if arguments.no_build || context.binaries.is_some() { &[] } else { &PROGRAMS };
     for package in packages {
         let mut build = workspace.cargo(&["build", "--locked", "--release", "--package", package]);
         context.run(&mut build).with_context(|| format!("cannot build {package}"))?;
@@ -179,6 +204,9 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitC
     if arguments.workloads {
         return workloads::run(context, arguments);
     }
+    if arguments.write_scaling {
+        return write_scaling::run(context, arguments);
+    }
     if arguments.idle {
         return idle::run(context, arguments);
     }
@@ -190,6 +218,14 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitC
     }
     let results = embedded::measure(&mut context, arguments, &peers)?;
     conclude(workspace, arguments, &results.markdown(), &results.json(), &targets::missed(&results, targets::on_one_machine))
+}
+
+/// The absolute path of a directory that has all programs.
+fn binaries_in(directory: &Path) -> anyhow::Result<PathBuf> {
+    for program in PROGRAMS {
+        ensure!(directory.join(program).is_file(), "the directory {} of --binaries has no {program}", directory.display());
+    }
+    Ok(directory.canonicalize()?)
 }
 
 /// Prints and saves the results, and fails if a target was missed.
@@ -220,7 +256,7 @@ fn fresh_scratch(context: &Context<'_>) -> anyhow::Result<PathBuf> {
 }
 
 fn load_generator(context: &Context<'_>) -> PathBuf {
-    context.workspace.target().join("release").join("cairn-load")
+    context.program("cairn-load")
 }
 
 /// Runs the load generator against a service and returns its report.

@@ -57,7 +57,8 @@ pub fn measure(context: &mut Context<'_>, arguments: &Arguments) -> anyhow::Resu
     let mut results = Results::new(machine, LABS.map(|(peer, ..)| peer).to_vec());
     let mut subjects = Vec::new();
     for ((peer, _, weed), name) in LABS.into_iter().zip(&names) {
-        let shape = Shape { stack: if peer == Peer::Cairn { Stack::Cairn } else { Stack::SeaweedFs }, ..Shape::default() };
+        let stack = if peer == Peer::Cairn { Stack::Cairn } else { Stack::SeaweedFs };
+        let shape = Shape { stack, ..clusters::default_shape(arguments) };
         let programs = Programs { weed: weed.program(&context.workspace.tools()), ..Programs::of(context) };
         Lab::up(name, shape, &programs, &context.workspace.logs().join("bench-lab"), &mut |line| println!("{line}"))?;
         subjects.push(Subject::new(context, Balancer { peer, lab: name.clone() }, arguments)?);

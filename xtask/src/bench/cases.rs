@@ -48,6 +48,11 @@ impl Operation {
         sizes.into_iter().flat_map(|bytes| [Kind::Put, Kind::GetRecent].map(|kind| Self { kind, bytes })).collect()
     }
 
+    /// Whether it needs long rounds, because a connection finishes few such requests in a second.
+    pub fn is_large_get(self) -> bool {
+        matches!(self.kind, Kind::GetUncached | Kind::Get | Kind::GetRecent) && self.bytes > MIB
+    }
+
     fn size(self, kibibytes: &str, mebibytes: &str) -> String {
         if self.bytes < MIB { format!("{}{kibibytes}", self.bytes / KIB) } else { format!("{}{mebibytes}", self.bytes / MIB) }
     }
@@ -106,6 +111,19 @@ pub fn select(only: &[String], connections: &[usize]) -> anyhow::Result<Vec<Case
 /// Like [`select`], for the benchmark through the load balancer. Each GET directly follows the PUT of its size.
 pub fn select_for_balancer(only: &[String], connections: &[usize]) -> anyhow::Result<Vec<Case>> {
     select_from(Operation::through_balancer(), only, connections)
+}
+
+/// The items that `only` names, or all of them if it is empty.
+pub fn select_named<T>(all: Vec<T>, name_of: fn(&T) -> &'static str, only: &[String]) -> anyhow::Result<Vec<T>> {
+    if let Some(name) = only.iter().find(|name| !all.iter().any(|item| name_of(item).eq_ignore_ascii_case(name))) {
+        let mut names: Vec<_> = all.iter().map(name_of).collect();
+        names.dedup();
+        bail!("unknown case {name:?}; choose from {}", names.join(", "));
+    }
+    Ok(all
+        .into_iter()
+        .filter(|item| only.is_empty() || only.iter().any(|name| name_of(item).eq_ignore_ascii_case(name)))
+        .collect())
 }
 
 fn select_from(all: Vec<Operation>, only: &[String], connections: &[usize]) -> anyhow::Result<Vec<Case>> {

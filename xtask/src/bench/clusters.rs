@@ -133,7 +133,17 @@ pub fn measure<T>(
 pub fn shape(peer: Peer, arguments: &Arguments) -> Shape {
     let stack = if peer == Peer::Cairn { Stack::Cairn } else { Stack::SeaweedFs };
     let skip_index_sync = arguments.recent_seaweedfs;
-    Shape { stack, round_trip_ms: ROUND_TRIP_MS, filer_on_postgresql: true, skip_index_sync, ..Shape::default() }
+    Shape { stack, round_trip_ms: ROUND_TRIP_MS, filer_on_postgresql: true, skip_index_sync, ..default_shape(arguments) }
+}
+
+/// The lab of `cargo xtask lab up`, with the gateways that the options ask for.
+pub fn default_shape(arguments: &Arguments) -> Shape {
+    if arguments.no_chunk_cache { without_chunk_cache() } else { Shape::default() }
+}
+
+/// A lab in which every read reaches the zones.
+pub fn without_chunk_cache() -> Shape {
+    Shape { gateway: format!("{} --chunk-cache-size 0", gateway::CAIRN), ..Shape::default() }
 }
 
 /// Converts the objects of a storage class, which have this size in all.
@@ -233,14 +243,19 @@ pub fn client_command(lab: &Name, place: Place, program: &Path) -> Command {
 /// The CPU time of all processes in the datacentres, including those that have exited.
 pub fn settled_cpu(lab: &Name) -> anyhow::Result<Duration> {
     sleep(SETTLE);
+    Zone::ALL.into_iter().map(|zone| cpu_of(lab, zone, |_| true)).sum()
+}
+
+/// The CPU time of the processes in a datacentre whose names are wanted.
+pub fn cpu_of(lab: &Name, zone: Zone, is_wanted: impl Fn(&str) -> bool) -> anyhow::Result<Duration> {
+    let processes = namespaces::processes(&lab.namespace(Place::Zone(zone)))?;
+    ensure!(!processes.is_empty(), "nothing runs in {}", zone.name());
     let mut ticks = 0;
-    for zone in Zone::ALL {
-        let processes = namespaces::processes(&lab.namespace(Place::Zone(zone)))?;
-        ensure!(!processes.is_empty(), "nothing runs in {}", zone.name());
-        for process in processes {
-            // A process that has just exited is counted with its parent.
-            let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
-            ticks += cpu_ticks_with_children(&stat).unwrap_or_default();
+    for process in processes {
+        // A process that has just exited is counted with its parent.
+        let read = |file: &str| std::fs::read_to_string(format!("/proc/{process}/{file}")).unwrap_or_default();
+        if is_wanted(read("comm").trim()) {
+            ticks += cpu_ticks_with_children(&read("stat")).unwrap_or_default();
         }
     }
     Ok(Duration::from_millis(ticks * 1000 / rustix::param::clock_ticks_per_second()))

@@ -148,7 +148,7 @@ impl Bench<'_, '_> {
     }
 
     fn admin(&self, arguments: &[&str]) -> anyhow::Result<Value> {
-        let mut command = Command::new(self.context.workspace.target().join("release").join("cairn"));
+        let mut command = Command::new(self.context.cairn());
         command.current_dir(&self.directory).args(["admin", "--data", "data", "--json"]).args(arguments);
         serde_json::from_str(&process::capture(&mut command)?).context("`cairn admin` printed no JSON")
     }

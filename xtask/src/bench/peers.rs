@@ -65,10 +65,13 @@ impl Peer {
             "policy" => Ok(Self::Variant(Variant::Policy)),
             "anonymous" => Ok(Self::Variant(Variant::Anonymous)),
             "sse-s3" => Ok(Self::Variant(Variant::SseS3)),
+            "logging" => Ok(Self::Variant(Variant::Logging)),
             "seaweedfs" => Ok(Self::SeaweedFs),
             "minio" => Ok(Self::MinIo),
             "garage" => Ok(Self::Garage),
-            _ => bail!("unknown peer {name:?}; choose from cairn, seaweedfs, minio, garage, previous, policy, anonymous, sse-s3"),
+            _ => bail!(
+                "unknown peer {name:?}; choose from cairn, seaweedfs, minio, garage, previous, policy, anonymous, sse-s3, logging"
+            ),
         }
     }
 
@@ -80,6 +83,7 @@ impl Peer {
             Self::Variant(Variant::Policy) => "policy",
             Self::Variant(Variant::Anonymous) => "anonymous",
             Self::Variant(Variant::SseS3) => "sse-s3",
+            Self::Variant(Variant::Logging) => "logging",
             Self::SeaweedFs => "seaweedfs",
             Self::OlderSeaweedFs => "seaweedfs-4.18",
             Self::MinIo => "minio",
@@ -95,6 +99,7 @@ impl Peer {
             Self::Variant(Variant::Policy) => "Policy",
             Self::Variant(Variant::Anonymous) => "Anonymous",
             Self::Variant(Variant::SseS3) => "SSE-S3",
+            Self::Variant(Variant::Logging) => "Logging",
             Self::SeaweedFs => "SeaweedFS",
             Self::OlderSeaweedFs => "SeaweedFS 4.18",
             Self::MinIo => "MinIO",
@@ -135,7 +140,7 @@ impl Service {
         Self::launch(context, peer, directory, options, None)
     }
 
-    /// `binary` replaces Cairn's release build.
+    /// `binary` replaces the binary under test.
     fn launch(
         context: &mut Context<'_>,
         peer: Peer,
@@ -176,8 +181,7 @@ impl Service {
         binary: Option<&Path>,
     ) -> anyhow::Result<()> {
         let admin = ports::port();
-        let release = context.workspace.target().join("release").join("cairn");
-        let mut command = Command::new(binary.unwrap_or(&release));
+        let mut command = Command::new(binary.map_or_else(|| context.cairn(), Path::to_owned));
         command
             .args([
                 "serve",

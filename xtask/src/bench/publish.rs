@@ -42,6 +42,7 @@ pub fn run(context: &mut Context<'_>, arguments: &Arguments) -> anyhow::Result<E
         version,
         machine,
         seconds: arguments.seconds,
+        large_get_seconds: Some(arguments.large_get_seconds),
         embedded: Table::of(&embedded::measure(context, &with(OPERATIONS, false), &peers)?)?,
         clustered: Table::of(&clusters::measure(context, &with(OPERATIONS, true), |_, _| Ok(()))?.0)?,
         balancer: Table::of(&balancer::measure(context, &with(BALANCED, false))?)?,

@@ -66,6 +66,9 @@ impl<'run, E: Endpoint> Subject<'run, E> {
         let mut subject = Self { endpoint, arguments, objects: BTreeMap::new() };
         subject.prepare(context, &["create-bucket"])?;
         if let Peer::Variant(variant) = subject.endpoint.peer() {
+            if let Some(bucket) = variant.target_bucket() {
+                subject.prepare(context, &["create-bucket", "--bucket", bucket])?;
+            }
             let (subresource, document) = variant.configuration();
             subject.prepare(context, &["configure", "--subresource", subresource, "--document", document])?;
         }
@@ -83,7 +86,7 @@ impl<'run, E: Endpoint> Subject<'run, E> {
         let (command, objects) = match kind {
             Kind::Put => ("put", WRITTEN_BYTES_MAX / bytes),
             Kind::Multipart => ("multipart", WRITTEN_BYTES_MAX / bytes),
-            Kind::GetUncached => ("get-each", (128 * MIB / bytes).clamp(32, 1000)),
+            Kind::GetUncached => ("get-each", (128 * MIB / bytes).clamp(64, 1000)),
             Kind::Get => ("get", hot),
             // Every service gets the same number of objects, so a slow writer has no smaller set to cache.
             Kind::GetRecent => ("get", (160 * MIB / bytes).min(250)),
@@ -104,7 +107,8 @@ impl<'run, E: Endpoint> Subject<'run, E> {
         if kind == Kind::GetUncached {
             page_cache::evict_all(&self.endpoint.directory())?;
         }
-        let load = format!("{command} {data} --connections {connections} --seconds {}", self.arguments.seconds);
+        let seconds = if case.operation.is_large_get() { self.arguments.large_get_seconds } else { self.arguments.seconds };
+        let load = format!("{command} {data} --connections {connections} --seconds {seconds}");
         let mut load = words(&load);
         load.extend((self.endpoint.peer() == Peer::Variant(Variant::Anonymous)).then_some("--anonymous"));
         let before = self.endpoint.settled_cpu()?;
@@ -138,7 +142,8 @@ impl<'run, E: Endpoint> Subject<'run, E> {
 
     fn load(&self, context: &mut Context<'_>, load: &[&str]) -> anyhow::Result<Value> {
         let mut command = self.endpoint.load_command(context);
-        report_of(context, command.args(load).args(["--bucket", "bench"]).args(self.arguments.unsigned.then_some("--unsigned")))
+        let bucket: &[&str] = if load.contains(&"--bucket") { &[] } else { &["--bucket", "bench"] };
+        report_of(context, command.args(load).args(bucket).args(self.arguments.unsigned.then_some("--unsigned")))
     }
 }
 

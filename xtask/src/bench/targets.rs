@@ -21,6 +21,7 @@ pub fn on_one_machine(peer: Peer, operation: Operation) -> Vec<Target> {
         (Peer::MinIo, _) if operation == LARGE_PUT => vec![Target::CpuAtMost(1.25)],
         (Peer::Previous, _) => vec![Target::RateAtLeast(0.95)],
         (Peer::Variant(Variant::SseS3), Kind::Put | Kind::Get) if is_smallest_or_largest => vec![Target::RateAtLeast(0.85)],
+        (Peer::Variant(Variant::Logging), Kind::Get) if operation.bytes == 4 * KIB => vec![Target::RateAtLeast(0.9)],
         _ => Vec::new(),
     }
 }

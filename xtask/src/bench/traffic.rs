@@ -11,11 +11,11 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 
 use super::cases::{KIB, MIB};
-use super::clusters::{Labs, erasure_code, load_command};
+use super::clusters::{Labs, erasure_code, load_command, without_chunk_cache};
 use super::{Arguments, conclude, report_of};
 use crate::lab::life::{Lab, wait_until};
 use crate::lab::plan::{Place, Zone, ports};
-use crate::lab::stack::{Shape, balancer, gateway};
+use crate::lab::stack::{balancer, gateway};
 use crate::lab::{database, namespaces};
 use crate::provision::{HAPROXY, MINIO_GO_LOAD};
 use crate::steps::Context;
@@ -37,9 +37,7 @@ struct Meter<'a, 'run> {
 pub fn run(mut context: Context<'_>, arguments: &Arguments) -> anyhow::Result<ExitCode> {
     let mut labs = Labs::new(&mut context, &["benchtraffic"], arguments)?;
     MINIO_GO_LOAD.provide(&mut context)?;
-    // Without a cache, every read reaches the zones.
-    let gateway = format!("{} --chunk-cache-size 0", gateway::CAIRN);
-    let lab = labs.bring_up(&context, Shape { gateway, ..Shape::default() })?;
+    let lab = labs.bring_up(&context, without_chunk_cache())?;
     let zone = database::primary(lab.name())?.others().next().context("the lab has one datacentre")?;
     let haproxy = HAPROXY.program(&context.workspace.tools());
     let own = balancer::start_in(lab.name(), zone, &format!("haproxy-{}.cfg", zone.name()), 8001, &haproxy)?;

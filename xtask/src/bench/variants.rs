@@ -5,6 +5,8 @@
 const POLICY: &str = include_str!("policy.json");
 const SSE_S3: &str = "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256\
                       </SSEAlgorithm></ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>";
+const LOGGING: &str = "<BucketLoggingStatus><LoggingEnabled><TargetBucket>bench-logs</TargetBucket>\
+                       <TargetPrefix>logs/</TargetPrefix></LoggingEnabled></BucketLoggingStatus>";
 
 /// A feature to measure.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -15,6 +17,8 @@ pub enum Variant {
     Anonymous,
     /// Default encryption with SSE-S3.
     SseS3,
+    /// Server access logs to a second bucket.
+    Logging,
 }
 
 impl Variant {
@@ -23,6 +27,12 @@ impl Variant {
         match self {
             Self::Policy | Self::Anonymous => ("policy", POLICY),
             Self::SseS3 => ("encryption", SSE_S3),
+            Self::Logging => ("logging", LOGGING),
         }
+    }
+
+    /// The bucket that the configuration refers to, if any.
+    pub fn target_bucket(self) -> Option<&'static str> {
+        (self == Self::Logging).then_some("bench-logs")
     }
 }

@@ -24,6 +24,8 @@ pub struct Context<'run> {
     pub long: bool,
     /// Whether to test the release binary. Otherwise tests use the debug binary, which needs no extra build.
     pub released: bool,
+    /// The directory of the programs to use instead of those of a build.
+    pub binaries: Option<PathBuf>,
     /// The CPU time of coverage-guided fuzzing for each target.
     pub fuzz_seconds: u32,
     pub deadline: Instant,
@@ -40,7 +42,7 @@ impl<'run> Context<'run> {
         let log = File::options().create(true).read(true).append(true).open(&path);
         let log = log.with_context(|| format!("cannot open {}", path.display()))?;
         let deadline = clock::now() + Duration::from_secs(minutes_max * 60);
-        Ok(Self { name, workspace, long: false, released: false, fuzz_seconds: 0, deadline, log, failures: 0 })
+        Ok(Self { name, workspace, long: false, released: false, binaries: None, fuzz_seconds: 0, deadline, log, failures: 0 })
     }
 
     /// The context of a command other than `test`, which uses the release binary. Also returns the path of its log.
@@ -52,8 +54,14 @@ impl<'run> Context<'run> {
 impl Context<'_> {
     /// The path of the `cairn` binary under test.
     pub fn cairn(&self) -> PathBuf {
-        let built = || self.workspace.target().join(if self.released { "release" } else { "debug" }).join("cairn");
-        std::env::var_os(BINARY).and_then(|path| std::path::absolute(path).ok()).unwrap_or_else(built)
+        let named = std::env::var_os(BINARY).filter(|_| self.binaries.is_none());
+        named.and_then(|path| std::path::absolute(path).ok()).unwrap_or_else(|| self.program("cairn"))
+    }
+
+    /// The path of one of the workspace's programs.
+    pub fn program(&self, name: &str) -> PathBuf {
+        let built = || self.workspace.target().join(if self.released { "release" } else { "debug" });
+        self.binaries.clone().unwrap_or_else(built).join(name)
     }
 
     /// Writes a line to the step's log.

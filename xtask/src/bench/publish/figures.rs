@@ -16,6 +16,8 @@ pub struct Run {
     pub machine: String,
     /// The duration of one measurement.
     pub seconds: f64,
+    /// The same for GETs of 10 MiB, if the run had a separate one.
+    pub large_get_seconds: Option<f64>,
     pub embedded: Table,
     pub clustered: Table,
     pub balancer: Table,

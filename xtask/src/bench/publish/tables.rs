@@ -33,7 +33,11 @@ impl Table {
 pub fn summary(run: &Run) -> String {
     let rounds = run.embedded.rows.first().map_or(0, |row| row.cairn.len());
     let Run { version, machine, seconds, .. } = run;
-    format!("The run measured `{version}` in {rounds} rounds of {seconds} s.\nThe machine had {machine}.\n\n{}", weakest(run))
+    let large = run.large_get_seconds.map(|seconds| format!(", or {seconds} s for GETs of 10 MiB")).unwrap_or_default();
+    format!(
+        "The run measured `{version}` in {rounds} rounds of {seconds} s{large}.\nThe machine had {machine}.\n\n{}",
+        weakest(run)
+    )
 }
 
 /// A few rows of both modes, and the weakest case of each table.
