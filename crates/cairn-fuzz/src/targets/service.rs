@@ -37,6 +37,10 @@ const HANG_TIMEOUT: Duration = Duration::from_secs(600);
 /// Longer than any timeout of the service.
 const RESPONSE_WAIT: Duration = Duration::from_secs(200);
 
+const LOG_FIELDS: &str = "time log request_id remote operation method status error bucket key access_key_id user_agent received_bytes \
+    sent_bytes duration_ms outcome slow client tenant tenant_id account user role session version_id admission_ms rate_limit_ms \
+    catalog_ms zones_ms client_ms limit reason result";
+
 type Lines = Arc<Mutex<Vec<String>>>;
 
 /// A service with one bucket and one object.
@@ -193,13 +197,12 @@ impl Fixture {
             if self.form == AccessLogFormat::Json {
                 let fields: serde_json::Map<String, serde_json::Value> =
                     serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line:?}"));
-                let known = ["time", "log", "request_id", "remote", "operation", "method", "status", "error", "bucket", "key"];
-                let also = ["access_key_id", "user_agent", "received_bytes", "sent_bytes", "duration_ms", "outcome", "slow"];
-                assert!(fields.keys().all(|name| known.contains(&name.as_str()) || also.contains(&name.as_str())), "{line:?}");
-                assert!(fields.get("status").is_some_and(serde_json::Value::is_u64), "{line:?}");
+                assert!(fields.keys().all(|name| LOG_FIELDS.split_whitespace().any(|known| known == name)), "{line:?}");
+                assert_eq!(fields.get("status").is_some_and(serde_json::Value::is_u64), fields["log"] == "access", "{line:?}");
             } else {
-                let statuses = outside_quotes(line).matches(" status=").count();
-                assert_eq!(statuses, 1, "a log field was injected: {line:?}");
+                let unquoted = outside_quotes(line);
+                let count = |field| unquoted.matches(field).count();
+                assert_eq!((count(" log="), count(" status=")), (1, count(" log=access")), "a log field was injected: {line:?}");
             }
         }
     }

@@ -200,7 +200,7 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "tenants-extended",
-        what: "every operation is billed and held to its quota and rate limit, in both modes",
+        what: "every operation is billed, traced and held to its quota and rate limit, in both modes",
         tier: Tier::Extended,
         paths: &[
             "tests/harness/",
@@ -209,7 +209,10 @@ pub const STEPS: &[Step] = &[
             "crates/cairn-store/src/metering",
             "crates/cairn-catalog/src/state/metering.rs",
             "crates/cairn-catalog/src/state/quota.rs",
-            "crates/cairn-s3/src/observe/bill.rs",
+            "crates/cairn-store/src/requests",
+            "crates/cairn-admin-server/src/trace/",
+            "crates/cairn-s3/src/auth/mismatch.rs",
+            "crates/cairn-s3/src/observe/",
             "crates/cairn-s3/src/operation/",
             "crates/cairn-s3/src/http/admission",
             "crates/cairn-console/src/",
