@@ -20,7 +20,7 @@ crate::endpoint::endpoints! {
     GiveUpVolumes path(name: ZONE) body(GiveUpVolumes) -> LostVolumes
         = post("/v1/zones/{name}/give-up-volumes", "give up volumes").fails(&[NotFound, InUse]);
 
-    /// Get the PostgreSQL primary, and whether the catalog may have lost acknowledged writes.
+    /// Get the PostgreSQL servers, and whether the catalog may have lost acknowledged writes.
     GetCatalog -> CatalogStatus = get("/v1/catalog");
 
     /// Record a restore from a backup. This pauses garbage collection and takes over the zones.
@@ -352,6 +352,9 @@ pub struct CatalogStatus {
     /// The verified PostgreSQL primary. Absent in embedded mode, or while there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub primary: Option<CatalogPrimary>,
+    /// The PostgreSQL servers, as this gateway last saw them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub servers: Vec<CatalogServer>,
     /// Whether a possible loss awaits review. Until then, garbage collection is paused.
     pub may_lack: bool,
     /// The number of times that the catalog was rolled back.
@@ -376,6 +379,27 @@ pub struct CatalogStatus {
     /// The status of the additional catalog databases, starting with number 1.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub further: Vec<Self>,
+}
+
+/// A server of the catalog's connection string.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct CatalogServer {
+    /// The host and the port.
+    pub address: String,
+    /// `primary` or `standby`, as the server reports. Absent if it does not respond.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<String>,
+    /// Why the gateway cannot use it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+impl std::fmt::Display for CatalogServer {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let state: Vec<_> = self.role.iter().chain(&self.error).map(|text| text.replace(char::is_control, " ")).collect();
+        write!(formatter, "{}: {}", self.address, state.join(", but "))
+    }
 }
 
 /// The report of a PostgreSQL catalog's backup tool.

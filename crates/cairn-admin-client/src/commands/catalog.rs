@@ -90,6 +90,15 @@ fn text_of(status: &CatalogStatus, number: Option<usize>) -> String {
         let _ = writeln!(text, "PostgreSQL primary: {}:{}, timeline {}", primary.host, primary.port, primary.timeline);
         let _ = writeln!(text, "{}", backup_sentence(status.backup.as_ref()));
     }
+    if status.primary.is_none() && !status.servers.is_empty() {
+        text.push_str("No PostgreSQL primary is usable: reads use the standbys, and writes wait.\n");
+    }
+    if status.servers.iter().any(|server| server.error.is_some() || status.primary.is_none()) {
+        text.push_str("This gateway last saw:\n");
+        for server in &status.servers {
+            let _ = writeln!(text, "  {server}");
+        }
+    }
     if let Some(reason) = &status.standby_reads_disabled {
         let _ = writeln!(text, "Standby reads and early failover are disabled: {reason}.");
     }

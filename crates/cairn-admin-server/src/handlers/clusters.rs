@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use cairn_catalog::postgres::{PostgresMachine, ServerReport, ServerRole};
 use cairn_catalog::{Generations, RetireIncarnation};
 use cairn_engines::clustered::{ClusterState, Phase, take_over};
 use cairn_types::{Incarnation, ZoneIndex};
@@ -42,7 +43,44 @@ pub async fn catalog(first: &Database) -> ApiResult<CatalogStatus> {
     Ok(status)
 }
 
+/// How long the status waits for the standbys or for a lease, while there is no primary.
+const PRIMARY_WAIT: Duration = Duration::from_secs(1);
+
+/// Without a primary, a query would wait for a failover, and that is when an administrator needs the status.
 async fn catalog_of(database: &Database) -> ApiResult<CatalogStatus> {
+    let Mode::Clusters { catalog, .. } = &database.backend.form else { return query_status(database).await };
+    let no_primary = async {
+        loop {
+            tokio::time::sleep(PRIMARY_WAIT).await;
+            if catalog.machine().verified_primary().is_none() {
+                break;
+            }
+        }
+    };
+    let status = tokio::select! {
+        biased;
+        status = query_status(database) => Some(status?),
+        () = no_primary => None,
+    };
+    let servers = servers_of(catalog.machine());
+    let Some(status) = status else {
+        let lines: Vec<_> = servers.iter().map(ToString::to_string).collect();
+        return Err(ApiError::unavailable(format!(
+            "this gateway has no usable PostgreSQL primary. It last saw:\n  {}\nWrites need a primary, one of its standbys, and a \
+             majority of etcd or the Kubernetes API (docs/operations/runbooks.md)",
+            lines.join("\n  ")
+        )));
+    };
+    Ok(CatalogStatus { servers, ..status })
+}
+
+fn servers_of(machine: &PostgresMachine) -> Vec<api::CatalogServer> {
+    let name = |role| if role == ServerRole::Primary { "primary" } else { "standby" }.to_owned();
+    let view = |ServerReport { address, role, error }| api::CatalogServer { address, role: role.map(name), error };
+    machine.servers().into_iter().map(view).collect()
+}
+
+async fn query_status(database: &Database) -> ApiResult<CatalogStatus> {
     let seen = database.catalog.generations().await.map_err(failed)?;
     let primary = match &database.backend.form {
         Mode::Directories(_) => None,
@@ -63,6 +101,7 @@ async fn catalog_of(database: &Database) -> ApiResult<CatalogStatus> {
     });
     Ok(CatalogStatus {
         primary,
+        servers: Vec::new(),
         may_lack: seen.has_unreviewed_loss(),
         generation: now,
         reviewed,

@@ -25,7 +25,7 @@ use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
 use tokio_postgres::error::{Severity, SqlState};
 use tokio_postgres::{AsyncMessage, Client, Config, NoTls, Row, Statement};
 
-use super::failure::{Failure, describe};
+use super::failure::{Failure, announces_restart, describe};
 use super::settings::{Endpoint, PostgresSettings, Primary, Replication, ServerInstance};
 use crate::CatalogError;
 
@@ -34,6 +34,7 @@ use crate::CatalogError;
 pub(super) struct RawConnection {
     client: Client,
     warned: Arc<AtomicBool>,
+    shut_down: Arc<AtomicBool>,
     driver: AbortHandle,
 }
 
@@ -142,15 +143,15 @@ impl RawConnection {
     }
 
     async fn connect(settings: &PostgresSettings, config: &Config) -> Result<Self, tokio_postgres::Error> {
-        let warned = Arc::new(AtomicBool::new(false));
+        let (warned, shut_down) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
         let (client, driver) = if let Some(tls) = &settings.tls {
             let (client, connection) = config.connect(tls.clone()).await?;
-            (client, cairn_jobs::spawn_bounded(drive(connection, warned.clone())))
+            (client, cairn_jobs::spawn_bounded(drive(connection, warned.clone(), shut_down.clone())))
         } else {
             let (client, connection) = config.connect(NoTls).await?;
-            (client, cairn_jobs::spawn_bounded(drive(connection, warned.clone())))
+            (client, cairn_jobs::spawn_bounded(drive(connection, warned.clone(), shut_down.clone())))
         };
-        Ok(Self { client, warned, driver: driver.abort_handle() })
+        Ok(Self { client, warned, shut_down, driver: driver.abort_handle() })
     }
 
     async fn configured(self, settings: &PostgresSettings) -> Result<Self, tokio_postgres::Error> {
@@ -181,6 +182,11 @@ impl RawConnection {
     /// Whether the server has sent a warning since the last call.
     pub(super) fn has_warned(&self) -> bool {
         self.warned.swap(false, Ordering::AcqRel)
+    }
+
+    /// Whether the server closed this connection for a shutdown while it was idle.
+    pub(super) fn was_shut_down(&self) -> bool {
+        self.shut_down.load(Ordering::Acquire)
     }
 
     async fn instance(&self) -> Result<ServerInstance, Failure> {
@@ -324,8 +330,11 @@ impl Connection {
 }
 
 /// Drives a connection until it closes, and records warnings.
-async fn drive<Transport, Encrypted>(mut connection: tokio_postgres::Connection<Transport, Encrypted>, warned: Arc<AtomicBool>)
-where
+async fn drive<Transport, Encrypted>(
+    mut connection: tokio_postgres::Connection<Transport, Encrypted>,
+    warned: Arc<AtomicBool>,
+    shut_down: Arc<AtomicBool>,
+) where
     Transport: AsyncRead + AsyncWrite + Unpin,
     Encrypted: AsyncRead + AsyncWrite + Unpin,
 {
@@ -342,6 +351,7 @@ where
             Ok(_) => {}
             Err(error) => {
                 tracing::debug!(%error, "a connection to the catalog database closed");
+                shut_down.store(announces_restart(&error), Ordering::Release);
                 break;
             }
         }

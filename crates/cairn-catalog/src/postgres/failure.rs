@@ -119,6 +119,15 @@ fn is_unreachable(code: &SqlState) -> bool {
         || *code == SqlState::READ_ONLY_SQL_TRANSACTION
 }
 
+/// Whether the server is shutting down in good order, or starting. A backend whose postmaster was killed sends the same code as in
+/// a shutdown, from another function, and only the localized text differs.
+pub(super) fn announces_restart(error: &tokio_postgres::Error) -> bool {
+    error.as_db_error().is_some_and(|report| {
+        *report.code() == SqlState::CANNOT_CONNECT_NOW
+            || (*report.code() == SqlState::ADMIN_SHUTDOWN && report.routine() == Some("ProcessInterrupts"))
+    })
+}
+
 /// Describes an error with its causes. The text can reach S3 clients, so it holds no address and no secret.
 pub(super) fn describe(error: &tokio_postgres::Error) -> String {
     if let Some(report) = error.as_db_error() {

@@ -171,8 +171,10 @@ impl Heartbeats {
 
     fn opened(&mut self, (index, opened): Opened) {
         self.opening.remove(&index);
+        let host = self.hosts.get(index).map(address).unwrap_or_default();
         match opened {
             Ok(connection) => {
+                self.monitor.connection_errors.lock().remove(&host);
                 self.failed.remove(&index);
                 self.reasons.remove(&index);
                 if self.beats.len() + self.idle.len() < IN_FLIGHT_MAX {
@@ -182,6 +184,7 @@ impl Heartbeats {
             Err(failure) => {
                 tracing::debug!(error = %failure, "cannot open a heartbeat connection");
                 self.reasons.insert(index, failure.to_string());
+                self.monitor.connection_errors.lock().insert(host, failure.to_string());
                 let is_last = self.failed.len() + 1 >= self.hosts.len() && self.beats.is_empty() && self.idle.is_empty();
                 if is_last {
                     let error = self.reasons.values().cloned().collect::<Vec<_>>().join("; ");

@@ -28,6 +28,8 @@ pub struct Inspected {
     pub slot_wal_limit_mib: Option<u64>,
     /// Replication slots without a consumer that retain WAL or have lost it.
     pub inactive_slots: Vec<InactiveSlot>,
+    /// Its sizes, and the progress of vacuum.
+    pub upkeep: super::Upkeep,
     /// Whether the cluster manager's strict synchronous mode is on; `None` if unknown.
     pub is_strict: Option<bool>,
 }
@@ -72,6 +74,7 @@ pub async fn inspect(settings: &PostgresSettings) -> CatalogResult<Inspected> {
         round_trip: query.elapsed(),
         slot_wal_limit_mib: u64::try_from(row.get::<_, i64>(5)).ok(),
         inactive_slots: slots.iter().map(slot).collect(),
+        upkeep: super::upkeep::read(line.client()).await.map_err(failed)?,
         is_strict: match &settings.witness {
             Some(witness) => witness.is_strict().await,
             None => None,

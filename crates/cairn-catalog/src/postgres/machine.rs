@@ -82,6 +82,11 @@ impl PostgresMachine {
         self.inner.pool.monitor().verified_primary().map(|primary| (*primary).clone())
     }
 
+    /// What this gateway last saw of each server.
+    pub fn servers(&self) -> Vec<super::ServerReport> {
+        super::server_reports::all(&self.inner.pool)
+    }
+
     /// Whether the standbys could serve reads in place of a primary at some time in the last `period` (P6).
     pub fn were_standbys_readable_within(&self, period: Duration) -> bool {
         self.inner.pool.monitor().were_standbys_readable_within(period)

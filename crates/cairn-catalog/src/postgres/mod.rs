@@ -39,11 +39,13 @@ mod reads;
 mod row_cache;
 mod rows;
 mod schema;
+mod server_reports;
 mod sessions;
 mod settings;
 mod standbys;
 mod timekeeper;
 mod tls;
+mod upkeep;
 mod writes;
 
 pub use machine::{BackupReport, PostgresMachine};
@@ -54,8 +56,10 @@ pub use cloudnativepg::{CloudNativePg, CloudNativePgSettings, CloudNativePgState
 pub use inspect::{InactiveSlot, Inspected, inspect};
 pub use patroni::{EtcdUser, Patroni, PatroniSettings};
 pub use schema::migrate;
+pub use server_reports::{ServerReport, ServerRole};
 pub use settings::{ConnectionString, EarlyFailover, Endpoint, PostgresSettings, Primary, Replication, ServerInstance, Witness};
 pub use tls::TlsSettings;
+pub use upkeep::{HeldSnapshot, Upkeep};
 
 /// The catalog on PostgreSQL.
 pub type PostgresCatalog = crate::BackendCatalog<PostgresMachine>;

@@ -89,7 +89,7 @@ async fn handle_outages(monitor: Arc<PrimaryMonitor>, witness: Option<Arc<dyn Wi
         let lost = outage.filter(|(primary, standbys)| {
             standbys.are_quiescent(now)
                 && standbys.promoted().next().is_none()
-                && monitor.servers.lock().is_silent(&primary.endpoint, now)
+                && monitor.servers.lock().is_lost(&primary.endpoint, failover.restart_max(), now)
         });
         let Some((primary, standbys)) = lost else {
             failover.withdraw().await;

@@ -80,6 +80,8 @@ struct LeaderState {
     leader: String,
     lease: String,
     revision: String,
+    /// The leader's record among the members.
+    member: MemberRecord,
     /// The connection string of the leader's server.
     connection: String,
     /// The timeline that the leader last reported.
@@ -92,6 +94,14 @@ struct LeaderState {
     votes: BTreeMap<String, String>,
     /// The number of voting standbys, if a candidate must compare its position with all of them.
     consulted: Option<usize>,
+}
+
+/// What a member's Patroni has published.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct MemberRecord {
+    fields: Value,
+    revision: String,
+    lease: String,
 }
 
 impl LeaderState {
@@ -231,7 +241,8 @@ fn read(response: &Value, prefix: &str) -> Result<LeaderState, String> {
     let leader = String::from_utf8(row(lock)?.1.to_vec()).map_err(|_| parse_error("the leader's name"))?;
     let name = format!("{prefix}members/{leader}");
     let member = rows(2).iter().find(|member| row(member).is_ok_and(|(key, _)| key == name));
-    let member = document(member.ok_or_else(|| format!("{leader} holds the leader lock but is not a member"))?, "a member")?;
+    let entry = member.ok_or_else(|| format!("{leader} holds the leader lock but is not a member"))?;
+    let member = document(entry, "a member")?;
     let revision = text(lock, "/mod_revision")?.to_owned();
     let mut votes = BTreeMap::new();
     for vote in rows(3) {
@@ -255,6 +266,12 @@ fn read(response: &Value, prefix: &str) -> Result<LeaderState, String> {
         votes,
         consulted: voters.filter(|voters| sync["quorum"] == voters - 1 && sync["leader"] == leader),
         leader,
+        // etcd omits a lease of 0, which means none.
+        member: MemberRecord {
+            fields: member,
+            revision: text(entry, "/mod_revision")?.to_owned(),
+            lease: text(entry, "/lease").unwrap_or("0").to_owned(),
+        },
     })
 }
 

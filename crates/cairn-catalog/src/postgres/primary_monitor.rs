@@ -112,6 +112,8 @@ pub(super) struct PrimaryMonitor {
     has_no_standby: AtomicBool,
     probes: Mutex<BTreeMap<Endpoint, Observation>>,
     pub(super) servers: Mutex<Servers<Link>>,
+    /// Why the last heartbeat connection to each host failed, for administrators.
+    pub(super) connection_errors: Mutex<BTreeMap<String, String>>,
     /// The idle connections of early reads (P10).
     pub(super) standby_connections: Mutex<Vec<Connection>>,
     standbys_readable_at: Mutex<Option<Instant>>,
@@ -162,6 +164,7 @@ impl PrimaryMonitor {
             has_no_standby: AtomicBool::new(false),
             probes: Mutex::default(),
             servers: Mutex::default(),
+            connection_errors: Mutex::default(),
             standby_connections: Mutex::default(),
             standbys_readable_at: Mutex::default(),
             witness: settings.witness.clone(),
@@ -404,7 +407,11 @@ impl PrimaryMonitor {
             let Some(beat) = beat.as_mut().filter(|beat| !beat.is_revoked && self.is_replaced(&beat.primary)) else {
                 return false;
             };
-            tracing::error!(?found, "another server of the catalog database is primary on the same or a later timeline");
+            if let Some(successor) = found.filter(|found| found.timeline > beat.primary.instance.timeline) {
+                tracing::info!(timeline = successor.timeline, "a PostgreSQL standby was promoted to primary");
+            } else {
+                tracing::error!(?found, "two servers of the catalog database are primary on the same timeline");
+            }
             beat.is_revoked = true;
             true
         });

@@ -13,7 +13,9 @@ use tokio_postgres::{Config, Row};
 
 use super::connection::{INSTANCE, Link, RawConnection, Target, endpoint_of, resolve_targets};
 use super::early_reads::keep_connections_ready;
+use super::failure::{announces_restart, describe};
 use super::primary_monitor::{HEARTBEAT_INTERVAL, PrimaryMonitor};
+use super::server_reports::{ProbeFailure, ServerRole};
 use super::settings::{Endpoint, LEASE_DURATION, PostgresSettings, ServerInstance};
 use super::standbys::{Lsn, StandbyStatus, Standbys};
 
@@ -64,6 +66,7 @@ async fn probe_server(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, 
     let mut cached: Option<Link> = None;
     loop {
         let next = Instant::now() + HEARTBEAT_INTERVAL;
+        let previous = cached.clone();
         let probe = async {
             // Taken out of the cache, so that the connection of a failed or cancelled probe is not reused.
             let link = match cached.take() {
@@ -73,7 +76,18 @@ async fn probe_server(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, 
             let row = link.client().query_typed_one(&query, &[]).await?;
             Ok::<_, tokio_postgres::Error>((row, link))
         };
-        match timeout(LEASE_DURATION, probe).await {
+        let result = timeout(LEASE_DURATION, probe).await;
+        let was_shut_down = previous.is_some_and(|link| link.was_shut_down());
+        let outcome = match &result {
+            Ok(Ok((row, _))) if ServerInstance::of(row).is_primary() => Ok(ServerRole::Primary),
+            Ok(Ok(_)) => Ok(ServerRole::Standby),
+            Ok(Err(error)) => Err(ProbeFailure { error: describe(error), is_restart: was_shut_down || announces_restart(error) }),
+            Err(_) => {
+                Err(ProbeFailure { error: format!("no response within {} s", LEASE_DURATION.as_secs()), is_restart: false })
+            }
+        };
+        monitor.servers.lock().note_probe(endpoint, outcome, Instant::now());
+        match result {
             Ok(Ok((row, link))) => {
                 monitor.observe(endpoint, Some(ServerInstance::of(&row)).filter(ServerInstance::is_primary));
                 let status = match standby_status(&row) {

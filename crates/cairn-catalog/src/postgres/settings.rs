@@ -127,6 +127,12 @@ pub trait EarlyFailover: Send + Sync {
     /// whether this call released the primary's lock.
     fn vote<'a>(&'a self, primary: &'a Primary, has_no_leases: BoxFuture<'a, bool>) -> BoxFuture<'a, Result<bool, String>>;
 
+    /// How long a primary that has announced its shutdown or its startup may stay unusable before gateways vote (ADR 67). With
+    /// `None`, they vote once it is silent.
+    fn restart_max(&self) -> Option<Duration> {
+        None
+    }
+
     /// Withdraws this gateway's vote, if it has one.
     fn withdraw(&self) -> BoxFuture<'_, ()>;
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use cairn_types::StoreFormat;
 use tokio::time::Instant;
 
+use super::server_reports::{ProbeFailure, ServerRole};
 use super::settings::{Endpoint, LEASE_DURATION, Primary, ServerInstance};
 
 /// A lease, and a margin for clocks that run at different rates.
@@ -119,6 +120,10 @@ struct Server<Link> {
     standby: Option<Standby<Link>>,
     /// Whether the last probe found a streaming standby.
     is_current: bool,
+    /// The role that the last probe found, or its error.
+    outcome: Option<Result<ServerRole, String>>,
+    /// When it announced a shutdown or a startup, if no probe has succeeded since.
+    restarting_since: Option<Instant>,
 }
 
 /// Every server of the connection string, as of its last probe.
@@ -144,7 +149,8 @@ impl<Link> Default for Servers<Link> {
 
 impl<Link: Clone> Servers<Link> {
     pub(super) fn add(&mut self, endpoint: Endpoint, now: Instant) {
-        self.all.entry(endpoint).or_insert(Server { responded: now, standby: None, is_current: false });
+        let server = Server { responded: now, standby: None, is_current: false, outcome: None, restarting_since: None };
+        self.all.entry(endpoint).or_insert(server);
     }
 
     pub(super) fn remove(&mut self, endpoint: &Endpoint) {
@@ -174,9 +180,27 @@ impl<Link: Clone> Servers<Link> {
         }
     }
 
-    /// Whether a server has not responded for as long as a lease lasts.
-    pub(super) fn is_silent(&self, endpoint: &Endpoint, now: Instant) -> bool {
-        self.all.get(endpoint).is_some_and(|server| now.duration_since(server.responded) >= LEASE_DURATION)
+    pub(super) fn note_probe(&mut self, endpoint: &Endpoint, outcome: Result<ServerRole, ProbeFailure>, now: Instant) {
+        let Some(server) = self.all.get_mut(endpoint) else { return };
+        server.restarting_since = match &outcome {
+            Ok(_) => None,
+            Err(failure) => server.restarting_since.or(failure.is_restart.then_some(now)),
+        };
+        server.outcome = Some(outcome.map_err(|failure| failure.error));
+    }
+
+    /// The last probe of each server; `None` before the first has ended.
+    pub(super) fn outcomes(&self) -> impl Iterator<Item = (&Endpoint, Option<&Result<ServerRole, String>>)> {
+        self.all.iter().map(|(endpoint, server)| (endpoint, server.outcome.as_ref()))
+    }
+
+    /// Whether a server has not responded for as long as a lease lasts. One that has announced a restart has `restart_max` to
+    /// become usable instead, whether it responds or not.
+    pub(super) fn is_lost(&self, endpoint: &Endpoint, restart_max: Option<Duration>, now: Instant) -> bool {
+        self.all.get(endpoint).is_some_and(|server| {
+            let (since, limit) = server.restarting_since.zip(restart_max).unwrap_or((server.responded, LEASE_DURATION));
+            now.duration_since(since) >= limit
+        })
     }
 
     pub(super) fn mark_durable(&mut self, primary: ServerInstance, position: Lsn) {

@@ -124,6 +124,7 @@ async fn database(settings: &PostgresSettings) -> Vec<Finding> {
         Finding::good("database", found)
     }];
     findings.extend(headroom::wal(inspected.slot_wal_limit_mib, &inspected.inactive_slots));
+    findings.extend(super::upkeep::all(&inspected.upkeep));
     if inspected.is_strict == Some(false) && settings.replication == Replication::Required {
         findings.push(Finding::problem(
             "databaseStrictMode",

@@ -16,6 +16,7 @@ mod headroom;
 mod master_key;
 pub mod redundancy;
 mod tcp;
+mod upkeep;
 mod zone_files;
 
 use std::fmt::Write as _;

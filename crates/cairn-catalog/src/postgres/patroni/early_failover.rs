@@ -1,4 +1,6 @@
-//! Releases a lost primary's leader lock before it expires (P7, ADR 31).
+//! Releases a lost primary's leader lock before it expires (P7, ADR 31 and 67).
+
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use serde_json::{Value, json};
@@ -13,6 +15,8 @@ const VOTE_SECONDS: u64 = 5;
 /// This key exists for Patroni's `ttl` after a release, and prevents another one. A member that won the first election could
 /// otherwise take the lock with a delayed request, after the old primary has returned and acknowledged more commits.
 const COOLDOWN: &str = "cairn-failover-cooldown";
+/// How long a primary that has announced its restart may stay unusable. With the election, that ends well before requests time out.
+const RESTART_MAX: Duration = Duration::from_secs(20);
 
 impl Patroni {
     async fn vote_against(&self, primary: &Primary, has_no_leases: BoxFuture<'_, bool>) -> Result<bool, String> {
@@ -45,14 +49,23 @@ impl Patroni {
 
     /// Deletes the leader key if the fence has existed without interruption since `state` was read.
     async fn release(&self, state: &LeaderState) -> Result<bool, String> {
+        let member = format!("members/{}", state.leader);
         let mut conditions = vec![
+            self.has_revision(&member, &state.member.revision),
             self.has_revision("leader", &state.revision),
             self.has_revision("config", &state.config_revision),
             self.is_absent(COOLDOWN),
         ];
         conditions.extend(state.votes.iter().map(|(vote, revision)| self.has_revision(vote, revision)));
         let cooldown = self.put(COOLDOWN, &state.leader, &self.grant(state.ttl_seconds).await?);
-        self.transact(&conditions, &[json!({ "requestDeleteRange": { "key": self.key("leader") } }), cooldown]).await
+        // Each candidate waits 2 s for the status of a member that has an `api_url`. Patroni remembers a deleted record, and
+        // rewrites its own when it returns. The leader key comes second, because its deletion wakes the candidates.
+        let mut fields = state.member.fields.clone();
+        if let Some(fields) = fields.as_object_mut() {
+            fields.remove("api_url");
+        }
+        let unlisted = self.put(&member, &fields.to_string(), &state.member.lease);
+        self.transact(&conditions, &[unlisted, json!({ "requestDeleteRange": { "key": self.key("leader") } }), cooldown]).await
     }
 
     async fn grant(&self, seconds: u64) -> Result<String, String> {
@@ -80,6 +93,10 @@ impl Patroni {
 impl EarlyFailover for Patroni {
     fn vote<'a>(&'a self, primary: &'a Primary, has_no_leases: BoxFuture<'a, bool>) -> BoxFuture<'a, Result<bool, String>> {
         Box::pin(self.vote_against(primary, has_no_leases))
+    }
+
+    fn restart_max(&self) -> Option<Duration> {
+        Some(RESTART_MAX)
     }
 
     fn withdraw(&self) -> BoxFuture<'_, ()> {

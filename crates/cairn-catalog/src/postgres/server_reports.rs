@@ -1,0 +1,64 @@
+//! What a gateway last saw of each server, for administrators. It queries nothing, so it works without a primary.
+
+use tokio_postgres::Config;
+
+use super::connection::{address, endpoint_of, hosts};
+use super::pool::Pool;
+
+/// The role that a server reports.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ServerRole {
+    /// It is not in recovery. That alone does not make it the verified primary (P4).
+    Primary,
+    /// It is in recovery.
+    Standby,
+}
+
+/// A probe that failed.
+pub(super) struct ProbeFailure {
+    pub error: String,
+    /// The server is shutting down in good order, or starting.
+    pub is_restart: bool,
+}
+
+/// One server of the connection string.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServerReport {
+    /// Its host and port, and its IP address if the host has several.
+    pub address: String,
+    /// `None` if it does not respond.
+    pub role: Option<ServerRole>,
+    /// Why it does not respond, or why this gateway cannot use it although it is a primary.
+    pub error: Option<String>,
+}
+
+pub(super) fn all(pool: &Pool) -> Vec<ServerReport> {
+    hosts(pool.settings()).unwrap_or_default().iter().flat_map(|host| of_host(pool, host)).collect()
+}
+
+fn of_host(pool: &Pool, host: &Config) -> Vec<ServerReport> {
+    let (monitor, name, own) = (pool.monitor(), address(host), endpoint_of(host));
+    let is_verified = monitor.verified_primary().is_some();
+    let heartbeat_error = (!is_verified).then(|| match monitor.connection_errors.lock().get(&name) {
+        Some(error) => error.strip_prefix(&format!("{name}: ")).unwrap_or(error).to_owned(),
+        None => "it has acknowledged no recent heartbeat, and may have no synchronous standby".to_owned(),
+    });
+    let servers = monitor.servers.lock();
+    let probed: Vec<_> = servers.outcomes().filter(|(at, _)| (&at.host, at.port) == (&own.host, own.port)).collect();
+    if probed.is_empty() {
+        // A single server is not probed.
+        return vec![ServerReport { address: name, role: is_verified.then_some(ServerRole::Primary), error: heartbeat_error }];
+    }
+    let mut reports = Vec::new();
+    for (endpoint, outcome) in &probed {
+        let ip = endpoint.address.filter(|_| probed.len() > 1).map(|socket| socket.ip());
+        let (role, error) = match outcome {
+            Some(Ok(ServerRole::Standby)) => (Some(ServerRole::Standby), None),
+            Some(Ok(ServerRole::Primary)) => (Some(ServerRole::Primary), heartbeat_error.clone()),
+            Some(Err(error)) => (None, Some(error.clone())),
+            None => (None, Some("it has not responded yet, or its name does not resolve".to_owned())),
+        };
+        reports.push(ServerReport { address: ip.map_or_else(|| name.clone(), |ip| format!("{name} ({ip})")), role, error });
+    }
+    reports
+}
