@@ -8,6 +8,7 @@ mod capacity;
 mod clients;
 mod continuity;
 mod databases;
+mod elections;
 mod encryption;
 mod flood;
 mod gateways;

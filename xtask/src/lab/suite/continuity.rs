@@ -2,6 +2,7 @@
 //! load balancer, while other clients record a history through every gateway for the linearizability checker.
 
 use std::fs::File;
+use std::process::Command;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -82,14 +83,20 @@ impl Suite<'_, '_> {
     }
 
     /// Delays what one datacentre sends to another, on the connections to one port or to all (0).
-    fn slow(&self, from: Zone, to: Zone, port: u16, milliseconds: u64) -> anyhow::Result<()> {
+    pub(super) fn slow(&self, from: Zone, to: Zone, port: u16, milliseconds: u64) -> anyhow::Result<()> {
         wire::ask(self.name()?, &format!("slow {} {} {port} {milliseconds}", from.address(), to.address())).map(drop)
     }
 
-    fn patronictl(&mut self, arguments: &[&str]) -> anyhow::Result<()> {
+    pub(super) fn patronictl_command(&self, arguments: &[&str]) -> anyhow::Result<Command> {
         let mut command = self.client(PATRONI.program(&self.context.workspace.tools()).with_file_name("patronictl"))?;
         let configuration = component::directory(self.name()?, Home::Zone(Zone::Geneva), patroni::NAME).join("patroni.yml");
-        self.context.run(command.arg("-c").arg(configuration).args(arguments))
+        command.arg("-c").arg(configuration).args(arguments);
+        Ok(command)
+    }
+
+    pub(super) fn patronictl(&mut self, arguments: &[&str]) -> anyhow::Result<()> {
+        let mut command = self.patronictl_command(arguments)?;
+        self.context.run(&mut command)
     }
 
     pub(super) fn without_failover<T>(&mut self, scenario: impl FnOnce(&mut Self) -> anyhow::Result<T>) -> anyhow::Result<()> {
@@ -103,14 +110,20 @@ impl Suite<'_, '_> {
         Ok(())
     }
 
+    /// Whether one of Patroni's keys exists, according to a datacentre's etcd member.
+    pub(super) fn has_key(&self, zone: Zone, key: &str) -> anyhow::Result<bool> {
+        let query = serde_json::json!({"key": BASE64_STANDARD.encode(format!("/service/cairn/{key}"))}).to_string();
+        let response =
+            http::request(self.name()?, Place::Zone(zone), zone.at(ports::ETCD), "POST", "/v3/kv/range", query.as_bytes())?
+                .json();
+        ensure!(response["header"].is_object(), "etcd returns {response}");
+        Ok(!response["kvs"].is_null())
+    }
+
     /// An early failover prevents another one for a while (P7), which would add to the next scenario's pause.
-    fn wait_for_cooldown(&self) -> anyhow::Result<()> {
-        let query = serde_json::json!({"key": BASE64_STANDARD.encode("/service/cairn/cairn-failover-cooldown")}).to_string();
-        let (name, zone) = (self.name()?, Zone::Geneva);
+    pub(super) fn wait_for_cooldown(&self) -> anyhow::Result<()> {
         life::wait_until("the failover cooldown has ended", RECOVERY_SECONDS_MAX, || {
-            let response =
-                http::request(name, Place::Zone(zone), zone.at(ports::ETCD), "POST", "/v3/kv/range", query.as_bytes())?.json();
-            ensure!(response["header"].is_object() && response["kvs"].is_null(), "etcd returns {response}");
+            ensure!(!self.has_key(Zone::Geneva, "cairn-failover-cooldown")?, "its key exists");
             Ok(())
         })
         .map(drop)

@@ -6,6 +6,7 @@
 )]
 
 use super::Suite;
+use super::elections::Returning;
 use super::gateways::Fault::{Cut, Hang, Kill};
 use super::gateways::Which;
 use super::itself::{Killed, Outage};
@@ -171,6 +172,17 @@ pub const SUITES: &[(&str, &[Scenario])] = &[
             shared("switchover", "a switchover fails no request", |suite| suite.switchover()),
             shared("paused_patroni", "while Patroni is paused, reads work and writes say why they fail", |suite| suite.paused()),
             shared("bad_link", "one datacentre's bad link causes no failover", |suite| suite.bad_link()),
+            shared("planned_restart", "a restart of the primary causes no failover", |suite| suite.planned_restart()),
+            shared("stuck_restart", "a restart that hangs causes a failover", |suite| suite.stuck_restart()),
+            shared("returning_datacentre", "the old primary returns during the election, and no request fails", |suite| {
+                suite.returns_during_election(Returning::Everything)
+            }),
+            shared("returning_server", "it returns without its Patroni, and no request fails", |suite| {
+                suite.returns_during_election(Returning::AllButPatroni)
+            }),
+            shared("no_primary", "without a primary, the catalog's status names each server's error", |suite| {
+                suite.status_without_primary()
+            }),
         ],
     ),
     (

@@ -16,6 +16,7 @@ const FAILOVER_PATHS: &[&str] = &[
     "crates/cairn/src/cluster/templates/",
     "crates/cairn/src/cluster/holds_lock.py",
     "xtask/src/lab/suite/continuity.rs",
+    "xtask/src/lab/suite/elections.rs",
     "tests/lab/continuity.py",
 ];
 const HOST_PATHS: &[&str] = &[
@@ -85,11 +86,11 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "lab-continuity",
-        what: "no request fails when the primary's datacentre is lost or the primary is moved",
+        what: "no request fails when the primary's datacentre is lost, or the primary is moved or restarted",
         paths: FAILOVER_PATHS,
         load: Load::Exclusive,
-        seconds: 600,
-        cpu_seconds: 500,
+        seconds: 900,
+        cpu_seconds: 750,
         ..LAB
     },
     Step {

@@ -1,0 +1,127 @@
+//! When an election must start and when it must not (P7, ADR 67): restarts of the primary, and its return during an election.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use rustix::process::Signal;
+
+use super::{RECOVERY_SECONDS_MAX, Suite};
+use crate::lab::plan::{Place, Zone, ports};
+use crate::lab::stack::{gateway, patroni};
+use crate::lab::{life, namespaces};
+use crate::process::{Running, Streams};
+
+/// Delays each direction between the candidates. That lengthens the election, and stays within Patroni's timeout of 2 s.
+const ELECTION_DELAY_MS: u64 = 700;
+/// Longer than the silence after which gateways replace a primary that announced nothing.
+const SLOW_RESTART: Duration = Duration::from_secs(6);
+
+/// What resumes in a hung datacentre.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Returning {
+    /// Its Patroni can take the lock again.
+    Everything,
+    /// Nothing demotes the old primary, so it runs beside its successor.
+    AllButPatroni,
+}
+
+impl Suite<'_, '_> {
+    fn start_restart(&self, zone: Zone) -> anyhow::Result<Running> {
+        let mut command = self.patronictl_command(&["restart", "--force", "cairn", zone.name()])?;
+        Running::start(&mut command, Streams::to_log(&self.context.log)?)
+    }
+
+    /// A process of the primary that its shutdown waits for.
+    fn launcher(&self) -> anyhow::Result<i32> {
+        Ok(self.commit("SELECT pid FROM pg_stat_activity WHERE backend_type = 'autovacuum launcher'")?.parse()?)
+    }
+
+    /// `patronictl restart`, once as it comes and once with a server that stays down for several seconds.
+    pub fn planned_restart(&mut self) -> anyhow::Result<()> {
+        const STARTED: &str = "SELECT pg_postmaster_start_time()";
+        self.wait_for_cooldown()?;
+        for is_slow in [false, true] {
+            self.without_failover(|suite| {
+                let report = suite.disturb(0, |suite, primary| {
+                    let (before, launcher) = (suite.commit(STARTED)?, suite.launcher()?);
+                    let mut restart = suite.start_restart(primary)?;
+                    if is_slow {
+                        life::wait_until("the shutdown has begun", RECOVERY_SECONDS_MAX, || {
+                            ensure!(!std::path::Path::new(&format!("/proc/{launcher}")).exists(), "the server still runs");
+                            Ok(())
+                        })?;
+                        suite.lab()?.hang(primary, Some(patroni::NAME))?;
+                        sleep(SLOW_RESTART);
+                        suite.lab()?.heal(primary)?;
+                    }
+                    restart.wait(crate::clock::now() + Duration::from_secs(RECOVERY_SECONDS_MAX))?;
+                    ensure!(!suite.has_key(primary, "cairn-failover-cooldown")?, "the gateways released the lock");
+                    suite.wait_until_healthy()?;
+                    ensure!(suite.commit(STARTED)? != before, "the server did not restart");
+                    Ok(())
+                })?;
+                ensure!(report.failures.is_empty(), "requests failed: {:?}", report.failures);
+                Ok(report)
+            })?;
+        }
+        Ok(())
+    }
+
+    /// The shutdown never ends, and Patroni keeps renewing its lock.
+    pub fn stuck_restart(&mut self) -> anyhow::Result<()> {
+        self.wait_for_cooldown()?;
+        self.disturb(0, |suite, primary| {
+            life::signal(suite.launcher()?, Signal::STOP);
+            let _restart = suite.start_restart(primary)?;
+            suite.wait_for_successor_of(primary)
+        })?
+        .no_request_failed()
+    }
+
+    /// The primary's datacentre hangs, and resumes between the release of its lock and the end of the election.
+    pub fn returns_during_election(&mut self, returning: Returning) -> anyhow::Result<()> {
+        self.wait_for_cooldown()?;
+        self.disturb(0, |suite, primary| {
+            let candidates: Vec<_> = primary.others().collect();
+            suite.slow(candidates[0], candidates[1], ports::PATRONI, ELECTION_DELAY_MS)?;
+            suite.slow(candidates[1], candidates[0], ports::PATRONI, ELECTION_DELAY_MS)?;
+            let (lab, name) = (suite.lab()?, suite.name()?);
+            let manager = lab.component(primary, patroni::NAME).and_then(|manager| manager.process_id(name));
+            let manager = i32::try_from(manager.context("Patroni is down")?)?;
+            lab.hang(primary, None)?;
+            let processes = namespaces::processes(&name.namespace(Place::Zone(primary)))?;
+            life::wait_until("the lock is released", RECOVERY_SECONDS_MAX, || {
+                ensure!(suite.has_key(candidates[0], "cairn-failover-cooldown")?, "it is not");
+                Ok(())
+            })?;
+            ensure!(!suite.has_key(candidates[0], "leader")?, "the election ended before the old primary could return");
+            for process in processes.into_iter().filter(|process| returning == Returning::Everything || *process != manager) {
+                life::signal(process, Signal::CONT);
+            }
+            if returning == Returning::AllButPatroni {
+                suite.wait_for_successor_of(primary)?;
+            }
+            suite.primary().map(drop)
+        })?
+        .no_request_failed()
+    }
+
+    /// Two datacentres hang, and an administrator in the third asks why.
+    pub fn status_without_primary(&mut self) -> anyhow::Result<()> {
+        self.wait_until_healthy()?;
+        let (own, lab) = (self.primary()?.others().next().context("no other datacentre")?, self.lab()?);
+        own.others().try_for_each(|zone| lab.hang(zone, None).map(drop))?;
+        sleep(Duration::from_secs(4));
+        let began = crate::clock::now();
+        let status = gateway::administer(&self.context.cairn(), &gateway::data(lab.name(), own), &["catalog", "status"]);
+        let (text, took) = (status.map_or_else(|error| format!("{error:#}"), |status| status.to_string()), began.elapsed());
+        own.others().try_for_each(|zone| lab.heal(zone))?;
+        self.context.say(&format!("       after {}: {text}", super::seconds(took)))?;
+        for zone in Zone::ALL {
+            let expected = format!("{}: {}", zone.at(ports::POSTGRESQL), if zone == own { "standby" } else { "no response" });
+            ensure!(text.contains(&expected), "the status lacks {expected:?}");
+        }
+        self.wait_until_healthy()
+    }
+}
