@@ -70,7 +70,8 @@ impl Balancers {
     ) -> Result<Option<SocketAddr>, Rejected> {
         let reason = if self.networks.iter().any(|network| network.contains(&peer.ip().to_canonical())) {
             match timeout(time_max, read(stream)).await {
-                Ok(Ok(client)) => return Ok(client),
+                // A client on the load balancer's host must not get what the gateway allows on its own loopback.
+                Ok(Ok(client)) => return Ok(client.filter(|client| !client.ip().to_canonical().is_loopback())),
                 // A TCP health check sends nothing.
                 Ok(Err(None)) => return Err(Rejected),
                 Ok(Err(Some(reason))) => reason,
