@@ -81,6 +81,12 @@ tests:
         values: 600+0x119 90000+0x120
       - series: 'cairn_metering_unsaved_seconds{job="cairn"}'
         values: 4+0x119 0+60x120
+      - series: 'cairn_bucket_log_lag_seconds{job="cairn"}'
+        values: 240+0x119 0+60x120
+      - series: 'cairn_bucket_log_lines_lost_total{job="cairn", cause="refused"}'
+        values: 7+0x119 7+1x120
+      - series: 'cairn_history_entries_lost_total{job="cairn"}'
+        values: 0+0x119 0+1x120
       - series: 'cairn_tenant_size_bytes{job="cairn", tenant="acme"}'
         values: 80+0x119 95+0x120
       - series: 'cairn_tenant_quota_bytes{job="cairn", tenant="acme"}'
@@ -163,6 +169,9 @@ tests:
           - {labels: '{alertname="CairnReplicaNotVerified"}', value: 1}
           - {labels: '{alertname="CairnImportFailing"}', value: 1}
           - {labels: '{alertname="CairnUsageNotSaved"}', value: 1}
+          - {labels: '{alertname="CairnBucketLogLag"}', value: 1}
+          - {labels: '{alertname="CairnBucketLogLinesLost"}', value: 1}
+          - {labels: '{alertname="CairnHistoryEntriesLost"}', value: 1}
           - {labels: '{alertname="CairnTenantQuota"}', value: 1}
           - {labels: '{alertname="CairnTenantDeletion"}', value: 1}
           - {labels: '{alertname="CairnSignOnFailing"}', value: 1}

@@ -179,6 +179,18 @@ groups:
         expr: cairn_metering_unsaved_seconds{job="cairn"} > 300
         labels: {severity: warning}
         annotations: {summary: "The gateway cannot save its request counts, and would lose them in a restart."}
+      - alert: CairnBucketLogLag
+        expr: cairn_bucket_log_lag_seconds{job="cairn"} > 300
+        labels: {severity: warning}
+        annotations: {summary: "The gateway cannot write server access logs, and would lose their lines in a restart."}
+      - alert: CairnBucketLogLinesLost
+        expr: sum by (namespace, job, cause) (increase(cairn_bucket_log_lines_lost_total{job="cairn"}[1h])) > 0
+        labels: {severity: warning}
+        annotations: {summary: "Lines of a bucket's server access log were lost."}
+      - alert: CairnHistoryEntriesLost
+        expr: sum by (namespace, job) (increase(cairn_history_entries_lost_total{job="cairn"}[1h])) > 0
+        labels: {severity: warning}
+        annotations: {summary: "Deletions are missing from the bucket history."}
       - alert: CairnTenantQuota
         expr: |
           max by (namespace, job, tenant) (cairn_tenant_size_bytes{job="cairn"})

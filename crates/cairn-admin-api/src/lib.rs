@@ -21,6 +21,7 @@ mod encryption;
 mod endpoint;
 mod entities;
 mod explain;
+mod history;
 mod identity_imports;
 mod imports;
 mod jobs;
@@ -66,8 +67,9 @@ macro_rules! resources {
 }
 
 resources! {
-    audit, backup, buckets, changes, console, drains, encryption, entities, explain, identity_imports, imports, jobs, keys,
-    lifecycle, metering, migration, openapi, public_access, redundancy, remotes, storage_classes, tenants, trace, upgrade, zones,
+    audit, backup, buckets, changes, console, drains, encryption, entities, explain, history, identity_imports, imports, jobs,
+    keys, lifecycle, metering, migration, openapi, public_access, redundancy, remotes, storage_classes, tenants, trace, upgrade,
+    zones,
 }
 
 /// The account that owns a tenant's keys and buckets unless another is specified.

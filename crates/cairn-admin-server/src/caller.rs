@@ -63,6 +63,11 @@ impl Caller {
         }
     }
 
+    /// The address of a caller on the network.
+    pub fn address(&self) -> Option<std::net::IpAddr> {
+        if let Self::Network { from, .. } = self { Some(from.ip()) } else { None }
+    }
+
     /// The caller as the store's rules see them.
     pub fn actor(&self) -> Actor {
         let reach = match self.authority() {

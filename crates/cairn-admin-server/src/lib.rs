@@ -72,6 +72,10 @@ pub struct Database {
     pub imports: Arc<cairn_remote::Imports>,
     /// The usage history and the limits of all databases.
     pub metering: Arc<cairn_store::metering::Metering>,
+    /// The bucket history of all databases.
+    pub history: Arc<cairn_store::history::History>,
+    /// The server access logs that this gateway writes.
+    pub server_logs: Arc<cairn_s3::server_log::ServerLogs>,
     /// The rules for tenants, keys, people and the trash.
     pub directory: Arc<Directory>,
     /// Where clients reach the S3 API. Only the first database's value is used.

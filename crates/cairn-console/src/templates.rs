@@ -23,7 +23,7 @@ const TEMPLATES: &[(&str, &str)] = embed!("templates":
     "admin/overview.html", "admin/tenants.html", "admin/usage.html", "admin/keys.html", "admin/new-key.html", "admin/trash.html",
     "admin/imports.html", "admin/entities.html", "admin/entity.html", "admin/people.html", "admin/removed-person.html",
     "admin/audit.html", "admin/parts.html", "admin/jobs.html", "admin/queues.html",
-    "admin/history.html", "admin/limits.html", "sso-callback.html",
+    "admin/history.html", "admin/deletions.html", "admin/limits.html", "sso-callback.html",
 );
 const ASSETS: &[(&str, &str)] = embed!("assets":
     "admin.css", "admin.js", "sso.js", "console.css", "console.js", "page.js", "listing.js", "bulk.js", "upload.js", "logo.svg",

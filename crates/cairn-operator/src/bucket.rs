@@ -14,8 +14,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::fields::{
-    CorsMethod, CorsRule, Encryption, LifecycleRule, Notification, ObjectOwnership, Prefix, Public, Replication, ServiceAccount,
-    Transition, Website,
+    CorsMethod, CorsRule, Encryption, LifecycleRule, Logging, Notification, ObjectOwnership, PartitionDate, Prefix, Public,
+    Replication, ServiceAccount, Transition, Website,
 };
 
 /// The default API group. Annotations and the finalizer always use this prefix.
@@ -196,6 +196,9 @@ pub struct BucketSpec {
     /// Keeps a copy in a bucket of another S3 service. It enables versioning.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication: Option<Replication>,
+    /// Writes a log of the requests to this bucket into another one, in the format of S3's server access logs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub logging: Option<Logging>,
 }
 
 impl BucketSpec {

@@ -185,10 +185,12 @@ impl Target<'_> {
         Ok(())
     }
 
-    /// Removes what a deleted resource applied. Its default encryption and its replication stay, because the bucket may still
-    /// receive writes.
+    /// Removes what a deleted resource applied. Its default encryption, its replication and its logging stay, because the
+    /// bucket may still receive requests.
     pub async fn release(&self, applied: &Applied) -> Result<(), GatewayError> {
-        for field in Field::ALL.into_iter().filter(|field| !matches!(field, Field::Encryption | Field::Replication)) {
+        for field in
+            Field::ALL.into_iter().filter(|field| !matches!(field, Field::Encryption | Field::Replication | Field::Logging))
+        {
             self.remove(field, applied).await?;
         }
         Ok(())

@@ -92,11 +92,13 @@ pub enum Field {
     Notifications,
     /// The replication to another S3 service.
     Replication,
+    /// The server access logs.
+    Logging,
 }
 
 impl Field {
     /// All fields, the most urgent to remove first.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Public,
         Self::Lifecycle,
         Self::ObjectOwnership,
@@ -105,6 +107,7 @@ impl Field {
         Self::Encryption,
         Self::Notifications,
         Self::Replication,
+        Self::Logging,
     ];
 
     /// Returns the field's name in the spec and in `status.applied`.
@@ -119,6 +122,7 @@ impl Field {
             Self::Encryption => "encryption",
             Self::Notifications => "notifications",
             Self::Replication => "replication",
+            Self::Logging => "logging",
         }
     }
 }

@@ -34,7 +34,6 @@ features! {
     EVENT_HOLDS = "Object Lock event holds", "Use a legal hold or a retention period.";
     INTELLIGENT_TIERING = "Intelligent-Tiering archive tiers", "Omit the configuration. All objects are stored in one tier.";
     INVENTORY = "S3 Inventory and S3 Metadata", "List the bucket with ListObjectsV2 or ListObjectVersions.";
-    LOGGING = "server access logging", "Use the gateway's access log.";
     MFA_DELETE = "MFA delete", "Protect object versions with Object Lock.";
     MINIO_ADMIN = "MinIO's admin API", "Use `cairn admin`.";
     OTHER_CONDITIONS = "other preconditions on this operation",
@@ -51,6 +50,7 @@ features! {
     SELECT = "S3 Select", "Use a query engine that reads byte ranges, such as DuckDB.";
     SIGNATURE_V4A = "Signature Version 4A", "Configure the client to sign with AWS4-HMAC-SHA256.";
     SIGNED_POST = "request signatures on POST Object", "Sign only the policy in the form, or use PutObject.";
+    TARGET_GRANTS = "grants on log objects", "Omit TargetGrants, and give access with the target bucket's policy.";
     TORRENT = "BitTorrent downloads", "Use GetObject or a presigned URL.";
     TRANSFER_ACCELERATION = "Transfer Acceleration", "Connect to the nearest gateway.";
     UNKNOWN_OPERATION = "operations outside its S3 compatibility list",

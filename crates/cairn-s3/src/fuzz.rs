@@ -1,8 +1,14 @@
 //! Fuzzing entry points, one for each parser of untrusted input. Each panics if a property that callers rely on is violated.
 //! `cairn-fuzz` drives them, and the tests here run each with a few random inputs.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
-use cairn_store::api::{CorsRule, LockConfiguration, RetentionPeriod, Tags};
+use cairn_store::api::{Bucket, BucketConfig, BucketConfigChange, CorsRule, LockConfiguration, RetentionPeriod, Tags};
+use cairn_store::api::{ObjectOwnership, Quota, Versioning};
+use cairn_store::requests::{Deletion, DeletionOutcome, Exchange, RequestRecord};
+use cairn_types::records::LoggingRecord;
+use cairn_types::{AccountId, BucketId, BucketName, TenantId, VersionId};
 
 use crate::auth::{is_presigned, is_presigned_v2, parse_authorization_header, parse_presigned_query, parse_presigned_v2};
 use crate::body::chunked::{ChunkedDecoder, Event, Framing, TRAILER_LINES_MAX};
@@ -12,6 +18,7 @@ use crate::http::proxy_protocol::{self, Parsed};
 use crate::http::query::{PARAMETERS_MAX, Query};
 use crate::http::range::RangeRequest;
 use crate::http::target::{bucket_of_host, parse_copy_source, parse_target};
+use crate::operation::bucket_logging;
 use crate::operation::{
     TagTarget, parse_configuration, parse_cors, parse_delete, parse_legal_hold, parse_lock_configuration, parse_part_list,
     parse_public_access_block, parse_retention, parse_tagging, parse_tagging_header, parse_versioning,
@@ -128,6 +135,9 @@ pub fn fuzz_xml_bodies(data: &[u8]) {
     if let Ok(lifecycle) = crate::operation::parse_lifecycle(data) {
         let written = crate::operation::write_lifecycle(&lifecycle).finish();
         assert_eq!(crate::operation::parse_lifecycle(&written).ok(), Some(lifecycle));
+    }
+    if let Ok(logging) = bucket_logging::parse(data) {
+        assert_eq!(bucket_logging::parse(&bucket_logging::write(logging.as_ref()).finish()).ok(), Some(logging));
     }
     // XML cannot express NUL, which the reader accepts in raw text.
     if let Some(website) = crate::operation::parse_website(data).ok().filter(|_| !data.contains(&0)) {
@@ -277,6 +287,55 @@ pub fn fuzz_base64(data: &[u8]) {
     }
 }
 
+/// A bucket that has server access logs.
+pub(crate) fn logged_bucket(id: u64) -> Arc<Bucket> {
+    let name = |text: &str| text.parse::<BucketName>().unwrap_or_else(|error| unreachable!("{error}"));
+    let logging = LoggingRecord { target: name("logs"), target_id: BucketId(0), prefix: String::new(), key_format: None };
+    let mut config = BucketConfig::default();
+    config.apply(BucketConfigChange::put(&logging));
+    Arc::new(Bucket {
+        id: BucketId(id),
+        tenant: TenantId(1),
+        name: name("source"),
+        owner: AccountId([0; 32]),
+        owner_name: "a".into(),
+        created_ms: 0,
+        versioning: Versioning::Unversioned,
+        config,
+        public_access_block: None,
+        object_ownership: ObjectOwnership::Undefined,
+        lock: None,
+        quota: Quota::default(),
+    })
+}
+
+/// Fuzzes the texts that a client can put into a server access log. None may add a line or a field, or a control character.
+pub fn fuzz_log_lines(data: &[u8]) {
+    let text = String::from_utf8_lossy(data).into_owned();
+    let (some, version_id) = (|| Some(text.clone()), VersionId::parse_any(&text));
+    let exchange = Exchange {
+        method: text.clone(),
+        target: text.clone(),
+        host: some(),
+        user_agent: some(),
+        referer: some(),
+        ..Exchange::default()
+    };
+    let deletions = vec![Deletion { key: text.clone(), version_id, outcome: DeletionOutcome::Unknown }];
+    let bulk = RequestRecord { exchange: Some(exchange), version_id, deletions, ..RequestRecord::default() };
+    for (record, count) in [(RequestRecord { key: some(), ..bulk.clone() }, 1), (bulk, 2)] {
+        let all = crate::server_log::line::of_request(&record, &logged_bucket(1)).map(|lines| lines.text).concat();
+        let all = String::from_utf8_lossy(&all);
+        assert_eq!(all.matches('\n').count(), count);
+        for line in all.split_terminator('\n') {
+            assert!(line.bytes().all(|byte| (b' '..=b'~').contains(&byte) && byte != b'\\'), "{line}");
+            // The time has a space, and three fields have quotes.
+            let words: Vec<usize> = line.split('"').step_by(2).map(|plain| plain.split(' ').count()).collect();
+            assert_eq!(words, [10, 8, 2, 10], "{line}");
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -297,6 +356,7 @@ mod tests {
         fuzz_date(data);
         fuzz_metadata_value(data);
         fuzz_base64(data);
+        fuzz_log_lines(data);
     }
 
     proptest! {

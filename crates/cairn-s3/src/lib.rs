@@ -25,6 +25,7 @@ pub mod http;
 mod iam;
 pub mod observe;
 pub mod operation;
+pub mod server_log;
 pub mod sts;
 pub mod xml;
 

@@ -11,6 +11,7 @@
 //! - [`storage_classes`]: the layout of each storage class, and the scan that applies it.
 //! - [`metering`]: the usage history, rate limits and the quotas of tenants.
 //! - [`requests`]: the record of a request, and the views that receive it.
+//! - [`history`]: who deleted keys or changed a bucket's settings.
 //! - [`sharding`]: several catalog databases behind one [`api::ObjectStore`].
 //! - [`migration`]: copies a store to another deployment.
 //! - [`backup`]: copies an embedded store to a directory, and restores it.
@@ -26,6 +27,7 @@ mod core;
 mod databases;
 pub mod encryption;
 mod error;
+pub mod history;
 mod identity;
 mod impact;
 pub mod jobs;

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 pub use self::record::{
-    Caller, Deletion, DeletionOutcome, Ending, Exchange, Failure, Identity, Origin, RequestRecord, Signature,
+    Caller, CopySource, Deletion, DeletionOutcome, Ending, Exchange, Failure, Identity, Origin, RequestRecord, Signature,
 };
 use crate::api::Bucket;
 

@@ -33,6 +33,7 @@ use crate::api::{
 };
 use crate::databases::Databases;
 use crate::encryption::KeyService;
+use crate::history::by_author;
 use crate::store::Store;
 
 /// The page size for bucket records.
@@ -102,7 +103,7 @@ impl ShardedStore {
             // The name may have been committed.
             Err(error @ StoreError::OutcomeUnknown(_)) => Err(error),
             Err(error) => {
-                if let Err(error) = shard.delete_bucket(body.id).await {
+                if let Err(error) = by_author(None, shard.delete_bucket(body.id)).await {
                     tracing::debug!(%error, "cannot delete an empty bucket without a name; leaving it");
                 }
                 Err(error)

@@ -116,6 +116,7 @@ impl Store {
             stopping: AtomicBool::new(false),
             classes: crate::storage_classes::Shared::default(),
             parts: crate::objects::parts::PartCache::default(),
+            history: OnceLock::new(),
         });
         let store = Arc::new(Self {
             jobs: Jobs::new(&core, &sessions),

@@ -268,6 +268,22 @@ pub struct ServeOptions {
     #[arg(default_value = "7d", value_parser = duration_in(Duration::ZERO..=days(3650)))]
     #[arg(help_heading = BACKGROUND, hide_short_help = true)]
     pub trash_retention: Duration,
+    /// How long the bucket history keeps a deletion or a change of settings; 1s to 3650d
+    #[arg(id = "history.retention", long = "history-retention", env = "CAIRN_HISTORY_RETENTION", value_name = "DURATION")]
+    #[arg(default_value = "30d", value_parser = duration_in(Duration::from_secs(1)..=days(3650)))]
+    #[arg(help_heading = BACKGROUND, hide_short_help = true)]
+    pub history_retention: Duration,
+    /// Maximum size of one tenant's bucket history in the catalog; 64KiB to 1GiB
+    #[arg(id = "history.size", long = "history-size", env = "CAIRN_HISTORY_SIZE", value_name = "SIZE")]
+    #[arg(default_value = "64MiB", value_parser = size_in(MIB / 16..=GIB), help_heading = BACKGROUND, hide_short_help = true)]
+    pub history_size: u64,
+    /// How long a line of a bucket's server access log waits to share an object with others; 1s to 4m
+    ///
+    /// A gateway that crashes loses the lines of this long.
+    #[arg(id = "bucket_log.interval", long = "bucket-log-interval", env = "CAIRN_BUCKET_LOG_INTERVAL", value_name = "DURATION")]
+    #[arg(default_value = "1m", value_parser = duration_in(Duration::from_secs(1)..=Duration::from_mins(4)))]
+    #[arg(help_heading = BACKGROUND, hide_short_help = true)]
+    pub bucket_log_interval: Duration,
     /// Maximum lifecycle actions per second in each catalog database; 1 to 1000000. Scanning 20 versions counts as one
     #[arg(
         id = "lifecycle.actions_per_second",

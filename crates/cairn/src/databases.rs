@@ -8,18 +8,23 @@ use cairn_admin_server::{Backend, Database};
 use cairn_disk::Environment;
 use cairn_jobs::{Context, Job, Registration, Round};
 use cairn_remote::{Imports, Remotes, TcpNetwork};
+use cairn_s3::server_log::{DeliveryConfig, ServerLogs};
 use cairn_store::api::ObjectStore;
 use cairn_store::directory::Directory;
+use cairn_store::history::{History, HistoryConfig};
 use cairn_store::metering::Metering;
 use cairn_store::secrets::KeyRing;
 use cairn_store::sharding::{Reconciled, ShardedStore};
 use cairn_store::{Databases, Store, StoreConfig, StoreParts};
 
+use crate::cli::ServeOptions;
 use crate::foundation::Engines;
 
 /// When a gateway first reconciles bucket names across databases, and the interval after that.
 const RECONCILE_DELAY: Duration = Duration::from_secs(60);
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(3600);
+/// How long a stopping gateway tries to write its last server access logs.
+const LAST_LOGS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The stores of all databases, and the services that span them.
 pub struct Services {
@@ -29,11 +34,20 @@ pub struct Services {
     pub metering: Arc<Metering>,
     /// The store that serves S3 requests.
     pub objects: Arc<dyn ObjectStore>,
+    /// Who deleted keys or changed a bucket's settings.
+    pub history: Arc<History>,
+    server_logs: Arc<ServerLogs>,
 }
 
 impl Services {
     /// Starts the stores of the additional databases. `config` is that of the first store.
-    pub fn start(environment: &Environment, engines: &Engines, first: &Arc<Store>, keys: &KeyRing, config: &StoreConfig) -> Self {
+    pub fn start(
+        environment: &Environment,
+        engines: &Engines,
+        first: &Arc<Store>,
+        (keys, config): (&KeyRing, &StoreConfig),
+        options: &ServeOptions,
+    ) -> Self {
         let additional = (1..).zip(engines.additional()).map(|(database, engines)| {
             let store = Store::start(StoreParts {
                 catalog: engines.catalog.clone(),
@@ -46,13 +60,32 @@ impl Services {
             store
         });
         let databases = Databases::new(first, additional);
+        let limits = HistoryConfig { retention: options.history_retention, tenant_bytes_max: options.history_size };
+        let history = History::start(&databases, environment.clock.clone(), limits);
         // Clustered mode always uses the router, so that a gateway notices a database that other gateways added and it does not
         // know.
         let router: Arc<dyn ObjectStore> = if engines.catalog().is_shared() { shard(engines, &databases) } else { first.clone() };
         let imports = Imports::start(Remotes::new(router, databases.clone(), environment, Arc::new(TcpNetwork)));
         let metering = Metering::start(&databases, environment.clock.clone());
         imports.remotes().set_metering(metering.clone());
-        Self { databases, objects: imports.serving(), imports, metering }
+        let objects = imports.serving();
+        let delivery = DeliveryConfig {
+            objects: objects.clone(),
+            metering: metering.clone(),
+            environment: environment.clone(),
+            region: options.region.clone(),
+            interval: options.bucket_log_interval,
+        };
+        let server_logs = ServerLogs::start(first, delivery);
+        Self { databases, imports, metering, objects, history, server_logs }
+    }
+
+    /// Stops the stores, once no request runs. Log objects need a running store, and a job may delete until it has stopped.
+    pub async fn stop(self, at_most: Duration) {
+        self.history.begin_shutdown();
+        self.server_logs.flush(LAST_LOGS_TIMEOUT).await;
+        self.databases.stop(at_most).await;
+        self.history.close().await;
     }
 
     /// Starts sending notifications and replicating buckets. Events name `region`.
@@ -74,6 +107,8 @@ impl Services {
             stores: self.databases.clone(),
             imports: self.imports.clone(),
             metering: self.metering.clone(),
+            history: self.history.clone(),
+            server_logs: self.server_logs.clone(),
             directory: directory.clone(),
             additional,
         };

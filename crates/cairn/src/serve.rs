@@ -103,9 +103,10 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
         let config = store_config(&engines, preference, &options);
         let (store, root) =
             open_store(&environment, &engines, &data.path, root, (&keys, &config), options.encrypt_new_store).await?;
-        let services = Services::start(&environment, &engines, &store, &keys, &config);
+        let services = Services::start(&environment, &engines, &store, (&keys, &config), &options);
         store.propagate_format(services.databases.additional()).await.map_err(format_error)?;
         let lacks_key_backup = encryption::prepare(&store, &engines).await?;
+        services.history.register().await;
         if options.deliver_changes {
             services.start_delivery(&options.region);
         }
@@ -202,8 +203,7 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     telemetry.stop().await;
     administration.stop().await;
     vault_check.abort();
-    services.databases.stop(drain_max).await;
-    drop(services);
+    services.stop(drain_max).await;
     engines.close().await;
     log_format.announce("Stopped. All acknowledged writes are durable.");
     Ok(())

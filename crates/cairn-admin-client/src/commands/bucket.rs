@@ -44,6 +44,10 @@ pub enum BucketCommand {
         /// The bucket's ID from `cairn admin bucket trash`
         id: String,
     },
+    /// Show who deleted keys or changed the bucket's settings, when and from where
+    ///
+    /// It works for a deleted bucket too, and says if changes may be missing.
+    History(super::history::HistoryArguments),
     /// Return a versioned bucket to how it was at an earlier time
     ///
     /// It only adds versions and delete markers, copies no data, and can be undone by another rewind. A version that was deleted
@@ -100,6 +104,7 @@ pub async fn run(client: &Client, output: Output, command: BucketCommand) -> Cli
                 outcome => output.result(&outcome?, || format!("Deleted the empty bucket {}.\n", bucket.name)),
             }
         }
+        BucketCommand::History(arguments) => super::history::run(client, output, arguments).await,
         BucketCommand::Rewind(arguments) => super::rewind::run(client, output, arguments).await,
         BucketCommand::Trash => output.list(client.list(endpoints::ListTrash(TenantFilter::default())).await?, trash),
         BucketCommand::Restore { name, new_name } => {

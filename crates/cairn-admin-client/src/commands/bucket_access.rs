@@ -48,7 +48,7 @@ impl BucketArguments {
 pub struct ConfigArguments {
     #[command(flatten)]
     bucket: BucketArguments,
-    /// The kind of configuration: cors, encryption, lifecycle, notification, ownership, replication or website
+    /// The kind of configuration: cors, encryption, lifecycle, logging, notification, ownership, replication or website
     kind: String,
 }
 

@@ -12,6 +12,7 @@ pub mod domain;
 pub mod encryption;
 pub mod entity;
 pub mod explain;
+pub mod history;
 pub mod import;
 pub mod import_users;
 pub mod job;

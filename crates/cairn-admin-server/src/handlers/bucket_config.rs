@@ -2,9 +2,9 @@
 
 use cairn_admin_api::{BucketConfigDocument, FailureCode, endpoints};
 use cairn_s3::error::S3Error;
-use cairn_s3::operation::ConfigDocument;
-use cairn_store::api::{Bucket, BucketConfigChange, ObjectOwnership};
-use cairn_types::records::OwnershipRecord;
+use cairn_s3::operation::{ConfigDocument, with_logging_target};
+use cairn_store::api::{Bucket, BucketConfig, BucketConfigChange, ObjectOwnership};
+use cairn_types::records::{LoggingRecord, OwnershipRecord};
 
 use super::buckets::find_with_settings;
 use super::directory::find_tenant;
@@ -41,7 +41,27 @@ fn check_kind(caller: &Caller, kind: &str) -> ApiResult<()> {
 
 pub async fn get(database: &Database, tenant: Option<&str>, name: &str, kind: &str) -> ApiResult<BucketConfigDocument> {
     let (kind, bucket) = find(database, tenant, name, kind).await?;
-    view(kind, &bucket)
+    let mut found = view(kind, &bucket)?;
+    // The remark also makes the operator set the configuration again.
+    if let (Some(document), Ok(Some(LoggingRecord { target_id, .. }))) = (&mut found.document, bucket.config.get())
+        && kind.name == "logging"
+        && database.objects.bucket_by_id(*target_id).await?.is_none()
+    {
+        document.push_str("<!-- The target bucket was deleted, so the logs are lost. Set the configuration again. -->");
+    }
+    Ok(found)
+}
+
+/// Binds a change of the logging configuration to its target. Any other change stays as it is.
+async fn bind(database: &Database, bucket: &Bucket, change: BucketConfigChange) -> ApiResult<BucketConfigChange> {
+    let mut changed = BucketConfig::default();
+    changed.apply(change.clone());
+    let Ok(Some(record)) = changed.get::<LoggingRecord>() else { return Ok(change) };
+    let Some(target) = database.objects.bucket(bucket.tenant, record.target.as_str()).await? else {
+        return Err(ApiError::not_found(format!("the target bucket {} does not exist. Nothing was changed.", record.target)));
+    };
+    let record = with_logging_target(record.clone(), bucket, Some(&target)).map_err(|error| rejected("logging", &error))?;
+    Ok(BucketConfigChange::put(&record))
 }
 
 /// Replaces a configuration, or without a document deletes it.
@@ -54,7 +74,9 @@ pub async fn set(
 ) -> ApiResult<BucketConfigDocument> {
     let (kind, mut bucket) = find(database, tenant, name, kind).await?;
     let change = match document {
-        Some(document) => kind.import(&bucket, document).map_err(|error| rejected(kind.name, &error))?,
+        Some(document) => {
+            bind(database, &bucket, kind.import(&bucket, document).map_err(|error| rejected(kind.name, &error))?).await?
+        }
         None => (kind.delete)(),
     };
     database.objects.change_bucket_config(bucket.id, change.clone()).await?;

@@ -12,6 +12,7 @@ pub mod drains;
 pub mod encryption;
 pub mod entities;
 pub mod explain;
+pub mod history;
 pub mod identity_imports;
 pub mod impact;
 pub mod imports;
@@ -52,6 +53,7 @@ pub fn routes() -> Routes {
         encryption::routes,
         entities::routes,
         explain::routes,
+        history::routes,
         identity_imports::routes,
         imports::routes,
         jobs::routes,

@@ -2,6 +2,7 @@
 //! logs each change (K4).
 
 mod changes;
+mod deletions;
 mod entities;
 mod history;
 mod keys;
@@ -65,6 +66,7 @@ impl<'a> Administrator<'a> {
                 Reply::page("admin/tenants.html", &tenants::page(&self).await?)
             }
             (true, ["tenants", "usage.csv"]) if self.authority == Authority::Store => tenants::export(&self).await?,
+            (true, ["history"]) => Reply::page("admin/deletions.html", &deletions::page(&self).await?),
             (true, ["trash"]) => Reply::page("admin/trash.html", &self.trash().await?),
             (true, ["imports"]) => Reply::page("admin/imports.html", &self.imports().await?),
             (true, ["audit"]) => Reply::page("admin/audit.html", &self.audit().await?),

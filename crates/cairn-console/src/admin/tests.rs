@@ -1,6 +1,6 @@
 //! The pages of administrators, for the test of the templates, and a test of their wording.
 
-use super::{Administrator, history, keys, limits, safety, tenants, usage};
+use super::{Administrator, deletions, history, keys, limits, safety, tenants, usage};
 use crate::templates::tests::Pages;
 
 pub fn add_pages(pages: &mut Pages) {
@@ -9,6 +9,7 @@ pub fn add_pages(pages: &mut Pages) {
     pages.add("admin/queues.html", Administrator::queues);
     pages.add("admin/tenants.html", tenants::page);
     pages.add("admin/trash.html", Administrator::trash);
+    pages.add("admin/deletions.html", deletions::page);
     pages.add("admin/imports.html", Administrator::imports);
     pages.add("admin/audit.html", Administrator::audit);
     pages.add("admin/usage.html", usage::page);

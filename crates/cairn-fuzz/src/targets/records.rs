@@ -1,18 +1,23 @@
 //! Catalog records. Their encoding is canonical, so equal replicas hold equal bytes.
 
 use bytes::Bytes;
+use cairn_store::history::Position;
 use cairn_types::codec::Record;
 use cairn_types::records::{
     AbandonedRecord, AccessKeyRecord, AccountRecord, BlobRecord, BucketRecord, BucketTagsRecord, CompletedRecord, CorsRecord,
     LeaseRecord, ManifestRecord, PartRecord, SessionRecord, TenantRecord, UploadRecord, UsageRecord, VersionRecord, VersionRow,
     ZoneRecord,
 };
+use cairn_types::records::{DroppedRecord, HistoryRecord, LoggingRecord};
 
 use crate::{Memory, Part, Target};
 
 pub(super) const TARGET: Target = Target { name: "records", parts: PARTS, cost: 1 };
 
-const PARTS: &[Part] = &[Part { name: "records", run, seeds, memory: Memory::PerByte(256) }];
+const PARTS: &[Part] = &[
+    Part { name: "records", run, seeds, memory: Memory::PerByte(256) },
+    Part { name: "audit_trail", run: audit_trail, seeds: audit_trail_seeds, memory: Memory::PerByte(1024) },
+];
 
 /// Every record of format 1, one per line: name and bytes.
 const FORMAT_1: &str = include_str!("../../../cairn-types/fixtures/records/format-1.txt");
@@ -83,6 +88,25 @@ fn manifest(bytes: &Bytes) {
         }
         assert!(record.spans_from_ordinal(count / 2).take(100).all(|span| span.ordinal >= count / 2));
     }
+}
+
+/// The records of the bucket history and of server access logs, and the position from which a query continues.
+fn audit_trail(input: &[u8]) {
+    for check in [canonical::<HistoryRecord> as Check, canonical::<DroppedRecord>, canonical::<LoggingRecord>] {
+        check(&Bytes::copy_from_slice(input));
+    }
+    if let Ok(position) = String::from_utf8_lossy(input).parse::<Position>() {
+        assert_eq!(position.to_string().parse(), Ok(position));
+    }
+}
+
+fn audit_trail_seeds() -> Vec<Vec<u8>> {
+    vec![
+        b"\x01\x01D\x01u\0\0\x01\x03::1\x02\x09\0\x02AB\0\x03a\xc3\xa9\0\x01\x09\x02\0\x02\x01\xa8\0\x05".to_vec(),
+        b"\x01\x01u\0\0\x01\x03::1\x03\x04\x05".to_vec(),
+        b"\x01\x04logs\x07\x02a/\x01\x02".to_vec(),
+        b"1-2-3-0".to_vec(),
+    ]
 }
 
 /// The first byte selects the record type.

@@ -47,6 +47,7 @@ pub(super) const TARGETS: &[Target] = &[
             Part { name: "date", run: fuzz::fuzz_date, seeds: dates, memory: Memory::PerByte(64) },
             Part { name: "metadata_value", run: fuzz::fuzz_metadata_value, seeds: metadata_values, memory: Memory::PerByte(64) },
             Part { name: "base64", run: fuzz::fuzz_base64, seeds: digests, memory: Memory::PerByte(64) },
+            Part { name: "log_lines", run: fuzz::fuzz_log_lines, seeds: log_texts, memory: Memory::PerByte(1024) },
         ],
         cost: 1,
     },
@@ -125,6 +126,9 @@ fn xml() -> Vec<Vec<u8>> {
          </PublicAccessBlockConfiguration>",
         "<Retention><Mode>GOVERNANCE</Mode><RetainUntilDate>2030-01-01T00:00:00.000Z</RetainUntilDate></Retention>",
         "<LegalHold><Status>ON</Status></LegalHold>",
+        "<BucketLoggingStatus><LoggingEnabled><TargetBucket>logs</TargetBucket><TargetPrefix> a/</TargetPrefix>\
+         <TargetObjectKeyFormat><PartitionedPrefix><PartitionDateSource>EventTime</PartitionDateSource></PartitionedPrefix>\
+         </TargetObjectKeyFormat><TargetGrants/></LoggingEnabled></BucketLoggingStatus>",
         "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention><Mode>COMPLIANCE</Mode>\
          <Days>365</Days></DefaultRetention></Rule></ObjectLockConfiguration>",
         "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention><Mode>GOVERNANCE</Mode>\
@@ -205,6 +209,10 @@ fn dates() -> Vec<Vec<u8>> {
 
 fn metadata_values() -> Vec<Vec<u8>> {
     owned(&["plain", "Gen\u{e8}ve", "=?UTF-8?Q?a=0D=0Ab:_c?=", "=?utf-8?B?8J+PlA==?="])
+}
+
+fn log_texts() -> Vec<Vec<u8>> {
+    owned(&["-", "a \"b\" [c]\r\n\\", "\u{1b}[2J\u{9b}\u{2028}%22"])
 }
 
 fn digests() -> Vec<Vec<u8>> {

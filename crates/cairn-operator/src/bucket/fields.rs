@@ -1,4 +1,4 @@
-//! The parts of a Bucket's spec that describe access, websites, lifecycle rules, encryption, events and replication.
+//! The parts of a Bucket's spec that describe access, websites, lifecycle rules, encryption, events, replication and logs.
 //!
 //! The API server enforces these limits. A prefix or an object key has at most 256 characters, so that it always fits S3's limit
 //! of 1,024 bytes.
@@ -199,4 +199,27 @@ pub struct Replication {
     /// Whether the versions that the bucket already has are replicated. Defaults to `true`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub existing_objects: Option<bool>,
+}
+
+/// Writes server access logs to another bucket.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Logging {
+    /// Another bucket of this namespace.
+    #[schemars(length(min = 3, max = 63))]
+    pub bucket: String,
+    /// The start of the keys of the log objects, of at most 512 bytes. Empty by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub prefix: Option<Prefix>,
+    /// Adds the account, the region, the bucket and a date to the keys: that of the requests, or that of the delivery.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub partition_by: Option<PartitionDate>,
+}
+
+/// The date by which log objects are partitioned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[allow(missing_docs)]
+pub enum PartitionDate {
+    EventTime,
+    DeliveryTime,
 }

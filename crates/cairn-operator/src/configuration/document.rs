@@ -2,7 +2,7 @@
 
 use cairn_s3_wire::xml::{Element, leaf, node};
 
-use crate::bucket::{BucketSpec, CorsRule, Encryption, LifecycleRule, Notification, Replication, Transition, Website};
+use crate::bucket::{BucketSpec, CorsRule, Encryption, LifecycleRule, Logging, Notification, Replication, Transition, Website};
 use crate::gateway::Field;
 
 /// Returns the document that the spec asks for, or `None` if the field is unset or its list is empty.
@@ -21,6 +21,7 @@ pub fn wanted(field: Field, spec: &BucketSpec) -> Option<String> {
         Field::Encryption => encryption(spec.encryption.as_ref()?),
         Field::Notifications => node("NotificationConfiguration", spec.notifications.iter().map(notification)),
         Field::Replication => replication(spec.replication.as_ref()?),
+        Field::Logging => logging(spec.logging.as_ref()?),
     };
     // `status.applied` holds a digest of this text, in which released operators escape apostrophes.
     (!root.children.is_empty()).then(|| root.to_compact().replace('\'', "&apos;"))
@@ -101,6 +102,16 @@ fn replication(replication: &Replication) -> Element {
     node("ReplicationConfiguration", [leaf("Role", &replication.remote), node("Rule", rule)])
 }
 
+fn logging(logging: &Logging) -> Element {
+    let prefix = leaf("TargetPrefix", logging.prefix.as_ref().map_or("", |prefix| &prefix.0));
+    let partitioned = |date| node("PartitionedPrefix", [leaf("PartitionDateSource", format!("{date:?}"))]);
+    let format = logging.partition_by.map(|date| node("TargetObjectKeyFormat", [partitioned(date)]));
+    node(
+        "BucketLoggingStatus",
+        [node("LoggingEnabled", [leaf("TargetBucket", &logging.bucket), prefix].into_iter().chain(format))],
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
@@ -155,6 +166,13 @@ mod tests {
                 "<NotificationConfiguration><QueueConfiguration><Queue>arn:aws:sqs:::hook</Queue><Event>s3:ObjectCreated:*</Event>\
                  <Event>s3:ObjectRemoved:*</Event><Filter><S3Key><FilterRule><Name>suffix</Name><Value>&lt;</Value></FilterRule>\
                  </S3Key></Filter></QueueConfiguration></NotificationConfiguration>",
+            ),
+            (
+                Field::Logging,
+                json!({ "bucket": "logs", "prefix": "a/", "partitionBy": "EventTime" }),
+                "<BucketLoggingStatus><LoggingEnabled><TargetBucket>logs</TargetBucket><TargetPrefix>a/</TargetPrefix>\
+                 <TargetObjectKeyFormat><PartitionedPrefix><PartitionDateSource>EventTime</PartitionDateSource>\
+                 </PartitionedPrefix></TargetObjectKeyFormat></LoggingEnabled></BucketLoggingStatus>",
             ),
             (
                 Field::Replication,

@@ -84,6 +84,7 @@ fn config_kind(field: Field) -> Option<String> {
         Field::Encryption => "encryption",
         Field::Notifications => "notification",
         Field::Replication => "replication",
+        Field::Logging => "logging",
     };
     Some(kind.to_owned())
 }

@@ -178,7 +178,7 @@ impl SourceBucket {
         all.add("tagging", tags.unwrap_or_else(BucketConfigChange::delete::<BucketTagsRecord>));
 
         for kind in ConfigDocument::ALL {
-            if ["ownership", "notification", "replication"].contains(&kind.name) {
+            if ["ownership", "notification", "replication", "logging"].contains(&kind.name) {
                 continue;
             }
             let parse = |text: &str| Imported::read(&kind.schema, text).and_then(|imported| (kind.parse)(&imported));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use cairn_store::api::{AccessKey, Bucket};
 use cairn_store::metering::{BucketMeter, Pacer};
 use cairn_store::requests::waits::Stopwatch;
-use cairn_store::requests::{Deletion, Ending, Outline, RequestRecord};
+use cairn_store::requests::{CopySource, Deletion, Ending, Outline, RequestRecord};
 use cairn_types::{ObjectKey, TenantId};
 use http::{HeaderMap, StatusCode, request::Parts};
 
@@ -56,6 +56,8 @@ pub(crate) struct RequestInfo {
     pub key_in_form: Option<ObjectKey>,
     /// The keys to delete. A handler adds them before its commit, because the client may disconnect during it.
     pub deletions: Vec<Deletion>,
+    /// The source of a copy, even if the client may not read it.
+    pub source: Option<CopySource>,
 }
 
 impl RequestInfo {
@@ -160,7 +162,7 @@ impl<'a> ActiveRequest<'a> {
     fn record(&mut self, status: u16, error: Option<&S3Error>, response: &HeaderMap, received: u64) -> RequestRecord {
         let (shared, parts, elapsed) = (&**self.shared, self.parts, self.duration());
         let record = Described { shared, parts, info: &self.info, status, error, response, received, elapsed }.record();
-        RequestRecord { deletions: std::mem::take(&mut self.info.deletions), ..record }
+        RequestRecord { deletions: std::mem::take(&mut self.info.deletions), source: self.info.source.take(), ..record }
     }
 }
 

@@ -8,6 +8,7 @@ use cairn_store::api::{
     Bucket, CopyObject, ObjectHead, ObjectStore, PutObject, StoreError, StoreResult, WriteCondition, Written,
 };
 use cairn_store::encryption::{ObjectEncryptionRecord, record_of};
+use cairn_store::requests::CopySource;
 use cairn_types::records::AttributeChange;
 use cairn_types::{Checksum, ChecksumAlgorithm, ChecksumType};
 
@@ -25,7 +26,7 @@ use crate::xml::writer::XmlWriter;
 /// The size limit for a copy that reads the data (AWS: 5 GiB).
 const COPIED_BYTES_MAX: u64 = 5 << 30;
 
-pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, recorded: &mut Option<CopySource>) -> S3Result<S3Response> {
     if let Some(condition) = super::rewind::condition(call) {
         return Box::pin(super::rewind::restore(call, bucket, condition)).await;
     }
@@ -45,7 +46,7 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Respon
     let condition = call.write_precondition(bucket).await?;
     let lock = object_lock::parse_for_write(call, bucket)?;
     let algorithm = headers::requested(call.headers)?.map(|(algorithm, _)| algorithm);
-    let source = SourceObject::find(call, bucket).await?;
+    let source = SourceObject::find(call, bucket, recorded).await?;
     let encryption = Encryption::of_write(call, bucket).await?;
     let key = call.key()?;
     let is_same = source.bucket.id == bucket.id && source.name.key == *key && source.version_id.is_none();

@@ -8,6 +8,7 @@ use cairn_store::api::{
     Bucket, Digests, GetObject, ObjectBodyExt as _, ObjectContent, ObjectHead, SourceVersion, StoreError, Versioning,
 };
 use cairn_store::encryption::DataKey;
+use cairn_store::requests::CopySource;
 use cairn_types::{BucketName, ChecksumAlgorithm, VersionId};
 use futures::TryStreamExt as _;
 use http::HeaderMap;
@@ -61,8 +62,8 @@ fn values_of(name: &target::CopySource) -> Values {
 }
 
 impl SourceObject {
-    /// Parses `x-amz-copy-source`, looks up its bucket and authorizes the read.
-    pub(super) async fn find(call: &S3Call<'_>, target: &Bucket) -> S3Result<Self> {
+    /// Parses `x-amz-copy-source`, looks up its bucket and authorizes the read. `recorded` gets it for the request's record.
+    pub(super) async fn find(call: &S3Call<'_>, target: &Bucket, recorded: &mut Option<CopySource>) -> S3Result<Self> {
         let name = parse_copy_source(call.header("x-amz-copy-source").unwrap_or_default())?;
         if !BucketName::is_valid(&name.bucket) {
             let shown = String::from_utf8_lossy(call.header("x-amz-copy-source").unwrap_or_default());
@@ -73,6 +74,8 @@ impl SourceObject {
             let request = call.access_request(read_action(version_id), None, Some(name.key.as_str()));
             return Err(call.missing_bucket(&AccessRequest { bucket_name: &name.bucket, ..request }, Some(&values_of(&name))));
         };
+        let is_of_caller = call.key_in(&bucket).is_some();
+        *recorded = Some(CopySource { bucket: Arc::clone(&bucket), key: name.key.to_string(), version_id, is_of_caller });
         let source = Self { bucket, name, version_id };
         let (request, values) = (source.access_request(call, read_action(version_id), Object::Unknown), values_of(&source.name));
         match call.decide(&request, Some(&values)) {

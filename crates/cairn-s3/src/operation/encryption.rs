@@ -190,6 +190,16 @@ pub(super) async fn default_mode(store: &dyn ObjectStore, bucket: &Bucket) -> St
     mode_of(store, bucket, bucket.config.get::<EncryptionRecord>()?.and_then(|config| config.default.as_ref())).await
 }
 
+/// Writes an object for which no client has chosen an encryption.
+pub(crate) async fn put_with_default_encryption(
+    store: &dyn ObjectStore,
+    bucket: &Bucket,
+    request: PutObject,
+    body: &mut dyn ObjectBody,
+) -> StoreResult<Written> {
+    Encryption { mode: default_mode(store, bucket).await?, ..Encryption::default() }.put_object(store, request, body).await
+}
+
 /// Resolves what a request or a bucket has chosen. Without a choice, the store's setting applies.
 async fn mode_of(
     store: &dyn ObjectStore,

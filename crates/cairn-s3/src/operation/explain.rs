@@ -210,7 +210,7 @@ async fn check_version(call: &S3Call<'_>, bucket: &Bucket, tags: Tags) -> S3Resu
 async fn check_write(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<()> {
     let request = put_object::request(call, bucket).await?;
     if call.authorization.operation == Operation::CopyObject {
-        let source = SourceObject::find(call, bucket).await?;
+        let source = SourceObject::find(call, bucket, &mut None).await?;
         let head = source.head(call).await?;
         if !tagging::copy_replaces(call)? && !head.tags.is_empty() {
             source.check_inherited_tags(call, bucket, &head)?;

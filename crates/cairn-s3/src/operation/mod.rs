@@ -11,6 +11,7 @@ mod authorize;
 mod bucket_access;
 mod bucket_cors;
 mod bucket_encryption;
+pub(crate) mod bucket_logging;
 mod bucket_notification;
 mod bucket_policy;
 mod bucket_replication;
@@ -67,6 +68,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use cairn_store::api::{AccessKey, Bucket, ObjectStore, StoreError, on_behalf_of};
+use cairn_store::history::{Author, REWIND, by_author};
 use cairn_store::metering::within_limits;
 use cairn_types::records::Requester;
 use cairn_types::{ChecksumAlgorithm, ObjectKey, TenantId, UploadId, VersionId};
@@ -79,6 +81,7 @@ pub use bucket_access::{
 };
 pub use bucket_cors::{parse_cors, rules as cors_rules};
 pub use bucket_encryption::parse_encryption;
+pub use bucket_logging::with_target as with_logging_target;
 pub use bucket_policy::KeepsBinding;
 pub use bucket_versioning::parse_versioning;
 pub(crate) use bucket_website::assert_round_trips as assert_website_round_trips;
@@ -89,6 +92,7 @@ pub use create_bucket::parse_configuration;
 pub(crate) use delete_objects::DeniedEntry;
 pub use delete_objects::parse_delete;
 pub use encryption::key_name as kms_key_name;
+pub(crate) use encryption::put_with_default_encryption;
 pub use explain::{Cause, Explanation, Question};
 pub use lifecycle::document::{parse_lifecycle, write_lifecycle};
 pub use lifecycle::imported_lifecycle;
@@ -197,7 +201,9 @@ pub async fn run(incoming: Incoming<'_>) -> S3Result<S3Response> {
         })
     });
     let metering = shared.metering.get().filter(|_| !parts.method.is_safe()).cloned();
-    let outcome = within_limits(metering, on_behalf_of(requester, operation.dispatch(&mut call, info, cors_bucket))).await;
+    let author = call.author(operation, info);
+    let work = on_behalf_of(requester, operation.dispatch(&mut call, info, cors_bucket));
+    let outcome = within_limits(metering, by_author(author, work)).await;
     if let Some(change) = change {
         change.finish(&outcome);
     }
@@ -209,6 +215,15 @@ impl S3Call<'_> {
     fn store(&self) -> &dyn ObjectStore {
         debug_assert!(!self.authorization.is_pending(), "the handler uses the store before the request is allowed");
         &*self.shared.store
+    }
+
+    /// The client as the bucket history names it, if the request can delete keys or change a bucket.
+    fn author(&self, operation: Operation, info: &RequestInfo) -> Option<Author> {
+        let of_bucket = self.key.is_none() && !self.parts.method.is_safe() && operation != Operation::PostObject;
+        (of_bucket || operation == Operation::DeleteObject).then(|| {
+            let name = if self.parts.extensions.get::<Rewinding>().is_some() { REWIND } else { info.label().name() };
+            Author::client(name, self.access_key(), self.client.address, info.request_id.as_ref().map_or("", |id| id.as_str()))
+        })
     }
 
     fn limits(&self) -> &Limits {

@@ -20,7 +20,7 @@ use super::{
     get_bucket_location, get_object, get_object_attributes, head_bucket, list_buckets, list_multipart_uploads,
     list_object_versions, list_objects, list_parts, object_lock, post_object, put_object, tagging, upload_part, upload_part_copy,
 };
-use super::{bucket_notification, bucket_replication, bucket_website};
+use super::{bucket_logging, bucket_notification, bucket_replication, bucket_website};
 use crate::auth::authorizer::Action;
 use crate::error::{S3Error, S3Result, code};
 use crate::feature::{self, Feature};
@@ -177,6 +177,9 @@ operations! {
         PutBucketNotificationConfiguration: PUT Bucket [Subresource("notification")] PutBucketNotification
             => bucket_notification::put(call, bucket).await;
 
+        GetBucketLogging: GET Bucket [Subresource("logging")] GetBucketLogging => bucket_logging::get(bucket);
+        PutBucketLogging: PUT Bucket [Subresource("logging")] PutBucketLogging => bucket_logging::put(call, bucket).await;
+
         GetBucketReplication: GET Bucket [Subresource("replication")] GetReplicationConfiguration
             => bucket_replication::get(call, bucket);
         PutBucketReplication: PUT Bucket [Subresource("replication")] PutReplicationConfiguration
@@ -247,7 +250,7 @@ operations! {
         GetObject: GET Object [] GetObject / GetObjectVersion => get_object::run(call, bucket, Wants::Bytes).await;
         HeadObject: HEAD Object [] GetObject / GetObjectVersion => get_object::run(call, bucket, Wants::Head).await;
         PutObject: PUT Object [] PutObject => put_object::run(call, bucket).await;
-        CopyObject: PUT Object [COPY] PutObject => copy_object::run(call, bucket).await;
+        CopyObject: PUT Object [COPY] PutObject => copy_object::run(call, bucket, &mut info.source).await;
         DeleteObject: DELETE Object [] DeleteObject / DeleteObjectVersion => delete_object::run(call, bucket, &mut info.deletions).await;
         GetObjectAttributes: GET Object [Subresource("attributes")] GetObject / GetObjectVersion
             => get_object_attributes::run(call, bucket).await;
@@ -271,7 +274,7 @@ operations! {
 
         CreateMultipartUpload: POST Object [Parameter("uploads")] PutObject => create_multipart_upload::run(call, bucket).await;
         UploadPart: PUT Object [UPLOAD] PutObject => upload_part::run(call, bucket).await;
-        UploadPartCopy: PUT Object [UPLOAD, COPY] PutObject => upload_part_copy::run(call, bucket).await;
+        UploadPartCopy: PUT Object [UPLOAD, COPY] PutObject => upload_part_copy::run(call, bucket, &mut info.source).await;
         CompleteMultipartUpload: POST Object [UPLOAD] PutObject => complete_multipart_upload::run(call, bucket).await;
         AbortMultipartUpload: DELETE Object [UPLOAD] AbortMultipartUpload => abort_multipart_upload::run(call, bucket).await;
         ListParts: GET Object [UPLOAD] ListMultipartUploadParts => list_parts::run(call, bucket).await;
@@ -313,9 +316,6 @@ stubs! {
     GetBucketInventoryConfiguration: GET Bucket [Subresource("inventory")] default(EmptyList("ListInventoryConfigurationsResult"));
     PutBucketInventoryConfiguration: PUT Bucket [Subresource("inventory")] unsupported(INVENTORY);
     DeleteBucketInventoryConfiguration: DELETE Bucket [Subresource("inventory")] default(NoSuchId);
-
-    GetBucketLogging: GET Bucket [Subresource("logging")] default(Empty("BucketLoggingStatus"));
-    PutBucketLogging: PUT Bucket [Subresource("logging")] default(SetDefault(FixedSetting::Logging));
 
     GetBucketMetadataConfiguration: GET Bucket [Subresource("metadataConfiguration")]
         default(Absent(&code::METADATA_CONFIGURATION_NOT_FOUND));
@@ -369,5 +369,6 @@ impl super::ConfigDocument {
         bucket_encryption::DOCUMENT,
         bucket_notification::DOCUMENT,
         bucket_replication::DOCUMENT,
+        bucket_logging::DOCUMENT,
     ];
 }

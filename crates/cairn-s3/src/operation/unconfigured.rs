@@ -38,8 +38,6 @@ pub enum Unconfigured {
 pub enum FixedSetting {
     /// `PutBucketAbac`: disabled.
     Abac,
-    /// `PutBucketLogging`: no target bucket.
-    Logging,
     /// `PutBucketRequestPayment`: the owner pays.
     RequestPayment,
 }
@@ -60,7 +58,6 @@ pub(super) fn specific_action(general: Action, query: &Query<'_>) -> Action {
         ("analytics", A::GetAnalyticsConfiguration, A::PutAnalyticsConfiguration),
         ("intelligent-tiering", A::GetIntelligentTieringConfiguration, A::PutIntelligentTieringConfiguration),
         ("inventory", A::GetInventoryConfiguration, A::PutInventoryConfiguration),
-        ("logging", A::GetBucketLogging, A::PutBucketLogging),
         ("metrics", A::GetMetricsConfiguration, A::PutMetricsConfiguration),
         ("requestPayment", A::GetBucketRequestPayment, A::PutBucketRequestPayment),
     ];
@@ -106,7 +103,6 @@ pub(super) async fn run(call: &mut S3Call<'_>, what: Unconfigured) -> S3Result<S
 async fn set_default(call: &mut S3Call<'_>, what: FixedSetting) -> S3Result<S3Response> {
     let (operation, feature, root_name) = match what {
         FixedSetting::Abac => ("PutBucketAbac", &feature::ABAC, "AbacStatus"),
-        FixedSetting::Logging => ("PutBucketLogging", &feature::LOGGING, "BucketLoggingStatus"),
         FixedSetting::RequestPayment => ("PutBucketRequestPayment", &feature::REQUESTER_PAYS, "RequestPaymentConfiguration"),
     };
     let root = reader::parse(&call.document(call.limits().xml_bytes_max).await?, root_name)?;
@@ -117,8 +113,6 @@ async fn set_default(call: &mut S3Call<'_>, what: FixedSetting) -> S3Result<S3Re
     let is_default = match what {
         FixedSetting::Abac => is_off("Status", "Disabled", "Enabled")?,
         FixedSetting::RequestPayment => is_off("Payer", "BucketOwner", "Requester")?,
-        // An empty document turns the feature off (AWS).
-        FixedSetting::Logging => root.children.is_empty(),
     };
     if is_default { Ok(response::empty(StatusCode::OK)) } else { Err(S3Error::not_implemented(operation, feature)) }
 }

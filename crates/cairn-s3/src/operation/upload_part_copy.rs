@@ -4,6 +4,7 @@
 use std::ops::Range;
 
 use cairn_store::api::{Bucket, CopyPart, Digests, FoundUploadPart, ObjectHead, StoreError, UploadName, UploadPart};
+use cairn_store::requests::CopySource;
 use cairn_types::ChecksumAlgorithm;
 
 use super::copy_source::{ATTEMPTS, SourceHead, SourceObject};
@@ -17,9 +18,9 @@ use crate::http::response::{self, S3Response};
 use crate::text::date;
 use crate::xml::writer::XmlWriter;
 
-pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
+pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, recorded: &mut Option<CopySource>) -> S3Result<S3Response> {
     let part_number = call.part_number()?;
-    let source = SourceObject::find(call, bucket).await?;
+    let source = SourceObject::find(call, bucket, recorded).await?;
     let upload_name = UploadName { bucket: bucket.id, key: call.key()?.clone(), upload_id: call.upload_id()? };
     let requested = call.header("x-amz-copy-source-range").map(parse_range).transpose()?;
     let upload = call.store().upload(upload_name.clone()).await?;

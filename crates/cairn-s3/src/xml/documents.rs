@@ -150,6 +150,17 @@ pub const NOTIFICATION: Schema = group(
     ],
 );
 
+const LOG_KEY_FORMAT: &[Schema] = &[group("SimplePrefix", &[]), group("PartitionedPrefix", &[word("PartitionDateSource")])];
+const LOGGING_ENABLED: &[Schema] = &[
+    word("TargetBucket"),
+    exact("TargetPrefix").restriction(),
+    group("TargetObjectKeyFormat", LOG_KEY_FORMAT),
+    unchecked("TargetGrants"),
+];
+
+/// The body of `PutBucketLogging`.
+pub const LOGGING: Schema = group("BucketLoggingStatus", &[group("LoggingEnabled", LOGGING_ENABLED).restriction()]);
+
 const STATUS: &[Schema] = &[word("Status")];
 const DESTINATION: &[Schema] = &[
     word("Bucket"),

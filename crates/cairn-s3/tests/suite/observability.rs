@@ -55,7 +55,7 @@ async fn every_request_is_counted_once_with_its_bytes() {
     assert_eq!(fixture.send(&object("GET", "k").header("if-none-match", etag)).await.status, 304);
     assert_eq!(fixture.send(&object("HEAD", "k")).await.status, 200);
     assert_eq!(fixture.client.with_key("NOBODY", "x").send(&object("GET", "k")).await.unwrap().status, 403);
-    assert_eq!(fixture.send(&bucket("GET").query("logging", "")).await.status, 200);
+    assert_eq!(fixture.send(&bucket("GET").query("requestPayment", "")).await.status, 200);
     assert_eq!(fixture.send(&object("POST", "k").query("select", "")).await.status, 501);
 
     eventually("all are counted", || fixture.service.running() == 0 && outcomes(&fixture, "NotImplemented")[3] == 1).await;

@@ -125,7 +125,9 @@ fn request_of(operation: OperationLabel, upload: &str) -> Option<(AccessKind, S3
         O::GetBucketReplication => (Read, to_bucket("GET", "replication")),
         O::PutBucketReplication => (Write, to_bucket("PUT", "replication").body("<ReplicationConfiguration/>")),
         O::DeleteBucketReplication => (Write, to_bucket("DELETE", "replication")),
-        O::Unconfigured => (Write, to_bucket("PUT", "logging").body("<BucketLoggingStatus/>")),
+        O::GetBucketLogging => (Read, to_bucket("GET", "logging")),
+        O::PutBucketLogging => (Write, to_bucket("PUT", "logging").body("<BucketLoggingStatus/>")),
+        O::Unconfigured => (Write, to_bucket("PUT", "abac").body("<AbacStatus><Status>Disabled</Status></AbacStatus>")),
         // `forms` tests POST Object with a read-only key. The other labels are not operations.
         O::PostObject | O::NotImplemented | O::RateLimited | O::Sts | O::Iam | O::Preflight | O::Website | O::Unknown => {
             return None;

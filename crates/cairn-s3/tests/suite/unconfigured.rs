@@ -126,7 +126,7 @@ async fn only_default_configurations_may_be_set() {
         (payment(payer("Nobody")), 400, "MalformedXML"),
         (notify("<TopicConfiguration/>"), 400, "InvalidArgument"),
         (notify("<EventBridgeConfiguration/>"), 501, "NotImplemented"),
-        (log("<LoggingEnabled/>"), 501, "NotImplemented"),
+        (log("<LoggingEnabled/>"), 400, "MalformedXML"),
         (payment(payer("Requester")), 501, "NotImplemented"),
         (of(bucket("PUT"), "encryption").body("x"), 400, "MalformedXML"),
         (of(bucket("PUT"), "notification").body("x"), 400, "MalformedXML"),

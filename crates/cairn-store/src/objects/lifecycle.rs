@@ -8,20 +8,22 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use cairn_catalog::{
-    ApplyLifecycle, Catalog, CatalogError, CatalogResult, LifecycleBucket, LifecycleBuckets, ListAfter, ListStoreSettings,
-    ScanLifecycle,
+    ApplyLifecycle, Catalog, CatalogError, CatalogResult, Expired, LifecycleApplied, LifecycleBucket, LifecycleBuckets,
+    LifecycleTarget, ListAfter, ListStoreSettings, ScanLifecycle,
 };
 use cairn_jobs::{Context, Job, JobError, Registration, Round};
 use cairn_replica::catalog_port::with_timeout;
 use cairn_types::codec::Record as _;
-use cairn_types::lifecycle::Day;
+use cairn_types::lifecycle::{Action, Day};
 use cairn_types::records::{LifecycleCounts, LifecycleCursor, LifecycleProgress, LifecycleRecord};
 use cairn_types::records::{OfStore, Registered, TenantLimitsRecord};
 use cairn_types::{BucketId, CatalogTime, TenantId, WallTime};
 use tokio::time::Instant;
 
-use crate::api::StoreResult;
+use crate::api::{Bucket, StoreResult};
 use crate::core::Core;
+use crate::history::{History, Recording};
+use crate::requests::{Deletion, DeletionOutcome};
 use crate::store::Store;
 
 /// The page size for buckets.
@@ -238,6 +240,37 @@ impl Lifecycle {
         Ok(limits.is_some_and(|limits| limits.suspension.is_some()))
     }
 
+    /// Commits the actions of one scan, and records its deletions.
+    async fn apply(
+        &self,
+        request: ApplyLifecycle,
+        history: Option<&Arc<History>>,
+        bucket: &Arc<Bucket>,
+    ) -> CatalogResult<LifecycleApplied> {
+        let Some(history) = history else { return with_timeout(self.deadline, self.catalog.apply_lifecycle(request)).await };
+        history.make_room().await;
+        if history.is_closing() {
+            return Err(CatalogError::PreconditionFailed);
+        }
+        let proposed = request.scan.targets.iter().filter_map(|target| match target {
+            LifecycleTarget::Version { key, action: Action::Expire | Action::Remove, .. } => {
+                Some(Deletion { key: key.to_string(), version_id: None, outcome: DeletionOutcome::Unknown })
+            }
+            _ => None,
+        });
+        let mut recording = Recording::of_lifecycle(Arc::clone(history), Arc::clone(bucket), proposed.collect());
+        let applied = with_timeout(self.deadline, self.catalog.apply_lifecycle(request)).await;
+        if !matches!(applied, Err(CatalogError::OutcomeUnknown(_))) {
+            let done = |Expired { key, is_removal, deleted }: &Expired| Deletion {
+                key: key.to_string(),
+                version_id: deleted.version_id.filter(|_| *is_removal),
+                outcome: DeletionOutcome::Done(deleted.clone()),
+            };
+            recording.deletions = applied.iter().flat_map(|applied| &applied.expired).map(done).collect();
+        }
+        applied
+    }
+
     /// Advances one bucket's pass by a few commits.
     async fn turn(&self, bucket: BucketId, mut progress: LifecycleProgress) -> CatalogResult<LifecycleProgress> {
         let found = with_timeout(self.deadline, self.catalog.bucket(bucket)).await?.ok_or(CatalogError::NoSuchBucket)?;
@@ -246,6 +279,8 @@ impl Lifecycle {
             return Err(CatalogError::PreconditionFailed);
         }
         let LifecycleConfig { day, rows_max, actions_max: targets_max, .. } = self.config;
+        let history = self.core.upgrade().and_then(|core| core.history.get()?.upgrade());
+        let settings = Arc::new(Bucket::from(found));
         for _ in 0..BATCHES_PER_TURN {
             let from = progress.running.as_ref().map(|(_, cursor)| cursor.clone()).unwrap_or_default();
             let request = ScanLifecycle { bucket, rules: Arc::clone(&rules), day, wall: None, from, rows_max, targets_max };
@@ -253,13 +288,13 @@ impl Lifecycle {
             let cost = 1 + scan.targets.len() as u64 + scan.counts.examined / ROWS_PER_ACTION;
             self.context.throttle(cost).await;
             let request = ApplyLifecycle { bucket, day, expected: progress, scan };
-            let applied = with_timeout(self.deadline, self.catalog.apply_lifecycle(request)).await?;
+            let applied = self.apply(request, history.as_ref(), &settings).await?;
             self.count(applied.counts);
             progress = applied.progress;
             if let (None, Some(pass)) = (&progress.running, &progress.finished) {
                 let LifecycleCounts { deleted, deleted_bytes, hidden, uploads_aborted, .. } = pass.counts;
                 if deleted + hidden + uploads_aborted > 0 {
-                    let name = found.record.name.as_str();
+                    let name = settings.name.as_str();
                     tracing::info!(bucket = name, deleted, deleted_bytes, hidden, uploads_aborted, "applied lifecycle rules");
                 }
                 break;

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_catalog as catalog;
-use cairn_catalog::{BucketPart, CatalogError, FoundVersion, VersionAttributes};
+use cairn_catalog::{BucketPart, Catalog, CatalogError, CatalogFuture, FoundVersion, VersionAttributes};
 use cairn_types::records::{Body, Event};
 use cairn_types::{AccountId, BucketId, ObjectKey, TenantId, UploadId};
 use futures::future::BoxFuture;
@@ -282,12 +282,33 @@ impl Store {
         let versioning = if lock.is_some() { Versioning::Enabled } else { Versioning::Unversioned };
         let request = catalog::CreateBucket { tenant, name, owner, versioning, tags, config, object_ownership, lock, part };
         let _changing = self.settings.changing(Subject::Tenant(tenant));
-        self.core.change(|catalog| catalog.create_bucket(request.clone())).await.map(|found| Arc::new(found.into()))
+        let commit = self.core.change(|catalog| catalog.create_bucket(request.clone()));
+        // A bucket exists once it has its name.
+        let created = match part {
+            BucketPart::Body(_) => commit.await,
+            _ => self.record_named((tenant, &request.name), commit, StoreError::is_outcome_unknown).await,
+        };
+        created.map(|found| Arc::new(found.into()))
+    }
+
+    /// Commits a change of a bucket, and records it in the history. This gateway's next request sees it (R3).
+    async fn change_bucket<'a, T>(
+        &'a self,
+        bucket: BucketId,
+        change: impl FnMut(&'a dyn Catalog) -> CatalogFuture<'a, T>,
+    ) -> StoreResult<T> {
+        let commit = async {
+            let _changing = self.settings.changing(Subject::Bucket(bucket));
+            self.core.change(change).await
+        };
+        self.record_change(bucket, commit).await
     }
 
     async fn delete_one(&self, mut request: DeleteVersion) -> StoreResult<Deleted> {
         let (_room, unmarked) = self.admit_markers(request.bucket, std::slice::from_mut(&mut request.target)).await?;
-        match self.core.change(|catalog| catalog.delete_version(request.clone())).await {
+        let commit = self.core.change(|catalog| catalog.delete_version(request.clone()));
+        let targets = (request.bucket, std::slice::from_ref(&request.target));
+        match self.record_deletions(targets, commit, |deleted| vec![Ok(deleted.clone())]).await {
             Err(StoreError::NoSuchKey) if !unmarked.is_empty() => Ok(NOT_MARKED),
             deleted => deleted,
         }
@@ -299,11 +320,14 @@ impl Store {
         let mut results = Vec::with_capacity(targets.len());
         for targets in targets.chunks(at_once) {
             let request = catalog::DeleteVersions { bucket, targets: targets.to_vec() };
-            let deleted = self.core.change(|catalog| catalog.delete_versions(request.clone())).await?;
-            if deleted.len() != targets.len() {
-                return Err(StoreError::OutcomeUnknown("the catalog returned the wrong number of results".to_owned()));
-            }
-            results.extend(deleted.into_iter().map(|result| result.map_err(store_error)));
+            let commit = async {
+                let deleted = self.core.change(|catalog| catalog.delete_versions(request.clone())).await?;
+                if deleted.len() != targets.len() {
+                    return Err(StoreError::OutcomeUnknown("the catalog returned the wrong number of results".to_owned()));
+                }
+                Ok(deleted.into_iter().map(|result| result.map_err(store_error)).collect::<Vec<_>>())
+            };
+            results.extend(self.record_deletions((bucket, targets), commit, Clone::clone).await?);
         }
         for position in unmarked {
             if results[position] == Err(StoreError::NoSuchKey) {
@@ -353,8 +377,7 @@ impl ObjectStore for Store {
     fn delete_bucket(&self, bucket: BucketId) -> BoxFuture<'_, StoreResult<()>> {
         Box::pin(async move {
             let request = catalog::DeleteBucket { bucket, abort_uploads: true };
-            let _changing = self.settings.changing(Subject::Bucket(bucket));
-            self.core.change(|catalog| catalog.delete_bucket(request)).await
+            self.change_bucket(bucket, |catalog| catalog.delete_bucket(request)).await
         })
     }
 
@@ -392,16 +415,14 @@ impl ObjectStore for Store {
                 limits.check_default_retention(lock)?;
             }
             let request = catalog::ConfigureBucket { bucket, setting };
-            let _changing = self.settings.changing(Subject::Bucket(bucket));
-            self.core.change(|catalog| catalog.configure_bucket(request.clone())).await.map(drop)
+            self.change_bucket(bucket, |catalog| catalog.configure_bucket(request.clone())).await.map(drop)
         })
     }
 
     fn set_versioning(&self, bucket: BucketId, versioning: Versioning) -> BoxFuture<'_, StoreResult<()>> {
         Box::pin(async move {
             let request = catalog::SetVersioning { bucket, versioning };
-            let _changing = self.settings.changing(Subject::Bucket(bucket));
-            self.core.change(|catalog| catalog.set_versioning(request)).await.map(|_| ())
+            self.change_bucket(bucket, |catalog| catalog.set_versioning(request)).await.map(drop)
         })
     }
 

@@ -34,6 +34,8 @@ pub struct RequestRecord {
     pub version_id: Option<VersionId>,
     /// The size of the whole object or part that the request read or uploaded.
     pub object_size: Option<u64>,
+    /// What a copy reads, if that bucket exists. It may belong to another tenant, so only its own logs show it.
+    pub source: Option<CopySource>,
     /// Each key that the request tried to delete.
     pub deletions: Vec<Deletion>,
     /// The access key. Use [`RequestRecord::caller_for_tenant`] for anything that a tenant can read.
@@ -44,6 +46,19 @@ pub struct RequestRecord {
     pub client: Option<IpAddr>,
     /// The HTTP request and its response, if there were any.
     pub exchange: Option<Exchange>,
+}
+
+/// The source of a copy.
+#[derive(Debug, Clone)]
+pub struct CopySource {
+    /// Its bucket.
+    pub bucket: Arc<Bucket>,
+    /// Its key.
+    pub key: String,
+    /// The version that the request named.
+    pub version_id: Option<VersionId>,
+    /// Whether the request's access key belongs to that bucket's tenant.
+    pub is_of_caller: bool,
 }
 
 /// Who or what made a request.

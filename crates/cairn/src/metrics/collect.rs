@@ -70,6 +70,7 @@ pub async fn collect(
         .sample(&["refused"], sign_ons.refused.get())
         .sample(&["failed"], sign_ons.failed.get());
     if let Ok(first) = admin.database() {
+        audit_trail(&mut text, first);
         if let Some(service) = service {
             buckets(&mut text, service, first).await;
         }
@@ -133,6 +134,15 @@ fn requests(text: &mut Exposition, service: &S3Service) {
     text.single(&S3_PROXY_PROTOCOL_REJECTED, metrics.proxy_protocol_rejected.get());
     text.single(&S3_HANDSHAKES_FAILED, metrics.handshakes_failed.get());
     text.single(&S3_CONNECTIONS, metrics.connections());
+}
+
+fn audit_trail(text: &mut Exposition, first: &Database) {
+    let lines = first.server_logs.counts();
+    text.single(&BUCKET_LOG_LINES, lines.delivered.get());
+    text.family(&BUCKET_LOG_LOST).sample(&["refused"], lines.refused.get()).sample(&["memory"], lines.overflowed.get());
+    text.single(&BUCKET_LOG_CAPPED, lines.capped.get());
+    text.single(&BUCKET_LOG_LAG, first.server_logs.lag().as_secs());
+    text.single(&HISTORY_LOST, first.store.jobs().counts()[cairn_store::history::ENTRIES_LOST]);
 }
 
 fn tls(text: &mut Exposition, certificates: &[Arc<Certificates>]) {

@@ -80,6 +80,16 @@ families! {
         "1 if the tenant is suspended or read-only. Only at /metrics/buckets, for tenants with a bucket.";
     METERING_UNSAVED = "cairn_metering_unsaved_seconds" Gauge []
         "Age of the oldest request count that this gateway has not saved in the usage history.";
+    BUCKET_LOG_LINES = "cairn_bucket_log_lines_total" Counter []
+        "Lines of server access logs that this gateway has written to their target buckets.";
+    BUCKET_LOG_LOST = "cairn_bucket_log_lines_lost_total" Counter ["cause"]
+        "Lost lines of server access logs, by cause: refused (by the target bucket) or memory (too many were waiting).";
+    BUCKET_LOG_CAPPED = "cairn_bucket_log_lines_capped_total" Counter []
+        "Lines left out of server access logs because a bucket had too many denied requests.";
+    BUCKET_LOG_LAG = "cairn_bucket_log_lag_seconds" Gauge []
+        "Age of the oldest line of a server access log that this gateway has not written.";
+    HISTORY_LOST = "cairn_history_entries_lost_total" Counter []
+        "Deletions and changes of settings that this gateway could not save in the bucket history.";
 
     ZONE_STATE = "cairn_zone_state" Gauge ["zone", "state"]
         "1 for the zone's current state, 0 for the others. A healthy zone is voting in embedded mode and serving in clustered mode.";

@@ -10,6 +10,7 @@ use super::{Actor, Directory, PAGE, selected_tenant};
 use crate::administration::{AdministrationError, AdministrationResult, Tenant, TrashedBucket};
 use crate::api::{Bucket, BucketConfigChange, Page, StoreError};
 use crate::entities::Refusal;
+use crate::history::by_author;
 use crate::metering::{Addition, SizeLimit};
 
 /// The number of a tenant's buckets in the trash at which only a store administrator can add more.
@@ -34,6 +35,10 @@ pub fn trash_id(id: BucketId) -> String {
 
 fn unknown(id: &str) -> AdministrationError {
     Refusal::Missing.because(format!("there is no bucket {id:?} in the trash; use an ID from `cairn admin bucket trash`"))
+}
+
+fn is_unknown(error: &AdministrationError) -> bool {
+    matches!(error, AdministrationError::Store(error) if error.is_outcome_unknown())
 }
 
 /// A bucket without data needs no room for any.
@@ -90,7 +95,8 @@ impl Directory {
         if is_withheld {
             self.set_terms(bucket.id, TrashRecord { is_withheld, ..TrashRecord::default() }).await?;
         }
-        let outcome = self.store.trash_bucket(bucket.id).await;
+        let outcome =
+            self.store.record_named((bucket.tenant, &bucket.name), self.store.trash_bucket(bucket.id), is_unknown).await;
         if is_withheld
             && matches!(outcome, Err(AdministrationError::Store(StoreError::ObjectLock(_) | StoreError::BucketState(_))))
         {
@@ -108,7 +114,8 @@ impl Directory {
 
     /// Ends a bucket's time in the trash, so that its contents are deleted.
     pub async fn purge_bucket(&self, id: &str) -> AdministrationResult<()> {
-        match self.store.expire_trashed_bucket(self.find_in_trash(id).await?.id).await {
+        let found = self.find_in_trash(id).await?;
+        match self.store.record_named((found.tenant, &found.name), self.store.expire_trashed_bucket(found.id), is_unknown).await {
             Err(AdministrationError::NotFound(_)) => Err(unknown(id)),
             outcome => outcome,
         }
@@ -143,8 +150,10 @@ impl Directory {
             ));
         }
         // No request reaches a bucket in the trash, so it is private before it is reachable again (A3).
-        self.make_private(bucket).await?;
-        let restored = self.store.restore_bucket(bucket, name).await.map_err(|error| match error {
+        by_author(None, self.make_private(bucket)).await?;
+        let new_name = name.clone().unwrap_or_else(|| trashed.name.clone());
+        let restored = self.store.record_named((trashed.tenant, &new_name), self.store.restore_bucket(bucket, name), is_unknown);
+        let restored = restored.await.map_err(|error| match error {
             AdministrationError::NotFound("bucket") => unknown(id),
             AdministrationError::NotFound(_) => {
                 Refusal::Missing.because("the bucket cannot be restored, because its tenant was deleted")
@@ -169,7 +178,8 @@ impl Directory {
     async fn set_terms(&self, bucket: BucketId, terms: TrashRecord) -> AdministrationResult<()> {
         let is_removed = terms == TrashRecord::default();
         let change = if is_removed { BucketConfigChange::delete::<TrashRecord>() } else { BucketConfigChange::put(&terms) };
-        match self.objects.change_bucket_config(bucket, change).await {
+        // The terms only prepare a change that may yet fail, so the history leaves them out.
+        match by_author(None, self.objects.change_bucket_config(bucket, change)).await {
             Err(StoreError::UpgradeRequired(_)) => Ok(()),
             outcome => Ok(outcome.map(drop)?),
         }

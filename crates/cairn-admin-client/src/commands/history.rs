@@ -1,0 +1,84 @@
+//! `cairn admin bucket history`.
+
+use std::fmt::Write as _;
+
+use cairn_admin_api::{BucketHistory, HistoryFilter, HistoryItem, LIST_LIMIT_MAX, Limit, endpoints};
+use clap::Args;
+
+use super::bucket_access::BucketArguments;
+use crate::output::Output;
+use crate::render::{count, minute, printable, row, table_of};
+use crate::{Client, ClientResult};
+
+/// The arguments of `cairn admin bucket history`.
+#[derive(Debug, Clone, Args)]
+#[command(after_help = "Examples:
+  cairn admin bucket history photos --key 2027/cat.jpg
+  cairn admin bucket history photos --prefix 2027/ --since '2h ago'
+  cairn admin bucket history photos --settings")]
+pub struct HistoryArguments {
+    #[command(flatten)]
+    bucket: BucketArguments,
+    /// Only the deletions of this key
+    #[arg(long, group = "selection", allow_hyphen_values = true)]
+    key: Option<String>,
+    /// Only the deletions of keys that start with this
+    #[arg(long, group = "selection", allow_hyphen_values = true)]
+    prefix: Option<String>,
+    /// Only the changes of the bucket and its settings
+    #[arg(long, group = "selection")]
+    settings: bool,
+    /// Nothing before this time, such as "2027-01-31 18:00" (UTC) or "2h ago"
+    #[arg(long, value_name = "TIME")]
+    since: Option<String>,
+    /// The most changes to show
+    #[arg(long, value_name = "COUNT", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
+    limit: u32,
+}
+
+pub(super) async fn run(client: &Client, output: Output, arguments: HistoryArguments) -> ClientResult<()> {
+    let HistoryArguments { bucket: BucketArguments { name, tenant }, key, prefix, settings, since, limit } = arguments;
+    let only = settings.then(|| "settings".to_owned());
+    let mut filter = HistoryFilter { tenant, key, prefix, only, since, ..HistoryFilter::default() };
+    let mut all = BucketHistory::default();
+    loop {
+        filter.limit = Limit((limit - all.items.len() as u32).min(LIST_LIMIT_MAX));
+        let page = client.call(endpoints::GetBucketHistory(name.clone(), filter.clone())).await?;
+        all.items.extend(page.items);
+        (all.next, all.coverage) = (page.next, all.coverage.or(page.coverage));
+        if all.next.is_none() || all.items.len() >= limit as usize {
+            break;
+        }
+        filter.after.clone_from(&all.next);
+    }
+    all.items.sort_by(|first, second| second.time.cmp(&first.time));
+    output.result(&all, || render(&all, &filter))
+}
+
+fn cells(item: &HistoryItem) -> Vec<String> {
+    let time = item.time.get(..19).unwrap_or(&item.time).replace('T', " ");
+    let caller = item.session.as_ref().map_or_else(|| item.caller.clone(), |session| format!("{} ({session})", item.caller));
+    let [access_key_id, address, version_id, key] =
+        [&item.access_key_id, &item.address, &item.version_id, &item.key].map(|text| printable(text.as_deref().unwrap_or("-")));
+    row([&time, &item.operation, &item.result, &printable(&caller), &access_key_id, &address, &version_id, &key])
+}
+
+fn render(history: &BucketHistory, filter: &HistoryFilter) -> String {
+    let header = ["TIME (UTC)", "OPERATION", "RESULT", "CALLER", "ACCESS KEY", "FROM", "VERSION", "KEY"];
+    let if_empty = match &filter.key {
+        Some(_) => "No deletion of this key is recorded. Check its spelling with --prefix. An overwrite is not a deletion.\n",
+        None => "No such change is recorded.\n",
+    };
+    let mut text = table_of(&history.items, if_empty, header, cells) + "\n";
+    if history.next.is_some() {
+        let shown = count(history.items.len() as u64, "change is", "changes are");
+        let _ = writeln!(text, "Only the newest {shown} shown. Raise --limit to see more.");
+    }
+    if let Some(coverage) = &history.coverage {
+        let _ = writeln!(text, "The history covers the time since {} UTC.", minute(&coverage.since));
+        for gap in &coverage.gaps {
+            let _ = writeln!(text, "Warning: {}.", printable(&gap.message));
+        }
+    }
+    text
+}

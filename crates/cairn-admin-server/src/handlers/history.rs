@@ -1,0 +1,114 @@
+//! The bucket history (ADR 72).
+
+use std::time::Duration;
+
+use cairn_admin_api::{BucketHistory, HistoryCoverage, HistoryFilter, HistoryGap, HistoryItem, endpoints};
+use cairn_store::history::{Change, Gap, HistoryQuery, STORE_ADMINISTRATOR, Selection};
+use cairn_types::WallTime;
+use cairn_types::records::{Caller, DroppedRecord, Effect};
+
+use super::directory::{find_tenant, iso8601, wall_time};
+use crate::Database;
+use crate::error::{ApiError, ApiResult};
+use crate::router::Routes;
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes.on(async |context, endpoints::GetBucketHistory(name, filter)| {
+        Box::pin(get(context.database()?, &name, filter, context.caller.is_confined())).await
+    })
+}
+
+async fn get(database: &Database, name: &str, filter: HistoryFilter, is_confined: bool) -> ApiResult<BucketHistory> {
+    let HistoryFilter { tenant, key, prefix, only, since, after, limit } = filter;
+    let selection = match (key, prefix, only) {
+        (None, None, None) => Selection::All,
+        (Some(key), None, None) if key.is_empty() => return Err(ApiError::invalid("the key is empty")),
+        (Some(key), None, None) => Selection::Key(key),
+        (None, Some(prefix), None) => Selection::Prefix(prefix),
+        (None, None, Some(only)) if only.eq_ignore_ascii_case("settings") => Selection::Settings,
+        _ => return Err(ApiError::invalid("set at most one of `key`, `prefix` and `only=settings`")),
+    };
+    let since = since.map(|text| cairn_config::value::past_time(&text, Duration::from_millis(wall_time().0))).transpose();
+    let since = since.map_err(|error| ApiError::invalid(format!("the time is invalid: {error}")))?.unwrap_or_default();
+    let from = after.map(|text| text.parse()).transpose();
+    let from = from.map_err(|()| ApiError::invalid("`after` must be the `next` value of the previous response"))?;
+    let bucket = name.parse().map_err(|error: cairn_types::object::InvalidBucketName| ApiError::invalid(error.to_string()))?;
+    let tenant = find_tenant(&database.store, tenant.as_deref()).await?;
+    let (since, limit) = (WallTime(since.as_millis() as u64), limit.0 as usize);
+    let query = HistoryQuery { tenant: tenant.id, bucket, selection, since, from, limit };
+
+    let coverage = if from.is_none() { Some(database.history.settle(&query).await?) } else { None };
+    let page = database.history.page(&query).await?;
+    // A misspelled name must not read as a bucket in which nothing was deleted.
+    if from.is_none() && page.changes.is_empty() && database.objects.bucket(tenant.id, name).await?.is_none() {
+        let any = HistoryQuery { selection: Selection::All, since: WallTime::default(), limit: 1, ..query };
+        if database.history.page(&any).await?.changes.is_empty() {
+            return Err(ApiError::not_found(format!("the tenant {} has no bucket {name}, and no history of one", tenant.name)));
+        }
+    }
+    Ok(BucketHistory {
+        items: page.changes.into_iter().map(|change| item(change, is_confined)).collect(),
+        next: page.next.map(|position| position.to_string()),
+        coverage: coverage.map(|coverage| HistoryCoverage {
+            since: iso8601(coverage.since.0),
+            gaps: coverage.gaps.into_iter().map(|found| gap(found, is_confined)).collect(),
+        }),
+    })
+}
+
+/// The credentials and the addresses of store administrators belong to the store (K4).
+fn visible(caller: Caller, is_confined: bool) -> Caller {
+    if is_confined && caller.name == STORE_ADMINISTRATOR { Caller { name: caller.name, ..Caller::default() } } else { caller }
+}
+
+fn item(Change { operation, caller, entry }: Change, is_confined: bool) -> HistoryItem {
+    let Caller { name, access_key_id, session, address } = visible(caller, is_confined);
+    let result = match entry.effect {
+        Effect::Deleted => "deleted",
+        Effect::MarkerAdded => "marker-added",
+        Effect::MarkerRemoved => "marker-removed",
+        Effect::BucketChanged => "changed",
+        Effect::Unknown => "unknown",
+    };
+    HistoryItem {
+        time: iso8601(entry.time.0),
+        operation,
+        result: result.to_owned(),
+        key: Some(entry.key).filter(|key| !key.is_empty()),
+        version_id: entry.version_id.map(|id| id.to_string()),
+        caller: name,
+        access_key_id,
+        session,
+        address,
+        request_id: Some(entry.request_id).filter(|id| !id.is_empty()),
+    }
+}
+
+fn gap(gap: Gap, is_confined: bool) -> HistoryGap {
+    let dropped = |DroppedRecord { caller, count, first, last }, place: &str| {
+        let Caller { name, access_key_id, address, .. } = visible(caller, is_confined);
+        let key = access_key_id.map(|id| format!(" with the key {id}")).unwrap_or_default();
+        let from = address.map(|address| format!(", the last one from {address}")).unwrap_or_default();
+        let (first, last) = (iso8601(first.0), iso8601(last.0));
+        format!("the size limit has removed changes that {name} made{place}{key}: {count} between {first} and {last}{from}")
+    };
+    let (cause, message) = match gap {
+        Gap::NotFinalized => (
+            "not-finalized",
+            "the upgrade is not finalized, so changes may be missing that a gateway of an older release made".to_owned(),
+        ),
+        Gap::Dropped(record) => ("size-limit", dropped(record, "")),
+        Gap::DroppedInTenant(record) => ("size-limit", dropped(record, " in this or another bucket")),
+        Gap::Silent(time) => (
+            "gateway-silent",
+            format!(
+                "a gateway has crashed or does not respond, so changes may be missing that it made after {}",
+                iso8601(time.0)
+            ),
+        ),
+        Gap::Lost { first, last } => {
+            ("gateway-memory", format!("a gateway could not save changes between {} and {}", iso8601(first.0), iso8601(last.0)))
+        }
+    };
+    HistoryGap { cause: cause.to_owned(), message }
+}

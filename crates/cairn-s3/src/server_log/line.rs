@@ -1,0 +1,283 @@
+//! Formats a record as lines of 26 fields (AWS, "Amazon S3 server access log format").
+//!
+//! Every text that a client can choose is percent-encoded and cut to a fixed length. A line is therefore printable ASCII, and has
+//! quotes only around its fields.
+
+use std::io::Write as _;
+
+use cairn_store::api::Bucket;
+use cairn_store::requests::{Caller, CopySource, Deletion, DeletionOutcome, Exchange, Origin, RequestRecord};
+use cairn_types::VersionId;
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+
+use crate::text::{date, percent};
+
+/// What the user agent cannot have.
+const IN_QUOTES: &AsciiSet = &CONTROLS.add(b'"').add(b'\\');
+/// What the request target and the referrer cannot have. Athena's expression ends the referrer at a space.
+const IN_URL: &AsciiSet = &IN_QUOTES.add(b' ');
+/// What a field without quotes cannot have.
+const IN_WORD: &AsciiSet = &IN_URL.add(b'[').add(b']');
+/// The longest request target. It has room for the longest key.
+const TARGET_BYTES_MAX: usize = 4096;
+/// The longest text of the other fields, before it is encoded.
+const FIELD_BYTES_MAX: usize = 256;
+
+/// Whose denied requests share a limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Denied {
+    /// Clients without a verified key of the tenant. Each of their requests that is not billed counts.
+    Strangers,
+    /// The tenant's keys.
+    Keys,
+}
+
+/// Lines for one bucket.
+#[derive(Debug, Default)]
+pub(crate) struct Lines {
+    pub text: Vec<u8>,
+    pub count: u64,
+    /// Set if they are capped.
+    pub denied: Option<Denied>,
+}
+
+/// The fields in which the lines of one record differ.
+#[derive(Clone, Copy)]
+struct Line<'a> {
+    bucket: &'a Bucket,
+    /// `None` for a client that is anonymous in the bucket.
+    caller: Option<&'a Caller>,
+    /// The parts of the operation's name.
+    operation: [&'a str; 3],
+    key: Option<&'a str>,
+    version_id: Option<VersionId>,
+    object_size: Option<u64>,
+    status: Option<u16>,
+    error: Option<&'a str>,
+    /// Set in the request's own line, and not in those of its keys or its source.
+    exchange: Option<&'a Exchange>,
+}
+
+/// The lines for the request's bucket: those that are always written, and those that are capped.
+pub(crate) fn of_request(record: &RequestRecord, bucket: &Bucket) -> [Lines; 2] {
+    let caller = record.caller_for_tenant().filter(|caller| caller.identity.is_some());
+    let denied = Some(if caller.is_some() { Denied::Keys } else { Denied::Strangers });
+    let mut lines = [Lines::default(), Lines { denied, ..Lines::default() }];
+    let exchange = record.exchange.as_ref();
+    let own = Line {
+        bucket,
+        caller,
+        operation: operation_of(record),
+        key: record.key.as_deref(),
+        version_id: record.version_id,
+        object_size: record.object_size,
+        status: exchange.map(|exchange| exchange.status),
+        error: exchange.and_then(|exchange| Some(exchange.failure.as_ref()?.code)),
+        exchange,
+    };
+    let is_free = caller.is_none() && exchange.is_some_and(|exchange| !exchange.is_billed);
+    let mut add = |line: Line<'_>, is_done: bool| {
+        let is_capped = !is_done && (is_free || line.status == Some(403));
+        line.write(record, &mut lines[usize::from(is_capped)]);
+    };
+    if exchange.is_some() {
+        add(own, false);
+    }
+    // The line of a DeleteObject request has its key.
+    for deletion in record.deletions.iter().filter(|_| record.key.is_none()) {
+        add(own.of_deletion(record, deletion), matches!(&deletion.outcome, DeletionOutcome::Done(deleted) if deleted.changed));
+    }
+    lines
+}
+
+/// The line for the bucket that a copy reads. That bucket is not billed for the request.
+pub(crate) fn of_source(record: &RequestRecord, source: &CopySource) -> Lines {
+    let exchange = record.exchange.as_ref();
+    let line = Line {
+        bucket: &source.bucket,
+        caller: record.caller.as_ref().filter(|_| source.is_of_caller),
+        operation: ["REST", "COPY", if record.operation == "UploadPartCopy" { "PART_GET" } else { "OBJECT_GET" }],
+        key: Some(&source.key),
+        version_id: source.version_id,
+        object_size: None,
+        status: exchange.map(|exchange| exchange.status),
+        error: exchange.and_then(|exchange| Some(exchange.failure.as_ref()?.code)),
+        exchange: None,
+    };
+    let denied = if source.is_of_caller { (line.status == Some(403)).then_some(Denied::Keys) } else { Some(Denied::Strangers) };
+    let mut lines = Lines { denied, ..Lines::default() };
+    line.write(record, &mut lines);
+    lines
+}
+
+/// AWS's name of the operation. It follows the routing, so that no parameter can disguise a request.
+fn operation_of(record: &RequestRecord) -> [&str; 3] {
+    let (name, method) = (record.operation, record.exchange.as_ref().map_or("", |exchange| &exchange.method));
+    let subject = ["Get", "Put", "Delete"].iter().find_map(|verb| name.strip_prefix(verb)).unwrap_or(name);
+    let resource = match subject {
+        _ if record.origin == Origin::Rewind => return ["CAIRN", "REWIND", "OBJECT"],
+        "CopyObject" => return ["REST", "COPY", "OBJECT"],
+        "UploadPartCopy" => return ["REST", "COPY", "PART"],
+        "Website" => return ["WEBSITE", method, "OBJECT"],
+        "Object" | "HeadObject" | "PostObject" => "OBJECT",
+        "Objects" => "MULTI_OBJECT_DELETE",
+        "UploadPart" => "PART",
+        "CreateMultipartUpload" | "ListMultipartUploads" => "UPLOADS",
+        "CompleteMultipartUpload" | "AbortMultipartUpload" | "ListParts" => "UPLOAD",
+        "ListObjectVersions" => "BUCKETVERSIONS",
+        "RestoreObject" => "RESTORE",
+        "Preflight" => "PREFLIGHT",
+        "ObjectAcl" | "BucketAcl" => "ACL",
+        "ObjectAttributes" => "OBJECT_ATTRIBUTES",
+        "ObjectLegalHold" => "LEGAL_HOLD",
+        "ObjectLockConfiguration" => "OBJECT_LOCK_CONFIGURATION",
+        "ObjectRetention" => "RETENTION",
+        "ObjectTagging" => "OBJECT_TAGGING",
+        "BucketCors" => "CORS",
+        "BucketEncryption" => "ENCRYPTION",
+        "BucketLifecycle" | "BucketLifecycleConfiguration" => "LIFECYCLE",
+        "BucketLocation" => "LOCATION",
+        "BucketLogging" => "LOGGING_STATUS",
+        "BucketNotificationConfiguration" => "NOTIFICATION",
+        "BucketOwnershipControls" => "OWNERSHIP_CONTROLS",
+        "BucketPolicy" => "BUCKETPOLICY",
+        "BucketPolicyStatus" => "POLICY_STATUS",
+        "BucketReplication" => "REPLICATION",
+        "BucketTagging" | "ListTagsForResource" | "TagResource" | "UntagResource" => "TAGGING",
+        "BucketVersioning" => "VERSIONING",
+        "BucketWebsite" => "WEBSITE",
+        "PublicAccessBlock" => "PUBLIC_ACCESS_BLOCK",
+        _ if record.key.is_some() => "OBJECT",
+        _ => "BUCKET",
+    };
+    ["REST", method, resource]
+}
+
+fn push_text(out: &mut Vec<u8>, text: &str, bytes_max: usize, encoded: &'static AsciiSet) {
+    for piece in utf8_percent_encode(&text[..text.floor_char_boundary(bytes_max)], encoded) {
+        out.extend_from_slice(piece.as_bytes());
+    }
+}
+
+/// Appends a space and a field without quotes.
+fn push_word(out: &mut Vec<u8>, word: Option<&str>) {
+    out.push(b' ');
+    push_text(out, word.filter(|word| !word.is_empty()).unwrap_or("-"), FIELD_BYTES_MAX, IN_WORD);
+}
+
+fn push_value(out: &mut Vec<u8>, value: Option<impl std::fmt::Display>) {
+    let _ = match value {
+        Some(value) => write!(out, " {value}"),
+        None => out.write_all(b" -"),
+    };
+}
+
+fn push_quoted(out: &mut Vec<u8>, text: Option<&str>, encoded: &'static AsciiSet) {
+    out.extend_from_slice(b" \"");
+    push_text(out, text.filter(|text| !text.is_empty()).unwrap_or("-"), FIELD_BYTES_MAX, encoded);
+    out.push(b'"');
+}
+
+impl<'a> Line<'a> {
+    /// The line of one key of a bulk deletion, a lifecycle rule or a rewind.
+    fn of_deletion(self, record: &RequestRecord, deletion: &'a Deletion) -> Self {
+        let (status, error, version_id, adds_marker) = match &deletion.outcome {
+            DeletionOutcome::Done(done) => {
+                (Some(204), None, done.version_id, done.is_delete_marker && deletion.version_id.is_none())
+            }
+            DeletionOutcome::Failed(code) => (Some(status_of(code)), Some(*code), deletion.version_id, false),
+            DeletionOutcome::Unknown => (None, None, deletion.version_id, false),
+        };
+        let operation = match record.origin {
+            Origin::Client => ["BATCH", "DELETE", "OBJECT"],
+            Origin::Lifecycle if adds_marker => ["S3", "CREATE", "DELETEMARKER"],
+            Origin::Lifecycle => ["S3", "EXPIRE", "OBJECT"],
+            Origin::Rewind => self.operation,
+        };
+        Self { operation, key: Some(&deletion.key), version_id, object_size: None, status, error, exchange: None, ..self }
+    }
+
+    fn write(&self, record: &RequestRecord, lines: &mut Lines) {
+        lines.count += 1;
+        let (out, request, own) = (&mut lines.text, record.exchange.as_ref(), self.exchange);
+        out.reserve(512);
+        let mut owner = [0; 64];
+        let _ = hex::encode_to_slice(self.bucket.owner.0, &mut owner);
+        // From `Sun, 06 Nov 1994 08:49:37 GMT`.
+        let time = date::http(record.time.0 / 1000);
+        let name = self.bucket.name.as_str().as_bytes();
+        for piece in [&owner[..], b" ", name, b" [", &time[5..7], b"/", &time[8..11], b"/", &time[12..16], b":", &time[17..25]] {
+            out.extend_from_slice(piece);
+        }
+        out.extend_from_slice(b" +0000]");
+        push_value(out, record.client);
+        self.push_requester(record, out);
+        push_word(out, request.map(|request| request.request_id.as_str()));
+        for (separator, part) in [b' ', b'.', b'.'].into_iter().zip(self.operation) {
+            out.push(separator);
+            push_text(out, part, 32, IN_WORD);
+        }
+        let key =
+            self.key.filter(|key| !key.is_empty()).map(|key| &key[..key.floor_char_boundary(cairn_types::ObjectKey::LENGTH_MAX)]);
+        push_value(out, key.map(|key| if key == "-" { "%2D".into() } else { percent::encode(key, true) }));
+        match own {
+            Some(Exchange { method, target, protocol, .. }) => {
+                out.extend_from_slice(b" \"");
+                push_text(out, method, 32, IN_URL);
+                out.push(b' ');
+                push_text(out, target, TARGET_BYTES_MAX, IN_URL);
+                let _ = write!(out, " {protocol}\"");
+            }
+            None => out.extend_from_slice(b" \"-\""),
+        }
+        push_value(out, self.status);
+        push_word(out, self.error);
+        push_value(out, own.map(|own| own.sent).filter(|sent| *sent > 0));
+        push_value(out, self.object_size);
+        push_value(out, own.map(|own| own.duration.as_millis()));
+        push_value(out, own.map(|own| own.response_after.as_millis()));
+        push_quoted(out, own.and_then(|own| own.referer.as_deref()), IN_URL);
+        push_quoted(out, request.and_then(|request| request.user_agent.as_deref()), IN_QUOTES);
+        // An imported version's ID can have any printable character.
+        push_word(out, self.version_id.map(|id| id.to_string()).as_deref());
+        push_word(out, request.map(|request| request.host_id.as_str()));
+        let signature = request.and_then(|request| request.signature);
+        push_word(out, signature.map(|signature| if signature.version == 2 { "SigV2" } else { "SigV4" }));
+        // The cipher suite is not recorded.
+        push_word(out, None);
+        push_word(out, signature.map(|signature| if signature.is_presigned { "QueryString" } else { "AuthHeader" }));
+        // The host of a copy can name a bucket of another tenant.
+        push_word(out, own.and_then(|own| own.host.as_deref()));
+        push_value(out, request.and_then(|request| request.tls_version).map(|version| format!("TLSv{version}")));
+        // There are no access points, and whether an ACL decided is not recorded.
+        out.extend_from_slice(b" - -\n");
+    }
+
+    fn push_requester(&self, record: &RequestRecord, out: &mut Vec<u8>) {
+        let Some(Caller { access_key_id, identity: Some(identity), .. }) = self.caller else {
+            return push_word(out, record.exchange.is_none().then_some("Cairn"));
+        };
+        let (account, session) = (identity.account.number(), identity.session.as_deref().unwrap_or_default());
+        let _ = match identity.role {
+            Some(_) => write!(out, " arn:aws:sts::{account}:assumed-role/"),
+            None => write!(out, " arn:aws:iam::{account}:user/"),
+        };
+        push_text(out, identity.role.as_ref().or(identity.user.as_ref()).unwrap_or(access_key_id), FIELD_BYTES_MAX, IN_WORD);
+        if identity.role.is_some() {
+            out.push(b'/');
+            push_text(out, session, FIELD_BYTES_MAX, IN_WORD);
+        }
+    }
+}
+
+/// The status that DeleteObject would have returned with this error.
+fn status_of(code: &str) -> u16 {
+    match code {
+        "AccessDenied" => 403,
+        "NoSuchKey" | "NoSuchVersion" => 404,
+        "PreconditionFailed" => 412,
+        "InternalError" => 500,
+        "SlowDown" | "ServiceUnavailable" => 503,
+        _ => 400,
+    }
+}

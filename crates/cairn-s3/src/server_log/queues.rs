@@ -1,0 +1,206 @@
+//! The lines that wait for each bucket, within the limits on memory and on denied requests. No I/O.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_store::api::Bucket;
+use cairn_types::{BucketId, WallTime};
+use tokio::time::Instant;
+
+use super::line::{Denied, Lines};
+use super::{LineCounts, logging_of};
+
+/// A log object is written when it has this size.
+const OBJECT_BYTES: usize = 4 << 20;
+/// The lines of all buckets.
+const BYTES_MAX: usize = 128 << 20;
+const DAY_MS: u64 = 86_400_000;
+/// For how long a bucket can save up its allowance for denied requests.
+const BURST: Duration = Duration::from_mins(15);
+
+impl Denied {
+    fn bytes_per_hour(self) -> u32 {
+        match self {
+            Self::Strangers => 1 << 20,
+            Self::Keys => 16 << 20,
+        }
+    }
+}
+
+/// Lines for one log object.
+pub(super) struct Batch<Text> {
+    /// The bucket that they describe, with the configuration that the requests had.
+    pub source: Arc<Bucket>,
+    /// The start of the day of the requests.
+    pub day: WallTime,
+    pub opened: Instant,
+    pub text: Text,
+    pub lines: u64,
+}
+
+/// A batch that gets no more lines.
+pub(super) struct Sealed {
+    pub batch: Batch<Bytes>,
+    /// Every attempt uses this key, so that the object is written once.
+    pub key: String,
+}
+
+#[derive(Default)]
+struct Queue {
+    open: Vec<Batch<Vec<u8>>>,
+    sealed: VecDeque<Arc<Sealed>>,
+    bytes: usize,
+    /// When the first sealed batch is tried again.
+    retry: Option<Instant>,
+    /// For each kind of [`Denied`], the time until which its allowance is spent.
+    spent: [Option<Instant>; 2],
+}
+
+impl Queue {
+    fn spend(&mut self, denied: Denied, bytes: usize, now: Instant) -> bool {
+        let cost = Duration::from_hours(1).saturating_mul(u32::try_from(bytes).unwrap_or(u32::MAX)) / denied.bytes_per_hour();
+        let until = self.spent[denied as usize].map_or(now, |until| until.max(now)) + cost;
+        let is_allowed = until <= now + BURST;
+        if is_allowed {
+            self.spent[denied as usize] = Some(until);
+        }
+        is_allowed
+    }
+}
+
+/// The queue of each source bucket.
+#[derive(Default)]
+pub(super) struct Queues {
+    queues: BTreeMap<BucketId, Queue>,
+    bytes: usize,
+}
+
+impl Queues {
+    pub fn add(&mut self, source: &Arc<Bucket>, time: WallTime, lines: &Lines, counts: &LineCounts) {
+        let (queue, day) = (self.queues.entry(source.id).or_default(), WallTime(time.0 - time.0 % DAY_MS));
+        if lines.denied.is_some_and(|denied| !queue.spend(denied, lines.text.len(), Instant::now())) {
+            return counts.capped.add(lines.count);
+        }
+        let takes = |batch: &&mut Batch<Vec<u8>>| {
+            batch.text.len() < OBJECT_BYTES && batch.day == day && logging_of(&batch.source) == logging_of(source)
+        };
+        if let Some(batch) = queue.open.iter_mut().rev().find(takes) {
+            batch.text.extend_from_slice(&lines.text);
+            batch.lines += lines.count;
+        } else {
+            let (source, text) = (Arc::clone(source), lines.text.clone());
+            queue.open.push(Batch { source, day, opened: Instant::now(), text, lines: lines.count });
+        }
+        queue.bytes += lines.text.len();
+        self.bytes += lines.text.len();
+        while self.bytes > BYTES_MAX
+            && let Some(lost) = self.drop_newest_of_longest()
+        {
+            counts.overflowed.add(lost);
+        }
+    }
+
+    /// A bucket whose target fails must not cost the others their lines.
+    fn drop_newest_of_longest(&mut self) -> Option<u64> {
+        let queue = self.queues.values_mut().max_by_key(|queue| queue.bytes)?;
+        let (bytes, lines) = match queue.open.pop() {
+            Some(batch) => (batch.text.len(), batch.lines),
+            None => queue.sealed.pop_back().map(|sealed| (sealed.batch.text.len(), sealed.batch.lines))?,
+        };
+        queue.bytes -= bytes;
+        self.bytes -= bytes;
+        Some(lines)
+    }
+
+    /// Seals the batches that are full or at least this old. Returns the buckets that have one to write now.
+    pub fn seal(&mut self, age: Duration, key_of: impl Fn(&Batch<Bytes>) -> String) -> Vec<BucketId> {
+        let now = Instant::now();
+        self.queues.retain(|_, queue| queue.bytes > 0 || queue.spent.iter().flatten().any(|until| *until > now));
+        let mut due = Vec::new();
+        for (id, queue) in &mut self.queues {
+            let is_ready = |batch: &mut Batch<Vec<u8>>| batch.text.len() >= OBJECT_BYTES || now - batch.opened >= age;
+            for Batch { source, day, opened, text, lines } in queue.open.extract_if(.., is_ready) {
+                let batch = Batch { source, day, opened, text: text.into(), lines };
+                queue.sealed.push_back(Arc::new(Sealed { key: key_of(&batch), batch }));
+            }
+            due.extend((!queue.sealed.is_empty() && queue.retry.is_none_or(|retry| retry <= now)).then_some(*id));
+        }
+        due
+    }
+
+    /// A bucket's oldest sealed batch. It stays in the queue until [`Queues::remove`].
+    pub fn first(&self, bucket: BucketId) -> Option<Arc<Sealed>> {
+        self.queues.get(&bucket)?.sealed.front().cloned()
+    }
+
+    /// Removes a first batch, and returns whether it was still there.
+    pub fn remove(&mut self, sealed: &Arc<Sealed>) -> bool {
+        let Some(queue) = self.queues.get_mut(&sealed.batch.source.id) else { return false };
+        let is_there = queue.sealed.front().is_some_and(|first| Arc::ptr_eq(first, sealed));
+        if is_there {
+            queue.sealed.pop_front();
+            queue.bytes -= sealed.batch.text.len();
+            self.bytes -= sealed.batch.text.len();
+        }
+        is_there
+    }
+
+    pub fn postpone(&mut self, bucket: BucketId, delay: Duration) {
+        self.queues.entry(bucket).or_default().retry = Some(Instant::now() + delay);
+    }
+
+    /// Ends every delay.
+    pub fn hurry(&mut self) {
+        self.queues.values_mut().for_each(|queue| queue.retry = None);
+    }
+
+    /// The number of lines, and the age of the oldest.
+    pub fn waiting(&self) -> (u64, Duration) {
+        let batches = self.queues.values().flat_map(|queue| {
+            let sealed = queue.sealed.iter().map(|sealed| (sealed.batch.lines, sealed.batch.opened));
+            sealed.chain(queue.open.iter().map(|batch| (batch.lines, batch.opened)))
+        });
+        batches.fold((0, Duration::ZERO), |(all, age), (lines, opened)| (all + lines, age.max(opened.elapsed())))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fuzz::logged_bucket;
+
+    fn lines(bytes: usize, denied: Option<Denied>) -> Lines {
+        Lines { text: vec![b'x'; bytes], count: 1, denied }
+    }
+
+    /// H1.
+    #[tokio::test(start_paused = true)]
+    async fn strangers_get_a_mebibyte_an_hour_and_leave_the_keys_their_own_allowance() {
+        let (mut queues, counts, bucket) = (Queues::default(), LineCounts::default(), logged_bucket(1));
+        for _ in 0..3600 {
+            (0..5).for_each(|_| queues.add(&bucket, WallTime(0), &lines(1024, Some(Denied::Strangers)), &counts));
+            tokio::time::advance(Duration::from_secs(1)).await;
+        }
+        let written = queues.waiting().0;
+        assert!((1270..=1280).contains(&written), "{written}");
+        queues.add(&bucket, WallTime(0), &lines(1 << 20, Some(Denied::Keys)), &counts);
+        queues.add(&bucket, WallTime(0), &lines(8 << 20, None), &counts);
+        assert_eq!((queues.waiting().0, counts.capped.get()), (written + 2, 18_000 - written));
+    }
+
+    #[tokio::test]
+    async fn without_memory_only_the_longest_queue_loses_lines() {
+        let (mut queues, counts) = (Queues::default(), LineCounts::default());
+        let (stuck, other) = (logged_bucket(1), logged_bucket(2));
+        for _ in 0..40 {
+            queues.add(&stuck, WallTime(0), &lines(OBJECT_BYTES, None), &counts);
+            queues.add(&other, WallTime(0), &lines(10, None), &counts);
+        }
+        queues.add(&other, WallTime(DAY_MS), &lines(10, None), &counts);
+        assert_eq!(queues.seal(Duration::ZERO, |_| String::new()), [stuck.id, other.id]);
+        assert_eq!((counts.overflowed.get(), queues.first(other.id).unwrap().batch.lines), (9, 40));
+        assert_eq!(queues.waiting().0, 31 + 41);
+    }
+}

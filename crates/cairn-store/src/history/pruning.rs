@@ -1,0 +1,246 @@
+//! Applies the history's limits on age and size (H3).
+//!
+//! A tenant's rows are read when it has got a quarter of its limit, and reduced to the other three quarters. All tenants are
+//! read 30 times in the retention period.
+
+use std::collections::{BTreeMap, BinaryHeap};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_catalog::CatalogResult;
+use cairn_catalog::notes::EntryChanges;
+use cairn_jobs::{Context, Counter, Job, JobError, Registration, Round};
+use cairn_replica::catalog_port::with_timeout;
+use cairn_types::codec::Record as _;
+use cairn_types::records::{Caller, DroppedRecord, HistoryRecord};
+use cairn_types::{TenantId, WallTime};
+
+use super::History;
+use super::rows::{self, PAGE, Section};
+use super::saving::{NOTE, OVERHEAD_BYTES};
+
+const INTERVAL: Duration = Duration::from_secs(5);
+/// The most rows that one commit deletes.
+const COMMIT_ROWS: usize = 1000;
+/// With this many summaries, a tenant's further ones name only the caller, and no bucket.
+const SUMMARIES_MAX: usize = 1000;
+
+const ROWS_REMOVED: Counter = Counter("history_rows_removed");
+
+/// A row of changes, without their keys.
+#[derive(Debug)]
+struct Stored {
+    key: Bytes,
+    bytes: u64,
+    is_settings: bool,
+    summary: DroppedRecord,
+}
+
+impl Stored {
+    fn of(key: &Bytes, value: &Bytes) -> Option<Self> {
+        let HistoryRecord { caller, entries, .. } = HistoryRecord::decode(value).ok()?;
+        let times = || entries.iter().map(|entry| entry.time);
+        let summary = DroppedRecord { caller, count: entries.len() as u64, first: times().min()?, last: times().max()? };
+        let bytes = (OVERHEAD_BYTES + key.len() + value.len()) as u64;
+        // A key from the catalog may share the memory of its whole page.
+        Some(Self { key: Bytes::copy_from_slice(key), bytes, is_settings: entries.first()?.key.is_empty(), summary })
+    }
+
+    fn bucket(&self) -> &str {
+        rows::split(&self.key).map_or("", |(bucket, _)| bucket)
+    }
+}
+
+/// Rows that compete for space as one.
+#[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Share<Parts> {
+    bytes: u64,
+    parts: Parts,
+}
+
+/// Chooses the rows that go, so that at most `bytes_max` stay. The caller with the most loses first. Within a caller, that is the
+/// access key and bucket with the most, where deletions and settings count separately. There the oldest row goes.
+fn select(rows: &[Stored], bytes_max: u64) -> Vec<usize> {
+    let mut newest_first: Vec<usize> = (0..rows.len()).collect();
+    newest_first.sort_by_key(|index| std::cmp::Reverse(rows[*index].summary.last));
+    let mut grouped: BTreeMap<&str, BTreeMap<_, Share<Vec<usize>>>> = BTreeMap::new();
+    for index in newest_first {
+        let (row, caller) = (&rows[index], &rows[index].summary.caller);
+        let stream = grouped.entry(&caller.name).or_default().entry((&caller.access_key_id, row.bucket(), row.is_settings));
+        let stream = stream.or_default();
+        stream.bytes += row.bytes;
+        stream.parts.push(index);
+    }
+    let mut streams: Vec<BinaryHeap<_>> = grouped.into_values().map(|streams| streams.into_values().collect()).collect();
+    let total_of = |streams: &BinaryHeap<Share<Vec<usize>>>| streams.iter().map(|stream| stream.bytes).sum();
+    let mut callers: BinaryHeap<Share<usize>> =
+        streams.iter().enumerate().map(|(parts, streams)| Share { bytes: total_of(streams), parts }).collect();
+    let (mut total, mut selected) = (callers.iter().map(|caller| caller.bytes).sum::<u64>(), Vec::new());
+    while total > bytes_max
+        && let Some(mut caller) = callers.peek_mut()
+        && let Some(mut stream) = streams[caller.parts].peek_mut()
+        && let Some(oldest) = stream.parts.pop()
+    {
+        for bytes in [&mut total, &mut caller.bytes, &mut stream.bytes] {
+            *bytes -= rows[oldest].bytes;
+        }
+        selected.push(oldest);
+    }
+    selected
+}
+
+/// Counts a row that goes in its caller's summary, and returns the change that stores that.
+fn summarize(summaries: &mut BTreeMap<Bytes, DroppedRecord>, tenant: TenantId, row: &Stored) -> (Bytes, Option<Bytes>) {
+    let (mut new, mut key) = (row.summary.clone(), rows::dropped_key(tenant, row.bucket(), &row.summary.caller));
+    if summaries.len() >= SUMMARIES_MAX && !summaries.contains_key(&key) {
+        new.caller = Caller { name: new.caller.name, ..Caller::default() };
+        key = rows::dropped_key(tenant, "", &new.caller);
+    }
+    if let Some(old) = summaries.remove(&key) {
+        let caller = if old.last > new.last { old.caller } else { new.caller };
+        new =
+            DroppedRecord { caller, count: old.count + new.count, first: old.first.min(new.first), last: old.last.max(new.last) };
+    }
+    let value = new.encode();
+    summaries.insert(key.clone(), new);
+    (key, Some(value))
+}
+
+/// The job is cancellable, because each commit stores the summaries of the rows that it deletes.
+pub(super) fn job(history: Weak<History>) -> Registration {
+    let create = move |context| Pruning { history: history.clone(), context };
+    Registration::new("history-pruning", INTERVAL, create).lease("history-pruning").progress(ROWS_REMOVED).cancellable()
+}
+
+struct Pruning {
+    history: Weak<History>,
+    context: Arc<Context>,
+}
+
+impl Job for Pruning {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(self.prune_due())
+    }
+}
+
+impl Pruning {
+    async fn prune_due(&self) -> Result<bool, JobError> {
+        let Some(history) = self.history.upgrade() else { return Ok(false) };
+        if !self.context.has_lease().await? {
+            return Ok(false);
+        }
+        let (notes, now) = (history.core.notes(), history.now().0);
+        let (_, Some(head)) = NOTE.load(notes).await? else { return Ok(false) };
+        if Duration::from_millis(now.abs_diff(head.pruned)) < history.config.retention / 30 {
+            for (tenant, _) in head.added.iter().filter(|(_, bytes)| **bytes >= history.config.tenant_bytes_max / 4) {
+                self.prune(&history, TenantId(*tenant)).await?;
+            }
+            return Ok(false);
+        }
+        let mut from = Some(0_u64);
+        while let Some(start) = from.map(u64::to_be_bytes) {
+            let first = NOTE.entries(notes, &[], &start, 1).await?.page.entries.pop();
+            let Some(tenant) = first.and_then(|(key, _)| rows::tenant_of(&key)) else { break };
+            self.prune(&history, tenant).await?;
+            from = tenant.0.checked_add(1);
+        }
+        NOTE.update(notes, |head| head.map(|head| super::saving::Head { pruned: now, ..head })).await?;
+        Ok(false)
+    }
+
+    async fn prune(&self, history: &History, tenant: TenantId) -> CatalogResult<()> {
+        let (core, notes) = (&history.core, history.core.notes());
+        let deadline = core.config.catalog_deadline;
+        let is_deleted = with_timeout(deadline, core.catalog.tenant(tenant)).await?.is_none();
+        // A row is old only if both clocks say so (T1).
+        let now = history.now().min(WallTime(with_timeout(deadline, core.catalog.time()).await?.0));
+        let is_kept = |last: WallTime| !is_deleted && now.since(last) <= history.config.retention;
+
+        let (mut kept, mut summaries, mut added) = (Vec::new(), BTreeMap::new(), None);
+        let mut from = Some(Bytes::new());
+        while let Some(start) = from {
+            let found = NOTE.entries(notes, &tenant.0.to_be_bytes(), &start, PAGE).await?;
+            added = added.or(Some(found.value.and_then(|head| head.added.get(&tenant.0).copied()).unwrap_or(0)));
+            let mut old = EntryChanges::new();
+            for (key, value) in found.page.entries {
+                let stays = if matches!(rows::split(&key), Some((_, Section::Dropped))) {
+                    let summary = DroppedRecord::decode(&value).ok().filter(|summary| is_kept(summary.last));
+                    summary.map(|summary| summaries.insert(key.clone(), summary)).is_some()
+                } else {
+                    Stored::of(&key, &value).filter(|row| is_kept(row.summary.last)).map(|row| kept.push(row)).is_some()
+                };
+                old.extend((!stays).then_some((key, None)));
+            }
+            self.commit(history, old).await?;
+            from = found.next;
+        }
+
+        for selected in select(&kept, history.config.tenant_bytes_max / 4 * 3).chunks(COMMIT_ROWS) {
+            let mut changes = BTreeMap::new();
+            for row in selected.iter().map(|index| &kept[*index]) {
+                changes.extend([summarize(&mut summaries, tenant, row), (row.key.clone(), None)]);
+            }
+            self.commit(history, changes.into_iter().collect()).await?;
+        }
+        let settle = |head: Option<super::saving::Head>| {
+            let mut head = head?;
+            let rest = head.added.remove(&tenant.0)?.saturating_sub(added?);
+            head.added.extend((rest > 0).then_some((tenant.0, rest)));
+            Some(head)
+        };
+        NOTE.update(notes, settle).await.map(drop)
+    }
+
+    async fn commit(&self, history: &History, changes: EntryChanges) -> CatalogResult<()> {
+        let removed = changes.iter().filter(|(_, value)| value.is_none()).count();
+        if removed > 0 {
+            NOTE.update_entries(history.core.notes(), Some(changes), |head| head).await?;
+        }
+        self.context.add(ROWS_REMOVED, removed as u64);
+        self.context.record_progress();
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TENANT: TenantId = TenantId(1);
+
+    fn row(name: &str, access_key_id: &str, bucket: &str, time: u64) -> Stored {
+        let caller = Caller { name: name.to_owned(), access_key_id: Some(access_key_id.to_owned()), ..Caller::default() };
+        let summary = DroppedRecord { caller, count: 2, first: WallTime(time), last: WallTime(time) };
+        Stored { key: rows::prefix(TENANT, bucket, Section::Changes).into(), bytes: 100, is_settings: false, summary }
+    }
+
+    /// H3.
+    #[test]
+    fn a_flood_removes_only_its_own_oldest_rows() {
+        let others = [
+            row("user bob", "B", "abc", 1),
+            row("user bob", "B", "abc", 2),
+            row("user eve", "E", "other", 3),
+            row("user eve", "F", "abc", 4),
+            Stored { is_settings: true, ..row("user eve", "E", "abc", 5) },
+        ];
+        let rows: Vec<_> = others.into_iter().chain((10..110).map(|time| row("user eve", "E", "abc", time))).collect();
+        assert_eq!(select(&rows, 1000), (5..100).collect::<Vec<_>>());
+        assert_eq!((select(&rows, 10_500).len(), select(&rows, 0).len()), (0, 105));
+    }
+
+    /// H3.
+    #[test]
+    fn many_keys_and_buckets_neither_displace_others_nor_hide_their_user() {
+        let flood = (10..5010).map(|time| row("user eve", &format!("E{time}"), &format!("b{time}"), time));
+        let rows: Vec<_> = (0..3).map(|time| row("user bob", "B", "abc", time)).chain(flood).collect();
+        let mut summaries = BTreeMap::new();
+        for index in select(&rows, 1000) {
+            summarize(&mut summaries, TENANT, &rows[index]);
+        }
+        assert_eq!(summaries.len(), SUMMARIES_MAX + 1);
+        assert!(summaries.values().all(|summary| summary.caller.name == "user eve"));
+        assert_eq!(summaries.values().map(|summary| summary.count).sum::<u64>(), 2 * 4993);
+    }
+}

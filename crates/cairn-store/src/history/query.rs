@@ -1,0 +1,226 @@
+//! Reads a bucket's history, and finds what it may lack (H2).
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_catalog::CatalogResult;
+use cairn_types::codec::Record as _;
+use cairn_types::records::{Caller, DroppedRecord, HistoryEntry, HistoryRecord};
+use cairn_types::{BucketName, TenantId, WallTime};
+use tokio::time::Instant;
+
+use super::History;
+use super::rows::{self, PAGE, Position, Section};
+use super::saving::{Head, NOTE, Occasion, REPORT_INTERVAL, Writer};
+use crate::api::StoreResult;
+use crate::error::store_error;
+
+/// How long a query waits for the other gateways to save their entries.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+const WAIT_INTERVAL: Duration = Duration::from_millis(100);
+/// How long one page searches.
+const SEARCH_TIME: Duration = Duration::from_secs(2);
+/// The operations on a bucket that take away or bring back each of its keys, or that separate it from a later one.
+const OF_ALL_KEYS: [&str; 4] = ["DeleteBucket", "TrashBucket", "RestoreBucket", "PurgeTrashedBucket"];
+
+/// The entries that a query wants.
+#[derive(Debug, Clone)]
+pub enum Selection {
+    /// All of them.
+    All,
+    /// The deletions of this key.
+    Key(String),
+    /// The deletions of the keys that start with this.
+    Prefix(String),
+    /// The changes of the bucket itself.
+    Settings,
+}
+
+impl Selection {
+    fn has(&self, operation: &str, key: &str) -> bool {
+        match self {
+            Self::All => true,
+            Self::Settings => key.is_empty(),
+            _ if key.is_empty() => OF_ALL_KEYS.contains(&operation),
+            Self::Key(wanted) => key == wanted,
+            Self::Prefix(wanted) => key.starts_with(wanted),
+        }
+    }
+}
+
+/// A query about all buckets that have had one name in a tenant.
+#[derive(Debug, Clone)]
+pub struct HistoryQuery {
+    /// The tenant.
+    pub tenant: TenantId,
+    /// The name.
+    pub bucket: BucketName,
+    /// What it wants.
+    pub selection: Selection,
+    /// The time of the oldest entry that it wants.
+    pub since: WallTime,
+    /// Where the previous page ended.
+    pub from: Option<Position>,
+    /// The most entries in the page.
+    pub limit: usize,
+}
+
+/// An entry with its author.
+#[derive(Debug, Clone)]
+pub struct Change {
+    /// See [`HistoryRecord::operation`].
+    pub operation: String,
+    /// Who made it.
+    pub caller: Caller,
+    /// What it did, and when.
+    pub entry: HistoryEntry,
+}
+
+/// A page of entries. It can be empty and still have a successor.
+#[derive(Debug, Clone, Default)]
+pub struct HistoryPage {
+    /// The entries, newest first.
+    pub changes: Vec<Change>,
+    /// Where the next page starts.
+    pub next: Option<Position>,
+}
+
+/// Which changes the history has.
+#[derive(Debug, Clone)]
+pub struct Coverage {
+    /// It has all changes since this time, apart from the gaps.
+    pub since: WallTime,
+    /// What it may lack.
+    pub gaps: Vec<Gap>,
+}
+
+/// Why the history may lack changes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Gap {
+    /// A gateway of a release that records nothing may have served, or the store's format allows no history.
+    NotFinalized,
+    /// A gateway has crashed or does not respond. It has saved its entries up to this time.
+    Silent(WallTime),
+    /// A gateway had no memory for its entries.
+    Lost {
+        /// The time of the first one.
+        first: WallTime,
+        /// The time of the last one.
+        last: WallTime,
+    },
+    /// The size limit has removed entries of this bucket.
+    Dropped(DroppedRecord),
+    /// It has removed entries of some buckets of the tenant.
+    DroppedInTenant(DroppedRecord),
+}
+
+/// The state after the gateways were asked to save their entries.
+#[derive(Clone)]
+pub(super) struct Collected {
+    started: Instant,
+    head: Head,
+    /// What a gateway has acknowledged if it has saved them.
+    wanted: u64,
+}
+
+impl History {
+    /// Makes every gateway save its entries, and returns what is then known. Call it before the first page.
+    pub async fn settle(&self, query: &HistoryQuery) -> StoreResult<Coverage> {
+        let Collected { head, wanted, .. } = self.collect_once().await.map_err(store_error)?;
+        let silent = head.writers.iter().filter(|(id, writer)| **id != self.writer && writer.acknowledged < wanted);
+        let mut times: Vec<_> = silent.map(|(_, writer)| WallTime(writer.saved)).collect();
+        times.sort_unstable_by(|first, second| second.cmp(first));
+        let mut gaps: Vec<_> = (!head.is_finalized).then_some(Gap::NotFinalized).into_iter().collect();
+        for (bucket, gap) in [(query.bucket.as_str(), Gap::Dropped as fn(_) -> _), ("", Gap::DroppedInTenant)] {
+            let (prefix, mut from) = (rows::prefix(query.tenant, bucket, Section::Dropped), Some(Bytes::new()));
+            while let Some(start) = from {
+                let found = NOTE.entries(self.core.notes(), &prefix, &start, PAGE).await.map_err(store_error)?;
+                for (_, value) in &found.page.entries {
+                    gaps.extend(Some(DroppedRecord::decode(value)?).filter(|dropped| dropped.last >= query.since).map(gap));
+                }
+                from = found.next;
+            }
+        }
+        gaps.extend(times.into_iter().map(Gap::Silent));
+        let losses = head.losses.iter().filter(|loss| loss.last >= query.since.0);
+        gaps.extend(losses.map(|loss| Gap::Lost { first: WallTime(loss.first), last: WallTime(loss.last) }));
+        Ok(Coverage { since: WallTime(head.since).max(self.now().before(self.config.retention)), gaps })
+    }
+
+    /// Queries that wait together share one collection, so that many of them cause few commits.
+    async fn collect_once(&self) -> CatalogResult<Collected> {
+        let arrived = Instant::now();
+        let mut last = self.collected.lock().await;
+        match &*last {
+            Some(collected) if collected.started > arrived => Ok(collected.clone()),
+            _ => Ok(last.insert(self.collect().await?).clone()),
+        }
+    }
+
+    async fn collect(&self) -> CatalogResult<Collected> {
+        let (notes, now, started) = (self.core.notes(), self.now(), Instant::now());
+        self.save(Occasion::Query).await?;
+        let load =
+            async || CatalogResult::Ok(NOTE.load(notes).await?.1.unwrap_or_else(|| Head { since: now.0, ..Head::default() }));
+        // In embedded mode, every other process has ended (L10).
+        let may_run = |(id, writer): &(&u64, &Writer)| {
+            self.core.catalog.is_shared() && **id != self.writer && now.since(WallTime(writer.saved)) < 3 * REPORT_INTERVAL
+        };
+        let mut head = load().await?;
+        if !head.writers.iter().any(|writer| may_run(&writer)) {
+            return Ok(Collected { started, head, wanted: u64::MAX });
+        }
+        let mut wanted = u64::MAX;
+        let raise = |head: Option<Head>| {
+            let head = head?;
+            wanted = head.queries + 1;
+            Some(Head { queries: wanted, ..head })
+        };
+        NOTE.update(notes, raise).await?;
+        let until = Instant::now() + WAIT_MAX;
+        while head.writers.iter().filter(may_run).any(|(_, writer)| writer.acknowledged < wanted) && Instant::now() < until {
+            tokio::time::sleep(WAIT_INTERVAL).await;
+            head = load().await?;
+        }
+        Ok(Collected { started, head, wanted })
+    }
+
+    /// Reads one page.
+    pub async fn page(&self, query: &HistoryQuery) -> StoreResult<HistoryPage> {
+        let mut page = self.search(query).await?;
+        // The rows of different callers and gateways overlap by a few seconds.
+        page.changes.sort_by_key(|change| std::cmp::Reverse(change.entry.time));
+        Ok(page)
+    }
+
+    async fn search(&self, query: &HistoryQuery) -> StoreResult<HistoryPage> {
+        let prefix = rows::prefix(query.tenant, query.bucket.as_str(), Section::Changes);
+        let first = query.from.map(|position| position.key(&prefix)).unwrap_or_default();
+        let (until, mut changes, mut from) = (Instant::now() + SEARCH_TIME, Vec::new(), Some(first.clone()));
+        while let Some(start) = from {
+            let found = NOTE.entries(self.core.notes(), &prefix, &start, PAGE).await.map_err(store_error)?;
+            for (key, value) in found.page.entries {
+                let Some(row) = Position::of_key(&key).filter(|row| row.time >= query.since) else {
+                    return Ok(HistoryPage { changes, next: None });
+                };
+                if start > first && Instant::now() >= until {
+                    return Ok(HistoryPage { changes, next: Some(row) });
+                }
+                let HistoryRecord { operation, caller, entries } = HistoryRecord::decode(&value)?;
+                let done = query.from.filter(|_| key == first).map_or(0, |position| position.index);
+                for (index, entry) in entries.into_iter().rev().enumerate().skip(done) {
+                    if entry.time < query.since || !query.selection.has(&operation, &entry.key) {
+                        continue;
+                    }
+                    if changes.len() >= query.limit {
+                        return Ok(HistoryPage { changes, next: Some(Position { index, ..row }) });
+                    }
+                    changes.push(Change { operation: operation.clone(), caller: caller.clone(), entry });
+                }
+            }
+            from = found.next;
+            tokio::task::yield_now().await;
+        }
+        Ok(HistoryPage { changes, next: None })
+    }
+}

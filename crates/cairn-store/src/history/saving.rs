@@ -1,0 +1,351 @@
+//! Saves a gateway's entries, and keeps the list of the gateways that have any (H2).
+//!
+//! A gateway is on that list from its start to its clean stop. A query raises a counter there. Each gateway that sees the new
+//! value saves its entries and then acknowledges it, so one that does not may have lost some.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_catalog::CatalogResult;
+use cairn_catalog::notes::{HISTORY, Note};
+use cairn_jobs::{Context, Counter, Job, Registration, Round};
+use cairn_replica::catalog_port::with_timeout;
+use cairn_types::codec::Record as _;
+use cairn_types::records::{Caller, HistoryEntry, HistoryRecord};
+use cairn_types::{BucketName, StoreFormat, TenantId};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::History;
+use super::rows::{self, Position, Section};
+
+pub(super) const NOTE: Note<Head> = HISTORY.json();
+/// How often a gateway checks for entries, and for a query that waits.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long entries wait, so that they share a commit and a row. A crash loses this much, and one poll.
+const DELAY: Duration = Duration::from_secs(4);
+/// How often a gateway without entries reports. That dates its crash.
+pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(30);
+/// The size of one commit, and of the entries that do not wait for [`DELAY`].
+const COMMIT_BYTES: usize = 1 << 20;
+/// With this much in memory, a deletion first waits for a save. A flood of deletions then cannot make the gateway lose entries.
+const BACKPRESSURE_BYTES: usize = 16 << 20;
+/// With this much in memory, the catalog is failing, and new entries are lost.
+const PENDING_BYTES_MAX: usize = 64 << 20;
+/// What an entry takes in memory, and a row in the catalog, beside their texts.
+pub(super) const OVERHEAD_BYTES: usize = 128;
+/// The most memory of the entries of one row.
+const ROW_BYTES: usize = 48 << 10;
+/// The most crashed gateways, and the most losses, that the note lists.
+const GAPS_MAX: usize = 50;
+
+const ENTRIES_SAVED: Counter = Counter("history_entries_saved");
+/// Entries that did not fit in memory.
+pub const ENTRIES_LOST: Counter = Counter("history_entries_lost");
+
+/// The text of the note. Times are in milliseconds since 1970.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct Head {
+    /// Since when all gateways have recorded their changes.
+    pub since: u64,
+    /// Whether the releases that record nothing are locked out (U2).
+    pub is_finalized: bool,
+    /// The counter of queries.
+    pub queries: u64,
+    /// The gateways that run, or that did not stop cleanly.
+    pub writers: BTreeMap<u64, Writer>,
+    /// The periods in which a gateway had no memory for its entries.
+    pub losses: Vec<Period>,
+    /// The bytes that each tenant has got since its last pruning.
+    pub added: BTreeMap<u64, u64>,
+    /// When all tenants were last pruned.
+    pub pruned: u64,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Writer {
+    /// It has saved its entries up to this time.
+    pub saved: u64,
+    /// It has saved them after [`Head::queries`] had this value.
+    pub acknowledged: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Period {
+    pub first: u64,
+    pub last: u64,
+}
+
+impl Head {
+    /// Keeps the lists short. A gap that leaves them moves the start of the history behind it.
+    fn trim(&mut self, now: u64, retention: Duration) {
+        let (oldest, silence) = (now.saturating_sub(retention.as_millis() as u64), 2 * REPORT_INTERVAL.as_millis() as u64);
+        let mut silent: Vec<_> = self.writers.iter().map(|(id, writer)| (writer.saved + silence, *id)).collect();
+        silent.retain(|(until, _)| *until < now);
+        silent.sort_unstable();
+        for (index, (until, id)) in silent.iter().enumerate() {
+            if *until < oldest || index + GAPS_MAX < silent.len() {
+                self.writers.remove(id);
+                self.since = self.since.max(*until);
+            }
+        }
+        while self.losses.first().is_some_and(|loss| loss.last < oldest) || self.losses.len() > GAPS_MAX {
+            self.since = self.since.max(self.losses.remove(0).last);
+        }
+    }
+}
+
+/// What the entries of a row have in common.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Source {
+    pub tenant: TenantId,
+    pub bucket: BucketName,
+    pub operation: &'static str,
+    pub caller: Caller,
+    pub is_settings: bool,
+}
+
+/// The entries in memory.
+#[derive(Default)]
+pub(super) struct Pending {
+    entries: BTreeMap<Source, Vec<HistoryEntry>>,
+    bytes: usize,
+    since: Option<Instant>,
+    /// When the entries were lost that the note does not know of.
+    loss: Option<Period>,
+    /// The entries that were lost since the start.
+    lost: u64,
+}
+
+struct Row {
+    tenant: TenantId,
+    key: Bytes,
+    value: Bytes,
+    entries: usize,
+}
+
+impl Row {
+    fn bytes(&self) -> usize {
+        OVERHEAD_BYTES + self.key.len() + self.value.len()
+    }
+}
+
+/// The state of the saves.
+#[derive(Default)]
+pub(super) struct Saver {
+    /// The rows that the catalog has not acknowledged. Their keys are fixed, so a repeated commit adds nothing.
+    rows: VecDeque<Row>,
+    loss: Option<Period>,
+    last_row: u64,
+    acknowledged: u64,
+    last_save: Option<Instant>,
+    /// The store's format, once it is known. It never falls (U1).
+    format: Option<StoreFormat>,
+    /// The entries that were saved since the start.
+    saved: u64,
+}
+
+/// Why a gateway saves.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Occasion {
+    /// It saves only if that is due.
+    Poll,
+    /// No entry may wait.
+    Query,
+    /// It also leaves the list.
+    Stop,
+}
+
+fn bytes_of(entry: &HistoryEntry) -> usize {
+    OVERHEAD_BYTES + entry.key.len()
+}
+
+impl History {
+    /// Lists this gateway in the note. Call it before the gateway serves, so that a crash cannot go unnoticed.
+    pub async fn register(&self) {
+        if let Err(error) = self.save(Occasion::Poll).await {
+            tracing::warn!(%error, "cannot register with the bucket history; retrying");
+        }
+    }
+
+    /// Saves the last entries. Call it when nothing changes a bucket any more.
+    pub async fn close(&self) {
+        if !matches!(tokio::time::timeout(DELAY, self.save(Occasion::Stop)).await, Ok(Ok(()))) {
+            tracing::warn!("cannot save the last entries of the bucket history; it will report a gap");
+        }
+    }
+
+    pub(super) fn add(&self, source: Source, entries: Vec<HistoryEntry>) {
+        let mut pending = self.pending.lock();
+        pending.since.get_or_insert_with(Instant::now);
+        if pending.bytes >= PENDING_BYTES_MAX {
+            let now = self.now().0;
+            pending.loss.get_or_insert(Period { first: now, last: now }).last = now;
+            pending.lost += entries.len() as u64;
+            return;
+        }
+        pending.bytes += entries.iter().map(bytes_of).sum::<usize>();
+        pending.entries.entry(source).or_default().extend(entries);
+    }
+
+    /// Waits briefly for a save if much is unsaved. No deletion fails because of the history.
+    pub(crate) async fn make_room(&self) {
+        if self.pending.lock().bytes >= BACKPRESSURE_BYTES {
+            let _ = tokio::time::timeout(DELAY, Box::pin(self.save(Occasion::Poll))).await;
+        }
+    }
+
+    pub(super) async fn save(&self, occasion: Occasion) -> CatalogResult<()> {
+        let (saver, catalog) = (&mut *self.saver.lock().await, &self.core.catalog);
+        // This is read before the entries are taken, so that the acknowledgement covers every change before the query.
+        let head = if catalog.is_shared() { NOTE.load(self.core.notes()).await?.1 } else { None };
+        let queries = head.map_or(saver.acknowledged, |head| head.queries);
+        let is_due = {
+            let pending = self.pending.lock();
+            let has_waited = |since: Instant| occasion == Occasion::Query || since.elapsed() >= DELAY;
+            pending.bytes >= COMMIT_BYTES || pending.since.is_some_and(has_waited)
+        };
+        let is_current = queries == saver.acknowledged && saver.last_save.is_some_and(|last| last.elapsed() < REPORT_INTERVAL);
+        if occasion != Occasion::Stop && is_current && !is_due {
+            return Ok(());
+        }
+        // After a failure, the next poll must try again.
+        saver.last_save = None;
+        if saver.format < Some(StoreFormat::V5) {
+            saver.format = Some(with_timeout(self.core.config.catalog_deadline, catalog.format_status()).await?.format);
+        }
+        // The rest of a failed save comes first, which bounds the memory.
+        while !saver.rows.is_empty() {
+            self.commit(saver, |_| {}).await?;
+        }
+        let writer = Writer { saved: self.now().0, acknowledged: queries };
+        self.take_pending(saver);
+        // An older format has no entries of notes (U1).
+        if saver.format < Some(StoreFormat::V3) {
+            saver.rows.clear();
+        } else {
+            while saver.rows.iter().map(Row::bytes).sum::<usize>() > COMMIT_BYTES {
+                self.commit(saver, |_| {}).await?;
+            }
+            let report = |head: &mut Head| {
+                head.writers.remove(&self.writer);
+                head.writers.extend((occasion != Occasion::Stop).then_some((self.writer, writer)));
+            };
+            self.commit(saver, report).await?;
+        }
+        (saver.acknowledged, saver.last_save) = (queries, Some(Instant::now()));
+        Ok(())
+    }
+
+    /// Turns the entries in memory into rows.
+    fn take_pending(&self, saver: &mut Saver) {
+        let entries = {
+            let pending = &mut *self.pending.lock();
+            (pending.bytes, pending.since) = (0, None);
+            if let Some(loss) = pending.loss.take() {
+                saver.loss.get_or_insert(loss).last = loss.last;
+            }
+            std::mem::take(&mut pending.entries)
+        };
+        for (Source { tenant, bucket, operation, caller, .. }, entries) in entries {
+            let prefix = rows::prefix(tenant, bucket.as_str(), Section::Changes);
+            let mut entries = entries.into_iter().peekable();
+            while entries.peek().is_some() {
+                let mut bytes = 0;
+                let fits = || {
+                    entries.next_if(|entry| {
+                        bytes += bytes_of(entry);
+                        bytes <= ROW_BYTES
+                    })
+                };
+                let entries: Vec<_> = std::iter::from_fn(fits).collect();
+                let time = entries.iter().map(|entry| entry.time).max().unwrap_or_default();
+                saver.last_row += 1;
+                let key = Position { time, writer: self.writer, number: saver.last_row, index: 0 }.key(&prefix);
+                let record = HistoryRecord { operation: operation.to_owned(), caller: caller.clone(), entries };
+                saver.rows.push_back(Row { tenant, key, value: record.encode(), entries: record.entries.len() });
+            }
+        }
+    }
+
+    /// Commits the first rows, up to [`COMMIT_BYTES`], with a change of the note's text.
+    async fn commit(&self, saver: &mut Saver, change: impl Fn(&mut Head) + Send + Sync) -> CatalogResult<()> {
+        let mut bytes = 0;
+        let fits = |row: &&Row| {
+            bytes += row.bytes();
+            bytes <= COMMIT_BYTES
+        };
+        let rows: Vec<&Row> = saver.rows.iter().take_while(fits).collect();
+        let (now, is_finalized, loss) = (self.now().0, saver.format >= Some(StoreFormat::V5), saver.loss);
+        let update = |head: Option<Head>| {
+            let mut head = head.unwrap_or_else(|| Head { since: now, is_finalized, ..Head::default() });
+            if is_finalized && !head.is_finalized {
+                (head.since, head.is_finalized) = (now, true);
+            }
+            for row in &rows {
+                *head.added.entry(row.tenant.0).or_default() += row.bytes() as u64;
+            }
+            head.losses.extend(loss);
+            head.losses.dedup();
+            change(&mut head);
+            head.trim(now, self.config.retention);
+            Some(head)
+        };
+        let changes = rows.iter().map(|row| (row.key.clone(), Some(row.value.clone()))).collect();
+        NOTE.update_entries(self.core.notes(), Some(changes), update).await?;
+        let count = rows.len();
+        saver.saved += saver.rows.drain(..count).map(|row| row.entries as u64).sum::<u64>();
+        saver.loss = None;
+        Ok(())
+    }
+}
+
+/// The job is cancellable, because the rows stay in memory until their commit is acknowledged.
+pub(super) fn job(history: Weak<History>) -> Registration {
+    let create = move |context| Saving { history: history.clone(), context };
+    Registration::new("history", POLL_INTERVAL, create).progress(ENTRIES_SAVED).cancellable()
+}
+
+struct Saving {
+    history: Weak<History>,
+    context: Arc<Context>,
+}
+
+impl Job for Saving {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(async {
+            let Some(history) = self.history.upgrade() else { return Ok(false) };
+            self.context.set(ENTRIES_LOST, history.pending.lock().lost);
+            history.save(Occasion::Poll).await?;
+            self.context.set(ENTRIES_SAVED, history.saver.lock().await.saved);
+            Ok(false)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_note_is_stable() {
+        let text = concat!(
+            r#"{"since":1,"is_finalized":true,"queries":2,"writers":{"3":{"saved":4,"acknowledged":2}},"#,
+            r#""losses":[{"first":5,"last":6}],"added":{"7":8},"pruned":9}"#
+        );
+        cairn_testkit::notes::assert_stable(|| NOTE, "history-1", text).await;
+    }
+
+    /// H2.
+    #[test]
+    fn a_crash_that_leaves_the_list_moves_the_start_behind_it() {
+        let (hour, running) = (3_600_000, Writer { saved: 100 * 3_600_000, acknowledged: 0 });
+        let crashed = (1..=60).map(|id| (id, Writer { saved: id * hour, acknowledged: 0 }));
+        let mut head = Head { writers: crashed.chain([(0, running)]).collect(), ..Head::default() };
+        head.trim(running.saved, Duration::from_hours(1000));
+        assert_eq!(head.writers.keys().copied().collect::<Vec<_>>(), [0].into_iter().chain(11..=60).collect::<Vec<_>>());
+        assert!((10 * hour + 1..11 * hour).contains(&head.since));
+    }
+}
