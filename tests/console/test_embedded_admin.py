@@ -103,6 +103,13 @@ class Administration(BrowserTest):
         self.save("Restore")
         self.assertEqual(200, owner.send("/buckets/results").status)
 
+        self.follow("History")
+        self.page.goto("/admin/history?tenant=research")
+        self.fill({"Bucket": "results"})
+        self.button("Search").click()
+        self.sees("Changed by RestoreBucket")
+        self.check_page("bucket-history")
+
         self.follow("Imports")
         self.check_page("imports")
 

@@ -98,7 +98,7 @@ class People(PersonTest):
 
     def test_a_tenant_administrator_switches_tenant_and_loses_the_role_with_its_line(self) -> None:
         self.sign_on("lead", "/admin/usage")
-        self.assertEqual(["Buckets", "Connect", "Usage", "Keys", "Users", "Queues", "Trash"], self.links())
+        self.assertEqual(["Buckets", "Connect", "Usage", "Keys", "Users", "Queues", "History", "Trash"], self.links())
         self.sees("<b>léad</b>")
         self.check_page("tenant-usage")
         earlier = self.page.context.cookies()

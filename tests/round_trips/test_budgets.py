@@ -46,6 +46,7 @@ CONFIGURATIONS: list[tuple[str, dict[str, Any], tuple[int, ...]]] = [
     ("BucketLifecycleConfiguration", {"LifecycleConfiguration": RULES}, (8, 0, 8)),
     ("BucketWebsite", {"WebsiteConfiguration": {"IndexDocument": {"Suffix": "index.html"}}}, (8, 0, 8)),
     ("BucketTagging", {"Tagging": TAGS}, (8, 2, 8)),
+    ("BucketLogging", {"BucketLoggingStatus": {"LoggingEnabled": {"TargetBucket": "logs", "TargetPrefix": ""}}}, (10, 0)),
     ("BucketPolicy", {"Policy": POLICY}, (8, 2, 8)),
     ("PublicAccessBlock", {"PublicAccessBlockConfiguration": {"BlockPublicAcls": True}}, (8, 0, 8)),
     ("ObjectLockConfiguration", {"ObjectLockConfiguration": LOCK}, (8, 0)),
@@ -156,7 +157,8 @@ class Budgets(Changing):
 
     def buckets(self) -> None:
         self.bucket = "settings"
-        self.s3.create_bucket(Bucket=self.bucket)
+        for bucket in [self.bucket, "logs"]:
+            self.s3.create_bucket(Bucket=bucket)
         versioned(self.other.s3, "replica")
         for name, arguments, (put, get, *delete) in CONFIGURATIONS:
             self.expect(f"Put{name}", put, **arguments)

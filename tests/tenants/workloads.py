@@ -260,12 +260,11 @@ S3_ADDING: dict[str, Callable[[Scene], Call]] = {
 # These have no handler and store nothing, so they share a bucket.
 S3_STUBS: dict[str, Callable[[Scene], Call]] = {
     "PutBucketAbac": lambda s: Call(body=xml("AbacStatus", Status="Disabled")),
-    "PutBucketLogging": lambda s: Call(body=xml("BucketLoggingStatus")),
     "PutBucketRequestPayment": lambda s: Call(body=xml("RequestPaymentConfiguration", Payer="BucketOwner")),
     **stubs(
         200,
         """GetBucketAbac GetBucketAccelerateConfiguration GetBucketAnalyticsConfiguration GetBucketInventoryConfiguration
-        GetBucketIntelligentTieringConfiguration GetBucketLogging GetBucketMetricsConfiguration GetBucketRequestPayment""",
+        GetBucketIntelligentTieringConfiguration GetBucketMetricsConfiguration GetBucketRequestPayment""",
     ),
     **stubs(
         404,
@@ -303,6 +302,9 @@ S3: dict[str, Callable[[Scene], Call]] = {
     "HeadBucket": lambda s: Call(),
     "DeleteBucket": lambda s: Call(),
     "GetBucketLocation": lambda s: Call(),
+    "GetBucketLogging": lambda s: Call(),
+    # tests/audit_trail checks the bill of log objects.
+    "PutBucketLogging": lambda s: Call(body=xml("BucketLoggingStatus")),
     "ListTagsForResource": control,
     "TagResource": lambda s: control(s, body=xml("TagResourceRequest", Tags=tag_list(s))),
     "UntagResource": lambda s: control(s, query={"tagKeys": s.word(20)}),

@@ -46,6 +46,7 @@ const GUIDES: &[Guide] = &[
     Guide { page: "data-protection.md", ..PLAIN },
     Guide { page: "tools/opentofu.md", ..PLAIN },
     Guide { page: "how-to/billing.md", ..PLAIN },
+    Guide { page: "how-to/audit-trail.md", ..PLAIN },
     Guide { page: "how-to/tenant-limits.md", ..PLAIN },
     Guide { page: "how-to/keys-and-tenants.md", fixture: Some("keys.sh"), ..PLAIN },
     Guide { page: "how-to/troubleshoot-a-client.md", fixture: Some("troubleshooting.sh"), ..PLAIN },

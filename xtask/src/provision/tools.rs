@@ -40,6 +40,10 @@ pub const MC: Tool =
 /// s3cmd.
 pub const S3CMD: Tool = Tool { name: "s3cmd", recipe: Recipe::Python { packages: &["s3cmd==2.4.0"], program: "s3cmd" } };
 
+/// A parser of AWS's server access logs.
+pub const S3_LOG_PARSE: Tool =
+    Tool { name: "s3-log-parse", recipe: Recipe::Python { packages: &["s3-log-parse==0.1.1"], program: "s3logparse" } };
+
 /// OpenTofu.
 pub const OPENTOFU: Tool = Tool { name: "opentofu", recipe: Recipe::Conda { packages: &["opentofu==1.11.5"], program: "tofu" } };
 

@@ -8,6 +8,7 @@ use crate::provision::{
     BOTO3, CURL, DATA_LAKE, ETCD, GARAGE, KAFKA, KUBERNETES, MAVEN, MC, MINIO, NGINX, POSTGRESQL, RCLONE, RESTIC, SEAWEEDFS,
     Tool, VAULT,
 };
+use crate::provision::{HAPROXY, S3_LOG_PARSE};
 use crate::steps::{BENCHMARK, Load, SUITE, Step, Tier};
 
 const CLUSTER: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS];
@@ -93,6 +94,37 @@ pub const STEPS: &[Step] = &[
         cpu_seconds: 74,
         minutes_max: 20,
         run: |context| run(context, unmarked(&["tenants"], 3)),
+        ..SUITE
+    },
+    Step {
+        name: "audit-trail",
+        what: "the bucket history names who deleted an object, and it and the server access logs stay within their tenant",
+        needs: &[&BOTO3, &MC, &S3_LOG_PARSE],
+        seconds: 20,
+        cpu_seconds: 12,
+        minutes_max: 10,
+        run: |context| run(context, unmarked(&["audit_trail"], 1)),
+        ..SUITE
+    },
+    Step {
+        name: "audit-trail-extended",
+        what: "every operation through three gateways is logged once; the history's limits, and lost lines",
+        tier: Tier::Extended,
+        paths: &[
+            "tests/harness/",
+            "tests/audit_trail/",
+            "tests/tenants/",
+            "crates/cairn-store/src/history",
+            "crates/cairn-store/src/requests",
+            "crates/cairn-s3/src/server_log",
+            "crates/cairn-s3/src/observe/",
+            "crates/cairn-s3/src/operation/table.rs",
+        ],
+        needs: &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &MC, &CURL, &HAPROXY, &S3_LOG_PARSE],
+        seconds: 90,
+        cpu_seconds: 60,
+        minutes_max: 20,
+        run: |context| run(context, extended(&["audit_trail"], 3)),
         ..SUITE
     },
     Step {

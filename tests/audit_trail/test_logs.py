@@ -1,0 +1,188 @@
+"""Server access logs: every request is in them once, in AWS's format, and only where their configuration allows (H1)."""
+
+import json
+import re
+import time
+from collections import Counter
+from typing import Any
+from urllib.parse import unquote
+
+import pytest
+from audit_trail.trail import HOSTILE, Trail, enable, keys_in, request_id
+from harness import Gateway, client, error_of, eventually, http_get
+from tenants.accounting import exchange
+from tenants.provider import Tenant
+from tenants.test_accounting import Store, each, run_all
+from tenants.workloads import S3
+
+# These address no bucket that exists.
+WITHOUT_BUCKET = {"ListBuckets", "CreateBucket", "Sts", "Iam"}
+DENIED, INVALID_TARGET = (403, "AccessDenied"), (400, "InvalidTargetBucketForLogging")
+
+
+def statement(effect: str, action: str, resource: str) -> dict[str, str]:
+    return {"Effect": effect, "Action": f"s3:{action}", "Resource": f"arn:aws:s3:::{resource}"}
+
+
+class Logs(Trail):
+    def restart(self) -> None:
+        """A clean stop writes the waiting lines."""
+        self.assertEqual(self.gateway.stop(), 0)
+        self.embedded(self.gateway.port)
+
+    def check_configuration(self, acme: Tenant, other: Tenant) -> None:
+        self.assertNotIn("LoggingEnabled", acme.s3.get_bucket_logging(Bucket="data"))
+        foreign = self.gateway.admin("bucket show logs --tenant other")["alias"]
+        public = statement("Allow", "PutObject", "logs/*") | {"Principal": "*"}
+        self.admin(f"bucket policy set logs {self.saved('public', {'Statement': [public]})} --tenant other")
+        for target in [foreign, "missing", "data"]:
+            self.assertIn(error_of(lambda target=target: enable(acme.s3, "data", target)), [INVALID_TARGET, DENIED])
+        self.assertEqual(error_of(lambda: enable(acme.s3, "data", prefix="x" * 513)), (400, "InvalidArgument"))
+
+        statements = [statement("Allow", "PutBucketLogging", "data"), statement("Allow", "PutObject", "logs/team/*")]
+        policy = self.saved("policy", {"Statement": [*statements, statement("Deny", "PutObject", "logs/team/secret/*")]})
+        key = self.gateway.admin(f"key create --whole-tenant --policy {policy} --tenant acme")
+        limited = client(self.url, key=(key["accessKeyId"], key["secretAccessKey"]))
+        for target, prefix in [("logs", ""), ("logs", "team"), ("logs", "team/"), ("logs", "team/secret/a"), ("missing", "")]:
+            self.assertEqual(error_of(lambda place=(target, prefix): enable(limited, "data", *place)), DENIED, prefix)
+        enable(limited, "data", prefix="team/a/")
+        self.admin(f"key revoke {key['accessKeyId']}")
+
+        document = self.saved("logging", {"LoggingEnabled": {"TargetBucket": "logs", "TargetPrefix": "b/"}})
+        self.assertNotEqual(self.as_tenant(f"bucket config set data logging {document}").returncode, 0)
+        shown = acme.s3.get_bucket_logging(Bucket="data")["LoggingEnabled"]
+        self.assertEqual(shown, {"TargetBucket": "logs", "TargetPrefix": "team/a/"})
+        enable(other.s3, "data")
+
+    def test_lines_hold_only_text_and_only_their_tenants_requests(self) -> None:
+        self.serve(f"cairn serve --data new {self.admin_api_options('acme')}")
+        acme, other = Tenant(self.gateway, "acme"), Tenant(self.gateway, "other")
+        for tenant in [acme, other]:
+            tenant.s3.create_bucket(Bucket="logs")
+        self.check_configuration(acme, other)
+
+        put = request_id(acme.s3.put_object(Bucket="data", Key=HOSTILE, Body=b"12345"))
+        url = acme.url(self.gateway, HOSTILE)
+        address, target = re.findall("//([^/]+)(.*)", url)[0]
+        headers = {"User-Agent": 'x" "y\\ \t\x9b[2J', "Referer": "http://a.test/ \" b?token=hidden"}
+        got = exchange(address, "GET", target, b"", headers).headers["x-amz-request-id"]
+        alias = self.gateway.admin("bucket show data --tenant acme")["alias"]
+        self.assertEqual(error_of(lambda: other.s3.get_object(Bucket=alias, Key="probe")), DENIED)
+        self.assertEqual(error_of(lambda: other.s3.get_bucket_logging(Bucket=alias)), DENIED)
+        other.s3.put_object(Bucket="data", Key="foreign")
+        deleted = request_id(acme.s3.delete_objects(Bucket="data", Delete={"Objects": [{"Key": "-"}, {"Key": "a b"}]}))
+        self.restart()
+
+        text = self.log_text(acme.s3)
+        for secret in [re.findall("Signature=(\\w+)", url)[0], "hidden", "foreign", other.keys["AWS_ACCESS_KEY_ID"]]:
+            self.assertNotIn(secret, text)
+        lines = self.parsed(text)
+        of = {name: [line for line in lines if line.request_id == name] for name in [put, got, deleted]}
+        [written], [read] = of[put], of[got]
+        self.assertEqual((written.operation, unquote(written.key), written.size), ("REST.PUT.OBJECT", HOSTILE, "5"))
+        self.assertEqual((read.bucket, read.address, read.status, read.sent), ("data", "127.0.0.1", "200", "5"))
+        self.assertRegex(read.requester, rf"^arn:aws:iam::\d{{12}}:user/{acme.keys['AWS_ACCESS_KEY_ID']}$")
+        self.assertRegex(unquote(read.user_agent), r'^x" "y.*\[2J$')
+        bulk = [("REST.POST.MULTI_OBJECT_DELETE", ""), ("BATCH.DELETE.OBJECT", "-"), ("BATCH.DELETE.OBJECT", "a b")]
+        self.assertEqual([(line.operation, unquote(line.key)) for line in of[deleted]], bulk)
+        self.assertEqual([(line.requester, line.error) for line in lines if line.key == "probe"], [("", "AccessDenied")])
+        self.assertEqual([line.key for line in self.lines(other.s3)], ["foreign"])
+        self.assertRegex(" ".join(keys_in(acme.s3)), r"^team/a/\d{4}(-\d\d){5}-[0-9A-F]{16}$")
+
+    @pytest.mark.extended
+    def test_log_objects_are_ordinary_objects_but_cause_no_lines(self) -> None:
+        self.embedded_with_metrics("--bucket-log-interval 1s")
+        acme = Tenant(self.gateway, "acme")
+        acme.s3.create_bucket(Bucket="logs", ObjectLockEnabledForBucket=True)
+        lock = {"ObjectLockEnabled": "Enabled", "Rule": {"DefaultRetention": {"Mode": "COMPLIANCE", "Days": 1}}}
+        acme.s3.put_object_lock_configuration(Bucket="logs", ObjectLockConfiguration=lock)
+        encryption = {"Rules": [{"ApplyServerSideEncryptionByDefault": {"SSEAlgorithm": "AES256"}}]}
+        acme.s3.put_bucket_encryption(Bucket="logs", ServerSideEncryptionConfiguration=encryption)
+        enable(acme.s3, "data", prefix="p/", TargetObjectKeyFormat={"PartitionedPrefix": {"PartitionDateSource": "EventTime"}})
+        enable(acme.s3, "logs", "data", "of-logs/")
+        self.admin("tenant suspend acme --read-only")
+        acme.s3.head_bucket(Bucket="data")
+        eventually("the line is written", lambda: self.metric("cairn_bucket_log_lines_total"))
+        time.sleep(4)
+        self.assertEqual(self.metric("cairn_bucket_log_lines_total"), 1)
+
+        [key] = keys_in(acme.s3)
+        self.assertRegex(key, r"^p/\d{12}/us-east-1/data/(\d{4})/(\d\d)/(\d\d)/\1-\2-\3-00-00-00-[0-9A-F]{16}$")
+        head = acme.s3.head_object(Bucket="logs", Key=key)
+        self.assertEqual((head["ObjectLockMode"], head["ServerSideEncryption"]), ("COMPLIANCE", "AES256"))
+        eventually("the log object is billed", lambda: self.traffic("--tenant acme --bucket logs")["writes"] == 4)
+
+    @pytest.mark.extended
+    def test_lost_and_capped_lines_are_counted(self) -> None:
+        self.embedded_with_metrics("--bucket-log-interval 1s")
+        for bucket in ["data", "logs"]:
+            self.s3.create_bucket(Bucket=bucket)
+        enable(self.s3, "data")
+        for _ in range(200):
+            self.assertEqual(http_get(f"{self.url}/data/{'k' * 1000}"), "")
+        allowed = request_id(self.s3.head_bucket(Bucket="data"))
+        capped = self.metric("cairn_bucket_log_lines_capped_total")
+        eventually("the rest is written", lambda: self.metric("cairn_bucket_log_lines_total") + capped == 201)
+        text = self.log_text(self.s3)
+        self.assertTrue(200_000 < len(text) < 300_000 and allowed in text, len(text))
+
+        def lose_one(count: int) -> None:
+            self.s3.head_bucket(Bucket="data")
+            eventually("the line is lost", lambda: self.metric('cairn_bucket_log_lines_lost_total{cause="refused"}') == count)
+
+        self.admin("bucket set-quota logs --size 1KiB")
+        lose_one(1)
+        self.admin("bucket delete logs")
+        self.s3.create_bucket(Bucket="logs")
+        lose_one(2)
+        self.assertEqual(keys_in(self.s3), [])
+        self.assertIn("The target bucket was deleted", self.admin("bucket config get data logging"))
+        self.assertRegex(self.gateway.output(), "refuses server access logs.*data.*logs")
+
+        document = json.dumps({"LoggingEnabled": {"TargetBucket": "logs", "TargetPrefix": ""}})
+        self.output('echo "$DOCUMENT" | cairn admin --data new bucket config set data logging -', DOCUMENT=document)
+        self.s3.head_bucket(Bucket="data")
+        eventually("the new target gets lines", lambda: keys_in(self.s3))
+
+
+@pytest.mark.extended
+class EveryOperation(Trail, Store):
+    def balancer(self, gateways: list[Gateway]) -> str:
+        address = self.free_address()
+        servers = "".join(f"  server {gateway.name} 127.0.0.1:{gateway.port}\n" for gateway in gateways)
+        timeouts = "".join(f"  timeout {name} 2m\n" for name in ["connect", "client", "server"])
+        (self.directory / "haproxy.cfg").write_text(
+            f"global\n  maxconn 100\nlisten s3\n  bind {address}\n  mode tcp\n  balance roundrobin\n{timeouts}{servers}"
+        )
+        self.spawn("haproxy", ["haproxy", "-db", "-f", "haproxy.cfg"])
+        eventually("HAProxy listens", lambda: self.shell(f"curl --noproxy '*' -s http://{address}").returncode == 0)
+        return address
+
+    def test_each_request_through_three_gateways_is_logged_once(self) -> None:
+        self.open_store(is_clustered=True)
+        self.add_remotes()
+        options: dict[str, Any] = {"CAIRN_WEBSITE_DOMAIN": "web.test"}
+        others = [self.opened(Gateway.on(self, name, self.database, self.clusters, **options)) for name in ["second", "third"]]
+        gateways, s3 = [self.gateway, *others], client(self.url, key=(self.acme.key.access_key, self.acme.key.secret_key))
+        s3.create_bucket(Bucket="logs")
+        workloads = self.prepare(list(S3))
+        each(lambda bucket: enable(s3, bucket, prefix=f"{bucket}/"), {workload.scene.bucket for workload in workloads})
+        # Every gateway sees a change of settings after this time (R3).
+        time.sleep(2)
+        self.acme.address = self.balancer(gateways)
+        run_all(workloads)
+        self.assertEqual([workload.name for workload in workloads if not workload.is_as_expected()], [])
+        self.assertEqual(len({workload.response.headers["x-amz-id-2"] for workload in workloads}), 3)
+        self.assertEqual([gateway.stop() for gateway in gateways], [0] * 3)
+
+        self.serve(self.script, self.gateway.port)
+        lines = self.lines(s3)
+        logged = [workload for workload in workloads if workload.name not in WITHOUT_BUCKET]
+        names = {workload.response.headers["x-amz-request-id"]: workload.name for workload in workloads}
+        expected = Counter((workload.name, workload.scene.bucket, str(workload.response.status)) for workload in logged)
+        found = Counter((names.get(line.request_id), line.bucket, line.status) for line in lines if line.request)
+        self.assertEqual((found - expected, expected - found), (Counter(), Counter()))
+        # As on AWS, each key of a bulk deletion and the source of a copy have a line without a request.
+        further = Counter(line.operation for line in lines if not line.request)
+        self.assertEqual(further, {"BATCH.DELETE.OBJECT": 3, "REST.COPY.OBJECT_GET": 2, "REST.COPY.PART_GET": 1})
+        print(f"{len(logged)} requests have {len(lines)} lines")
