@@ -33,3 +33,25 @@ async fn reports_the_wal_limit_and_slots_that_retain_or_have_lost_wal() {
     assert_eq!(inspected.slot_wal_limit_mib, Some(16));
     assert_eq!(inspected.inactive_slots, [InactiveSlot { name: "gland".to_owned(), retained_bytes: None }]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "suite: postgres"]
+async fn reports_the_sizes_and_the_oldest_snapshot() {
+    let server = Server::start();
+    let (settings, reader, writer) = (server.settings("inspected"), server.connect().await, server.connect().await);
+    server.set(&writer, "max_wal_size", "3GB").await;
+    let upkeep = async || inspect(&settings).await.expect("an inspection").upkeep;
+    until("the new size", async || upkeep().await.max_wal_mib == 3072).await;
+    let before = upkeep().await;
+    assert_eq!(before.held_snapshot, None);
+
+    reader.batch_execute("SET application_name = 'report'").await.expect("a name");
+    reader.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").await.expect("a snapshot");
+    for _ in 0..10 {
+        writer.batch_execute("SELECT pg_current_xact_id()").await.expect("a transaction");
+    }
+    let after = upkeep().await;
+    assert!(after.transaction_id_age >= before.transaction_id_age + 10, "{after:?}");
+    let held = after.held_snapshot.expect("a snapshot");
+    assert!(held.holder.ends_with("(report)") && held.transactions >= 10 && held.seconds.is_some(), "{held:?}");
+}

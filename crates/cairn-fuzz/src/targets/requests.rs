@@ -51,12 +51,30 @@ pub(super) const TARGETS: &[Target] = &[
         ],
         cost: 1,
     },
+    Target {
+        name: "proxy_protocol",
+        parts: &[Part { name: "proxy_header", run: fuzz::fuzz_proxy_header, seeds: proxy_headers, memory: Memory::PerByte(64) }],
+        cost: 1,
+    },
 ];
 
 const SIGNATURE: &str = "fe5f80f77d5fa3beca038a248ff027d0445342fe2855ddc963176630326f1024";
 
 pub(super) fn owned(texts: &[&str]) -> Vec<Vec<u8>> {
     texts.iter().map(|text| text.as_bytes().to_vec()).collect()
+}
+
+fn proxy_headers() -> Vec<Vec<u8>> {
+    let binary = |rest: &[u8]| [b"\r\n\r\n\0\r\nQUIT\n", rest, b"GET / HTTP/1.1\r\n"].concat();
+    let mut headers = owned(&[
+        "PROXY TCP4 192.0.2.1 10.0.0.1 4711 443\r\nGET / HTTP/1.1\r\n",
+        "PROXY TCP6 2001:db8::1 2001:db8::2 4711 443\r\n",
+        "PROXY UNKNOWN\r\n",
+    ]);
+    headers.push(binary(&[0x20, 0, 0, 0]));
+    headers.push(binary(&[0x21, 0x11, 0, 16, 192, 0, 2, 1, 10, 0, 0, 1, 18, 103, 1, 187, 4, 0, 1, 0]));
+    headers.push(binary(&[&[0x21, 0x21, 0, 36][..], &[1; 36]].concat()));
+    headers
 }
 
 fn sts() -> Vec<Vec<u8>> {

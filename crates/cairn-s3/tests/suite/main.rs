@@ -18,6 +18,7 @@ mod multipart;
 mod objects;
 mod observability;
 mod policies;
+mod proxy_protocol;
 mod public_names;
 mod read_only;
 mod responses;

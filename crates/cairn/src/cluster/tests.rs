@@ -134,7 +134,9 @@ fn a_later_run_keeps_the_secrets_and_the_disks_and_says_what_to_restart() {
     assert!(!workstation.path("hosts/h1/units/cairn-etcd.service").exists());
     let preferred = |file: &str| -> Vec<String> {
         let text = workstation.read(file);
-        let servers = text.lines().filter(|line| !line.contains(" backup")).filter_map(|line| line.strip_prefix("    server "));
+        let checked = text.split_once("backend unchecked\n").unwrap().0;
+        let servers =
+            checked.lines().filter(|line| !line.contains(" backup")).filter_map(|line| line.strip_prefix("    server "));
         servers.map(|server| server.split(' ').next().unwrap().to_owned()).collect()
     };
     assert_eq!(preferred("haproxy-gland.cfg"), ["gland-1", "h1"]);
@@ -157,6 +159,46 @@ fn a_later_run_keeps_the_secrets_and_the_disks_and_says_what_to_restart() {
     }
     fs::remove_dir_all(workstation.path("hosts")).unwrap();
     assert!(workstation.run(example(), false).unwrap_err().contains("state.json is missing"));
+}
+
+#[test]
+fn a_port_for_load_balancers_opens_before_they_use_it_and_closes_after() {
+    let workstation = Workstation::new();
+    let gateway = || crate::config::of_file(&workstation.path("hosts/gland-1/etc/cairn.toml")).unwrap();
+    let without = example().replace("load_balancers", "# load_balancers");
+    assert!(workstation.run(&without, false).unwrap().contains("Set load_balancers"));
+    assert!(gateway().proxy_protocol_listen.is_none() && !workstation.read("haproxy.cfg").contains("send-proxy"));
+    let are_balancers_last = |report: &str| report.find("Update the load").unwrap() > report.rfind("cairn-host restart").unwrap();
+
+    let report = workstation.run(example(), false).unwrap();
+    assert!(are_balancers_last(&report) && report.contains("ports 9003 and 9001") && !report.contains("Set load_"), "{report}");
+    assert_eq!(gateway().proxy_protocol_listen, "10.0.2.10:9003".parse().ok());
+    assert_eq!(gateway().proxy_protocol_from, ["10.0.9.10/32".parse().unwrap()]);
+    assert!(gateway().trusted_proxies.is_empty(), "a client could forge X-Forwarded-For");
+    assert_eq!(workstation.read("haproxy-gland.cfg").matches(":9003 send-proxy-v2").count(), 6);
+    assert!(!are_balancers_last(&workstation.run(&without, false).unwrap()));
+
+    let key = "load_balancers = [";
+    workstation.expect_error((key, "load_balancers = ['lb.example.org', "), key, "an IP address or a network");
+    workstation.expect_error((key, "load_balancers = ['0.0.0.0/0', "), key, "every client");
+    workstation.expect_error(("endpoints", "gateway_settings = 'metrics.listen = \":9003\"'\nendpoints"), "gateway_", "another");
+}
+
+#[test]
+fn load_balancers_check_the_health_port_if_they_can_reach_it() {
+    let workstation = Workstation::new();
+    for (setting, listens, check) in [
+        ("", Some("10.0.2.10:9001"), "http-check connect port 9001\n"),
+        ("health.listen = \":9200\"", Some("0.0.0.0:9200"), "http-check connect port 9200\n"),
+        ("health.listen = \"127.0.0.1:9001\"", Some("127.0.0.1:9001"), "check-ssl"),
+        ("metrics.listen = \":9001\"", None, "check-ssl"),
+    ] {
+        workstation.run(format!("gateway_settings = '{setting}'\n{}", example()), false).unwrap();
+        let options = crate::config::of_file(&workstation.path("hosts/gland-1/etc/cairn.toml")).unwrap();
+        assert_eq!(options.monitoring.health_listen.map(|address| address.to_string()).as_deref(), listens);
+        let balancer = workstation.read("haproxy.cfg");
+        assert!(balancer.contains(check) && balancer.contains("check-ssl") != balancer.contains("/readyz"), "{balancer}");
+    }
 }
 
 #[test]

@@ -36,6 +36,21 @@ async fn explain_get(service: &Service, client: Option<&S3Client>, key: &str) ->
 }
 
 #[tokio::test]
+async fn a_policy_on_the_address_gets_a_warning_behind_a_proxy_that_names_no_client() {
+    let proxy = "--public-url=https://s3.example.org";
+    let named = [proxy, "--proxy-protocol-listen=127.0.0.1:0", "--proxy-protocol-from=192.0.2.1"];
+    for (arguments, is_expected) in [(&[proxy][..], true), (&named, false)] {
+        let service = Service::start_with(arguments, &[]);
+        succeed(&service.root, S3Request::new("PUT", path("assets", ""))).await;
+        let office = json!({"IpAddress": {"aws:SourceIp": "203.0.113.0/24"}});
+        set_policy(&service, json!([statement("Allow", "*", &office)])).await;
+        for text in [service.text("bucket show assets"), service.text("access explain assets/logo"), service.log()] {
+            assert_eq!(text.contains("Statement 1 tests aws:SourceIp"), is_expected, "{text}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn explanation_sees_the_default_kms_key() {
     let service = start().await;
     service.text("kms create app");

@@ -13,7 +13,7 @@ fn response(leader: Option<&str>, settings: &str, members: &[(&str, &str)]) -> V
         .collect();
     let members: Vec<Value> = members
         .iter()
-        .map(|(name, data)| json!({ "key": encode(format!("{PREFIX}members/{name}")), "value": encode(data), "lease": "7587" }))
+        .map(|(name, data)| json!({ "key": encode(format!("{PREFIX}members/{name}")), "value": encode(data), "lease": "7587", "mod_revision": "9" }))
         .collect();
     json!({
         "header": { "cluster_id": "1", "member_id": "2", "revision": "30", "raft_term": "4" },
@@ -38,6 +38,11 @@ fn reads_the_holder_of_the_leader_lock() {
         term: "4".to_owned(),
         leader: "other".to_owned(),
         lease: "7587".to_owned(),
+        member: MemberRecord {
+            fields: serde_json::from_str(OTHER.1).expect("JSON"),
+            revision: "9".to_owned(),
+            lease: "7587".to_owned(),
+        },
         connection,
         revision: "8".to_owned(),
         config_revision: "2".to_owned(),

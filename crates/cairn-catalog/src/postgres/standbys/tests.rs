@@ -155,3 +155,24 @@ fn a_mark_covers_only_earlier_transactions_when_their_ids_wrap() {
         }
     }
 }
+
+/// P7.
+#[test]
+fn a_primary_that_announced_its_restart_is_lost_only_if_that_takes_too_long() {
+    let (Cluster { mut servers, now, .. }, primary) = (Cluster::new(), endpoint("p"));
+    let (after, limit) = (|seconds| now + Duration::from_secs(seconds), Some(Duration::from_secs(20)));
+    let failed = |is_restart| Err(ProbeFailure { error: String::new(), is_restart });
+    servers.responded(&primary, None, now);
+    servers.note_probe(&primary, failed(true), now);
+    servers.note_probe(&primary, failed(false), after(1));
+    assert!(!servers.is_lost(&primary, limit, after(19)) && servers.is_lost(&primary, limit, after(20)));
+    assert!(servers.is_lost(&primary, None, after(3)));
+    // It keeps saying that it is starting.
+    servers.responded(&primary, None, after(20));
+    servers.note_probe(&primary, failed(true), after(20));
+    assert!(servers.is_lost(&primary, limit, after(20)) && !servers.is_lost(&primary, None, after(20)));
+    // It is back, and then fails without an announcement.
+    servers.note_probe(&primary, Ok(ServerRole::Primary), after(20));
+    servers.note_probe(&primary, failed(false), after(21));
+    assert!(!servers.is_lost(&primary, limit, after(22)) && servers.is_lost(&primary, limit, after(23)));
+}

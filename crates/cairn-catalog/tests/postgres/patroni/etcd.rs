@@ -71,7 +71,7 @@ impl Server {
 
     async fn elect(&self) {
         self.put("config", r#"{"ttl":600}"#).await;
-        self.put("members/one", r#"{"conn_url":"postgres://127.0.0.2:5432/postgres"}"#).await;
+        self.put("members/one", r#"{"conn_url":"postgres://127.0.0.2:5432/postgres","api_url":"http://127.0.0.2:8008"}"#).await;
         self.put("sync", r#"{"leader":"one","quorum":1,"sync_standby":"two,three"}"#).await;
         self.put("leader", "one").await;
     }
@@ -145,11 +145,16 @@ async fn the_lock_is_released_only_behind_an_unbroken_fence() {
     });
     assert!(etcd.has("leader").await, "the fence was interrupted");
 
+    let member = async || etcd.post("kv/range", json!({ "key": key("members/one") })).await["kvs"][0].take();
+    let before = member().await;
+    assert_eq!(before["version"], "1", "only a release changes the member");
     until("the release", async || {
         vote(&[&geneva, &gland], true).await;
         !etcd.has("leader").await
     })
     .await;
+    let (after, unlisted) = (member().await, STANDARD.encode(r#"{"conn_url":"postgres://127.0.0.2:5432/postgres"}"#));
+    assert_eq!((&after["value"], &after["lease"]), (&json!(unlisted), &before["lease"]), "candidates skip it until it expires");
     assert!(!geneva.next_election_consults(primary(), 2).await, "the election has started");
     // The old primary returns and takes the lock again.
     etcd.put("leader", "one").await;
