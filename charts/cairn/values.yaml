@@ -32,6 +32,15 @@ s3:
   # Addresses or networks (CIDR) of the Gateway or Ingress controller. Bucket policies then see the client's address and
   # its use of TLS, from X-Forwarded-For and X-Forwarded-Proto. Any pod in these networks can claim any address.
   trustedProxies: []
+  proxyProtocol:
+    # Addresses or networks (CIDR) of TCP load balancers that send the PROXY protocol. If set, a second Service serves
+    # S3 to them, and bucket policies see the client's address. Anything in these networks can claim any address.
+    from: []
+    # Type of that Service: `ClusterIP`, `LoadBalancer` or `NodePort`. The last two keep the load balancer's source
+    # address.
+    serviceType: ClusterIP
+    # Annotations of that Service, such as the one that makes your provider send the header.
+    annotations: {}
   # TLS Secret with which the gateways serve HTTPS. Not needed behind an Ingress that terminates TLS.
   tlsSecret: ""
   # Secret with `ca.crt`, if a private CA signed the S3 certificate. The operator copies it into bucket Secrets.

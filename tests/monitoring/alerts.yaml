@@ -105,6 +105,8 @@ tests:
         values: 20+0x119 0+60x120
       - series: 'cairn_job_panics_total{job="cairn", name="repair"}'
         values: 0+0x119 1+0x120
+      - series: 'cairn_s3_proxy_protocol_rejected_total{job="cairn"}'
+        values: 0+0x29 1+0x89 1+1x120
       - series: 'cairn_tls_not_after_seconds{job="cairn", listener="s3"}'
         values: 612000+0x240
       - series: 'cairn_s3_requests_slowed_down_total{job="cairn"}'
@@ -179,6 +181,7 @@ tests:
           - {labels: '{alertname="CairnJobStalled"}', value: 1}
           - {labels: '{alertname="CairnJobPanicked"}', value: 1}
           - {labels: '{alertname="CairnCatalogTimeLag"}', value: 1}
+          - {labels: '{alertname="CairnProxyProtocolRejected"}', value: 1}
           - {labels: '{alertname="CairnCertificate"}', value: 1}
           - {labels: '{alertname="CairnSlowsDown"}', value: 1}
           - {labels: '{alertname="CairnWritesSlow"}', value: 1}

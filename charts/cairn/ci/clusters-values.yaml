@@ -9,6 +9,7 @@ s3:
   websiteDomain: web.example
   defaultObjectOwnership: object-writer
   trustedProxies: [10.42.0.0/16]
+  proxyProtocol: {from: [10.0.9.0/28], serviceType: LoadBalancer}
 clusters:
   masterKeySecret: cairn-master-key
   zones:

@@ -243,6 +243,11 @@ groups:
           or time() - (cairn_backup_last_success_timestamp_seconds{job="cairn"} > 0) > 2 * 86400
         labels: {severity: warning}
         annotations: {summary: "The latest backup failed, or the last complete one is over two days old."}
+      - alert: CairnProxyProtocolRejected
+        expr: rate(cairn_s3_proxy_protocol_rejected_total{job="cairn"}[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "The PROXY protocol port keeps closing connections, which may be those of a load balancer."}
       - alert: CairnCertificate
         # The last part gives more time for a certificate that lasts long, which a person usually renews.
         expr: >-

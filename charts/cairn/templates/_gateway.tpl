@@ -127,6 +127,9 @@ spec:
         {{- end }}
       ports:
         - {name: s3, containerPort: 9000}
+        {{- if (.s3.proxyProtocol).from }}
+        - {name: proxy-protocol, containerPort: 9003}
+        {{- end }}
         - {name: health, containerPort: 9001}
         - {name: admin, containerPort: 9443}
         {{- if $exposesConsole }}

@@ -20,6 +20,10 @@ data:
     {{- with .Values.s3.trustedProxies }}
     trusted_proxies = {{ toJson . }}
     {{- end }}
+    {{- with (.Values.s3.proxyProtocol).from }}
+    proxy_protocol_listen = {{ printf "%s:9003" $.Values.gateway.listenAddress | toJson }}
+    proxy_protocol_from = {{ toJson . }}
+    {{- end }}
     {{- if .Values.s3.tlsSecret }}
     tls_cert = "/etc/cairn/s3-tls/tls.crt"
     tls_key = "/etc/cairn/s3-tls/tls.key"

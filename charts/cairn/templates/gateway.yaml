@@ -76,6 +76,33 @@ spec:
   selector: {{- $selector | nindent 4 }}
   ports:
     - {name: s3, port: {{ ternary 443 80 (ne .Values.s3.tlsSecret "") }}, targetPort: s3}
+{{- if (.Values.s3.proxyProtocol).from }}
+{{- $type := .Values.s3.proxyProtocol.serviceType | default "ClusterIP" }}
+---
+# A provider sends the PROXY protocol to every port of a Service, so this port has its own.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-proxy
+  labels: {{- $labels | nindent 4 }}
+  {{- with .Values.s3.proxyProtocol.annotations }}
+  annotations: {{- toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  type: {{ $type }}
+  {{- if ne $type "ClusterIP" }}
+  # Otherwise connections come from a node's address, which anything that reaches the node can use.
+  externalTrafficPolicy: Local
+  {{- end }}
+  {{- if eq .Values.mode "directories" }}
+  publishNotReadyAddresses: true
+  {{- else if dig "preferSameZone" true .Values.s3.service }}
+  {{- include "cairn.preferSameZone" . | nindent 2 }}
+  {{- end }}
+  selector: {{- $selector | nindent 4 }}
+  ports:
+    - {name: s3, port: {{ ternary 443 80 (ne .Values.s3.tlsSecret "") }}, targetPort: proxy-protocol}
+{{- end }}
 ---
 apiVersion: v1
 kind: Service

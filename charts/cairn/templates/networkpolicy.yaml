@@ -15,6 +15,9 @@ spec:
   policyTypes: [Ingress]
   ingress:
     - ports: [{port: s3}, {port: health}]
+    {{- if ($.Values.s3.proxyProtocol).from }}
+    - ports: [{port: proxy-protocol}]
+    {{- end }}
     - ports: [{port: admin}]
       from:
         - podSelector:
