@@ -1,9 +1,12 @@
 """The decisions of `cairn-host` that can lose data. The scenarios on three hosts test it with the real programs."""
 
 import dataclasses
+import re
+import subprocess
 import tempfile
 import unittest
 from collections import deque
+from pathlib import Path
 from typing import Any
 from unittest import mock
 
@@ -24,6 +27,20 @@ HISTORY = History.parse(4, "1\t1/10000A0\tno recovery target specified\n\n2\t1/3
 def backup(timeline: int, first: int, ended: int = 100, is_full: bool = True) -> Backup:
     end = first * SEGMENT_BYTES + 0x100
     return Backup(f"{timeline}-{first}", is_full, ended - 1, ended, Segment(timeline, first), end, 1, "17-1", "7")
+
+
+class Sizes(unittest.TestCase):
+    def test_postgresql_gets_a_share_of_the_disk_and_the_memory_within_limits(self) -> None:
+        script = (Path(installation.__file__).parents[1] / "install.sh").read_text()
+        function = re.findall(r"^postgresql_sizes\(\) \{$.*?^\}$", script, re.MULTILINE | re.DOTALL)[0]
+        for disk, memory, expected in (
+            (4000, 512, (1000, 1024, 128)),
+            (100_000, 32_000, (25_000, 10_000, 4000)),
+            (8_000_000, 1_000_000, (2_000_000, 16_384, 8192)),
+        ):
+            output = subprocess.check_output(["sh", "-euc", f"{function}\npostgresql_sizes {disk} {memory}"], text=True)
+            sizes = {name: int(value) for name, value in re.findall(r"(\w+): (\d+)MB", output)}
+            self.assertEqual(sizes, dict(zip(("max_slot_wal_keep_size", "max_wal_size", "shared_buffers"), expected, strict=True)))
 
 
 class Archive(unittest.TestCase):

@@ -62,15 +62,18 @@ def test_installation() -> None:
 
 @pytest.mark.usefixtures("store")
 def test_access() -> None:
-    """Only S3 and PostgreSQL, which check a secret, accept a client without a certificate. Nothing accepts one without TLS."""
+    """Only S3 and PostgreSQL, which check a secret, accept a client without a certificate. Only health checks work without TLS."""
     listeners = [line.split()[3] for line in GLAND.run("ss -Htln").splitlines()]
     ports = sorted(int(address.split(":")[1]) for address in listeners if address.startswith(GLAND.address))
-    assert ports == [2379, 2380, 5432, 8008, 8080, 8081, 9000, 9333, 18080, 18081, 19333]
+    assert ports == [2379, 2380, 5432, 8008, 8080, 8081, 9000, 9001, 9003, 9333, 18080, 18081, 19333]
     for port in ports:
         sh(f"curl --fail --max-time 5 http://{GLAND.address}:{port}/", fails=True)
         if port not in (9000, 5432):
             # The client accepts any certificate, so that only the server can refuse the connection.
             sh(f"curl --max-time 5 --insecure https://{GLAND.address}:{port}/", fails=True)
+    sh(f"curl --fail --max-time 5 http://{GLAND.address}:9001/readyz")
+    with_header = f"curl --max-time 5 --insecure --haproxy-protocol https://{GLAND.address}:9003/"
+    assert "AccessDenied" in sh(with_header), "the workstation is the load balancer"
     assert "no encryption" in GENEVA.run(f"psql -w 'host={GLAND.address} user=cairn sslmode=disable'", fails=True)
     assert GLAND.run("find /etc/cairn -mindepth 1 -maxdepth 1 -type d -perm /o=rwx") == ""
 

@@ -34,7 +34,9 @@ def test_from_latest() -> None:
     each(copy)
     with load.running("an upgrade from the latest release"):
         each(lambda host: host.run(block("upgrade-cairn")))
+        sh("sed -i 's/^# load_balancers/load_balancers/' cluster.toml")
         follow_steps()
+        assert "send-proxy-v2" in block("haproxy.cfg")
         assert json.loads(GENEVA.run(f"{ADMIN} --json upgrade finalize"))["finalized"]
         healthy()
         backed_up()

@@ -105,11 +105,16 @@ def follow_steps() -> str:
             assert ("cairn-host restart" in output) == (f"On {host.name}: sudo cairn-host restart" in steps), output + steps
         for command in re.findall(rf"On {host.name}: (.*)", steps):
             host.run(command)
+    if "Update the load balancers" in steps:
+        start_balancer("-sf " + Path("haproxy.pid").read_text().strip())
     return steps
 
 
 def new_cluster(settings: str) -> None:
-    Path("cluster.toml").write_text(block("cluster.toml") + settings)
+    text = block("cluster.toml") + settings
+    if "load_balancers" not in sh("cairn cluster init --help"):
+        text = text.replace("load_balancers", "# load_balancers")
+    Path("cluster.toml").write_text(text)
     sh(block("init"))
     for host in HOSTS:
         host.erase(with_disks=True)
@@ -117,12 +122,17 @@ def new_cluster(settings: str) -> None:
     each(copy)
 
 
+def start_balancer(options: str = "") -> None:
+    # The files of releases up to 0.4.0 name the CA.
+    configuration = Path("cluster/haproxy.cfg").read_text().replace("/etc/haproxy/cairn-ca.crt", "cluster/client/ca.crt")
+    Path("haproxy.cfg").write_text(configuration)
+    sh(f"haproxy -D -f haproxy.cfg -p haproxy.pid {options} >/dev/null 2>&1")
+
+
 def start_clients() -> None:
     healthy()
     assert "Hello, Cairn" in sh(block("use"))
-    configuration = Path("cluster/haproxy.cfg").read_text().replace("/etc/haproxy/cairn-ca.crt", "cluster/client/ca.crt")
-    Path("haproxy.cfg").write_text(configuration)
-    sh("haproxy -D -f haproxy.cfg >/dev/null 2>&1")
+    start_balancer()
     load.put(load.client())
 
 
