@@ -40,7 +40,7 @@ class Sizes(unittest.TestCase):
         ):
             output = subprocess.check_output(["sh", "-euc", f"{function}\npostgresql_sizes {disk} {memory}"], text=True)
             sizes = {name: int(value) for name, value in re.findall(r"(\w+): (\d+)MB", output)}
-            self.assertEqual(sizes, dict(zip(("max_slot_wal_keep_size", "max_wal_size", "shared_buffers"), expected, strict=True)))
+            self.assertEqual((sizes["max_slot_wal_keep_size"], sizes["max_wal_size"], sizes["shared_buffers"]), expected)
 
 
 class Archive(unittest.TestCase):

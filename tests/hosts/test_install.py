@@ -62,7 +62,7 @@ def test_installation() -> None:
 
 @pytest.mark.usefixtures("store")
 def test_access() -> None:
-    """Only S3 and PostgreSQL, which check a secret, accept a client without a certificate. Only health checks work without TLS."""
+    """Only S3 and PostgreSQL, which check a secret, accept a client without a certificate. Only /readyz needs no TLS."""
     listeners = [line.split()[3] for line in GLAND.run("ss -Htln").splitlines()]
     ports = sorted(int(address.split(":")[1]) for address in listeners if address.startswith(GLAND.address))
     assert ports == [2379, 2380, 5432, 8008, 8080, 8081, 9000, 9001, 9003, 9333, 18080, 18081, 19333]

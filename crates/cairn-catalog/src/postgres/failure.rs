@@ -119,8 +119,8 @@ fn is_unreachable(code: &SqlState) -> bool {
         || *code == SqlState::READ_ONLY_SQL_TRANSACTION
 }
 
-/// Whether the server is shutting down in good order, or starting. A backend whose postmaster was killed sends the same code as in
-/// a shutdown, from another function, and only the localized text differs.
+/// Whether the server is shutting down in good order, or starting. A backend whose postmaster was killed sends the same code as
+/// in a shutdown, from another function, and only the localized text differs.
 pub(super) fn announces_restart(error: &tokio_postgres::Error) -> bool {
     error.as_db_error().is_some_and(|report| {
         *report.code() == SqlState::CANNOT_CONNECT_NOW

@@ -58,7 +58,7 @@ fn transaction_ids(upkeep: &Upkeep) -> Finding {
         check,
         found,
         "Vacuum is not freezing old rows. At an age of about 2.1 billion, PostgreSQL refuses all writes.",
-        "End any old snapshot first. Then run VACUUM in that database as a superuser, and look for autovacuum's errors in the log.",
+        "End any old snapshot first. Then run VACUUM in that database as a superuser, and check the log for its errors.",
     )
 }
 

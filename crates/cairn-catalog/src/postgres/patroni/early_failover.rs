@@ -15,7 +15,7 @@ const VOTE_SECONDS: u64 = 5;
 /// This key exists for Patroni's `ttl` after a release, and prevents another one. A member that won the first election could
 /// otherwise take the lock with a delayed request, after the old primary has returned and acknowledged more commits.
 const COOLDOWN: &str = "cairn-failover-cooldown";
-/// How long a primary that has announced its restart may stay unusable. With the election, that ends well before requests time out.
+/// How long a primary that has announced its restart may stay unusable. Requests wait for longer than that.
 const RESTART_MAX: Duration = Duration::from_secs(20);
 
 impl Patroni {
