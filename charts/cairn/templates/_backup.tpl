@@ -44,6 +44,17 @@ s3Credentials:
 {{- end }}
 {{- end }}
 
+{{- /*
+How many WAL segments are transferred at once, each by a Python process. Heavy writes need several. But a standby starts as many for
+each lookup in the archive, and a failover waits for several lookups. The plugin therefore gets one for each requested core.
+*/ -}}
+{{- define "cairn.parallelSegments" -}}
+{{- $resources := mergeOverwrite dict (deepCopy (.Values.clusters.cloudNativePG.resources | default dict)) ((.Values.clusters.cloudNativePG.spec).resources | default dict) -}}
+{{- $cpu := ($resources.requests).cpu | default ($resources.limits).cpu | default 0 | toString -}}
+{{- $cores := divf (trimSuffix "m" $cpu) (ternary 1000 1 (hasSuffix "m" $cpu)) | int -}}
+{{ ternary 4 (max 1 $cores | min 4) (empty (include "cairn.backupPlugin" .)) }}
+{{- end }}
+
 {{- /* The settings of Barman Cloud, as fields of a Cluster's spec.backup. */ -}}
 {{- define "cairn.barmanSettings" -}}
 {{- with include "cairn.backup" . | fromYaml -}}
@@ -51,8 +62,7 @@ retentionPolicy: {{ quote .retention }}
 barmanObjectStore:
   {{- include "cairn.objectStore" $ | nindent 2 }}
   {{- $encoding := merge (dict "compression" "gzip") (ternary (dict "encryption" .encryption) dict (not (empty .encryption))) }}
-  # Each upload starts a Python process, so one at a time would not keep up with heavy writes.
-  wal: {{ toJson (merge (dict "maxParallel" 4) $encoding) }}
+  wal: {{ toJson (merge (dict "maxParallel" (include "cairn.parallelSegments" $ | int)) $encoding) }}
   data: {{ toJson (merge (dict "immediateCheckpoint" true) $encoding) }}
 {{- end }}
 {{- end }}
@@ -99,13 +109,16 @@ name: {{ include "cairn.restoreSource" . | quote }}
 {{- if include "cairn.backupPlugin" . }}
 plugin:
   name: {{ include "cairn.backupPlugin" . }}
-  parameters: {barmanObjectName: {{ include "cairn.databaseName" . }}, serverName: {{ include "cairn.restoreSource" . | quote }}}
+  parameters: {barmanObjectName: {{ include "cairn.databaseName" . }}-restore, serverName: {{ include "cairn.restoreSource" . | quote }}}
 {{- else }}
-barmanObjectStore:
-  {{- include "cairn.objectStore" . | nindent 2 }}
-  # A day has at least 2,880 segments.
-  wal: {maxParallel: 8}
+barmanObjectStore: {{- include "cairn.restoreStore" . | nindent 2 }}
 {{- end }}
+{{- end }}
+
+{{- define "cairn.restoreStore" -}}
+{{ include "cairn.objectStore" . }}
+# A day has at least 2,880 segments.
+wal: {maxParallel: 8}
 {{- end }}
 
 {{- /* The image that the Cluster runs, or will run. */ -}}

@@ -121,18 +121,22 @@ subjects:
 {{- if $plugin }}
 {{- $own := dig "backup" dict (.Values.clusters.cloudNativePG.spec | default dict) | default dict }}
 {{- $settings := mergeOverwrite (include "cairn.barmanSettings" . | fromYaml) (deepCopy $own) }}
+{{- $stores := dict $cluster (dict "retentionPolicy" $settings.retentionPolicy "configuration" $settings.barmanObjectStore) }}
+{{- if include "cairn.restoreSource" . }}
+{{- $_ := set $stores (print $cluster "-restore") (dict "configuration" (include "cairn.restoreStore" . | fromYaml)) }}
+{{- end }}
+{{- range $store, $fields := $stores }}
 ---
 apiVersion: barmancloud.cnpg.io/v1
 kind: ObjectStore
 metadata:
-  name: {{ $cluster }}
+  name: {{ $store }}
   labels: {{- $labels | nindent 4 }}
   annotations:
     # The Cluster outlives the release, and does not fail over without it.
     helm.sh/resource-policy: keep
 spec:
-  retentionPolicy: {{ quote $settings.retentionPolicy }}
-  configuration: {{- toYaml $settings.barmanObjectStore | nindent 4 }}
+  {{- toYaml $fields | nindent 2 }}
   instanceSidecarConfiguration:
     resources:
       requests: {cpu: 50m, memory: 128Mi}
@@ -140,6 +144,7 @@ spec:
       {{- with ($spec.resources).limits }}
       limits: {{ pick . "cpu" "memory" | toJson }}
       {{- end }}
+{{- end }}
 {{- end }}
 {{- with $backup.region }}
 ---
