@@ -286,7 +286,7 @@ yes
   {{- /* The other methods copy a whole instance, including this grant and this function. */ -}}
   {{- if eq $method "initdb" -}}
     {{- $statements := append ($settings.postInitApplicationSQL | default list) "GRANT pg_read_all_stats TO cairn" -}}
-    {{- $statements = append $statements ($.Files.Get "files/restart-wal-receiver.sql") -}}
+    {{- $statements = append $statements ($.Files.Get "files/restart-wal-receiver.sql" | trim) -}}
     {{- $_ := set $settings "postInitApplicationSQL" (uniq $statements) -}}
   {{- end -}}
 {{- end -}}

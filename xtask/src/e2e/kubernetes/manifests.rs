@@ -404,7 +404,7 @@ fn cluster_overrides(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result
         (
             "spec.bootstrap.initdb.postInitApplicationSQL={SELECT 1}",
             "/spec/bootstrap/initdb/postInitApplicationSQL",
-            json!(["SELECT 1", "GRANT pg_read_all_stats TO cairn", function]),
+            json!(["SELECT 1", "GRANT pg_read_all_stats TO cairn", function.trim()]),
         ),
         (
             "spec.bootstrap.pg_basebackup.source=old",
