@@ -14,7 +14,7 @@ from typing import Any
 import boto3
 
 BUCKET = "load"
-INTERVAL = 0.2
+INTERVAL = 0.4
 SECONDS_MAX = 1200
 
 

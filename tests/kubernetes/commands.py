@@ -63,7 +63,7 @@ def wait_for(what: str, condition: Callable[[], Any], seconds: float = 420) -> A
                 return result
         except CommandError as error:
             last_error = error
-        time.sleep(min(2, 0.1 + elapsed / 5))
+        time.sleep(min(5, 0.1 + elapsed / 5))
     raise CommandError(f"timed out after {seconds} s waiting for {what}") from last_error
 
 

@@ -160,8 +160,8 @@ class Scenario(unittest.TestCase):
         gateways = [f"http://{pod['status']['podIP']}:9000" for pod in get(f"pods --selector={release.GATEWAYS}")["items"]]
         marker, path = STATE / "running", LOGS / f"history-{time.time_ns()}.json"
         command = [sys.executable, str(REPOSITORY / "tests/lab/continuity.py"), str(marker), str(flood_threads), *gateways]
-        # At the lab's rate, this client alone would take half a core from the nodes.
-        environment = os.environ | {"AWS_ENDPOINT_URL": BALANCER, "CAIRN_TEST_INTERVAL_SECONDS": "1"}
+        # At the lab's rate, this client alone would take a core from the nodes.
+        environment = os.environ | {"AWS_ENDPOINT_URL": BALANCER, "CAIRN_TEST_INTERVAL_SECONDS": "2.5"}
         with path.open("w") as output, subprocess.Popen(command, stdout=output, env=environment) as process:
             try:
                 wait_for("the clients", marker.exists)
