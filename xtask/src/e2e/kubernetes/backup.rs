@@ -42,6 +42,14 @@ fn settings(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
     expect(schedules[1], "/metadata/name", schedules[0]["metadata"]["name"].clone())?;
     expect(schedules[1], "/spec/pluginConfiguration/name", PLUGIN)?;
 
+    let backup =
+        format!("{VALUES}.backup.method=plugin,{VALUES}.backup.destination=s3://backups,{VALUES}.backup.credentialsSecret=key");
+    for (cpu, segments) in [("500m", 1), ("2500m", 2), ("16", 4)] {
+        let values = format!("{backup},{VALUES}.resources.requests.cpu={cpu}");
+        let manifests = Manifests::of_example(fixture, suite, "trial", &values)?;
+        expect(manifests.get("ObjectStore", "-catalog")?, "/spec/configuration/wal/maxParallel", segments)?;
+    }
+
     expect(suspended.get("Cluster", "-catalog")?, "/spec/plugins", Value::Null)?;
     for (manifests, repairs) in [(&new, true), (&suspended, false)] {
         let command = container(manifests.get("Deployment", "-backup-reporter")?)["command"].to_string();
@@ -84,7 +92,8 @@ fn installation(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<
     fixture.shell(suite, &restore)?;
     let restored = fixture.get(suite, NAMESPACE, &format!("{cluster} catalog-2"))?;
     expect(&restored, "/spec/imageName", "older:16")?;
-    let source = json!({ "barmanObjectName": "catalog-2", "serverName": "cairn-catalog" });
+    let source = json!({ "barmanObjectName": "catalog-2-restore", "serverName": "cairn-catalog" });
     expect(&restored, "/spec/externalClusters/0/plugin/parameters", source)?;
+    expect(&fixture.get(suite, NAMESPACE, "objectstores catalog-2-restore")?, "/spec/configuration/wal/maxParallel", 8)?;
     fixture.get(suite, NAMESPACE, "objectstores cairn-catalog").map(drop)
 }
