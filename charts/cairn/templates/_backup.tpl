@@ -85,6 +85,8 @@ backup:
 {{- $isArchiving := include "cairn.archivesWal" .root -}}
 {{- if and (include "cairn.backup" .root | fromYaml).destination .spec.backup (or $plugin (not $isArchiving)) -}}
   {{- $_ := set .spec "backup" (omit .spec.backup "barmanObjectStore" "retentionPolicy") -}}
+  {{- /* A server-side apply that empties an object turns it into null, which the API server refuses. */ -}}
+  {{- if not .spec.backup }}{{ $_ := unset .spec "backup" }}{{ end -}}
 {{- end -}}
 {{- if and $plugin $isArchiving -}}
   {{- $entry := dict "name" $plugin "enabled" true "isWALArchiver" true "parameters" (dict "barmanObjectName" (include "cairn.databaseName" .root)) -}}
