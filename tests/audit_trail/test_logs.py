@@ -34,7 +34,7 @@ class Logs(Trail):
         self.assertNotIn("LoggingEnabled", acme.s3.get_bucket_logging(Bucket="data"))
         foreign = self.gateway.admin("bucket show logs --tenant other")["alias"]
         public = statement("Allow", "PutObject", "logs/*") | {"Principal": "*"}
-        self.admin(f"bucket policy set logs {self.saved('public', {'Statement': [public]})} --tenant other")
+        other.s3.put_bucket_policy(Bucket="logs", Policy=json.dumps({"Statement": [public]}))
         for target in [foreign, "missing", "data"]:
             self.assertIn(error_of(lambda target=target: enable(acme.s3, "data", target)), [INVALID_TARGET, DENIED])
         self.assertEqual(error_of(lambda: enable(acme.s3, "data", prefix="x" * 513)), (400, "InvalidArgument"))

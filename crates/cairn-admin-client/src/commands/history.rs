@@ -43,7 +43,7 @@ pub(super) async fn run(client: &Client, output: Output, arguments: HistoryArgum
     let mut all = BucketHistory::default();
     loop {
         filter.limit = Limit((limit - all.items.len() as u32).min(LIST_LIMIT_MAX));
-        let page = client.call(endpoints::GetBucketHistory(name.clone(), filter.clone())).await?;
+        let page = client.call(endpoints::ListBucketHistory(name.clone(), filter.clone())).await?;
         all.items.extend(page.items);
         (all.next, all.coverage) = (page.next, all.coverage.or(page.coverage));
         if all.next.is_none() || all.items.len() >= limit as usize {

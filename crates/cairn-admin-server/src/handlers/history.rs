@@ -13,7 +13,7 @@ use crate::error::{ApiError, ApiResult};
 use crate::router::Routes;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
-    routes.on(async |context, endpoints::GetBucketHistory(name, filter)| {
+    routes.on(async |context, endpoints::ListBucketHistory(name, filter)| {
         Box::pin(get(context.database()?, &name, filter, context.caller.is_confined())).await
     })
 }

@@ -22,7 +22,7 @@ pub async fn page(administrator: &Administrator<'_>) -> Outcome<impl Values> {
     };
     let mut history = None;
     if let Some(bucket) = bucket {
-        let request = |filter: &HistoryFilter| endpoints::GetBucketHistory(bucket.to_owned(), filter.clone());
+        let request = |filter: &HistoryFilter| endpoints::ListBucketHistory(bucket.to_owned(), filter.clone());
         history = optional(administrator.call(request(&filter)).await)?;
         // A long search returns empty pages, which must not read as "nothing is recorded".
         while let Some(found) = history.as_mut().filter(|found| found.items.is_empty() && found.next.is_some()) {

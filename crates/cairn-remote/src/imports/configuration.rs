@@ -110,10 +110,12 @@ impl SourceBucket {
                         no effect; see `cairn admin public-access`";
             all.differences.push(note.to_owned());
         }
-        for (name, what) in [("notification", "Event notifications"), ("replication", "Replication rules")] {
+        for (name, what) in
+            [("notification", "Event notifications"), ("replication", "Replication rules"), ("logging", "Server access logs")]
+        {
             // These are only reported, so the key need not be allowed to read them.
             let text = self.subresource(name).await.unwrap_or_default().unwrap_or_default();
-            if ["<Event>", "<Rule>"].iter().any(|element| text.contains(element)) {
+            if ["<Event>", "<Rule>", "<TargetBucket>"].iter().any(|element| text.contains(element)) {
                 all.notes.push(format!("{what} are left out"));
             }
         }
