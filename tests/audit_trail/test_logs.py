@@ -64,7 +64,7 @@ class Logs(Trail):
         put = request_id(acme.s3.put_object(Bucket="data", Key=HOSTILE, Body=b"12345"))
         url = acme.url(self.gateway, HOSTILE)
         address, target = re.findall("//([^/]+)(.*)", url)[0]
-        headers = {"User-Agent": 'x" "y\\ \t\x9b[2J', "Referer": "http://a.test/ \" b?token=hidden"}
+        headers = {"User-Agent": 'x" "y\\ \t\x9b[2J', "Referer": 'http://a.test/ " b?token=hidden'}
         got = exchange(address, "GET", target, b"", headers).headers["x-amz-request-id"]
         alias = self.gateway.admin("bucket show data --tenant acme")["alias"]
         self.assertEqual(error_of(lambda: other.s3.get_object(Bucket=alias, Key="probe")), DENIED)
