@@ -71,7 +71,8 @@ class History(Trail):
 
     def test_a_tenant_sees_only_its_own_history(self) -> None:
         """K4, A2."""
-        self.serve(f"cairn serve --data new {self.admin_api_options('acme')}")
+        # The job that deletes tenants runs as often as lifecycle rules do.
+        self.serve(f"cairn serve --data new --lifecycle-day 2s {self.admin_api_options('acme')}")
         acme, other = Tenant(self.gateway, "acme"), Tenant(self.gateway, "other")
         for tenant, key in [(acme, "own"), (other, "foreign")]:
             tenant.s3.put_object(Bucket="data", Key=key)
