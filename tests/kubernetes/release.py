@@ -19,11 +19,7 @@ THREE_NODES = ONE_NODE | {
         "masterKeySecret": "cairn-master-key",
         "zones": [{"name": zone, "topologyZone": zone} for zone in ZONES],
         "seaweedfs": {"image": images.SEAWEEDFS, "size": "10Gi", "volumeSizeLimitMB": 100, "resources": SMALL},
-        "cloudNativePG": {
-            "resources": SMALL,
-            # pg_rewind copies all retained WAL, and the default of 512 MB would occupy the shared cores for a minute.
-            "spec": {"imageName": images.POSTGRESQL, "postgresql": {"parameters": {"wal_keep_size": "64MB"}}},
-        },
+        "cloudNativePG": {"resources": SMALL, "spec": {"imageName": images.POSTGRESQL}},
     },
 }
 
