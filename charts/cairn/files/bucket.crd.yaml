@@ -241,6 +241,38 @@ spec:
               locking:
                 description: "Enables Object Lock in compliance mode: no one can delete a version for 365 days. It cannot change after creation."
                 type: boolean
+              logging:
+                description: >-
+                  Writes a log of the requests to this bucket into another one, in the format of
+                  S3's server access logs.
+                properties:
+                  bucket:
+                    description: Another bucket of this namespace.
+                    maxLength: 63
+                    minLength: 3
+                    type: string
+                  partitionBy:
+                    description: "Adds the account, the region, the bucket and a date to the keys: that of the requests, or that of the delivery."
+                    enum:
+                    - EventTime
+                    - DeliveryTime
+                    - null
+                    nullable: true
+                    type: string
+                  prefix:
+                    description: >-
+                      The start of the keys of the log objects, of at most 512 bytes. Empty by
+                      default.
+                    maxLength: 256
+                    nullable: true
+                    pattern: ^[^\x00-\x1f\x7f]*$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: "a prefix is the literal start of an object key: write img/, not /img/ or img/*"
+                      rule: "!self.startsWith('/') && !self.contains('*')"
+                required:
+                - bucket
+                type: object
               notifications:
                 description: >-
                   Sends events about the bucket's objects to webhooks or Kafka topics that an
