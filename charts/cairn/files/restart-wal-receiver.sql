@@ -9,8 +9,9 @@ DECLARE
 BEGIN
     -- A transaction keeps its first view of the processes, and an old process ID may have been reused.
     PERFORM pg_stat_clear_snapshot();
+    -- A slow handshake or a lost DNS server takes less time, and must not be interrupted again and again.
     SELECT pid INTO stuck FROM pg_stat_activity
-    WHERE backend_type = 'walreceiver' AND backend_start < clock_timestamp() - interval '2 s'
+    WHERE backend_type = 'walreceiver' AND backend_start < clock_timestamp() - interval '10 s'
         AND NOT EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status <> 'connecting');
     IF FOUND THEN
         -- pg_terminate_backend does not signal a WAL receiver.

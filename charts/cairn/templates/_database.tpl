@@ -170,8 +170,6 @@ postgresql:
     max_locks_per_transaction: "256"
     # A new primary commits nothing until a standby has reconnected. The default is 5 s.
     wal_retrieve_retry_interval: 1s
-    # The votes and the election wait until the standbys have noticed a lost primary. CloudNativePG's default is 5 s.
-    wal_receiver_timeout: 3s
 probes:
   liveness:
     # The check stops a healthy primary that reaches neither the API server nor one standby. From 1.31 on, a primary that cannot
