@@ -139,7 +139,8 @@ spec:
   {{- toYaml $fields | nindent 2 }}
   instanceSidecarConfiguration:
     resources:
-      requests: {cpu: 50m, memory: 128Mi}
+      # On a busy node, this is the archiver's share against PostgreSQL.
+      requests: {cpu: 200m, memory: 128Mi}
       {{- /* A quota that demands limits of PostgreSQL demands them of its sidecar too. */}}
       {{- with ($spec.resources).limits }}
       limits: {{ pick . "cpu" "memory" | toJson }}
