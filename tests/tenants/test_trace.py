@@ -9,10 +9,12 @@ import signal
 import socket
 import subprocess
 import time
+from collections.abc import Iterator
+from typing import Any
 from urllib.parse import parse_qs, urlsplit
 
 import pytest
-from harness import client, eventually
+from harness import ZONES, Cluster, Gateway, Postgres, client, eventually, stop
 from tenants.iam import Caller, manager, outcome
 from tenants.provider import Connection, Provider
 
@@ -22,7 +24,7 @@ HOSTILE = 'a" tenant=other\r\n2027 200 GetObject \x1b[2J\x9b2J\u2028\u202e\\'
 class Trace:
     """A running command. With `token`, it reaches the gateway over the network."""
 
-    def __init__(self, test, options, token=None, gateway=None):
+    def __init__(self, test: "Traces", options: str, token: str | None = None, gateway: Gateway | None = None) -> None:
         variables = {"CAIRN_ADMIN_ENDPOINT": f"https://{test.api}", "CAIRN_ADMIN_CA_CERT": "tls.crt", "CAIRN_ADMIN_TOKEN": token}
         self.process = subprocess.Popen(
             ["cairn", "admin", "--data", (gateway or test.gateway).name, "trace", *options.split()],
@@ -35,7 +37,7 @@ class Trace:
         self.start = self.process.stderr.readline().decode()
         assert "Watching" in self.start, self.start
 
-    def text(self):
+    def text(self) -> str:
         # A client can have its response just before the gateway has the record.
         time.sleep(0.3)
         self.process.send_signal(signal.SIGINT)
@@ -43,11 +45,11 @@ class Trace:
         assert self.process.returncode == 0, notices
         return output.decode()
 
-    def requests(self):
+    def requests(self) -> list[Any]:
         return [json.loads(line) for line in self.text().splitlines()]
 
 
-def send(url, method="GET", body=None, **headers):
+def send(url: str, method: str = "GET", body: Any = None, **headers: str) -> tuple[int, str]:
     parts = urlsplit(url)
     with contextlib.closing(http.client.HTTPConnection(parts.netloc, timeout=60)) as connection:
         connection.request(method, url.removeprefix(f"http://{parts.netloc}"), body, headers)
@@ -56,13 +58,24 @@ def send(url, method="GET", body=None, **headers):
         return response.status, response.headers["x-amz-request-id"]
 
 
-def presign(gateway, key, version="s3v4", operation="get_object", name="file", url=None, **parameters):
+def presign(
+    gateway: Gateway,
+    key: tuple[str, ...],
+    version: str = "s3v4",
+    *,
+    operation: str = "get_object",
+    name: str = "file",
+    url: str | None = None,
+    **parameters: str,
+) -> str:
     s3 = client(url or gateway.endpoint, key=key, signature_version=version)
     return s3.generate_presigned_url(operation, {"Bucket": "data", "Key": name, **parameters})
 
 
 class Traces(Provider):
-    def network_options(self):
+    api = None
+
+    def network_options(self) -> str:
         """Prepares the admin API, with a token for each of three tenants."""
         self.api, self.tokens = self.free_address(), {name: secrets.token_hex(32) for name in ["acme", "other", "default"]}
         self.output(
@@ -74,7 +87,7 @@ class Traces(Provider):
         tls = "--admin-api-tls-cert tls.crt --admin-api-tls-key tls.key"
         return f"--admin-api-listen {self.api} --admin-api-token-file tokens {tls}"
 
-    def isolation(self, serving):
+    def isolation(self, serving: Gateway) -> Caller:
         """The requests go to `serving`, and the traces to the first gateway."""
         acme, _ = manager(serving, "acme"), manager(serving, "other")
         serving.s3.create_bucket(Bucket="data")
@@ -110,7 +123,7 @@ class Traces(Provider):
         self.refused("trace --tenant acme", "only to the tenant other", CAIRN_ADMIN_CA_CERT="tls.crt", **variables)
         return acme
 
-    def test_no_view_shows_another_tenant_or_a_credential_or_obeys_a_key(self):
+    def test_no_view_shows_another_tenant_or_a_credential_or_obeys_a_key(self) -> None:
         self.serve(f"cairn serve --data new --access-log all {self.network_options()}")
         acme = self.isolation(self.gateway)
         session = Caller(self.gateway, acme.sts.get_session_token()["Credentials"])
@@ -138,11 +151,13 @@ class Traces(Provider):
             self.assertNotIn("\n2027 200", view)
         put, deletion, *others = map(json.loads, views[1].splitlines())
         self.assertEqual((put["key"], put["caller"]["accessKeyId"], len(others)), (HOSTILE, acme.id, 11))
-        self.assertEqual([(it["key"], it["result"]) for it in deletion["deletions"]], [("file", "deleted"), (entries[1]["Key"], "not-found")])
+        results = {it["key"]: it["result"] for it in deletion["deletions"]}
+        self.assertEqual(results, {"file": "deleted", entries[1]["Key"]: "not-found"})
         self.assertEqual(sum(not line.startswith("    ") for line in views[0].splitlines()), 13)
-        self.assertRegex(views[3], f"log=deletion .* key=file result=deleted access_key_id={acme.id} client=127.0.0.1 tenant=acme")
+        caller = f"access_key_id={acme.id} client=127.0.0.1 tenant=acme"
+        self.assertRegex(views[3], f"log=deletion .* key=file result=deleted {caller}")
 
-    def wrong_signatures(self, serving, acme):
+    def wrong_signatures(self, serving: Gateway, acme: Caller) -> None:
         trace, expected = Trace(self, "--json --status 403"), {}
         (key_id, secret, _), port = acme.key, serving.port
         for version in ["s3v4", "s3"]:
@@ -164,7 +179,7 @@ class Traces(Provider):
         for request, cause in expected.items():
             self.assertIn(cause, reasons[request])
 
-    def slow_requests(self, serving, acme):
+    def slow_requests(self, serving: Gateway, acme: Caller) -> None:
         size = 1 << 20
         acme.s3.put_object(Bucket="data", Key="large", Body=bytes(32 * size))
         url = presign(serving, acme.key, name="large")
@@ -184,7 +199,7 @@ class Traces(Provider):
             self.assertGreater(last["waits"]["rateLimitMs"], 1000, last)
             self.assertLessEqual(sum(last["waits"].values()), last["durationMs"] + 0.01)
 
-        def hesitating():
+        def hesitating() -> Iterator[bytes]:
             for _ in range(3):
                 time.sleep(0.5)
                 yield bytes(size)
@@ -195,7 +210,7 @@ class Traces(Provider):
         self.assertTrue(waits["clientMs"] > 500 and waits["zonesMs"] > 0 and waits["catalogMs"] > 0, waits)
 
     @pytest.mark.extended
-    def test_causes_in_embedded_mode(self):
+    def test_causes_in_embedded_mode(self) -> None:
         self.embedded()
         acme = manager(self.gateway, "acme")
         self.wrong_signatures(self.gateway, acme)
@@ -210,7 +225,7 @@ class Traces(Provider):
             self.refused(f"trace {options}", words)
 
     @pytest.mark.extended
-    def test_three_gateways(self):
+    def test_three_gateways(self) -> None:
         _, second, third = self.three_gateways()
         self.gateway.stop()
         self.serve(f"cairn serve --config new.toml {self.network_options()}")
@@ -231,3 +246,26 @@ class Traces(Provider):
         trace = Trace(self, "")
         third.kill()
         eventually("the trace reports the gap", lambda: f":{third.port} has stopped".encode() in trace.process.stderr.readline())
+
+    @pytest.mark.extended
+    def test_a_lifecycle_rule_is_named(self) -> None:
+        self.serve("cairn serve --data new --lifecycle-day 1s --access-log changes")
+        acme = manager(self.gateway, "acme")
+        trace = Trace(self, "--operation lifecycle --count 1")
+        rule = {"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}
+        acme.s3.put_bucket_lifecycle_configuration(Bucket="data", LifecycleConfiguration={"Rules": [rule]})
+        output = trace.process.communicate(timeout=120)[0].decode()
+        self.assertRegex(output, r" - Lifecycle data tenant=acme .*\n    deleted: file")
+        self.assertRegex(self.gateway.output(), "log=deletion operation=Lifecycle bucket=data key=file .*origin=Lifecycle")
+
+    @pytest.mark.extended
+    def test_without_the_catalog_a_trace_shows_its_own_gateway_and_warns(self) -> None:
+        postgres = Postgres(self, "postgres")
+        self.use(Gateway.on(self, "new", postgres.create("cairn"), [Cluster(self, zone) for zone in ZONES]))
+        stop(postgres.process)
+        trace = Trace(self, "--json --count 1")
+        # The gateway rejects this request without a query.
+        _, request_id = send(f"{self.url}/data/file", Authorization="Bearer x")
+        output, notices = (trace.process.stdout.read(), trace.process.stderr.read())
+        self.assertEqual(json.loads(output)["http"]["requestId"], request_id)
+        self.assertIn(b"the catalog cannot relay them", notices)
