@@ -100,8 +100,8 @@ pub const STEPS: &[Step] = &[
         name: "audit-trail",
         what: "the bucket history names who deleted an object, and it and the server access logs stay within their tenant",
         needs: &[&BOTO3, &MC, &S3_LOG_PARSE],
-        seconds: 20,
-        cpu_seconds: 12,
+        seconds: 13,
+        cpu_seconds: 5,
         minutes_max: 10,
         run: |context| run(context, unmarked(&["audit_trail"], 1)),
         ..SUITE
@@ -121,8 +121,8 @@ pub const STEPS: &[Step] = &[
             "crates/cairn-s3/src/operation/table.rs",
         ],
         needs: &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &MC, &CURL, &HAPROXY, &S3_LOG_PARSE],
-        seconds: 90,
-        cpu_seconds: 60,
+        seconds: 50,
+        cpu_seconds: 31,
         minutes_max: 20,
         run: |context| run(context, extended(&["audit_trail"], 3)),
         ..SUITE
