@@ -269,3 +269,5 @@ class Traces(Provider):
         output, notices = (trace.process.stdout.read(), trace.process.stderr.read())
         self.assertEqual(json.loads(output)["http"]["requestId"], request_id)
         self.assertIn(b"the catalog cannot relay them", notices)
+        # A clean stop would wait for the catalog.
+        self.gateway.kill()
