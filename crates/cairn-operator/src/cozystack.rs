@@ -96,7 +96,7 @@ mod tests {
 
     #[test]
     fn ambiguous_names_have_a_rival() {
-        for (name, own, neighbor, expected) in [
+        for (name, own, neighbor, expected) in vec![
             ("bucket-the-a", bucket("the", &["a", "b"]), bucket("other", &["a"]), None),
             ("bucket-the-a-credentials", bucket("the", &["a"]), bucket("the", &["a-credentials"]), None),
             ("bucket-the-a", bucket("the", &["a"]), bucket("the-a", &[]), Some("the-a")),
