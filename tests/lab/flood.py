@@ -12,6 +12,7 @@ import multiprocessing
 import os
 import re
 import resource
+import statistics
 import sys
 import time
 from collections import Counter
@@ -108,7 +109,8 @@ class Writer:
     async def send(self, method: str, url: str, body: bytes = b"") -> tuple[int, bytes]:
         self.streams = reader, writer = self.streams or await asyncio.open_connection(ENDPOINT.hostname, ENDPOINT.port)
         target = url.partition(ENDPOINT.netloc)[2]
-        writer.write(f"{method} {target} HTTP/1.1\r\nHost: {ENDPOINT.netloc}\r\nContent-Length: {len(body)}\r\n\r\n".encode() + body)
+        request = f"{method} {target} HTTP/1.1\r\nHost: {ENDPOINT.netloc}\r\nContent-Length: {len(body)}\r\n\r\n"
+        writer.write(request.encode() + body)
         head = (await reader.readuntil(b"\r\n\r\n")).lower()
         length = re.search(rb"content-length: (\d+)", head)
         response = await reader.readexactly(int(length[1]) if length else 0)
@@ -191,6 +193,7 @@ def report(peak: Load, flood: Load, gets: list[Sample], puts: list[Sample]) -> d
         "successes_per_10_s": list(Counter(int(at - flood.began) // 10 for at in flood.successes).values()),
         "last_success_s": round(flood.stopped - max(flood.successes, default=flood.began), 1),
         "outcomes": flood.outcomes,
+        "slow_down_median_s": round(statistics.median(flood.rejection_waits or [TIMEOUT_SECONDS]), 3),
         "slow_down_p99_s": percentile_99(flood.rejection_waits),
         "get_p99_s": percentile_99(during(gets)),
         "put_p99_s": percentile_99(during(puts)),

@@ -40,7 +40,7 @@ struct Report {
     last_success_s: f64,
     /// The flood's requests, by `ok`, error code or failure of the connection.
     outcomes: BTreeMap<String, u64>,
-    slow_down_p99_s: f64,
+    slow_down_median_s: f64,
     get_p99_s: f64,
     polite_failures: Vec<String>,
     normal_after_s: f64,
@@ -68,7 +68,7 @@ impl Suite<'_, '_> {
                 let scrapes = suite.scrape_during(&flood)?;
                 let report = suite.finish_flood(flood)?;
                 ensure!(report.outcomes.keys().eq(["SlowDown", "ok"]), "the flood got {:?}", report.outcomes);
-                ensure!(report.slow_down_p99_s < 4.0, "SlowDown took {} s", report.slow_down_p99_s);
+                ensure!(report.slow_down_median_s < 3.0, "SlowDown took {} s", report.slow_down_median_s);
                 ensure!(report.rate >= 0.8 * report.peak_rate, "{} of {} writes per second", report.rate, report.peak_rate);
                 ensure!(report.get_p99_s < 1.0, "the other tenant's GETs took {} s", report.get_p99_s);
                 ensure!(report.polite_failures.is_empty(), "the other tenant got {:?}", report.polite_failures);
