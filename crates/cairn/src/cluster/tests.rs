@@ -188,7 +188,7 @@ fn a_port_for_load_balancers_opens_before_they_use_it_and_closes_after() {
 fn load_balancers_check_the_health_port_if_they_can_reach_it() {
     let workstation = Workstation::new();
     for (setting, listens, check) in [
-        ("", Some("10.0.2.10:9001"), "http-check connect port 9001\n"),
+        ("# None.", Some("10.0.2.10:9001"), "http-check connect port 9001\n"),
         ("health.listen = \":9200\"", Some("0.0.0.0:9200"), "http-check connect port 9200\n"),
         ("health.listen = \"127.0.0.1:9001\"", Some("127.0.0.1:9001"), "check-ssl"),
         ("metrics.listen = \":9001\"", None, "check-ssl"),
