@@ -63,7 +63,7 @@ impl Shared {
         permit.assign(party, !parts.method.is_safe()).await.map_err(|refused| self.slow_down(refused))
     }
 
-    /// Runs a request whose commits take turns with those of other parties. `SlowDown` promises that a write changed nothing (M8).
+    /// Runs a request whose commits take turns with those of other parties. `SlowDown` means that nothing changed (M8).
     pub(super) fn with_commit_queue<T>(
         &self,
         parts: &Parts,
