@@ -349,9 +349,11 @@ async fn does_not_take_a_local_commit_for_a_durable_one() {
     };
     let write = task;
     observer.execute("SELECT pg_cancel_backend($1)", &[&pid]).await.expect("a response");
-    // Only this server has the commit. The gateway drops the connection and waits for a server that acknowledges.
+    // Only this server has the commit. The gateway drops the connection and waits for a server that acknowledges. On a busy
+    // machine its lease may have lapsed first, and then it rolls the connection back instead.
+    let in_use = "SELECT count(*) FROM pg_stat_activity WHERE pid = $1 AND query <> 'ROLLBACK'";
     loop {
-        let left = observer.query_one("SELECT count(*) FROM pg_stat_activity WHERE pid = $1", &[&pid]).await.expect("a response");
+        let left = observer.query_one(in_use, &[&pid]).await.expect("a response");
         assert!(!write.is_finished(), "an unreplicated write was acknowledged: {:?}", write.await);
         if left.get::<_, i64>(0) == 0 {
             break;
