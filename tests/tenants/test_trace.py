@@ -223,6 +223,9 @@ class Traces(Provider):
             ("--slower-than 5", "with a unit"),
         ]:
             self.refused(f"trace {options}", words)
+        for bucket, is_missing in [("data", False), ("dtaa", True)]:
+            notices = self.gateway.run(f"trace --tenant acme --bucket {bucket} --for 1s").stderr
+            self.assertEqual("has no bucket" in notices, is_missing, notices)
 
     @pytest.mark.extended
     def test_three_gateways(self) -> None:

@@ -5,6 +5,7 @@ use std::time::Duration;
 use cairn_admin_api::{TraceQuery, TracedCaller, TracedDeletion, TracedExchange, TracedLimit, TracedRequest, TracedWaits};
 use cairn_s3::observe::OperationLabel;
 use cairn_s3::text::date;
+use cairn_store::api::{Bucket, alias_bucket_id};
 use cairn_store::directory::TenantNames;
 use cairn_store::requests::waits::Wait;
 use cairn_store::requests::{Caller, DeletionOutcome, Exchange, Origin, Outline, RequestRecord};
@@ -67,9 +68,13 @@ impl Filter {
         })
     }
 
-    /// Whether the request's record could match. It spares other tenants the cost of a record.
+    /// Whether the request's record could match. It spares other tenants and buckets the cost of a record.
     pub fn may_match(&self, request: &Outline<'_>) -> bool {
-        self.has_status(Some(request.status)) && request.bucket.is_none_or(|bucket| self.has_tenant(Some(bucket.tenant)))
+        let may_be = |bucket: &Bucket| {
+            let may_name = |name: &String| name == bucket.name.as_str() || alias_bucket_id(name) == Some(bucket.id);
+            self.has_tenant(Some(bucket.tenant)) && self.bucket.as_ref().is_none_or(may_name)
+        };
+        self.has_status(Some(request.status)) && request.bucket.is_none_or(may_be)
     }
 
     pub fn matches(&self, record: &RequestRecord) -> bool {
@@ -129,8 +134,7 @@ impl Filter {
             version_id: record.version_id.map(|id| id.to_string()),
             deletions: deletions.collect(),
             caller: self.caller(record).map(show_caller),
-            // The address from which a store administrator has ordered a rewind is not the tenant's business.
-            client: record.client.filter(|_| record.exchange.is_some() || !self.is_confined).map(|address| address.to_string()),
+            client: record.client.map(|address| address.to_string()),
             http: record.exchange.as_ref().map(|exchange| self.show_exchange(exchange)),
         }
     }

@@ -20,8 +20,10 @@ use cairn_catalog::{Catalog, CatalogResult};
 use cairn_disk::Random;
 use cairn_jobs::{Job, Registration, Round};
 use cairn_store::Store;
+use cairn_store::api::alias_bucket_id;
 use cairn_store::directory::{TenantNames, selected_tenant};
 use cairn_store::requests::{Outline, RequestRecord, View};
+use cairn_types::TenantId;
 use parking_lot::RwLock;
 use tokio::time::{Instant, timeout};
 
@@ -191,10 +193,18 @@ async fn trace(context: &RequestContext, query: TraceQuery) -> ApiResult<TracePa
     let store = &context.database()?.store;
     let tracer = context.admin.tracer.get().ok_or_else(|| ApiError::unavailable("the S3 service is not running"))?;
     let tenant = selected_tenant(store, query.tenant.as_deref()).await?.map(|tenant| tenant.id);
-    let (cursor, is_last) = (query.cursor.clone(), query.last);
+    let (cursor, is_last, bucket) = (query.cursor.clone(), query.last, query.bucket.clone());
     let filter = Filter::new(query, tenant, context.caller.is_confined())?;
     let mut page = tracer.read(filter, cursor.as_deref(), is_last).await?;
     name_tenants(store, &mut page).await;
+    // It is no error, because a client may be asking for a bucket that does not exist.
+    if let Some(name) = bucket.filter(|name| cursor.is_none() && alias_bucket_id(name).is_none())
+        && let Ok(Ok(None)) =
+            timeout(LOOKUP_TIMEOUT, context.database()?.objects.bucket(tenant.unwrap_or(TenantId::DEFAULT), &name)).await
+    {
+        let whose = if tenant.is_some() { "The tenant" } else { "The default tenant" };
+        page.warnings.push(format!("{whose} has no bucket {name}. If the trace stays empty, check the name."));
+    }
     if cursor.is_none()
         && let Ok(Ok(status)) = timeout(LOOKUP_TIMEOUT, store.format_status()).await
         && status.fence.has_older_gateways

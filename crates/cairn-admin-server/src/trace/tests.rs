@@ -4,7 +4,7 @@ use cairn_admin_api::{FailureCode, TraceTotalKind};
 use cairn_catalog::{InMemoryCatalog, Limits};
 use cairn_disk::Environment;
 use cairn_store::requests::Exchange;
-use cairn_types::{StoreFormat, TenantId};
+use cairn_types::StoreFormat;
 
 use super::*;
 
@@ -132,4 +132,15 @@ async fn tenants_cannot_use_up_the_traces_of_others() {
     let started: Vec<usize> = outcomes.chunks(5).map(|five| five.iter().flatten().count()).collect();
     assert_eq!(started, [4, 4, 4, 0, 1]);
     assert!(outcomes.iter().filter_map(|outcome| outcome.as_ref().err()).all(|error| error.code == FailureCode::InUse));
+}
+
+/// Gateways of other releases read the same note.
+#[test]
+fn the_note_is_stable() {
+    let text = concat!(
+        r#"{"id":{"filter":{"tenant":1,"is_confined":true,"bucket":"b","prefix":"p","key":null,"access_key_id":null,"#,
+        r#""operations":["GetObject"],"statuses":[{"start":400,"end":499}],"min_duration_ms":5,"has_headers":true,"#,
+        r#""is_summary":false},"renewals":2}}"#
+    );
+    assert_eq!(serde_json::to_string(&serde_json::from_str::<relay::Traces>(text).unwrap()).unwrap(), text);
 }
