@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use cairn_catalog::postgres::{
-    CloudNativePg, CloudNativePgSettings, ConnectionString, Endpoint, PostgresSettings, Primary, ServerInstance, Witness,
+    CloudNativePg, CloudNativePgSettings, ConnectionString, Endpoint, PostgresSettings, Primary, Replication, ServerInstance,
+    Witness,
 };
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -53,7 +54,9 @@ impl Cluster {
         let witness = |zone: Option<&str>| {
             let connection = ConnectionString::new(format!("host=localhost port={port} user=cairn dbname=postgres"));
             let settings = CloudNativePgSettings { voting_zone: zone.map(str::to_owned), ..settings.clone() };
-            CloudNativePg::new(&settings, PostgresSettings::new(connection)).expect("a witness")
+            // These servers run without fsync.
+            let database = PostgresSettings { replication: Replication::Waived, ..PostgresSettings::new(connection) };
+            CloudNativePg::new(&settings, database).expect("a witness")
         };
         Self {
             servers,
@@ -321,10 +324,10 @@ async fn receivers_that_wait_for_a_hung_primary_allow_a_vote_and_are_restarted()
     // Like the kernel of a hung node, it accepts connections and never responds.
     let hung = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = format!("host=127.0.0.1 port={}", hung.local_addr().expect("an address").port());
-    let streaming = receiver().await;
     cluster.report("db-1", "db-2");
     cluster.expect("is promoting db-2").await;
     sleep(Duration::from_secs(2)).await;
+    let streaming = receiver().await;
     cluster.witness.recover(&primary).await;
     assert_eq!(receiver().await, streaming, "a streaming receiver was restarted");
     for server in &cluster.servers[1..] {
