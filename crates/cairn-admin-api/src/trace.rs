@@ -126,7 +126,7 @@ pub struct TracedDeletion {
     /// The version that was to be deleted permanently.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version_id: Option<String>,
-    /// `deleted`, `marker-created`, `marker-deleted`, `not-found`, `failed` or `unknown`.
+    /// `deleted`, `marker-added`, `marker-removed`, `not-found`, `failed` or `unknown`.
     pub result: String,
     /// The S3 error code, if it failed.
     #[serde(skip_serializing_if = "Option::is_none")]

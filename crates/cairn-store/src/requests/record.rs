@@ -149,8 +149,8 @@ impl Deletion {
     pub fn result(&self) -> &'static str {
         match &self.outcome {
             DeletionOutcome::Done(Deleted { changed: false, .. }) => "not-found",
-            DeletionOutcome::Done(Deleted { is_delete_marker: true, .. }) if self.version_id.is_none() => "marker-created",
-            DeletionOutcome::Done(Deleted { is_delete_marker: true, .. }) => "marker-deleted",
+            DeletionOutcome::Done(Deleted { is_delete_marker: true, .. }) if self.version_id.is_none() => "marker-added",
+            DeletionOutcome::Done(Deleted { is_delete_marker: true, .. }) => "marker-removed",
             DeletionOutcome::Done(_) => "deleted",
             DeletionOutcome::Failed(_) => "failed",
             DeletionOutcome::Unknown => "unknown",
