@@ -96,15 +96,16 @@ mod tests {
 
     #[test]
     fn ambiguous_names_have_a_rival() {
-        for (name, own, neighbor, expected) in vec![
-            ("bucket-the-a", bucket("the", &["a", "b"]), bucket("other", &["a"]), None),
-            ("bucket-the-a-credentials", bucket("the", &["a"]), bucket("the", &["a-credentials"]), None),
-            ("bucket-the-a", bucket("the", &["a"]), bucket("the-a", &[]), Some("the-a")),
-            ("bucket-the-a-credentials", bucket("the", &["a"]), bucket("bucket-the-a", &[]), Some("bucket-the-a")),
-            ("bucket-the-a-credentials", bucket("the", &["a"]), bucket("bucket-the", &["a"]), Some("bucket-the")),
-            ("bucket-the-x-a", bucket("the-x", &["a"]), bucket("the", &["x-a"]), Some("the")),
-            ("bucket-the-a-credentials", bucket("the", &["a", "a-credentials"]), bucket("other", &[]), Some("the")),
-            ("bucket-bucket-a-credentials", bucket("bucket", &["a", "bucket-a"]), bucket("other", &[]), Some("bucket")),
+        let boxed = |name: &str, users: &[&str]| Box::new(bucket(name, users));
+        for (name, own, neighbor, expected) in [
+            ("bucket-the-a", boxed("the", &["a", "b"]), bucket("other", &["a"]), None),
+            ("bucket-the-a-credentials", boxed("the", &["a"]), bucket("the", &["a-credentials"]), None),
+            ("bucket-the-a", boxed("the", &["a"]), bucket("the-a", &[]), Some("the-a")),
+            ("bucket-the-a-credentials", boxed("the", &["a"]), bucket("bucket-the-a", &[]), Some("bucket-the-a")),
+            ("bucket-the-a-credentials", boxed("the", &["a"]), bucket("bucket-the", &["a"]), Some("bucket-the")),
+            ("bucket-the-x-a", boxed("the-x", &["a"]), bucket("the", &["x-a"]), Some("the")),
+            ("bucket-the-a-credentials", boxed("the", &["a", "a-credentials"]), bucket("other", &[]), Some("the")),
+            ("bucket-bucket-a-credentials", boxed("bucket", &["a", "bucket-a"]), bucket("other", &[]), Some("bucket")),
         ] {
             match (rival(name, &own, "a", [&neighbor].into_iter()), expected) {
                 (None, None) => {}
