@@ -408,8 +408,9 @@ async fn uses_no_primary_that_cannot_commit() {
     let impatient = gateway(settings);
     let (bucket, session) = prepare(&patient, Versioning::Unversioned).await;
     patient.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write");
-    // Gives the gateway an open connection.
-    current(&impatient, bucket, "a").await.expect("a version");
+    // Gives the gateway an open connection. On a busy machine that takes longer than one of its requests waits.
+    let connect = async { while current(&impatient, bucket, "a").await.is_err() {} };
+    tokio::time::timeout(Duration::from_secs(120), connect).await.expect("a version");
     let observer = server.connect().await;
     server.set(&observer, "synchronous_standby_names", "ANY 1 (nobody)").await;
     // The last lease lasts 3 s from a heartbeat that was sent before the first stuck one.
