@@ -51,6 +51,8 @@ pub struct History {
     saver: tokio::sync::Mutex<saving::Saver>,
     collected: tokio::sync::Mutex<Option<query::Collected>>,
     is_closing: AtomicBool,
+    /// Each running change holds it for reading, until its entries are pending.
+    changes: Arc<tokio::sync::RwLock<()>>,
 }
 
 impl History {
@@ -67,6 +69,7 @@ impl History {
             saver: tokio::sync::Mutex::default(),
             collected: tokio::sync::Mutex::default(),
             is_closing: AtomicBool::new(false),
+            changes: Arc::default(),
         });
         for store in databases.all() {
             store.core.history.get_or_init(|| Arc::downgrade(&history));

@@ -198,6 +198,7 @@ impl Store {
         let Some(history) = self.history() else { return commit.await };
         let Some(bucket) = self.settings.bucket_by_id(&self.core, bucket).await? else { return commit.await };
         history.make_room().await;
+        let _running = Arc::clone(&history.changes).read_owned().await;
         let unknown = |DeleteTarget { key, version_id, .. }: &DeleteTarget| Deletion {
             key: key.to_string(),
             version_id: *version_id,
@@ -227,13 +228,14 @@ impl Store {
         is_unknown: fn(&E) -> bool,
     ) -> Result<T, E> {
         let (Some(history), Some(author)) = (self.history(), task_author()) else { return change.await };
-        let mut running = BucketChange { history, author, tenant, name, effect: Some(Effect::Unknown) };
+        let _running = Arc::clone(&history.changes).read_owned().await;
+        let mut recording = BucketChange { history, author, tenant, name, effect: Some(Effect::Unknown) };
         let outcome = change.await;
-        running.effect = match &outcome {
+        recording.effect = match &outcome {
             Ok(_) => Some(Effect::BucketChanged),
             Err(error) => is_unknown(error).then_some(Effect::Unknown),
         };
-        drop(running);
+        drop(recording);
         outcome
     }
 }

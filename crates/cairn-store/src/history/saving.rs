@@ -170,9 +170,12 @@ impl History {
         }
     }
 
-    /// Saves the last entries. Call it when nothing changes a bucket any more.
+    /// Saves the last entries before the process ends. A request can outlast the shutdown timeout. If its change is running, the
+    /// gateway stays on the list, so that queries report a gap. Otherwise no change can start any more (H2).
     pub async fn close(&self) {
-        if !matches!(tokio::time::timeout(DELAY, self.save(Occasion::Stop)).await, Ok(Ok(()))) {
+        let is_idle = self.changes.try_write().map(std::mem::forget).is_ok();
+        let occasion = if is_idle { Occasion::Stop } else { Occasion::Query };
+        if !matches!(tokio::time::timeout(DELAY, self.save(occasion)).await, Ok(Ok(()))) {
             tracing::warn!("cannot save the last entries of the bucket history; it will report a gap");
         }
     }
