@@ -108,6 +108,11 @@ class Store:
     def stop(self) -> None:
         self.gateway.stop()
 
+    def stop_with_current_checkpoints(self) -> None:
+        # Two zones apply their log every 300 ms, and nothing shows when they have. A stop leaves the rest in the log.
+        time.sleep(1.5)
+        self.stop()
+
     def crash(self) -> None:
         self.wait()
         # The catalog records the zones' positions within a second, and nothing shows when it has.

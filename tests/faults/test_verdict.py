@@ -88,7 +88,7 @@ class Verdict(Faults):
 
         def restart_with_corrupt(key: str, zones: list[str]) -> None:
             store.wait()
-            store.stop()
+            store.stop_with_current_checkpoints()
             for zone in zones:
                 files = {path: path.read_bytes() for path in store.zones[zone].glob("checkpoint-*/tree/blobs/*")}
                 [path] = [path for path, data in files.items() if store.objects[key] in data]
@@ -126,7 +126,7 @@ class Verdict(Faults):
         store.put("tiny", 60, 300)
         store.put_parts("part", 300)
         store.wait()
-        store.stop()
+        store.stop_with_current_checkpoints()
         # The blocks of different zones can end at different rows. These copies give all three the same corrupt block.
         for zone in ["gland", "lucerne"]:
             shutil.rmtree(store.zones[zone] / "checkpoint-0")
@@ -153,7 +153,7 @@ class Verdict(Faults):
         def stop_with_all_applied() -> bool:
             # A zone that serves no reads applies its log later.
             store.wait()
-            store.stop()
+            store.stop_with_current_checkpoints()
             if all(files_with("tiny-139", directory) for directory in store.zones.values()):
                 return True
             store.start()
