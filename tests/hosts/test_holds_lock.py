@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 from urllib.request import ProxyHandler, build_opener
 
-SCRIPT = Path(__file__).parents[2] / "crates/cairn/src/cluster/holds_lock.py"
+SCRIPT = Path(__file__).parents[2] / "packaging/hosts/holds_lock.py"
 CLIENT, PEER = (f"http://127.0.0.1:{port}" for port in os.environ["CAIRN_TEST_PORTS"].split())
 KEY = "/service/cairn/leader"
 

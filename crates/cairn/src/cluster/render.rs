@@ -23,16 +23,16 @@ const GATEWAY_UNIT: &str = include_str!("../../../../packaging/cairn.service");
 pub const S3_CERTIFICATE: &str = "s3.pem";
 /// The modules of the command `cairn-host`.
 const HOST_PROGRAM: [(&str, &str); 10] = [
-    ("archive.py", include_str!("host/archive.py")),
-    ("backup.py", include_str!("host/backup.py")),
-    ("etcd.py", include_str!("host/etcd.py")),
-    ("installation.py", include_str!("host/installation.py")),
-    ("machine.py", include_str!("host/machine.py")),
-    ("main.py", include_str!("host/main.py")),
-    ("maintenance.py", include_str!("host/maintenance.py")),
-    ("recovery.py", include_str!("host/recovery.py")),
-    ("restore.py", include_str!("host/restore.py")),
-    ("standby.py", include_str!("host/standby.py")),
+    ("archive.py", include_str!("../../../../packaging/hosts/cairn-host/archive.py")),
+    ("backup.py", include_str!("../../../../packaging/hosts/cairn-host/backup.py")),
+    ("etcd.py", include_str!("../../../../packaging/hosts/cairn-host/etcd.py")),
+    ("installation.py", include_str!("../../../../packaging/hosts/cairn-host/installation.py")),
+    ("machine.py", include_str!("../../../../packaging/hosts/cairn-host/machine.py")),
+    ("main.py", include_str!("../../../../packaging/hosts/cairn-host/main.py")),
+    ("maintenance.py", include_str!("../../../../packaging/hosts/cairn-host/maintenance.py")),
+    ("recovery.py", include_str!("../../../../packaging/hosts/cairn-host/recovery.py")),
+    ("restore.py", include_str!("../../../../packaging/hosts/cairn-host/restore.py")),
+    ("standby.py", include_str!("../../../../packaging/hosts/cairn-host/standby.py")),
 ];
 /// The gateways for which a new cluster has PostgreSQL connections, unless it starts with more.
 const GATEWAYS_MIN: usize = 10;
@@ -157,7 +157,7 @@ pub fn all(layout: &ClusterFile, secrets: &Secrets, output: &Path) -> Result<Fil
     for host in &layout.hosts {
         let values = of_host(layout, host);
         let mut add = |path: &str, text: String| files.insert(format!("{HOSTS}/{}/{path}", host.name), text);
-        add("install.sh", include_str!("install.sh").to_owned());
+        add("install.sh", include_str!("../../../../packaging/hosts/install.sh").to_owned());
         add("sysctl.conf", render(include_str!("templates/sysctl.conf"), &values)?);
         add("host.env", render(include_str!("templates/host.env"), &values)?);
         add("etc/host.json", render(include_str!("templates/host.json"), &values)?);
@@ -182,7 +182,7 @@ pub fn all(layout: &ClusterFile, secrets: &Secrets, output: &Path) -> Result<Fil
                 "patroni" => vec![
                     ("patroni.yml", render(include_str!("templates/patroni.yml"), &values)?),
                     ("create-database.sql", render(include_str!("templates/create-database.sql"), &values)?),
-                    ("holds_lock.py", include_str!("holds_lock.py").to_owned()),
+                    ("holds_lock.py", include_str!("../../../../packaging/hosts/holds_lock.py").to_owned()),
                 ],
                 "seaweedfs" => vec![
                     ("security.toml", render(include_str!("templates/security.toml"), &values)?),

@@ -14,7 +14,7 @@ const NODES: Step = Step { needs: pods::THREE_NODES, ..HOSTS };
 const FAILOVER_PATHS: &[&str] = &[
     "crates/cairn-catalog/src/postgres/",
     "crates/cairn/src/cluster/templates/",
-    "crates/cairn/src/cluster/holds_lock.py",
+    "packaging/hosts/holds_lock.py",
     "xtask/src/lab/suite/continuity.rs",
     "xtask/src/lab/suite/elections.rs",
     "tests/lab/continuity.py",
