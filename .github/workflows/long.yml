@@ -14,7 +14,7 @@ jobs:
     outputs:
       suites: ${{ steps.list.outputs.suites }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with: {persist-credentials: false}
       - id: list
         shell: bash
@@ -34,13 +34,13 @@ jobs:
       SUITE: ${{ matrix.suite }}
     steps:
       # The upgrade suites build released commits.
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with: {fetch-depth: 0, persist-credentials: false}
       # --long draws new seeds.
       - run: cargo xtask test --long --only "$SUITE"
       # The logs also have the figures of the benchmarks.
       - if: always()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: logs-${{ matrix.suite }}
           path: target/xtask/logs

@@ -22,13 +22,13 @@ jobs:
     env:
       PACKAGES: ${{ matrix.packages }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with: {persist-credentials: false}
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
       - name: Check that the tag names this version
         run: test "v$(cargo pkgid --package cairn | sed 's/.*[#@]//')" = "$GITHUB_REF_NAME"
       - run: cargo xtask dist --only "$PACKAGES"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: dist-${{ matrix.runner }}
           path: |
@@ -41,7 +41,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v7
         with: {pattern: "dist-*", merge-multiple: true}
       - name: Publish the packages with their checksums
         env:
@@ -71,10 +71,10 @@ jobs:
       id-token: write
     environment: github-pages
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with: {persist-credentials: false}
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
       - run: cargo xtask manual
-      - uses: actions/upload-pages-artifact@v3
+      - uses: actions/upload-pages-artifact@v5
         with: {path: target/manual}
-      - uses: actions/deploy-pages@v4
+      - uses: actions/deploy-pages@v5
