@@ -79,9 +79,12 @@ class Gateway(harness.Gateway):
         with ThreadPoolExecutor(8) as pool:
             list(pool.map(lambda key: s3.put_object(Bucket=bucket, Key=key, Body=body), keys))
 
+    def administrator(self) -> "Session":
+        return Session(self, {"link": self.admin("console")["url"].split("#")[1]})
+
     def tenant(self, name: str, *buckets: str) -> None:
         self.admin("tenant", "create", name)
-        session = Session(self, {"link": self.admin("console")["url"].split("#")[1]})
+        session = self.administrator()
         for bucket in buckets:
             assert session.send("/admin/buckets", {"tenant": name, "name": bucket}).status == 200
 

@@ -66,9 +66,11 @@ class Clustered(BrowserTest):
         self.page.goto("/admin")
         self.fill({"Or use an admin token": replace_token()})
         self.save("Sign in")
-        for text in ["Yes, it has three copies", "PostgreSQL primary", "timeline 1", "replication waived"]:
+        for text in ["Intact, but not fully redundant", "PostgreSQL primary", "timeline 1", "replication waived"]:
             self.sees(text)
         self.check_page("overview-clustered")
+        self.follow("Jobs")
+        self.assertNotIn("", self.names(), "every job has a description")
         self.gateway.bucket("films")
         self.sign_in("/buckets/films")
         Path("film.bin").write_bytes(os.urandom(9 << 20))
@@ -104,10 +106,15 @@ class Clustered(BrowserTest):
             return {fetch(second.url + path, None, session.headers).status for session, path in pages}
 
         self.assertEqual({200}, statuses())
+        first.bucket("everywhere", "a")
+        sessions[2].send("/admin/buckets/default/everywhere/open", {})
+        content = f"{second.url}/admin/buckets/default/everywhere/objects/content?key=a"
+        eventually("the bucket is open on both", lambda: fetch(content, None, sessions[2].headers).text == "content")
         sessions[0].send("/sign-out", {})
         first.admin("key", "revoke", key["key"])
         replace_token()
         eventually("every session has ended", lambda: statuses() == {303})
+        self.assertEqual(303, fetch(content, None, sessions[2].headers).status)
         self.assertEqual(403, sessions[0].send("/admin/sign-in", unused).status)
 
         form = {"link": first.admin("console")["url"].split("#")[1]}

@@ -19,19 +19,20 @@ class Administration(BrowserTest):
     def test_a_link_works_once_and_shows_a_zone_fail_and_heal(self) -> None:
         self.gateway.bucket("backups")
         link = self.sign_in_as_administrator()
-        self.sees("Yes, it has three copies")
+        self.sees("It is intact and has three copies")
         self.sees("are on one file system")
+        expect(self.page.locator("#safety.warn strong")).to_have_text("Not if a disk fails")
         zone = self.page.get_by_label("Zone gland")
         Path("unplugged").touch()
         exchange(b"data/gland", b"unplugged")
         try:
             self.gateway.s3.put_object(Bucket="backups", Key="during", Body=bytes(1 << 20))
             expect(zone).to_contain_text("Rejected")
-            self.sees("Yes, with less redundancy")
+            self.sees("Readable, with less redundancy")
             self.check_page("overview-degraded")
         finally:
             exchange(b"data/gland", b"unplugged")
-        self.sees("Yes, it has three copies")
+        self.sees("It is intact and has three copies")
         expect(zone).to_contain_text("Healthy")
         self.save("Sign out")
         self.page.goto(link)
@@ -84,18 +85,20 @@ class Administration(BrowserTest):
         eventually("the session has ended", lambda: session.send("/buckets/results").status == 303)
         self.assertRegex(gateway.output(), "console:uid .*revokeKey")
 
-        self.page.goto("/admin/usage?tenant=research")
-        self.sees("Operator: research/results")
+        self.page.goto("/admin/buckets?tenant=research")
+        self.sees("Kubernetes: research/results")
         self.click("Quota")
         self.fill({"Size": "1.5 gib", "Objects": "10,000"})
         self.save("Save")
-        self.check_page("usage")
+        self.check_page("admin-buckets")
+        self.follow("Usage")
         with self.page.expect_download() as download:
             self.page.get_by_role("link", name="CSV").click()
         rows = csv.DictReader(download.value.path().read_text("utf-8-sig").splitlines())
         found = [(row["owner"], row["quota_bytes"]) for row in rows if row["tenant"] == "research"]
         self.assertEqual([("'=1+1", str(3 << 29))], found)
 
+        self.page.goto("/admin/buckets/research/results")
         self.save("Move to trash", confirm=True)
         self.follow("Trash")
         self.check_page("trash")
@@ -113,7 +116,7 @@ class Administration(BrowserTest):
         self.follow("Imports")
         self.check_page("imports")
 
-        self.follow("Audit")
+        self.follow("Data audit")
         self.click("Start audit")
         self.save("Start")
         self.sees("Intact copies")

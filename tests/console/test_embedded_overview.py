@@ -66,9 +66,10 @@ class Overview(BrowserTest):
             self.gateway.bucket(name)
         send_traffic(self.gateway)
         self.gateway.admin("zone", "wait")
-        self.page.set_viewport_size({"width": 1240, "height": 770})
+        self.page.set_viewport_size({"width": 1240, "height": 820})
         self.sign_in_as_administrator()
 
+        self.sees("Yes, it has three copies")
         self.sees("All three zones are healthy")
         for name in ZONES:
             expect(self.page.get_by_label(f"Zone {name}").locator(".badge")).to_have_text("Healthy")

@@ -1,6 +1,7 @@
 """Single sign-on with a real provider, and what each role can do (K4)."""
 
 import functools
+import html
 import json
 import re
 from collections import Counter
@@ -50,14 +51,14 @@ class People(PersonTest):
         self.check_page("own-keys")
         upload = ["s3", "cp", "notes.txt", "s3://results/from-cli.txt"]
         self.assertEqual("", aws(self.gateway, key, *upload).stderr)
-        self.click("Narrow", self.row(key[0]))
+        self.click("Restrict", self.row(key[0]))
         self.fill({"Buckets": "*"})
-        self.click("Narrow")
+        self.click("Restrict")
         self.sees("cannot gain access")
         self.check_page("narrow-key")
         self.fill({"Buckets": "results"})
         self.front().get_by_role("combobox", name="Access").select_option("read")
-        self.save("Narrow")
+        self.save("Restrict")
         self.assertIn("AccessDenied", aws(self.gateway, key, *upload).stderr)
         self.save("Revoke", self.row(key[0]), confirm=True)
         self.assertIn("InvalidAccessKeyId", aws(self.gateway, key, "s3", "ls", "s3://results").stderr)
@@ -80,6 +81,9 @@ class People(PersonTest):
             (f"/admin/keys/revoke?id={others}", {}, 404),
             (f"/admin/keys/narrow?id={others}", {"buckets": "results", "access": "read"}, 404),
             ("/admin/usage", None, 403),
+            ("/admin/requests", None, 403),
+            ("/admin/requests", {}, 403),
+            ("/admin/buckets/lab/results/open", {}, 403),
             ("/buckets/results/folder", {"name": "new"}, 403),
             ("/buckets/results", None, 200),
         ]:
@@ -98,9 +102,10 @@ class People(PersonTest):
 
     def test_a_tenant_administrator_switches_tenant_and_loses_the_role_with_its_line(self) -> None:
         self.sign_on("lead", "/admin/usage")
-        self.assertEqual(["Buckets", "Connect", "Usage", "Keys", "Users", "Queues", "History", "Trash"], self.links())
+        self.assertEqual(["Buckets", "Connect", "Usage", "Trash", "Keys", "Users", "Live requests", "History", "Queues"], self.links())
         self.sees("<b>léad</b>")
         self.check_page("tenant-usage")
+        self.assertIn('href="/buckets/results"', html.unescape(self.send("/admin/buckets/lab/results").text))
         earlier = self.page.context.cookies()
         with self.page.expect_navigation(url=self.gateway.url + "/"):
             self.page.get_by_label("Switch tenant").select_option("shop")

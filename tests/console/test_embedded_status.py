@@ -137,7 +137,7 @@ class Status(BrowserTest):
         self.sees("0 B of 97")
         self.assertIn("Rebuilding", self.page.get_by_label("Zone gland").inner_text())
         gateway.admin("audit", "--no-wait", "--settle-seconds=0")
-        self.follow("Audit")
+        self.follow("Data audit")
         self.sees("1 version cannot be read in full")
         self.assertIn("photos", self.row("<b>lost</b>").inner_text())
         self.check_page("audit-damaged")

@@ -75,7 +75,7 @@ class Tenants(BrowserTest):
 
     def test_every_route_refuses_the_store_and_other_tenants(self) -> None:
         key = self.gateway.key("--tenant=foreign", "--whole-tenant")["key"]
-        store = Session(self.gateway, {"link": self.gateway.admin("console")["url"].split("#")[1]})
+        store = self.gateway.administrator()
         created = listed("bucket", "list", "--tenant=foreign")[1]["created"]
         store.send("/admin/buckets/trash", {"tenant": "foreign", "id": "foreign-trashed", "created": created})
         [trashed] = [bucket["id"] for bucket in listed("bucket", "trash") if bucket["tenant"] == "foreign"]
@@ -145,6 +145,12 @@ class Tenants(BrowserTest):
             self.assertEqual(403, session.send(f"/admin/{path}").status, path)
         for path in ["tenants/quota?id=own", "tenants/limits?id=own", "buckets/quota?id=own-data", "buckets/limits?id=own-data"]:
             self.assertEqual(403, session.send(f"/admin/{path}", {"tenant": "own"}).status, path)
+        for tenant, status in [("foreign", 403), ("own", 200)]:
+            url = f"/admin/buckets/{tenant}/{tenant}-data"
+            steps = [(url, None), (f"{url}/open", {}), (f"{url}/objects/search", {"search": "a"}), (f"{url}/unpublish", {})]
+            for path, form in [*steps, ("/admin/requests", {"tenant": tenant, "last": "on"})]:
+                self.assertEqual(status, session.send(path, form).status, path)
+        self.assertEqual(200, session.send(f"{url}/close", {}).status)
         self.assertEqual([200, 200], [session.send(f"/admin/usage/{tab}").status for tab in ["limits", "history"]])
         self.assertEqual(
             {"tenant", '"own"'}, {line.split(",")[0].lstrip("\ufeff") for line in session.send("/admin/usage.csv").text.split()}
@@ -276,7 +282,7 @@ class Tenants(BrowserTest):
         self.assertEqual(404, own.send("/admin/tenants/usage.csv").status)
 
         self.sign_in_as_administrator()
-        self.page.goto("/admin/usage?tenant=purger")
+        self.page.goto("/admin/buckets?tenant=purger")
         self.save("Move to trash", self.row("withheld"), confirm=True)
         page = own.send("/admin/trash").text
         self.assertEqual([1, 1], [page.count('data-open="restore-'), page.count("Only a store administrator can restore it")])
@@ -295,7 +301,7 @@ class Tenants(BrowserTest):
     def test_a_quota_needs_a_unit(self) -> None:
         self.gateway.bucket("limited")
         self.sign_in_as_administrator()
-        self.follow("Usage")
+        self.follow("Buckets")
         self.click("Quota", self.row("limited"))
         self.fill({"Size": "10"})
         self.click("Save")
@@ -435,6 +441,7 @@ class Tenants(BrowserTest):
     def test_jobs_pause_and_resume(self) -> None:
         self.sign_in_as_administrator()
         self.follow("Jobs")
+        self.assertNotIn("", self.names(), "every job has a description")
         self.save("Pause", self.row("lifecycle"), confirm=True)
         expect(self.row("lifecycle")).to_contain_text("Paused")
         self.check_page("jobs")

@@ -5,6 +5,7 @@
 // data-download  a form downloads a file about a period; its fieldset is for the choice "dates"
 
 import { find, onPage } from "./page.js";
+import "./requests.js";
 
 /** @param {HTMLSelectElement} select @returns {void} */
 function navigate(select) {

@@ -115,6 +115,7 @@ document.addEventListener("click", ({ target }) => {
   if (data.open) find(`#${data.open}`, HTMLDialogElement).showModal();
   if (data.pick) find(`#${data.pick}`, HTMLInputElement).click();
   if ("close" in data) control.closest("dialog")?.close();
+  if (control.ariaExpanded) control.ariaExpanded = String(control.ariaExpanded === "false");
   if ("copy" in data) copy(control);
 });
 
@@ -124,6 +125,10 @@ document.addEventListener("change", ({ target }) => {
 });
 
 onPage(() => {
+  document.querySelector(".menu")?.setAttribute("aria-expanded", "false");
+  // On a phone, the tabs are one row that scrolls.
+  const tab = document.querySelector(".tabs [aria-current]");
+  if (tab instanceof HTMLElement) tab.parentElement?.scrollTo(tab.offsetLeft + tab.offsetWidth / 2 - innerWidth / 2, 0);
   const message = sessionStorage.getItem("message");
   sessionStorage.removeItem("message");
   if (message) notify(message, "good");

@@ -144,7 +144,7 @@ async fn route(visit: &mut Visit, body: Incoming, session: &mut Session) -> Outc
             visit.read_form(body, SIGN_IN_BYTES_MAX).await?;
             return sign_in::sign_in(visit, realm).await;
         }
-        (false, ["sign-out"]) => return sign_in::sign_out(visit, realm).await,
+        (false, ["sign-out"]) => return Box::pin(sign_out(visit, realm)).await,
         _ => visit.fields.add(uri.query().unwrap_or_default())?,
     }
     let is_overview = realm == Realm::Admin && visit.is_get() && segments.is_empty();
@@ -156,18 +156,29 @@ async fn route(visit: &mut Visit, body: Incoming, session: &mut Session) -> Outc
             "This browser has since signed in with another key or account, or switched to another tenant. Reload the page.";
         return Err(Problem::new(StatusCode::CONFLICT, message));
     }
-    let (viewer, key) = (identity.viewer(), identity.key.clone());
+    let (viewer, key, opened) = (identity.viewer(), identity.key.clone(), identity.opened.clone());
     session.identity = Some(identity);
     if let (Realm::Admin, Some(viewer)) = (realm, viewer) {
         visit.read_form(body, FORM_BYTES_MAX).await?;
-        return Box::pin(admin::Administrator::new(visit, viewer, key).route(segments)).await;
+        return Box::pin(admin::Administrator::new(visit, viewer, key, opened).route(segments)).await;
     }
     let Some(key) = key else { return signed_out(visit, realm) };
     if let (false, ["buckets", bucket, "upload"]) = (visit.is_get(), segments) {
-        return user::upload::data(&user::User { visit, key }.bucket(bucket).await?, body).await;
+        return user::upload::data(&user::User { visit, key, opened_at: None }.bucket(bucket).await?, body).await;
     }
     visit.read_form(body, FORM_BYTES_MAX).await?;
-    user::User { visit, key }.route(segments).await
+    user::User { visit, key, opened_at: None }.route(segments).await
+}
+
+async fn sign_out(visit: &Visit, realm: Realm) -> Outcome {
+    let identity = sign_in::identify(visit, realm, true).await;
+    let outcome = sign_in::sign_out(visit, realm).await;
+    if let Ok(Some(identity)) = identity
+        && let Some(viewer) = identity.viewer()
+    {
+        admin::Administrator::new(visit, viewer, identity.key, identity.opened).revoke_open_key().await;
+    }
+    outcome
 }
 
 async fn single_sign_on(visit: &mut Visit, step: &str, body: Incoming) -> Outcome {
@@ -210,6 +221,10 @@ fn signed_out(visit: &Visit, realm: Realm) -> Outcome {
         return Err(Problem::new(StatusCode::UNAUTHORIZED, "Your session has ended. Sign in again."));
     }
     let target = visit.parts.uri.path_and_query().map_or("/", |target| target.as_str());
+    // The console's address leads to whichever session the browser has.
+    if target == "/" && sign_in::ticket(visit, Realm::Key)?.is_none() && sign_in::ticket(visit, Realm::Admin)?.is_some() {
+        return Ok(Reply::redirect(Realm::Admin.home()));
+    }
     let query = if target == realm.home() { String::new() } else { format!("?next={}", encode(target)) };
     Ok(Reply::redirect(&format!("{}{query}", realm.sign_in_page())))
 }

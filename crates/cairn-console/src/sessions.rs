@@ -83,13 +83,36 @@ pub struct Record {
     proof: Option<String>,
     /// In Unix seconds.
     expires: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub opened: Option<OpenBucket>,
+}
+
+/// The bucket that an administrator has opened last (ADR 77). Its key may have ended.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct OpenBucket {
+    pub tenant: String,
+    pub bucket: String,
+    /// The ID of the key that reads it.
+    pub key: String,
+    /// The [`tag`] of that key's credential.
+    pub credential: String,
+}
+
+impl OpenBucket {
+    pub fn is(&self, tenant: &str, bucket: &str) -> bool {
+        self.tenant == tenant && self.bucket == bucket
+    }
+
+    pub fn has_credential(&self, ticket: &str, credential: &[u8]) -> bool {
+        is_equal(&self.credential, &tag(ticket, credential))
+    }
 }
 
 impl Record {
     fn new(ticket: &str, new: &NewRecord<'_>, now: u64) -> Self {
         let proof = new.proof.map(|proof| tag(ticket, proof.as_bytes()));
         let (id, credential) = (tag(ticket, b"id"), tag(ticket, new.credential));
-        let record = Self { id, owner: new.owner.clone(), credential, proof, expires: 0 };
+        let record = Self { id, owner: new.owner.clone(), credential, proof, expires: 0, opened: None };
         Self { expires: now + record.lifetime(), ..record }
     }
 
@@ -173,6 +196,17 @@ impl Sessions {
         let id = tag(ticket, b"id");
         self.last_read.lock().retain(|record| record.id != id);
         self.change(database, shard, |records| records.extract_if(.., |record| record.id == id).next().map(drop)).await
+    }
+
+    /// Replaces a session's open bucket. A session that has ended stays so.
+    pub async fn set_opened(&self, database: &Database, ticket: &str, opened: Option<OpenBucket>) -> Outcome<()> {
+        let Some(shard) = shard_of(ticket) else { return Ok(()) };
+        let id = tag(ticket, b"id");
+        let edit = |records: &mut Vec<Record>| {
+            records.iter_mut().find(|record| record.id == id)?.opened.clone_from(&opened);
+            Some(())
+        };
+        self.change(database, shard, edit).await.map(drop)
     }
 
     /// Edits a shard atomically. Returns `false`, and saves nothing, if `edit` returns `None`.
@@ -282,7 +316,8 @@ mod tests {
             r#""owner":{"Token":"t"},"credential":"2e","proof":null,"expires":9},{"id":"1f","owner":{"Caller":"c"},"#,
             r#""credential":"2e","proof":null,"expires":9},{"id":"1f","owner":{"Person":{"id":"p","name":"P","#,
             r#""is_store_administrator":false,"membership":["team","write"],"tenants":["team"],"seconds":60}},"#,
-            r#""credential":"2e","proof":null,"expires":9}]"#
+            r#""credential":"2e","proof":null,"expires":9},{"id":"1f","owner":{"Token":"t"},"credential":"2e","#,
+            r#""proof":"3d","expires":9,"opened":{"tenant":"team","bucket":"b","key":"k","credential":"4c"}}]"#
         );
         cairn_testkit::notes::assert_stable(|| NOTE.of(66), "console/sessions/66", text).await;
     }

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use crate::Console;
 use crate::reply::{Outcome, Problem, Reply};
-use crate::sessions::{self, LINK_SECONDS, NewRecord, Owner, Record};
+use crate::sessions::{self, LINK_SECONDS, NewRecord, OpenBucket, Owner, Record};
 use crate::sso::person::Person;
 use crate::values::{Values, values};
 use crate::visit::Visit;
@@ -61,6 +61,7 @@ pub struct Identity {
     pub owner: Owner,
     /// The key that signs the session's S3 requests.
     pub key: Option<Arc<AccessKey>>,
+    pub opened: Option<OpenBucket>,
     /// What the owner's records are bound to.
     credential: Vec<u8>,
 }
@@ -168,10 +169,30 @@ pub async fn identify(visit: &Visit, realm: Realm, allows_stale: bool) -> Outcom
             return Ok(None);
         }
     }
-    Ok(identity.filter(|identity| identity.realms().contains(&realm) && record.has_credential(ticket, &identity.credential)))
+    let identity = identity.filter(|found| found.realms().contains(&realm) && record.has_credential(ticket, &found.credential));
+    Ok(identity.map(|identity| Identity { opened: record.opened, ..identity }))
 }
 
-fn ticket(visit: &Visit, realm: Realm) -> Outcome<Option<&str>> {
+/// Gives an administrator's session the key that was just created for it.
+pub async fn attach_key(visit: &Visit, tenant: &str, bucket: &str, id: String) -> Outcome<()> {
+    let ticket = ticket(visit, Realm::Admin)?.unwrap_or_default();
+    let key = visit.console.find_key(&id).await?.ok_or_else(|| Problem::unavailable("The new key has ended. Try again."))?;
+    let credential = sessions::tag(ticket, &credential_of(&key));
+    let opened = OpenBucket { tenant: tenant.to_owned(), bucket: bucket.to_owned(), key: id, credential };
+    visit.console.sessions.set_opened(visit.database()?, ticket, Some(opened)).await
+}
+
+pub async fn detach_key(visit: &Visit) -> Outcome<()> {
+    visit.console.sessions.set_opened(visit.database()?, ticket(visit, Realm::Admin)?.unwrap_or_default(), None).await
+}
+
+/// The key of the session's open bucket, unless it has ended.
+pub async fn attached_key(visit: &Visit, opened: &OpenBucket) -> Outcome<Option<Arc<AccessKey>>> {
+    let ticket = ticket(visit, Realm::Admin)?.unwrap_or_default();
+    Ok(visit.console.find_key(&opened.key).await?.filter(|key| opened.has_credential(ticket, &credential_of(key))))
+}
+
+pub fn ticket(visit: &Visit, realm: Realm) -> Outcome<Option<&str>> {
     let start = format!("{}=", realm.cookie(visit)?);
     // The cookies of other applications on this host need not be ASCII.
     let cookies = visit.parts.headers.get_all(COOKIE).into_iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
@@ -210,7 +231,12 @@ async fn by_token(visit: &Visit) -> Outcome<Identity> {
         cairn_config::file::before_comment(visit.fields.required("token")?).split_whitespace().next_back().unwrap_or_default();
     let found = visit.console.tokens().await?.and_then(|tokens| {
         let name = tokens.find(sent.as_bytes())?;
-        Some(Identity { owner: Owner::Token(name.to_owned()), key: None, credential: tokens.hash_of(name)?.to_vec() })
+        Some(Identity {
+            owner: Owner::Token(name.to_owned()),
+            key: None,
+            opened: None,
+            credential: tokens.hash_of(name)?.to_vec(),
+        })
     });
     found.ok_or_else(|| refuse(visit, "This is not an admin token of this gateway. Access keys do not work here."))
 }
@@ -250,8 +276,12 @@ pub fn refuse(visit: &Visit, message: &str) -> Problem {
 }
 
 /// The credential distinguishes the key from a later one with the same ID, and from itself with another secret.
+fn credential_of(key: &AccessKey) -> Vec<u8> {
+    [&key.created.0.to_be_bytes()[..], key.secret.expose()].concat()
+}
+
 fn with_key(owner: Owner, key: Arc<AccessKey>) -> Identity {
-    Identity { owner, credential: [&key.created.0.to_be_bytes()[..], key.secret.expose()].concat(), key: Some(key) }
+    Identity { owner, credential: credential_of(&key), key: Some(key), opened: None }
 }
 
 impl Console {
@@ -276,7 +306,7 @@ impl Console {
             Owner::Token(name) => self.tokens().await?.and_then(|tokens| tokens.hash_of(name)).map(Vec::from),
             Owner::Person(_) | Owner::Caller(_) => Some(Vec::new()),
         };
-        Ok(credential.map(|credential| Identity { owner, key: None, credential }))
+        Ok(credential.map(|credential| Identity { owner, key: None, opened: None, credential }))
     }
 
     async fn link(&self, owner: Owner) -> Outcome<ConsoleLink> {

@@ -23,10 +23,12 @@ const TEMPLATES: &[(&str, &str)] = embed!("templates":
     "admin/overview.html", "admin/tenants.html", "admin/usage.html", "admin/keys.html", "admin/new-key.html", "admin/trash.html",
     "admin/imports.html", "admin/entities.html", "admin/entity.html", "admin/people.html", "admin/removed-person.html",
     "admin/audit.html", "admin/parts.html", "admin/jobs.html", "admin/queues.html",
-    "admin/history.html", "admin/deletions.html", "admin/limits.html", "sso-callback.html",
+    "admin/history.html", "admin/deletions.html", "admin/limits.html", "sso-callback.html", "navigation.html", "user/sizes.html",
+    "admin/buckets.html", "admin/bucket.html", "admin/closed.html", "admin/requests.html", "admin/request-rows.html",
 );
 const ASSETS: &[(&str, &str)] = embed!("assets":
     "admin.css", "admin.js", "sso.js", "console.css", "console.js", "page.js", "listing.js", "bulk.js", "upload.js", "logo.svg",
+    "requests.js",
 );
 
 static ENVIRONMENT: LazyLock<Result<Environment<'static>, minijinja::Error>> = LazyLock::new(environment);
@@ -43,6 +45,7 @@ fn environment() -> Result<Environment<'static>, minijinja::Error> {
     environment.add_filter("url", cairn_admin_api::encode);
     environment.add_filter("sentence", sentence);
     environment.add_filter("duration", duration);
+    environment.add_filter("administrator", administrator);
     let mut hasher = DefaultHasher::new();
     ASSETS.hash(&mut hasher);
     environment.add_global("assets", format!("/assets/{:x}", hasher.finish()));
@@ -76,6 +79,17 @@ pub fn sentence(text: &str) -> String {
     let text = crate::reply::without_options(text);
     let mut characters = text.trim().trim_end_matches('.').chars();
     format!("{}{}.", characters.next().unwrap_or(' ').to_uppercase(), characters.as_str())
+}
+
+/// Rewrites an administrator's name in the audit log, such as `token console:uid 0`, for a page.
+fn administrator(logged: &str) -> String {
+    let name = logged.strip_prefix("token console:").unwrap_or(logged);
+    match name.split_once(' ') {
+        Some(("uid", "0")) => "root on the server".to_owned(),
+        Some(("uid", id)) => format!("user {id} on the server"),
+        Some(("certificate", fingerprint)) => format!("certificate {fingerprint:.12}"),
+        _ => logged.replacen("token console:", "token ", 1),
+    }
 }
 
 fn duration(seconds: u64) -> String {

@@ -2,7 +2,7 @@
 
 use cairn_admin_api::{
     BucketRemoval, Empty, Endpoint, InTenant, KeyOwner, KeyState, NewAudit, NewBucket, NewTenant, Quota, RestoreBucket,
-    SizeQuota, TenantQuota, TrashOwner, endpoints as api,
+    SizeQuota, TenantQuota, TrashOwner, encode, endpoints as api,
 };
 use cairn_config::value::rate_in;
 
@@ -40,7 +40,10 @@ impl Administrator<'_> {
                 let quota = Quota { bytes: fields.parsed("bytes", size_with_unit)?, objects: fields.count("objects")? };
                 self.submit(api::SetQuota(id, tenant, quota), "Quota saved.").await
             }
-            ["buckets", "trash"] => self.submit(api::TrashBucket(id, removal, Empty {}), "Moved to the trash.").await,
+            ["buckets", "trash"] => {
+                let trashed = self.call(api::TrashBucket(id, removal, Empty {})).await?;
+                Ok(Reply::done_at(&format!("/admin/buckets?tenant={}", encode(&trashed.tenant)), "Moved to the trash."))
+            }
             ["buckets", "private"] => {
                 let request = api::MakeBucketPrivate(id, BucketRemoval { created: None, ..removal }, Empty {});
                 self.submit(request, "The bucket is private.").await

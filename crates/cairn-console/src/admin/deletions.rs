@@ -2,7 +2,7 @@
 
 use cairn_admin_api::{BucketHistory, HistoryFilter, Limit, endpoints};
 
-use super::{Administrator, PAGE_SIZE};
+use super::{Administrator, PAGE_SIZE, keys};
 use crate::reply::{Outcome, optional};
 use crate::values::{Values, values};
 
@@ -30,5 +30,6 @@ pub async fn page(administrator: &Administrator<'_>) -> Outcome<impl Values> {
             *found = BucketHistory { coverage: found.coverage.take(), ..administrator.call(request(&filter)).await? };
         }
     }
-    administrator.with_tenants(values! { bucket, key, show, after, history }).await
+    let bucket_names = keys::bucket_names(administrator).await;
+    administrator.with_tenants(values! { bucket, bucket_names, key, show, after, history }).await
 }

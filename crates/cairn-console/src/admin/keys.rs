@@ -27,7 +27,7 @@ pub async fn page(administrator: &Administrator<'_>) -> Outcome<impl Values> {
 }
 
 /// It never fails, because keys must be revocable while the buckets cannot be listed.
-async fn bucket_names(administrator: &Administrator<'_>) -> Vec<String> {
+pub async fn bucket_names(administrator: &Administrator<'_>) -> Vec<String> {
     if let Authority::Member { .. } = administrator.authority {
         // The admin API would refuse the request, and log it.
         return Vec::new();

@@ -1,12 +1,15 @@
 //! The pages of administrators, and a person's keys. They act through the admin API's router, which authorizes each request and
 //! logs each change (K4).
 
+mod browsing;
+mod bucket;
 mod changes;
 mod deletions;
 mod entities;
 mod history;
 mod keys;
 mod limits;
+mod requests;
 pub mod safety;
 mod tenants;
 #[cfg(test)]
@@ -28,6 +31,7 @@ use http_body_util::BodyExt;
 use serde::de::DeserializeOwned;
 
 use crate::reply::{Outcome, Problem, Reply, optional};
+use crate::sessions::OpenBucket;
 use crate::values::{Values, values};
 use crate::visit::Visit;
 
@@ -46,20 +50,27 @@ pub struct Administrator<'a> {
     authority: Authority,
     /// A person's session key.
     key: Option<Arc<AccessKey>>,
+    opened: Option<OpenBucket>,
 }
 
 impl<'a> Administrator<'a> {
-    pub fn new(visit: &'a Visit, viewer: Viewer, key: Option<Arc<AccessKey>>) -> Self {
-        Self { visit, authority: viewer.authority(), viewer, key }
+    pub fn new(visit: &'a Visit, viewer: Viewer, key: Option<Arc<AccessKey>>, opened: Option<OpenBucket>) -> Self {
+        Self { visit, authority: viewer.authority(), viewer, key, opened }
     }
 
     pub async fn route(self, segments: &[&str]) -> Outcome {
         Ok(match (self.visit.is_get(), segments) {
             (true, []) => match self.authority {
                 Authority::Store => Reply::page("admin/overview.html", &safety::overview(&self).await?),
-                Authority::Tenant(_) => Reply::redirect("/admin/usage"),
+                Authority::Tenant(_) => Reply::redirect("/admin/buckets"),
                 Authority::Member { .. } => Reply::redirect("/admin/keys"),
             },
+            (true, ["buckets"]) => Reply::page("admin/buckets.html", &usage::buckets(&self).await?),
+            (_, ["buckets", tenant, name, rest @ ..]) => {
+                Box::pin(bucket::ManagedBucket { administrator: &self, tenant, name }.route(rest)).await?
+            }
+            (true, ["requests"]) => Reply::page("admin/requests.html", &requests::page(&self).await?),
+            (false, ["requests"]) => Reply::fragment("admin/request-rows.html", &requests::step(&self).await?),
             (true, ["jobs"]) => Reply::page("admin/jobs.html", &self.jobs().await?),
             (true, ["queues"]) => Reply::page("admin/queues.html", &self.queues().await?),
             (true, ["tenants"]) if self.authority == Authority::Store => {
@@ -114,9 +125,8 @@ impl<'a> Administrator<'a> {
 
     async fn send<T: DeserializeOwned>(&self, operation: &Operation, inputs: &Inputs) -> Outcome<T> {
         let request = inputs.request(operation).map_err(|_| Problem::invalid("The name is too long."))?.map(Into::into);
-        let from = SocketAddr::new(self.visit.address(), self.visit.peer.port());
         let response =
-            cairn_admin_server::console::respond(&self.visit.console.settings.admin, from, &self.viewer, request).await;
+            cairn_admin_server::console::respond(&self.visit.console.settings.admin, self.address(), &self.viewer, request).await;
         let (status, body) = (response.status(), response.into_body().collect().await.map_err(Problem::internal)?.to_bytes());
         if !status.is_success() {
             return Err(Problem::new(status, serde_json::from_slice::<Failure>(&body).map_err(Problem::internal)?.message));
@@ -161,6 +171,10 @@ impl<'a> Administrator<'a> {
         let can_select = self.authority == Authority::Store;
         let tenants = if can_select { self.all(endpoints::ListTenants(TenantFilter::default())).await? } else { Vec::new() };
         Ok(values! { tenant: self.tenant(), tenants, ..values })
+    }
+
+    fn address(&self) -> SocketAddr {
+        SocketAddr::new(self.visit.address(), self.visit.peer.port())
     }
 
     fn tenant(&self) -> &str {

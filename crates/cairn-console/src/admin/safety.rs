@@ -35,8 +35,9 @@ pub async fn overview(administrator: &Administrator<'_>) -> Outcome<impl Values>
     let console = &administrator.visit.console;
     let catalog = tokio::time::timeout(CATALOG_TIMEOUT, administrator.call(endpoints::GetCatalog()));
     let weak_points = tokio::time::timeout(CATALOG_TIMEOUT, (console.settings.weak_points)());
-    let (status, catalog, weak_points) = tokio::join!(administrator.call(endpoints::GetZones()), catalog, weak_points);
-    let weak_points = weak_points.unwrap_or_else(|_| vec!["The check of the disks or the standbys timed out.".to_owned()]);
+    let upgrade = tokio::time::timeout(CATALOG_TIMEOUT, administrator.call(endpoints::GetUpgrade()));
+    let (status, catalog, weak_points, upgrade) =
+        tokio::join!(administrator.call(endpoints::GetZones()), catalog, weak_points, upgrade);
     let (status, catalog) = (status?, catalog.ok().and_then(Result::ok));
     let databases: Vec<_> = catalog.iter().flat_map(|first| std::iter::once(first).chain(&first.further)).cloned().collect();
     let online = status.zones.iter().filter(|zone| zone.phase.is_online()).count();
@@ -51,7 +52,8 @@ pub async fn overview(administrator: &Administrator<'_>) -> Outcome<impl Values>
         clustered: administrator.visit.database()?.catalog.is_shared(),
         figures: status.verdict.as_ref().map(cairn_admin_client::verdict_sentences),
         time_notice: cairn_admin_client::catalog_time_notice(&status),
-        weak_points, repairing: status.repair.is_at_work(), counted_max: COUNTED_MAX,
+        upgrade: upgrade.ok().and_then(Result::ok), version: env!("CARGO_PKG_VERSION"),
+        weak_points: weak_points.ok(), repairing: status.repair.is_at_work(), counted_max: COUNTED_MAX,
         progress: console.repair.observe(backlog, console.now()), traffic: console.traffic.plots(), store: status, databases,
     })
 }

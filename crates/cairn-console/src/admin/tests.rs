@@ -1,10 +1,17 @@
 //! The pages of administrators, for the test of the templates, and a test of their wording.
 
-use super::{Administrator, deletions, history, keys, limits, safety, tenants, usage};
+use super::bucket::ManagedBucket;
+use super::{Administrator, deletions, history, keys, limits, requests, safety, tenants, usage};
 use crate::templates::tests::Pages;
 
 pub fn add_pages(pages: &mut Pages) {
     pages.add("admin/overview.html", safety::overview);
+    pages.add("admin/buckets.html", usage::buckets);
+    let bucket = pages.awaited(ManagedBucket::page);
+    pages.add_schemas("admin/bucket.html", vec![bucket], crate::user::tests::elements(&[cairn_s3::xml::documents::LIFECYCLE]));
+    pages.add("admin/closed.html", |bucket| ManagedBucket::with_bucket(bucket, ()));
+    pages.add("admin/requests.html", requests::page);
+    pages.add("admin/request-rows.html", requests::step);
     pages.add("admin/jobs.html", Administrator::jobs);
     pages.add("admin/queues.html", Administrator::queues);
     pages.add("admin/tenants.html", tenants::page);

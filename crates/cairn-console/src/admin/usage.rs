@@ -1,7 +1,7 @@
 //! The buckets of a tenant with their usage and quotas, and the CSV export of the viewer's tenants.
 
 use cairn_admin_api::csv::{self, cell};
-use cairn_admin_api::{Bucket, Key, KeyFilter, TenantFilter, endpoints};
+use cairn_admin_api::{Bucket, Key, KeyFilter, List, TenantFilter, endpoints};
 use cairn_admin_server::Authority;
 use http::header::CONTENT_DISPOSITION;
 
@@ -9,26 +9,42 @@ use super::{Administrator, buckets_of, keys};
 use crate::reply::{self, Outcome, Problem, Reply};
 use crate::values::{Values, values};
 
+/// The admin API lists buckets by name, so each page of this many is sorted by itself.
+const SORTED_MAX: u32 = 1000;
 const HEADER: &str = "tenant,bucket,owner,public,objects,object_bytes,noncurrent_versions,noncurrent_bytes,uploads,\
                       upload_bytes,total_bytes,quota_objects,quota_bytes\r\n";
 
-pub async fn page(administrator: &Administrator<'_>) -> Outcome<impl Values> {
+pub async fn buckets(administrator: &Administrator<'_>) -> Outcome<impl Values> {
     let (buckets, pager) = administrator.page(buckets_of(administrator.tenant())).await?;
-    let (tenant, description) = (Some(administrator.tenant().to_owned()), Some("Kubernetes".to_owned()));
-    let operator_keys = administrator.all(endpoints::ListKeys(KeyFilter { tenant, description, ..KeyFilter::default() })).await?;
-    let row = |bucket: Bucket| {
-        let opens = |key: &&Key| key.grants.iter().any(|grant| grant.bucket.as_ref() == Some(&bucket.name));
-        let resource = operator_keys.iter().filter(opens).find_map(keys::resource).map(str::to_owned);
-        // The form needs the exact value, not a rounded one.
-        values! { resource, quota_text: bucket.quota.bytes.map(super::exact_size), ..bucket }
-    };
-    let (rows, mut classes): (Vec<_>, _) = (buckets.into_iter().map(row).collect(), Vec::new());
+    let operator_keys = operator_keys(administrator, administrator.tenant()).await?;
+    let rows: Vec<_> = buckets.into_iter().map(|bucket| row(bucket, &operator_keys)).collect();
+    administrator.with_tenants(values! { rows, ..pager }).await
+}
+
+pub async fn operator_keys(administrator: &Administrator<'_>, tenant: &str) -> Outcome<Vec<Key>> {
+    let (tenant, description) = (Some(tenant.to_owned()), Some("Kubernetes".to_owned()));
+    administrator.all(endpoints::ListKeys(KeyFilter { tenant, description, ..KeyFilter::default() })).await
+}
+
+pub fn row(bucket: Bucket, operator_keys: &[Key]) -> impl Values + use<> {
+    let opens = |key: &&Key| key.grants.iter().any(|grant| grant.bucket.as_ref() == Some(&bucket.name));
+    let resource = operator_keys.iter().filter(opens).find_map(keys::resource).map(str::to_owned);
+    // The form needs the exact value, not a rounded one.
+    values! { resource, quota_text: bucket.quota.bytes.map(super::exact_size), ..bucket }
+}
+
+/// The buckets by size, the largest first.
+pub async fn page(administrator: &Administrator<'_>) -> Outcome<impl Values> {
+    let after = administrator.visit.fields.typed("after");
+    let List { items: mut rows, next } = administrator.list(buckets_of(administrator.tenant()), after, SORTED_MAX).await?;
+    rows.sort_by_key(|bucket| std::cmp::Reverse(bucket.usage.total_bytes));
+    let mut classes = Vec::new();
     if administrator.authority == Authority::Store {
         // An offline catalog database must not hide the buckets of the others.
         classes = administrator.call(endpoints::GetStorageClasses()).await.map(|list| list.items).unwrap_or_default();
         classes.retain(|class| class.usage.is_some_and(|usage| usage.versions > 0));
     }
-    administrator.with_tenants(values! { rows, classes, ..pager }).await
+    administrator.with_tenants(values! { rows, classes, after, next }).await
 }
 
 pub async fn export(administrator: &Administrator<'_>) -> Outcome {

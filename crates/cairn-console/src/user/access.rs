@@ -31,7 +31,7 @@ pub async fn page(bucket: &InBucket<'_>) -> Outcome<impl Values> {
         administered: facts.and_then(|facts| facts.public_prefixes().ok()).unwrap_or_default(),
         restricted: facts.is_some_and(|facts| facts.block.restrict_public_buckets),
         object_acls: facts.is_some_and(|facts| facts.acls_enabled() == Ok(true) && !facts.block.ignore_public_acls),
-        base_url: found.map(|found| format!("{endpoint}/{}/", found.alias())),
+        base_url: found.map(|found| format!("{endpoint}/{}/", super::public_name(found))),
         may: values! { edit: bucket.offers(Action::PutBucketPolicy, ""), block: bucket.offers(Action::PutBucketPublicAccessBlock, "") },
     })
 }

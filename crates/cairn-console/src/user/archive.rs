@@ -66,7 +66,7 @@ pub fn link(bucket: &InBucket<'_>, selection: &Selection, entries: u64) -> Outco
         let limit = number(ENTRIES_MAX);
         return Err(Problem::invalid(format!("A ZIP can have at most {limit} objects. Select fewer, or use an S3 client.")));
     }
-    let mut link = format!("/buckets/{}/zip?prefix={}", bucket.name, encode(&selection.base));
+    let mut link = format!("{}/zip?prefix={}", bucket.url(), encode(&selection.base));
     for item in selection.items.iter().filter(|_| !selection.is_whole) {
         let field = if item.is_folder { "folder" } else { "object" };
         let _ = write!(link, "&{field}={}", encode(selection.relative(&item.key)));
@@ -92,7 +92,7 @@ pub async fn download(bucket: &InBucket<'_>) -> Outcome {
     let visit = Visit { console: visit.console.clone(), parts: visit.parts.clone(), fields: Fields::default(), ..*visit };
     let (sender, mut receiver) = mpsc::channel(1);
     cairn_jobs::spawn_bounded(async move {
-        let user = User { visit: &visit, key };
+        let user = User { visit: &visit, key, opened_at: None };
         let writing = async {
             let bucket = user.find_bucket(&name).await?;
             Box::pin(Archive::new(sender.clone()).write(&bucket, &selection)).await

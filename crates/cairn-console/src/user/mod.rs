@@ -9,12 +9,13 @@ mod content;
 mod folder;
 mod listing;
 mod object;
-mod prefix;
-mod rule_forms;
-mod rules;
+pub mod prefix;
+pub mod rule_forms;
+pub mod rules;
 mod s3;
 mod search;
 mod selection;
+mod sizes;
 #[cfg(test)]
 pub mod tests;
 pub mod upload;
@@ -23,7 +24,7 @@ mod xml;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cairn_policy::{Action, Decision, Object, Parameter, PlainContext, decide};
+use cairn_policy::{Access, Action, Decision, Object, Parameter, PlainContext, decide};
 use cairn_s3::AccessRequest;
 use cairn_s3::auth::authorizer::bucket_facts;
 use cairn_s3_wire::client::Request;
@@ -42,6 +43,8 @@ use crate::visit::{Fields, Visit};
 pub struct User<'a> {
     pub visit: &'a Visit,
     pub key: Arc<AccessKey>,
+    /// The URL of the bucket's pages, if the key is that of an administrator who has opened it (ADR 77).
+    pub opened_at: Option<String>,
 }
 
 /// A request about one bucket name. The bucket may not exist, and the key may not be allowed to know.
@@ -131,6 +134,19 @@ impl User<'_> {
 }
 
 impl InBucket<'_> {
+    /// Serves only the pages that read objects, and no share link.
+    pub async fn read(&self, segments: &[&str]) -> Outcome {
+        match (self.user.visit.is_get(), segments) {
+            (true, [] | ["object" | "content" | "zip" | "sizes" | "uploads"]) => self.get(segments).await,
+            (false, ["search"] | ["bulk", "zip"]) => self.post(segments).await,
+            _ => Err(Problem::forbidden("An administrator can only read objects here. Sign in with an access key to do more.")),
+        }
+    }
+
+    fn url(&self) -> String {
+        self.user.opened_at.clone().unwrap_or_else(|| format!("/buckets/{}", self.name))
+    }
+
     async fn get(&self, segments: &[&str]) -> Outcome {
         match segments {
             [] => self.page("user/folder.html", folder::page(self).await?).await,
@@ -138,6 +154,7 @@ impl InBucket<'_> {
             ["content"] => content::download(self).await,
             ["settings"] => self.editor("user/settings.html", buckets::settings(self).await?).await,
             ["access"] => self.editor("user/access.html", access::page(self).await?).await,
+            ["sizes"] => self.page("user/sizes.html", sizes::page(self).await?).await,
             ["zip"] => archive::download(self).await,
             ["uploads"] => self.page("user/uploads.html", upload::incomplete(self).await?).await,
             [page] => {
@@ -210,7 +227,8 @@ impl InBucket<'_> {
 
     /// Whether a page offers an action. The S3 service decides again when the user performs it.
     fn offers(&self, action: Action, key: &str) -> bool {
-        !matches!(self.decide(Some(&self.user.key), action, key), Decision::Deny(_))
+        (self.user.opened_at.is_none() || action.access() == Access::Read)
+            && !matches!(self.decide(Some(&self.user.key), action, key), Decision::Deny(_))
     }
 
     /// Returns the bucket if the key may perform an action on all of it.
@@ -224,6 +242,7 @@ impl InBucket<'_> {
         let mut tabs = BTreeMap::from([
             ("access", self.offers(Action::GetBucketPolicy, "")),
             ("uploads", self.offers(Action::ListBucketMultipartUploads, self.listable(""))),
+            ("sizes", self.offers(Action::ListBucketVersions, self.listable(""))),
             ("settings", self.offers(Action::GetBucketVersioning, "")),
         ]);
         tabs.extend(Rules::pages().map(|(page, action)| (page, self.offers(action, ""))));
@@ -233,7 +252,7 @@ impl InBucket<'_> {
             None => None,
         };
         Ok(values! {
-            name: self.name.to_owned(), url: format!("/buckets/{}", self.name), tabs,
+            name: self.name.to_owned(), url: self.url(), tenant: self.user.key.tenant_name.to_string(), tabs,
             public: self.allowed(Action::GetBucketPolicyStatus).map(is_public),
             locking: self.allowed(Action::GetBucketObjectLockConfiguration).is_some_and(|bucket| bucket.lock.is_some()),
             versioning: self.allowed(Action::GetBucketVersioning).map(|bucket| match bucket.versioning {
@@ -248,7 +267,8 @@ impl InBucket<'_> {
 
     /// Adds the values of `user/bucket.html` to those of a page.
     async fn with_bucket(&self, managed: bool, values: impl Values) -> Outcome<impl Values> {
-        Ok(values! { bucket: self.summary().await?, managed, ..values })
+        let open_until = self.user.opened_at.as_ref().and(self.user.key.expires).map(|time| crate::iso8601(time.0 / 1000));
+        Ok(values! { bucket: self.summary().await?, managed, open_until, ..values })
     }
 
     async fn page(&self, template: &'static str, values: impl Values) -> Outcome {
@@ -268,4 +288,9 @@ impl InBucket<'_> {
         let document = read.as_ref().ok().and_then(Option::as_ref).map(xml::to_value);
         values! { document, problem: read.err().map(|problem| problem.message) }
     }
+}
+
+/// The name in a public URL. Anonymous clients find a bucket by its own name only in the default tenant.
+fn public_name(bucket: &Bucket) -> String {
+    if bucket.tenant == cairn_types::TenantId::DEFAULT { bucket.name.to_string() } else { bucket.alias() }
 }

@@ -46,7 +46,7 @@ pub async fn page(bucket: &InBucket<'_>) -> Outcome<impl Values> {
     Ok(values! {
         key, name, version, breadcrumbs: folder::breadcrumbs(folder), object, problem,
         history: history.entries, next: history.next.as_ref().map(Position::query), after: bucket.fields.has("after"),
-        public_url: public.map(|found| format!("{endpoint}/{}/{}", found.alias(), s3::encode_key(key))),
+        public_url: public.map(|found| format!("{endpoint}/{}/{}", super::public_name(found), s3::encode_key(key))),
         may: values! {
             restore: bucket.offers(Action::PutObject, key) && bucket.offers(Action::GetObjectVersion, key),
             delete: bucket.offers(Action::DeleteObject, key),

@@ -7,17 +7,34 @@ use serde_json::json;
 use super::InBucket;
 use super::listing::{Kind, Listing, Query};
 use crate::reply::{Outcome, Problem, Reply};
+use crate::visit::Fields;
 
 const COUNTED_MAX: usize = 10_000;
+const ADVICE: &str =
+    "A prefix is the literal start of a name, such as img/. It has no wildcards, and * alone means the whole bucket.";
 
-/// The prefix that a form applies to. The whole bucket must be chosen with `*`, so that a forgotten field cannot select it.
+/// The prefix that a form applies to.
 pub async fn chosen(bucket: &InBucket<'_>) -> Outcome<String> {
-    match bucket.fields.exact("prefix") {
+    match settled(bucket.fields)? {
+        Some(prefix) => Ok(prefix),
+        None => meant(bucket, bucket.fields.exact("prefix")).await,
+    }
+}
+
+/// The same for an administrator, who cannot check the bucket's names. The prefix of an edited rule stays unless it is changed.
+pub fn chosen_without_listing(bucket: &str, fields: &Fields) -> Outcome<String> {
+    let typed = fields.exact("prefix");
+    let meant = if typed == fields.exact("saved_prefix") { Some(typed) } else { plain(bucket, typed) };
+    settled(fields)?.or(meant.map(str::to_owned)).ok_or_else(|| Problem::invalid(format!("Cannot use “{typed:.64}”. {ADVICE}")))
+}
+
+/// A prefix that needs no correction. The whole bucket must be chosen with `*`, so that a forgotten field cannot select it.
+fn settled(fields: &Fields) -> Outcome<Option<String>> {
+    match fields.exact("prefix") {
         "" => Err(Problem::invalid("Enter a prefix, or * for the whole bucket.")),
-        all if all.trim() == "*" => Ok(String::new()),
+        all if all.trim() == "*" => Ok(Some(String::new())),
         // The user has confirmed the result of `describe`.
-        confirmed if bucket.fields.has("confirmed") => Ok(confirmed.to_owned()),
-        typed => meant(bucket, typed).await,
+        typed => Ok(fields.has("confirmed").then(|| typed.to_owned())),
     }
 }
 
@@ -27,9 +44,7 @@ pub async fn meant(bucket: &InBucket<'_>, typed: &str) -> Outcome<String> {
     if plain == Some(typed) || first(bucket, typed, 1).await?.is_some_and(|listing| !listing.entries.is_empty()) {
         return Ok(typed.to_owned());
     }
-    let advice =
-        "A prefix is the literal start of a name, such as img/. It has no wildcards, and * alone means the whole bucket.";
-    plain.map(str::to_owned).ok_or_else(|| Problem::invalid(format!("No name starts with “{typed:.64}”. {advice}")))
+    plain.map(str::to_owned).ok_or_else(|| Problem::invalid(format!("No name starts with “{typed:.64}”. {ADVICE}")))
 }
 
 /// Returns `None` if no prefix is left, or if it would still be a pattern.
@@ -60,11 +75,15 @@ pub async fn describe(bucket: &InBucket<'_>) -> Outcome {
             format!("{}{counted} now.", if next.is_some() { "More than " } else { "" })
         }
     };
-    let (prefix, scope) = match prefix.as_str() {
+    Ok(confirmation(&prefix, &matches))
+}
+
+pub fn confirmation(prefix: &str, matches: &str) -> Reply {
+    let (prefix, scope) = match prefix {
         "" => ("*", "all objects in the bucket".to_owned()),
         prefix => (prefix, format!("all objects whose names start with “{prefix}”")),
     };
-    Ok(Reply::Json(json!({ "prefix": prefix, "scope": scope, "matches": matches })))
+    Reply::Json(json!({ "prefix": prefix, "scope": scope, "matches": matches }))
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use cairn_admin_api::{LifecycleCounts, PreviewLifecycle};
+use cairn_admin_api::{LifecycleCounts, LifecyclePreview, PreviewLifecycle};
 use cairn_admin_server::TenantNames;
 use cairn_policy::Action;
 use cairn_s3::error::S3Error;
@@ -12,6 +12,7 @@ use cairn_s3::xml::reader::{self, Element};
 use cairn_s3::xml::schema::Schema;
 use cairn_s3_wire::client;
 use cairn_s3_wire::xml::node;
+use futures::TryFutureExt as _;
 use http::{Method, StatusCode};
 use md5::{Digest, Md5};
 use serde_json::Value;
@@ -103,24 +104,17 @@ impl Rules {
         ALL.iter().map(|rules| (rules.subresource, rules.read))
     }
 
-    /// The field `edit` opens the form of the rule with that index.
     pub async fn page(&self, bucket: &InBucket<'_>) -> Outcome<impl Values> {
         let (document, _) = self.read(bucket).await?;
-        let rule = |(index, rule): (usize, &Element)| {
-            let Value::Object(members) = xml::to_value(rule) else { return None };
-            Some(values! { index, ..members })
-        };
-        let (text, rules) = (document.to_indented(), document.children.iter().enumerate().filter_map(rule).collect::<Vec<_>>());
-        let edited =
-            bucket.fields.count("edit")?.and_then(|index| rule((index as usize, document.children.get(index as usize)?)));
         let (found, endpoints) = (bucket.allowed(self.read), &bucket.user.visit.database()?.endpoints);
         let names_remotes = matches!(self.subresource, "notification" | "replication") && bucket.offers(self.write, "");
         let choices = if names_remotes { choices::remotes(bucket, self.subresource == "replication").await } else { None };
         Ok(values! {
-            rules, edited, choices, settings: xml::to_value(&document), revision: revision(&text), document: text,
+            choices, settings: xml::to_value(&document),
             urls: found.map(|found| endpoints.urls(&found.alias(), true)),
             needs_alias: found.is_some_and(|found| found.tenant != cairn_types::TenantId::DEFAULT),
             may: values! { edit: bucket.offers(self.write, ""), preview: may_preview(bucket) },
+            ..shown(&document, bucket.fields)?
         })
     }
 
@@ -151,10 +145,7 @@ impl Rules {
     /// Returns the edited document and its value of [`MINIMUM_SIZE`].
     async fn edit(&self, bucket: &InBucket<'_>, action: &str) -> Outcome<(Element, Option<String>)> {
         let ((mut document, minimum_size), fields) = (self.read(bucket).await?, bucket.fields);
-        if action != "add" {
-            check_revision(fields, &document.to_indented())?;
-        }
-        let index = fields.count("index")?.map(|index| index as usize).filter(|index| *index < document.children.len());
+        let index = edited_index(fields, action, &document)?;
         match (action, index, fields.typed("document")) {
             ("add", None, _) | ("edit", Some(_), _) => {
                 let prefix = if self.has_prefix { prefix::chosen(bucket).await? } else { String::new() };
@@ -173,6 +164,25 @@ impl Rules {
         }
         Ok((document, minimum_size))
     }
+}
+
+/// A document and its rules. The field `edit` opens the form of the rule with that index.
+pub fn shown(document: &Element, fields: &Fields) -> Outcome<impl Values + use<>> {
+    let rule = |(index, rule): (usize, &Element)| {
+        let Value::Object(members) = xml::to_value(rule) else { return None };
+        Some(values! { index, ..members })
+    };
+    let (text, rules) = (document.to_indented(), document.children.iter().enumerate().filter_map(rule).collect::<Vec<_>>());
+    let edited = fields.count("edit")?.and_then(|index| rule((index as usize, document.children.get(index as usize)?)));
+    Ok(values! { rules, edited, revision: revision(&text), document: text })
+}
+
+/// The position of the rule that a form changes. Only a new rule may come from an outdated page.
+pub fn edited_index(fields: &Fields, action: &str, document: &Element) -> Outcome<Option<usize>> {
+    if action != "add" {
+        check_revision(fields, &document.to_indented())?;
+    }
+    Ok(fields.count("index")?.map(|index| index as usize).filter(|index| *index < document.children.len()))
 }
 
 /// Refuses a prefix or an origin that a form would correct, because it would match nothing.
@@ -206,6 +216,12 @@ fn may_preview(bucket: &InBucket<'_>) -> bool {
     bucket.allowed(Action::PutLifecycleConfiguration).and(bucket.allowed(Action::ListBucketVersions)).is_some()
 }
 
+#[derive(serde::Serialize, schemars::JsonSchema)]
+pub struct Preview {
+    counts: LifecycleCounts,
+    partial: bool,
+}
+
 /// Counts what the rules would do now, with the edit `action` applied. Nothing is saved.
 pub async fn preview_lifecycle(bucket: &InBucket<'_>, action: &str) -> Outcome<impl Values> {
     if !may_preview(bucket) {
@@ -217,16 +233,24 @@ pub async fn preview_lifecycle(bucket: &InBucket<'_>, action: &str) -> Outcome<i
     let database = bucket.user.visit.database()?;
     // The admin API's errors can name servers.
     let tenant = TenantNames::default().name(&database.store, bucket.user.key.tenant).await.map_err(Problem::internal)?;
+    let step = |request| {
+        cairn_admin_server::console::preview_lifecycle(database, Some(&tenant), bucket.name, request).map_err(Problem::internal)
+    };
+    preview_in_steps(document, step).await
+}
+
+pub async fn preview_in_steps<F: Future<Output = Outcome<LifecyclePreview>>>(
+    document: String,
+    send: impl Fn(PreviewLifecycle) -> F,
+) -> Outcome<Preview> {
     let (mut counts, mut after) = (LifecycleCounts::default(), None);
     for _ in 0..PREVIEW_STEPS_MAX {
-        let request = PreviewLifecycle { configuration: Some(document.clone()), after };
-        let step = cairn_admin_server::console::preview_lifecycle(database, Some(&tenant), bucket.name, request).await;
-        let step = step.map_err(Problem::internal)?;
+        let step = send(PreviewLifecycle { configuration: Some(document.clone()), after }).await?;
         counts += step.counts;
         after = step.next;
         if after.is_none() {
             break;
         }
     }
-    Ok(values! { counts, partial: after.is_some() })
+    Ok(Preview { counts, partial: after.is_some() })
 }

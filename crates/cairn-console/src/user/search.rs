@@ -46,7 +46,7 @@ pub async fn step(bucket: &InBucket<'_>) -> Outcome<impl Values> {
     progress.matches += matches.len();
     let continues = !has_more_matches && !selection.is_finished(&progress.cursor);
     Ok(values! {
-        url: format!("/buckets/{}", bucket.name), folder: selection.base, entries: matches,
+        url: bucket.url(), folder: selection.base, entries: matches,
         next: continues.then(|| json!(progress).to_string()), more_matches: has_more_matches,
         pauses: progress.names / NAMES_PER_RUN > runs, progress,
     })

@@ -7,7 +7,7 @@ use cairn_s3::xml::schema::Schema;
 use serde_json::{Map, Value, json};
 
 use super::rules::{self, Rules};
-use super::{InBucket, access, buckets, bulk, folder, object, search, upload, xml};
+use super::{InBucket, access, buckets, bulk, folder, object, search, sizes, upload, xml};
 use crate::templates::tests::Pages;
 
 /// The JSON schema of what [`xml::to_value`] returns for an element.
@@ -31,6 +31,7 @@ pub fn add_pages(pages: &mut Pages) {
     let rules = pages.awaited(|(rules, bucket)| Rules::page(rules, bucket));
     for (template, values, documents) in [
         ("user/folder.html", pages.awaited(folder::page), &[][..]),
+        ("user/sizes.html", pages.awaited(sizes::page), &[]),
         ("user/uploads.html", pages.awaited(upload::incomplete), &[]),
         ("user/object.html", pages.awaited(object::page), &[TAGGING]),
         ("user/settings.html", pages.awaited(buckets::settings), &[ENCRYPTION, OBJECT_LOCK]),
@@ -42,12 +43,12 @@ pub fn add_pages(pages: &mut Pages) {
         // It shares the macro that shows a filter with the lifecycle page.
         ("user/replication.html", rules, &[REPLICATION, LIFECYCLE]),
     ] {
-        // A page gets a whole document, or its rules.
-        let elements = documents.iter().flat_map(|root| root.children().iter().chain([root]));
-        pages.add_schemas(
-            template,
-            vec![values, bucket.clone()],
-            json!({ "anyOf": elements.map(converted).collect::<Vec<_>>() }),
-        );
+        pages.add_schemas(template, vec![values, bucket.clone()], elements(documents));
     }
+}
+
+/// A page gets a whole document, or its rules.
+pub fn elements(documents: &[Schema]) -> Value {
+    let elements = documents.iter().flat_map(|root| root.children().iter().chain([root]));
+    json!({ "anyOf": elements.map(converted).collect::<Vec<_>>() })
 }

@@ -1,0 +1,105 @@
+//! Opens a bucket's objects to an administrator, through a short-lived read-only key (K4, ADR 77).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_admin_api::{Access, Endpoint, Grant, KeyFilter, KeyOwner, NewKey, Scope, endpoints};
+use cairn_s3::text::date::iso8601_string;
+
+use super::bucket::ManagedBucket;
+use super::{Administrator, PAGE_SIZE};
+use crate::reply::{Outcome, Problem, Reply};
+use crate::sign_in;
+use crate::user::User;
+
+const KEY_LIFETIME: Duration = Duration::from_mins(15);
+const DESCRIPTION: &str = "Temporary key of an administrator who opened the bucket in the console";
+/// A key that no session has is useless, so a response does not wait long for its revocation.
+const REVOCATION_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl ManagedBucket<'_> {
+    /// Creates the key, and gives it to the session in place of an earlier one.
+    pub(super) async fn open(&self) -> Outcome {
+        let administrator = self.administrator;
+        // This refuses a member, who may create keys but is no administrator.
+        self.find().await?;
+        self.revoke_expired_keys().await?;
+        let key = NewKey {
+            tenant: Some(self.tenant.to_owned()),
+            grants: vec![Grant { scope: Scope::Bucket, bucket: Some(self.name.to_owned()), access: Access::Read }],
+            expires: Some(cairn_config::value::format_duration(KEY_LIFETIME)),
+            description: Some(DESCRIPTION.to_owned()),
+            ..NewKey::default()
+        };
+        let id = administrator.call(endpoints::CreateKey(key)).await?.key.access_key_id;
+        administrator.revoke_after(KEY_LIFETIME, id.clone());
+        sign_in::attach_key(administrator.visit, self.tenant, self.name, id).await?;
+        administrator.revoke_open_key().await;
+        Ok(Reply::done("Opened for reading."))
+    }
+
+    pub(super) async fn close(&self) -> Outcome {
+        // Another tab may have opened another bucket since.
+        if self.administrator.opened.as_ref().is_some_and(|opened| opened.is(self.tenant, self.name)) {
+            sign_in::detach_key(self.administrator.visit).await?;
+            self.administrator.revoke_open_key().await;
+        }
+        Ok(Reply::done_at(&self.url(), "Bucket closed."))
+    }
+
+    /// Serves a page of the object browser, or offers to open the bucket.
+    pub(super) async fn browse(&self, segments: &[&str]) -> Outcome {
+        let visit = self.administrator.visit;
+        if let Some(opened) = self.administrator.opened.as_ref().filter(|opened| opened.is(self.tenant, self.name))
+            && let Some(key) = sign_in::attached_key(visit, opened).await?
+        {
+            let user = User { visit, key, opened_at: Some(self.objects_url()) };
+            return Box::pin(user.bucket(self.name).await?.read(segments)).await;
+        }
+        if visit.is_get() && !matches!(segments, ["content" | "zip"]) {
+            return Ok(Reply::page("admin/closed.html", &self.with_bucket(()).await?));
+        }
+        Err(Problem::forbidden("This bucket is not open, or its temporary key has ended. Reload its page and open it again."))
+    }
+
+    fn objects_url(&self) -> String {
+        format!("{}/objects", self.url())
+    }
+
+    /// Removes the keys that a stopped gateway has left behind.
+    async fn revoke_expired_keys(&self) -> Outcome<()> {
+        let (administrator, now) = (self.administrator, iso8601_string(self.administrator.visit.console.now_ms()));
+        let filter =
+            KeyFilter { tenant: Some(self.tenant.to_owned()), description: Some(DESCRIPTION.to_owned()), ..KeyFilter::default() };
+        for key in administrator.list(endpoints::ListKeys(filter), None, PAGE_SIZE).await?.items {
+            if key.expires.is_some_and(|expires| expires <= now) {
+                administrator.revoke_after(Duration::ZERO, key.access_key_id);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Administrator<'_> {
+    /// Revokes the key that the session had when this request began.
+    pub async fn revoke_open_key(&self) {
+        if let Some(opened) = &self.opened {
+            let _ = tokio::time::timeout(REVOCATION_TIMEOUT, self.revoke_after(Duration::ZERO, opened.key.clone())).await;
+        }
+    }
+
+    /// Revokes a key if it still exists then. The audit log records a failure.
+    fn revoke_after(&self, delay: Duration, id: String) -> tokio::task::JoinHandle<()> {
+        let (admin, from, viewer) = (Arc::downgrade(&self.visit.console.settings.admin), self.address(), self.viewer.clone());
+        let request = endpoints::RevokeKey(id.clone(), KeyOwner::default()).inputs().request(&endpoints::RevokeKey::OPERATION);
+        cairn_jobs::spawn_bounded(async move {
+            tokio::time::sleep(delay).await;
+            if let (Some(admin), Ok(request)) = (admin.upgrade(), request)
+                && let Ok(database) = admin.database()
+                && database.directory.has_key(&id).await.unwrap_or(true)
+            {
+                cairn_admin_server::console::respond(&admin, from, &viewer, request.map(Into::into)).await;
+            }
+        })
+    }
+}

@@ -1,0 +1,84 @@
+//! Live requests. `assets/requests.js` repeats the query of a trace (ADR 71), and adds each step's rows to its table.
+
+use cairn_admin_api::{TraceQuery, TracedExchange, TracedRequest, endpoints};
+
+use super::{Administrator, keys};
+use crate::reply::Outcome;
+use crate::values::{Values, values};
+
+/// The rows of the table, and therefore of one step.
+const ROWS_MAX: usize = 200;
+/// A smaller part of a request's duration does not explain it.
+const SHARE_MIN: f64 = 0.05;
+
+pub async fn page(administrator: &Administrator<'_>) -> Outcome<impl Values> {
+    // This refuses a member. A store administrator gets the page without it.
+    if let Some(tenant) = administrator.authority.tenant() {
+        administrator.call(endpoints::GetTenantLimits(tenant.to_owned())).await?;
+    }
+    let fields = &administrator.visit.fields;
+    let values = values! {
+        only_tenant: fields.typed("tenant"), bucket: fields.typed("bucket"), key: fields.typed("key"),
+        bucket_names: keys::bucket_names(administrator).await, rows_max: ROWS_MAX,
+    };
+    administrator.with_tenants(values).await
+}
+
+pub async fn step(administrator: &Administrator<'_>) -> Outcome<impl Values> {
+    let fields = &administrator.visit.fields;
+    let (text, show) = (|name| fields.typed(name).map(str::to_owned), fields.exact("show"));
+    let path = fields.typed("bucket").map(|path| path.trim_start_matches("s3://").trim_start_matches('/'));
+    let (bucket, prefix) = path.map(|path| path.split_once('/').unwrap_or((path, ""))).unzip();
+    let query = TraceQuery {
+        tenant: text("tenant"),
+        bucket: bucket.map(str::to_owned),
+        prefix: prefix.map(|prefix| prefix.trim_end_matches('*').to_owned()).filter(|prefix| !prefix.is_empty()),
+        access_key_id: text("key"),
+        statuses: text("show").into_iter().filter(|show| show == "errors").collect(),
+        min_duration_ms: show.parse().ok(),
+        cursor: text("cursor"),
+        last: fields.has("last"),
+        ..TraceQuery::default()
+    };
+    let page = administrator.call(endpoints::TraceRequests(query)).await?;
+    let skipped = page.dropped + page.requests.len().saturating_sub(ROWS_MAX) as u64;
+    let row = |request: TracedRequest| {
+        let http = request.http.as_ref();
+        values! { took: http.map(|http| time(http.duration_ms)), causes: http.map(causes), ..request }
+    };
+    let rows: Vec<_> = page.requests.into_iter().rev().take(ROWS_MAX).map(row).collect();
+    Ok(values! { rows, skipped, warnings: page.warnings, cursor: page.cursor })
+}
+
+fn time(milliseconds: f64) -> String {
+    if milliseconds < 1000.0 { format!("{milliseconds:.1} ms") } else { format!("{:.2} s", milliseconds / 1000.0) }
+}
+
+/// Where a request's time went, the largest part first.
+fn causes(TracedExchange { waits, duration_ms, .. }: &TracedExchange) -> Vec<String> {
+    let mut parts = vec![
+        ("Queued", waits.admission_ms),
+        ("Rate limit", waits.rate_limit_ms),
+        ("Metadata", waits.catalog_ms),
+        ("Storage", waits.zones_ms),
+        ("Client or network", waits.client_ms),
+    ];
+    parts.push(("Gateway", duration_ms - parts.iter().map(|(_, part)| part).sum::<f64>()));
+    parts.retain(|(_, part)| *part > duration_ms * SHARE_MIN);
+    parts.sort_by(|(_, one), (_, other)| other.total_cmp(one));
+    parts.into_iter().map(|(name, part)| format!("{name} {}", time(part))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_admin_api::TracedWaits;
+
+    use super::*;
+
+    #[test]
+    fn the_largest_cause_comes_first_and_the_rest_is_the_gateways() {
+        let waits = TracedWaits { catalog_ms: 10.0, zones_ms: 200.0, client_ms: 1500.0, ..TracedWaits::default() };
+        let exchange = TracedExchange { duration_ms: 2000.0, waits, ..TracedExchange::default() };
+        assert_eq!(causes(&exchange), ["Client or network 1.50 s", "Gateway 290.0 ms", "Storage 200.0 ms"]);
+    }
+}
