@@ -182,6 +182,12 @@ clusters:
       retention: 14d
       # Server-side encryption: `AES256` or `aws:kms`. Defaults to the bucket's setting.
       encryption: ""
+      # Suffix of each Cluster's directory in `destination`, such as `pg18`. Change it together with PostgreSQL's major
+      # version.
+      serverNameSuffix: ""
+      # Whether standbys look for archived WAL without loading Barman Cloud, which shortens a failover. A change
+      # restarts PostgreSQL.
+      fastLookups: true
       # Stops backups and discards unarchived WAL, so that an unreachable bucket cannot fill the primary's volume.
       suspend: false
     # Creates the Cluster from the backups in `backup.destination`. It needs a new `name`.

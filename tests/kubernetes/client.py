@@ -14,7 +14,7 @@ from typing import Any
 import boto3
 
 BUCKET = "load"
-INTERVAL = 0.4
+INTERVAL = 0.8
 SECONDS_MAX = 1200
 
 

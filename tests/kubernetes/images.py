@@ -3,6 +3,7 @@
 import hashlib
 import io
 import json
+import os
 import platform
 import re
 import subprocess
@@ -25,6 +26,7 @@ COSI = "localhost/cosi-sidecar:test"
 BARMAN_CLOUD = "localhost/barman-cloud:test"
 # CloudNativePG reads the major version from the tag.
 POSTGRESQL = "localhost/postgresql:15"
+POSTGRESQL_18 = "localhost/postgresql:18"
 # Large parts of PostgreSQL and Python that no test uses.
 OMITTED = re.compile(r"llvmjit|/bitcode/|/man/|/(test|idlelib|tkinter|pip|config-3[^/]*)/|_tkinter|\.opt-\d\.pyc$")
 
@@ -51,7 +53,9 @@ class Image:
         # ldd fails for a static program.
         libraries = subprocess.run(["ldd", source], capture_output=True, text=True).stdout
         for arrow, library in re.findall(r"(=> )?(/\S+) \(0x", libraries):
-            self.files[f"/usr/lib/{Path(library).name}" if arrow else library] = Path(library)
+            # A program from conda-forge finds its own libraries by a relative path.
+            keeps_path = not arrow or (not target and "/conda/" in library)
+            self.files[os.path.normpath(library) if keeps_path else f"/usr/lib/{Path(library).name}"] = Path(library)
 
     def add_tree(self, directory: Path, without: str = "") -> None:
         for child in directory.iterdir():
@@ -154,17 +158,34 @@ def with_barman() -> Image:
     image.files["/usr/bin/python3"] = f'#!/bin/sh\nexec {barman}/python "$@"\n'.encode()
     for file in (barman / "python", barman.parent / "pyvenv.cfg", Path("/etc/os-release")):
         image.add(file)
+    return image
+
+
+def add_postgresql_15(image: Image) -> None:
+    for directory in ("/usr/lib/postgresql/15", "/usr/share/postgresql/15", "/usr/share/zoneinfo/Etc"):
+        image.add_tree(Path(directory))
     image.files["/etc/passwd"] = b"postgres:x:26:26::/var/lib/postgresql:/bin/sh\n"
     image.files["/etc/group"] = b"postgres:x:26:\n"
-    return image
 
 
 def postgresql() -> None:
     """PostgreSQL with barman-cloud, like CloudNativePG's `system` images."""
     image = with_barman()
-    for directory in ("/usr/lib/postgresql/15", "/usr/share/postgresql/15", "/usr/share/zoneinfo/Etc"):
-        image.add_tree(Path(directory))
+    add_postgresql_15(image)
     image.save(POSTGRESQL, User="26", Env=["PATH=/usr/lib/postgresql/15/bin:/usr/bin:/bin", "AWS_EC2_METADATA_DISABLED=true"])
+
+
+def postgresql_18() -> Path:
+    """Like a `standard` image. pg_upgrade also starts the old server, which needs its libraries."""
+    image, prefix = Image(), setting("POSTGRESQL_18").parents[1]
+    image.add_busybox()
+    add_postgresql_15(image)
+    image.add_tree(prefix / "share/zoneinfo/Etc")
+    for package in [*prefix.glob("conda-meta/postgresql-*.json"), *prefix.glob("conda-meta/libpq-*.json")]:
+        for file in json.loads(package.read_text())["files"]:
+            if not file.startswith("include/") and not OMITTED.search(file):
+                image.add(prefix / file)
+    return image.save(POSTGRESQL_18, User="26", Env=[f"PATH={prefix}/bin:/bin"])
 
 
 def barman_cloud() -> None:

@@ -27,7 +27,7 @@ from commands import (
 )
 from images import ARCHIVES, TOOLBOX
 
-VOLUMES = 6
+VOLUMES = 8
 KUBELET = {
     "apiVersion": "kubelet.config.k8s.io/v1beta1",
     "kind": "KubeletConfiguration",
@@ -104,6 +104,9 @@ class Node:
 
     def resume(self) -> None:
         sandbox.set_freezer(self.name, "THAWED")
+
+    def load(self, image: Path) -> None:
+        run("nsenter", "--mount", f"--target={self.pid}", "ctr", "--namespace=k8s.io", "images", "import", image)
 
     def volumes(self) -> list[dict[str, Any]]:
         """Creates directories and returns their PersistentVolumes."""

@@ -30,10 +30,10 @@ class Restoring(Scenario):
             self.assertEqual(self.s3.get_object(Bucket=BUCKET, Key=key)["Body"].read(), body(key))
         return keys
 
-    def restore(self, old: str, new: str, point: str = "") -> None:
+    def restore(self, old: str, new: str, point: str = "", values: str = "") -> None:
         started = time.monotonic()
         for block in ("restore", "wait for the recovery", "start the gateways"):
-            documented(backups.GUIDE, block, f"OLD={old} NEW={new} TIME={point}")
+            documented(backups.GUIDE, block, f"OLD={old} NEW={new} TIME={point} VALUES={values}")
         wait_for("the takeover", lambda: admin("catalog restored"))
         release.wait_until_ready()
         report(f"measured: restore {old} to {point or 'the latest state'}: {time.monotonic() - started:.0f} s")

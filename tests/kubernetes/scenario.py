@@ -161,7 +161,7 @@ class Scenario(unittest.TestCase):
         marker, path = STATE / "running", LOGS / f"history-{time.time_ns()}.json"
         command = [sys.executable, str(REPOSITORY / "tests/lab/continuity.py"), str(marker), str(flood_threads), *gateways]
         # At the lab's rate, this client alone would take a core from the nodes.
-        environment = os.environ | {"AWS_ENDPOINT_URL": BALANCER, "CAIRN_TEST_INTERVAL_SECONDS": "2.5"}
+        environment = os.environ | {"AWS_ENDPOINT_URL": BALANCER, "CAIRN_TEST_INTERVAL_SECONDS": "6"}
         with path.open("w") as output, subprocess.Popen(command, stdout=output, env=environment) as process:
             try:
                 wait_for("the clients", marker.exists)

@@ -1,23 +1,61 @@
-"""`helm upgrade` from a released chart and binary, on three nodes. xtask installs the release that the test's name gives."""
+"""`helm upgrade` on three nodes: to a new PostgreSQL, or from the release in the test's name, which xtask installs."""
 
+import json
 from datetime import datetime
 
 import backups
 import images
 import release
 from client import BUCKET
-from commands import REPOSITORY, CommandError, get, run, wait_for
+from commands import REPOSITORY, ZONES, CommandError, get, kubectl, report, run, wait_for
+from node import Node
 from restoring import Restoring
-from scenario import admin, documented
+from scenario import admin, documented, node_of, node_other_than, primary, switch_over
 
 UPGRADE = "helm", "upgrade", "cairn", release.CHART, "--reuse-values"
+VALUES = "clusters.cloudNativePG"
 
 
 def instances() -> set[str]:
     return {pod["metadata"]["uid"] for pod in get("pods --selector=cnpg.io/podRole=instance")["items"]}
 
 
+def pod_settings() -> list[object]:
+    """The fields of the Cluster that a newer chart may change, at the cost of a restart."""
+    spec = get("clusters/cairn-catalog")["spec"]
+    return [spec["probes"], spec.get("env")]
+
+
 class Upgrade(Restoring):
+    def test_postgresql(self) -> None:
+        """The upgrade needs no review (P5), and the backups of both major versions can be restored."""
+        backups.enable()
+        # The old archive gets a timeline history, whose name the new version will use again.
+        switch_over(node_other_than(node_of(primary())))
+        before = self.write_objects("before", 2)
+        backups.wait_until_restorable("writes to PostgreSQL 15")
+        self.upgrade_postgresql()
+        after = self.write_objects("after", 2)
+        backups.wait_until_restorable("writes to PostgreSQL 18")
+        self.restore("cairn-catalog", "catalog-2")
+        self.assertEqual((self.readable("before"), self.readable("after")), (set(before), set(after)))
+        kubectl("delete clusters.postgresql.cnpg.io cairn-catalog")
+        earlier = f"{VALUES}.spec.imageName={images.POSTGRESQL},{VALUES}.backup.serverNameSuffix="
+        self.restore("cairn-catalog", "catalog-3", values=earlier)
+        self.assertEqual((self.readable("before"), self.readable("after")), (set(before), set()))
+
+    def upgrade_postgresql(self) -> None:
+        image = images.postgresql_18()
+        for node in map(Node, ZONES):
+            node.load(image)
+        with self.assertRaisesRegex(CommandError, "would overwrite the archived WAL"):
+            run(*UPGRADE, f"--set={VALUES}.spec.imageName={images.POSTGRESQL_18}")
+        started = backups.now()
+        documented("operations/kubernetes.md", "upgrade PostgreSQL", f"MAJOR=18 IMAGE={images.POSTGRESQL_18}")
+        release.wait_until_ready()
+        report(f"measured: upgrade PostgreSQL: {(backups.now() - started).total_seconds():.0f} s")
+        self.assertFalse(json.loads(admin("--json catalog status"))["mayLack"], "the catalog awaits review (P5)")
+
     def test_from_latest(self) -> None:
         """The release has the built-in backup. A restore from its base backup crosses the move to the plugin."""
         version = get("service/cairn")["metadata"]["labels"]["app.kubernetes.io/version"]
@@ -45,11 +83,11 @@ class Upgrade(Restoring):
         return {entry["Key"]: entry["ETag"] for page in pages for entry in page["Contents"]}
 
     def upgrade(self, warning: str) -> None:
-        old, probes = instances(), get("clusters/cairn-catalog")["spec"]["probes"]
+        old, settings = instances(), pod_settings()
         with self.under_load("helm upgrade"):
             self.assertIn(warning, run(*UPGRADE, "--set=image.tag=current"))
-            if get("clusters/cairn-catalog")["spec"]["probes"] != probes:
-                wait_for("CloudNativePG to apply the new probes", lambda: not old & instances())
+            if pod_settings() != settings:
+                wait_for("CloudNativePG to apply the new settings", lambda: not old & instances())
                 old = instances()
             release.wait_until_ready()
             admin("upgrade finalize")

@@ -25,6 +25,16 @@ the same files to the same directory, so either restores the backups of the othe
 {{ (.Values.clusters.cloudNativePG.restore).from | default "" }}
 {{- end }}
 
+{{- /* The Cluster's directory in the destination, which Barman Cloud calls the server name. */ -}}
+{{- define "cairn.serverName" -}}
+{{ list (include "cairn.databaseName" .) (.Values.clusters.cloudNativePG.backup).serverNameSuffix | compact | join "-" }}
+{{- end }}
+
+{{- /* The directory that a restore reads. */ -}}
+{{- define "cairn.restoreServerName" -}}
+{{ list (include "cairn.restoreSource" .) (.Values.clusters.cloudNativePG.backup).serverNameSuffix | compact | join "-" }}
+{{- end }}
+
 {{- /* The location of the backups. CloudNativePG gives each Cluster a directory in it. */ -}}
 {{- define "cairn.objectStore" -}}
 {{- with include "cairn.backup" . | fromYaml -}}
@@ -88,9 +98,32 @@ backup:
   {{- /* A server-side apply that empties an object turns it into null, which the API server refuses. */ -}}
   {{- if not .spec.backup }}{{ $_ := unset .spec "backup" }}{{ end -}}
 {{- end -}}
+{{- $directory := dict -}}
+{{- if (include "cairn.backup" .root | fromYaml).serverNameSuffix }}{{ $directory = dict "serverName" (include "cairn.serverName" .root) }}{{ end -}}
 {{- if and $plugin $isArchiving -}}
-  {{- $entry := dict "name" $plugin "enabled" true "isWALArchiver" true "parameters" (dict "barmanObjectName" (include "cairn.databaseName" .root)) -}}
+  {{- $parameters := set $directory "barmanObjectName" (include "cairn.databaseName" .root) -}}
+  {{- $entry := dict "name" $plugin "enabled" true "isWALArchiver" true "parameters" $parameters -}}
   {{- $_ := set .spec "plugins" (append (.spec.plugins | default list) $entry) -}}
+{{- else if $isArchiving -}}
+  {{- $_ := merge .spec.backup.barmanObjectStore $directory -}}
+{{- end -}}
+{{- end }}
+
+{{- /*
+Makes Python load files/wal_lookup.py in the instances (ADR 73). The plugin's sidecar inherits their variables and mounts. Takes
+`root` and `spec`.
+*/ -}}
+{{- define "cairn.addWalLookup" -}}
+{{- $backup := include "cairn.backup" .root | fromYaml -}}
+{{- $isWanted := and $backup.destination (dig "fastLookups" true $backup) -}}
+{{- range .spec.env }}{{ if eq .name "PYTHONPATH" }}{{ $isWanted = false }}{{ end }}{{ end -}}
+{{- if $isWanted -}}
+  {{- $_ := set .spec "env" (append (.spec.env | default list) (dict "name" "PYTHONPATH" "value" "/projected/cairn")) -}}
+  {{- /* It is optional, because the Cluster outlives the release. */ -}}
+  {{- $items := list (dict "key" "wal_lookup.py" "path" "cairn/sitecustomize.py") -}}
+  {{- $source := dict "configMap" (dict "name" (printf "%s-wal-lookup" (include "cairn.name" .root)) "optional" true "items" $items) -}}
+  {{- $volume := .spec.projectedVolumeTemplate | default dict -}}
+  {{- $_ := set .spec "projectedVolumeTemplate" (set $volume "sources" (append ($volume.sources | default list) $source)) -}}
 {{- end -}}
 {{- end }}
 
@@ -111,9 +144,10 @@ name: {{ include "cairn.restoreSource" . | quote }}
 {{- if include "cairn.backupPlugin" . }}
 plugin:
   name: {{ include "cairn.backupPlugin" . }}
-  parameters: {barmanObjectName: {{ include "cairn.databaseName" . }}-restore, serverName: {{ include "cairn.restoreSource" . | quote }}}
+  parameters: {barmanObjectName: {{ include "cairn.databaseName" . }}-restore, serverName: {{ include "cairn.restoreServerName" . | quote }}}
 {{- else }}
 barmanObjectStore: {{- include "cairn.restoreStore" . | nindent 2 }}
+  serverName: {{ include "cairn.restoreServerName" . | quote }}
 {{- end }}
 {{- end }}
 
@@ -205,6 +239,9 @@ cannot see the operator, which needs cluster-wide permissions.
   {{- end -}}
   {{- if not (regexMatch "^[1-9][0-9]*[dw]$" (toString .retention)) -}}
     {{- fail (printf "%s.retention: %q is not a number of days or weeks, such as 14d or 4w" $key (toString .retention)) -}}
+  {{- end -}}
+  {{- if not (regexMatch "^[A-Za-z0-9._-]*$" (.serverNameSuffix | default "" | toString)) -}}
+    {{- fail (printf "%s.serverNameSuffix: %q is not a name such as pg18. Use letters, digits, dots, hyphens and underscores" $key .serverNameSuffix) -}}
   {{- end -}}
   {{- $store := dig "backup" "barmanObjectStore" dict $spec | default dict -}}
   {{- range keys (omit $store "wal" "data" "tags" "historyTags") | sortAlpha -}}

@@ -88,6 +88,7 @@ its webhook are its replicas.
 {{- $spec := mergeOverwrite (include "cairn.databaseDefaults" . | fromYaml) (include "cairn.backupSpec" . | fromYaml) -}}
 {{- $spec = mergeOverwrite $spec (deepCopy .Values.clusters.cloudNativePG.spec) -}}
 {{- include "cairn.selectArchiver" (dict "root" . "spec" $spec) -}}
+{{- include "cairn.addWalLookup" (dict "root" . "spec" $spec) -}}
 {{- if include "cairn.restoreSource" . -}}
   {{- $_ := set $spec "externalClusters" (append ($spec.externalClusters | default list) (include "cairn.restoreCluster" . | fromYaml)) -}}
 {{- end -}}
@@ -119,12 +120,7 @@ restored one gets that of the Cluster that it replaces. Without lookups the Clus
 */ -}}
 {{- define "cairn.databaseSizes" -}}
 {{- $root := .root -}}
-{{- $existing := dict -}}
-{{- if $root.Capabilities.APIVersions.Has "postgresql.cnpg.io/v1" -}}
-  {{- range $name := list (include "cairn.databaseName" $root) (include "cairn.databaseInUse" $root) | compact -}}
-    {{- $existing = $existing | default (lookup "postgresql.cnpg.io/v1" "Cluster" $root.Release.Namespace $name) -}}
-  {{- end -}}
-{{- end -}}
+{{- $existing := include "cairn.existingDatabase" $root | fromJson -}}
 {{- $sizes := pick (dig "spec" "postgresql" "parameters" dict $existing) "shared_buffers" "max_wal_size" -}}
 {{- if and (not $existing) (or (include "cairn.clusterFields" $root | fromJson) (lookup "v1" "ConfigMap" $root.Release.Namespace "kube-root-ca.crt")) -}}
   {{- /* CloudNativePG refuses buffers above the request. PostgreSQL's defaults are the lower bounds. */ -}}
@@ -197,12 +193,9 @@ then, so the chart leaves the image to CloudNativePG, which chooses it once.
 */ -}}
 {{- define "cairn.databaseImage" -}}
 {{- $hasApi := .Capabilities.APIVersions.Has "postgresql.cnpg.io/v1" -}}
-{{- $existing := dict -}}
+{{- $existing := include "cairn.existingDatabase" . | fromJson -}}
 {{- $isNew := and .Release.IsInstall (not $hasApi) -}}
 {{- if $hasApi -}}
-  {{- range $name := list (include "cairn.databaseName" .) (include "cairn.databaseInUse" .) | compact -}}
-    {{- $existing = $existing | default (lookup "postgresql.cnpg.io/v1" "Cluster" $.Release.Namespace $name) -}}
-  {{- end -}}
   {{- $isNew = or (include "cairn.clusterFields" . | fromJson) (lookup "v1" "ConfigMap" .Release.Namespace "kube-root-ca.crt") -}}
 {{- end -}}
 {{- if $existing -}}
@@ -252,6 +245,17 @@ yes
 {{- $config := dig "data" "cairn.toml" "" (lookup "v1" "ConfigMap" .Release.Namespace (include "cairn.name" .)) -}}
 {{- $host := "host=([a-z0-9-]+)-(rw|instances) port=5432 " -}}
 {{- regexReplaceAll $host (regexFind $host $config) "${1}" -}}
+{{- end }}
+
+{{- /* The Cluster as it exists, or else the one that it replaces, as JSON. It is empty without lookups. */ -}}
+{{- define "cairn.existingDatabase" -}}
+{{- $existing := dict -}}
+{{- if .Capabilities.APIVersions.Has "postgresql.cnpg.io/v1" -}}
+  {{- range $name := list (include "cairn.databaseName" .) (include "cairn.databaseInUse" .) | compact | uniq -}}
+    {{- $existing = $existing | default (lookup "postgresql.cnpg.io/v1" "Cluster" $.Release.Namespace $name) -}}
+  {{- end -}}
+{{- end -}}
+{{- toJson $existing -}}
 {{- end }}
 
 {{- /* CloudNativePG accepts one bootstrap method, and each method defaults to a database and an owner named "app". */ -}}

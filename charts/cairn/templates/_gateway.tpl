@@ -81,8 +81,8 @@ spec:
   # The gateway uses the Kubernetes API only for workload identity and the witness, through its own volume.
   automountServiceAccountToken: false
   enableServiceLinks: false
-  # The preStop sleep, the shutdown timeout for running requests, and 25 s to close the store.
-  terminationGracePeriodSeconds: {{ add 5 $shutdown 25 }}
+  # The preStop sleep, the shutdown timeout for running requests, 15 s to flush the logs and the history, and 25 s to close the store.
+  terminationGracePeriodSeconds: {{ add 5 $shutdown 15 25 }}
   {{- with .image.pullSecrets }}
   imagePullSecrets: {{ toYaml . | nindent 4 }}
   {{- end }}

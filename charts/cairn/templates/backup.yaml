@@ -40,7 +40,7 @@ spec:
           command:
             - python3
             - /etc/cairn/script/report_backup.py
-            - {{ printf "%s/%s" $backup.destination $cluster | quote }}
+            - {{ printf "%s/%s" $backup.destination (include "cairn.serverName" .) | quote }}
             {{- with $backup.endpoint }}
             - {{ printf "--endpoint=%s" . | quote }}
             {{- end }}
@@ -66,7 +66,7 @@ spec:
             - {name: AWS_CA_BUNDLE, value: /etc/cairn/s3-ca/ca.crt}
             {{- end }}
             {{- /* Such as the proxy through which the instances reach the bucket. */}}
-            {{- with $spec.env }}{{ toYaml . | nindent 12 }}{{ end }}
+            {{- with (.Values.clusters.cloudNativePG.spec).env }}{{ toYaml . | nindent 12 }}{{ end }}
           resources:
             requests: {cpu: 10m, memory: 96Mi}
             limits: {memory: 512Mi}
@@ -95,6 +95,14 @@ metadata:
   labels: {{- $labels | nindent 4 }}
 data:
   report_backup.py: {{ quote $script }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "cairn.name" . }}-wal-lookup
+  labels: {{- $labels | nindent 4 }}
+data:
+  wal_lookup.py: {{ .Files.Get "files/wal_lookup.py" | quote }}
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -166,8 +174,8 @@ data:
 apiVersion: postgresql.cnpg.io/v1
 kind: ScheduledBackup
 metadata:
-  # Another Cluster or destination gives another name, and so an immediate backup.
-  name: {{ $cluster }}-{{ print $backup.endpoint $backup.destination | sha256sum | trunc 6 }}
+  # Another Cluster or directory gives another name, and so an immediate backup.
+  name: {{ $cluster }}-{{ print $backup.endpoint $backup.destination ($backup.serverNameSuffix | default "") | sha256sum | trunc 6 }}
   labels: {{- $labels | nindent 4 }}
 spec:
   {{- include "cairn.baseBackup" . | nindent 2 }}

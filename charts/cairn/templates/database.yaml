@@ -10,6 +10,7 @@ metadata:
   annotations:
     # It holds all object names, versions and access keys.
     helm.sh/resource-policy: keep
+    cairn/archives: {{ include "cairn.checkedArchives" . | quote }}
 spec: {{- include "cairn.databaseSpec" . | nindent 2 }}
 ---
 apiVersion: v1
