@@ -32,7 +32,8 @@ pub(super) struct Snapshot {
     pub commits: Vec<(i64, i64)>,
     /// Catalog time, in milliseconds.
     pub time_ms: u64,
-    instance: Option<ServerInstance>,
+    /// The server that acknowledged the last heartbeat.
+    pub instance: Option<ServerInstance>,
 }
 
 impl Snapshot {

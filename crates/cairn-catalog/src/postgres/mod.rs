@@ -26,6 +26,7 @@ mod inspect;
 mod locks;
 mod lookups;
 mod machine;
+mod major_upgrade;
 mod members;
 mod outage;
 mod patroni;

@@ -39,6 +39,8 @@ const VOTES: &str = "cairn-failover";
 const FENCE_VOTES: usize = 2;
 
 const NO_LEADER: &str = "no member holds the leader lock";
+const FAILSAFE: &str = "no member holds the leader lock. Patroni's failsafe_mode can keep a primary running without it, but \
+    gateways cannot verify that primary. Repair Patroni's access to etcd, and turn failsafe_mode off";
 const PAUSED: &str = "Patroni is paused, so a manual promotion could lose any write; writes continue after `patronictl resume`";
 
 /// Where Patroni keeps its leader lock.
@@ -237,7 +239,7 @@ fn read(response: &Value, prefix: &str) -> Result<LeaderState, String> {
     if !matches!(settings["pause"], Value::Null | Value::Bool(false)) {
         return Err(PAUSED.to_owned());
     }
-    let lock = rows(0).first().ok_or(NO_LEADER)?;
+    let lock = rows(0).first().ok_or(if is_on(&settings["failsafe_mode"]) { FAILSAFE } else { NO_LEADER })?;
     let leader = String::from_utf8(row(lock)?.1.to_vec()).map_err(|_| parse_error("the leader's name"))?;
     let name = format!("{prefix}members/{leader}");
     let member = rows(2).iter().find(|member| row(member).is_ok_and(|(key, _)| key == name));

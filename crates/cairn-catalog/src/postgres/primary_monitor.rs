@@ -142,10 +142,12 @@ fn membership(row: &tokio_postgres::Row) -> Option<Membership> {
 
 /// Waits until the primary shows every commit that a gateway may have read from a standby (P6). Such a commit has been running
 /// for longer than a lease. The standby's acknowledgement has released it, but its backend may not have been scheduled yet. A
-/// backend that waits for a lock or for its client is not committing.
+/// backend that waits for a lock or for its client is not committing. During a rotation of the passwords, other gateways log in
+/// as other members of the same role (ADR 75).
 async fn await_delayed_commits(connection: &Connection) -> Result<(), Failure> {
     let query = format!(
-        "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND usename = session_user \
+        "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND (usename IN (session_user, current_user) \
+         OR usesysid IN (SELECT member FROM pg_auth_members WHERE pg_get_userbyid(roleid) = current_user)) \
          AND backend_xid IS NOT NULL AND state = 'active' AND coalesce(wait_event_type, '') NOT IN ('Lock', 'Client') \
          AND query_start < clock_timestamp() - interval '{} ms')",
         LEASE_DURATION.as_millis()
@@ -211,6 +213,7 @@ impl PrimaryMonitor {
         let (sent, monotonic) = (Instant::now(), clock.monotonic());
         let proposed = self.time.lock().propose(monotonic, clock.wall()).cast_signed();
         let acked = self.acked.lock().snapshot(sent);
+        super::major_upgrade::attest(connection, &acked).await?;
         let known_ms = acked.time_ms.cast_signed();
         let known_timeline = acked.timeline_of(primary.instance.system);
         let (lanes, numbers): (Vec<i64>, Vec<i64>) = acked.commits.iter().map(|(lane, number)| (*lane, *number)).unzip();

@@ -12,7 +12,7 @@ use cairn_types::records::Versioning;
 use cairn_types::{BlobId, ChunkId, ZoneIndex};
 
 use crate::common::{assert_consistent, assert_unavailable, current, gateway, names, open_session, prepare, put, until};
-use crate::server::server;
+use crate::server::{Server, server};
 
 /// R2: a sequence cache would give a later version a lower number. P1: a non-volatile function would see the state from before
 /// its locks. No key is compared by locale.
@@ -134,6 +134,24 @@ async fn a_catalog_that_has_lost_commits_collects_nothing() {
     // A dump that is restored into another server is detected by the system identifier.
     observer.batch_execute("UPDATE rolled_back.identity SET system = system + 1").await.expect("another server");
     until("the change of server is detected", async || one.machine().has_unreviewed_loss().await.expect("a response")).await;
+}
+
+/// P5: only a gateway that finds all its commits, in rows that `pg_upgrade` has kept, attests a new system identifier.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "suite: postgres"]
+async fn pg_upgrade_needs_no_review_unless_a_commit_may_be_missing() {
+    let mut server = Server::start();
+    let mut catalogs = Vec::new();
+    for schema in ["complete", "behind", "reloaded"] {
+        let catalog = gateway(server.migrated(schema).await);
+        prepare(&catalog, Versioning::Unversioned).await;
+        catalogs.push((schema, catalog));
+    }
+    server.upgrade("UPDATE behind.lanes SET committed = 0; UPDATE reloaded.clock SET catalog_ms = catalog_ms");
+    for (schema, catalog) in catalogs {
+        open_session(&catalog).await;
+        assert_eq!(catalog.machine().has_unreviewed_loss().await, Ok(schema != "complete"), "{schema}");
+    }
 }
 
 /// The gateway's role needs to own only its schema.

@@ -160,6 +160,24 @@ impl Server {
         self.wait(&home, "5432");
     }
 
+    /// Replaces the server with a new cluster that has its data. `change` runs there before anything can connect.
+    pub fn upgrade(&mut self, change: &str) {
+        let (home, directory) = (self.directory.path().join("home"), programs().display().to_string());
+        let run = |name: &str, arguments: &[&str]| {
+            assert!(program(&home, name).args(arguments).status().expect(name).success(), "{name} failed");
+        };
+        run("initdb", &["--auth=trust", "--username=cairn", "--encoding=UTF8", "--locale=C.UTF-8", "--no-sync", "new"]);
+        run("pg_ctl", &["stop", "-D", "data", "-m", "fast"]);
+        run("pg_upgrade", &["-b", &directory, "-d", "data", "-D", "new", "-U", "cairn", "--no-sync"]);
+        std::fs::remove_dir_all(home.join("data")).expect("the old cluster");
+        std::fs::rename(home.join("new"), home.join("data")).expect("the new cluster");
+        std::fs::write(home.join("statement"), format!("{change}\n")).expect("a file");
+        let mut alone = program(&home, "postgres");
+        alone.args(["--single", "-F", "-D", "data", "-c", "exit_on_error=on", "postgres"]);
+        assert!(alone.stdin(std::fs::File::open(home.join("statement")).expect("a file")).status().expect("postgres").success());
+        self.restart();
+    }
+
     /// Lets a standby run a statement on its own history, while nothing can connect to it. It then returns as a standby.
     pub fn diverge(&mut self, statement: &str) {
         let home = self.directory.path().join("home");

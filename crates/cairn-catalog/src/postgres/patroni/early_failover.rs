@@ -22,7 +22,7 @@ impl Patroni {
     async fn vote_against(&self, primary: &Primary, has_no_leases: BoxFuture<'_, bool>) -> Result<bool, String> {
         let Some(zone) = &self.voting_zone else { return Ok(false) };
         let state = match self.state().await {
-            Err(reason) if reason == NO_LEADER => return Ok(false),
+            Err(reason) if reason.starts_with(NO_LEADER) => return Ok(false),
             state => state?,
         };
         if state.is_led_by(primary).await.is_err() {

@@ -67,6 +67,12 @@ fn keys_have_the_prefix_that_patroni_uses() {
     }
 }
 
+#[test]
+fn a_missing_lock_is_explained_by_failsafe_mode() {
+    let reason = read(&response(None, r#"{"failsafe_mode":true}"#, &[ONE]), PREFIX).expect_err("no leader");
+    assert!(reason.starts_with(NO_LEADER) && reason.contains("turn failsafe_mode off"), "{reason}");
+}
+
 /// P4.
 #[test]
 fn confirms_no_leader_without_an_enforced_lock() {
