@@ -13,7 +13,7 @@ host='' address='' identity='' volume_mib='' backup_path='' services=''
 programs=/usr/local/lib/cairn
 systemd=/etc/systemd/system
 tool=/usr/local/sbin/cairn-host
-problems=0 links='' devices='' started='' outdated='' processes=''
+problems=0 links='' devices='' started='' outdated='' processes='' found='' postgresql=''
 
 problem() {
     echo "error: $*" >&2
@@ -57,6 +57,12 @@ program() {
     links="$links $1=$path"
 }
 
+# dependency TITLE NAME ADVICE ARGUMENT: a program in cairn-host/versions.json.
+dependency() {
+    program "$2" "$3" 0 "$4"
+    found="$found $1=$version"
+}
+
 # check_etcd_support PATRONI: Debian's package accepts the client of any one store, and apt may choose that of Consul.
 check_etcd_support() {
     python=$(head -n 1 "$1" | sed -n 's/^#! *\(.*python.*\)/\1/p')
@@ -69,20 +75,35 @@ check_programs() {
     program cairn "Install the package cairn, or its tarball (docs/getting-started/install.md)." 0.4.0 --version
     require python3 /usr/bin/python3 "Install the package python3." 3.9 --version
     [ -d etc/seaweedfs ] || return 0
-    program weed "Put it in /usr/local/bin, from a SeaweedFS release or the conda-forge package seaweedfs." 4.18 version
+    dependency SeaweedFS weed "Put it in /usr/local/bin, from a SeaweedFS release or the conda-forge package seaweedfs." version
     [ -d etc/patroni ] || return 0
-    program patroni "Install the package patroni from Debian 13 or PostgreSQL's repository, or patroni[etcd3] from PyPI." 4.0 --version
+    dependency Patroni patroni "Install the package patroni from Debian 13 or PostgreSQL's repository, or patroni[etcd3] from PyPI." --version
     [ -z "$version" ] || check_etcd_support "$path"
     links="$links patronictl=$(dirname "$(readlink -f "$path")")/patronictl"
-    [ ! -d etc/backup ] || program pgbackrest "Install the package pgbackrest." 2.45 version
-    program etcd "Install the package etcd-server (Debian, Ubuntu) or etcd." 3.4 --version
-    case $version in 3.4.*) fixed=3.4.31 ;; *) fixed=3.5.13 ;; esac
-    is_at_least "${version:-$fixed}" $fixed || echo "warning: upgrade etcd $version to $fixed or later, which fix errors in its leases." >&2
-    # The data files belong to one major version, so an installed host keeps its own.
-    postgresql=$(readlink "$programs/postgresql" || find /usr/lib/postgresql/*/bin /usr/pgsql-*/bin -name initdb -printf '%h\n' 2>/dev/null | sort --version-sort | tail -n 1)
+    [ ! -d etc/backup ] || dependency pgBackRest pgbackrest "Install the package pgbackrest." version
+    dependency etcd etcd "Install the package etcd-server (Debian, Ubuntu) or etcd." --version
+    # A new cluster gets the newest version. check_cluster finds that of an existing one.
+    postgresql=$(readlink -e "$programs/postgresql" || find /usr/lib/postgresql/*/bin /usr/pgsql-*/bin -name initdb -printf '%h\n' 2>/dev/null | sort --version-sort | tail -n 1)
     postgresql=${postgresql:-$(dirname "$(command -v initdb || echo /missing/initdb)")}
-    require PostgreSQL "$postgresql/initdb" "Install the package postgresql (Debian, Ubuntu) or postgresql-server." 15 --version
-    links="$links postgresql=$postgresql"
+    require PostgreSQL "$postgresql/initdb" "Install the package postgresql (Debian, Ubuntu) or postgresql-server." 0 --version
+}
+
+check_cluster() {
+    # shellcheck disable=SC2086 # Each program is one argument.
+    postgresql=$(/usr/bin/python3 -BEs cairn-host/main.py check-before etc "$postgresql" $found) || problems=$((problems + 1))
+    [ -z "$postgresql" ] || links="$links postgresql=$postgresql"
+}
+
+# Whether these files are for another step of a rotation of the secrets.
+rotates() {
+    [ "$(cat etc/rotation)" != "$(head -n 1 /etc/cairn/rotation 2>/dev/null || echo 0)" ]
+}
+
+# The step counts as installed only after all its files. The services that run now may have read the earlier ones.
+record_rotation() {
+    { cat etc/rotation && systemctl show --value --property InvocationID 'cairn*.service'; } >/etc/cairn/rotation.new
+    sync --file-system /etc/cairn
+    mv /etc/cairn/rotation.new /etc/cairn/rotation
 }
 
 check_directory() {
@@ -147,9 +168,11 @@ check_host() {
     if keys_in /etc/cairn/gateway/master-key | grep -qvixFf "$keys"; then
         problem "/etc/cairn/gateway/master-key has a key that secrets/master-key lacks. Add it there, or delete it here if it is retired."
     fi
-    check_secret gateway/ca.crt . "CA certificate"
-    check_secret gateway/postgresql-password . "database password"
-    check_secret patroni/patroni.yml '^ *password:' "database password"
+    if ! rotates; then
+        check_secret gateway/ca.crt . "CA certificate"
+        check_secret gateway/postgresql-password . "database password"
+        check_secret patroni/patroni.yml '^ *password:' "database password"
+    fi
     [ ! -d etc/backup ] || check_secret backup/pgbackrest.conf '^repo1-cipher-pass' "backup passphrase"
     [ -z "$rejoins" ] || [ -d etc/etcd ] || problem "--rejoin is for a zone's first host. Install $host without it."
 }
@@ -264,6 +287,7 @@ check_host
 check_programs
 each check_directory
 [ -z "$backup_path" ] || check_backup_path
+[ $problems != 0 ] || check_cluster
 if [ $problems != 0 ]; then
     echo "Nothing was changed." >&2
     exit 1
@@ -279,6 +303,8 @@ for file in cairn-host/*; do
     put "$file" "$programs/host/${file##*/}" root 755
 done
 ln -sfn "$programs/host/main.py" "$tool"
+# A new host has no earlier step, even if this run is interrupted.
+[ -e /etc/cairn/host.json ] || record_rotation
 put etc/host.json /etc/cairn/host.json root 644
 each install_service
 [ -z "$backup_path" ] || install_backup_path
@@ -286,7 +312,9 @@ if [ -e /etc/cairn/cairn.toml ] && ! cmp -s etc/cairn.toml /etc/cairn/cairn.toml
     cp -p /etc/cairn/cairn.toml /etc/cairn/cairn.toml.previous
 fi
 put etc/cairn.toml /etc/cairn/cairn.toml root 644
-install -d -m 755 /etc/sysctl.d
+! rotates || record_rotation
+install -d -m 755 /etc/sysctl.d /etc/needrestart/conf.d
+put needrestart.conf /etc/needrestart/conf.d/cairn.conf root 644
 put sysctl.conf /etc/sysctl.d/60-cairn.conf root 644
 sysctl --quiet --load /etc/sysctl.d/60-cairn.conf ||
     echo "warning: cannot apply /etc/sysctl.d/60-cairn.conf. In a container, set it on the host. Until then, writes are slower." >&2

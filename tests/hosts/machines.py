@@ -18,6 +18,8 @@ from typing import Any
 # The addresses of the getting-started page. The workstation also runs the load balancer and the outside store.
 WORKSTATION = "10.0.9.10"
 BASE_PACKAGES = "systemd,systemd-sysv,dbus,sudo,openssh-server,ca-certificates"
+# Debian 13 has no package of it. Nothing finds it here until a scenario links it.
+POSTGRESQL_18 = "/opt/postgresql-18"
 # EXT4_IOC_SHUTDOWN, and its flag that flushes neither data nor the journal.
 SHUTDOWN, NO_LOG_FLUSH = 0x8004587D, 2
 
@@ -72,6 +74,9 @@ def build_system(packages: list[str]) -> None:
         fresh = 'rm -rf --one-file-system "$SYSTEM"; mkdir -p "$SYSTEM"; cd "$SYSTEM"'
         sh(f"{fresh}\n{script}", timeout=1800, SYSTEM=str(system()))
         stamp.write_text(script)
+    create = "micromamba create --yes --quiet --override-channels --channel conda-forge --always-copy postgresql==18.6"
+    if not Path(f"{system()}/root{POSTGRESQL_18}/bin/postgres").exists():
+        sh(f'{create} --prefix "$SYSTEM/root{POSTGRESQL_18}" --relocate-prefix {POSTGRESQL_18}', SYSTEM=str(system()))
 
 
 def build_package(repository: Path, binary: str, version: str) -> None:

@@ -1,13 +1,12 @@
 """Restores of the catalog, and the reviews that follow them."""
 
-import subprocess
 import time
 from pathlib import Path
 
 import load
 import machines
 import pytest
-from machines import WORKSTATION, Host, eventually, sh
+from machines import WORKSTATION, eventually, sh
 from three_hosts import (
     DATABASE,
     GENEVA,
@@ -15,32 +14,17 @@ from three_hosts import (
     backed_up,
     block,
     boot,
-    catalog,
     each,
     follow_steps,
     healthy,
     old_directories,
     others,
     primary,
+    restore,
     review,
 )
 
 pytestmark = pytest.mark.usefixtures("store")
-
-
-def restore(host: Host, options: str, starts: list[Host]) -> None:
-    """Runs the restore in a terminal, and responds to it as the page says."""
-    command = host.ssh(f"{block('restore-catalog').strip()} {options}", terminal=True)
-    with subprocess.Popen(["timeout", "600", *command], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
-        output = ""
-        for line in process.stdout:
-            output += line
-            if "Later writes disappear" in line:
-                print("yes", file=process.stdin, flush=True)
-            if "The catalog is restored" in line:
-                each(lambda other: other.run(block("start-catalog")), starts)
-    assert process.returncode == 0 and "cairn admin catalog reviewed" in output, output
-    assert catalog(host)["mayLack"]
 
 
 def test_restore_to_a_time() -> None:

@@ -8,6 +8,7 @@ import json
 import os
 import re
 import shlex
+import subprocess
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -145,6 +146,21 @@ def install(variable: str = "CAIRN_TEST_BINARY") -> None:
     LUCERNE.run(block("install"))
     start_clients()
     backed_up()
+
+
+def restore(host: Host, options: str, starts: list[Host]) -> None:
+    """Runs the restore in a terminal, and responds to it as the page says."""
+    command = host.ssh(f"{block('restore-catalog').strip()} {options}", terminal=True)
+    with subprocess.Popen(["timeout", "600", *command], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+        output = ""
+        for line in process.stdout:
+            output += line
+            if "Later writes disappear" in line:
+                print("yes", file=process.stdin, flush=True)
+            if "The catalog is restored" in line:
+                each(lambda other: other.run(block("start-catalog")), starts)
+    assert process.returncode == 0 and "cairn admin catalog reviewed" in output, output
+    assert catalog(host)["mayLack"]
 
 
 def review(host: Host) -> None:

@@ -53,6 +53,19 @@ class Backup:
     # pgBackRest finishes a backup whose pages have wrong checksums, and only marks it.
     is_corrupt: bool = False
 
+    @property
+    def major(self) -> int:
+        return int(self.archive.partition("-")[0])
+
+
+@dataclass(frozen=True)
+class Stanza:
+    # The finished backups, the oldest first.
+    backups: list[Backup]
+    # The only cluster from which the repository accepts WAL and backups.
+    archive: str
+    system: str
+
 
 @dataclass(frozen=True)
 class History:
@@ -101,7 +114,12 @@ def pgbackrest(*arguments: str, timeout: float | None = 60) -> str:
 
 
 def backups() -> list[Backup] | None:
-    """The finished backups, the oldest first. `None` if the repository has not been initialized."""
+    found = describe()
+    return found.backups if found else None
+
+
+def describe() -> Stanza | None:
+    """`None` if the repository has not been initialized."""
     stanza = json.loads(pgbackrest("--output=json", "info"))[0]
     status = stanza["repo"][0]["status"]
     # The codes mean: missing stanza path, and missing stanza data.
@@ -127,7 +145,8 @@ def backups() -> list[Backup] | None:
             is_corrupt=bool(backup.get("error")),
         )
 
-    return [parse(backup) for backup in stanza["backup"]]
+    current = clusters[max(clusters)]
+    return Stanza(list(map(parse, stanza["backup"])), f"{current['version']}-{current['id']}", str(current["system-id"]))
 
 
 def listing(archive: str, directory: str = "") -> dict[str, Any]:

@@ -9,6 +9,8 @@ from collections import deque
 import archive
 from archive import SEGMENT_BYTES, Backup, History, Segment
 from machine import Failure, Machine, say
+from restore import RESTORE_FILE
+from upgrade_state import IS_CLOSED, UPGRADE_FILE
 
 ROUND_SECONDS = 15
 # Each full backup is followed by differential ones for this many intervals.
@@ -65,13 +67,10 @@ class Backups:
         self.samples.append((now, current.number))
         if is_archiving != "t":
             raise Failure("PostgreSQL does not archive its WAL yet. Run: sudo cairn-host restart")
-        found = archive.backups()
-        if found is None:
-            self.report(None)
-            archive.pgbackrest("stanza-create")
+        found = self.backups_of(system)
         file = self.wal / archive.history_name(current.timeline)
         history = History.parse(current.timeline, file.read_text() if current.timeline > 1 else "")
-        usable = [backup for backup in found or [] if backup.system == system and history.includes(backup)]
+        usable = [backup for backup in found if history.includes(backup)]
         point, has_gap = None, False
         if usable:
             self.check_wal(usable[-1], history)
@@ -96,6 +95,22 @@ class Backups:
         if point and not self.running and self.expired_after != usable[-1].label:
             self.expired_after = usable[-1].label
             self.start("expire")
+
+    def backups_of(self, system: str) -> list[Backup]:
+        """Prepares the repository for this cluster. An empty one on reinstalled hosts must not become the latest backup."""
+        stanza = archive.describe()
+        if stanza and stanza.system == system:
+            return [backup for backup in stanza.backups if backup.archive == stanza.archive]
+        if self.machine.query(f"SELECT EXISTS ({IS_CLOSED})") == [["t"]]:
+            raise Failure("backups wait for the end of the upgrade of PostgreSQL")
+        self.report(None)
+        if stanza and not any(self.wal.with_name(name).exists() for name in (UPGRADE_FILE, RESTORE_FILE)):
+            raise Failure("the repository has the backups of another database. Restore the catalog, or change the destination")
+        archive.pgbackrest("stanza-upgrade" if stanza else "stanza-create")
+        # Positions in the WAL of another cluster mean nothing in this one.
+        self.samples.clear()
+        self.foreign = -1
+        return []
 
     def check_wal(self, backup: Backup, history: History) -> None:
         scope = (backup.label, history.timeline, int(time.monotonic() // RECHECK_SECONDS))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import contextlib
 import time
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,14 @@ CLIENT_PORT = 2379
 PATRONI_KEYS = "/service/cairn/"
 DATA = Path("/var/lib/cairn-etcd")
 JOIN_SETTING = Path("/etc/systemd/system/cairn-etcd.service.d/join.conf")
+
+
+@dataclass(frozen=True)
+class Entry:
+    key: str
+    value: str
+    # The revision of its last change.
+    revision: int
 
 
 def encode(text: str) -> str:
@@ -36,6 +45,18 @@ def holds(key: str, value: str | None) -> dict[str, Any]:
     return {"key": encode(key), "target": "VALUE", "value": encode(value)}
 
 
+def is_unchanged(read: Entry) -> dict[str, Any]:
+    return {"key": encode(read.key), "target": "MOD", "modRevision": read.revision}
+
+
+def replace_cluster(system: str, sync: str | None = None) -> list[dict[str, Any]]:
+    """Makes Patroni forget all but its configuration. With the key `initialize`, a host without data creates no cluster."""
+    changes = [put(PATRONI_KEYS + "initialize", system)]
+    changes.append(put(PATRONI_KEYS + "sync", sync) if sync else delete(PATRONI_KEYS + "sync"))
+    changes += [delete(PATRONI_KEYS + name) for name in ("status", "history", "failover", "failsafe", "leader")]
+    return [*changes, delete(PATRONI_KEYS + "members/", PATRONI_KEYS + "members0")]
+
+
 def post(machine: Machine, path: str, body: object, members: list[Peer] | None = None) -> Any:
     """Tries the members in turn, the nearest first. The request may therefore run more than once."""
     errors = []
@@ -47,10 +68,15 @@ def post(machine: Machine, path: str, body: object, members: list[Peer] | None =
     raise Failure(f"etcd is not available ({'; '.join(errors)})")
 
 
-def get(machine: Machine, key: str, members: list[Peer] | None = None) -> str | None:
+def entry(machine: Machine, key: str, members: list[Peer] | None = None) -> Entry | None:
     """A linearizable read, which needs a majority of the members."""
     rows = post(machine, "kv/range", {"key": encode(key)}, members).get("kvs")
-    return base64.b64decode(rows[0].get("value", "")).decode() if rows else None
+    return Entry(key, base64.b64decode(rows[0].get("value", "")).decode(), int(rows[0]["mod_revision"])) if rows else None
+
+
+def get(machine: Machine, key: str, members: list[Peer] | None = None) -> str | None:
+    found = entry(machine, key, members)
+    return found.value if found else None
 
 
 def is_formed(machine: Machine, member: Peer) -> bool:

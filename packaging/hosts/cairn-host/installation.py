@@ -5,9 +5,13 @@ from __future__ import annotations
 import contextlib
 import re
 import subprocess
+import sys
+from pathlib import Path
 
 import archive
 import etcd
+import rotation
+import versions
 from machine import (
     ETC,
     GATEWAY,
@@ -26,6 +30,34 @@ from machine import (
 )
 
 START_SECONDS = 120
+
+
+def check_before(machine: Machine, found: dict[str, str], default: Path) -> None:
+    """Checks the programs' versions and the order of a rotation. Prints the directory of the PostgreSQL that this host needs."""
+    cases, problems = [], []
+    if machine.own.database:
+        major = None
+        # A new cluster has no etcd yet.
+        with contextlib.suppress(Failure):
+            major = versions.needed_major(machine)
+        try:
+            programs = versions.programs_of(major) if major and major != versions.major_in(default) else default
+        except Failure as failure:
+            raise Failure(f"the cluster's {failure}") from None
+        say(str(programs))
+        found = {**found, "PostgreSQL": str(versions.major_in(programs))}
+        cases.append(f"PostgreSQL {found['PostgreSQL']}")
+    backup = machine.etc / "backup/pgbackrest.conf"
+    if backup.exists() and re.search(r"^repo1-s3-bucket=.*\.", backup.read_text(), re.M):
+        cases.append(versions.DOTTED_BUCKET)
+    for program, version in found.items():
+        if problem := versions.problem(program, version, cases):
+            problems.append(problem)
+        elif warning := versions.warning(program, version):
+            print(f"warning: {warning}.", file=sys.stderr)
+    if problems:
+        raise Failure(". ".join([*problems, "See docs/reference/versions.md"]))
+    rotation.check_order(machine)
 
 
 def check_majority(machine: Machine) -> None:

@@ -53,13 +53,15 @@ class Machine:
     units: list[str]
     tls: bool
     backup_interval_seconds: int | None
+    # install.sh runs its checks with the files that it is about to install.
+    etc: Path = ETC
 
     @staticmethod
-    def load() -> Machine:
-        file = json.loads((ETC / "host.json").read_text())
+    def load(etc: Path = ETC) -> Machine:
+        file = json.loads((etc / "host.json").read_text())
         hosts = [Peer(**host) for host in file.pop("hosts")]
         name = file.pop("name")
-        return Machine(own=next(host for host in hosts if host.name == name), hosts=hosts, **file)
+        return Machine(own=next(host for host in hosts if host.name == name), hosts=hosts, etc=etc, **file)
 
     @property
     def first_hosts(self) -> list[Peer]:
@@ -80,8 +82,8 @@ class Machine:
         if not self.tls:
             return http.client.HTTPConnection(host.address, port, timeout=5)
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.load_verify_locations(ETC / "upkeep/ca.crt")
-        context.load_cert_chain(ETC / "upkeep/host.crt", ETC / "upkeep/host.key")
+        context.load_verify_locations(self.etc / "upkeep/ca.crt")
+        context.load_cert_chain(self.etc / "upkeep/host.crt", self.etc / "upkeep/host.key")
         if port == S3_PORT:
             # The gateway may have the administrator's own certificate, and it gets only a health check.
             context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
@@ -233,7 +235,7 @@ class Tools:
         return bool(before & self.seen)
 
 
-def wait(check: Callable[[], object], seconds: float) -> None:
+def wait(check: Callable[[], object], seconds: float, interval: float = POLL_SECONDS, is_quiet: bool = False) -> None:
     """Repeats a check until it stops failing, and says why it waits."""
     end, said = time.monotonic() + seconds, None
     while True:
@@ -243,10 +245,10 @@ def wait(check: Callable[[], object], seconds: float) -> None:
         except Failure as failure:
             if time.monotonic() >= end:
                 raise
-            if str(failure) != said:
+            if str(failure) != said and not is_quiet:
                 said = str(failure)
                 say(f"Waiting: {said}")
-        time.sleep(POLL_SECONDS)
+        time.sleep(interval)
 
 
 def repeat(steps: Sequence[Callable[[], object]], seconds: float) -> None:

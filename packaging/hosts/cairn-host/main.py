@@ -20,8 +20,13 @@ import etcd
 import installation
 import maintenance
 import restore
+import rotation
 import standby
-from machine import Failure, Machine, as_user, repeat, run, say, utc
+import survey
+import upgrade
+import upgrade_state
+import versions
+from machine import ETC, Failure, Machine, as_user, repeat, run, say, utc
 from recovery import Target
 
 UPKEEP_SECONDS = 5
@@ -42,6 +47,13 @@ def past_time(text: str) -> int:
     if seconds > time.time():
         raise argparse.ArgumentTypeError(f"{utc(seconds)} is in the future")
     return seconds
+
+
+def major_version(text: str) -> int:
+    found = re.fullmatch(r"(?:postgresql|pg|v)?[- ]?([0-9]{1,3})(?:\.[0-9]+)?", text.strip().lower())
+    if not found:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a major version such as 18")
+    return int(found[1])
 
 
 def parser() -> argparse.ArgumentParser:
@@ -66,10 +78,20 @@ def parser() -> argparse.ArgumentParser:
     replace.add_argument("--yes", action="store_true", help="do not ask for confirmation")
     test.add_argument("--directory", type=Path, help="where to put the copy (default: beside the database)")
     add("pgbackrest", "Run pgBackRest on the catalog's repository").add_argument("arguments", nargs=argparse.REMAINDER)
+    major = add("upgrade-postgresql", "Upgrade all hosts to a new major version of PostgreSQL, or resume that")
+    major.add_argument("version", nargs="?", type=major_version, help="such as 18")
+    major.add_argument("--cancel", action="store_true", help="take an unfinished upgrade back")
+    major.add_argument("--without-backup", action="store_true", help="take no backup first")
+    major.add_argument("--timeout", type=duration, default="2h", help="how long to wait for a copy or a backup (default: 2h)")
+    add("check-rotation", "Check that every host has finished this host's step of a rotation of the secrets")
     # For the units and install.sh.
     for name in ("upkeep", "backup", "check-data", "rejoin-etcd", "resume-volume-growth"):
         commands.add_parser(name)
     commands.add_parser("check-started").add_argument("--without-gateway", action="store_true")
+    before = commands.add_parser("check-before")
+    before.add_argument("etc", type=Path)
+    before.add_argument("postgresql", type=Path)
+    before.add_argument("found", nargs="*", type=lambda text: text.split("=", 1))
     return main
 
 
@@ -77,8 +99,28 @@ def upkeep(machine: Machine) -> None:
     steps: list[Callable[[], object]] = [partial(maintenance.unlock_if_back, machine)]
     if machine.own.database:
         steps += [partial(standby.apply_settings, machine), partial(restore.restart_if_restored, machine)]
-        steps.append(standby.Standby(machine).rejoin)
+        steps += [partial(upgrade_state.restart_if_switched, machine), partial(rotation.apply_roles_if_primary, machine)]
+        steps += [partial(standby.drop_lost_slots, machine), standby.Standby(machine).rejoin]
+        steps.append(partial(survey.respond, machine, upgrade.SURVEY, upgrade.check_host))
+    steps.append(partial(survey.respond, machine, rotation.SURVEY, rotation.check_runs))
     repeat(steps, UPKEEP_SECONDS)
+
+
+def check_data(machine: Machine) -> None:
+    restore.check_data(machine)
+    upgrade_state.select_data(machine)
+    versions.select_programs(machine)
+
+
+def upgrade_postgresql(machine: Machine, options: argparse.Namespace) -> None:
+    # This fails on a host without a database.
+    os.chdir(machine.database)
+    if options.cancel:
+        upgrade.cancel(machine)
+    elif options.version is None:
+        raise Failure("name the new major version, as in: cairn-host upgrade-postgresql 18")
+    else:
+        upgrade.upgrade_to(machine, options.version, not options.without_backup, options.timeout)
 
 
 def maintain(machine: Machine, options: argparse.Namespace) -> None:
@@ -105,9 +147,12 @@ def dispatch(machine: Machine, options: argparse.Namespace) -> None:
         "restore-catalog": lambda: restore.restore(machine, target, options.powered_off, options.yes),
         "test-backup": lambda: restore.test(machine, target, options.directory and options.directory.resolve()),
         "pgbackrest": lambda: execute(as_user("postgres", archive.command(*options.arguments))),
+        "upgrade-postgresql": lambda: upgrade_postgresql(machine, options),
+        "check-rotation": lambda: rotation.report(machine),
         "upkeep": lambda: upkeep(machine),
         "backup": lambda: repeat([backup.Backups(machine, machine.backup_interval_seconds or 0).round], backup.ROUND_SECONDS),
-        "check-data": lambda: restore.check_data(machine),
+        "check-data": lambda: check_data(machine),
+        "check-before": lambda: installation.check_before(machine, dict(options.found), options.postgresql),
         "rejoin-etcd": lambda: etcd.rejoin(machine),
         "resume-volume-growth": lambda: installation.resume_volume_growth(machine),
         "check-started": lambda: installation.check_started(machine, not options.without_gateway),
@@ -127,7 +172,7 @@ def main() -> int:
     try:
         if os.geteuid() != 0 and options.name != "backup":
             raise Failure("run this as root, with sudo")
-        dispatch(Machine.load(), options)
+        dispatch(Machine.load(getattr(options, "etc", ETC)), options)
     except (Failure, OSError) as failure:
         print(f"error: {failure}", file=sys.stderr)
         return 1

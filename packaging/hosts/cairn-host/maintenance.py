@@ -11,6 +11,7 @@ from collections.abc import Iterator
 import etcd
 from machine import (
     GATEWAY,
+    PATRONI,
     PROGRAMS,
     Failure,
     Machine,
@@ -107,10 +108,20 @@ def begin(machine: Machine, seconds: float, is_forced: bool) -> None:
         raise Failure(f"{failure}\nNothing was stopped.") from None
 
 
+def switch_over(*options: str) -> None:
+    def request() -> None:
+        # During a rotation, patronictl reads a password that the running Patroni does not have yet.
+        if "details: 401" in patronictl("switchover", "--force", *options):
+            systemctl("reload", PATRONI)
+            raise Failure("the primary's Patroni refuses this host's password. Finish the rotation of the secrets")
+
+    wait(request, 20, is_quiet=True)
+
+
 def move_primary_away(machine: Machine) -> None:
     if machine.own.database and is_primary(machine.member(machine.own)):
         say("Moving the PostgreSQL primary to another zone.")
-        patronictl("switchover", "--force", "--leader", machine.own.name)
+        switch_over("--leader", machine.own.name)
 
         # patronictl exits with 0 after a failed switchover too.
         def check() -> None:

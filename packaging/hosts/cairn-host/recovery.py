@@ -12,8 +12,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import archive
+import versions
 from archive import SEGMENT_BYTES, Backup, History, Segment
-from machine import POLL_SECONDS, PROGRAMS, Failure, Machine, as_user, run, say, utc
+from machine import POLL_SECONDS, Failure, Machine, as_user, run, say, utc
 
 ACCESS = "local all postgres peer\nlocal cairn cairn peer map=catalog\n"
 USERS = "catalog postgres cairn\ncatalog cairn cairn\n"
@@ -32,9 +33,16 @@ class Recovered:
     # The directory of the server's socket.
     socket: Path
     system: str
+    major: int
     # The time of the last commit, in seconds since the Unix epoch.
     time: int
     is_corrupt: bool
+
+
+def cluster_for(target: Target, backups: list[Backup]) -> list[Backup]:
+    """The backups of the cluster that the store had at that time. Each major upgrade starts another, at timeline 1."""
+    earlier = [backup for backup in backups if target.time is None or backup.ended < target.time] or backups[:1]
+    return [backup for backup in backups if backup.archive == earlier[-1].archive]
 
 
 def timeline_for(target: Target, backups: list[Backup], archived: dict[int, int]) -> int:
@@ -73,7 +81,8 @@ def recover(machine: Machine, target: Target, data: Path, keeps_wal: bool) -> It
     backups = archive.backups()
     if not backups:
         raise Failure("the repository has no backup. Check that it is mounted, and see: sudo cairn-host pgbackrest info")
-    backups = [backup for backup in backups if backup.archive == backups[-1].archive]
+    backups = cluster_for(target, backups)
+    programs = versions.programs_of(backups[-1].major)
     history = archive.history(backups[-1].archive, timeline_for(target, backups, archive.timelines(backups[-1].archive)))
     backup = backup_for(target, backups, history)
     last = last_segment(backup, history)
@@ -85,7 +94,7 @@ def recover(machine: Machine, target: Target, data: Path, keeps_wal: bool) -> It
     run(["mkdir", "--mode=700", data], user="postgres")
     if backup.is_corrupt:
         say("warning: every usable backup has pages with wrong checksums.")
-    say(f"Restoring the backup {backup.label}, and replaying timeline {history.timeline}.")
+    say(f"Restoring the backup {backup.label} of PostgreSQL {backup.major}, and replaying timeline {history.timeline}.")
     # PostgreSQL wants a history file for any timeline that is given by number, and the first has none.
     timeline = "current" if history.timeline == backup.first_segment.timeline else history.timeline
     options = [f"--pg1-path={data}", f"--set={backup.label}", f"--target-timeline={timeline}"]
@@ -94,7 +103,7 @@ def recover(machine: Machine, target: Target, data: Path, keeps_wal: bool) -> It
     archive.pgbackrest(*options, "restore", timeout=None)
     # Patroni 4.0.7 can write an invalid value, with which PostgreSQL does not start. Patroni writes this file anew.
     run(["sed", "--in-place", "/^synchronous_standby_names/d", data / "postgresql.conf"], user="postgres")
-    with server(machine, data, keeps_wal) as socket:
+    with server(machine, programs, data, keeps_wal) as socket:
         (reached, replayed), *_ = machine.query(
             "SELECT extract(epoch FROM pg_last_xact_replay_timestamp())::bigint, pg_last_wal_replay_lsn()", directory=socket
         )
@@ -105,11 +114,11 @@ def recover(machine: Machine, target: Target, data: Path, keeps_wal: bool) -> It
                 f"recovery ended at {utc(moment)}, but the repository has later WAL. A segment is missing or cannot be read. "
                 "Try again, or accept the loss with a --time before that"
             )
-        yield Recovered(data, socket, backup.system, moment, backup.is_corrupt)
+        yield Recovered(data, socket, backup.system, backup.major, moment, backup.is_corrupt)
 
 
 @contextlib.contextmanager
-def server(machine: Machine, data: Path, keeps_wal: bool) -> Iterator[Path]:
+def server(machine: Machine, programs: Path, data: Path, keeps_wal: bool) -> Iterator[Path]:
     """Starts PostgreSQL on a socket, and waits for the end of its recovery."""
     with tempfile.TemporaryDirectory(prefix="cairn-recovery-", dir="/run") as name:
         socket = Path(name)
@@ -133,7 +142,7 @@ def server(machine: Machine, data: Path, keeps_wal: bool) -> Iterator[Path]:
             "archive_timeout": "0",
             "archive_command": "",
         }
-        command = [f"{PROGRAMS}/postgresql/postgres", f"-D{data}", *(f"--{key}={value}" for key, value in settings.items())]
+        command = [f"{programs}/postgres", f"-D{data}", *(f"--{key}={value}" for key, value in settings.items())]
         with tempfile.TemporaryFile("w+") as log:
             process = subprocess.Popen(as_user("postgres", command), stdout=log, stderr=log, cwd="/")
             try:
@@ -145,7 +154,7 @@ def server(machine: Machine, data: Path, keeps_wal: bool) -> Iterator[Path]:
                 yield socket
             finally:
                 if process.poll() is None:
-                    run([PROGRAMS / "postgresql/pg_ctl", "-D", data, "-m", "fast", "--no-wait", "stop"], user="postgres")
+                    run([programs / "pg_ctl", "-D", data, "-m", "fast", "--no-wait", "stop"], user="postgres")
                 process.wait()
 
 

@@ -14,6 +14,9 @@ from pathlib import Path
 
 import etcd
 import maintenance
+import rotation
+import upgrade_state
+import versions
 from machine import (
     ETC,
     GATEWAY,
@@ -105,6 +108,8 @@ def restore(machine: Machine, target: Target, powered_off: list[str], is_confirm
         raise Failure("there is no terminal to confirm the restore. Add --yes")
     with maintenance.exclusively(15):
         check_others_are_stopped(machine, powered_off)
+        if (upgrade := upgrade_state.load(machine)) and upgrade.stage == upgrade_state.Stage.PAUSED:
+            raise Failure("an upgrade has paused Patroni. First run: sudo cairn-host upgrade-postgresql --cancel")
         maintenance.lock(machine)
         try:
             # A primary archives its last WAL when it stops.
@@ -114,6 +119,7 @@ def restore(machine: Machine, target: Target, powered_off: list[str], is_confirm
                 confirm(recovered, is_confirmed)
                 # Garbage collection is paused before any gateway can see this catalog (P5).
                 machine.call_in_catalog("has_forgotten", "0", recovered.socket)
+                rotation.apply_roles(machine, recovered.socket)
                 machine.query("ALTER SYSTEM RESET ALL", directory=recovered.socket)
             check_others_are_stopped(machine, powered_off)
         except BaseException:
@@ -131,10 +137,8 @@ def switch(machine: Machine, recovered: Recovered, identifier: str) -> None:
     file = recovered.data / RESTORE_FILE
     run(["tee", file], user="postgres", text=identifier)
     run(["sync", file, recovered.data], user="postgres")
-    # Patroni keeps its configuration. With the key `initialize`, a host without data creates no empty cluster.
-    stale = [etcd.delete(etcd.PATRONI_KEYS + name) for name in ("leader", "sync", "status", "history", "failover", "failsafe")]
-    stale.append(etcd.delete(etcd.PATRONI_KEYS + "members/", etcd.PATRONI_KEYS + "members0"))
-    changes = [*stale, etcd.put(etcd.PATRONI_KEYS + "initialize", recovered.system), etcd.put(RESTORE_KEY, identifier)]
+    changes = [*etcd.replace_cluster(recovered.system), etcd.put(RESTORE_KEY, identifier), etcd.delete(upgrade_state.KEY)]
+    changes.append(etcd.put(versions.MAJOR_KEYS + recovered.system, str(recovered.major)))
     etcd.transaction(machine, [], changes)
     machine.set_data_aside("replaced")
     recovered.data.rename(machine.database / "data")
@@ -155,7 +159,7 @@ def take_over(machine: Machine) -> None:
     maintenance.unlock(machine, machine.own.name)
     say(f"The store accepts writes again. Start {GATEWAY} on any further hosts, and review the catalog:\n")
     say(run(admin_command("catalog", "status")))
-    say("First run `cairn admin audit`, which names the objects whose chunks were deleted after that time.")
+    say("First run `cairn admin data-audit start`, which names the objects whose chunks were deleted after that time.")
 
 
 def test_configuration(recovered: Recovered, directory: Path) -> str:

@@ -47,6 +47,17 @@ def apply_settings(machine: Machine) -> None:
                 say(f"Set Patroni's {name} to {value}.")
 
 
+def drop_lost_slots(machine: Machine) -> None:
+    """PostgreSQL 18 refuses an invalidated slot, even to a new copy. Patroni before 4.0.10 and 4.1.4 only creates missing ones.
+    The slot of a host that is still down stays, because a new one would retain WAL again."""
+    own = machine.member(machine.own)
+    for other in machine.other_first_hosts if is_primary(own) else []:
+        if not is_synchronous(other.name, own) and machine.member(other):
+            lost = f"slot_name = '{re.sub('[-.]', '_', other.name)[:63]}' AND wal_status = 'lost' AND NOT active"
+            if machine.query(f"SELECT slot_name, pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE {lost}"):
+                say(f"Dropped the invalidated replication slot of {other.name}.")
+
+
 def others_carry_the_catalog(machine: Machine) -> bool:
     one, other = machine.other_first_hosts
     pairs = [(machine.member(one), other), (machine.member(other), one)]

@@ -8,6 +8,7 @@ mod output;
 mod plan;
 mod ports;
 mod render;
+mod rotation;
 mod secrets;
 mod state;
 
@@ -19,6 +20,7 @@ use clap::{Args, Subcommand};
 
 use self::layout::ClusterFile;
 use self::output::Output;
+use self::rotation::Step;
 use self::secrets::Secrets;
 use self::state::State;
 use crate::config::values::ParseError;
@@ -56,6 +58,9 @@ pub struct InitOptions {
     /// Accept that hosts or disks of the previous run are missing. Move their volumes away first
     #[arg(long)]
     allow_removal: bool,
+    /// Replace the CA and the internal passwords. Finish each step on all hosts before the next
+    #[arg(long, value_name = "STEP", ignore_case = true)]
+    rotate: Option<Step>,
 }
 
 /// Runs the subcommand.
@@ -71,11 +76,27 @@ fn init(options: &InitOptions, environment: &Environment) -> Result<String, Stri
     let mut layout = ClusterFile::parse(&text, options.file.parent()).map_err(located)?;
     let output = Output::open(options.output.clone().unwrap_or_else(|| default_output(&options.file)))?;
     let previous = output.state()?;
-    let state = State::after(previous.as_ref(), &mut layout, options.allow_removal).map_err(located)?;
+    let mut state = State::after(previous.as_ref(), &mut layout, options.allow_removal).map_err(located)?;
     render::check_gateway_settings(&layout).map_err(located)?;
-    let secrets = Secrets::load(&output, &layout, previous.as_ref(), environment)?;
+    if let Some(step) = options.rotate {
+        if previous.is_none() {
+            return Err(format!(
+                "{} has no secrets to rotate. Name the original directory with --output",
+                output.directory.display()
+            ));
+        }
+        if previous.as_ref() != Some(&state) {
+            return Err("the cluster file has other changes. First run this without --rotate, and follow its steps".to_owned());
+        }
+        rotation::check_additional_databases(&layout)?;
+        state.rotation = state.rotation.at(step)?;
+    }
+    let secrets = Secrets::load(&output, &layout, previous.as_ref(), state.rotation, environment)?;
     let files = render::all(&layout, &secrets, &output.absolute()).map_err(|error| format!("cannot render a file: {error:#}"))?;
-    let report = plan::describe(&output, &layout, previous.as_ref(), &files);
+    let report = match options.rotate.and(state.rotation.step()) {
+        Some(_) => plan::describe_rotation(&output, &layout, state.rotation, &files),
+        None => plan::describe(&output, &layout, previous.as_ref(), &files) + plan::rotation_reminder(state.rotation),
+    };
     output.write(&secrets, &state, &files)?;
     Ok(report)
 }
@@ -86,6 +107,7 @@ fn default_output(file: &Path) -> PathBuf {
 
 /// A fuzz target: every error has a valid position.
 pub fn fuzz(text: &str) {
+    crate::doctor::fuzz(text);
     let checked = ClusterFile::parse(text, None).and_then(|layout| render::check_gateway_settings(&layout));
     if let Err(error) = checked {
         assert!(!error.message.is_empty() && text.is_char_boundary(error.offset), "{error:?}");

@@ -4,6 +4,7 @@ use super::layout::{ClusterFile, Host};
 use super::output::{Files, HOSTS, Output};
 use super::ports::{HealthPort, PROXY_PROTOCOL};
 use super::render::{GATEWAY_FILE, S3_CERTIFICATE, Service, connections, services};
+use super::rotation::{Rotation, Step};
 use super::state::State;
 
 const WAIT: &str = "sudo cairn admin --config /etc/cairn/cairn.toml zone wait";
@@ -16,9 +17,7 @@ const PATRONICTL: &str = "sudo patronictl -c /etc/cairn/patroni";
 /// Compares the new files with those in the output directory, so it must run before they are written.
 pub fn describe(output: &Output, layout: &ClusterFile, previous: Option<&State>, files: &Files) -> String {
     let directory = output.directory.display();
-    let install = |host: &Host| {
-        format!("Copy {directory}/{HOSTS}/{0} to {1}, and run there: sudo sh {0}/install.sh", host.name, host.address)
-    };
+    let install = |host: &Host| installation(output, host);
     let changed_below = |prefix: &str| -> Vec<&String> {
         let below = files.range(prefix.to_owned()..).take_while(|(path, _)| path.starts_with(prefix));
         below.filter(|(path, text)| !output.has(path, text)).map(|(path, _)| path).collect()
@@ -48,6 +47,10 @@ pub fn describe(output: &Output, layout: &ClusterFile, previous: Option<&State>,
         for known in previous.hosts.iter().filter(|known| layout.hosts.iter().all(|host| host.name != known.name)) {
             let name = &known.name;
             steps.push(format!("On {name}, stop and disable every service whose name starts with cairn, and delete /etc/cairn."));
+            reminder.extend(["\nThe files of ", name, " stay valid until you rotate the secrets (docs/operations/hosts.md).\n"]);
+            if previous.rotation.is_unfinished() {
+                reminder.push_str("It may have the new secrets too. Finish this rotation, and then run another.\n");
+            }
         }
         for host in layout.hosts.iter().filter(|host| has_changed(&format!("{HOSTS}/{}/", host.name))) {
             steps.push(install(host));
@@ -86,8 +89,52 @@ pub fn describe(output: &Output, layout: &ClusterFile, previous: Option<&State>,
     if layout.load_balancers.is_empty() {
         reminder.push_str(NO_BALANCERS);
     }
+    numbered(&heading, steps) + &reminder
+}
+
+/// Lists the whole step each time, so that an administrator can resume it.
+pub fn describe_rotation(output: &Output, layout: &ClusterFile, rotation: Rotation, files: &Files) -> String {
+    let step = rotation.step();
+    let directory = output.directory.display();
+    let mut steps = vec![format!("Back up {directory} again.")];
+    for host in &layout.hosts {
+        steps.extend([installation(output, host), format!("On {}: sudo cairn-host restart", host.name)]);
+    }
+    steps.extend(layout.hosts.first().map(|host| format!("On {}: sudo cairn-host check-rotation", host.name)));
+    if files.iter().any(|(path, text)| path.starts_with("haproxy") && !output.has(path, text)) {
+        steps.push(format!("Update the load balancers, and reload them: {}", balancer_advice(output, layout)));
+    }
+    if layout.tls && step != Some(Step::Switch) {
+        let balancers = if HealthPort::of(layout).number().is_none() { " and load balancer" } else { "" };
+        let why =
+            if step == Some(Step::Trust) { "They need its second CA for the next step" } else { "It no longer has the old CA" };
+        steps.push(format!("Give {directory}/client/ca.crt to every S3 client{balancers}. {why}."));
+    }
+    let next = match step {
+        Some(Step::Trust) => "Run this command with --rotate switch.",
+        Some(Step::Switch) => "Run this command with --rotate retire. Until then, the old secrets stay valid.",
+        _ => "If a host was compromised, also replace the keys that docs/operations/hosts.md lists.",
+    };
+    steps.push(next.to_owned());
+    numbered(&format!("{directory} has {rotation}. Do this in order, one host at a time, and skip what you have done:"), steps)
+}
+
+pub fn rotation_reminder(rotation: Rotation) -> &'static str {
+    match rotation.step() {
+        Some(Step::Trust) => "\nwarning: a rotation of the secrets is unfinished. Resume it with --rotate trust.\n",
+        Some(Step::Switch) => "\nwarning: a rotation of the secrets is unfinished. Resume it with --rotate switch.\n",
+        _ => "",
+    }
+}
+
+fn installation(output: &Output, host: &Host) -> String {
+    let directory = output.directory.display();
+    format!("Copy {directory}/{HOSTS}/{0} to {1}, and run there: sudo sh {0}/install.sh", host.name, host.address)
+}
+
+fn numbered(heading: &str, steps: Vec<String>) -> String {
     let lines = (1..).zip(steps).map(|(number, step)| format!("{number:3}. {step}\n"));
-    std::iter::once(heading + "\n\n").chain(lines).chain([reminder]).collect()
+    std::iter::once(format!("{heading}\n\n")).chain(lines).collect()
 }
 
 fn balancer_advice(output: &Output, layout: &ClusterFile) -> String {

@@ -10,6 +10,7 @@ use serde::Serialize;
 use super::layout::{ClusterFile, Host};
 use super::output::{Files, HOSTS};
 use super::ports::{self, HealthPort};
+use super::rotation::{Generation, Rotation, secret_name};
 use super::secrets::Secrets;
 use crate::config::values::{ParseError, error_at};
 
@@ -22,7 +23,7 @@ const GATEWAY_UNIT: &str = include_str!("../../../../packaging/cairn.service");
 /// The certificate and key of S3, which the gateway reloads by itself. One file changes atomically.
 pub const S3_CERTIFICATE: &str = "s3.pem";
 /// The modules of the command `cairn-host`.
-const HOST_PROGRAM: [(&str, &str); 10] = [
+const HOST_PROGRAM: &[(&str, &str)] = &[
     ("archive.py", include_str!("../../../../packaging/hosts/cairn-host/archive.py")),
     ("backup.py", include_str!("../../../../packaging/hosts/cairn-host/backup.py")),
     ("etcd.py", include_str!("../../../../packaging/hosts/cairn-host/etcd.py")),
@@ -32,7 +33,13 @@ const HOST_PROGRAM: [(&str, &str); 10] = [
     ("maintenance.py", include_str!("../../../../packaging/hosts/cairn-host/maintenance.py")),
     ("recovery.py", include_str!("../../../../packaging/hosts/cairn-host/recovery.py")),
     ("restore.py", include_str!("../../../../packaging/hosts/cairn-host/restore.py")),
+    ("rotation.py", include_str!("../../../../packaging/hosts/cairn-host/rotation.py")),
     ("standby.py", include_str!("../../../../packaging/hosts/cairn-host/standby.py")),
+    ("survey.py", include_str!("../../../../packaging/hosts/cairn-host/survey.py")),
+    ("upgrade.py", include_str!("../../../../packaging/hosts/cairn-host/upgrade.py")),
+    ("upgrade_state.py", include_str!("../../../../packaging/hosts/cairn-host/upgrade_state.py")),
+    ("versions.json", include_str!("../../../../packaging/hosts/cairn-host/versions.json")),
+    ("versions.py", include_str!("../../../../packaging/hosts/cairn-host/versions.py")),
 ];
 /// The gateways for which a new cluster has PostgreSQL connections, unless it starts with more.
 const GATEWAYS_MIN: usize = 10;
@@ -88,7 +95,7 @@ pub fn connections(hosts: usize) -> usize {
     100 + 40 * hosts.max(GATEWAYS_MIN)
 }
 
-fn environment(layout: &ClusterFile) -> Result<Environment<'static>, Error> {
+fn environment(layout: &ClusterFile, rotation: Rotation) -> Result<Environment<'static>, Error> {
     let mut environment = Environment::new();
     environment.set_syntax(SyntaxConfig::builder().trim_blocks(true).keep_trailing_newline(true).build()?);
     environment.set_auto_escape_callback(|_| AutoEscape::None);
@@ -98,6 +105,9 @@ fn environment(layout: &ClusterFile) -> Result<Environment<'static>, Error> {
     environment.add_global("domains", Value::from(Serde(layout.domains().collect::<Vec<_>>())));
     environment.add_global("scheme", if layout.tls { "https" } else { "http" });
     environment.add_global("connections", connections(layout.hosts.len()));
+    environment.add_global("rotation", rotation.0);
+    environment.add_global("used", Value::from(Serde(Generation::of(rotation.used()))));
+    environment.add_global("accepted", Value::from(Serde(rotation.accepted().map(Generation::of).collect::<Vec<_>>())));
     let health = HealthPort::of(layout);
     environment.add_global("health_port", Value::from(Serde(health.number())));
     environment.add_global("generates_health_port", health == HealthPort::Generated);
@@ -118,7 +128,8 @@ pub fn check_gateway_settings(layout: &ClusterFile) -> Result<(), ParseError> {
         let port = ports::PROXY_PROTOCOL;
         return error_at(*start, format!("gateway_settings: {key} has port {port}, which load_balancers needs. Choose another"));
     }
-    let text = environment(layout).and_then(|environment| environment.render_str(GATEWAY_TEMPLATE, of_host(layout, host)));
+    let text = environment(layout, Rotation::default())
+        .and_then(|environment| environment.render_str(GATEWAY_TEMPLATE, of_host(layout, host)));
     let text = text.or_else(|error| error_at(*start, error.to_string()))?;
     let error = match crate::config::read::settings(&text, Path::new("/etc/cairn")).map(crate::config::check) {
         Ok(checked) => return checked.or_else(|message| error_at(*start, format!("gateway_settings: {message}"))),
@@ -136,7 +147,7 @@ pub fn check_gateway_settings(layout: &ClusterFile) -> Result<(), ParseError> {
 
 /// Renders the files of all hosts, the load balancer and the clients.
 pub fn all(layout: &ClusterFile, secrets: &Secrets, output: &Path) -> Result<Files, Error> {
-    let mut environment = environment(layout)?;
+    let mut environment = environment(layout, secrets.rotation)?;
     let trimmed: std::collections::BTreeMap<_, _> = secrets.files.iter().map(|(name, text)| (name, text.trim())).collect();
     environment.add_global("secrets", Value::from(Serde(trimmed)));
     let render = |template, values: &Value| environment.render_str(template, values.clone());
@@ -152,16 +163,18 @@ pub fn all(layout: &ClusterFile, secrets: &Secrets, output: &Path) -> Result<Fil
         files.insert(format!("haproxy-{zone}.cfg"), render(BALANCER_TEMPLATE, &context! { site => zone })?);
     }
     if layout.tls {
-        files.insert("client/ca.crt".to_owned(), secrets.get("ca.crt").to_owned());
+        files.insert("client/ca.crt".to_owned(), secrets.authorities());
     }
     for host in &layout.hosts {
         let values = of_host(layout, host);
         let mut add = |path: &str, text: String| files.insert(format!("{HOSTS}/{}/{path}", host.name), text);
         add("install.sh", include_str!("../../../../packaging/hosts/install.sh").to_owned());
+        add("needrestart.conf", include_str!("../../../../packaging/hosts/needrestart.conf").to_owned());
+        add("etc/rotation", format!("{}\n", secrets.rotation.0));
         add("sysctl.conf", render(include_str!("templates/sysctl.conf"), &values)?);
         add("host.env", render(include_str!("templates/host.env"), &values)?);
         add("etc/host.json", render(include_str!("templates/host.json"), &values)?);
-        for (name, text) in HOST_PROGRAM {
+        for &(name, text) in HOST_PROGRAM {
             add(&format!("cairn-host/{name}"), text.to_owned());
         }
         add(&format!("etc/{GATEWAY_FILE}"), render(GATEWAY_TEMPLATE, &values)?);
@@ -182,8 +195,10 @@ pub fn all(layout: &ClusterFile, secrets: &Secrets, output: &Path) -> Result<Fil
                 "patroni" => vec![
                     ("patroni.yml", render(include_str!("templates/patroni.yml"), &values)?),
                     ("create-database.sql", render(include_str!("templates/create-database.sql"), &values)?),
+                    ("roles.sql", render(include_str!("templates/roles.sql"), &values)?),
                     ("holds_lock.py", include_str!("../../../../packaging/hosts/holds_lock.py").to_owned()),
                 ],
+                "etcd" if layout.tls => vec![("start.sh", include_str!("../../../../packaging/hosts/start-etcd.sh").to_owned())],
                 "seaweedfs" => vec![
                     ("security.toml", render(include_str!("templates/security.toml"), &values)?),
                     ("volume-slots.sh", VOLUME_SLOTS.to_owned()),
@@ -213,7 +228,7 @@ fn gateway_secrets(secrets: &Secrets, host: &Host) -> Vec<(&'static str, String)
     let (id, secret) = (&secrets.root_key.access_key_id, String::from_utf8_lossy(secrets.root_key.secret.expose()));
     let mut files = vec![
         ("master-key", secrets.get("master-key").to_owned()),
-        ("postgresql-password", secrets.get("cairn-password").to_owned()),
+        ("postgresql-password", secrets.get(&secret_name(secrets.rotation.used(), "cairn-password")).to_owned()),
         ("root-key.env", format!("CAIRN_ROOT_ACCESS_KEY_ID={id}\nCAIRN_ROOT_SECRET_ACCESS_KEY={secret}\n")),
     ];
     files.extend(secrets.files.get(&format!("s3-{}.pem", host.name)).map(|pem| (S3_CERTIFICATE, pem.clone())));
@@ -224,5 +239,5 @@ fn gateway_secrets(secrets: &Secrets, host: &Host) -> Vec<(&'static str, String)
 fn tls_files(secrets: &Secrets, host: &Host) -> Option<[(&'static str, String); 3]> {
     let (_, pair) = secrets.get(&format!("host-{}.pem", host.name)).split_once('\n')?;
     let (certificate, key) = pair.split_at(pair.rfind("-----BEGIN")?);
-    Some([("ca.crt", secrets.get("ca.crt").to_owned()), ("host.crt", certificate.to_owned()), ("host.key", key.to_owned())])
+    Some([("ca.crt", secrets.authorities()), ("host.crt", certificate.to_owned()), ("host.key", key.to_owned())])
 }

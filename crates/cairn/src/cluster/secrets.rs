@@ -12,6 +12,7 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 
 use super::layout::{ClusterFile, Host};
 use super::output::Output;
+use super::rotation::{Rotation, secret_name};
 use super::state::State;
 use crate::doctor::certificate::validity;
 use crate::root_key;
@@ -30,6 +31,7 @@ const PASSWORDS: [&str; 5] = ["cairn", "postgres", "replicator", "rewinder", "pa
 pub struct Secrets {
     pub files: BTreeMap<String, String>,
     pub root_key: Credentials,
+    pub rotation: Rotation,
 }
 
 /// What a certificate is for.
@@ -46,6 +48,7 @@ struct Loader<'a> {
     /// Hosts may be using the secrets, so a new one would lock them out or lose the data.
     is_in_use: bool,
     now: Duration,
+    rotation: Rotation,
 }
 
 impl Secrets {
@@ -54,6 +57,7 @@ impl Secrets {
         output: &Output,
         layout: &ClusterFile,
         previous: Option<&State>,
+        rotation: Rotation,
         environment: &Environment,
     ) -> Result<Self, String> {
         let is_in_use = previous.is_some();
@@ -64,7 +68,7 @@ impl Secrets {
                  If no host is installed yet, remove cluster-id, ca.crt and ca.key from {directory}/secrets instead"
             ));
         }
-        let mut loader = Loader { output, files: BTreeMap::new(), is_in_use, now: environment.clock.wall() };
+        let mut loader = Loader { output, files: BTreeMap::new(), is_in_use, now: environment.clock.wall(), rotation };
         let random = |length: usize| {
             let mut bytes = vec![0; length];
             environment.random.fill(&mut bytes);
@@ -76,14 +80,18 @@ impl Secrets {
             return Err(invalid("master-key", "keys of 64 hexadecimal digits or wrapped by Vault, one per line"));
         }
         loader.keep("cluster-id", || random(8))?;
-        for name in PASSWORDS.map(|role| format!("{role}-password")) {
-            loader.keep(&name, || random(20))?;
+        let is_known = |generation: u16| previous.is_some_and(|previous| generation <= *previous.rotation.accepted().end());
+        for generation in rotation.accepted() {
+            loader.is_in_use = is_known(generation);
+            for role in PASSWORDS {
+                loader.keep(&secret_name(generation, &format!("{role}-password")), || random(20))?;
+            }
         }
         if layout.backup.is_some() {
             loader.is_in_use = previous.is_some_and(|previous| previous.has_backup_passphrase);
             loader.keep("backup-passphrase", || random(32))?;
-            loader.is_in_use = is_in_use;
         }
+        loader.is_in_use = is_in_use;
         let is_plain =
             |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_+/=.".contains(&byte));
         if let Some((name, _)) = loader.files.iter().find(|(name, text)| *name != "master-key" && !is_plain(text.trim())) {
@@ -96,7 +104,12 @@ impl Secrets {
         let root_key =
             root_key.ok_or_else(|| invalid("root-credentials", "an aws_access_key_id and an aws_secret_access_key"))?;
         if layout.tls {
-            let issuer = loader.authority()?;
+            for generation in rotation.accepted().filter(|generation| *generation != rotation.used()) {
+                loader.is_in_use = is_known(generation);
+                loader.authority(generation)?;
+            }
+            loader.is_in_use = is_in_use;
+            let issuer = loader.authority(rotation.used())?;
             for host in &layout.hosts {
                 let own = vec![host.address.to_string(), host.name.clone()];
                 let wildcards = layout.domains().map(|domain| format!("*.{domain}"));
@@ -105,13 +118,24 @@ impl Secrets {
                 loader.certify(Purpose::S3, host, public, &issuer)?;
             }
         }
-        Ok(Self { files: loader.files, root_key })
+        Ok(Self { files: loader.files, root_key, rotation })
+    }
+
+    /// The certificates of the CAs that are valid now.
+    pub fn authorities(&self) -> String {
+        let certificates = self.rotation.accepted().map(|generation| self.get(&secret_name(generation, "ca.crt")));
+        certificates.flat_map(|pem| [pem.trim_end(), "\n"]).collect()
     }
 
     /// The contents of a secret that [`Self::load`] has provided.
     pub fn get(&self, name: &str) -> &str {
         self.files.get(name).map_or("", String::as_str)
     }
+}
+
+/// Distinguishes the generations of the CA, and of its certificates.
+fn label(generation: u16) -> String {
+    if generation == 1 { String::new() } else { format!(" (generation {generation})") }
 }
 
 fn failed(error: impl std::fmt::Display) -> String {
@@ -146,22 +170,24 @@ impl Loader<'_> {
         Ok(parameters)
     }
 
-    fn authority(&mut self) -> Result<Issuer<'static, KeyPair>, String> {
-        if !self.is_in_use && self.output.secret("ca.crt")?.is_some() {
+    fn authority(&mut self, generation: u16) -> Result<Issuer<'static, KeyPair>, String> {
+        if generation == 1 && !self.is_in_use && self.output.secret("ca.crt")?.is_some() {
             let path = self.output.secret_path("ca.crt");
             return Err(format!("the cluster needs a CA of its own: remove {} and ca.key beside it", path.display()));
         }
-        let key = self.keep("ca.key", || KeyPair::generate().map(|key| key.serialize_pem()).map_err(failed))?;
-        let key = KeyPair::from_pem(&key).map_err(|error| format!("{}: {error}", self.output.secret_path("ca.key").display()))?;
+        let key_name = secret_name(generation, "ca.key");
+        let key = self.keep(&key_name, || KeyPair::generate().map(|key| key.serialize_pem()).map_err(failed))?;
+        let key =
+            KeyPair::from_pem(&key).map_err(|error| format!("{}: {error}", self.output.secret_path(&key_name).display()))?;
         let id = self.files.get("cluster-id").map_or("", |id| id.trim());
-        let mut parameters = self.parameters(&format!("CA {id}"), Vec::new(), CA_LIFETIME)?;
+        let mut parameters = self.parameters(&format!("CA {id}{}", label(generation)), Vec::new(), CA_LIFETIME)?;
         parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        self.keep("ca.crt", || Ok(parameters.self_signed(&key).map_err(failed)?.pem()))?;
+        self.keep(&secret_name(generation, "ca.crt"), || Ok(parameters.self_signed(&key).map_err(failed)?.pem()))?;
         Ok(Issuer::new(parameters, key))
     }
 
-    /// Keeps a certificate unless its names have changed or it expires soon.
+    /// Keeps a certificate unless its names or its CA have changed, or it expires soon.
     fn certify(&mut self, purpose: Purpose, host: &Host, names: Vec<String>, issuer: &Issuer<'_, KeyPair>) -> Result<(), String> {
         use ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
         // The note keeps a certificate of release 0.3.0, which lasts ten years, from counting as current.
@@ -169,7 +195,8 @@ impl Loader<'_> {
             Purpose::Host => ("host", " (between hosts)", CA_LIFETIME, vec![ServerAuth, ClientAuth]),
             Purpose::S3 => ("s3", "", S3_LIFETIME, vec![ServerAuth]),
         };
-        let (header, file) = (format!("# {}{note}\n", names.join(" ")), format!("{prefix}-{}.pem", host.name));
+        let header = format!("# {}{note}{}\n", names.join(" "), label(self.rotation.used()));
+        let file = format!("{prefix}-{}.pem", host.name);
         let is_current = |text: &String| {
             let period = CertificateDer::from_pem_slice(text.as_bytes()).ok().and_then(|certificate| validity(&certificate));
             text.starts_with(&header) && period.is_some_and(|(_, end)| end > (self.now + RENEW_BEFORE).as_secs())

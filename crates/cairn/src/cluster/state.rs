@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 use serde::{Deserialize, Serialize};
 
 use super::layout::{ClusterFile, DISKS_MAX, Host};
+use super::rotation::Rotation;
 use crate::config::values::{ParseError, error_at};
 
 const REMOVAL: &str = "Move its volumes away (docs/operations/move-a-zone.md), and then run this with --allow-removal";
@@ -21,6 +22,8 @@ pub struct State {
     /// Whether the load balancers use the PROXY protocol.
     #[serde(default)]
     pub has_proxy_protocol: bool,
+    #[serde(default)]
+    pub rotation: Rotation,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,7 +58,8 @@ impl State {
         };
         let has_backup_passphrase = layout.backup.is_some() || previous.is_some_and(|previous| previous.has_backup_passphrase);
         let (hosts, has_proxy_protocol) = (layout.hosts.iter().map(known).collect(), !layout.load_balancers.is_empty());
-        Ok(Self { tls: layout.tls, hosts, has_backup_passphrase, has_proxy_protocol })
+        let rotation = previous.map(|previous| previous.rotation).unwrap_or_default();
+        Ok(Self { tls: layout.tls, hosts, has_backup_passphrase, has_proxy_protocol, rotation })
     }
 
     /// etcd stores its members' names and URLs, and the store its zones' names and order.

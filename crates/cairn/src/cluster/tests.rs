@@ -19,7 +19,12 @@ impl Workstation {
     fn run(&self, text: impl AsRef<[u8]>, allow_removal: bool) -> Result<String, String> {
         let file = self.0.path().join("cluster.toml");
         fs::write(&file, text).unwrap();
-        init(&InitOptions { file, output: None, allow_removal }, &Environment::real())
+        init(&InitOptions { file, output: None, allow_removal, rotate: None }, &Environment::real())
+    }
+
+    fn rotate(&self, step: Step) -> Result<String, String> {
+        let file = self.0.path().join("cluster.toml");
+        init(&InitOptions { file, output: None, allow_removal: false, rotate: Some(step) }, &Environment::real())
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -278,4 +283,40 @@ fn a_mistake_in_the_backup_is_named() {
         assert!(error.contains(message) && error.contains("cluster.toml, line "), "{lines}: {error}");
     }
     assert!(!workstation.path("").exists());
+}
+
+#[test]
+fn a_rotation_accepts_both_generations_while_the_hosts_change_from_one_to_the_other() {
+    let workstation = Workstation::new();
+    workstation.run(example(), false).unwrap();
+    let own = |name: &str| workstation.read(&format!("hosts/gland-1/etc/{name}"));
+    let presented = || ["etcd/host.key", "gateway/s3.pem", "gateway/postgresql-password", "cairn.toml"].map(own);
+    let (old, old_ca, master_key) = (presented(), own("etcd/ca.crt"), own("gateway/master-key"));
+    assert!(workstation.rotate(Step::Switch).unwrap_err().contains("--rotate trust"));
+
+    let report = workstation.rotate(Step::Trust).unwrap();
+    let new_ca = workstation.read("secrets/generation-2/ca.crt");
+    assert!(report.contains("to every S3 client") && report == workstation.rotate(Step::Trust).unwrap(), "{report}");
+    assert!(presented() == old && workstation.read("client/ca.crt") == format!("{old_ca}{new_ca}"));
+    assert!(workstation.rotate(Step::Retire).unwrap_err().contains("--rotate switch"));
+    assert!(workstation.run(example(), false).unwrap().contains("is unfinished"));
+
+    for step in [Step::Switch, Step::Back, Step::Switch] {
+        workstation.rotate(step).unwrap();
+        assert_eq!(own("etcd/ca.crt"), format!("{old_ca}{new_ca}"));
+    }
+    let new = presented();
+    assert!(new.iter().zip(&old).all(|(new, old)| new != old) && own("patroni/patroni.yml").contains("cairn cairn all"));
+
+    workstation.rotate(Step::Retire).unwrap();
+    assert!(presented() == new && own("etcd/ca.crt") == new_ca && own("gateway/master-key") == master_key);
+    let files = ["patroni/patroni.yml", "patroni/roles.sql", "patroni/create-database.sql"].map(own).concat();
+    for role in ["cairn", "postgres", "replicator", "rewinder", "patroni"] {
+        assert!(!files.contains(workstation.read(&format!("secrets/{role}-password")).trim()), "{role}");
+    }
+    workstation.rotate(Step::Trust).unwrap();
+    assert!(own("rotation") == "4\n" && is_private(&workstation.path("")));
+    fs::remove_file(workstation.path("secrets/generation-3/ca.key")).unwrap();
+    assert!(workstation.rotate(Step::Trust).unwrap_err().contains("generation-3/ca.key is missing"));
+    assert!(workstation.rotate(Step::Back).unwrap().contains("has the step `retire` of rotation 1") && presented() == new);
 }

@@ -49,6 +49,7 @@ pub async fn all(options: &ServeOptions) -> Vec<Finding> {
     match Foundation::of(&data, options) {
         Ok(Foundation::Clusters(settings)) => {
             findings.extend(clusters::all(&environment, &settings).await);
+            findings.extend(super::versions::of_host());
             findings.extend(super::tcp::windows());
             findings.push(clock(&environment, &[]));
         }

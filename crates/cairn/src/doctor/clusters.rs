@@ -123,6 +123,7 @@ async fn database(settings: &PostgresSettings) -> Vec<Finding> {
     } else {
         Finding::good("database", found)
     }];
+    findings.extend(super::versions::of_database(&inspected.version));
     findings.extend(headroom::wal(inspected.slot_wal_limit_mib, &inspected.inactive_slots));
     findings.extend(super::upkeep::all(&inspected.upkeep));
     if inspected.is_strict == Some(false) && settings.replication == Replication::Required {

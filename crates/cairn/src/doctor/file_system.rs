@@ -140,6 +140,13 @@ impl Machine {
     }
 }
 
+/// Panics unless every field of a parsed line of `mountinfo` is one word.
+pub fn fuzz(line: &str) {
+    if let Some(Mount { device, kind, source, options, .. }) = Mount::parse(line) {
+        assert!([device, kind, source, options].iter().all(|field| !field.contains(' ')));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::symlink;

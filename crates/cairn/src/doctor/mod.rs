@@ -17,6 +17,7 @@ mod master_key;
 pub mod redundancy;
 mod tcp;
 mod upkeep;
+mod versions;
 mod zone_files;
 
 use std::fmt::Write as _;
@@ -82,6 +83,12 @@ pub fn run(options: &DoctorOptions) -> ExitCode {
         Level::Warning => ExitCode::from(3),
         Level::Problem => ExitCode::FAILURE,
     }
+}
+
+/// A fuzz target for the parsers of other programs' output.
+pub fn fuzz(text: &str) {
+    file_system::fuzz(text);
+    assert!(versions::numbers(text).len() <= text.matches('.').count() + 1);
 }
 
 fn text(findings: &[Finding]) -> String {

@@ -224,6 +224,24 @@ pub const STEPS: &[Step] = &[
         ..HOSTS
     },
     Step {
+        name: "hosts-postgresql",
+        what: "hosts go from PostgreSQL 17 to 18 despite power cuts, lose no write, and restore backups of both versions",
+        tier: Tier::Release,
+        seconds: 1800,
+        cpu_seconds: 1200,
+        run: |context| hosts::run(context, "hosts/test_postgresql.py"),
+        ..HOSTS
+    },
+    Step {
+        name: "hosts-rotation",
+        what: "hosts replace their CA and passwords without a failed request, and then reject a removed host's files",
+        tier: Tier::Release,
+        seconds: 1000,
+        cpu_seconds: 700,
+        run: |context| hosts::run(context, "hosts/test_rotation.py"),
+        ..HOSTS
+    },
+    Step {
         name: "backup-reporter",
         what: "the chart's backup reporter finds the last restorable point despite gaps and failovers",
         needs: &[&provision::BOTO3],

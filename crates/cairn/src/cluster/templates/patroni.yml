@@ -8,7 +8,7 @@ name: "{{ host.name }}"
 restapi:
   listen: {{ host.address }}:8008
   connect_address: {{ host.address }}:8008
-  authentication: {username: patroni, password: "{{ secrets['patroni-password'] }}"}
+  authentication: {username: patroni, password: "{{ secrets[used.directory ~ 'patroni-password'] }}"}
 {% if cluster.tls %}
   cafile: /etc/cairn/patroni/ca.crt
   certfile: /etc/cairn/patroni/host.crt
@@ -70,8 +70,8 @@ postgresql:
   authentication:
 {% for purpose, role in [["superuser", "postgres"], ["replication", "replicator"], ["rewind", "rewinder"]] %}
     {{ purpose }}:
-      username: {{ role }}
-      password: "{{ secrets[role ~ '-password'] }}"
+      username: {{ role if role == "postgres" else role ~ used.suffix }}
+      password: "{{ secrets[used.directory ~ role ~ '-password'] }}"
 {% if cluster.tls %}
       sslmode: verify-full
       sslrootcert: /etc/cairn/patroni/ca.crt
@@ -83,8 +83,10 @@ postgresql:
   pg_hba:
     - local all postgres peer
     - local cairn cairn peer map=catalog
-    - {{ kind }} cairn cairn all scram-sha-256
-    - {{ kind }} replication replicator all {{ method }}
+{% for generation in accepted %}
+    - {{ kind }} cairn cairn{{ generation.suffix }} all scram-sha-256
+    - {{ kind }} replication replicator{{ generation.suffix }} all {{ method }}
+{% endfor %}
     - {{ kind }} all all all {{ method }}
   pg_ident:
     - catalog postgres cairn

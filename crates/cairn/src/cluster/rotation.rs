@@ -1,0 +1,104 @@
+//! The steps that replace the CA and the passwords with those of the next generation (ADR 75).
+
+use std::ops::RangeInclusive;
+use std::path::Path;
+
+use clap::ValueEnum;
+use serde::{Deserialize, Serialize};
+
+use super::layout::ClusterFile;
+
+/// A step of a rotation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Step {
+    /// Generate new secrets, and accept them beside the old ones
+    Trust,
+    /// Use the new secrets
+    Switch,
+    /// Reject the old secrets
+    Retire,
+    /// Write the previous step's files again, for a host that has missed it
+    Back,
+}
+
+/// The number of steps since the installation, whose secrets are generation 1.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Rotation(pub u16);
+
+impl Rotation {
+    /// The step that it has reached.
+    pub fn step(self) -> Option<Step> {
+        match self.0 % 3 {
+            1 => Some(Step::Trust),
+            2 => Some(Step::Switch),
+            _ => (self.0 > 0).then_some(Step::Retire),
+        }
+    }
+
+    /// The position after `--rotate`.
+    pub fn at(self, step: Step) -> Result<Self, String> {
+        use Step::{Back, Retire, Switch, Trust};
+        match (self.step(), step) {
+            (Some(Trust), Trust) | (Some(Switch), Switch) | (Some(Retire), Retire) => Ok(self),
+            (None | Some(Retire), Trust) | (Some(Trust), Switch) | (Some(Switch), Retire) => Ok(Self(self.0.saturating_add(1))),
+            (Some(_), Back) => Ok(Self(self.0 - 1)),
+            (None, _) => Err("no rotation has begun. Its first step is --rotate trust".to_owned()),
+            (Some(Trust), Retire) => Err("the hosts still use the old secrets. The next step is --rotate switch".to_owned()),
+            (Some(_), _) => Err("the rotation is past this step. If a host has missed it, use --rotate back".to_owned()),
+        }
+    }
+
+    /// Whether two generations are valid.
+    pub fn is_unfinished(self) -> bool {
+        matches!(self.step(), Some(Step::Trust | Step::Switch))
+    }
+
+    /// The generation that the hosts present.
+    pub fn used(self) -> u16 {
+        self.0.saturating_add(1) / 3 + 1
+    }
+
+    pub fn accepted(self) -> RangeInclusive<u16> {
+        self.0 / 3 + 1..=self.0.div_ceil(3) + 1
+    }
+}
+
+impl std::fmt::Display for Rotation {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.step().and_then(|step| step.to_possible_value()) {
+            Some(step) => write!(formatter, "the step `{}` of rotation {}", step.get_name(), self.0.div_ceil(3)),
+            None => formatter.write_str("the original secrets"),
+        }
+    }
+}
+
+/// The name of a generation's file in the directory `secrets`.
+pub fn secret_name(generation: u16, name: &str) -> String {
+    if generation == 1 { name.to_owned() } else { format!("generation-{generation}/{name}") }
+}
+
+/// A generation, as the templates see it.
+#[derive(Serialize)]
+pub struct Generation {
+    /// What follows the name of a PostgreSQL role.
+    suffix: String,
+    /// What precedes the name of a secret.
+    directory: String,
+}
+
+impl Generation {
+    pub fn of(number: u16) -> Self {
+        Self { suffix: if number == 1 { String::new() } else { format!("_{number}") }, directory: secret_name(number, "") }
+    }
+}
+
+/// An additional database inherits the first one's password and CA, but its servers take no part in a rotation.
+pub fn check_additional_databases(layout: &ClusterFile) -> Result<(), String> {
+    let settings = crate::config::read::settings(&layout.gateway_settings, Path::new("/etc/cairn")).unwrap_or_default();
+    if settings.databases.iter().any(|database| database.password_file.is_none() || (layout.tls && database.ca.is_none())) {
+        return Err("a rotation would lock the gateways out of an additional database. Give each its own password_file and ca \
+                    in gateway_settings"
+            .to_owned());
+    }
+    Ok(())
+}
