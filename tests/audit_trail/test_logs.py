@@ -3,6 +3,7 @@
 import json
 import re
 import time
+import urllib.request
 from collections import Counter
 from typing import Any
 from urllib.parse import unquote
@@ -88,6 +89,17 @@ class Logs(Trail):
         self.assertEqual([(line.requester, line.error) for line in lines if line.key == "probe"], [("", "AccessDenied")])
         self.assertEqual([line.key for line in self.lines(other.s3)], ["foreign"])
         self.assertRegex(" ".join(keys_in(acme.s3)), r"^team/a/\d{4}(-\d\d){5}-[0-9A-F]{16}$")
+
+    def test_a_download_that_outlasts_the_shutdown_has_its_line(self) -> None:
+        self.serve("cairn serve --data new --shutdown-timeout 1s")
+        acme = Tenant(self.gateway, "acme")
+        acme.s3.create_bucket(Bucket="logs")
+        acme.s3.put_object(Bucket="data", Key="large", Body=bytes(16 << 20))
+        enable(acme.s3, "data")
+        with urllib.request.urlopen(acme.url(self.gateway, "large"), timeout=60):
+            self.restart()
+        [line] = [line for line in self.lines(acme.s3) if line.key == "large"]
+        self.assertLess(int(line.sent), int(line.size))
 
     @pytest.mark.extended
     def test_log_objects_are_ordinary_objects_but_cause_no_lines(self) -> None:

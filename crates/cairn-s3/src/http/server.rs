@@ -4,14 +4,15 @@
 //! itself returns the 431 or 400. Connections over the global limit wait in the kernel's accept queue, and those over the
 //! per-source limit are closed. The TLS handshake negotiates the HTTP version (ALPN, RFC 7301).
 
-use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
+use cairn_jobs::BoundedTasks;
 use futures::future::BoxFuture;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use super::client::TlsVersion;
 use super::proxy_protocol::{Balancers, ProxyPort};
@@ -20,6 +21,9 @@ use super::sources::ConnectionCounts;
 use super::transport::{Connection, stopped};
 use super::{http1, http2};
 use crate::observe::TimeoutKind;
+
+/// The requests of an HTTP/2 connection are tasks of their own, which end just after it. Shutdown gives them this long.
+const CANCELLATION_TIME: Duration = Duration::from_millis(100);
 
 /// The HTTP version of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,14 +92,13 @@ impl Server {
     }
 
     /// Accepts connections until `stop` is set or its sender is dropped. Then waits for running requests, up to the shutdown
-    /// timeout.
+    /// timeout. It cancels the rest, so that they are recorded and billed before the store stops.
     pub fn run(self, listener: TcpListener, mut stop: watch::Receiver<bool>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let limits = self.service.shared().config.limits.clone();
             let slots = Arc::new(Semaphore::new(limits.connections_max));
             let sources = limits.connections_per_source_max.map(ConnectionCounts::new);
-            // Every connection holds a sender, so the channel closes when the last connection does.
-            let (alive, mut all_closed) = mpsc::channel::<Infallible>(1);
+            let mut connections = BoundedTasks::new();
             loop {
                 let accepted = tokio::select! {
                     biased;
@@ -108,21 +111,25 @@ impl Server {
                         // The process is out of file descriptors, or the connection died in the queue. Back off so that others
                         // can close.
                         tracing::warn!(%error, "could not accept a connection");
-                        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+                        tokio::time::sleep(Duration::from_millis(50)).await;
                         continue;
                     }
                 };
-                let open = Open { _counted: Counted::new(&self.service), _slot: slot, _alive: alive.clone() };
+                let open = Open { _counted: Counted::new(&self.service), _slot: slot };
                 let (service, handshake, sources) = (self.service.clone(), self.handshake.clone(), sources.clone());
                 let stop = stop.clone();
-                cairn_jobs::spawn_bounded(async move {
+                while connections.try_join_next().is_some() {}
+                connections.spawn(Box::pin(async move {
                     serve_accepted(accepted, service, handshake, sources, stop).await;
                     drop(open);
-                });
+                }));
             }
-            drop((listener, self.proxied, alive));
-            if tokio::time::timeout(limits.shutdown_timeout, all_closed.recv()).await.is_err() {
+            drop((listener, self.proxied));
+            let all_closed = async { while connections.join_next().await.is_some() {} };
+            if tokio::time::timeout(limits.shutdown_timeout, all_closed).await.is_err() {
                 tracing::warn!(requests = self.service.running(), "shutdown timed out with requests still running");
+                connections.shutdown().await;
+                tokio::time::sleep(CANCELLATION_TIME).await;
             }
         })
     }
@@ -132,7 +139,6 @@ impl Server {
 struct Open {
     _counted: Counted,
     _slot: OwnedSemaphorePermit,
-    _alive: mpsc::Sender<Infallible>,
 }
 
 async fn serve_accepted(
