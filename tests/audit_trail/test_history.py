@@ -59,6 +59,8 @@ class History(Trail):
         self.gateway.kill()
         self.embedded()
         self.assertIn("Warning: a gateway has crashed", self.admin("bucket history photos --key 2027/dog.jpg"))
+        after_restart = datetime.now(UTC).isoformat(timespec="milliseconds")
+        self.assertEqual(self.gaps("photos", "--since", after_restart), [])
 
     @pytest.mark.extended
     def test_who_deleted_an_object_through_another_gateway(self) -> None:

@@ -47,6 +47,7 @@ pub struct History {
     config: HistoryConfig,
     /// Identifies this process in the catalog.
     writer: u64,
+    started: WallTime,
     pending: Mutex<saving::Pending>,
     saver: tokio::sync::Mutex<saving::Saver>,
     collected: tokio::sync::Mutex<Option<query::Collected>>,
@@ -62,6 +63,7 @@ impl History {
         let core = Arc::clone(&databases.first().core);
         let history = Arc::new(Self {
             writer: core.random.next_u64(),
+            started: WallTime::default().after(clock.wall()),
             core,
             clock,
             config,

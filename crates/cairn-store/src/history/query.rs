@@ -141,7 +141,10 @@ impl History {
                 from = found.next;
             }
         }
-        gaps.extend(times.into_iter().map(Gap::Silent));
+        // In embedded mode, every other process ended before this one started (L10). In a cluster, it may still serve.
+        if self.core.catalog.is_shared() || query.since <= self.started {
+            gaps.extend(times.into_iter().map(Gap::Silent));
+        }
         let losses = head.losses.iter().filter(|loss| loss.last >= query.since.0);
         gaps.extend(losses.map(|loss| Gap::Lost { first: WallTime(loss.first), last: WallTime(loss.last) }));
         Ok(Coverage { since: WallTime(head.since).max(self.now().before(self.config.retention)), gaps })
