@@ -37,6 +37,13 @@ macro_rules! codes {
             use super::{Code, StatusCode};
             $($(#[$attribute])* pub static $constant: Code = Code { name: $name, status: StatusCode::$status, message: $message };)*
 
+            /// The first code with this name.
+            #[must_use]
+            pub fn named(name: &str) -> Option<&'static Code> {
+                static ALL: &[&Code] = &[$(&$constant),*];
+                ALL.iter().copied().find(|code| code.name == name)
+            }
+
             $(const _: () = assert!(!$message.is_empty(), "every error code has a message");)*
         }
     };

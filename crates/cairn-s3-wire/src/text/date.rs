@@ -28,21 +28,39 @@ fn write_digits(out: &mut [u8], at: usize, digits: usize, value: impl Into<i16>)
     }
 }
 
+fn month_name(civil: DateTime) -> &'static [u8; 3] {
+    const MONTHS: [&[u8; 3]; 12] =
+        [b"Jan", b"Feb", b"Mar", b"Apr", b"May", b"Jun", b"Jul", b"Aug", b"Sep", b"Oct", b"Nov", b"Dec"];
+    MONTHS[usize::from(civil.month().unsigned_abs()) - 1]
+}
+
 /// Formats Unix seconds as an HTTP date: `Sun, 06 Nov 1994 08:49:37 GMT`.
 #[must_use]
 pub fn http(seconds: u64) -> [u8; 29] {
     const WEEKDAYS: [&[u8; 3]; 7] = [b"Sun", b"Mon", b"Tue", b"Wed", b"Thu", b"Fri", b"Sat"];
-    const MONTHS: [&[u8; 3]; 12] =
-        [b"Jan", b"Feb", b"Mar", b"Apr", b"May", b"Jun", b"Jul", b"Aug", b"Sep", b"Oct", b"Nov", b"Dec"];
     let civil = to_civil(seconds);
     let mut out = *b"Sun, 00 Jan 0000 00:00:00 GMT";
     out[..3].copy_from_slice(WEEKDAYS[civil.weekday() as usize % 7]);
     write_digits(&mut out, 5, 2, civil.day());
-    out[8..11].copy_from_slice(MONTHS[usize::from(civil.month().unsigned_abs()) - 1]);
+    out[8..11].copy_from_slice(month_name(civil));
     write_digits(&mut out, 12, 4, civil.year());
     write_digits(&mut out, 17, 2, civil.hour());
     write_digits(&mut out, 20, 2, civil.minute());
     write_digits(&mut out, 23, 2, civil.second());
+    out
+}
+
+/// Formats Unix seconds as in a server access log: `[06/Nov/1994:08:49:37 +0000]`.
+#[must_use]
+pub fn common_log(seconds: u64) -> [u8; 28] {
+    let civil = to_civil(seconds);
+    let mut out = *b"[00/Jan/0000:00:00:00 +0000]";
+    write_digits(&mut out, 1, 2, civil.day());
+    out[4..7].copy_from_slice(month_name(civil));
+    write_digits(&mut out, 8, 4, civil.year());
+    write_digits(&mut out, 13, 2, civil.hour());
+    write_digits(&mut out, 16, 2, civil.minute());
+    write_digits(&mut out, 19, 2, civil.second());
     out
 }
 
@@ -159,6 +177,7 @@ mod tests {
 
     #[test]
     fn formats_and_parses_known_dates() {
+        assert_eq!(&common_log(784_111_777), b"[06/Nov/1994:08:49:37 +0000]");
         assert_eq!(&http(784_111_777), b"Sun, 06 Nov 1994 08:49:37 GMT");
         assert_eq!(&iso8601(1_369_353_600_007), b"2013-05-24T00:00:00.007Z");
         assert_eq!(&iso8601_whole_seconds(1_369_353_600_999), b"2013-05-24T00:00:00.000Z");

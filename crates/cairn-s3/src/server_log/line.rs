@@ -10,7 +10,8 @@ use cairn_store::requests::{Caller, CopySource, Deletion, DeletionOutcome, Excha
 use cairn_types::VersionId;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
-use crate::text::{date, percent};
+use crate::error::code;
+use crate::text::{date, hexadecimal, percent};
 
 /// What the user agent cannot have.
 const IN_QUOTES: &AsciiSet = &CONTROLS.add(b'"').add(b'\\');
@@ -185,7 +186,9 @@ impl<'a> Line<'a> {
             DeletionOutcome::Done(done) => {
                 (Some(204), None, done.version_id, done.is_delete_marker && deletion.version_id.is_none())
             }
-            DeletionOutcome::Failed(code) => (Some(status_of(code)), Some(*code), deletion.version_id, false),
+            DeletionOutcome::Failed(name) => {
+                (code::named(name).map(|code| code.status.as_u16()), Some(*name), deletion.version_id, false)
+            }
             DeletionOutcome::Unknown => (None, None, deletion.version_id, false),
         };
         let operation = match record.origin {
@@ -201,15 +204,10 @@ impl<'a> Line<'a> {
         lines.count += 1;
         let (out, request, own) = (&mut lines.text, record.exchange.as_ref(), self.exchange);
         out.reserve(512);
-        let mut owner = [0; 64];
-        let _ = hex::encode_to_slice(self.bucket.owner.0, &mut owner);
-        // From `Sun, 06 Nov 1994 08:49:37 GMT`.
-        let time = date::http(record.time.0 / 1000);
-        let name = self.bucket.name.as_str().as_bytes();
-        for piece in [&owner[..], b" ", name, b" [", &time[5..7], b"/", &time[8..11], b"/", &time[12..16], b":", &time[17..25]] {
+        let owner: [u8; 64] = hexadecimal::encode(&self.bucket.owner.0);
+        for piece in [&owner[..], b" ", self.bucket.name.as_str().as_bytes(), b" ", &date::common_log(record.time.0 / 1000)] {
             out.extend_from_slice(piece);
         }
-        out.extend_from_slice(b" +0000]");
         push_value(out, record.client);
         self.push_requester(record, out);
         push_word(out, request.map(|request| request.request_id.as_str()));
@@ -267,17 +265,5 @@ impl<'a> Line<'a> {
             out.push(b'/');
             push_text(out, session, FIELD_BYTES_MAX, IN_WORD);
         }
-    }
-}
-
-/// The status that DeleteObject would have returned with this error.
-fn status_of(code: &str) -> u16 {
-    match code {
-        "AccessDenied" => 403,
-        "NoSuchKey" | "NoSuchVersion" => 404,
-        "PreconditionFailed" => 412,
-        "InternalError" => 500,
-        "SlowDown" | "ServiceUnavailable" => 503,
-        _ => 400,
     }
 }
