@@ -65,7 +65,7 @@ class Backups(Faults):
             flip_chunk(store, data)
 
         # The backup is the first to read them. It fails, and the previous one stays.
-        self.backup(store, "create backup", 1, '"deed"', "bucket locked", upload, "loss accept --confirm")
+        self.backup(store, "create backup", 1, '"deed"', "bucket locked", upload, "loss accept --apply")
         self.assertEqual(self.listed(store, "verify backup", 0), [])
         store.run("audit --settle-seconds 1")
         self.accept(store, 4)
@@ -100,7 +100,7 @@ class Backups(Faults):
                 path.write_bytes(path.read_bytes().replace(data[:32], bytes(32), 1))
         store.start()
 
-        failure = self.backup(store, "create backup", 1, '"small-0"', "loss accept --confirm").stderr
+        failure = self.backup(store, "create backup", 1, '"small-0"', "loss accept --apply").stderr
         self.assertNotRegex(failure, "early|small-[123]")
         self.accept(store, 2)
         for _ in range(2):

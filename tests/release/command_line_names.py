@@ -58,6 +58,7 @@ BASELINES = {
     "serve": [("serve", {"CAIRN_LISTEN": "127.0.0.1:0"})],
     "doctor": [("doctor", {"CAIRN_LISTEN": "127.0.0.1:0"}), ("doctor", {"CAIRN_LISTEN": "127.0.0.1:0", **PATRONI})],
     "admin": [("admin zone status", {}), ("admin zone status", REMOTE)],
+    "status": [("status", {}), ("status", REMOTE)],
     "admin key import": [("admin key import", {"CAIRN_ACCESS_KEY_ID": "A" * 20, "CAIRN_SECRET_ACCESS_KEY": "s" * 40})],
     "operator": [("operator", {**REMOTE, "CAIRN_S3_ENDPOINT": f"https://{ADDRESS}"})],
     "cosi": [("cosi", {**REMOTE, "CAIRN_S3_ENDPOINT": f"https://{ADDRESS}", "CAIRN_COSI_SOCKET": "cairn-data/cosi.sock"})],
@@ -73,7 +74,7 @@ def names_in_help(command: str = "", inherited: frozenset[str] = frozenset()) ->
     if command:
         yield "command", command + " 1" * len(positionals)
     for flag, value_name, description in options:
-        # Flags of `admin` are repeated in all its subcommands. One of them is enough.
+        # Some flags of `admin` are repeated in all its subcommands. One of them is enough.
         if flag in ("--help", "--version") or (flag in inherited and command != "admin zone status"):
             continue
         listed = re.findall(r"\[possible values: (.+?)\]", description)
@@ -83,7 +84,7 @@ def names_in_help(command: str = "", inherited: frozenset[str] = frozenset()) ->
             yield "flag", f"{command} {flag}={value}" if value_name else f"{command} {flag}"
         for variable in re.findall(r"\[env: (\w+)", description):
             yield "variable", f"{command} {variable}"
-    for section in re.findall(r"^Commands:\n((?:.+\n)+)", text, re.MULTILINE):
+    for section in re.findall(r"^(?:Commands|[\w ]+ commands):\n((?:.+\n)+)", text, re.MULTILINE):
         for name in set(re.findall(r"^  (\S+)", section, re.MULTILINE)) - {"help"}:
             yield from names_in_help(f"{command} {name}".strip(), frozenset(option[0] for option in options))
 

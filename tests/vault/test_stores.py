@@ -69,7 +69,7 @@ class Embedded(WithVault):
         self.assertEqual(stored_as(gateway), [("current", "wrapped", 3), ("spare", "wrapped", 0), ("retired", "wrapped", 3)])
         self.assertEqual(self.copies("data"), [])
         self.output("cairn backup --data data create backup")
-        assert_fails(self, f"cairn backup --data restored restore backup {self.wrapped}", "cairn master-key unwrap")
+        assert_fails(self, f"cairn backup --data restored restore backup {self.wrapped}", "master-key-file unwrap")
         gateway.admin("upgrade finalize")
         eventually("the shares are gone", lambda: not any(shares for _, _, shares in stored_as(gateway)))
         self.assertEqual(gateway.run("master-key rotate").returncode, 0)

@@ -13,7 +13,7 @@ class Embedded(WithVault):
         self.assertIn("Created wrapped", self.vault.master_key("add wrapped"))
         gateway = self.serve(self.wrapped)
         put_encrypted(gateway, "old")
-        self.assertIn("cairn master-key add", gateway.run("master-key rotate").stderr)
+        self.assertIn("cairn master-key-file add", gateway.run("master-key rotate").stderr)
         self.assertIn("Vault unwraps the keys", self.shell(f"cairn doctor --data store {self.wrapped}").stdout)
         self.vault.master_key("add wrapped")
         keys = self.vault.keys_of("wrapped")

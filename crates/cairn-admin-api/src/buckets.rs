@@ -11,6 +11,11 @@ crate::endpoint::endpoints! {
     GetBucket path(name: BUCKET) query(InTenant) -> Bucket
         = get("/v1/buckets/{name}").fails(&[NotFound]).for_tenant(Selector::Query);
 
+    /// Sum a bucket's versions by the next level of their keys, up to a slash. A page covers some of the keys, so add the
+    /// entries of one prefix over all pages.
+    GetPrefixUsage path(name: BUCKET) query(PrefixFilter) -> List<PrefixUsage>
+        = get("/v1/buckets/{name}/prefixes").fails(&[NotFound]).for_tenant(Selector::Query);
+
     /// Create a bucket.
     CreateBucket body(NewBucket) -> Bucket
         = post("/v1/buckets", "create a bucket").fails(&[TooManyBuckets, NotFound, Exists]).for_tenant(Selector::Body);
@@ -260,4 +265,42 @@ pub struct Usage {
     pub part_bytes: u64,
     /// The sum of all sizes above. The quota applies to this value.
     pub total_bytes: u64,
+}
+
+/// Selects the keys to sum.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct PrefixFilter {
+    /// The tenant's name. Defaults to the default tenant.
+    pub tenant: Option<String>,
+    /// Only keys that start with this.
+    pub prefix: Option<String>,
+    /// The `next` value of the previous page.
+    pub after: Option<String>,
+}
+
+/// The versions under a prefix.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct PrefixUsage {
+    /// The prefix. That of the request stands for the keys without a further slash.
+    pub prefix: String,
+    /// The number of current versions.
+    pub objects: u64,
+    /// Their size.
+    pub object_bytes: u64,
+    /// The number of noncurrent versions.
+    pub noncurrent_versions: u64,
+    /// Their size.
+    pub noncurrent_bytes: u64,
+}
+
+impl PrefixUsage {
+    /// Adds the figures of further keys.
+    pub fn add(&mut self, other: &Self) {
+        self.objects += other.objects;
+        self.object_bytes += other.object_bytes;
+        self.noncurrent_versions += other.noncurrent_versions;
+        self.noncurrent_bytes += other.noncurrent_bytes;
+    }
 }

@@ -11,6 +11,9 @@ crate::endpoint::endpoints! {
 
     /// Accept the data that is lost now, so that the store can be healthy. No version is deleted.
     AcceptLosses body(AcceptLosses) -> AcceptedLosses = post("/v1/losses/accept", "accept losses");
+
+    /// Check whether the store could survive the loss of a zone, if all are healthy.
+    GetWeakPoints -> WeakPoints = get("/v1/weak-points");
 }
 
 /// The notice of an embedded zone in whose catalog corruption was found.
@@ -150,4 +153,12 @@ pub struct AcceptedLosses {
     pub done: bool,
     /// The lost data that had not been accepted before.
     pub lost: Amount,
+}
+
+/// What would keep the store from surviving the loss of a zone.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct WeakPoints {
+    /// A description of each, such as zones that share a disk, or a missing PostgreSQL standby.
+    pub reasons: Vec<String>,
 }

@@ -1,5 +1,6 @@
 //! A client of the admin API, over a data directory's Unix socket or over the network, and the commands of `cairn admin`.
 
+pub mod arguments;
 pub mod commands;
 pub mod endpoint;
 pub mod fuzz;

@@ -54,6 +54,13 @@ impl Output {
         }
     }
 
+    /// Prints a warning to standard error, in every format.
+    pub fn warning(self, text: &str) {
+        let line =
+            if self == Self::Json { serde_json::json!({ "warning": text }).to_string() } else { format!("Warning: {text}") };
+        let _ = writeln!(io::stderr().lock(), "{line}");
+    }
+
     /// Prints an error and returns the exit code for it.
     pub fn failure(self, failure: &Failure) -> ExitCode {
         let text = match self {

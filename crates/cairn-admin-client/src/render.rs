@@ -1,5 +1,6 @@
 //! Formats API responses as tables and sentences.
 
+pub mod facts;
 pub mod next;
 pub mod verdict;
 
@@ -328,7 +329,7 @@ fn grant(grant: &Grant) -> String {
 }
 
 /// Lists the first `shown_max` grants, and then what narrows them.
-fn permissions(grants: &[Grant], otherwise: &str, scope: &KeyScope, shown_max: usize) -> String {
+pub fn permissions(grants: &[Grant], otherwise: &str, scope: &KeyScope, shown_max: usize) -> String {
     let mut shown: Vec<_> = grants.iter().take(shown_max).map(grant).collect();
     if grants.len() > shown_max {
         shown.push(format!("and {} more", grants.len() - shown_max));
@@ -347,7 +348,7 @@ fn permissions(grants: &[Grant], otherwise: &str, scope: &KeyScope, shown_max: u
     if limits.is_empty() { shown.join(", ") } else { format!("{} [{}]", shown.join(", "), limits.join(", ")) }
 }
 
-fn permissions_of(key: &Key, shown_max: usize) -> String {
+pub fn permissions_of(key: &Key, shown_max: usize) -> String {
     let without_grants = match &key.user {
         Some(user) => format!("what the user {user} may use"),
         None => if key.own_buckets { "its account's buckets" } else { "nothing" }.to_owned(),

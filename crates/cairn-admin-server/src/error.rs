@@ -82,9 +82,11 @@ impl From<AdministrationError> for ApiError {
                     Refusal::OutcomeUnknown => FailureCode::OutcomeUnknown,
                 };
                 // The sentences about entities are those of the IAM API, which has no commands and no choice of tenant.
-                let missing = EntityKind::ALL.into_iter().find(|kind| why.starts_with(&format!("The {kind} with name")));
-                let advice = missing.map(|kind| format!(" Check the tenant, and see `cairn admin {kind} list`."));
-                Self::new(code, why + &advice.unwrap_or_default())
+                let missing = EntityKind::ALL.into_iter().find_map(|kind| {
+                    let name = why.strip_prefix(&format!("The {kind} with name "))?.strip_suffix(" cannot be found.")?;
+                    Some(format!("there is no {kind} {name:?}. Check the tenant, and see `cairn admin {kind} list`."))
+                });
+                Self::new(code, missing.unwrap_or(why))
             }
             AdministrationError::DisabledByAdministrator => Self::new(FailureCode::Forbidden, error.to_string()),
             AdministrationError::Secret(error) => Self::new(FailureCode::Internal, error.to_string()),

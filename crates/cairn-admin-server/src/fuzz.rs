@@ -10,6 +10,7 @@ use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderValue};
 use serde_json::{Map, Value};
 
+use crate::handlers::losses::{parse_position, position};
 use crate::network::Tokens;
 use crate::network::authenticate::{Presented, presented};
 use crate::request::{normalize_path, parse_query};
@@ -101,5 +102,15 @@ pub fn bearer_token(data: &[u8]) {
             (1..=TOKEN_LENGTH_MAX).contains(&token.len()) && data.ends_with(token.trim_ascii_end())
                 || data.trim_ascii_end().ends_with(token)
         );
+    }
+}
+
+/// The filter or the cursor of a trace, or a position in the list of losses. Each survives a round trip.
+pub fn selection(data: &[u8]) {
+    let Ok(text) = std::str::from_utf8(data) else { return };
+    crate::trace::fuzz(text);
+    let normalized = |text: &str| parse_position(text).map(|(number, cursor)| position(number, &cursor));
+    if let Some(text) = normalized(text) {
+        assert_eq!(normalized(&text), Some(text));
     }
 }

@@ -121,6 +121,9 @@ pub trait LinkIssuer: Send + Sync {
     fn issue(&self, name: String, is_token: bool) -> BoxFuture<'_, Result<ConsoleLink, String>>;
 }
 
+/// Describes what would keep the store from surviving the loss of a zone.
+pub type WeakPointCheck = Box<dyn Fn() -> BoxFuture<'static, Vec<String>> + Send + Sync>;
+
 /// The gateway's state, as the admin server sees it.
 pub struct Admin {
     /// Each zone's name and location, in index order.
@@ -144,6 +147,7 @@ pub struct Admin {
     console: OnceLock<std::sync::Weak<dyn LinkIssuer>>,
     /// The tokens of the network listener.
     tokens: OnceLock<network::TokenSource>,
+    weak_points: OnceLock<WeakPointCheck>,
     tracer: OnceLock<Arc<trace::Tracer>>,
     slow_count: parking_lot::Mutex<Option<handlers::impact::Count>>,
 }
@@ -165,6 +169,7 @@ impl Admin {
             oidc_issuers: OnceLock::new(),
             console: OnceLock::new(),
             tokens: OnceLock::new(),
+            weak_points: OnceLock::new(),
             tracer: OnceLock::new(),
         })
     }
@@ -172,6 +177,11 @@ impl Admin {
     /// Sets the S3 service whose decisions `access explain` reports. Only the first call has an effect.
     pub fn set_s3(&self, service: &cairn_s3::S3Service) {
         self.s3.get_or_init(|| service.downgrade());
+    }
+
+    /// Sets the check of the disks or the standbys. Only the first call has an effect.
+    pub fn set_weak_points(&self, check: WeakPointCheck) {
+        let _ = self.weak_points.set(check);
     }
 
     /// Sets the OpenID Connect issuers that the gateway trusts. Only the first call has an effect.

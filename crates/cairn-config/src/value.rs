@@ -72,7 +72,9 @@ pub fn format_size(bytes: u64) -> String {
     }
 }
 
-/// Parses a duration: `500ms`, `90s`, `1h30m`, `1.5h`, `7d`, `2 weeks`. A day is 24 hours. Only `0` needs no unit.
+/// Parses a duration: `500ms`, `90s`, `1h30m`, `1.5h`, `7d`, `2 weeks`, `6mo`, `1y`. Only `0` needs no unit.
+///
+/// A day is 24 hours, a month 30 days and a year 365 days.
 pub fn duration(text: &str) -> Result<Duration, InvalidValue> {
     let text = text.trim();
     if text == "0" {
@@ -80,9 +82,22 @@ pub fn duration(text: &str) -> Result<Duration, InvalidValue> {
     }
     // Elsewhere `1M` often means a month, so it is not read as a minute.
     let text = if text.ends_with('M') { text.to_owned() } else { text.to_ascii_lowercase() };
-    let signed = text.parse::<Span>().and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
+    let signed = text.parse::<Span>().and_then(|span| {
+        let days = i64::from(span.get_years()) * 365 + i64::from(span.get_months()) * 30 + i64::from(span.get_days());
+        span.try_days(days)?.years(0).months(0).to_duration(SpanRelativeTo::days_are_24_hours())
+    });
     let parsed = signed.ok().and_then(|signed| Duration::try_from(signed).ok());
-    parsed.ok_or_else(|| expected("a duration with a unit (ms, s, m, h, d or w), such as 90s, 1h30m or 7d"))
+    parsed.ok_or_else(|| expected("a duration with a unit (ms, s, m, h, d, w, mo or y), such as 90s, 1h30m or 7d"))
+}
+
+/// Refuses a duration such as `1m`, for an option after which data is deleted: a month must not be taken for a minute.
+pub fn check_not_ambiguous(text: &str) -> Result<(), InvalidValue> {
+    match text.trim().strip_suffix(['m', 'M']) {
+        Some(count) if count.trim().parse::<f64>().is_ok() => {
+            Err(InvalidValue("`m` could be minutes or months; write min or mo, or give days, such as 30d".to_owned()))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Like [`duration`], for an option whose bare numbers count `bare_unit`.
@@ -213,13 +228,26 @@ pub fn path(path: &Path, directory: &Path) -> Result<PathBuf, InvalidValue> {
     }
 }
 
-/// Returns a parser for whole numbers in `range`.
+/// Spells out `1,000`, `1_000`, `1 000` and `1k` as `1000`. Groups must have three digits, so a decimal comma stays invalid.
+fn plain_number(text: &str) -> String {
+    let (number, zeros) = match (text.strip_suffix(['k', 'K']), text.strip_suffix('M')) {
+        (Some(number), _) => (number.trim_end(), "000"),
+        (_, Some(number)) => (number.trim_end(), "000000"),
+        _ => (text, ""),
+    };
+    let groups: Vec<&str> = number.split([',', '_', '\'', '\u{2019}', ' ', '\u{a0}', '\u{202f}']).collect();
+    let is_grouped = zeros.is_empty() && groups[0].len() <= 3 && groups[1..].iter().all(|group| group.len() == 3);
+    let has_first_digit = number.starts_with(|c: char| ('1'..='9').contains(&c));
+    if has_first_digit && (groups.len() == 1 || is_grouped) { groups.concat() + zeros } else { text.to_owned() }
+}
+
+/// Returns a parser for whole numbers in `range`: `1000`, `1,000`, `10k`, `2M`.
 pub fn count_in<T>(range: RangeInclusive<T>) -> impl Fn(&str) -> Result<T, InvalidValue> + Clone
 where
     T: std::str::FromStr + PartialOrd + Display + Clone,
 {
     move |text| {
-        let count = text.trim().parse().ok().filter(|count| range.contains(count));
+        let count = plain_number(text.trim()).parse().ok().filter(|count| range.contains(count));
         count.ok_or_else(|| expected(format!("a whole number from {} to {}", range.start(), range.end())))
     }
 }

@@ -84,7 +84,7 @@ struct RestoreOptions {
     /// A zone's directory, as given to `cairn serve`; set all three or none
     #[arg(long = "zone", value_name = "NAME=DIR", value_parser = parse_zone)]
     zones: Vec<(ZoneName, PathBuf)>,
-    /// Continue if blob files are damaged; `cairn admin audit` then names the objects that are lost
+    /// Continue if blob files are damaged; `cairn admin data-audit start` then names the objects that are lost
     #[arg(long)]
     skip_damaged: bool,
 }
@@ -204,8 +204,8 @@ async fn restore(
     let data = std::path::absolute(data).map_err(failed)?;
     // The store could still be rolled back to a binary that needs shares (U1).
     if file.has_wrapped() && backup.manifest.store_format < WRAPPED_SINCE.0 {
-        let message = "The backup is from before `upgrade finalize`, so its store needs a plain key. Make one with `cairn master-key \
-                       unwrap`. Nothing was changed.";
+        let message = "The backup is from before the upgrade was finalized, so its store needs a plain key. Make one with \
+                       `cairn master-key-file unwrap`. Nothing was changed.";
         return Err(Failure::invalid(message));
     }
     let zones = configured_locations(&data, &options.zones, file_zones).map_err(Failure::invalid)?;
@@ -230,7 +230,8 @@ async fn restore(
         (false, false) => " WITHOUT the data of the objects and files above",
     };
     let with = if file.has_wrapped() { " with the same master key file and Vault options" } else { "" };
-    let summary = format!("Restored the store to {}{lost}. Start it{with}, and run `cairn admin audit`.", data.display());
+    let summary =
+        format!("Restored the store to {}{lost}. Start it{with}, and run `cairn admin data-audit start`.", data.display());
     Report::print(output, &backup, findings, &summary)
 }
 

@@ -62,7 +62,8 @@ impl Banner<'_> {
         if let Some(metrics) = self.metrics {
             print(format!("Metrics are at http://{metrics}/metrics."));
         }
-        print(format!("Manage it with `cairn admin --data {}`. Press Ctrl-C to stop.", quoted(&self.data.to_string_lossy())));
+        let data = quoted(&self.data.to_string_lossy());
+        print(format!("Manage it with `cairn admin --data {data}`, and check it with `cairn status`. Press Ctrl-C to stop."));
     }
 
     /// A client cannot connect to the unspecified address, so the URL has the loopback address in its place.

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use cairn_catalog::embedded::keyvalue::lsm_tree::LsmTreeOptions;
 use cairn_config::manual::{CompletionOptions, ManOptions};
+use cairn_config::value::{InvalidValue, check_not_ambiguous, configured_rate_in, listen_address, region, size, size_in};
 use cairn_config::value::{boolean, choice, count_in, duration, duration_in, format_duration, format_size};
-use cairn_config::value::{configured_rate_in, listen_address, region, size, size_in};
 use cairn_replica::compact::CompactionConfig;
 use cairn_replica::jobs::deletion::DeletionConfig;
 use cairn_replica::repair::RepairConfig;
@@ -22,7 +22,7 @@ use cairn_types::ZoneName;
 use cairn_types::records::StorageClass;
 use clap::{ArgAction, Args, Parser, Subcommand, ValueEnum};
 
-use crate::admin::command::AdminOptions;
+use crate::admin::command::{AdminOptions, CommonOptions};
 use crate::backup::BackupOptions;
 use crate::cloudnativepg::CloudNativePgOptions;
 use crate::cluster::ClusterCommand;
@@ -61,12 +61,17 @@ pub enum Command {
         after_long_help = "Sizes take a unit: 10GB is 10 x 1000^3 bytes and 10GiB is 10 x 1024^3. Durations need one: 500ms, 90s, 1h, 7d."
     )]
     Serve(ServeOptions),
-    /// Manage a running gateway: zones, access keys, tenants, accounts and buckets
+    /// Show whether the data is safe, how full and how busy the store is, and what needs attention
+    ///
+    /// Exits with 3 if the store is not fully replicated, and with 1 if data is unreadable or writes are rejected.
+    Status(CommonOptions),
+    /// Manage a running store: buckets, access keys, tenants, live requests, zones and upgrades
     Admin(AdminOptions),
     /// Back up an embedded store while it serves, verify a backup, or restore one
     Backup(BackupOptions),
     /// Wrap the keys of a master key file with Vault, or unwrap them
     #[command(after_help = "--help also lists the --vault-* options. `cairn admin master-key` shows and rotates a store's keys.")]
+    #[command(name = "master-key-file", alias = "master-key")]
     MasterKey(MasterKeyOptions),
     /// Check a configuration, its storage and the gateway that runs on it, without changing anything
     Doctor(DoctorOptions),
@@ -80,7 +85,6 @@ pub enum Command {
     /// Run the COSI driver, which provisions Kubernetes BucketClaims and BucketAccesses
     Cosi(CosiOptions),
     /// Print the completion script for a shell
-    #[command(after_help = "To try it in bash: source <(cairn completion bash)")]
     Completion(CompletionOptions),
     /// Write a man page for each command to a directory
     Man(ManOptions),
@@ -270,7 +274,7 @@ pub struct ServeOptions {
     pub trash_retention: Duration,
     /// How long the bucket history keeps a deletion or a change of settings; 1s to 3650d
     #[arg(id = "history.retention", long = "history-retention", env = "CAIRN_HISTORY_RETENTION", value_name = "DURATION")]
-    #[arg(default_value = "30d", value_parser = duration_in(Duration::from_secs(1)..=days(3650)))]
+    #[arg(default_value = "30d", value_parser = parse_history_retention)]
     #[arg(help_heading = BACKGROUND, hide_short_help = true)]
     pub history_retention: Duration,
     /// Maximum size of one tenant's bucket history in the catalog; 64KiB to 1GiB
@@ -688,5 +692,11 @@ fn parse_domain(text: &str) -> Result<String, &'static str> {
     if text.starts_with('.') || !text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte)) {
         return Err("expected a name without a scheme, a port or a wildcard, such as s3.example.org");
     }
-    Ok(text.to_owned())
+    // DNS writes a final dot, and clients do not send it.
+    Ok(text.strip_suffix('.').unwrap_or(text).to_owned())
+}
+
+fn parse_history_retention(text: &str) -> Result<Duration, InvalidValue> {
+    check_not_ambiguous(text)?;
+    duration_in(Duration::from_secs(1)..=days(3650))(text)
 }

@@ -2,7 +2,7 @@
 //! property that callers rely on does not hold. `cairn-fuzz` runs them.
 
 pub use cairn_admin_client::fuzz::endpoint;
-pub use cairn_admin_server::fuzz::{bearer_token, request, tokens};
+pub use cairn_admin_server::fuzz::{bearer_token, request, selection, tokens};
 use cairn_config::value;
 use cairn_operator::{ApiGroup, Endpoint, quantity};
 
@@ -38,7 +38,8 @@ pub fn option_value(data: &[u8]) {
     if let Ok(bytes) = value::size(text) {
         assert_eq!(value::size(&value::format_size(bytes)), Ok(bytes));
     }
-    let _ = (value::duration(text), value::listen_address(text));
+    cairn_admin_client::fuzz::argument(text);
+    let _ = (value::check_not_ambiguous(text), value::duration(text), value::listen_address(text));
     if let Ok(endpoint) = Endpoint::parse(text, "", None) {
         assert_eq!(Endpoint::parse(&endpoint.url(), "", None), Ok(endpoint));
     }

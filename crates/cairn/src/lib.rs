@@ -18,6 +18,7 @@ mod doctor;
 mod encryption;
 mod foundation;
 pub mod fuzz;
+mod grammar;
 mod limits;
 mod listen;
 mod logging;
@@ -63,6 +64,7 @@ pub fn run(commit: &str) -> ExitCode {
     };
     let result = match cli.command {
         Command::Serve(options) => serve::run(options),
+        Command::Status(options) => return admin::command::run_status(options),
         Command::Admin(options) => return admin::command::run(options),
         Command::Backup(options) => return backup::run(options),
         Command::MasterKey(options) => master_key::command::run(&options),
@@ -72,7 +74,7 @@ pub fn run(commit: &str) -> ExitCode {
         Command::Crd(options) => operator::print_definition(&options),
         Command::Cosi(options) => operator::cosi::run(options),
         Command::Completion(options) => options.run(Cli::command()).map_err(ServeError),
-        Command::Man(options) => options.run(Cli::command()).map_err(ServeError),
+        Command::Man(options) => options.run(grammar::help::with_examples(Cli::command(), "")).map_err(ServeError),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,

@@ -76,6 +76,7 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     let endpoints = endpoints(&options, listener.local_addr().unwrap_or(options.listen), tls.is_some());
     let root = root_key::load(&data.path)?;
     let admin = Admin::new(zones.clone(), load_destination);
+    admin.set_weak_points(crate::doctor::redundancy::weak_points(&environment, &foundation));
     admin.set_oidc_issuers(oidc_issuers.iter().map(|issuer| issuer.name().to_owned()).collect());
     let certificates: Vec<_> = tls.iter().chain(&admin_certificates).cloned().collect();
     let metrics = bind(options.monitoring.metrics_listen, options.sources.name("metrics.listen")).await?;

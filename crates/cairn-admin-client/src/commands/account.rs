@@ -1,9 +1,11 @@
 //! `cairn admin account`.
 
-use cairn_admin_api::{Account, NewAccount, TenantFilter, endpoints};
-use clap::Subcommand;
+use cairn_admin_api::{Account, BucketFilter, Failure, KeyFilter, NewAccount, TenantFilter, endpoints};
+use clap::{Args, Subcommand};
 
+use super::{DEFAULT_TENANT, not_found};
 use crate::output::Output;
+use crate::render::facts::{Facts, names};
 use crate::{Client, ClientResult, render};
 
 /// The subcommands of `cairn admin account`.
@@ -23,11 +25,37 @@ pub enum AccountCommand {
         #[arg(long)]
         tenant: Option<String>,
     },
+    /// Show an account with its buckets and keys
+    Show(AccountArguments),
     /// Delete an account that has no buckets and no keys
-    Delete {
-        /// The account's ID or number, from `cairn admin account list`
-        id: String,
-    },
+    Delete(AccountArguments),
+}
+
+/// Selects an account.
+#[derive(Debug, Clone, Args)]
+pub struct AccountArguments {
+    /// The account's name, number or ID
+    name: String,
+    /// The tenant [default: the default tenant for a name, and otherwise any]
+    #[arg(long)]
+    tenant: Option<String>,
+}
+
+impl AccountArguments {
+    async fn find(&self, client: &Client) -> ClientResult<Account> {
+        let Self { name, tenant } = self;
+        let mut accounts = client.list(endpoints::ListAccounts(TenantFilter::of(tenant.clone()))).await?;
+        let has_id = |account: &Account| account.id.eq_ignore_ascii_case(name) || account.number == name.replace('-', "");
+        if let Some(index) = accounts.iter().position(has_id) {
+            return Ok(accounts.swap_remove(index));
+        }
+        accounts.retain(|account| account.name == *name && (tenant.is_some() || account.tenant == DEFAULT_TENANT));
+        if accounts.len() > 1 {
+            let numbers = names(accounts.iter().map(|account| &account.number));
+            return Err(Failure::invalid(format!("several accounts are named {name:?}; use a number: {numbers}")));
+        }
+        accounts.pop().ok_or_else(|| not_found("account", name))
+    }
 }
 
 /// Runs the command.
@@ -43,9 +71,28 @@ pub async fn run(client: &Client, output: Output, command: AccountCommand) -> Cl
         AccountCommand::List { tenant } => {
             output.list(client.list(endpoints::ListAccounts(TenantFilter::of(tenant))).await?, render::accounts)
         }
-        AccountCommand::Delete { id } => {
-            let done = client.call(endpoints::DeleteAccount(id.clone())).await?;
-            output.result(&done, || format!("Deleted the account {id}.\n"))
+        AccountCommand::Show(account) => show(client, output, account.find(client).await?).await,
+        AccountCommand::Delete(account) => {
+            let done = client.call(endpoints::DeleteAccount(account.find(client).await?.id)).await?;
+            output.result(&done, || format!("Deleted the account {}.\n", account.name))
         }
     }
+}
+
+async fn show(client: &Client, output: Output, account: Account) -> ClientResult<()> {
+    let (tenant, mut facts) = (Some(account.tenant.clone()), Facts::default());
+    facts
+        .add("Account", &account.name)
+        .add("Tenant", &account.tenant)
+        .add("Number", &account.number)
+        .add("ID", &account.id)
+        .time("Created", Some(&account.created), "");
+    let buckets = client.list(endpoints::ListBuckets(BucketFilter::of(tenant.clone()))).await;
+    facts.fetched("Buckets", buckets, |all| {
+        names(all.iter().filter(|bucket| bucket.owner_id == account.id).map(|bucket| &bucket.name))
+    });
+    let keys =
+        client.list(endpoints::ListKeys(KeyFilter { tenant, account: Some(account.id.clone()), ..KeyFilter::default() })).await;
+    facts.fetched("Keys", keys, |all| names(all.iter().map(|key| &key.access_key_id)));
+    output.result(&account, || facts.text())
 }

@@ -1,10 +1,10 @@
-//! `cairn admin audit`: starts an audit, reports its progress, and prints the result.
+//! `cairn admin data-audit`: starts an audit, reports its progress, and prints the result.
 
 use std::fmt::Write as _;
 use std::time::Duration;
 
 use cairn_config::value;
-use clap::Args;
+use clap::{Args, Subcommand};
 
 use crate::output::Output;
 use crate::progress::{POLL_INTERVAL, Progress, percent, store_size};
@@ -12,8 +12,41 @@ use crate::render::{bytes, count, count_and_size, lost_chunks, number, printable
 use crate::{Client, ClientResult};
 use cairn_admin_api::{Audit, AuditState, AuditedZone, Failure, FailureCode, NewAudit, endpoints};
 
-/// The options of `cairn admin audit`.
-#[derive(Debug, Clone, Args)]
+/// The subcommands of `cairn admin data-audit`.
+#[derive(Debug, Clone, Copy, Subcommand)]
+pub enum AuditCommand {
+    /// Read and verify every object and every copy of its data; exits with 1 if it finds problems
+    Start {
+        /// Bytes per second that all gateways read together, such as 200MB/s [default: 64MiB/s for each]
+        #[arg(long, value_name = "RATE", value_parser = value::rate_in(1 << 10..=1 << 40))]
+        bandwidth: Option<u64>,
+        /// Wait before findings are rechecked. A short wait can report writes in progress as problems [default: 60s]
+        #[arg(long, value_name = "DURATION", value_parser = parse_settle)]
+        settle: Option<u64>,
+        /// Do not show the progress, but exit; the gateways continue the audit, also after a restart
+        #[arg(long)]
+        no_wait: bool,
+    },
+    /// Show the running or most recent audit; exits with 1 if it found problems
+    Status,
+    /// Stop the running audit
+    Stop,
+}
+
+impl From<AuditCommand> for AuditOptions {
+    fn from(command: AuditCommand) -> Self {
+        match command {
+            AuditCommand::Start { bandwidth, settle, no_wait } => {
+                Self { bytes_per_second: bandwidth, settle_seconds: settle, no_wait, ..Self::default() }
+            }
+            AuditCommand::Status => Self { show: true, ..Self::default() },
+            AuditCommand::Stop => Self { stop: true, ..Self::default() },
+        }
+    }
+}
+
+/// The same as options, which the released command `audit` has.
+#[derive(Debug, Clone, Default, Args)]
 pub struct AuditOptions {
     /// Read rate limit per second for all zones and gateways together, such as 200MB or 1GiB; a bare number is MiB. By default,
     /// each gateway reads 64MiB
@@ -63,14 +96,14 @@ pub async fn run(client: &Client, output: Output, options: AuditOptions) -> Clie
         let request = NewAudit { bytes_per_second: options.bytes_per_second, settle_seconds: options.settle_seconds };
         match client.call(endpoints::StartAudit(request)).await {
             Err(failure) if failure.code == FailureCode::Exists => {
-                output.remark("An audit is already running, so that one is shown. Use --stop to stop it.");
+                output.remark("An audit is already running, so that one is shown. `cairn admin data-audit stop` stops it.");
                 client.call(endpoints::GetAudit()).await?
             }
             response => response?,
         }
     };
     if !options.show && !options.no_wait {
-        output.remark("Reading all data. The audit continues after Ctrl-C; `cairn admin audit --show` shows its progress.");
+        output.remark("Reading all data. The audit continues after Ctrl-C; `cairn admin data-audit status` shows its progress.");
         let (size, mut display) = (store_size(client).await, Progress::new(output));
         while is_running(audit.state) {
             let size = size.filter(|_| audit.state == AuditState::Copies);

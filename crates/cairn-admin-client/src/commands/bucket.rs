@@ -3,22 +3,56 @@
 use clap::Subcommand;
 
 use super::bucket_access::{self, BucketAccessCommand, BucketArguments};
-use super::limits::{self, LimitOptions};
+use super::bucket_settings::BucketSettings;
+use super::{Steps, bucket_show, replaced};
+use crate::arguments::changes;
 use crate::output::Output;
-use crate::render::{self, bytes, count, minute, number, row, table_of};
+use crate::render::{self, bytes, count};
 use crate::{Client, ClientResult};
-use cairn_admin_api::{
-    BucketFilter, Empty, Failure, FailureCode, Quota, RestoreBucket, TenantFilter, TrashOwner, TrashedBucket, endpoints,
-};
+use cairn_admin_api::{BucketFilter, Empty, FailureCode, NewBucket, endpoints};
 
 /// The subcommands of `cairn admin bucket`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum BucketCommand {
+    /// Create a private bucket
+    #[command(group = changes().required(false))]
+    Create {
+        /// The bucket.
+        #[command(flatten)]
+        bucket: BucketArguments,
+        /// The account that owns it, by name or ID [default: the tenant's account "root"]
+        #[arg(long)]
+        account: Option<String>,
+        /// Its settings.
+        #[command(flatten)]
+        settings: Box<BucketSettings>,
+    },
     /// List a tenant's buckets
     List {
         /// The tenant [default: the default tenant]
         #[arg(long)]
         tenant: Option<String>,
+    },
+    /// Show a bucket with its URLs, limits, lifecycle rules and who has access
+    Show {
+        /// The bucket.
+        #[command(flatten)]
+        bucket: BucketArguments,
+        /// Print only this document
+        #[arg(long, value_name = "KIND", ignore_case = true, value_parser = bucket_show::DOCUMENTS)]
+        document: Option<String>,
+    },
+    /// Change a bucket's quota, rate limits, versioning or configuration, and keep the rest
+    ///
+    /// Data above a new quota is kept. The limits of the tenant apply too.
+    #[command(group = changes())]
+    Set {
+        /// The bucket.
+        #[command(flatten)]
+        bucket: BucketArguments,
+        /// Its settings.
+        #[command(flatten)]
+        settings: Box<BucketSettings>,
     },
     #[command(flatten)]
     #[allow(missing_docs, reason = "each of its subcommands has its own help")]
@@ -27,23 +61,6 @@ pub enum BucketCommand {
     ///
     /// The name can be reused at once. A bucket in the trash can be restored until the gateway's --trash-retention has passed.
     Delete(BucketArguments),
-    /// List the buckets in the trash
-    Trash,
-    /// Restore a bucket and its contents from the trash
-    ///
-    /// The restored bucket is private, as after `cairn admin bucket make-private`.
-    Restore {
-        /// The bucket's former name, or its ID from `cairn admin bucket trash`
-        name: String,
-        /// Restore it under this name
-        #[arg(long = "as", value_name = "NAME")]
-        new_name: Option<String>,
-    },
-    /// Delete a bucket in the trash for good, before it expires
-    Purge {
-        /// The bucket's ID from `cairn admin bucket trash`
-        id: String,
-    },
     /// Show who deleted keys or changed the bucket's settings, when and from where
     ///
     /// It works for a deleted bucket too, and says if changes may be missing.
@@ -53,33 +70,9 @@ pub enum BucketCommand {
     /// It only adds versions and delete markers, copies no data, and can be undone by another rewind. A version that was deleted
     /// by its ID cannot come back.
     Rewind(super::rewind::RewindArguments),
-    /// Set a bucket's quota; an omitted limit is removed
-    ///
-    /// Data above a new limit is kept.
-    SetQuota {
-        /// The bucket.
-        #[command(flatten)]
-        bucket: BucketArguments,
-        /// Maximum number of objects
-        #[arg(long)]
-        objects: Option<u64>,
-        /// Maximum size of all versions and incomplete uploads, such as 10GiB or 500MB; a bare number is bytes
-        #[arg(long, value_parser = cairn_config::value::size)]
-        size: Option<u64>,
-    },
-    /// Limit a bucket's requests and bytes per second; an omitted limit is removed
-    ///
-    /// The limits of its tenant apply too.
-    SetLimit {
-        /// The bucket.
-        #[command(flatten)]
-        bucket: BucketArguments,
-        /// The limits.
-        #[command(flatten)]
-        limits: LimitOptions,
-    },
-    /// Show a bucket's own rate limits
-    ShowLimit(BucketArguments),
+    #[command(flatten)]
+    #[allow(missing_docs, reason = "each of its subcommands has its own help")]
+    Replaced(replaced::OfBucket),
 }
 
 /// Runs the command.
@@ -88,71 +81,39 @@ pub async fn run(client: &Client, output: Output, command: BucketCommand) -> Cli
         BucketCommand::List { tenant } => {
             output.list(client.list(endpoints::ListBuckets(BucketFilter::of(tenant))).await?, render::buckets)
         }
+        BucketCommand::Create { bucket, account, settings } => {
+            let (documents, mut steps) = (settings.read_documents()?, Steps::default());
+            let request = NewBucket { name: bucket.name.clone(), tenant: bucket.tenant.clone(), account };
+            steps.record("the new bucket", client.call(endpoints::CreateBucket(request)).await)?;
+            settings.apply(client, &bucket, documents, steps).await?;
+            let made = client.call(bucket.request(endpoints::GetBucket)).await?;
+            output.result(&made, || {
+                format!("Created the bucket {}. Next: cairn admin key create --bucket {}\n", made.name, bucket.words())
+            })
+        }
+        BucketCommand::Show { bucket, document: Some(kind) } => bucket_show::show_document(client, output, &bucket, &kind).await,
+        BucketCommand::Show { bucket, document: None } => bucket_show::run(client, output, &bucket).await,
+        BucketCommand::Set { bucket, settings } => {
+            settings.apply(client, &bucket, settings.read_documents()?, Steps::default()).await?;
+            bucket_show::run(client, output, &bucket).await
+        }
         BucketCommand::Access(command) => bucket_access::run(client, output, command).await,
         BucketCommand::Delete(bucket) => {
             match client.call(endpoints::DeleteBucket(bucket.name.clone(), bucket.removal())).await {
                 Err(failure) if failure.code == FailureCode::InUse => {
                     let trashed = client.call(endpoints::TrashBucket(bucket.name.clone(), bucket.removal(), Empty {})).await?;
                     output.result(&trashed, || {
-                    let name = &bucket.name;
-                    let (objects, size) = (count(trashed.objects, "object", "objects"), bytes(trashed.total_bytes));
-                    format!(
-                        "Moved {name} to the trash ({objects}, {size}). To undo this, run `cairn admin bucket restore {name}`.\n"
-                    )
-                })
+                        let (name, words) = (&bucket.name, bucket.words());
+                        let (objects, size) = (count(trashed.objects, "object", "objects"), bytes(trashed.total_bytes));
+                        let undo = format!("cairn admin trash restore {words}");
+                        format!("Moved {name} to the trash ({objects}, {size}). To undo this, run `{undo}`.\n")
+                    })
                 }
                 outcome => output.result(&outcome?, || format!("Deleted the empty bucket {}.\n", bucket.name)),
             }
         }
         BucketCommand::History(arguments) => super::history::run(client, output, arguments).await,
         BucketCommand::Rewind(arguments) => super::rewind::run(client, output, arguments).await,
-        BucketCommand::Trash => output.list(client.list(endpoints::ListTrash(TenantFilter::default())).await?, trash),
-        BucketCommand::Restore { name, new_name } => {
-            let items = client.list(endpoints::ListTrash(TenantFilter::default())).await?;
-            let matching: Vec<&str> =
-                items.iter().filter(|item| item.name == name || item.id == name).map(|item| item.id.as_str()).collect();
-            let id = match matching.as_slice() {
-                [one] => *one,
-                // The gateway reports the unknown name.
-                [] => name.as_str(),
-                several => {
-                    return Err(Failure::invalid(format!(
-                        "several buckets in the trash have that name; restore one by its ID: {}",
-                        several.join(", ")
-                    )));
-                }
-            };
-            let request = endpoints::RestoreBucket(id.to_owned(), TrashOwner::default(), RestoreBucket { name: new_name });
-            let bucket = client.call(request).await?;
-            output.result(&bucket, || render::buckets(std::slice::from_ref(&bucket)))
-        }
-        BucketCommand::Purge { id } => {
-            let done = client.call(endpoints::PurgeTrashedBucket(id.clone(), Empty {})).await?;
-            output.result(&done, || format!("Purged {id}. The deletion of its contents starts within ten minutes.\n"))
-        }
-        BucketCommand::SetLimit { bucket, limits } => {
-            let set = client.call(bucket.change(endpoints::SetBucketLimits, limits.request())).await?;
-            output.result(&set, || limits::of_bucket(&bucket.name, set))
-        }
-        BucketCommand::ShowLimit(bucket) => {
-            let found = client.call(bucket.request(endpoints::GetBucketLimits)).await?;
-            output.result(&found, || limits::of_bucket(&bucket.name, found))
-        }
-        BucketCommand::SetQuota { bucket, objects, size } => {
-            let bucket = client.call(bucket.change(endpoints::SetQuota, Quota { objects, bytes: size })).await?;
-            output.result(&bucket, || render::buckets(std::slice::from_ref(&bucket)))
-        }
+        BucketCommand::Replaced(command) => replaced::bucket(client, output, command).await,
     }
-}
-
-fn trash(items: &[TrashedBucket]) -> String {
-    table_of(
-        items,
-        "The trash is empty.\n",
-        ["BUCKET", "TENANT", "OBJECTS", "SIZE", "DELETED (UTC)", "EXPIRES (UTC)", "ID"],
-        |item| {
-            let (objects, size, deleted) = (number(item.objects), bytes(item.total_bytes), minute(&item.deleted));
-            row([&item.name, &item.tenant, &objects, &size, &deleted, &minute(&item.expires), &item.id])
-        },
-    )
 }

@@ -1,21 +1,18 @@
-//! The subcommands of `cairn admin bucket` that show and change how a bucket is reached.
+//! The subcommands of `cairn admin bucket` that make a bucket public or private.
 
-use std::path::PathBuf;
-
-use cairn_admin_api::{
-    BlockLevel, Bucket, BucketRemoval, Empty, Failure, FailureCode, InTenant, PublicPrefixes, SetBucketConfig, endpoints,
-};
+use cairn_admin_api::{BlockLevel, Bucket, BucketRemoval, Empty, Failure, FailureCode, InTenant, PublicPrefixes, endpoints};
+use clap::builder::{NonEmptyStringValueParser, TypedValueParser as _};
 use clap::{Args, Subcommand};
 
-use super::read_document;
+use super::DEFAULT_TENANT;
 use crate::output::Output;
-use crate::render::{self, row, table};
 use crate::{Client, ClientResult};
 
 /// Selects a bucket.
 #[derive(Debug, Clone, Args)]
 pub struct BucketArguments {
     /// The bucket's name
+    #[arg(value_name = "BUCKET")]
     pub(super) name: String,
     /// The tenant [default: the default tenant]
     #[arg(long)]
@@ -43,21 +40,35 @@ impl BucketArguments {
     }
 }
 
-/// Selects one kind of a bucket's configuration.
+/// Selects the buckets of a `status` command.
 #[derive(Debug, Clone, Args)]
-pub struct ConfigArguments {
-    #[command(flatten)]
-    bucket: BucketArguments,
-    /// The kind of configuration: cors, encryption, lifecycle, logging, notification, ownership, replication or website
-    kind: String,
+pub struct BucketSelection {
+    /// Only this bucket, in --tenant or the default tenant [default: all buckets]
+    bucket: Option<String>,
+    /// Only this tenant [default: all tenants]
+    #[arg(long)]
+    tenant: Option<String>,
+}
+
+impl BucketSelection {
+    /// Returns a test of an item's tenant and bucket. A mistyped name must not look like one without items.
+    pub(super) async fn filter(self, client: &Client) -> ClientResult<impl Fn(&String, &String) -> bool + use<>> {
+        let Self { bucket, mut tenant } = self;
+        if let Some(name) = bucket.clone() {
+            tenant = Some(client.call(endpoints::GetBucket(name, InTenant { tenant })).await?.tenant);
+        } else if let Some(name) = tenant {
+            tenant = Some(client.call(endpoints::GetTenant(name)).await?.name);
+        }
+        Ok(move |its_tenant: &String, its_bucket: &String| {
+            tenant.as_ref().is_none_or(|name| name == its_tenant) && bucket.as_ref().is_none_or(|name| name == its_bucket)
+        })
+    }
 }
 
 /// These subcommands of `cairn admin bucket`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum BucketAccessCommand {
-    /// Show a bucket with its alias, URLs and public prefixes, and the principals of its policy that match no client
-    Show(BucketArguments),
-    /// Let anonymous clients read the objects under a prefix; they cannot list them
+    /// Make a bucket or a prefix public: anonymous clients can read its objects, but cannot list them
     ///
     /// Prefixes that are already public stay public. A Deny in the bucket policy and Block Public Access override them.
     #[command(group = clap::ArgGroup::new("what").required(true).args(["prefixes", "all"]))]
@@ -66,7 +77,8 @@ pub enum BucketAccessCommand {
         #[command(flatten)]
         bucket: BucketArguments,
         /// The start of the public keys, such as img/; can be repeated
-        #[arg(long = "prefix", value_name = "PREFIX", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        #[arg(long = "prefix", value_name = "PREFIX")]
+        #[arg(value_parser = NonEmptyStringValueParser::new().try_map(|text| crate::arguments::prefix(&text)))]
         prefixes: Vec<String>,
         /// Publish the whole bucket
         #[arg(long)]
@@ -77,54 +89,31 @@ pub enum BucketAccessCommand {
         /// The bucket.
         #[command(flatten)]
         bucket: BucketArguments,
-        /// A public prefix; can be repeated [default: all of them]
+        /// A prefix that `cairn admin bucket show` lists; can be repeated
         #[arg(long = "prefix", value_name = "PREFIX")]
         prefixes: Vec<String>,
+        /// Everything that is published
+        #[arg(long, conflicts_with = "prefixes")]
+        all: bool,
     },
     /// End all anonymous access to a bucket
     ///
     /// Deletes the public prefixes and the website configuration. If the bucket has a public policy or ACLs, blocks public access
     /// for it. From a policy that is not public, removes the statements that allow everyone, such as everyone in one network.
     MakePrivate(BucketArguments),
-    /// Get, set or delete a bucket's configuration
-    #[command(subcommand)]
-    Config(ConfigCommand),
-}
-
-/// The subcommands of `cairn admin bucket config`.
-#[derive(Debug, Clone, Subcommand)]
-pub enum ConfigCommand {
-    /// Print the document in S3's XML
-    Get(ConfigArguments),
-    /// Replace the document
-    Set {
-        /// The configuration.
-        #[command(flatten)]
-        config: ConfigArguments,
-        /// The file, in S3's XML or as the AWS CLI, the AWS console or mc exports it; - reads standard input
-        file: PathBuf,
-    },
-    /// Delete the document
-    Delete(ConfigArguments),
 }
 
 pub(super) async fn run(client: &Client, output: Output, command: BucketAccessCommand) -> ClientResult<()> {
     match command {
-        BucketAccessCommand::Show(bucket) => {
-            let found = client.call(bucket.request(endpoints::GetBucket)).await?;
-            let public = if found.problem.is_none() {
-                client.call(bucket.request(endpoints::GetPublicPrefixes)).await?
-            } else {
-                PublicPrefixes::default()
-            };
-            output.result(&found, || show(&found, &public))
-        }
         BucketAccessCommand::Publish { bucket, prefixes, all } => {
             let mut public = client.call(bucket.request(endpoints::GetPublicPrefixes)).await?;
             public.prefixes.extend(prefixes.into_iter().chain(all.then(String::new)));
             set_prefixes(client, output, &bucket, public).await
         }
-        BucketAccessCommand::Unpublish { bucket, prefixes } => {
+        BucketAccessCommand::Unpublish { bucket, prefixes, all } => {
+            if prefixes.is_empty() && !all {
+                output.remark("Warning: without --prefix, this applies to every public prefix. Say so with --all.");
+            }
             let mut public = PublicPrefixes::default();
             if !prefixes.is_empty() {
                 public = client.call(bucket.request(endpoints::GetPublicPrefixes)).await?;
@@ -141,7 +130,6 @@ pub(super) async fn run(client: &Client, output: Output, command: BucketAccessCo
             let found = client.call(endpoints::MakeBucketPrivate(bucket.name.clone(), bucket.removal(), Empty {})).await?;
             output.result(&found, || format!("The bucket {} is private.\n", found.name))
         }
-        BucketAccessCommand::Config(command) => configure(client, output, command).await,
     }
 }
 
@@ -154,30 +142,13 @@ async fn set_prefixes(client: &Client, output: Output, bucket: &BucketArguments,
     if client.call(endpoints::GetPublicAccessBlock(level)).await?.effective.restrict_public_buckets {
         output.remark("Block Public Access overrides these prefixes; see `cairn admin public-access show`.");
     }
-    let url = client.call(bucket.request(endpoints::GetBucket)).await?.urls.path.unwrap_or_default();
+    let found = client.call(bucket.request(endpoints::GetBucket)).await?;
+    let url = plain_url(&found, found.urls.path.as_deref()).unwrap_or_default();
     output.result(&public, || format!("Public prefixes: {}\nURL: {url}\n", list(&public)))
 }
 
-async fn configure(client: &Client, output: Output, command: ConfigCommand) -> ClientResult<()> {
-    let (ConfigCommand::Get(config) | ConfigCommand::Delete(config) | ConfigCommand::Set { config, .. }) = &command;
-    let (name, kind, tenant) = config.bucket.request(|name, tenant| (name, config.kind.clone(), tenant));
-    let found = match &command {
-        ConfigCommand::Get(_) => client.call(endpoints::GetBucketConfig(name, kind, tenant)).await?,
-        ConfigCommand::Delete(_) => client.call(endpoints::DeleteBucketConfig(name, kind, tenant)).await?,
-        ConfigCommand::Set { file, .. } => {
-            client
-                .call(endpoints::SetBucketConfig(name, kind, tenant, SetBucketConfig { document: read_document(file)? }))
-                .await?
-        }
-    };
-    output.result(&found, || match &found.document {
-        Some(document) => format!("{document}\n"),
-        None => format!("The bucket {} has no {} configuration.\n", config.bucket.name, config.kind),
-    })
-}
-
 /// Prefixes are quoted, because they can contain any character.
-fn list(public: &PublicPrefixes) -> String {
+pub(super) fn list(public: &PublicPrefixes) -> String {
     let names = public
         .prefixes
         .iter()
@@ -185,16 +156,10 @@ fn list(public: &PublicPrefixes) -> String {
     if public.prefixes.is_empty() { "none".to_owned() } else { names.collect::<Vec<_>>().join(", ") }
 }
 
-fn show(bucket: &Bucket, public: &PublicPrefixes) -> String {
-    let prefixes = bucket.problem.is_none().then(|| list(public));
-    let facts = [
-        ("Alias:", &bucket.alias),
-        ("URL:", &bucket.urls.path),
-        ("URL by host:", &bucket.urls.host),
-        ("Website:", &bucket.urls.website),
-        ("Public prefixes:", &prefixes),
-    ];
-    let rows: Vec<_> = facts.into_iter().filter_map(|(name, value)| Some(row([name, value.as_deref()?]))).collect();
-    let text = format!("{}\n{}", render::buckets(std::slice::from_ref(bucket)), table(&rows));
-    bucket.warnings.iter().fold(text, |text, warning| format!("{text}Warning: {}\n", render::printable(warning)))
+/// Replaces the alias in one of the bucket's URLs by its name, if anonymous clients can use that: in the default tenant.
+pub(super) fn plain_url(bucket: &Bucket, url: Option<&str>) -> Option<String> {
+    let (url, alias) = (url?, bucket.alias.as_deref()?);
+    // A wildcard certificate covers only one label.
+    let breaks_tls = bucket.name.contains('.') && url.starts_with(&format!("https://{alias}"));
+    Some(if bucket.tenant == DEFAULT_TENANT && !breaks_tls { url.replace(alias, &bucket.name) } else { url.to_owned() })
 }

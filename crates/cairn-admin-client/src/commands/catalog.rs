@@ -8,6 +8,9 @@ use crate::output::Output;
 use crate::{Client, ClientResult, render};
 use cairn_admin_api::{CatalogBackup, CatalogStatus, Failure, RestoredCatalog, ReviewedCatalog, endpoints};
 
+/// The age from which a backup needs attention. The alert `CairnCatalogBackup` has the same limit.
+pub const BACKUP_AGE_SECONDS_MAX: u64 = 15 * 60;
+
 /// The subcommands of `cairn admin catalog`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum CatalogCommand {

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use cairn_admin_api::{BucketFilter, EventSelection, Queue, RejectedChange, TenantFilter, endpoints};
 use clap::{ArgGroup, Args, Subcommand};
 
-use super::bucket_access::BucketArguments;
+use super::bucket_access::{BucketArguments, BucketSelection};
 use crate::output::Output;
 use crate::render::{count, lag, minute, number, row, table_of};
 use crate::{Client, ClientResult};
@@ -14,7 +14,7 @@ use crate::{Client, ClientResult};
 #[derive(Debug, Clone, Subcommand)]
 pub enum NotificationCommand {
     /// Show the events that wait for each bucket's destinations
-    Status,
+    Status(BucketSelection),
     /// List a bucket's events that a webhook has rejected, and the later ones of their keys
     Failures(BucketArguments),
     /// Send those events again
@@ -47,7 +47,7 @@ pub struct EventArguments {
 /// Runs the command.
 pub async fn notification(client: &Client, output: Output, command: NotificationCommand) -> ClientResult<()> {
     match command {
-        NotificationCommand::Status => output.list(queues(client, false).await?, status),
+        NotificationCommand::Status(selection) => output.list(selected_queues(client, selection, false).await?, status),
         NotificationCommand::Failures(bucket) => output.list(rejected(client, &bucket, false).await?, |events| {
             table_of(events, "No event is set aside.\n", ["KEY", "EVENT", "TIME", "REMOTE", "CAUSE"], |event| {
                 let cause = event.cause.as_deref().unwrap_or("waits for an earlier event");
@@ -68,6 +68,11 @@ pub async fn notification(client: &Client, output: Output, command: Notification
 pub(super) async fn queues(client: &Client, replicates: bool) -> ClientResult<Vec<Queue>> {
     let all = client.list(endpoints::ListQueues(TenantFilter::default())).await?;
     Ok(all.into_iter().filter(|queue| queue.replicates == replicates).collect())
+}
+
+pub(super) async fn selected_queues(client: &Client, selection: BucketSelection, replicates: bool) -> ClientResult<Vec<Queue>> {
+    let is_selected = selection.filter(client).await?;
+    Ok(queues(client, replicates).await?.into_iter().filter(|queue| is_selected(&queue.tenant, &queue.bucket)).collect())
 }
 
 pub(super) async fn rejected(client: &Client, bucket: &BucketArguments, replicates: bool) -> ClientResult<Vec<RejectedChange>> {

@@ -14,7 +14,8 @@ pub enum DomainCommand {
     ///
     /// Every request to that host then addresses the bucket, so do not add a name that clients use as their S3 endpoint. DNS and
     /// the TLS certificate must cover the name.
-    Add {
+    #[command(alias = "add")]
+    Create {
         /// The host name, such as cdn.example.org
         domain: String,
         /// The bucket's name
@@ -28,9 +29,19 @@ pub enum DomainCommand {
         website: bool,
     },
     /// List the custom domains
-    List,
-    /// Remove a custom domain
-    Remove {
+    List {
+        /// Only this tenant [default: all tenants]
+        #[arg(long)]
+        tenant: Option<String>,
+    },
+    /// Show which bucket a custom domain serves
+    Show {
+        /// The host name
+        domain: String,
+    },
+    /// Delete a custom domain; its bucket stays
+    #[command(alias = "remove")]
+    Delete {
         /// The host name
         domain: String,
     },
@@ -39,12 +50,25 @@ pub enum DomainCommand {
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: DomainCommand) -> ClientResult<()> {
     match command {
-        DomainCommand::Add { domain, bucket, tenant, website } => {
+        DomainCommand::Create { domain, bucket, tenant, website } => {
             let added = client.call(endpoints::AddDomain(NewDomain { domain, bucket, tenant, website })).await?;
             output.result(&added, || domains(std::slice::from_ref(&added)))
         }
-        DomainCommand::List => output.list(client.list(endpoints::ListDomains(Page::default())).await?, domains),
-        DomainCommand::Remove { domain } => {
+        DomainCommand::List { tenant } => {
+            let mut all = client.list(endpoints::ListDomains(Page::default())).await?;
+            if let Some(tenant) = tenant {
+                let tenant = Some(client.call(endpoints::GetTenant(tenant)).await?.name);
+                all.retain(|domain| domain.tenant == tenant);
+            }
+            output.list(all, domains)
+        }
+        DomainCommand::Show { domain } => {
+            let all = client.list(endpoints::ListDomains(Page::default())).await?;
+            let found = all.iter().find(|item| item.domain.eq_ignore_ascii_case(domain.trim().trim_end_matches('.')));
+            let found = found.ok_or_else(|| super::not_found("domain", &domain))?;
+            output.result(found, || domains(std::slice::from_ref(found)))
+        }
+        DomainCommand::Delete { domain } => {
             let removed = client.call(endpoints::RemoveDomain(domain.clone())).await?;
             output.result(&removed, || format!("Removed the domain {domain}.\n"))
         }

@@ -1,12 +1,13 @@
 //! `cairn admin encryption`, `cairn admin master-key` and `cairn admin kms`.
 
 use cairn_admin_api::{
-    BucketFilter, Empty, EncryptionStatus, InTenant, KmsKey, MasterKey, MasterKeyForm, MasterKeyState, NewKmsKey, SetEncryption,
-    VaultCheck, VaultState, endpoints,
+    BucketFilter, Empty, EncryptionStatus, Failure, FailureCode, InTenant, KmsKey, MasterKey, MasterKeyForm, MasterKeyState,
+    NewKmsKey, SetEncryption, VaultCheck, VaultState, endpoints,
 };
 use clap::{Args, Subcommand};
 
 use super::key_file::{self, RewrapOptions};
+use crate::arguments::{Confirmation, NOT_APPLIED};
 use crate::output::Output;
 use crate::{Client, ClientResult, render};
 
@@ -49,6 +50,15 @@ pub enum MasterKeyCommand {
     /// Record that the current master key is backed up, which ends the warnings
     ConfirmBackup,
     /// Destroy a retired master key of an embedded store; this cannot be undone
+    Delete {
+        /// The key's ID, from `cairn admin master-key status`
+        id: String,
+        /// Whether to make the change.
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+    /// Replaced by `cairn admin master-key delete`; this one does not preview
+    #[command(hide = true)]
     Destroy {
         /// The key's ID, from `cairn admin master-key status`
         id: String,
@@ -66,6 +76,8 @@ pub enum KmsCommand {
         #[arg(long)]
         tenant: Option<String>,
     },
+    /// Show a key's state and versions
+    Show(KeyName),
     /// Add a version of the key for new objects; existing objects stay readable
     Rotate(KeyName),
     /// Refuse to read or write the objects that use the key, until it is enabled again
@@ -114,11 +126,34 @@ pub async fn run_master_key(client: &Client, output: Output, command: MasterKeyC
             client.call(endpoints::ConfirmMasterKeyBackup(Empty {})).await?,
             "Recorded that the current master key is backed up.\n\n",
         ),
-        MasterKeyCommand::Destroy { id } => {
+        MasterKeyCommand::Delete { id, confirmation } if !confirmation.apply => {
+            return preview_deletion(client, output, &id).await;
+        }
+        MasterKeyCommand::Delete { id, .. } | MasterKeyCommand::Destroy { id } => {
             (client.call(endpoints::DestroyMasterKey(id)).await?, "Destroyed the master key.\n\n")
         }
     };
     output.result(&status, || format!("{done}{}", master_keys(&status)))
+}
+
+async fn preview_deletion(client: &Client, output: Output, id: &str) -> ClientResult<()> {
+    let status = client.call(endpoints::GetEncryption()).await?;
+    let Some(key) = status.master_keys.iter().find(|key| key.id.eq_ignore_ascii_case(id.trim())) else {
+        return Err(Failure::new(
+            FailureCode::NotFound,
+            format!("there is no master key {id:?}; see `cairn admin master-key status`"),
+        ));
+    };
+    if key.state == MasterKeyState::Current || key.access_keys + key.key_versions > 0 {
+        let message = format!("master key {id} is still in use. Run `cairn admin master-key rotate` first.");
+        return Err(Failure::new(FailureCode::InUse, message));
+    }
+    if key.in_file.is_some() {
+        return Err(Failure::invalid(format!("master key {id} is in the master key file, which Cairn does not change.")));
+    }
+    output.result(&status, || {
+        format!("The master key {id} would be destroyed. Backups from before its rotation still need it.\n{NOT_APPLIED}")
+    })
 }
 
 fn master_keys(status: &EncryptionStatus) -> String {
@@ -177,6 +212,13 @@ pub async fn run_kms(client: &Client, output: Output, command: KmsCommand) -> Cl
     let (key, done, next) = match command {
         KmsCommand::List { tenant } => {
             return output.list(client.list(endpoints::ListKmsKeys(BucketFilter::of(tenant))).await?, kms_keys);
+        }
+        KmsCommand::Show(KeyName { name, tenant }) => {
+            let keys = client.list(endpoints::ListKmsKeys(BucketFilter::of(tenant))).await?;
+            let missing =
+                || Failure::new(FailureCode::NotFound, format!("there is no KMS key {name:?}; see `cairn admin kms list`"));
+            let key = keys.iter().find(|key| key.name == name).ok_or_else(missing)?;
+            return output.result(key, || kms_keys(std::slice::from_ref(key)));
         }
         KmsCommand::Create(KeyName { name, tenant }) => {
             (client.call(endpoints::CreateKmsKey(NewKmsKey { name, tenant })).await?, "Created", BACK_UP_THE_CATALOG)

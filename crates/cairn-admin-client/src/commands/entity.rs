@@ -7,6 +7,7 @@ use cairn_admin_api::{BucketFilter, Entity, EntityChange, EntityRemoval, Failure
 use clap::{Args, Subcommand};
 
 use super::read_document;
+use crate::arguments::{CHANGES, OrNone, changes, file, or_none};
 use crate::output::Output;
 use crate::render::{printable, row, table_of};
 use crate::{Client, ClientResult};
@@ -35,7 +36,26 @@ pub enum UserCommand {
         #[arg(long, value_name = "POLICY")]
         attach: Vec<String>,
     },
-    /// Give a user another name; bucket policies that have the old one keep applying to the user
+    /// Change a user's name, groups or policies, and keep the rest
+    #[command(group = changes())]
+    Set {
+        /// The user's name
+        name: String,
+        /// Rename the user; bucket policies that have the old name keep applying to it
+        #[arg(long = "name", value_name = "NAME", group = CHANGES)]
+        new_name: Option<String>,
+        /// Add the user to this group; can be repeated
+        #[arg(long = "group", value_name = "GROUP", group = CHANGES)]
+        join: Vec<String>,
+        /// Remove the user from this group; can be repeated
+        #[arg(long = "remove-group", value_name = "GROUP", group = CHANGES)]
+        leave: Vec<String>,
+        /// Its policies.
+        #[command(flatten)]
+        policies: PolicyOptions,
+    },
+    /// Replaced by `cairn admin user set --name`
+    #[command(hide = true)]
     Rename {
         /// The user's name
         name: String,
@@ -76,14 +96,31 @@ pub enum GroupCommand {
         #[arg(long, value_name = "POLICY")]
         attach: Vec<String>,
     },
-    /// Add a user to a group
+    /// Change a group's users or policies, and keep the rest
+    #[command(group = changes())]
+    Set {
+        /// The group's name
+        name: String,
+        /// Add this user; can be repeated
+        #[arg(long = "user", value_name = "USER", group = CHANGES)]
+        join: Vec<String>,
+        /// Remove this user; can be repeated
+        #[arg(long = "remove-user", value_name = "USER", group = CHANGES)]
+        leave: Vec<String>,
+        /// Its policies.
+        #[command(flatten)]
+        policies: PolicyOptions,
+    },
+    /// Replaced by `cairn admin group set --user`
+    #[command(hide = true)]
     Add {
         /// The group's name
         group: String,
         /// The user's name
         user: String,
     },
-    /// Remove a user from a group
+    /// Replaced by `cairn admin group set --remove-user`
+    #[command(hide = true)]
     Remove {
         /// The group's name
         group: String,
@@ -100,6 +137,36 @@ pub enum GroupCommand {
     Shared(HolderCommand),
 }
 
+/// Changes the policies of a user or a group.
+#[derive(Debug, Clone, Args)]
+pub struct PolicyOptions {
+    /// Attach this managed policy, from `cairn admin policy list`; can be repeated
+    #[arg(long = "attach", value_name = "POLICY", group = CHANGES)]
+    attach: Vec<String>,
+    /// Detach this managed policy; can be repeated
+    #[arg(long = "detach", value_name = "POLICY", group = CHANGES)]
+    detach: Vec<String>,
+    /// Add or replace an inline policy (JSON), or delete it with NAME=none; can be repeated
+    #[arg(long, value_name = "NAME=FILE", group = CHANGES, value_parser = parse_inline)]
+    inline: Vec<(String, OrNone<PathBuf>)>,
+}
+
+fn parse_inline(text: &str) -> Result<(String, OrNone<PathBuf>), String> {
+    // A policy's name can contain `=`.
+    let (name, path) = text.rsplit_once('=').ok_or("expected NAME=FILE, such as uploads=policy.json, or NAME=none")?;
+    Ok((name.to_owned(), or_none(file)(path)?))
+}
+
+impl PolicyOptions {
+    fn change(self) -> ClientResult<EntityChange> {
+        let mut change = EntityChange { attach: self.attach, detach: self.detach, ..EntityChange::default() };
+        for (name, OrNone(path)) in self.inline {
+            change.inline.insert(name, path.as_deref().map(read_document).transpose()?);
+        }
+        Ok(change)
+    }
+}
+
 /// The subcommands that users and groups share.
 #[derive(Debug, Clone, Subcommand)]
 pub enum HolderCommand {
@@ -110,7 +177,8 @@ pub enum HolderCommand {
         /// Its name
         name: String,
     },
-    /// Attach managed policies
+    /// Replaced by `set --attach`
+    #[command(hide = true)]
     Attach {
         /// Its name
         name: String,
@@ -118,7 +186,8 @@ pub enum HolderCommand {
         #[arg(required = true, value_name = "POLICY")]
         policies: Vec<String>,
     },
-    /// Detach managed policies
+    /// Replaced by `set --detach`
+    #[command(hide = true)]
     Detach {
         /// Its name
         name: String,
@@ -126,7 +195,8 @@ pub enum HolderCommand {
         #[arg(required = true, value_name = "POLICY")]
         policies: Vec<String>,
     },
-    /// Add or replace an inline policy
+    /// Replaced by `set --inline NAME=FILE`
+    #[command(hide = true)]
     PutPolicy {
         /// Its name
         name: String,
@@ -135,7 +205,8 @@ pub enum HolderCommand {
         /// The policy (JSON); - is standard input
         file: PathBuf,
     },
-    /// Delete an inline policy
+    /// Replaced by `set --inline NAME=none`
+    #[command(hide = true)]
     DeletePolicy {
         /// Its name
         name: String,
@@ -155,13 +226,19 @@ pub enum PolicyCommand {
         file: PathBuf,
     },
     /// Replace a policy's text within a second; five versions are kept, among them the one that it replaces
-    Update {
+    #[command(alias = "update")]
+    Set {
         /// The policy's name
         name: String,
         /// The policy (JSON); - is standard input
-        file: PathBuf,
+        #[arg(required_unless_present = "default_version")]
+        file: Option<PathBuf>,
+        /// Put this earlier version into effect instead, such as v1
+        #[arg(long, value_name = "VERSION", conflicts_with = "file")]
+        default_version: Option<String>,
     },
-    /// Put an earlier version of a policy into effect
+    /// Replaced by `cairn admin policy set --default-version`
+    #[command(hide = true)]
     SetDefault {
         /// The policy's name
         name: String,
@@ -175,8 +252,15 @@ pub enum PolicyCommand {
     Show {
         /// The policy's name
         name: String,
+        /// Print only the text, in the form that `set` takes
+        #[arg(long)]
+        document: bool,
+        /// With --document, this version, such as v1 [default: the one in effect]
+        #[arg(long, value_name = "VERSION", requires = "document")]
+        version_id: Option<String>,
     },
-    /// Print only a policy's text, in the form that `update` takes
+    /// Replaced by `cairn admin policy show --document`
+    #[command(hide = true)]
     Get {
         /// The policy's name
         name: String,
@@ -232,6 +316,9 @@ pub async fn user(client: &Client, output: Output, arguments: InOneTenant<UserCo
         UserCommand::Create { name, groups, attach } => {
             Request::Create(EntityChange { name: Some(name), join: groups, attach, ..none })
         }
+        UserCommand::Set { name, new_name, join, leave, policies } => {
+            Request::Change(name, EntityChange { name: new_name, join, leave, ..policies.change()? })
+        }
         UserCommand::Rename { name, new_name } => Request::Change(name, EntityChange { name: Some(new_name), ..none }),
         UserCommand::Disable { name } => Request::Change(name, EntityChange { enabled: Some(false), ..none }),
         UserCommand::Enable { name } => Request::Change(name, EntityChange { enabled: Some(true), ..none }),
@@ -246,12 +333,47 @@ pub async fn group(client: &Client, output: Output, arguments: InOneTenant<Group
     let none = EntityChange::default();
     let (kind, request) = match arguments.command {
         GroupCommand::Create { name, attach } => (GROUP, Request::Create(EntityChange { name: Some(name), attach, ..none })),
+        GroupCommand::Set { name, join, leave, policies } => {
+            change_group(client, InTenant { tenant: arguments.tenant.clone() }, &name, &leave, policies.change()?, &join).await?;
+            (GROUP, Request::Show(name))
+        }
         GroupCommand::Add { group, user } => (USER, Request::Change(user, EntityChange { join: vec![group], ..none })),
         GroupCommand::Remove { group, user } => (USER, Request::Change(user, EntityChange { leave: vec![group], ..none })),
         GroupCommand::Delete { name } => (GROUP, Request::Delete(name, false)),
         GroupCommand::Shared(command) => (GROUP, command.request()?),
     };
     send(client, output, arguments.tenant, kind, request).await
+}
+
+/// A membership is a change of its user. All users are looked up first, so that a mistyped one changes nothing.
+///
+/// A user who leaves never has the new policies, and one who joins never has the old ones.
+async fn change_group(
+    client: &Client,
+    tenant: InTenant,
+    name: &str,
+    leaving: &[String],
+    policies: EntityChange,
+    joining: &[String],
+) -> ClientResult<()> {
+    for user in leaving.iter().chain(joining) {
+        client.call(endpoints::GetEntity(USER.0.to_owned(), user.clone(), tenant.clone())).await?;
+    }
+    let (none, mut steps) = (EntityChange::default, super::Steps::default());
+    let leaving = leaving.iter().map(|user| (USER, user.as_str(), EntityChange { leave: vec![name.to_owned()], ..none() }));
+    let joining = joining.iter().map(|user| (USER, user.as_str(), EntityChange { join: vec![name.to_owned()], ..none() }));
+    let policies = (policies != none()).then_some((GROUP, name, policies));
+    for (Kind(path, noun), name, change) in leaving.chain(policies).chain(joining) {
+        let request = endpoints::ChangeEntity(path.to_owned(), name.to_owned(), tenant.clone(), change);
+        steps.record(&format!("the {noun} {name}"), client.call(request).await)?;
+    }
+    Ok(())
+}
+
+/// A user's state, groups and policies.
+pub(super) async fn describe_user(client: &Client, tenant: &str, name: &str) -> ClientResult<String> {
+    let request = endpoints::GetEntity(USER.0.to_owned(), name.to_owned(), InTenant { tenant: Some(tenant.to_owned()) });
+    Ok(sentence(USER, &client.call(request).await?))
 }
 
 /// Runs `cairn admin policy`.
@@ -261,15 +383,16 @@ pub async fn policy(client: &Client, output: Output, arguments: InOneTenant<Poli
         PolicyCommand::Create { name, file } => {
             Request::Create(EntityChange { name: Some(name), document: Some(read_document(&file)?), ..none })
         }
-        PolicyCommand::Update { name, file } => {
-            Request::Change(name, EntityChange { document: Some(read_document(&file)?), ..none })
+        PolicyCommand::Set { name, file, default_version } => {
+            let document = file.as_deref().map(read_document).transpose()?;
+            Request::Change(name, EntityChange { document, default_version, ..none })
         }
         PolicyCommand::SetDefault { name, version_id } => {
             Request::Change(name, EntityChange { default_version: Some(version_id), ..none })
         }
         PolicyCommand::List => Request::List,
-        PolicyCommand::Show { name } => Request::Show(name),
-        PolicyCommand::Get { name, version_id } => {
+        PolicyCommand::Show { name, document: false, .. } => Request::Show(name),
+        PolicyCommand::Show { name, version_id, .. } | PolicyCommand::Get { name, version_id } => {
             let policy =
                 client.call(endpoints::GetEntity(POLICY.0.to_owned(), name, InTenant { tenant: arguments.tenant })).await?;
             let wanted = version_id.as_deref().unwrap_or_else(|| default_version(&policy));

@@ -12,10 +12,6 @@ use crate::{Client, ClientResult};
 
 /// The arguments of `cairn admin bucket history`.
 #[derive(Debug, Clone, Args)]
-#[command(after_help = "Examples:
-  cairn admin bucket history photos --key 2027/cat.jpg
-  cairn admin bucket history photos --prefix 2027/ --since '2h ago'
-  cairn admin bucket history photos --settings")]
 pub struct HistoryArguments {
     #[command(flatten)]
     bucket: BucketArguments,
@@ -23,7 +19,7 @@ pub struct HistoryArguments {
     #[arg(long, group = "selection", allow_hyphen_values = true)]
     key: Option<String>,
     /// Only the deletions of keys that start with this
-    #[arg(long, group = "selection", allow_hyphen_values = true)]
+    #[arg(long, group = "selection", allow_hyphen_values = true, value_parser = crate::arguments::prefix)]
     prefix: Option<String>,
     /// Only the changes of the bucket and its settings
     #[arg(long, group = "selection")]
@@ -32,7 +28,7 @@ pub struct HistoryArguments {
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
     /// The most changes to show
-    #[arg(long, value_name = "COUNT", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "COUNT", default_value_t = 100, value_parser = cairn_config::value::count_in(1..=u32::MAX))]
     limit: u32,
 }
 

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use self::report::{Planned, Report};
 use super::import_users::{self, ImportUsers};
+use crate::arguments::{OrNone, Timeout, or_none};
 use crate::output::Output;
 use crate::progress::{POLL_INTERVAL, Progress};
 use crate::render::count;
@@ -41,7 +42,8 @@ pub enum ImportCommand {
     ///
     /// What cannot be translated exactly is narrowed or left out, and reported. Only --sync changes what exists.
     Users(ImportUsers),
-    /// Show what would move, what cannot, and which limits of the tenant would refuse uploads; this changes nothing
+    /// Replaced by `cairn admin import start --dry-run`
+    #[command(hide = true)]
     Plan {
         /// The buckets.
         #[command(flatten)]
@@ -55,12 +57,18 @@ pub enum ImportCommand {
         /// The buckets.
         #[command(flatten)]
         selection: Selection,
-        /// Limit the background copy from this remote, such as 200MiB/s; 0 removes the limit
-        #[arg(long, value_name = "RATE", value_parser = cairn_config::value::rate_in(0..=u64::MAX))]
-        bandwidth: Option<u64>,
+        /// Limit the background copy from this remote, such as 200MiB/s, or none
+        #[arg(long, value_name = "RATE", value_parser = or_none(cairn_config::value::rate_in(0..=u64::MAX)))]
+        bandwidth: Option<OrNone<u64>>,
         /// Import versions that do not match their ETag, and report them as unverified
         #[arg(long)]
         ignore_etags: bool,
+        /// Only show what would move, what cannot, and which limits of the tenant would refuse uploads
+        #[arg(long)]
+        dry_run: bool,
+        /// In a dry run, check that every version can be read, and not only the first 1,000 of each bucket
+        #[arg(long, requires = "dry_run")]
+        check_all: bool,
     },
     /// Hand the buckets to their clients; stop all writes to the source first
     Switch {
@@ -76,9 +84,9 @@ pub enum ImportCommand {
         /// The buckets.
         #[command(flatten)]
         selection: Selection,
-        /// Stop waiting after this long, such as 2h; the import continues
-        #[arg(long, value_name = "DURATION", value_parser = cairn_config::value::duration)]
-        timeout: Option<Duration>,
+        /// How long to wait.
+        #[command(flatten)]
+        timeout: Timeout,
     },
     /// Show the progress and the result of the last pass
     Status {
@@ -103,9 +111,11 @@ pub enum ImportCommand {
         selection: Selection,
     },
     /// List the buckets whose policy release 0.3.0 imported with another meaning; exits with 1 if there are any
+    #[command(hide = true)]
     CheckPolicies,
     /// End an import: before the switch this moves the copy to the trash, and after it the bucket stays
-    Cancel {
+    #[command(alias = "cancel")]
+    Stop {
         /// The buckets.
         #[command(flatten)]
         selection: Selection,
@@ -199,9 +209,11 @@ pub async fn run(client: &Client, output: Output, command: ImportCommand) -> Cli
         ImportCommand::Users(arguments) => return import_users::run(client, output, arguments).await,
         ImportCommand::Accept(arguments) => return findings::accept(client, output, arguments).await,
         ImportCommand::CheckPolicies => return findings::check_policies(client, output).await,
-        ImportCommand::Plan { selection, check_all } => return plan(client, output, &selection, check_all).await,
+        ImportCommand::Plan { selection, check_all } | ImportCommand::Start { selection, dry_run: true, check_all, .. } => {
+            return plan(client, output, &selection, check_all).await;
+        }
         ImportCommand::Switch { selection, force } => return switch(client, output, &selection, force).await,
-        ImportCommand::Wait { selection, timeout } => return wait(client, output, &selection, timeout).await,
+        ImportCommand::Wait { selection, timeout } => return wait(client, output, &selection, timeout.limit).await,
         ImportCommand::Status { source, tenant, all_keys } => {
             let selection = Selection { source: source.unwrap_or_default(), tenant };
             let imports = if selection.source.is_empty() {
@@ -215,7 +227,9 @@ pub async fn run(client: &Client, output: Output, command: ImportCommand) -> Cli
             }
             return output.result(&report, || report.text());
         }
-        ImportCommand::Start { selection, bandwidth, ignore_etags } => {
+        ImportCommand::Start { selection, bandwidth, ignore_etags, .. } => {
+            // In the admin API, 0 removes the limit.
+            let bandwidth = bandwidth.map(|limit| limit.0.unwrap_or(0));
             let running = selection.all_imports(client).await?;
             for bucket in selection.buckets(client).await? {
                 // A repeated command must not make a second copy in the default tenant.
@@ -233,7 +247,7 @@ pub async fn run(client: &Client, output: Output, command: ImportCommand) -> Cli
             }
             format!("Confirmed the source of {}. Next: cairn admin import wait {}\n", buckets(&done), selection.source)
         }
-        ImportCommand::Cancel { selection, force, purge } => {
+        ImportCommand::Stop { selection, force, purge } => {
             for import in selection.imports(client).await? {
                 let request = endpoints::CancelImport(import.id, CancelImport { force, purge });
                 done.extend(failures.keep(&import.bucket, client.call(request).await));
@@ -246,7 +260,7 @@ pub async fn run(client: &Client, output: Output, command: ImportCommand) -> Cli
             }
             let line = |import: &Import| match import.phase {
                 _ if import.trashed => format!(
-                    "Cancelled the import of {0}, and moved the copy to the trash. `cairn admin bucket restore {0}` brings it back.\n",
+                    "Cancelled the import of {0}, and moved the copy to the trash. `cairn admin trash restore {0}` brings it back.\n",
                     import.bucket
                 ),
                 ImportPhase::Cancelled => format!("Cancelled the import of {}, and deleted the copy.\n", import.bucket),

@@ -8,13 +8,17 @@ use crate::render::{number, row, table_of};
 use crate::{Client, ClientResult};
 
 /// A job that has made no progress for this many seconds is shown as stalled.
-const STALLED_SECONDS_MIN: u64 = 60;
+pub(super) const STALLED_SECONDS_MIN: u64 = 60;
 
 /// The subcommands of `cairn admin job`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum JobCommand {
     /// List the background jobs with their state, holder, progress and last error
-    List,
+    #[command(aliases = ["show", "status"])]
+    List {
+        /// Only this job
+        name: Option<String>,
+    },
     /// Pause a job on all gateways; it stays paused after a restart
     Pause {
         /// The job's name, such as scrub
@@ -30,7 +34,10 @@ pub enum JobCommand {
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: JobCommand) -> ClientResult<()> {
     let result = match command {
-        JobCommand::List => return output.list(client.list(endpoints::GetJobs()).await?, jobs),
+        JobCommand::List { name } => {
+            let all = client.list(endpoints::GetJobs()).await?;
+            return output.list(super::named("job", name, all, |job| &job.name)?, jobs);
+        }
         JobCommand::Pause { name } => client.call(endpoints::PauseJob(name)).await?,
         JobCommand::Resume { name } => client.call(endpoints::ResumeJob(name)).await?,
     };
@@ -63,7 +70,7 @@ fn jobs(items: &[Job]) -> String {
     table + &reasons.concat()
 }
 
-fn state(job: &Job) -> String {
+pub(super) fn state(job: &Job) -> String {
     let state = match job.state {
         JobState::Idle | JobState::Running | JobState::Standby if job.waiting.is_some() => "waiting",
         JobState::Idle => "idle",

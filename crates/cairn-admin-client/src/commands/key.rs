@@ -12,8 +12,9 @@ use cairn_config::file::{Cause, before_comment, decode};
 use clap::{ArgGroup, Args, Subcommand};
 use zeroize::Zeroizing;
 
-use super::read_document;
+use super::{limits, not_found, read_document};
 use crate::output::Output;
+use crate::render::facts::Facts;
 use crate::{Client, ClientResult, render};
 
 /// The size limit of a secret on standard input.
@@ -36,7 +37,7 @@ pub enum KeyCommand {
     },
     /// Import an existing access key, so that its users can keep their credentials
     ///
-    /// Without --bucket, --user or --own-buckets, the key has access to every bucket of its tenant.
+    /// Name its access, as for `key create`. Otherwise it gets that of --whole-tenant, with a warning.
     Import {
         /// What the key may access.
         #[command(flatten)]
@@ -63,12 +64,14 @@ pub enum KeyCommand {
         #[arg(long, conflicts_with = "account")]
         user: Option<String>,
     },
+    /// Show an access key with all that limits it, without its secret
+    Show(KeyArguments),
     /// Reduce a key to some of its buckets, or to reading; its secret stays the same
     #[command(group = ArgGroup::new("keeps").required(true).args(["buckets", "whole_tenant"]))]
     Narrow {
-        /// The access key ID
-        #[arg(value_name = "ID")]
-        access_key_id: String,
+        /// The key.
+        #[command(flatten)]
+        key: KeyArguments,
         /// Keep access to this bucket; repeat it for several buckets
         #[arg(long = "bucket", value_name = "BUCKET")]
         buckets: Vec<String>,
@@ -76,27 +79,32 @@ pub enum KeyCommand {
         #[arg(long, requires = "readonly")]
         whole_tenant: bool,
         /// Keep only reading and listing
-        #[arg(long)]
+        #[arg(long = "read-only", alias = "readonly")]
         readonly: bool,
     },
     /// Stop an access key and its temporary credentials within a second, until you enable it again
-    Disable {
-        /// The access key ID
-        #[arg(value_name = "ID")]
-        access_key_id: String,
-    },
+    Disable(KeyArguments),
     /// Let a disabled access key work again
-    Enable {
-        /// The access key ID
-        #[arg(value_name = "ID")]
-        access_key_id: String,
-    },
-    /// Revoke an access key; it stops working within a second
-    Revoke {
-        /// The access key ID
-        #[arg(value_name = "ID")]
-        access_key_id: String,
-    },
+    Enable(KeyArguments),
+    /// Revoke an access key for good; it stops working within a second
+    #[command(alias = "revoke")]
+    Delete(KeyArguments),
+}
+
+/// Selects an access key.
+#[derive(Debug, Clone, Args)]
+pub struct KeyArguments {
+    /// The access key ID
+    id: String,
+    /// Fail unless the key belongs to this tenant
+    #[arg(long)]
+    tenant: Option<String>,
+}
+
+impl KeyArguments {
+    fn owner(&self) -> KeyOwner {
+        KeyOwner { tenant: self.tenant.clone(), account: None }
+    }
 }
 
 /// The options of a new key.
@@ -122,14 +130,14 @@ pub struct KeyOptions {
 /// The permissions and the owner of a key or a role.
 #[derive(Debug, Clone, Args)]
 pub struct Permissions {
-    /// Grant access to this bucket only; repeat it for several buckets
+    /// Allow reading and writing in this bucket; repeat it for several buckets
     #[arg(long = "bucket", value_name = "BUCKET")]
     pub buckets: Vec<String>,
     /// Grant access to all current and future buckets of the tenant, and allow creating and deleting buckets
     #[arg(long, conflicts_with = "buckets")]
     pub whole_tenant: bool,
     /// Allow only reading and listing
-    #[arg(long)]
+    #[arg(long = "read-only", alias = "readonly")]
     pub readonly: bool,
     /// Allow only objects whose keys start with this text, such as photos/, and listings under it
     #[arg(long)]
@@ -245,6 +253,10 @@ pub async fn run(client: &Client, output: Output, command: KeyCommand) -> Client
             output.result(&made, || render::credentials(&made))
         }
         KeyCommand::Import { options, access_key_id, secret_access_key } => {
+            let KeyOptions { permissions, own_buckets, user, manage_users, .. } = &options;
+            if permissions.buckets.is_empty() && user.is_none() && !(permissions.whole_tenant || *own_buckets || *manage_users) {
+                output.remark("Warning: without --bucket or --user, the key gets every bucket. Say so with --whole-tenant.");
+            }
             let secret_access_key = secret_access_key.read(io::stdin())?;
             let credentials = Credentials { access_key_id, secret_access_key };
             let made = client.call(endpoints::CreateKey(options.key(false, Some(credentials))?)).await?;
@@ -254,18 +266,20 @@ pub async fn run(client: &Client, output: Output, command: KeyCommand) -> Client
             let filter = KeyFilter { tenant, account, bucket, user, ..KeyFilter::default() };
             output.list(client.list(endpoints::ListKeys(filter)).await?, render::keys)
         }
-        KeyCommand::Narrow { access_key_id, buckets, whole_tenant: _, readonly } => {
+        KeyCommand::Show(key) => show(client, output, key).await,
+        KeyCommand::Narrow { key, buckets, whole_tenant: _, readonly } => {
             let narrowed = NarrowKey { grants: grants(&buckets, readonly) };
-            let key = client.call(endpoints::NarrowKey(access_key_id, KeyOwner::default(), narrowed)).await?;
+            let key = client.call(endpoints::NarrowKey(key.id.clone(), key.owner(), narrowed)).await?;
             output.result(&key, || format!("{}\n", render::key_sentence(&key)))
         }
-        KeyCommand::Disable { access_key_id } => set_state(client, output, access_key_id, false).await,
-        KeyCommand::Enable { access_key_id } => set_state(client, output, access_key_id, true).await,
-        KeyCommand::Revoke { access_key_id } => {
+        KeyCommand::Disable(key) => set_state(client, output, key, false).await,
+        KeyCommand::Enable(key) => set_state(client, output, key, true).await,
+        KeyCommand::Delete(key) => {
+            let (owner, access_key_id) = (key.owner(), key.id);
             // A caller who may not list these keys may not revoke them either.
             let of_root = KeyFilter { account: Some(ROOT.to_owned()), ..KeyFilter::default() };
             let keys = client.list(endpoints::ListKeys(of_root)).await.unwrap_or_default();
-            let done = client.call(endpoints::RevokeKey(access_key_id.clone(), KeyOwner::default())).await?;
+            let done = client.call(endpoints::RevokeKey(access_key_id.clone(), owner)).await?;
             if let Some(key) = keys.iter().find(|key| key.access_key_id == access_key_id) {
                 warn_if_registered_at_start(output, key);
             }
@@ -274,16 +288,44 @@ pub async fn run(client: &Client, output: Output, command: KeyCommand) -> Client
     }
 }
 
-async fn set_state(client: &Client, output: Output, id: String, enabled: bool) -> ClientResult<()> {
-    let key = client.call(endpoints::SetKeyState(id, KeyOwner::default(), KeyState { enabled })).await?;
-    if !enabled {
-        warn_if_registered_at_start(output, &key);
+async fn show(client: &Client, output: Output, KeyArguments { id, tenant }: KeyArguments) -> ClientResult<()> {
+    let keys = client.list(endpoints::ListKeys(KeyFilter { tenant, ..KeyFilter::default() })).await?;
+    let key = keys.iter().find(|key| key.access_key_id == id.trim()).ok_or_else(|| not_found("key", &id))?;
+    let mut facts = Facts::default();
+    facts
+        .add("Access key ID", &key.access_key_id)
+        .add("State", state(key))
+        .add("Access", render::permissions_of(key, usize::MAX));
+    if let Some(user) = &key.user {
+        facts.fetched("User", super::entity::describe_user(client, &key.tenant, user).await, String::clone);
     }
-    let state = match (enabled, key.user_disabled) {
+    facts.fetched("Tenant", client.call(endpoints::GetTenantLimits(key.tenant.clone())).await, limits::inherited);
+    facts
+        .add("Account", &key.account)
+        .optional("Person", key.person.as_ref())
+        .time("Created", Some(&key.created), "")
+        .optional("Created by", key.created_by.as_ref())
+        .time("Expires", key.expires.as_deref(), "never")
+        .time("Last used", key.last_used.as_deref(), "not recorded")
+        .add("Note", &key.description)
+        .optional("Policy", key.scope.policy.as_ref());
+    output.result(key, || facts.text())
+}
+
+fn state(key: &Key) -> &'static str {
+    match (key.enabled, key.user_disabled) {
         (false, _) => "disabled",
         (true, false) => "enabled",
         (true, true) => "enabled, but its user is disabled",
-    };
+    }
+}
+
+async fn set_state(client: &Client, output: Output, key: KeyArguments, enabled: bool) -> ClientResult<()> {
+    let key = client.call(endpoints::SetKeyState(key.id.clone(), key.owner(), KeyState { enabled })).await?;
+    if !enabled {
+        warn_if_registered_at_start(output, &key);
+    }
+    let state = state(&key);
     output.result(&key, || format!("The key {} is {state}.\n", key.access_key_id))
 }
 

@@ -1,50 +1,149 @@
 //! `cairn admin lifecycle`.
 
+pub(crate) mod rules;
+
 use std::path::PathBuf;
 
-use cairn_admin_api::{InTenant, LifecycleCounts, LifecyclePreview, LifecycleStatus, Page, PreviewLifecycle, endpoints};
-use clap::Subcommand;
+use cairn_admin_api::{LifecycleCounts, LifecyclePreview, LifecycleStatus, Page, PreviewLifecycle, endpoints};
+use clap::{Args, Subcommand};
 
-use super::read_document;
+use self::rules::{Expiry, Rules};
+use super::bucket_access::{BucketArguments, BucketSelection};
+use super::bucket_settings::set_document;
+use super::{bucket_show, read_document};
+use crate::arguments::{CHANGES, Confirmation, OrNone, changes, days, file, or_none};
 use crate::output::Output;
+use crate::render::facts::Facts;
 use crate::render::{bytes, count, minute, number, row, table};
 use crate::{Client, ClientResult};
 
 /// The subcommands of `cairn admin lifecycle`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum LifecycleCommand {
-    /// Show how many objects and bytes lifecycle rules would delete now; changes nothing
-    Preview {
-        /// The bucket's name
-        bucket: String,
-        /// The rules, in S3's XML or the JSON of the AWS CLI or mc; - reads standard input [default: the bucket's rules]
-        file: Option<PathBuf>,
-        /// The tenant [default: the default tenant]
-        #[arg(long)]
-        tenant: Option<String>,
-    },
+    /// Expire a bucket's objects by age, or replace all its rules
+    ///
+    /// --expire and --expire-noncurrent each maintain one rule for the prefix, and keep the other rules.
+    Set(SetArguments),
+    /// Show a bucket's rules, and how many objects and bytes they would delete now
+    Show(BucketArguments),
     /// Show the progress and lag of every bucket that has an enabled rule
-    Status,
+    Status(BucketSelection),
+    /// Replaced by `cairn admin lifecycle show` and `set`
+    #[command(hide = true)]
+    Preview {
+        /// The bucket.
+        #[command(flatten)]
+        bucket: BucketArguments,
+        /// The rules [default: the bucket's rules]
+        file: Option<PathBuf>,
+    },
+}
+
+/// The arguments of `cairn admin lifecycle set`.
+#[derive(Debug, Clone, Args)]
+#[command(group = changes())]
+pub struct SetArguments {
+    #[command(flatten)]
+    bucket: BucketArguments,
+    /// Delete objects at this age, such as 30d, or none. With versioning, they become noncurrent versions
+    #[arg(long, value_name = "DURATION", group = CHANGES, value_parser = or_none(days))]
+    expire: Option<OrNone<u32>>,
+    /// Delete versions this long after they were overwritten or deleted, or none
+    #[arg(long, value_name = "DURATION", group = CHANGES, value_parser = or_none(days))]
+    expire_noncurrent: Option<OrNone<u32>>,
+    /// Only for keys that start with this, such as logs/ [default: the whole bucket]
+    #[arg(long, value_parser = parse_prefix)]
+    prefix: Option<String>,
+    /// All rules, in S3's XML or the JSON of the AWS CLI or mc, or none; - is standard input
+    #[arg(long, value_name = "FILE", group = CHANGES, value_parser = or_none(file))]
+    #[arg(conflicts_with_all = ["expire", "expire_noncurrent", "prefix"])]
+    rules: Option<OrNone<PathBuf>>,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+/// An unset shell variable must not expire the whole bucket.
+fn parse_prefix(text: &str) -> Result<String, &'static str> {
+    if text.is_empty() || text.starts_with('/') || text.contains(|c: char| c == '*' || c.is_control()) {
+        return Err("expected the literal start of a key, such as logs/, without a leading slash or a wildcard");
+    }
+    crate::arguments::prefix(text)
 }
 
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: LifecycleCommand) -> ClientResult<()> {
     match command {
-        LifecycleCommand::Preview { bucket, file, tenant } => {
-            let tenant = InTenant { tenant };
-            let mut request = PreviewLifecycle { configuration: file.as_deref().map(read_document).transpose()?, after: None };
-            let mut total = LifecyclePreview::default();
-            loop {
-                let part = client.call(endpoints::PreviewLifecycle(bucket.clone(), tenant.clone(), request.clone())).await?;
-                total.counts += part.counts;
-                request.after = part.next;
-                if request.after.is_none() {
-                    return output.result(&total, || preview(&bucket, &total.counts));
-                }
-                output.remark(&format!("Examined {} so far.", number(total.counts.examined)));
+        LifecycleCommand::Set(arguments) => set(client, output, arguments).await,
+        LifecycleCommand::Show(bucket) => {
+            let document = bucket_show::document(client, &bucket, "lifecycle").await?.document;
+            let counts = if document.is_some() { Some(examine(client, output, &bucket, None).await?.counts) } else { None };
+            output.result(&serde_json::json!({ "document": document, "counts": counts }), || {
+                let effect = counts.map(|counts| format!("\n{}", preview(&bucket.name, &counts))).unwrap_or_default();
+                listed("Rules", document.as_deref()) + &effect
+            })
+        }
+        LifecycleCommand::Status(selection) => {
+            let is_selected = selection.filter(client).await?;
+            let mut items = client.list(endpoints::ListLifecycle(Page::default())).await?;
+            items.retain(|item| is_selected(&item.tenant, &item.bucket));
+            output.list(items, status)
+        }
+        LifecycleCommand::Preview { bucket, file } => {
+            let total = examine(client, output, &bucket, file.as_deref().map(read_document).transpose()?).await?;
+            output.result(&total, || preview(&bucket.name, &total.counts))
+        }
+    }
+}
+
+async fn set(client: &Client, output: Output, arguments: SetArguments) -> ClientResult<()> {
+    let SetArguments { bucket, expire, expire_noncurrent, prefix, rules: file, confirmation } = arguments;
+    let before = || bucket_show::document(client, &bucket, "lifecycle");
+    let document = if let Some(OrNone(file)) = &file {
+        file.as_deref().map(read_document).transpose()?
+    } else {
+        let mut rules = Rules::of(before().await?.document.as_deref());
+        for (expiry, named) in [(Expiry::Current, expire), (Expiry::Noncurrent, expire_noncurrent)] {
+            if let Some(OrNone(days)) = named {
+                rules.set(expiry, prefix.as_deref().unwrap_or_default(), days)?;
             }
         }
-        LifecycleCommand::Status => output.list(client.list(endpoints::ListLifecycle(Page::default())).await?, status),
+        rules.document()
+    };
+    if confirmation.apply {
+        let kind = if file.is_none() && document.is_some() { "lifecycle-rules" } else { "lifecycle" };
+        let set = set_document(client, &bucket, kind, document).await?;
+        return output.result(&set, || listed("Rules in effect", set.document.as_deref()));
+    }
+    let rules = match file {
+        Some(_) => listed("Rules to be replaced", before().await?.document.as_deref()),
+        None => listed("Rules after the change", document.as_deref()),
+    };
+    let total = if document.is_some() { examine(client, output, &bucket, document).await? } else { LifecyclePreview::default() };
+    output.result(&total, || {
+        format!("{rules}\n{}To proceed, repeat the command with --apply.\n", preview(&bucket.name, &total.counts))
+    })
+}
+
+fn listed(label: &str, document: Option<&str>) -> String {
+    Facts::default().add(label, Rules::of(document).describe()).text()
+}
+
+/// Counts what these rules, or else the bucket's, would do now.
+async fn examine(
+    client: &Client,
+    output: Output,
+    bucket: &BucketArguments,
+    configuration: Option<String>,
+) -> ClientResult<LifecyclePreview> {
+    let (mut request, mut total) = (PreviewLifecycle { configuration, after: None }, LifecyclePreview::default());
+    loop {
+        let part = client.call(bucket.change(endpoints::PreviewLifecycle, request.clone())).await?;
+        total.counts += part.counts;
+        request.after = part.next;
+        if request.after.is_none() {
+            return Ok(total);
+        }
+        output.remark(&format!("Examined {} so far.", number(total.counts.examined)));
     }
 }
 

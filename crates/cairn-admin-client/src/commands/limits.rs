@@ -1,51 +1,60 @@
 //! The options and the output of the commands that set and show limits.
 
-use cairn_admin_api::{RateLimit, RetentionLimit, SizeQuota, TenantLimits, TenantState, Termination};
+use cairn_admin_api::{RateLimit, TenantLimits, TenantState, Termination};
+use cairn_config::value::{InvalidValue, count_in, rate_in};
 use clap::Args;
 
+use crate::arguments::{CHANGES, OrNone, or_none};
 use crate::render::{bytes, count, minute, number, row, table};
 
-/// The options of `set-limit`.
-#[derive(Debug, Clone, Args)]
-#[group(required = true, multiple = true)]
-pub struct LimitOptions {
-    /// Requests per second, over all gateways; excess requests get SlowDown
-    #[arg(long, value_name = "RATE", value_parser = requests_per_second)]
-    #[allow(clippy::doc_markdown, reason = "this is help text")]
-    requests: Option<u64>,
-    /// Bytes per second of uploads and downloads together, such as 100MiB or 1GB/s
-    #[arg(long, value_name = "RATE", value_parser = cairn_config::value::rate_in(RateLimit::BYTES_PER_SECOND_MIN..=u64::MAX))]
-    bytes: Option<u64>,
-    /// Remove both limits
-    #[arg(long, conflicts_with_all = ["requests", "bytes"])]
-    none: bool,
+/// The rate limits of a bucket or a tenant.
+#[derive(Debug, Clone, Copy, Args)]
+pub struct RateOptions {
+    /// Requests per second over all gateways, or none; excess requests get SlowDown
+    #[arg(long, value_name = "COUNT", group = CHANGES, value_parser = or_none(requests_per_second))]
+    pub(super) requests: Option<OrNone<u64>>,
+    /// Bytes per second of uploads and downloads together, such as 100MiB/s, or none
+    #[arg(long, alias = "bytes", value_name = "RATE", group = CHANGES)]
+    #[arg(value_parser = or_none(rate_in(RateLimit::BYTES_PER_SECOND_MIN..=u64::MAX)))]
+    pub(super) bandwidth: Option<OrNone<u64>>,
 }
 
-fn requests_per_second(text: &str) -> Result<u64, cairn_config::value::InvalidValue> {
-    cairn_config::value::count_in(1..=1_000_000_000)(text.trim().trim_end_matches("/s"))
+fn requests_per_second(text: &str) -> Result<u64, InvalidValue> {
+    count_in(1..=1_000_000_000)(text.trim().trim_end_matches("/s"))
 }
 
-/// Parses a size, or `none`.
-pub(super) fn size_quota(text: &str) -> Result<SizeQuota, cairn_config::value::InvalidValue> {
-    let size = Some(text).filter(|text| !text.trim().eq_ignore_ascii_case("none"));
-    Ok(SizeQuota { bytes: size.map(cairn_config::value::size).transpose()? })
-}
-
-/// Parses whole days, or `none`.
-pub(super) fn retention_limit(text: &str) -> Result<RetentionLimit, String> {
-    const DAY: u64 = 86_400;
-    if text.trim().eq_ignore_ascii_case("none") {
-        return Ok(RetentionLimit { days: None });
+impl RateOptions {
+    pub(super) fn names_any(self) -> bool {
+        self.requests.is_some() || self.bandwidth.is_some()
     }
-    let seconds = cairn_config::value::duration(text).ok().map(|period| period.as_secs());
-    let days = seconds.filter(|seconds| seconds.is_multiple_of(DAY)).and_then(|seconds| u32::try_from(seconds / DAY).ok());
-    days.map(|days| RetentionLimit { days: Some(days) }).ok_or_else(|| "expected whole days, such as 90d, or none".to_owned())
+
+    pub(super) fn applied_to(self, current: RateLimit) -> RateLimit {
+        RateLimit {
+            requests_per_second: OrNone::or_keep(self.requests, current.requests_per_second),
+            bytes_per_second: OrNone::or_keep(self.bandwidth, current.bytes_per_second),
+        }
+    }
 }
 
-impl LimitOptions {
-    pub(super) fn request(&self) -> RateLimit {
-        RateLimit { requests_per_second: self.requests, bytes_per_second: self.bytes }
-    }
+/// Joins the limits that are set.
+pub(super) fn summary(limits: impl IntoIterator<Item = Option<String>>) -> String {
+    limits.into_iter().flatten().reduce(|all, limit| format!("{all}, {limit}")).unwrap_or_else(|| "none".to_owned())
+}
+
+pub(super) fn rates(rate: RateLimit) -> [Option<String>; 2] {
+    [
+        rate.requests_per_second.map(|requests| count(requests, "request/s", "requests/s")),
+        rate.bytes_per_second.map(|size| format!("{}/s", bytes(size))),
+    ]
+}
+
+/// How a tenant restricts its buckets and keys, on one line.
+pub(super) fn inherited(limits: &TenantLimits) -> String {
+    let size = limits.bytes_max.map(|most| format!("{} ({} in use)", bytes(most), bytes(limits.used_bytes)));
+    let retention = limits.retention_days_max.map(|days| format!("retention up to {}", count(days.into(), "day", "days")));
+    let deletion = limits.termination.as_ref().map(|termination| format!(", deletion {}", deletion(termination)));
+    let all = summary([size, retention].into_iter().chain(rates(limits.rate)));
+    format!("{}, {}{}; limits: {all}", limits.tenant, state(limits.state), deletion.unwrap_or_default())
 }
 
 fn line(name: &str, limit: Option<u64>, format: fn(u64) -> String) -> Vec<String> {

@@ -3,6 +3,7 @@
 use cairn_admin_api::{AcceptLosses, LossState, LostObject, Page, endpoints};
 use clap::Subcommand;
 
+use crate::arguments::Confirmation;
 use crate::output::Output;
 use crate::render::verdict::amount;
 use crate::render::{bytes, printable, row, table_of};
@@ -18,30 +19,27 @@ pub enum LossCommand {
     /// Accept the data that is lost now, so that `zone wait` and the alerts ignore it
     ///
     /// No version is deleted, and chunks that return are used again. Only the body of a small object that is corrupt in all
-    /// three catalogs is discarded, so that they can be replaced. Without --confirm, this is a dry run.
+    /// three catalogs is discarded, so that they can be replaced. Without --apply, this is a dry run.
     Accept {
-        /// Accept the losses instead of doing a dry run
-        #[arg(long)]
-        confirm: bool,
-        /// Do a dry run, which is the default
-        #[arg(long, conflicts_with = "confirm")]
-        dry_run: bool,
+        /// Whether to make the change.
+        #[command(flatten)]
+        confirmation: Confirmation,
     },
 }
 
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: LossCommand) -> ClientResult<()> {
-    let LossCommand::Accept { confirm, .. } = command else {
+    let LossCommand::Accept { confirmation } = command else {
         return output.list(client.list(endpoints::ListLosses(Page::default())).await?, objects);
     };
-    let result = client.call(endpoints::AcceptLosses(AcceptLosses { confirm })).await?;
+    let result = client.call(endpoints::AcceptLosses(AcceptLosses { confirm: confirmation.apply })).await?;
     output.result(&result, || match (amount(result.lost), result.done) {
         _ if result.lost.chunks == 0 => {
             "There is no new loss to accept. Data that only waits for an offline zone or server is not lost.\n".to_owned()
         }
         (lost, true) => format!("Accepted the loss of {lost}. Its objects stay unreadable unless their chunks return.\n"),
         (lost, false) => format!(
-            "Dry run: --confirm accepts the loss of {lost}. `cairn admin loss list` names its objects. Cairn then discards the \
+            "Dry run: --apply accepts the loss of {lost}. `cairn admin loss list` names its objects. Cairn then discards the \
              data of a small object that is corrupt in all three catalogs. Nothing was changed.\n"
         ),
     })

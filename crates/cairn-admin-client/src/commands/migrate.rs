@@ -2,9 +2,11 @@
 
 use std::fmt::Write;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Subcommand;
 
+use crate::arguments::Timeout;
 use crate::output::Output;
 use crate::progress::{POLL_INTERVAL, Progress, percent, store_size};
 use crate::render::{bytes, count, number};
@@ -23,9 +25,11 @@ pub enum MigrateCommand {
     /// Show the migration's progress
     Status {
         /// Wait until the initial copy is complete
-        #[arg(long)]
+        #[arg(long, hide = true)]
         wait: bool,
     },
+    /// Wait until the initial copy is complete
+    Wait(Timeout),
     /// Freeze writes, copy and verify the rest, and leave this store read-only
     ///
     /// The command returns when the migration is complete. Then point clients to the destination.
@@ -36,7 +40,7 @@ pub enum MigrateCommand {
 
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: MigrateCommand) -> ClientResult<()> {
-    let awaits_copy = matches!(command, MigrateCommand::Status { wait: true });
+    let awaits_copy = matches!(command, MigrateCommand::Status { wait: true } | MigrateCommand::Wait(_));
     let migration = match command {
         MigrateCommand::Start { to } => {
             let path = std::path::absolute(&to).unwrap_or(to);
@@ -44,10 +48,8 @@ pub async fn run(client: &Client, output: Output, command: MigrateCommand) -> Cl
             client.call(endpoints::StartMigration(NewMigration { configuration })).await?
         }
         MigrateCommand::Status { wait: false } => client.call(endpoints::GetMigration()).await?,
-        MigrateCommand::Status { wait: true } => {
-            let is_copied = |now: &Migration| !matches!(now.state, MigrationState::Opening | MigrationState::Copying);
-            follow(client, output, client.call(endpoints::GetMigration()).await?, is_copied).await?
-        }
+        MigrateCommand::Status { wait: true } => wait_for_copy(client, output, None).await?,
+        MigrateCommand::Wait(timeout) => wait_for_copy(client, output, timeout.limit).await?,
         MigrateCommand::Stop => client.call(endpoints::StopMigration()).await?,
         MigrateCommand::Finish => {
             let migration = client.call(endpoints::FinishMigration(Empty {})).await?;
@@ -71,6 +73,17 @@ pub async fn run(client: &Client, output: Output, command: MigrateCommand) -> Cl
         MigrationState::Stopped if awaits_copy => Err(Failure::new(FailureCode::Internal, "The copy was stopped.")),
         _ => Ok(()),
     }
+}
+
+async fn wait_for_copy(client: &Client, output: Output, timeout: Option<Duration>) -> ClientResult<Migration> {
+    let started = tokio::time::Instant::now();
+    let is_copying = |now: &Migration| matches!(now.state, MigrationState::Opening | MigrationState::Copying);
+    let is_over = |now: &Migration| !is_copying(now) || timeout.is_some_and(|timeout| started.elapsed() >= timeout);
+    let migration = follow(client, output, client.call(endpoints::GetMigration()).await?, is_over).await?;
+    if is_copying(&migration) {
+        return Err(Failure::new(FailureCode::Unavailable, "Timed out. The copy continues; see `cairn admin migrate status`."));
+    }
+    Ok(migration)
 }
 
 /// Shows the progress until the migration ends or `until` is true, and returns its last state.

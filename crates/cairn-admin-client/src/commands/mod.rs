@@ -5,6 +5,8 @@ pub mod audit;
 pub mod backup;
 pub mod bucket;
 pub mod bucket_access;
+mod bucket_settings;
+mod bucket_show;
 pub mod catalog;
 pub mod changes;
 pub mod console;
@@ -25,21 +27,31 @@ pub mod migrate;
 pub mod person;
 pub mod public_access;
 pub mod remote;
+mod replaced;
 pub mod replication;
 mod replication_policy;
 pub mod rewind;
 pub mod role;
+pub mod status;
 pub mod storage_class;
 pub mod tenant;
 pub mod terminate;
 pub mod trace;
+pub mod trash;
 pub mod upgrade;
 pub mod usage;
 pub mod usage_history;
+pub mod usage_prefixes;
 pub mod zone;
 
+use cairn_admin_api::{Failure, FailureCode};
+
+use crate::ClientResult;
+
+const DEFAULT_TENANT: &str = "default";
+
 /// Reads a configuration or a policy. The gateway limits its size further. `-` is standard input.
-fn read_document(path: &std::path::Path) -> crate::ClientResult<String> {
+fn read_document(path: &std::path::Path) -> ClientResult<String> {
     /// Twice the admin API's limit, because UTF-16 takes twice the space.
     const FILE_BYTES_MAX: u64 = 4 << 20;
     let text = match path.to_str() {
@@ -50,5 +62,38 @@ fn read_document(path: &std::path::Path) -> crate::ClientResult<String> {
             cairn_config::file::read_text(path, FILE_BYTES_MAX)
         }
     };
-    text.map(|text| text.to_string()).map_err(cairn_admin_api::Failure::invalid)
+    text.map(|text| text.to_string()).map_err(Failure::invalid)
+}
+
+/// The error for a name that `cairn admin RESOURCE list` does not show.
+fn not_found(resource: &str, name: &str) -> Failure {
+    Failure::new(FailureCode::NotFound, format!("there is no {resource} {name:?}; see `cairn admin {resource} list`"))
+}
+
+/// Keeps the items of one name, if one is given.
+fn named<T>(resource: &str, name: Option<String>, mut items: Vec<T>, name_of: fn(&T) -> &String) -> ClientResult<Vec<T>> {
+    let Some(name) = name else { return Ok(items) };
+    items.retain(|item| name_of(item).eq_ignore_ascii_case(&name));
+    if items.is_empty() { Err(not_found(resource, &name)) } else { Ok(items) }
+}
+
+/// The parts of a change that have succeeded, for a command that sends several requests.
+#[derive(Default)]
+struct Steps(Vec<String>);
+
+impl Steps {
+    /// Records a part. If it has failed, the error names the earlier ones.
+    fn record<T>(&mut self, part: &str, outcome: ClientResult<T>) -> ClientResult<()> {
+        match outcome {
+            Ok(_) => {
+                self.0.push(part.to_owned());
+                Ok(())
+            }
+            Err(failure) if self.0.is_empty() => Err(failure),
+            Err(Failure { code, message }) => {
+                let cause = message.replace(" Nothing was changed.", "");
+                Err(Failure::new(code, format!("{part}: {cause}\nOnly these parts took effect: {}.", self.0.join(", "))))
+            }
+        }
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use cairn_admin_api::{Access, Person, PersonScope, RemovedPerson, TenantFilter, endpoints};
+use cairn_admin_api::{Access, KeyFilter, Person, PersonScope, RemovedPerson, TenantFilter, endpoints};
 use clap::Subcommand;
 
 use crate::output::Output;
@@ -18,10 +18,19 @@ pub enum PersonCommand {
         #[arg(long)]
         tenant: Option<String>,
     },
+    /// Show a person's roles and own keys
+    Show {
+        /// The person's ID or name
+        id: String,
+        /// Only this tenant [default: all tenants]
+        #[arg(long)]
+        tenant: Option<String>,
+    },
     /// End a person's sessions, revoke their own keys, and show the keys that they made for others
     ///
     /// Remove their role at the identity provider first, or they can sign on again.
-    Remove {
+    #[command(alias = "remove")]
+    Delete {
         /// The person's ID, or their name if it is unique
         id: String,
         /// Remove them only from this tenant [default: from all tenants and the store]
@@ -38,7 +47,19 @@ pub async fn run(client: &Client, output: Output, command: PersonCommand) -> Cli
             people.sort_by(|one, other| (&one.tenant, &one.id).cmp(&(&other.tenant, &other.id)));
             output.list(people, table)
         }
-        PersonCommand::Remove { id, tenant } => {
+        PersonCommand::Show { id, tenant } => {
+            let mut roles = client.list(endpoints::ListPeople(TenantFilter::of(tenant.clone()))).await?;
+            roles.retain(|person| person.id == id || person.id.rsplit_once('~').is_some_and(|(name, _)| name == id));
+            if roles.is_empty() {
+                return Err(super::not_found("person", &id));
+            }
+            let mut keys = client.list(endpoints::ListKeys(KeyFilter { tenant, ..KeyFilter::default() })).await?;
+            keys.retain(|key| roles.iter().any(|person| key.person.as_ref() == Some(&person.id)));
+            output.result(&serde_json::json!({ "roles": roles, "keys": keys }), || {
+                format!("{}\n{}", table(&roles), render::keys(&keys))
+            })
+        }
+        PersonCommand::Delete { id, tenant } => {
             let removed = client.call(endpoints::RemovePerson(id, PersonScope { tenant })).await?;
             output.result(&removed, || report(&removed))
         }

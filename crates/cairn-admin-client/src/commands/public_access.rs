@@ -1,6 +1,6 @@
 //! `cairn admin public-access`.
 
-use cairn_admin_api::{BlockLevel, PublicAccessBlock, endpoints};
+use cairn_admin_api::{BlockLevel, PublicAccessBlock, PublicAccessBlocks, endpoints};
 use clap::{Args, Subcommand};
 
 use crate::output::Output;
@@ -10,7 +10,10 @@ use crate::{Client, ClientResult};
 /// Selects a bucket, a tenant or the whole service.
 #[derive(Debug, Clone, Args)]
 pub struct Level {
-    /// This tenant instead of the whole service
+    /// The whole service
+    #[arg(long, conflicts_with_all = ["tenant", "bucket"])]
+    all: bool,
+    /// This tenant
     #[arg(long)]
     tenant: Option<String>,
     /// This bucket, in --tenant or the default tenant
@@ -34,8 +37,13 @@ pub enum PublicAccessCommand {
 
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: PublicAccessCommand) -> ClientResult<()> {
-    let query = |Level { tenant, bucket }| BlockLevel { tenant, bucket };
-    let set = |level, block| client.call(endpoints::SetPublicAccessBlock(query(level), block));
+    let query = |Level { tenant, bucket, .. }| BlockLevel { tenant, bucket };
+    let set = |level: Level, block| {
+        if !level.all && level.tenant.is_none() && level.bucket.is_none() {
+            output.remark("Warning: without --bucket or --tenant, this applies to the whole service. Say so with --all.");
+        }
+        client.call(endpoints::SetPublicAccessBlock(query(level), block))
+    };
     let blocks = match command {
         PublicAccessCommand::Block(level) => set(level, PublicAccessBlock::ALL).await?,
         PublicAccessCommand::Unblock(level) => set(level, PublicAccessBlock::default()).await?,
@@ -63,4 +71,13 @@ pub async fn run(client: &Client, output: Output, command: PublicAccessCommand) 
         }));
         table(&rows)
     })
+}
+
+/// The levels that block public access, on one line.
+pub(super) fn summary(blocks: &PublicAccessBlocks) -> String {
+    let levels = [("service", Some(blocks.service)), ("tenant", blocks.tenant), ("bucket", blocks.bucket)];
+    let blocking = levels.into_iter().filter(|(_, block)| block.unwrap_or_default() != PublicAccessBlock::default());
+    let blocking: Vec<_> = blocking.map(|(level, _)| level).collect();
+    let extent = if blocks.effective == PublicAccessBlock::ALL { "blocked" } else { "partly blocked" };
+    if blocking.is_empty() { "not blocked".to_owned() } else { format!("{extent} for the {}", blocking.join(" and the ")) }
 }

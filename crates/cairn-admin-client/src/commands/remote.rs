@@ -4,15 +4,18 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use cairn_admin_api::{
-    AddedRemote, Credentials, Failure, KafkaTopic, NewRemote, Page, Remote, RemoteChange, RemoteGrant, Secret, endpoints,
+    AddedRemote, Credentials, Failure, KafkaTopic, NewRemote, Page, Remote, RemoteChange, RemoteGrant, Secret, TenantFilter,
+    endpoints,
 };
 use clap::{ArgGroup, Args, Subcommand};
 
+use crate::arguments::any_count;
 use crate::output::Output;
-use crate::render::{row, table_of};
+use crate::render::facts::{Facts, names};
+use crate::render::{number, row, table_of};
 use crate::{Client, ClientResult};
 
-/// The arguments of `cairn admin remote add`.
+/// The arguments of `cairn admin remote create`.
 #[derive(Debug, Clone, Args)]
 #[command(group(ArgGroup::new("kind").required(true)))]
 #[allow(rustdoc::bare_urls, reason = "this is help text")]
@@ -43,7 +46,8 @@ pub struct AddArguments {
     #[arg(long, value_name = "URL", group = "kind", help_heading = "Webhook")]
     webhook: Option<String>,
     /// The most events in one request [default: 1]
-    #[arg(long, value_name = "N", conflicts_with_all = ["s3", "kafka"], help_heading = "Webhook")]
+    #[arg(long, value_name = "COUNT", conflicts_with_all = ["s3", "kafka"], help_heading = "Webhook")]
+    #[arg(value_parser = cairn_config::value::count_in(0..=u32::MAX))]
     events_per_request: Option<u32>,
     /// The bootstrap servers, such as kafka-1.example:9092,kafka-2.example:9092
     #[arg(long, value_name = "BROKERS", group = "kind", help_heading = "Kafka")]
@@ -67,7 +71,7 @@ pub struct AddArguments {
     #[arg(long, conflicts_with = "s3")]
     tenant: Vec<String>,
     /// The most changes that wait for the remote in each catalog database [default: 1000000]
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "COUNT", value_parser = any_count)]
     backlog_limit: Option<u64>,
     /// The CA certificates that verify the remote, in PEM [default: those of the gateway's system]
     #[arg(long, value_name = "FILE")]
@@ -113,7 +117,7 @@ pub struct SetArguments {
     /// The URL of the S3 API
     #[arg(long, value_name = "URL", help_heading = "S3")]
     s3: Option<String>,
-    /// A file with the new access key, as for `remote add`. Without FILE, it is AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
+    /// A file with the new access key, as for `remote create`. Without FILE, it is AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
     #[arg(long, value_name = "FILE", help_heading = "S3")]
     #[expect(clippy::option_option, reason = "clap's form of an option whose value is optional")]
     credentials: Option<Option<PathBuf>>,
@@ -121,11 +125,11 @@ pub struct SetArguments {
     #[arg(long, help_heading = "S3")]
     region: Option<String>,
     /// Whether the bucket goes into the host name instead of the path
-    #[arg(long, value_name = "BOOLEAN", num_args = 0..=1, default_missing_value = "true", help_heading = "S3")]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", help_heading = "S3")]
     #[arg(value_parser = cairn_config::value::boolean)]
     virtual_hosted: Option<bool>,
     /// Whether replicas get no tags
-    #[arg(long, value_name = "BOOLEAN", num_args = 0..=1, default_missing_value = "true", help_heading = "S3")]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", help_heading = "S3")]
     #[arg(value_parser = cairn_config::value::boolean)]
     omit_tags: Option<bool>,
     /// Also let a tenant replicate to this bucket. Repeat it for more
@@ -138,7 +142,8 @@ pub struct SetArguments {
     #[arg(long, value_name = "URL", help_heading = "Webhook")]
     webhook: Option<String>,
     /// The most events in one request
-    #[arg(long, value_name = "N", help_heading = "Webhook")]
+    #[arg(long, value_name = "COUNT", help_heading = "Webhook")]
+    #[arg(value_parser = cairn_config::value::count_in(0..=u32::MAX))]
     events_per_request: Option<u32>,
     /// The bootstrap servers
     #[arg(long, value_name = "BROKERS", help_heading = "Kafka")]
@@ -153,7 +158,7 @@ pub struct SetArguments {
     #[arg(long, value_name = "TENANT")]
     remove_tenant: Vec<String>,
     /// The most changes that wait for the remote in each catalog database
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "COUNT", value_parser = any_count)]
     backlog_limit: Option<u64>,
     /// The CA certificates that verify the remote, in PEM
     #[arg(long, value_name = "FILE")]
@@ -202,7 +207,7 @@ fn allowed(remote: &Remote) -> String {
 fn added(done: &str, AddedRemote { remote, secret, problem, warnings }: &AddedRemote) -> String {
     let (name, arn, allowed) = (&remote.name, &remote.arn, allowed(remote));
     let mut text = match remote.kind.as_str() {
-        "s3" if remote.allow.is_empty() => format!("{done} the remote {name}. Next: cairn admin import plan {name}\n"),
+        "s3" if remote.allow.is_empty() => format!("{done} the remote {name}. Next: cairn admin import start {name} --dry-run\n"),
         "s3" => {
             format!("{done} the remote {name}.\nRole for replication: {arn}\nTenants and their destination buckets: {allowed}\n")
         }
@@ -232,13 +237,20 @@ pub enum RemoteCommand {
     /// Define an outside service: an S3 service for imports and replication, or a webhook or Kafka topic for events
     ///
     /// The gateway connects to it first, and stores its secret encrypted.
-    Add(Box<AddArguments>),
+    #[command(alias = "add")]
+    Create(Box<AddArguments>),
     /// Change some settings of a remote, and keep the others
     Set(Box<SetArguments>),
     /// List the remotes, without their secrets
     List,
-    /// Remove a remote, and the records of its complete imports; their buckets stay
-    Remove {
+    /// Show a remote with the buckets and imports that use it
+    Show {
+        /// The remote's name
+        name: String,
+    },
+    /// Delete a remote, and the records of its complete imports; their buckets stay
+    #[command(alias = "remove")]
+    Delete {
         /// The remote's name
         name: String,
     },
@@ -247,7 +259,7 @@ pub enum RemoteCommand {
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: RemoteCommand) -> ClientResult<()> {
     match command {
-        RemoteCommand::Add(arguments) => {
+        RemoteCommand::Create(arguments) => {
             let remote = client.call(endpoints::AddRemote(arguments.request()?)).await?;
             output.result(&remote, || added("Added", &remote))
         }
@@ -269,12 +281,36 @@ pub async fn run(client: &Client, output: Output, command: RemoteCommand) -> Cli
                 })
             })
         }
-        RemoteCommand::Remove { name } => {
+        RemoteCommand::Show { name } => show(client, output, &name).await,
+        RemoteCommand::Delete { name } => {
             let removed = client.call(endpoints::RemoveRemote(name.clone())).await?;
             let discarded = removed.discarded.iter().map(|events| format!("This has discarded {events}.\n"));
             output.result(&removed, || std::iter::once(format!("Removed the remote {name}.\n")).chain(discarded).collect())
         }
     }
+}
+
+async fn show(client: &Client, output: Output, name: &str) -> ClientResult<()> {
+    let remotes = client.list(endpoints::ListRemotes(Page::default())).await?;
+    let remote = remotes.iter().find(|remote| remote.name == name).ok_or_else(|| super::not_found("remote", name))?;
+    let mut facts = Facts::default();
+    facts
+        .add("Remote", name)
+        .add("Kind", &remote.kind)
+        .add("Address", &remote.address)
+        .optional("User", remote.user.as_ref())
+        .add("ARN", &remote.arn)
+        .add("Allows", allowed(remote))
+        .add("Backlog limit", number(remote.backlog_limit))
+        .add("CA", if remote.has_ca { "its own" } else { "the system's" })
+        .optional("Tags", remote.omit_tags.then_some("omitted"));
+    facts.fetched("Receives from", client.list(endpoints::ListQueues(TenantFilter::default())).await, |all| {
+        names(all.iter().filter(|queue| queue.remote == name).map(|queue| &queue.bucket))
+    });
+    facts.fetched("Imports", client.list(endpoints::ListImports(Page::default())).await, |all| {
+        names(all.iter().filter(|import| import.remote == name).map(|import| &import.bucket))
+    });
+    output.result(remote, || facts.text())
 }
 
 fn read_credentials(file: Option<&Path>) -> ClientResult<Credentials> {

@@ -18,10 +18,10 @@ use self::lock::LockArguments;
 pub use self::report::Report;
 use self::report::{POLICY_ADVICE, default_retention};
 use self::waiting::{Backlog, Replicated};
-use super::bucket_access::BucketArguments;
-use super::changes::{columns, problems, queues, rejected};
+use super::bucket_access::{BucketArguments, BucketSelection};
+use super::changes::{columns, problems, queues, rejected, selected_queues};
 use super::replication_policy::{self, PolicyArguments};
-use super::zone::parse_timeout;
+use crate::arguments::{Timeout, or_none};
 use crate::output::Output;
 use crate::render::{count, lag, minute, number, row, span, table_of};
 use crate::{Client, ClientResult};
@@ -34,7 +34,7 @@ const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Subcommand)]
 pub enum ReplicationCommand {
     /// Show each replicated bucket with the age of its oldest pending change, and its last verification
-    Status,
+    Status(BucketSelection),
     /// Wait until a bucket's changes so far are sent, verify the replica, and repair it; fails unless the replica is complete
     Wait {
         /// The bucket
@@ -46,9 +46,9 @@ pub enum ReplicationCommand {
         /// Which data is compared
         #[command(flatten)]
         data: DataArguments,
-        /// Exit with 1 after this time, such as 90s or 2h. By default there is no limit
-        #[arg(long, value_name = "DURATION", value_parser = parse_timeout)]
-        timeout: Option<Duration>,
+        /// How long to wait.
+        #[command(flatten)]
+        timeout: Timeout,
     },
     /// Compare the versions of a bucket and its replica, and list the differences; changes no object, and fails if there is one
     Verify {
@@ -58,21 +58,23 @@ pub enum ReplicationCommand {
         /// Only keys that start with this
         #[arg(long, conflicts_with = "every")]
         prefix: Option<String>,
-        /// Let the gateways verify the replica at this interval instead, such as 1d; "off" ends that
+        /// Let the gateways verify the replica at this interval instead, such as 1d; none ends that
         #[arg(long, value_name = "INTERVAL", conflicts_with_all = ["read_data", "sample"])]
         every: Option<String>,
         /// Which data is compared
         #[command(flatten)]
         data: DataArguments,
     },
-    /// Preview, or with --apply set, the locks that existing replicas lack: their versions' own, and the default retention
+    /// Set the locks that existing replicas lack: their versions' own, and the default retention
+    ///
+    /// No one can lift a COMPLIANCE retention afterwards.
     Lock(LockArguments),
     /// Also replicate the versions that a bucket has so far received as replicas, for example after a failover
     SendReceived(BucketArguments),
     /// List the versions and delete markers of a bucket that could not be replicated; this reads the whole bucket's metadata
     Failures(BucketArguments),
     /// Compare a bucket with its replica in the background, send what is missing, and retry what has failed
-    #[command(visible_alias = "retry")]
+    #[command(alias = "retry")]
     Compare {
         /// The bucket
         #[command(flatten)]
@@ -104,7 +106,7 @@ impl DataArguments {
 
 /// A bare number could be meant as a count or as a fraction, so it is refused.
 #[allow(clippy::cast_sign_loss, reason = "the range is checked")]
-fn parse_share(text: &str) -> Result<u32, &'static str> {
+pub(crate) fn parse_share(text: &str) -> Result<u32, &'static str> {
     let percent = text.trim().strip_suffix('%').and_then(|number| number.trim().parse::<f64>().ok());
     let percent = percent.filter(|percent| (0.0001..=100.0).contains(percent));
     percent.map(|percent| (percent * 10_000.0).round() as u32).ok_or("expected a percentage from 0.0001% to 100%, such as 5%")
@@ -113,11 +115,11 @@ fn parse_share(text: &str) -> Result<u32, &'static str> {
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: ReplicationCommand) -> ClientResult<()> {
     match command {
-        ReplicationCommand::Status => output.list(queues(client, true).await?, status),
+        ReplicationCommand::Status(selection) => output.list(selected_queues(client, selection, true).await?, status),
         ReplicationCommand::Wait { bucket, no_verify, data, timeout } => {
             let bucket = Target::find(client, bucket).await?;
             let waiting = Box::pin(wait(&bucket, output, (!no_verify).then_some(data)));
-            match timeout {
+            match timeout.limit {
                 None => waiting.await,
                 Some(timeout) => match tokio::time::timeout(timeout.max(TIMEOUT_MIN), waiting).await {
                     Ok(result) => result,
@@ -128,6 +130,9 @@ pub async fn run(client: &Client, output: Output, command: ReplicationCommand) -
         ReplicationCommand::Verify { bucket, every: Some(every), .. } => schedule(client, output, &bucket, &every).await,
         ReplicationCommand::Verify { bucket, prefix, every: None, data } => {
             let (bucket, prefix) = (Target::find(client, bucket).await?, prefix.unwrap_or_default());
+            if let Err(problem) = crate::arguments::prefix(&prefix) {
+                output.remark(&format!("Warning: {problem}."));
+            }
             let request =
                 VerifyReplica { prefix: prefix.clone(), read_per_million: data.per_million(), ..VerifyReplica::default() };
             let report = waiting::verify(&bucket, output, request).await?;
@@ -242,7 +247,10 @@ fn status(queues: &[Queue]) -> String {
         let _ = match verified.as_ref().map(|last| &last.coverage) {
             Some(Some(found)) if !found.locks.known => writeln!(text, "\nThe locks of {bucket} are unknown. {POLICY_ADVICE}"),
             Some(None) => {
-                writeln!(text, "\nThe locks of {bucket} are unknown until it is verified after `cairn admin upgrade finalize`.")
+                writeln!(
+                    text,
+                    "\nThe locks of {bucket} are unknown until it is verified after `cairn admin upgrade finalize-format --apply`."
+                )
             }
             _ => Ok(()),
         };
@@ -254,10 +262,8 @@ fn status(queues: &[Queue]) -> String {
 }
 
 async fn schedule(client: &Client, output: Output, bucket: &BucketArguments, every: &str) -> ClientResult<()> {
-    let is_off = ["off", "never", "none"].contains(&every.trim().to_ascii_lowercase().as_str());
-    let interval = (!is_off).then(|| cairn_config::value::duration(every)).transpose();
-    let every_seconds =
-        interval.map_err(|error| Failure::invalid(format!("--every: {error}, or off")))?.as_ref().map(Duration::as_secs);
+    let interval = or_none(cairn_config::value::duration)(every).map_err(Failure::invalid)?;
+    let every_seconds = interval.0.as_ref().map(Duration::as_secs);
     let scheduled = client.call(bucket.change(endpoints::ScheduleVerification, ScheduleVerification { every_seconds })).await?;
     output.result(&scheduled, || match every_seconds {
         Some(seconds) => {

@@ -39,6 +39,7 @@ enum Kind {
 #[derive(Debug, Clone, Args)]
 pub struct PolicyArguments {
     /// The name of the destination bucket
+    #[arg(value_name = "DESTINATION", value_parser = crate::arguments::bucket)]
     bucket: String,
     /// The software of the destination
     #[arg(long, ignore_case = true)]

@@ -6,6 +6,7 @@ use cairn_admin_api::{Failure, Rewind, RewindBucket, endpoints};
 use clap::Args;
 
 use super::bucket_access::BucketArguments;
+use crate::arguments::Confirmation;
 use crate::output::Output;
 use crate::progress::Progress;
 use crate::render::{count, number, row, table};
@@ -22,9 +23,8 @@ pub struct RewindArguments {
     /// Only keys that start with this
     #[arg(long)]
     prefix: Option<String>,
-    /// Change the bucket; without it, the command only counts
-    #[arg(long)]
-    apply: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
     /// Continue an interrupted rewind to the same time, and leave alone the keys that were written since it started
     #[arg(long)]
     resume: bool,
@@ -35,7 +35,7 @@ fn keys(rewind: &Rewind) -> u64 {
 }
 
 pub(super) async fn run(client: &Client, output: Output, arguments: RewindArguments) -> ClientResult<()> {
-    let RewindArguments { bucket, to, prefix, apply, resume } = arguments;
+    let RewindArguments { bucket, to, prefix, confirmation: Confirmation { apply, .. }, resume } = arguments;
     let mut request = RewindBucket { to, prefix: prefix.unwrap_or_default(), apply, after: None, restart: !resume };
     let prefix = Some(&request.prefix).filter(|prefix| !prefix.is_empty());
     let option = prefix.map(|prefix| format!(" --prefix '{}'", prefix.replace('\'', r"'\''"))).unwrap_or_default();

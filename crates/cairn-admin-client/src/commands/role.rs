@@ -4,7 +4,9 @@ use cairn_admin_api::{Failure, InTenant, NewRole, RoleFilter, endpoints};
 use clap::{ArgGroup, Args, Subcommand};
 
 use super::key::Permissions;
+use super::{limits, not_found};
 use crate::output::Output;
+use crate::render::facts::Facts;
 use crate::{Client, ClientResult, render};
 
 /// The subcommands of `cairn admin role`.
@@ -21,6 +23,14 @@ pub enum RoleCommand {
         /// List only roles with a grant on this bucket, in --tenant or the default tenant
         #[arg(long)]
         bucket: Option<String>,
+    },
+    /// Show a role with the tokens that it trusts and all that limits it
+    Show {
+        /// The role's name
+        name: String,
+        /// The tenant [default: the default tenant]
+        #[arg(long)]
+        tenant: Option<String>,
     },
     /// Delete a role; its temporary credentials stop working within a second
     Delete {
@@ -83,9 +93,30 @@ pub async fn run(client: &Client, output: Output, command: RoleCommand) -> Clien
             items.sort_by(|one, other| one.arn.cmp(&other.arn));
             output.list(items, render::roles)
         }
+        RoleCommand::Show { name, tenant } => show(client, output, &name, tenant).await,
         RoleCommand::Delete { name, tenant } => {
             let done = client.call(endpoints::DeleteRole(name.clone(), InTenant { tenant })).await?;
             output.result(&done, || format!("Deleted the role {name}.\n"))
         }
     }
+}
+
+async fn show(client: &Client, output: Output, name: &str, tenant: Option<String>) -> ClientResult<()> {
+    let tenant = tenant.or_else(|| Some(super::DEFAULT_TENANT.to_owned()));
+    let roles = client.list(endpoints::ListRoles(RoleFilter { tenant, ..RoleFilter::default() })).await?;
+    let role = roles.iter().find(|role| role.name == name || role.arn == name).ok_or_else(|| not_found("role", name))?;
+    let claims: Vec<_> = role.claims.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    let mut facts = Facts::default();
+    facts.add("ARN", &role.arn).add("Access", render::permissions(&role.grants, "nothing", &role.scope, usize::MAX));
+    facts.fetched("Tenant", client.call(endpoints::GetTenantLimits(role.tenant.clone())).await, limits::inherited);
+    facts
+        .add("Account", &role.account)
+        .add("Issuer", &role.issuer)
+        .add("Subjects", role.subjects.join("\n"))
+        .add("Claims", claims.join("\n"))
+        .time("Created", Some(&role.created), "")
+        .time("Last used", role.last_used.as_deref(), "not recorded")
+        .add("Note", &role.description)
+        .optional("Policy", role.scope.policy.as_ref());
+    output.result(role, || facts.text())
 }

@@ -11,7 +11,11 @@ use crate::{Client, ClientResult};
 #[derive(Debug, Clone, Subcommand)]
 pub enum StorageClassCommand {
     /// List the classes with their layouts, their logical and physical bytes, and what waits for conversion
-    List,
+    #[command(aliases = ["show", "status"])]
+    List {
+        /// Only this class
+        class: Option<String>,
+    },
     /// Set the layout of a class; existing objects are converted in the background
     Set {
         /// The class, such as GLACIER or STANDARD
@@ -39,9 +43,18 @@ fn layout_name(layout: ClassLayout) -> &'static str {
 
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: StorageClassCommand) -> ClientResult<()> {
-    let StorageClassCommand::Set { class, layout, accept_shared_disks } = command else {
-        return output.list(client.list(endpoints::GetStorageClasses()).await?, classes);
-    };
+    match command {
+        StorageClassCommand::List { class } => {
+            let all = client.list(endpoints::GetStorageClasses()).await?;
+            output.list(super::named("storage-class", class, all, |class| &class.name)?, classes)
+        }
+        StorageClassCommand::Set { class, layout, accept_shared_disks } => {
+            set(client, output, class, layout, accept_shared_disks).await
+        }
+    }
+}
+
+async fn set(client: &Client, output: Output, class: String, layout: ClassLayout, accept_shared_disks: bool) -> ClientResult<()> {
     let result = client.call(endpoints::SetStorageClass(class, SetStorageClass { layout, accept_shared_disks })).await?;
     output.result(&result, || {
         let (name, layout) = (&result.name, layout_name(layout));

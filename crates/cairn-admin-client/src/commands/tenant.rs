@@ -1,24 +1,50 @@
 //! `cairn admin tenant`.
 
 use cairn_admin_api::{
-    AdoptTenant, NewTenant, NewTenantState, RetentionLimit, SizeQuota, TenantFilter, TenantQuota, TenantState, endpoints,
+    AdoptTenant, BlockLevel, KeyFilter, NewTenant, NewTenantState, RetentionLimit, SizeQuota, TenantFilter, TenantQuota,
+    TenantState, endpoints,
 };
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 
-use super::limits::{self, LimitOptions};
+use super::limits::{self, RateOptions};
+use super::{Steps, public_access, replaced};
+use crate::arguments::{CHANGES, OrNone, any_count, changes, days, or_none};
 use crate::output::Output;
+use crate::render::facts::{Facts, names};
 use crate::{Client, ClientResult, render};
 
 /// The subcommands of `cairn admin tenant`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum TenantCommand {
     /// Create a tenant
+    #[command(group = changes().required(false))]
     Create {
         /// The tenant's name: a-z, 0-9, '-' and '.'
         name: String,
         /// The UID of the tenant's owner, such as a Kubernetes namespace
         #[arg(long)]
         uid: Option<String>,
+        /// Its limits.
+        #[command(flatten)]
+        limits: LimitOptions,
+    },
+    /// List tenants with their states
+    List,
+    /// Show a tenant's state, limits, usage and keys
+    Show {
+        /// The tenant's name
+        name: String,
+    },
+    /// Change some of a tenant's quotas and rate limits, and keep the others
+    ///
+    /// Buckets, data and locks above a new limit are kept.
+    #[command(group = changes())]
+    Set {
+        /// The tenant's name
+        name: String,
+        /// Its limits.
+        #[command(flatten)]
+        limits: LimitOptions,
     },
     /// Transfer a tenant and all it owns to another UID, such as that of a recreated namespace
     Adopt {
@@ -28,41 +54,9 @@ pub enum TenantCommand {
         #[arg(long)]
         uid: String,
     },
-    /// Limit the number and the total size of a tenant's buckets
-    ///
-    /// Each option leaves the other limit as it is. Without any, the limit on buckets is removed. Buckets and data above a new
-    /// limit are kept.
-    SetQuota {
-        /// The tenant's name
-        name: String,
-        /// Maximum number of buckets
-        #[arg(long)]
-        buckets: Option<u64>,
-        /// Maximum size of all versions and incomplete uploads, such as 10TiB or 500GB, or none; a bare number is bytes
-        #[arg(long, value_parser = limits::size_quota)]
-        size: Option<SizeQuota>,
-    },
-    /// Limit a tenant's requests and bytes per second; an omitted limit is removed
-    SetLimit {
-        /// The tenant's name
-        name: String,
-        /// The limits.
-        #[command(flatten)]
-        limits: LimitOptions,
-    },
-    /// Limit the retention that a tenant may set with Object Lock; existing locks are kept
-    SetMaxRetention {
-        /// The tenant's name
-        name: String,
-        /// Whole days, such as 90d, or none
-        #[arg(value_parser = limits::retention_limit)]
-        period: RetentionLimit,
-    },
-    /// Show a tenant's rate limits, quota and state
-    ShowLimit {
-        /// The tenant's name
-        name: String,
-    },
+    #[command(flatten)]
+    #[allow(missing_docs, reason = "each of its subcommands has its own help")]
+    Replaced(replaced::OfTenant),
     /// Stop a tenant's keys, public buckets, websites and administrators within a second
     ///
     /// Its data is kept and metered, and its lifecycle rules pause.
@@ -70,7 +64,7 @@ pub enum TenantCommand {
         /// The tenant's name
         name: String,
         /// Refuse only changes, apart from those that take access away
-        #[arg(long)]
+        #[arg(long, alias = "readonly")]
         read_only: bool,
     },
     /// End a tenant's suspension, and undo its termination; its lifecycle rules then expire what is due
@@ -83,13 +77,58 @@ pub enum TenantCommand {
     /// Without --apply, it only shows what would be deleted and what is locked. During the grace period the tenant is suspended,
     /// and `cairn admin tenant resume` undoes the termination. The usage history is kept.
     Terminate(super::terminate::TerminateArguments),
-    /// List tenants with their states
-    List,
     /// Delete a tenant that has no buckets, keys, roles, users, groups or policies, and its accounts
     Delete {
         /// The tenant's name
         name: String,
     },
+}
+
+/// The limits of a tenant.
+#[derive(Debug, Clone, Copy, Args)]
+pub struct LimitOptions {
+    /// Quota on all versions and incomplete uploads, such as 10TiB, or none
+    #[arg(long, group = CHANGES, value_parser = or_none(cairn_config::value::size))]
+    size: Option<OrNone<u64>>,
+    /// Quota on the number of buckets, or none
+    #[arg(long, value_name = "COUNT", group = CHANGES, value_parser = or_none(any_count))]
+    buckets: Option<OrNone<u64>>,
+    #[command(flatten)]
+    rates: RateOptions,
+    /// The longest retention that the tenant may set with Object Lock, such as 90d, or none
+    #[arg(long, value_name = "DURATION", group = CHANGES, value_parser = or_none(days))]
+    max_retention: Option<OrNone<u32>>,
+}
+
+impl LimitOptions {
+    async fn apply(self, client: &Client, tenant: &str, mut steps: Steps) -> ClientResult<()> {
+        let name = || tenant.to_owned();
+        if self.rates.names_any() {
+            let rates = self.rates.applied_to(client.call(endpoints::GetTenantLimits(name())).await?.rate);
+            steps.record("rate limits", client.call(endpoints::SetTenantLimits(name(), rates)).await)?;
+        }
+        if let Some(OrNone(bytes)) = self.size {
+            steps.record("--size", client.call(endpoints::SetTenantSizeQuota(name(), SizeQuota { bytes })).await)?;
+        }
+        if let Some(OrNone(buckets)) = self.buckets {
+            steps.record("--buckets", client.call(endpoints::SetTenantQuota(name(), TenantQuota { buckets })).await)?;
+        }
+        if let Some(OrNone(days)) = self.max_retention {
+            steps.record("--max-retention", client.call(endpoints::SetTenantRetention(name(), RetentionLimit { days })).await)?;
+        }
+        Ok(())
+    }
+}
+
+async fn show(client: &Client, output: Output, name: String) -> ClientResult<()> {
+    let found = client.call(endpoints::GetTenantLimits(name.clone())).await?;
+    let (tenant, mut facts) = (client.call(endpoints::GetTenant(name.clone())).await?, Facts::default());
+    facts.time("Created", Some(&tenant.created), "").optional("UID", tenant.uid);
+    let blocks = client.call(endpoints::GetPublicAccessBlock(BlockLevel { tenant: Some(name.clone()), bucket: None })).await;
+    facts.fetched("Public access", blocks, public_access::summary);
+    let keys = client.list(endpoints::ListKeys(KeyFilter { tenant: Some(name), ..KeyFilter::default() })).await;
+    facts.fetched("Keys", keys, |all| names(all.iter().map(|key| &key.access_key_id)));
+    output.result(&found, || format!("{}\n{}", limits::of_tenant(&found), facts.text()))
 }
 
 async fn set_state(client: &Client, output: Output, name: String, state: TenantState) -> ClientResult<()> {
@@ -103,8 +142,10 @@ async fn set_state(client: &Client, output: Output, name: String, state: TenantS
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: TenantCommand) -> ClientResult<()> {
     match command {
-        TenantCommand::Create { name, uid } => {
-            let made = client.call(endpoints::CreateTenant(NewTenant { name, uid })).await?;
+        TenantCommand::Create { name, uid, limits } => {
+            let mut made = client.call(endpoints::CreateTenant(NewTenant { name, uid })).await?;
+            limits.apply(client, &made.name, Steps(vec!["the new tenant".to_owned()])).await?;
+            made.buckets_max = OrNone::or_keep(limits.buckets, made.buckets_max);
             output.result(&made, || format!("Created the tenant {}.\n", made.name))
         }
         TenantCommand::Adopt { name, uid } => {
@@ -117,33 +158,14 @@ pub async fn run(client: &Client, output: Output, command: TenantCommand) -> Cli
                 format!("The tenant {name} now belongs to the UID {uid}.{}", operator.unwrap_or_else(|| "\n".to_owned()))
             })
         }
-        TenantCommand::SetQuota { name, buckets, size: Some(size) } => {
-            let mut set = client.call(endpoints::SetTenantSizeQuota(name.clone(), size)).await?;
-            if buckets.is_some() {
-                set.buckets_max = client.call(endpoints::SetTenantQuota(name, TenantQuota { buckets })).await?.buckets_max;
-            }
+        TenantCommand::Show { name } => show(client, output, name).await,
+        TenantCommand::Set { name, limits } => {
+            limits.apply(client, &name, Steps::default()).await?;
+            let set = client.call(endpoints::GetTenantLimits(name)).await?;
             output.result(&set, || limits::of_tenant(&set))
         }
-        TenantCommand::SetQuota { name, buckets, size: None } => {
-            let tenant = client.call(endpoints::SetTenantQuota(name, TenantQuota { buckets })).await?;
-            output.result(&tenant, || match tenant.buckets_max {
-                Some(buckets) => format!("The tenant {} can now have up to {buckets} buckets.\n", tenant.name),
-                None => format!("The tenant {} can now have any number of buckets.\n", tenant.name),
-            })
-        }
-        TenantCommand::SetLimit { name, limits } => {
-            let set = client.call(endpoints::SetTenantLimits(name, limits.request())).await?;
-            output.result(&set, || limits::of_tenant(&set))
-        }
-        TenantCommand::SetMaxRetention { name, period } => {
-            let set = client.call(endpoints::SetTenantRetention(name, period)).await?;
-            output.result(&set, || limits::of_tenant(&set))
-        }
+        TenantCommand::Replaced(command) => replaced::tenant(client, output, command).await,
         TenantCommand::Terminate(arguments) => super::terminate::run(client, output, arguments).await,
-        TenantCommand::ShowLimit { name } => {
-            let found = client.call(endpoints::GetTenantLimits(name)).await?;
-            output.result(&found, || limits::of_tenant(&found))
-        }
         TenantCommand::Suspend { name, read_only } => {
             set_state(client, output, name, if read_only { TenantState::ReadOnly } else { TenantState::Suspended }).await
         }

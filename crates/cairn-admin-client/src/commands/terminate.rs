@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use cairn_admin_api::{BucketFilter, Failure, KeyFilter, Locks, NewTermination, Retained, TenantFilter, Termination, endpoints};
-use cairn_config::value::{duration_in, format_duration};
+use cairn_config::value::{InvalidValue, check_not_ambiguous, duration_in, format_duration};
 use clap::Args;
 use serde::Serialize;
 
+use crate::arguments::Confirmation;
 use crate::output::Output;
 use crate::render::{bytes, count, minute, number, row, table_of};
 use crate::{Client, ClientResult};
@@ -23,19 +24,16 @@ pub struct TerminateArguments {
     #[arg(long)]
     lift_locks: bool,
     /// Let the tenant read its data during the grace period
-    #[arg(long)]
+    #[arg(long, alias = "readonly")]
     read_only: bool,
-    /// Suspend the tenant and start the grace period, instead of showing a preview
-    #[arg(long)]
-    apply: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
 }
 
 /// A month that is taken for a minute could not be undone.
-fn grace(text: &str) -> Result<Duration, String> {
-    if text.trim().strip_suffix(['m', 'M']).is_some_and(|count| count.trim().parse::<f64>().is_ok()) {
-        return Err("`m` could be minutes or months; give days, such as 30d, or seconds, such as 60s".to_owned());
-    }
-    duration_in(Duration::ZERO..=NewTermination::GRACE_MAX)(text).map_err(|error| error.to_string())
+fn grace(text: &str) -> Result<Duration, InvalidValue> {
+    check_not_ambiguous(text)?;
+    duration_in(Duration::ZERO..=NewTermination::GRACE_MAX)(text)
 }
 
 /// The output of the command.
@@ -63,18 +61,18 @@ struct Contents {
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, arguments: TerminateArguments) -> ClientResult<()> {
     let tenant = arguments.name.clone();
-    if tenant == "default" {
+    if tenant == super::DEFAULT_TENANT {
         return Err(Failure::invalid("the default tenant cannot be deleted"));
     }
     let mut termination = client.call(endpoints::GetTenantLimits(tenant.clone())).await?.termination;
     let buckets = contents(client, &tenant).await?;
     let keys = client.list(endpoints::ListKeys(KeyFilter { tenant: Some(tenant.clone()), ..KeyFilter::default() })).await?.len();
-    if arguments.apply {
+    if arguments.confirmation.apply {
         let TerminateArguments { grace, lift_locks, read_only, .. } = arguments;
         let request = NewTermination { grace_seconds: grace.map(|grace| grace.as_secs()), lift_locks, read_only };
         termination = client.call(endpoints::TerminateTenant(tenant.clone(), request)).await?.termination;
     }
-    let report = Report { tenant, applied: arguments.apply, buckets, keys: keys as u64, termination };
+    let report = Report { tenant, applied: arguments.confirmation.apply, buckets, keys: keys as u64, termination };
     output.result(&report, || as_text(&report, &arguments))
 }
 

@@ -23,18 +23,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(8);
 /// How often in a row a running trace repeats a query that has failed, for example because its gateway restarts.
 const RETRIES_MAX: u32 = 5;
 
-const EXAMPLES: &str = "\
-Examples:
-  Show why requests are denied:
-    cairn admin trace --status 403
-  Show what slows the downloads from a bucket:
-    cairn admin trace --bucket photos --operation GetObject --slower-than 1s
-  Show the busiest tenants, buckets and keys of one minute:
-    cairn admin trace --summary --for 1m";
-
 /// The options of `cairn admin trace`.
 #[derive(Debug, Clone, Args)]
-#[command(after_help = EXAMPLES)]
 #[allow(clippy::doc_markdown, reason = "this is help text")]
 pub struct TraceOptions {
     /// Show only this tenant [default: all tenants]
@@ -44,7 +34,7 @@ pub struct TraceOptions {
     #[arg(long)]
     bucket: Option<String>,
     /// Show only object keys that start with this
-    #[arg(long)]
+    #[arg(long, value_parser = crate::arguments::prefix)]
     prefix: Option<String>,
     /// Show only this object key
     #[arg(long, conflicts_with = "prefix")]
@@ -72,7 +62,7 @@ pub struct TraceOptions {
     #[arg(value_parser = value::duration_in(Duration::from_secs(1)..=Duration::from_hours(24)))]
     period: Option<Duration>,
     /// End after this many requests
-    #[arg(long, value_name = "NUMBER", conflicts_with = "summary", value_parser = value::count_in(1..=1_000_000_000_usize))]
+    #[arg(long, value_name = "COUNT", conflicts_with = "summary", value_parser = value::count_in(1..=1_000_000_000_usize))]
     count: Option<usize>,
 }
 
@@ -81,7 +71,7 @@ impl TraceOptions {
         let Self { tenant, bucket, prefix, key, access_key_id, operation, status, .. } = self.clone();
         TraceQuery {
             tenant,
-            bucket: bucket.map(|name| name.trim().trim_start_matches("s3://").trim_end_matches('/').to_owned()),
+            bucket,
             prefix,
             key,
             access_key_id: access_key_id.map(|id| id.trim().to_owned()),

@@ -3,6 +3,7 @@
 use cairn_admin_api::{Empty, UpgradeStatus, endpoints};
 use clap::Subcommand;
 
+use crate::arguments::{Confirmation, NOT_APPLIED};
 use crate::output::Output;
 use crate::{Client, ClientResult};
 
@@ -15,6 +16,9 @@ pub enum UpgradeCommand {
     ///
     /// Run this once every gateway is upgraded and you no longer need to roll back. It enables the features that need the new
     /// format. Older gateways fail every request afterwards. If it is interrupted, run it again.
+    FinalizeFormat(Confirmation),
+    /// Replaced by `cairn admin upgrade finalize-format`; this one does not preview
+    #[command(hide = true)]
     Finalize,
 }
 
@@ -22,7 +26,11 @@ pub enum UpgradeCommand {
 pub async fn run(client: &Client, output: Output, command: UpgradeCommand) -> ClientResult<()> {
     let status = match command {
         UpgradeCommand::Status => client.call(endpoints::GetUpgrade()).await?,
-        UpgradeCommand::Finalize => client.call(endpoints::FinalizeUpgrade(Empty {})).await?,
+        UpgradeCommand::FinalizeFormat(Confirmation { apply: false, .. }) => {
+            let status = client.call(endpoints::GetUpgrade()).await?;
+            return output.result(&status, || text(&status) + if status.finalized { "" } else { NOT_APPLIED });
+        }
+        UpgradeCommand::FinalizeFormat(_) | UpgradeCommand::Finalize => client.call(endpoints::FinalizeUpgrade(Empty {})).await?,
     };
     output.result(&status, || text(&status))
 }
@@ -37,11 +45,12 @@ fn text(status: &UpgradeStatus) -> String {
     let state: &str = if status.can_roll_back {
         &format!(
             "The upgrade is not finalized, so it can be rolled back to a release that supports format {required}.\n\
-             When every gateway is upgraded and you no longer need to roll back, run `cairn admin upgrade finalize`.\n"
+             When every gateway is upgraded and you no longer need to roll back, run \
+             `cairn admin upgrade finalize-format --apply`.\n"
         )
     } else {
         "Finalizing has started but not finished, so the upgrade can no longer be rolled back.\n\
-         Run `cairn admin upgrade finalize` again to complete it.\n"
+         Run `cairn admin upgrade finalize-format --apply` again to complete it.\n"
     };
     let older = if status.older_gateways { "Older gateways are still running. Finalizing will lock them out.\n" } else { "" };
     format!("The store uses format {format}, and this gateway supports format {latest_format}.\n{state}{older}")
@@ -73,12 +82,13 @@ mod tests {
         };
         let pending = of(1, true, false);
         assert!(
-            pending.contains("it can be rolled back") && pending.ends_with("run `cairn admin upgrade finalize`.\n"),
+            pending.contains("it can be rolled back")
+                && pending.ends_with("run `cairn admin upgrade finalize-format --apply`.\n"),
             "{pending}"
         );
         assert_eq!(of(1, true, true), pending + "Older gateways are still running. Finalizing will lock them out.\n");
         let interrupted = of(1, false, false);
-        assert!(interrupted.contains("no longer be rolled back") && interrupted.contains("finalize` again"), "{interrupted}");
+        assert!(interrupted.contains("no longer be rolled back") && interrupted.contains("--apply` again"), "{interrupted}");
         assert_eq!(of(2, false, false), "The store uses format 2, the latest. The upgrade is finalized.\n");
     }
 }

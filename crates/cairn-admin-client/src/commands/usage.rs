@@ -36,10 +36,14 @@ pub struct UsageReport {
 /// Prints the usage of one tenant, or of all.
 pub async fn run(client: &Client, output: Output, tenant: Option<String>) -> ClientResult<()> {
     let report = fetch(client, tenant).await?;
-    output.result(&report, || text(&report))
+    output.result(&report, || text(&report))?;
+    if report.usage.total_bytes > 0 {
+        output.remark("`--bucket NAME` shows which prefixes of a bucket use its space.");
+    }
+    Ok(())
 }
 
-async fn fetch(client: &Client, tenant: Option<String>) -> ClientResult<UsageReport> {
+pub(super) async fn fetch(client: &Client, tenant: Option<String>) -> ClientResult<UsageReport> {
     let mut trash = client.list(endpoints::ListTrash(TenantFilter::default())).await?;
     trash.retain(|bucket| tenant.as_ref().is_none_or(|name| *name == bucket.tenant));
     let mut storage_classes: Vec<StorageClass> = match tenant {
@@ -104,7 +108,7 @@ pub fn text(report: &UsageReport) -> String {
     let trash = match report.trash.len() {
         0 => String::new(),
         buckets => format!(
-            "{} more in the trash, in {}: see `cairn admin bucket trash`.\n",
+            "{} more in the trash, in {}: see `cairn admin trash list`.\n",
             bytes(report.trash.iter().map(|bucket| bucket.total_bytes).sum()),
             count(buckets as u64, "bucket", "buckets")
         ),

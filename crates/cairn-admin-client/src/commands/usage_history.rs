@@ -37,9 +37,9 @@ pub struct HistoryOptions {
     /// Report each day or hour separately
     #[arg(long, requires = "from", value_parser = cairn_config::value::choice::<Step>())]
     step: Option<Step>,
-    /// Report only this bucket
-    #[arg(long, requires = "from")]
-    bucket: Option<String>,
+    /// Only this bucket; without --from, show which of its prefixes use the space
+    #[arg(long)]
+    pub bucket: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -2,13 +2,12 @@
 
 mod wait;
 
-use std::time::Duration;
-
 use cairn_admin_api::{
     Amount, DrainServer, Failure, FailureCode, Figures, GiveUpVolumes, ReplaceZone, ZoneReplacement, endpoints,
 };
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 
+use crate::arguments::{Confirmation, Timeout};
 use crate::output::Output;
 use crate::{Client, ClientResult, render};
 
@@ -16,12 +15,15 @@ use crate::{Client, ClientResult, render};
 #[derive(Debug, Clone, Subcommand)]
 pub enum ZoneCommand {
     /// Show the state of each zone, the progress of repair, and what to do next
+    ///
+    /// To replace a disk of an embedded store, mount an empty one at the zone's path. Cairn rebuilds the zone, and
+    /// `cairn admin zone wait` returns when it is done.
     Status,
     /// Wait until all three zones are healthy and repair is complete, then show their state
     Wait {
-        /// Exit with 1 after this time, such as 90s or 2h. By default there is no limit
-        #[arg(long, value_name = "DURATION", value_parser = parse_timeout)]
-        timeout: Option<Duration>,
+        /// How long to wait.
+        #[command(flatten)]
+        timeout: Timeout,
     },
     /// Check whether the other two zones can carry the store now; exit with 1 if not, or if that is unknown
     ///
@@ -34,16 +36,13 @@ pub enum ZoneCommand {
     /// Rebuild a zone whose SeaweedFS cluster is permanently lost
     ///
     /// Cairn copies all data to the zone again. The command refuses if a chunk would become unreadable, or if another zone is
-    /// offline or has quarantined volumes. Without --confirm, this is a dry run.
+    /// offline or has quarantined volumes. Without --apply, this is a dry run.
     Replace {
         /// The zone's name
         name: String,
-        /// Replace the zone instead of doing a dry run
-        #[arg(long)]
-        confirm: bool,
-        /// Show how much data would be affected, and change nothing. This is the default
-        #[arg(long, conflicts_with = "confirm")]
-        dry_run: bool,
+        /// Whether to make the change.
+        #[command(flatten)]
+        confirmation: Confirmation,
         /// Proceed even if objects become unreadable
         #[arg(long)]
         accept_data_loss: bool,
@@ -51,18 +50,23 @@ pub enum ZoneCommand {
     /// Declare SeaweedFS volumes permanently lost, so that Cairn restores their chunks from the other zones
     ///
     /// The command refuses if a chunk would become unreadable. If a volume returns, Cairn reads what it still needs from it.
+    AbandonVolume {
+        /// The volumes.
+        #[command(flatten)]
+        volumes: LostVolumes,
+        /// Whether to make the change.
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+    /// Replaced by `cairn admin zone abandon-volume`; this one previews only with --dry-run
+    #[command(hide = true)]
     GiveUpVolume {
-        /// The zone's name
-        name: String,
-        /// The IDs of volumes that `cairn admin zone status` reports as missing
-        #[arg(required = true, value_name = "VOLUME")]
-        volumes: Vec<u32>,
-        /// Show how much data would be affected, and change nothing
+        /// The volumes.
+        #[command(flatten)]
+        volumes: LostVolumes,
+        /// Change nothing
         #[arg(long)]
         dry_run: bool,
-        /// Proceed even if objects become unreadable
-        #[arg(long)]
-        accept_data_loss: bool,
     },
     /// Move all chunks off a SeaweedFS volume server, so that it can be turned off
     ///
@@ -73,7 +77,7 @@ pub enum ZoneCommand {
         /// The server's HTTP host and port, as its master lists them
         server: String,
         /// Let the server take writes again
-        #[arg(long)]
+        #[arg(long, hide = true)]
         cancel: bool,
         /// Show how much data would be affected, and change nothing
         #[arg(long)]
@@ -85,10 +89,26 @@ pub enum ZoneCommand {
         #[arg(long, conflicts_with = "cancel")]
         accept_unhealthy_zones: bool,
     },
+    /// Stop a drain, and let the server take writes again
+    Undrain {
+        /// The zone's name
+        name: String,
+        /// The server's HTTP host and port, as its master lists them
+        server: String,
+    },
 }
 
-pub(super) fn parse_timeout(text: &str) -> Result<Duration, cairn_config::value::InvalidValue> {
-    cairn_config::value::duration_or(text, Duration::from_secs(1))
+/// The volumes of `cairn admin zone abandon-volume`.
+#[derive(Debug, Clone, Args)]
+pub struct LostVolumes {
+    /// The zone's name
+    name: String,
+    /// The IDs of volumes that `cairn admin zone status` reports as missing
+    #[arg(required = true, value_name = "VOLUME")]
+    volumes: Vec<u32>,
+    /// Proceed even if objects become unreadable
+    #[arg(long)]
+    accept_data_loss: bool,
 }
 
 /// Runs the command.
@@ -98,13 +118,23 @@ pub async fn run(client: &Client, output: Output, command: ZoneCommand) -> Clien
             let status = client.call(endpoints::GetZones()).await?;
             output.result(&status, || render::store_status(&status))
         }
-        ZoneCommand::Wait { timeout } => wait::run(client, output, timeout).await,
+        ZoneCommand::Wait { timeout } => wait::run(client, output, timeout.limit).await,
         ZoneCommand::CanStop { name } => can_stop(client, output, name).await,
-        ZoneCommand::Replace { name, confirm, accept_data_loss, .. } => {
-            replace(client, output, &name, ReplaceZone { life: None, confirm, accept_data_loss }).await
+        ZoneCommand::Replace { name, confirmation, accept_data_loss } => {
+            replace(client, output, &name, ReplaceZone { life: None, confirm: confirmation.apply, accept_data_loss }).await
         }
-        ZoneCommand::GiveUpVolume { name, volumes, dry_run, accept_data_loss } => {
-            decommission(client, output, &name, GiveUpVolumes { volumes, dry_run, accept_data_loss }).await
+        ZoneCommand::AbandonVolume { volumes, confirmation } => {
+            decommission(client, output, volumes, !confirmation.apply).await?;
+            if !confirmation.apply {
+                output.remark("To proceed, repeat the command with --apply.");
+            }
+            Ok(())
+        }
+        ZoneCommand::GiveUpVolume { volumes, dry_run } => decommission(client, output, volumes, dry_run).await,
+        ZoneCommand::Undrain { name, server } => {
+            let request =
+                DrainServer { server, cancel: true, dry_run: false, accept_shared_disks: false, accept_unhealthy_zones: false };
+            drain(client, output, &name, request).await
         }
         ZoneCommand::Drain { name, server, cancel, dry_run, accept_shared_disks, accept_unhealthy_zones } => {
             drain(client, output, &name, DrainServer { server, cancel, dry_run, accept_shared_disks, accept_unhealthy_zones })
@@ -155,15 +185,16 @@ async fn replace(client: &Client, output: Output, name: &str, request: ReplaceZo
         } else {
             format!(
                 "Dry run: zone {name} can be replaced. Nothing was changed.\n{impact}\
-                 With --confirm, Cairn retires the zone's contents (incarnation {before}) and copies all data to it again.\n\
+                 With --apply, Cairn retires the zone's contents (incarnation {before}) and copies all data to it again.\n\
                  Do this only if its SeaweedFS cluster is permanently lost. If the cluster can come back, wait for it.\n"
             )
         }
     })
 }
 
-async fn decommission(client: &Client, output: Output, name: &str, request: GiveUpVolumes) -> ClientResult<()> {
-    let lost = client.call(endpoints::GiveUpVolumes(name.to_owned(), request)).await?;
+async fn decommission(client: &Client, output: Output, volumes: LostVolumes, dry_run: bool) -> ClientResult<()> {
+    let LostVolumes { name, volumes, accept_data_loss } = volumes;
+    let lost = client.call(endpoints::GiveUpVolumes(name.clone(), GiveUpVolumes { volumes, dry_run, accept_data_loss })).await?;
     output.result(&lost, || {
         let impact = impact(lost.impact);
         if lost.dry_run {

@@ -61,7 +61,7 @@ async fn reports(first: &Database) -> ApiResult<Vec<Option<AuditReport>>> {
 }
 
 pub async fn get(admin: &Admin, database: &Database) -> ApiResult<api::Audit> {
-    let none = || ApiError::new(FailureCode::NotFound, "no audit has run yet; start one with `cairn admin audit`");
+    let none = || ApiError::new(FailureCode::NotFound, "no audit has run yet; start one with `cairn admin data-audit start`");
     let names: Vec<String> = admin.zone_locations.iter().map(|(name, _)| name.to_string()).collect();
     let mut reports: Vec<_> = reports(database).await?.into_iter().flatten().collect();
     // A database that was added later, or in which the start failed, has no part in the latest audit.

@@ -3,8 +3,8 @@
 use cairn_admin_api::{BucketConfigDocument, FailureCode, endpoints};
 use cairn_s3::error::S3Error;
 use cairn_s3::operation::{ConfigDocument, with_logging_target};
-use cairn_store::api::{Bucket, BucketConfig, BucketConfigChange, ObjectOwnership};
-use cairn_types::records::{LoggingRecord, OwnershipRecord};
+use cairn_store::api::{Bucket, BucketConfig, BucketConfigChange, ObjectOwnership, StoreError};
+use cairn_types::records::{LifecycleRecord, LoggingRecord, OwnershipRecord, PolicyRecord};
 
 use super::buckets::find_with_settings;
 use super::directory::find_tenant;
@@ -12,6 +12,9 @@ use crate::Database;
 use crate::caller::Caller;
 use crate::error::{ApiError, ApiResult};
 use crate::router::Routes;
+
+/// The kind `lifecycle` without its minimum size of transitions, which S3 has in a header and not in the document.
+const LIFECYCLE_RULES: &str = "lifecycle-rules";
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
@@ -30,7 +33,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 
 /// For the other kinds, the S3 API makes further checks, such as of the bucket's ACL. A tenant must not get around those.
 fn check_kind(caller: &Caller, kind: &str) -> ApiResult<()> {
-    if caller.is_confined() && !["cors", "encryption", "lifecycle", "website"].iter().any(|open| open.eq_ignore_ascii_case(kind))
+    if caller.is_confined()
+        && !["cors", "encryption", "lifecycle", LIFECYCLE_RULES, "website"].iter().any(|open| open.eq_ignore_ascii_case(kind))
     {
         let message =
             "a tenant administrator can change cors, encryption, lifecycle and website here; use an S3 client for others";
@@ -40,6 +44,11 @@ fn check_kind(caller: &Caller, kind: &str) -> ApiResult<()> {
 }
 
 pub async fn get(database: &Database, tenant: Option<&str>, name: &str, kind: &str) -> ApiResult<BucketConfigDocument> {
+    if kind.eq_ignore_ascii_case("policy") {
+        let bucket = find_with_settings(database, &find_tenant(&database.store, tenant).await?, name).await?;
+        let policy = bucket.config.get::<PolicyRecord>().map_err(StoreError::from)?;
+        return Ok(BucketConfigDocument { document: policy.map(|policy| policy.text.clone()) });
+    }
     let (kind, bucket) = find(database, tenant, name, kind).await?;
     let mut found = view(kind, &bucket)?;
     // The remark also makes the operator set the configuration again.
@@ -72,13 +81,15 @@ pub async fn set(
     kind: &str,
     document: Option<&str>,
 ) -> ApiResult<BucketConfigDocument> {
-    let (kind, mut bucket) = find(database, tenant, name, kind).await?;
+    let sets_only_rules = kind == LIFECYCLE_RULES;
+    let (kind, mut bucket) = find(database, tenant, name, if sets_only_rules { "lifecycle" } else { kind }).await?;
     let change = match document {
         Some(document) => {
             bind(database, &bucket, kind.import(&bucket, document).map_err(|error| rejected(kind.name, &error))?).await?
         }
         None => (kind.delete)(),
     };
+    let change = if sets_only_rules { with_minimum_size_of(&bucket, change) } else { change };
     database.objects.change_bucket_config(bucket.id, change.clone()).await?;
     if change == BucketConfigChange::delete::<OwnershipRecord>() {
         // Without that record, the S3 API reports this setting, which must not claim that ACLs are enabled.
@@ -86,6 +97,15 @@ pub async fn set(
     }
     bucket.config.apply(change);
     view(kind, &bucket)
+}
+
+fn with_minimum_size_of(bucket: &Bucket, change: BucketConfigChange) -> BucketConfigChange {
+    let mut changed = BucketConfig::default();
+    changed.apply(change.clone());
+    let (Ok(Some(old)), Ok(Some(new))) = (bucket.config.get::<LifecycleRecord>(), changed.get::<LifecycleRecord>()) else {
+        return change;
+    };
+    BucketConfigChange::put(&LifecycleRecord { rules: new.rules.clone(), minimum_size_varies: old.minimum_size_varies })
 }
 
 async fn find(database: &Database, tenant: Option<&str>, name: &str, kind: &str) -> ApiResult<(&'static ConfigDocument, Bucket)> {

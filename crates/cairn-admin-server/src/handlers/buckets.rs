@@ -135,7 +135,7 @@ pub async fn create(database: &Database, request: NewBucket) -> ApiResult<Bucket
         StoreError::QuotaExceeded => ApiError::new(
             FailureCode::TooManyBuckets,
             format!(
-                "the tenant {} has reached its bucket quota. Nothing was changed. Raise it with `cairn admin tenant set-quota`.",
+                "the tenant {} has reached its bucket quota. Nothing was changed. Raise it with `cairn admin tenant set`.",
                 tenant.name
             ),
         ),

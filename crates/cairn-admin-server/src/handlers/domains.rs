@@ -44,7 +44,7 @@ pub async fn add(database: &Database, request: NewDomain) -> ApiResult<Domain> {
         }
         Err(StoreError::PreconditionFailed) => {
             let message =
-                format!("the domain {name} is in use; run `cairn admin domain remove {name}` first. Nothing was changed.");
+                format!("the domain {name} is in use; run `cairn admin domain delete {name}` first. Nothing was changed.");
             return Err(ApiError::new(FailureCode::Exists, message));
         }
         outcome => outcome?,

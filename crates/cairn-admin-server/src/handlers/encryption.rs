@@ -122,7 +122,7 @@ async fn rotate(admin: &Admin) -> ApiResult<EncryptionStatus> {
         }
         (Some(_), _) if store.format_status().await?.format < WRAPPED_SINCE => {
             let message = "the previous release cannot start an embedded store whose master key Vault wraps. Run `cairn admin \
-                           upgrade finalize` first. Nothing was changed.";
+                           upgrade finalize-format --apply` first. Nothing was changed.";
             return Err(ApiError::new(FailureCode::InUse, message));
         }
         (Some(shares), Some(spare)) => {
@@ -132,7 +132,7 @@ async fn rotate(admin: &Admin) -> ApiResult<EncryptionStatus> {
         (None, Some(spare)) => *spare,
         (_, None) if file.has_wrapped() => {
             return Err(ApiError::invalid(
-                "this gateway's master key file has no new wrapped key. Run `cairn master-key add FILE`, restart every gateway \
+                "this gateway's master key file has no new wrapped key. Run `cairn master-key-file add FILE`, restart every gateway \
                  with that file, and rotate again. Nothing was changed.",
             ));
         }

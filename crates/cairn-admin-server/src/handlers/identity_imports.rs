@@ -60,7 +60,8 @@ async fn import(database: &Database, request: NewIdentityImport) -> ApiResult<Id
     if has_format_4(&database.store).await? {
         import.source = Some(import.choose_source(source, &export)?);
     } else if sync || source.is_some() {
-        let message = "a sync and a source need store format 4; run `cairn admin upgrade finalize`. Nothing was changed.";
+        let message =
+            "a sync and a source need store format 4; run `cairn admin upgrade finalize-format --apply`. Nothing was changed.";
         return Err(ApiError::new(FailureCode::InUse, message));
     }
     let mut entities = import.plan_entities(&export);

@@ -17,6 +17,10 @@ const SCAN_TIME: Duration = Duration::from_secs(2);
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
+        .on(async |context, endpoints::GetWeakPoints()| {
+            let check = context.admin.weak_points.get().ok_or_else(|| ApiError::unavailable("the gateway is starting"))?;
+            Ok(cairn_admin_api::WeakPoints { reasons: check().await })
+        })
         .on(async |context, endpoints::ListLosses(query)| list(context.database()?, query.after.as_deref(), query.limit.0).await)
         .on(async |context, endpoints::AcceptLosses(body)| accept(context.database()?, body).await)
 }
@@ -82,11 +86,11 @@ fn unavailable(error: impl ToString) -> ApiError {
 const STAGES: [(Stage, &str); 3] = [(Stage::Current, "c"), (Stage::Noncurrent, "n"), (Stage::Uploads, "u")];
 
 /// A position is the database's number, the table, and the last row in hexadecimal, with dots between them.
-fn position(number: usize, Cursor { stage, after }: &Cursor) -> String {
+pub(crate) fn position(number: usize, Cursor { stage, after }: &Cursor) -> String {
     format!("{number}.{}.{}", STAGES[*stage as usize].1, hex::encode(after.as_deref().unwrap_or_default()))
 }
 
-fn parse_position(text: &str) -> Option<(usize, Cursor)> {
+pub(crate) fn parse_position(text: &str) -> Option<(usize, Cursor)> {
     let [number, table, after] = text.split('.').collect::<Vec<_>>()[..] else { return None };
     let (stage, _) = STAGES.into_iter().find(|(_, name)| *name == table)?;
     let after = Some(hex::decode(after).ok()?.into()).filter(|_| !after.is_empty());

@@ -28,7 +28,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 
 async fn history(database: &Database, filter: UsageFilter) -> ApiResult<UsageHistory> {
     if !database.metering.is_supported().await? {
-        let message = "the store keeps no usage history until its upgrade is finalized. Run `cairn admin upgrade finalize`";
+        let message =
+            "the store keeps no usage history until its upgrade is finalized. Run `cairn admin upgrade finalize-format --apply`";
         return Err(ApiError::new(FailureCode::InUse, message));
     }
     let now = wall_time();

@@ -25,6 +25,7 @@ pub mod maintenance;
 pub mod metering;
 pub mod migration;
 pub mod people;
+pub mod prefixes;
 pub mod private;
 pub mod public_access;
 pub mod remotes;
@@ -65,6 +66,7 @@ pub fn routes() -> Routes {
         metering::routes,
         migration::routes,
         people::routes,
+        prefixes::routes,
         private::routes,
         public_access::routes,
         remotes::routes,

@@ -46,7 +46,8 @@ fn combine(databases: Vec<DatabaseFormat>, latest_format: u32) -> UpgradeStatus 
 /// A database that fails does not cancel the others, and repeating the request completes it.
 pub async fn finalize(first: &Database) -> ApiResult<UpgradeStatus> {
     let incomplete = |cause: String| {
-        let message = format!("{cause}. The upgrade may be partly finalized; run `cairn admin upgrade finalize` again.");
+        let message =
+            format!("{cause}. The upgrade may be partly finalized; run `cairn admin upgrade finalize-format --apply` again.");
         ApiError::new(FailureCode::OutcomeUnknown, message)
     };
     let outcomes = join_all(first.databases().map(|database| database.store.raise_format(StoreFormat::CURRENT))).await;

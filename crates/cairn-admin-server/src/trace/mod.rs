@@ -29,6 +29,7 @@ use tokio::time::{Instant, timeout};
 
 use self::feed::Feed;
 use self::filter::Filter;
+pub(crate) use self::reader::fuzz;
 use self::relay::Relay;
 use crate::Admin;
 use crate::error::{ApiError, ApiResult};

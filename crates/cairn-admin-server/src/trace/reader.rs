@@ -153,3 +153,14 @@ async fn fetch(relay: &Relay<'_>, id: &str, filter: &Filter, cursor: &Cursor, ba
     batches.extend(new);
     relay.renew(id, filter, &spent).await.map(drop)
 }
+
+/// Panics unless a cursor, and a filter in the form that gateways share, survive a round trip.
+pub(crate) fn fuzz(text: &str) {
+    if let Ok(cursor) = Cursor::parse(text) {
+        assert!(Cursor::parse(&cursor.text()).is_ok_and(|again| again.nonce == cursor.nonce && again.read == cursor.read));
+    }
+    if let Some(filter) = serde_json::from_str(text).ok().and_then(|query| Filter::new(query, None, false).ok()) {
+        let again = serde_json::to_string(&filter).and_then(|shared| serde_json::from_str::<Filter>(&shared));
+        assert!(again.is_ok_and(|again| format!("{again:?}") == format!("{filter:?}")), "a filter changed in a round trip");
+    }
+}

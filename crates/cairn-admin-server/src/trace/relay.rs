@@ -49,7 +49,9 @@ impl<'a> Relay<'a> {
     pub async fn batches(&self, trace: &str) -> CatalogResult<Vec<Batch>> {
         let found = NOTE.entries(self.0, trace.as_bytes(), &[], ENTRIES_AT_ONCE).await?;
         if !found.is_supported {
-            return Err(CatalogError::Refused("the store's format is too old; run `cairn admin upgrade finalize`".to_owned()));
+            return Err(CatalogError::Refused(
+                "the store's format is too old; run `cairn admin upgrade finalize-format --apply`".to_owned(),
+            ));
         }
         Ok(found.page.entries.iter().filter_map(|(_, value)| serde_json::from_slice(value).ok()).collect())
     }

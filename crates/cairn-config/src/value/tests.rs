@@ -30,6 +30,8 @@ fn durations_need_a_unit_unless_the_option_has_one() {
         (&["500ms", "0.5s", "500 MS"], 500),
         (&["90m", "1h30m", "1h 30min", "1.5h", "1.5H", " 5400 seconds "], 5_400_000),
         (&["7d", "7 days", "1w", "168h"], 604_800_000),
+        (&["180d", "6mo", "6months", "6 Months"], 180 * 86_400_000),
+        (&["1y", "1 year", "12mo 5d"], 365 * 86_400_000),
     ] {
         let expected = Duration::from_millis(millis);
         for text in texts {
@@ -37,7 +39,7 @@ fn durations_need_a_unit_unless_the_option_has_one() {
         }
         assert_eq!(duration(&format_duration(expected)), Ok(expected));
     }
-    for text in ["", "30", "h", "-1s", "1s ago", "1M", "1mo", "1y", "1x", "99999999999999999999d"] {
+    for text in ["", "30", "h", "-1s", "1s ago", "1M", "-1mo", "1y ago", "1x", "99999999999999999999d"] {
         assert!(duration(text).is_err(), "{text}");
     }
     let second = Duration::from_secs(1);
@@ -104,5 +106,16 @@ fn a_lifetime_is_a_duration_or_a_date() {
     }
     for text in ["0s", "-1d", "1d ago", "2025-12-31", "2026-01-01"] {
         assert_eq!(hours(text).unwrap_err().to_string(), "expected a time in the future; it is now 2026-01-01 00:00 UTC");
+    }
+}
+
+#[test]
+fn counts_accept_thousands_separators_but_no_decimal_ones() {
+    let parse = count_in(0..=u64::MAX);
+    for text in ["2000000", "+2000000", "2,000,000", "2_000_000", " 2 000 000", "2'000'000", "2000k", "2M"] {
+        assert_eq!(parse(text), Ok(2_000_000), "{text}");
+    }
+    for text in ["", "k", ",000", "0,500", "1,5", "1.000", "1,500k", "1000,000", "1,", "-1", "1m"] {
+        assert!(parse(text).is_err(), "{text}");
     }
 }

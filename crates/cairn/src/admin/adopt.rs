@@ -36,7 +36,7 @@ fn failed(message: String) -> Failure {
     Failure::new(FailureCode::InUse, message)
 }
 
-/// Validates the directories, adopts them if `--confirm` is set, and prints the outcome.
+/// Validates the directories, adopts them if `--apply` is set, and prints the outcome.
 pub async fn run(
     data: &Path,
     zones: &[(ZoneName, PathBuf)],
@@ -92,7 +92,7 @@ fn text(report: &Report) -> String {
     } else {
         "This would only clear the mount point flag in each zone's identity file. The disk that was mounted there would no \
          longer be used; if it is mounted again, Cairn sets its contents aside as outdated.\n\
-         Nothing was changed. To proceed, repeat the command with --confirm.\n"
+         Nothing was changed. To proceed, repeat the command with --apply.\n"
     };
     text
 }

@@ -89,10 +89,10 @@ pub fn advice(zones: &[ZoneLocation; ZONE_COUNT], histories: &[History]) -> Stri
         let is_only_here = |zone: &&ZoneName| histories.iter().filter(|other| other.zones.contains(zone)).count() == 1;
         text += &Summary::of(history, false).line();
         if let Some(zone) = history.zones.iter().filter(is_only_here).min() {
-            let _ = writeln!(text, "  To keep it: cairn admin zone choose-history {zone}{location} --confirm");
+            let _ = writeln!(text, "  To keep it: cairn admin zone choose-history {zone}{location} --apply");
         }
     }
-    text + "The command sets the other zones' contents aside and deletes nothing. Without --confirm, it shows how much data \
+    text + "The command sets the other zones' contents aside and deletes nothing. Without --apply, it shows how much data \
             the choice abandons. If a zone has the wrong directory, put the right one back instead.\n"
 }
 
@@ -176,11 +176,12 @@ fn text(report: &Report) -> String {
         let _ = writeln!(text, "The old contents are in {directory}.");
     }
     text + if report.done {
-        "Done. Start the gateway, which rebuilds the other zones. Then run `cairn admin zone wait` and `cairn admin audit`.\n"
+        "Done. Start the gateway, which rebuilds the other zones. Then run `cairn admin zone wait` and \
+         `cairn admin data-audit start`.\n"
     } else if report.may_lose_data {
-        "Nothing was changed. To proceed, repeat the command with --confirm --accept-data-loss.\n"
+        "Nothing was changed. To proceed, repeat the command with --apply --accept-data-loss.\n"
     } else {
-        "Nothing was changed. To proceed, repeat the command with --confirm.\n"
+        "Nothing was changed. To proceed, repeat the command with --apply.\n"
     }
 }
 
@@ -196,10 +197,10 @@ mod tests {
         let history = |zones: [&str; 2]| History { zones: zones.map(name).into(), last: Position::default(), last_change: None };
         let histories = [history(["gland", "geneva"]), history(["lucerne", "geneva"])];
         let default = advice(&zone_locations(Path::new("/srv/it's here"), &[]).unwrap(), &histories);
-        assert!(default.contains(r"choose-history gland --data '/srv/it'\''s here' --confirm"), "{default}");
+        assert!(default.contains(r"choose-history gland --data '/srv/it'\''s here' --apply"), "{default}");
         let own = ["geneva", "gland", "lucerne"].map(|zone| (name(zone), PathBuf::from(format!("/{zone}/z"))));
         let own = advice(&zone_locations(Path::new("/srv"), &own).unwrap(), &histories);
-        let command = "choose-history lucerne --zone geneva=/geneva/z --zone gland=/gland/z --zone lucerne=/lucerne/z --confirm";
+        let command = "choose-history lucerne --zone geneva=/geneva/z --zone gland=/gland/z --zone lucerne=/lucerne/z --apply";
         assert!(own.contains(command), "{own}");
     }
 }

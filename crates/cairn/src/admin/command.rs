@@ -1,18 +1,17 @@
 //! Parses `cairn admin` and dispatches to the commands in `cairn-admin-client`.
-//!
-//! Exit codes: 0 for success, 1 for a failure (explained on standard error), 2 for an invalid command line.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use cairn_admin_api::{Failure, FailureCode};
+use cairn_admin_client::arguments::Confirmation;
 use cairn_admin_client::commands::{
     account, audit, bucket, catalog, encryption, explain, key, lifecycle, loss, migrate, role, tenant, upgrade, usage, zone,
 };
 use cairn_admin_client::commands::{
     changes, console, domain, import, job, public_access, remote, replication, storage_class, usage_history,
 };
-use cairn_admin_client::commands::{entity, person, trace};
+use cairn_admin_client::commands::{entity, person, status, trace, trash, usage_prefixes};
 use cairn_admin_client::endpoint::{Endpoint, EndpointFiles, TOKEN_VARIABLE};
 use cairn_admin_client::output::Output;
 use cairn_admin_client::{Client, ClientResult};
@@ -30,12 +29,24 @@ const OUTPUT: &str = "Output";
 /// The options of `cairn admin`.
 #[derive(Debug, Clone, Args)]
 pub struct AdminOptions {
+    #[command(flatten)]
+    pub common: CommonOptions,
+    /// The zones of the configuration file.
+    #[arg(skip)]
+    pub file_zones: Vec<ZoneSettings>,
+    /// What is wrong with a value that would be sent as it was typed.
+    #[arg(skip)]
+    pub invalid_value: Option<String>,
+    #[command(subcommand)]
+    pub command: AdminCommand,
+}
+
+/// The options that `cairn status` shares.
+#[derive(Debug, Clone, Args)]
+pub struct CommonOptions {
     /// The gateway's configuration file, which supplies the data directory and the zones
     #[arg(long, env = "CAIRN_CONFIG", value_name = "FILE", global = true, help_heading = CONNECTION)]
     pub config: Option<PathBuf>,
-    /// The zones of that file.
-    #[arg(skip)]
-    pub file_zones: Vec<ZoneSettings>,
     /// Data directory of the local gateway, which holds its admin socket; ignored with --admin-endpoint
     #[arg(long, env = "CAIRN_DATA", value_name = "DIR", default_value = "cairn-data", global = true, help_heading = CONNECTION)]
     pub data: PathBuf,
@@ -58,18 +69,18 @@ pub struct AdminOptions {
     #[arg(long, value_name = "FORMAT", default_value = "text", global = true, help_heading = OUTPUT)]
     #[arg(value_parser = cairn_config::value::choice::<Output>())]
     pub output: Output,
-    /// Same as --output json
+    /// Print the result as JSON
     #[arg(long, global = true, help_heading = OUTPUT, conflicts_with = "output")]
     pub json: bool,
-    /// The command to run.
-    #[command(subcommand)]
-    pub command: AdminCommand,
 }
 
 /// The subcommands of `cairn admin`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum AdminCommand {
-    /// Show the status of the zones, and recover lost ones
+    /// The same as `cairn status`
+    #[command(hide = true)]
+    Status,
+    /// Show the state of the zones, and replace a lost disk or zone
     #[command(subcommand)]
     Zone(ZoneCommand),
     /// Check the PostgreSQL catalog, and record a restore or its review
@@ -77,7 +88,7 @@ pub enum AdminCommand {
     Catalog(catalog::CatalogCommand),
     /// Print a one-time link that signs you in to the web console as an administrator
     Console,
-    /// Manage access keys
+    /// Create, disable and delete the access keys of S3 clients
     #[command(subcommand)]
     Key(key::KeyCommand),
     /// Manage users, whose keys get their permissions from policies that can be changed
@@ -86,7 +97,7 @@ pub enum AdminCommand {
     Group(entity::InOneTenant<entity::GroupCommand>),
     /// Manage the policies that users and groups can have attached
     Policy(entity::InOneTenant<entity::PolicyCommand>),
-    /// List and remove the people who use single sign-on
+    /// Manage the people who use the console through single sign-on
     #[command(subcommand)]
     Person(person::PersonCommand),
     /// Manage roles, which give workloads temporary credentials for an OpenID Connect token
@@ -95,12 +106,15 @@ pub enum AdminCommand {
     /// Manage tenants, which are isolated namespaces of buckets and keys
     #[command(subcommand)]
     Tenant(tenant::TenantCommand),
-    /// Manage accounts, which own buckets and keys
+    /// Manage accounts, the owners of buckets in ACLs and policies; most stores need only "root"
     #[command(subcommand)]
     Account(account::AccountCommand),
-    /// List, publish, configure, delete and restore buckets (create buckets through S3)
+    /// Create, list, publish and delete buckets, set their quotas, and see who deleted an object
     #[command(subcommand)]
     Bucket(bucket::BucketCommand),
+    /// List, restore and purge deleted buckets
+    #[command(subcommand)]
+    Trash(trash::TrashCommand),
     /// Define outside services: S3 services, webhooks and Kafka topics
     #[command(subcommand)]
     Remote(remote::RemoteCommand),
@@ -122,7 +136,7 @@ pub enum AdminCommand {
     /// List the objects that cannot be read, and accept their loss
     #[command(subcommand)]
     Loss(loss::LossCommand),
-    /// Preview lifecycle rules and show their progress (set rules through S3)
+    /// Expire old objects with lifecycle rules
     #[command(subcommand)]
     Lifecycle(lifecycle::LifecycleCommand),
     /// Explain why a request is allowed or denied
@@ -135,7 +149,7 @@ pub enum AdminCommand {
     /// Show or change whether the store encrypts every new object
     #[command(subcommand)]
     Encryption(encryption::EncryptionCommand),
-    /// Manage the named keys of SSE-KMS
+    /// Manage the named encryption keys that clients choose with SSE-KMS
     #[command(subcommand)]
     Kms(encryption::KmsCommand),
     /// Show and rotate the master key, which protects access keys and encrypted objects
@@ -147,7 +161,7 @@ pub enum AdminCommand {
     /// Block public access for the service, a tenant or a bucket
     #[command(subcommand)]
     PublicAccess(public_access::PublicAccessCommand),
-    /// Show the space that each tenant and bucket uses, or with --from what they have used over time
+    /// Show the space that tenants, buckets and prefixes use, or with --from their usage over time
     Usage {
         /// Show only this tenant
         #[arg(long)]
@@ -155,8 +169,15 @@ pub enum AdminCommand {
         /// The time range.
         #[command(flatten)]
         history: usage_history::HistoryOptions,
+        /// With --bucket, look into this prefix, such as logs/
+        #[arg(long, requires = "bucket", conflicts_with = "from", value_parser = cairn_admin_client::arguments::prefix)]
+        prefix: Option<String>,
     },
-    /// Verify every object and every copy of its data; exits with 1 if it finds problems
+    /// Verify every copy of the stored data
+    #[command(subcommand)]
+    DataAudit(audit::AuditCommand),
+    /// Replaced by `cairn admin data-audit`. To see who deleted an object, use `cairn admin bucket history`
+    #[command(hide = true)]
     Audit(audit::AuditOptions),
     /// Migrate a running store between embedded and clustered mode
     #[command(subcommand)]
@@ -165,6 +186,7 @@ pub enum AdminCommand {
     #[command(subcommand)]
     Upgrade(upgrade::UpgradeCommand),
     /// Print the OpenAPI document of the admin API; needs no running gateway
+    #[command(hide = true)]
     Openapi,
 }
 
@@ -176,7 +198,7 @@ pub enum ZoneCommand {
     /// Accept a zone directory that is no longer a mount point
     ///
     /// Cairn rejects such a directory, because the usual cause is a failed mount. Use this command if you moved the zone on
-    /// purpose. Stop the gateway first. Without --confirm, this is a dry run.
+    /// purpose. Stop the gateway first. Without --apply, this is a dry run.
     AdoptDirectory {
         /// The zones to adopt; name all moved zones in one command
         #[arg(required = true, value_name = "ZONE")]
@@ -187,9 +209,9 @@ pub enum ZoneCommand {
     /// Choose which history to keep when the zone directories disagree
     ///
     /// Zones disagree when some are from a backup or a copy of the store. The command sets the other zones' contents aside, and
-    /// the next start rebuilds those zones. Stop the gateway first. Without --confirm, this is a dry run that shows how much
+    /// the next start rebuilds those zones. Stop the gateway first. Without --apply, this is a dry run that shows how much
     /// data the choice abandons.
-    #[command(mut_arg("confirm", |confirm| confirm.requires("name")))]
+    #[command(mut_arg("apply", |apply| apply.requires("name")))]
     ChooseHistory {
         /// A zone that holds the history to keep; omit it to list the histories
         #[arg(value_name = "ZONE")]
@@ -208,9 +230,8 @@ pub struct OfflineOptions {
     /// A zone's directory, as given to `cairn serve`; set all three or none
     #[arg(long = "zone", value_name = "NAME=DIR", value_parser = parse_zone)]
     zones: Vec<(ZoneName, PathBuf)>,
-    /// Make the change instead of doing a dry run
-    #[arg(long)]
-    confirm: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
 }
 
 impl OfflineOptions {
@@ -220,26 +241,31 @@ impl OfflineOptions {
     }
 }
 
+/// Runs `cairn status`.
+pub fn run_status(common: CommonOptions) -> ExitCode {
+    run(AdminOptions { common, file_zones: Vec::new(), invalid_value: None, command: AdminCommand::Status })
+}
+
 /// Runs a command.
-pub fn run(mut options: AdminOptions) -> ExitCode {
-    if options.json {
-        options.output = Output::Json;
+pub fn run(options: AdminOptions) -> ExitCode {
+    let output = if options.common.json { Output::Json } else { options.common.output };
+    let is_history = matches!(&options.command, AdminCommand::Usage { history, .. } if history.from.is_some());
+    let invalid_format = (output == Output::Csv && !is_history).then_some("only `cairn admin usage --from DATE` writes CSV");
+    if let Some(problem) = options.invalid_value.as_deref().or(invalid_format) {
+        output.failure(&Failure::invalid(format!("{problem}. No request was sent.")));
+        return ExitCode::from(2);
     }
-    let output = options.output;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let outcome = match runtime {
-        Ok(runtime) => runtime.block_on(dispatch(options)),
+        Ok(runtime) => runtime.block_on(dispatch(options, output)),
         Err(error) => Err(Failure::new(FailureCode::Internal, error)),
     };
-    match outcome {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => output.failure(&failure),
-    }
+    outcome.unwrap_or_else(|failure| output.failure(&failure))
 }
 
 /// Builds the client. Any option for a remote gateway rules out the local one, so a command cannot change the wrong store.
-fn client(options: &AdminOptions) -> ClientResult<Client> {
-    let AdminOptions { admin_endpoint, token_file, ca_cert, client_cert, client_key, .. } = options;
+fn client(options: &CommonOptions) -> ClientResult<Client> {
+    let CommonOptions { admin_endpoint, token_file, ca_cert, client_cert, client_key, .. } = options;
 
     let certificate = match (client_cert.clone(), client_key.clone()) {
         (Some(certificate), Some(key)) => Some((certificate, key)),
@@ -261,26 +287,24 @@ fn only_local(command: &str) -> Failure {
     Failure::invalid(message)
 }
 
-async fn dispatch(options: AdminOptions) -> ClientResult<()> {
-    let is_history = matches!(&options.command, AdminCommand::Usage { history, .. } if history.from.is_some());
-    if options.output == Output::Csv && !is_history {
-        return Err(Failure::invalid("only `cairn admin usage --from DATE` writes CSV. No request was sent."));
-    }
+async fn dispatch(options: AdminOptions, output: Output) -> ClientResult<ExitCode> {
     if matches!(options.command, AdminCommand::Openapi) {
-        return options.output.result(&openapi::document(), openapi::text);
+        return output.result(&openapi::document(), openapi::text).map(|()| ExitCode::SUCCESS);
     }
-    let client = client(&options)?;
-    let AdminOptions { output, command, data, admin_endpoint, file_zones, .. } = options;
-    match command {
+    let client = client(&options.common)?;
+    let AdminOptions { common: CommonOptions { data, admin_endpoint, .. }, command, file_zones, .. } = options;
+    let outcome = match command {
+        AdminCommand::Status => return Box::pin(status::run(&client, output)).await,
         AdminCommand::Zone(ZoneCommand::Online(command)) => zone::run(&client, output, command).await,
         // A command aimed at another machine must not change this one.
         AdminCommand::Zone(ZoneCommand::AdoptDirectory { .. }) if admin_endpoint.is_some() => Err(only_local("adopt-directory")),
         AdminCommand::Zone(ZoneCommand::ChooseHistory { .. }) if admin_endpoint.is_some() => Err(only_local("choose-history")),
         AdminCommand::Zone(ZoneCommand::ChooseHistory { name, options, accept_data_loss }) => {
-            choose::run(&data, &options.zones(&data, &file_zones), name, (options.confirm, accept_data_loss), output).await
+            choose::run(&data, &options.zones(&data, &file_zones), name, (options.confirmation.apply, accept_data_loss), output)
+                .await
         }
         AdminCommand::Zone(ZoneCommand::AdoptDirectory { names, options }) => {
-            adopt::run(&data, &options.zones(&data, &file_zones), &names, options.confirm, output).await
+            adopt::run(&data, &options.zones(&data, &file_zones), &names, options.confirmation.apply, output).await
         }
         AdminCommand::Catalog(command) => catalog::run(&client, output, command).await,
         AdminCommand::Console => console::run(&client, output).await,
@@ -308,13 +332,21 @@ async fn dispatch(options: AdminOptions) -> ClientResult<()> {
         AdminCommand::Encryption(command) => encryption::run(&client, output, command).await,
         AdminCommand::Kms(command) => encryption::run_kms(&client, output, command).await,
         AdminCommand::MasterKey(command) => encryption::run_master_key(&client, output, command).await,
-        AdminCommand::Usage { tenant, history } if is_history => usage_history::run(&client, output, tenant, history).await,
-        AdminCommand::Usage { tenant, .. } => usage::run(&client, output, tenant).await,
+        AdminCommand::Usage { tenant, history, .. } if history.from.is_some() => {
+            usage_history::run(&client, output, tenant, history).await
+        }
+        AdminCommand::Usage { tenant, history, prefix } => match history.bucket {
+            Some(bucket) => usage_prefixes::run(&client, output, tenant, bucket, prefix).await,
+            None => usage::run(&client, output, tenant).await,
+        },
+        AdminCommand::Trash(command) => trash::run(&client, output, command).await,
+        AdminCommand::DataAudit(command) => audit::run(&client, output, command.into()).await,
         AdminCommand::Audit(options) => audit::run(&client, output, options).await,
         AdminCommand::Migrate(command) => migrate::run(&client, output, command).await,
         AdminCommand::Upgrade(command) => upgrade::run(&client, output, command).await,
         AdminCommand::Openapi => Ok(()),
-    }
+    };
+    outcome.map(|()| ExitCode::SUCCESS)
 }
 
 #[cfg(test)]

@@ -31,6 +31,7 @@ use self::variables::Variables;
 pub use self::zones::{ClusterSettings, TlsFiles, ZoneSettings};
 use crate::cli::{Cli, Command, DoctorOptions, ServeOptions};
 
+use crate::grammar::{self, help, tips};
 use crate::logging::LogFormat;
 use crate::operator::OperatorOptions;
 use crate::operator::cosi::CosiOptions;
@@ -58,8 +59,14 @@ impl Invocation {
         let mut resolver = Resolver::new(arguments, variables);
         let cli = resolver.parse(None);
         let log_format = resolver.log_format();
-        Self { cli, log_format, warnings: [variables.warnings(&Cli::command()), resolver.warnings].concat() }
+        Self { cli, log_format, warnings: resolver.warnings }
     }
+}
+
+/// Parses a command line without variables.
+#[cfg(test)]
+pub fn parse(arguments: &[OsString]) -> Result<Cli, clap::Error> {
+    Resolver::new(arguments, &Variables::default()).parse(Some(FileSettings::default()))
 }
 
 /// Returns the options of a gateway that is configured by `file` alone, without flags or variables.
@@ -94,8 +101,8 @@ fn map_commands(command: clap::Command, change: &impl Fn(clap::Command) -> clap:
 }
 
 /// The declared commands, with a hidden flag for each old name, and one parser for all paths.
-fn declared() -> clap::Command {
-    map_commands(Cli::command(), &|command| {
+fn declared(root: clap::Command) -> clap::Command {
+    map_commands(root, &|command| {
         let renamed: Vec<_> = command.get_arguments().filter_map(|arg| Renamed::of(arg.get_id().as_str())).collect();
         let hidden = |old: &Renamed| Arg::new(old.flag).long(old.flag).value_name("VALUE").hide(true).conflicts_with(old.id);
         let path = PathBufValueParser::new().try_map(|path| cairn_config::value::path(&path, Path::new("")));
@@ -124,7 +131,9 @@ impl<'a> Resolver<'a> {
 
     /// Without `file`, reads the one that the arguments or the variables name.
     fn parse(&mut self, file: Option<FileSettings>) -> Result<Cli, clap::Error> {
-        let declared = declared();
+        let root = Cli::command();
+        self.warnings = self.variables.warnings(&root);
+        let declared = declared(grammar::for_arguments(root, self.arguments));
         // clap must not read variables itself: it takes an empty one for a value, and its errors name the flag.
         let flags_only = map_commands(declared.clone(), &|command| command.mut_args(|arg| arg.env(None)));
         let Ok(first) = flags_only.clone().ignore_errors(true).try_get_matches_from(self.arguments) else {
@@ -132,7 +141,9 @@ impl<'a> Resolver<'a> {
         };
         let file = file.map_or_else(|| self.file(&first), Ok).map_err(usage_error)?;
         let command = self.resolve(&declared, flags_only, &first, &file.options).map_err(usage_error)?;
-        let mut cli = Cli::from_arg_matches(&command.try_get_matches_from(self.arguments)?)?;
+        let matches =
+            command.try_get_matches_from(self.arguments).map_err(|error| tips::improve(error, &declared, self.arguments))?;
+        let mut cli = Cli::from_arg_matches(&matches)?;
         match &mut cli.command {
             Command::Serve(options) | Command::Doctor(DoctorOptions { serve: options, .. }) => {
                 if !file.zones.is_empty() && !options.zones.is_empty() {
@@ -143,13 +154,21 @@ impl<'a> Resolver<'a> {
                 options.sources = self.sources.clone();
                 options.check().map_err(usage_error)?;
             }
-            Command::Admin(options) => options.file_zones = file.zones,
+            Command::Admin(options) => {
+                options.file_zones = file.zones;
+                options.invalid_value = grammar::invalid_value(&declared, &matches);
+            }
             Command::Backup(options) => options.file_zones = file.zones,
             Command::Operator(OperatorOptions { store, .. }) | Command::Cosi(CosiOptions { store, .. }) => {
                 self.sources.require(&[("client_cert", "client_key"), ("client_key", "client_cert")]).map_err(usage_error)?;
                 store.sources = self.sources.clone();
             }
-            Command::MasterKey(_) | Command::Cluster(_) | Command::Crd(_) | Command::Completion(_) | Command::Man(_) => {}
+            Command::Status(_)
+            | Command::MasterKey(_)
+            | Command::Cluster(_)
+            | Command::Crd(_)
+            | Command::Completion(_)
+            | Command::Man(_) => {}
         }
         Ok(cli)
     }
@@ -158,12 +177,15 @@ impl<'a> Resolver<'a> {
     fn help(&self, declared: clap::Command) -> Result<Cli, clap::Error> {
         let is_short = self.arguments.iter().any(|argument| argument == "-h");
         let hide = |arg: Arg| if arg.get_env().is_some() { arg.hide_env(is_short).hide_env_values(true) } else { arg };
-        Cli::from_arg_matches(&map_commands(declared, &|command| command.mut_args(hide)).try_get_matches_from(self.arguments)?)
+        let command = help::decorate(map_commands(declared, &|command| command.mut_args(hide)), self.arguments);
+        Cli::from_arg_matches(&command.try_get_matches_from(self.arguments)?)
     }
 
     /// Loads the configuration file, if the subcommand takes one and one is named.
     fn file(&mut self, first: &ArgMatches) -> Result<FileSettings, String> {
-        let Some((subcommand @ ("serve" | "doctor" | "admin" | "backup" | "master-key"), matches)) = first.subcommand() else {
+        let Some((subcommand @ ("serve" | "doctor" | "status" | "admin" | "backup" | "master-key-file"), matches)) =
+            first.subcommand()
+        else {
             return Ok(FileSettings::default());
         };
         if let Some(file) = matches.get_one::<PathBuf>("config") {
@@ -172,8 +194,8 @@ impl<'a> Resolver<'a> {
         let Some(file) = self.variables.get("CAIRN_CONFIG") else { return Ok(FileSettings::default()) };
         let is_given = |id, variable| is_flag(matches, id) || self.variables.get(variable).is_some();
         // An admin command that names its gateway works without the file, which its user may be unable to read.
-        let is_optional =
-            subcommand == "admin" && (is_given("data", "CAIRN_DATA") || is_given("admin_endpoint", "CAIRN_ADMIN_ENDPOINT"));
+        let is_optional = matches!(subcommand, "admin" | "status")
+            && (is_given("data", "CAIRN_DATA") || is_given("admin_endpoint", "CAIRN_ADMIN_ENDPOINT"));
         self.load(Path::new(file), "CAIRN_CONFIG")
             .or_else(|error| if is_optional { Ok(FileSettings::default()) } else { Err(error) })
     }
@@ -200,10 +222,10 @@ impl<'a> Resolver<'a> {
                     .get_raw(id)
                     .into_iter()
                     .flatten()
-                    .for_each(|value| self.warn_of_bits(arg, &flag, &value.to_string_lossy()));
+                    .for_each(|value| self.warn_of_unit(arg, &flag, &value.to_string_lossy()));
                 self.sources.record(id, flag, matches.get_raw(id).into_iter().flatten().any(|value| !value.is_empty()));
             } else if let Some(Setting { name, value }) = self.setting(arg, matches)?.or_else(|| file.get(id).cloned()) {
-                self.warn_of_bits(arg, &name, &std::ffi::OsStr::new(&value).to_string_lossy());
+                self.warn_of_unit(arg, &name, &std::ffi::OsStr::new(&value).to_string_lossy());
                 self.sources.record(id, name, !value.is_empty());
                 command = command.mut_arg(id, |arg| arg.default_value(value).hide_default_value(true).required(false));
             } else {
@@ -218,7 +240,11 @@ impl<'a> Resolver<'a> {
         Ok(command)
     }
 
-    fn warn_of_bits(&mut self, arg: &Arg, name: &str, value: &str) {
+    fn warn_of_unit(&mut self, arg: &Arg, name: &str, value: &str) {
+        // Earlier releases accept it, so a gateway must start with it.
+        if arg.get_id() == "trash.retention" && cairn_config::value::check_not_ambiguous(value).is_err() {
+            self.warnings.push(format!("{name}: {value} is read as minutes. Write mo for months, or min for minutes."));
+        }
         let is_number = arg.get_value_parser().type_id() == std::any::TypeId::of::<u64>();
         if is_number && cairn_config::value::check_not_bits(value).is_err() {
             self.warnings.push(format!("{name}: {value} is read as bytes. If you mean bits, divide it by 8. Write B for bytes."));

@@ -21,10 +21,10 @@ fn options_of(subcommand: &str) -> Vec<Arg> {
 fn row(arg: &Arg, key: Option<&str>) -> String {
     let names = [arg.get_long().map(|long| format!("--{long}")), arg.get_env().map(|name| name.display().to_string())];
     let names: Vec<_> = names.into_iter().flatten().chain(key.map(str::to_owned)).map(|name| format!("`{name}`")).collect();
-    let default = arg.get_default_values().first().map(|value| format!("`{}`", value.display())).unwrap_or_default();
+    let default = arg.get_default_values().first().map(|value| format!(" Default: `{}`.", value.display())).unwrap_or_default();
     let help = arg.get_long_help().or(arg.get_help()).unwrap().to_string();
     let paragraphs: Vec<_> = help.split("\n\n").map(|paragraph| paragraph.trim_end_matches('.')).collect();
-    format!("| {} | {default} | {}. |\n", names.join("<br>"), paragraphs.join(". "))
+    format!("| {} | {}.{default} |\n", names.join("<br>"), paragraphs.join(". "))
 }
 
 fn tables() -> String {
@@ -32,13 +32,17 @@ fn tables() -> String {
     let mut text = "\n## Options of `cairn serve` and `cairn doctor`\n".to_owned();
     for group in serve.chunk_by(|one, next| one.get_help_heading() == next.get_help_heading()) {
         let heading = group[0].get_help_heading().unwrap();
-        write!(text, "\n### {heading}\n\n| Flag, variable, key | Default | Description |\n|---|---|---|\n").unwrap();
+        write!(text, "\n### {heading}\n\n| Flag, variable, key | Description |\n|---|---|\n").unwrap();
         text.extend(group.iter().map(|arg| row(arg, keyed.contains(arg).then(|| arg.get_id().as_str()))));
     }
-    for command in ["operator", "cosi"] {
-        write!(text, "\n## Options of `cairn {command}`\n\n| Flag, variable | Default | Description |\n|---|---|---|\n").unwrap();
-        text.extend(options_of(command).iter().map(|arg| row(arg, None)));
-    }
+    let header = "| Flag, variable | Description |\n|---|---|\n";
+    write!(text, "\n## Options of `cairn operator`\n\n{header}").unwrap();
+    text.extend(operator.iter().map(|arg| row(arg, None)));
+    let is_shared = |arg: &Arg| operator.iter().any(|other| row(other, None) == row(arg, None));
+    let (shared, own): (Vec<_>, Vec<_>) = options_of("cosi").into_iter().partition(is_shared);
+    let shared: Vec<_> = shared.iter().map(|arg| format!("`--{}`", arg.get_long().unwrap())).collect();
+    write!(text, "\n## Options of `cairn cosi`\n\nAs for the operator: {}.\n\n{header}", shared.join(", ")).unwrap();
+    text.extend(own.iter().map(|arg| row(arg, None)));
     text +=
         "\n## Old names\n\nThese names keep working. They accept a unit too; a bare number has the unit in the last column.\n\n";
     text += "| Old flag, variable, key | Current flag | Bare number |\n|---|---|---|\n";

@@ -44,7 +44,7 @@ fn values(options: ServeOptions) -> String {
 
 #[test]
 fn every_option_has_a_key_and_a_variable_named_after_its_flag() {
-    declared().debug_assert();
+    declared(Cli::command()).debug_assert();
     let keyed = read::keyed_options();
     let all = Cli::command().find_subcommand("serve").unwrap().get_arguments().cloned().collect::<Vec<_>>();
     let without: Vec<_> = all.iter().filter(|arg| !keyed.contains(arg)).map(|arg| arg.get_id().as_str()).collect();
@@ -207,7 +207,7 @@ fn a_rate_that_may_mean_bits_gets_a_warning() {
 #[test]
 fn admin_commands_find_the_data_directory_in_the_file() {
     let data = |line: &str, variables: &[(&str, &str)]| match command(line, variables, "data = \"/from-file\"\n")? {
-        Command::Admin(options) => Ok::<_, String>(options.data.display().to_string()),
+        Command::Admin(options) => Ok::<_, String>(options.common.data.display().to_string()),
         other => panic!("{other:?}"),
     };
     assert_eq!(data("admin --config FILE zone status", &[]).unwrap(), "/from-file");

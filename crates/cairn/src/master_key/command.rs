@@ -1,4 +1,4 @@
-//! `cairn master-key`: wraps and unwraps master key files. It needs no gateway, and never removes or replaces a key (C5).
+//! `cairn master-key-file`: wraps and unwraps master key files. It needs no gateway, and never removes or replaces a key (C5).
 
 use std::fmt::Write as _;
 use std::fs::{File, OpenOptions};
@@ -18,7 +18,7 @@ use super::file::{KeyFile, NO_VAULT};
 use super::options::VaultOptions;
 use super::vault::{Vault, VaultError};
 
-/// The options of `cairn master-key`.
+/// The options of `cairn master-key-file`.
 #[derive(Debug, Clone, Args)]
 pub struct MasterKeyOptions {
     /// The gateway's configuration file, which supplies the options for Vault

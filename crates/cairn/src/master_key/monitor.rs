@@ -121,8 +121,8 @@ impl KeyVault for Monitor {
         Box::pin(async move {
             // Another server receives the keys, which the gateway's Vault would neither permit nor log.
             if request.vault_address.is_some() && self.check().await.state == VaultState::Unwraps {
-                let message = "the gateway's Vault still unwraps the keys. To move them to another one, use `cairn master-key \
-                               unwrap` and `cairn master-key wrap`";
+                let message = "the gateway's Vault still unwraps the keys. To move them to another one, use `cairn master-key-file \
+                               unwrap` and `cairn master-key-file wrap`";
                 return Err(message.to_owned());
             }
             let vault = self.options.client_for(request)?;

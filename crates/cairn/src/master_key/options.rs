@@ -15,7 +15,7 @@ use super::vault::{Login, Vault};
 const VAULT: &str = "Master key in Vault";
 
 /// Vault's address, key and credentials, declared as [`crate::cli`] describes. They are global, so that they may follow a
-/// subcommand of `cairn master-key` or `cairn backup`.
+/// subcommand of `cairn master-key-file` or `cairn backup`.
 #[derive(Debug, Clone, Args)]
 pub struct VaultOptions {
     /// URL of the Vault or OpenBao server that wraps the keys of the master key file

@@ -173,7 +173,7 @@ impl Session<'_> {
         let bytes = Zeroizing::new(BASE64.decode(&*plaintext).unwrap_or_default());
         let key = <[u8; MASTER_KEY_LENGTH]>::try_from(bytes.as_slice()).map_err(|_| {
             VaultError::permanent(format!(
-                "it wraps {} bytes, but a master key has {MASTER_KEY_LENGTH}. Wrap keys with `cairn master-key wrap`",
+                "it wraps {} bytes, but a master key has {MASTER_KEY_LENGTH}. Wrap keys with `cairn master-key-file wrap`",
                 bytes.len()
             ))
         })?;

@@ -10,11 +10,11 @@ use super::*;
 const PAGE: &str = include_str!("../../../../docs/reference/metrics.md");
 
 fn table() -> String {
-    let mut table = String::from("| Metric | Type | Labels | Description |\n|---|---|---|---|\n");
+    let mut table = String::from("| Metric and labels | Description |\n|---|---|\n");
     for family in ALL {
-        let labels: Vec<String> = family.labels.iter().map(|label| format!("`{label}`")).collect();
-        let (name, kind, labels) = (family.name, family.kind.name(), labels.join(", "));
-        writeln!(table, "| `{name}` | {kind} | {labels} | {} |", family.help).unwrap();
+        let labels = if family.labels.is_empty() { String::new() } else { format!("<br>`{{{}}}`", family.labels.join(",")) };
+        let kind = if family.kind.name() == "histogram" { "Histogram. " } else { "" };
+        writeln!(table, "| `{}`{labels} | {kind}{} |", family.name, family.help).unwrap();
     }
     table
 }

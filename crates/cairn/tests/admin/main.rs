@@ -10,6 +10,7 @@ mod common;
 mod doctor;
 mod documents;
 mod encryption;
+mod everyday;
 mod explain;
 mod jobs;
 mod metrics;

@@ -90,7 +90,7 @@ fn compare(limits: &TenantLimits, needs: &Needs<'_>) -> Findings {
     if let Some(quota) = limits.bytes_max {
         let data = limits.used_bytes.saturating_add(needs.bytes);
         let all = data.saturating_add(limits.metadata_bytes).saturating_add(needs.metadata_bytes);
-        let advice = format!("Raise it with `cairn admin tenant set-quota {tenant} --size SIZE`.");
+        let advice = format!("Raise it with `cairn admin tenant set {tenant} --size SIZE`.");
         let start = format!("The tenant {tenant} has a size quota of {}, and with the import it holds", bytes(quota));
         if data >= quota {
             refusals.push(format!("{start} {}, so uploads will get QuotaExceeded. {advice}", bytes(data)));
@@ -108,7 +108,7 @@ fn compare(limits: &TenantLimits, needs: &Needs<'_>) -> Findings {
         if !longer.is_empty() {
             refusals.push(format!(
                 "{start}, so uploads will fail in each bucket with a longer default retention: {}. Raise it with `cairn admin \
-                 tenant set-max-retention {tenant} PERIOD`.",
+                 tenant set {tenant} --max-retention PERIOD`.",
                 longer.join(", ")
             ));
         } else if needs.has_locks {
@@ -129,7 +129,7 @@ impl Findings {
         let (tenant, needed) = (&limits.tenant, existing + new);
         let Some(quota) = limits.buckets_max.filter(|quota| needed >= *quota) else { return };
         let start = format!("The tenant {tenant} has a bucket quota of {quota}, and with the import it has {needed}");
-        let advice = format!("Raise it with `cairn admin tenant set-quota {tenant} --buckets COUNT`.");
+        let advice = format!("Raise it with `cairn admin tenant set {tenant} --buckets COUNT`.");
         if needed > quota && new > 0 {
             self.refusals.push(format!("{start}, so the import cannot create all buckets. {advice}"));
         } else {

@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::incomplete;
 use super::report::default_retention;
+use crate::arguments::Confirmation;
 use crate::commands::bucket_access::BucketArguments;
 use crate::output::Output;
 use crate::progress::Progress;
@@ -23,11 +24,10 @@ pub struct LockArguments {
     #[command(flatten)]
     bucket: BucketArguments,
     /// Only keys that start with this
-    #[arg(long)]
+    #[arg(long, value_parser = crate::arguments::prefix)]
     prefix: Option<String>,
-    /// Set the locks. No one can lift a COMPLIANCE retention afterwards
-    #[arg(long)]
-    apply: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
 }
 
 /// The sums of the [`LockedPage`]s.
@@ -107,7 +107,7 @@ impl Summary {
 pub(super) async fn run(
     client: &Client,
     output: Output,
-    LockArguments { bucket, prefix, apply }: LockArguments,
+    LockArguments { bucket, prefix, confirmation: Confirmation { apply, .. } }: LockArguments,
 ) -> ClientResult<()> {
     let mut request = LockReplicas { prefix: prefix.unwrap_or_default(), apply, after: None };
     let (mut summary, mut progress) = (Summary { applied: apply, ..Summary::default() }, Progress::new(output));

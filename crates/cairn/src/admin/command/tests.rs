@@ -24,7 +24,7 @@ fn remote_options_never_fall_back_to_the_local_gateway() {
         ("--client-key k --client-cert c zone status", "require --admin-endpoint"),
     ] {
         let options = parse(line).unwrap();
-        let failure = client(&options).err().unwrap_or_else(|| panic!("{line}: accepted"));
+        let failure = client(&options.common).err().unwrap_or_else(|| panic!("{line}: accepted"));
         assert!(failure.message.contains(message), "{line}: {}", failure.message);
         assert_eq!(run(options), ExitCode::FAILURE, "{line}");
     }
@@ -51,6 +51,6 @@ fn invalid_command_lines_are_rejected() {
 fn global_options_work_before_and_after_the_subcommand() {
     for line in ["--data /d --output json key list", "key list --data /d --output json"] {
         let options = parse(line).unwrap();
-        assert_eq!((options.data, options.output), (PathBuf::from("/d"), Output::Json), "{line}");
+        assert_eq!((options.common.data, options.common.output), (PathBuf::from("/d"), Output::Json), "{line}");
     }
 }

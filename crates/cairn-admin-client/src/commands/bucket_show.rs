@@ -1,0 +1,129 @@
+//! `cairn admin bucket show`.
+
+use std::collections::BTreeMap;
+
+use cairn_admin_api::{
+    BlockLevel, Bucket, BucketConfigDocument, DefaultRetention, Domain, KeyFilter, Page, PublicAccessBlocks, RateLimit,
+    RetentionMode, RoleFilter, TenantLimits, endpoints,
+};
+use serde::Serialize;
+
+use super::bucket_access::{BucketArguments, list, plain_url};
+use super::lifecycle::rules::Rules;
+use super::{limits, public_access};
+use crate::output::Output;
+use crate::render::facts::{Facts, names};
+use crate::render::{self, bytes, count};
+use crate::{Client, ClientResult};
+
+/// The kinds of a bucket's documents.
+pub const DOCUMENTS: [&str; 9] =
+    ["cors", "encryption", "lifecycle", "logging", "notification", "ownership", "policy", "replication", "website"];
+
+#[derive(Serialize)]
+struct Report<'a> {
+    #[serde(flatten)]
+    bucket: &'a Bucket,
+    settings: Settings,
+}
+
+/// What else affects the bucket. `None` is unknown.
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Settings {
+    rate: Option<RateLimit>,
+    tenant: Option<TenantLimits>,
+    public_prefixes: Option<Vec<String>>,
+    public_access_block: Option<PublicAccessBlocks>,
+    domains: Option<Vec<Domain>>,
+    keys: Option<Vec<String>>,
+    roles: Option<Vec<String>>,
+    /// Lacks the kinds that are not set.
+    documents: BTreeMap<String, Option<String>>,
+}
+
+pub async fn run(client: &Client, output: Output, arguments: &BucketArguments) -> ClientResult<()> {
+    let bucket = client.call(arguments.request(endpoints::GetBucket)).await?;
+    let (mut facts, mut settings) = (Facts::default(), Settings::default());
+    if bucket.problem.is_none() {
+        describe(&bucket, &mut facts);
+        settings = fetch(client, arguments, &bucket, &mut facts).await;
+    }
+    output.result(&Report { bucket: &bucket, settings }, || {
+        let text = format!("{}\n{}", render::buckets(std::slice::from_ref(&bucket)), facts.text());
+        bucket.warnings.iter().fold(text, |text, warning| format!("{text}Warning: {}\n", render::printable(warning)))
+    })
+}
+
+fn describe(bucket: &Bucket, facts: &mut Facts) {
+    let lock = bucket.object_lock.as_ref().map(|lock| match &lock.default_retention {
+        Some(DefaultRetention { mode, days }) => {
+            let mode = if *mode == RetentionMode::Compliance { "COMPLIANCE" } else { "GOVERNANCE" };
+            format!("{mode} for {} by default", count((*days).into(), "day", "days"))
+        }
+        None => "on, without a default retention".to_owned(),
+    });
+    let quota = [bucket.quota.bytes.map(bytes), bucket.quota.objects.map(|objects| count(objects, "object", "objects"))];
+    facts
+        .optional("Alias", bucket.alias.as_ref())
+        .optional("URL", plain_url(bucket, bucket.urls.path.as_deref()))
+        .optional("URL by host", plain_url(bucket, bucket.urls.host.as_deref()))
+        .optional("Website", bucket.urls.website.as_ref())
+        .optional("Object Lock", lock)
+        .add("Quota", limits::summary(quota));
+}
+
+async fn fetch(client: &Client, arguments: &BucketArguments, found: &Bucket, facts: &mut Facts) -> Settings {
+    let (tenant, bucket) = (|| Some(found.tenant.clone()), || Some(found.name.clone()));
+    let rate = client.call(arguments.request(endpoints::GetBucketLimits)).await;
+    let inherited = client.call(endpoints::GetTenantLimits(found.tenant.clone())).await;
+    let public = client.call(arguments.request(endpoints::GetPublicPrefixes)).await;
+    let blocks = client.call(endpoints::GetPublicAccessBlock(BlockLevel { tenant: tenant(), bucket: bucket() })).await;
+    let domains = client.list(endpoints::ListDomains(Page::default())).await;
+    let domains =
+        domains.map(|all| all.into_iter().filter(|domain| Some(&domain.alias) == found.alias.as_ref()).collect::<Vec<_>>());
+    let keys = client.list(endpoints::ListKeys(KeyFilter { tenant: tenant(), bucket: bucket(), ..KeyFilter::default() })).await;
+    let keys = keys.map(|all| all.into_iter().map(|key| key.access_key_id).collect::<Vec<_>>());
+    let roles =
+        client.list(endpoints::ListRoles(RoleFilter { tenant: tenant(), bucket: bucket(), ..RoleFilter::default() })).await;
+    let roles = roles.map(|all| all.into_iter().map(|role| role.name).collect::<Vec<_>>());
+    Settings {
+        rate: facts.fetched("Rate limits", rate, |rate| limits::summary(limits::rates(*rate))),
+        tenant: facts.fetched("Tenant", inherited, limits::inherited),
+        public_prefixes: facts.fetched("Public prefixes", public, list).map(|public| public.prefixes),
+        public_access_block: facts.fetched("Public access", blocks, public_access::summary),
+        domains: facts.fetched("Custom domains", domains, |all| names(all.iter().map(|domain| &domain.domain))),
+        keys: facts.fetched("Keys that name it", keys, |all| names(all)),
+        roles: facts.fetched("Roles that name it", roles, |all| names(all)),
+        documents: documents(client, arguments, facts).await,
+    }
+}
+
+async fn documents(client: &Client, bucket: &BucketArguments, facts: &mut Facts) -> BTreeMap<String, Option<String>> {
+    let mut all = BTreeMap::new();
+    for kind in DOCUMENTS {
+        let found = document(client, bucket, kind).await.map(|found| found.document);
+        if kind == "lifecycle" {
+            facts.fetched("Lifecycle rules", found.clone(), |text| Rules::of(text.as_deref()).describe());
+        }
+        all.extend(found.transpose().map(|text| (kind.to_owned(), text.ok())));
+    }
+    let kinds = all.iter().map(|(kind, text)| Some(if text.is_some() { kind.clone() } else { format!("{kind} (unknown)") }));
+    facts.add("Documents", limits::summary(kinds) + if all.is_empty() { "" } else { "; --document KIND prints one" });
+    all
+}
+
+pub async fn document(client: &Client, bucket: &BucketArguments, kind: &str) -> ClientResult<BucketConfigDocument> {
+    client.call(bucket.request(|name, tenant| endpoints::GetBucketConfig(name, kind.to_owned(), tenant))).await
+}
+
+pub async fn show_document(client: &Client, output: Output, bucket: &BucketArguments, kind: &str) -> ClientResult<()> {
+    print_document(output, bucket, kind, &document(client, bucket, kind).await?)
+}
+
+pub fn print_document(output: Output, bucket: &BucketArguments, kind: &str, found: &BucketConfigDocument) -> ClientResult<()> {
+    output.result(found, || match &found.document {
+        Some(document) => format!("{document}\n"),
+        None => format!("The bucket {} has no {kind} configuration.\n", bucket.name),
+    })
+}

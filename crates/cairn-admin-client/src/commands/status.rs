@@ -1,0 +1,205 @@
+//! `cairn status`: whether the data is safe, how full and how busy the store is, and what needs attention.
+
+mod attention;
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use cairn_admin_api::{
+    DataState, Failure, FailureCode, StoreStatus, TraceCounts, TraceQuery, TraceTotalKind, UpgradeStatus, Usage, Zone, endpoints,
+};
+use serde::Serialize;
+use tokio::time::Instant;
+
+use super::usage::{self, UsageReport};
+use crate::output::Output;
+use crate::render::facts::Facts;
+use crate::render::{bytes, count, verdict};
+use crate::{Client, ClientResult};
+
+/// A part that takes longer is reported as unknown. The status is needed most while the catalog does not respond.
+const PART_TIMEOUT: Duration = Duration::from_secs(8);
+/// With the gateway's own pause, requests are counted for one or two seconds.
+const SAMPLE: Duration = Duration::from_millis(500);
+/// The most findings on the screen. The JSON has all.
+const FINDINGS_MAX: usize = 10;
+
+/// The output of the command. `None` is unknown.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Report {
+    #[serde(flatten)]
+    status: StoreStatus,
+    /// The store is fully replicated, and would survive the loss of a zone.
+    safe: bool,
+    usage: Option<Usage>,
+    traffic: Option<Traffic>,
+    upgrade: Option<UpgradeStatus>,
+    attention: Vec<String>,
+}
+
+/// The requests that ended during the sample.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Traffic {
+    sample_ms: u64,
+    gateways: Vec<String>,
+    #[serde(flatten)]
+    counts: TraceCounts,
+    warnings: Vec<String>,
+}
+
+async fn in_time<T>(part: impl Future<Output = ClientResult<T>>) -> ClientResult<T> {
+    let late = |_| Err(Failure::new(FailureCode::Unavailable, format!("no result within {} s", PART_TIMEOUT.as_secs())));
+    tokio::time::timeout(PART_TIMEOUT, Box::pin(part)).await.unwrap_or_else(late)
+}
+
+/// Runs the command.
+pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
+    let status = client.call(endpoints::GetZones()).await?;
+    let (weak_points, usage, traffic, upgrade, of_services) = tokio::join!(
+        in_time(client.call(endpoints::GetWeakPoints())),
+        in_time(usage::fetch(client, None)),
+        in_time(sample(client)),
+        in_time(client.call(endpoints::GetUpgrade())),
+        Box::pin(attention::of_services(client)),
+    );
+    let has_weak_points = weak_points.as_ref().ok().map(|found| !found.reasons.is_empty());
+    let mut attention = attention::of_zones(&status);
+    attention.extend(attention::of("the disks and the standbys", weak_points, |found| found.reasons));
+    attention.extend(of_services.into_iter().chain(usage.iter().flat_map(attention::of_quotas)));
+
+    let mut facts = Facts::default();
+    facts
+        .add("Data", safety(&status, has_weak_points))
+        .add("Writes", status.reason.as_ref().map_or_else(|| "accepted".to_owned(), |reason| format!("REJECTED: {reason}")))
+        .add("Zones", crate::render::table(&status.zones.iter().map(zone).collect::<Vec<_>>()));
+    let report = Report {
+        safe: status.is_fully_replicated() && has_weak_points == Some(false),
+        usage: facts.fetched("Stored", usage, stored).map(|found| found.usage),
+        traffic: facts.fetched("Traffic", traffic, Traffic::text),
+        upgrade: facts.fetched("Upgrade", upgrade, pending_upgrade),
+        status,
+        attention,
+    };
+    output.result(&report, || format!("{}\n{}", facts.text(), findings(&report.attention)))?;
+    Ok(match &report.status {
+        status if !status.ready || status.data_state() == DataState::Unreadable => ExitCode::FAILURE,
+        status if status.is_fully_replicated() => ExitCode::SUCCESS,
+        _ => ExitCode::from(3),
+    })
+}
+
+fn safety(status: &StoreStatus, has_weak_points: Option<bool>) -> String {
+    let summary = match (status.data_state(), has_weak_points) {
+        (DataState::Healthy, _) if !status.is_fully_replicated() => "readable, but the store is not healthy",
+        (DataState::Healthy, Some(false)) => "safe: it survives the loss of any one zone",
+        (DataState::Healthy, Some(true)) => "intact, but one failure could lose it or stop the store",
+        (DataState::Healthy, None) => "intact; whether it survives the loss of a zone is unknown",
+        (state, _) => verdict::state(state),
+    };
+    let details = status.verdict.iter().flat_map(verdict::sentences);
+    std::iter::once(summary.to_owned()).chain(details).collect::<Vec<_>>().join("\n")
+}
+
+/// The share of a zone's space that its chunks take.
+fn percent_full(zone: &Zone) -> Option<u64> {
+    let chunks = zone.chunks?;
+    chunks.bytes.saturating_mul(100).checked_div(chunks.bytes.saturating_add(chunks.free_bytes?))
+}
+
+fn zone(zone: &Zone) -> Vec<String> {
+    let state = match zone {
+        _ if zone.is_healthy() => "healthy",
+        Zone { rebuild: Some(_), .. } => "rebuilding",
+        Zone { is_full: true, .. } => "FULL",
+        _ if zone.phase.is_online() => "UNHEALTHY",
+        _ => "NOT SERVING",
+    };
+    let space = zone.chunks.map_or_else(
+        || "space unknown".to_owned(),
+        |chunks| {
+            let free = chunks
+                .free_bytes
+                .zip(percent_full(zone))
+                .map(|(free, percent)| format!("{} free ({percent}% full)", bytes(free)));
+            format!("{} used, {}", bytes(chunks.bytes), free.as_deref().unwrap_or("free space unknown"))
+        },
+    );
+    vec![zone.name.clone(), state.to_owned(), space]
+}
+
+fn stored(report: &UsageReport) -> String {
+    let buckets = || report.tenants.iter().flat_map(|tenant| &tenant.buckets);
+    let at_least = if buckets().any(|bucket| bucket.problem.is_some()) { "at least " } else { "" };
+    let (objects, all) = (count(report.usage.objects, "object", "objects"), count(buckets().count() as u64, "bucket", "buckets"));
+    let mut parts = vec![format!("{at_least}{} in {objects} and {all}", bytes(report.usage.total_bytes))];
+    let largest = buckets().filter(|bucket| bucket.usage.total_bytes > 0).max_by_key(|bucket| bucket.usage.total_bytes);
+    parts.extend(largest.map(|bucket| {
+        format!("most in {} ({})", attention::name(&bucket.tenant, &bucket.name), bytes(bucket.usage.total_bytes))
+    }));
+    let trash: u64 = report.trash.iter().map(|bucket| bucket.total_bytes).sum();
+    parts.extend((trash > 0).then(|| format!("{} more in the trash", bytes(trash))));
+    parts.join("; ")
+}
+
+/// Counts the requests of all gateways with a short trace. Its first page only lets them join.
+async fn sample(client: &Client) -> ClientResult<Traffic> {
+    let query = TraceQuery { summary: true, ..TraceQuery::default() };
+    let cursor = Some(client.call(endpoints::TraceRequests(query.clone())).await?.cursor);
+    let started = Instant::now();
+    tokio::time::sleep(SAMPLE).await;
+    let page = client.call(endpoints::TraceRequests(TraceQuery { cursor, last: true, ..query })).await?;
+    let mut counts = TraceCounts::default();
+    page.totals.iter().filter(|total| total.kind == TraceTotalKind::All).for_each(|total| counts += total.counts);
+    Ok(Traffic { sample_ms: started.elapsed().as_millis() as u64, gateways: page.gateways, counts, warnings: page.warnings })
+}
+
+impl Traffic {
+    fn text(&self) -> String {
+        let rate = |total: u64| total.saturating_mul(1000).div_ceil(self.sample_ms.max(1));
+        let TraceCounts { requests, errors, received_bytes, sent_bytes, .. } = self.counts;
+        format!(
+            "{}, {}, {}/s in, {}/s out (a sample of {} s on {})\n{}",
+            count(rate(requests), "request/s", "requests/s"),
+            count(rate(errors), "error/s", "errors/s"),
+            bytes(rate(received_bytes)),
+            bytes(rate(sent_bytes)),
+            (self.sample_ms + 500) / 1000,
+            count(self.gateways.len() as u64, "gateway", "gateways"),
+            self.warnings.join("\n")
+        )
+    }
+}
+
+fn pending_upgrade(status: &UpgradeStatus) -> String {
+    let UpgradeStatus { format, latest_format, .. } = status;
+    if status.finalized {
+        format!("none pending (store format {format})")
+    } else {
+        format!("PENDING from store format {format} to {latest_format}; see `cairn admin upgrade status`")
+    }
+}
+
+fn findings(all: &[String]) -> String {
+    let mut lines = vec![if all.is_empty() { "Nothing needs attention." } else { "Needs attention:" }.to_owned()];
+    let indented = |text: &String| text.lines().map(|line| line.replace(char::is_control, " ")).collect::<Vec<_>>().join("\n  ");
+    lines.extend(all.iter().take(FINDINGS_MAX).map(|finding| format!("- {}", indented(finding))));
+    lines.extend((all.len() > FINDINGS_MAX).then(|| format!("--json lists {} more.", all.len() - FINDINGS_MAX)));
+    lines.join("\n") + "\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::render::tests::{status, voting};
+
+    #[test]
+    fn data_is_called_safe_only_if_that_is_known() {
+        let mut store = status(["geneva", "gland", "lucerne"].map(|name| voting(name, 1, 1)).into());
+        assert_eq!([Some(false), Some(true), None].map(|is_weak| safety(&store, is_weak).contains("safe")), [true, false, false]);
+        store.zones[1].takes_writes = false;
+        assert!(!safety(&store, Some(false)).contains("safe"));
+        assert!(attention::of_zones(&store)[0].starts_with("Zone gland is slow or failing"));
+    }
+}

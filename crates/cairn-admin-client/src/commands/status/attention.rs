@@ -1,0 +1,143 @@
+//! The findings of `cairn status`. Each names the next step.
+
+use cairn_admin_api::{
+    CatalogStatus, DataState, EncryptionStatus, FailureCode, Job, JobState, Page, Queue, StoreStatus, TenantFilter, VaultState,
+    endpoints,
+};
+
+use super::{in_time, percent_full};
+use crate::commands::usage::UsageReport;
+use crate::commands::{DEFAULT_TENANT, catalog, job};
+use crate::render::{catalog_time_notice, next};
+use crate::{Client, ClientResult};
+
+/// A zone or a quota needs attention from this percentage on.
+const NEARLY_FULL: u64 = 85;
+
+/// The findings in a response, or that there was none.
+pub fn of<T, I: IntoIterator<Item = String>>(
+    subject: &str,
+    response: ClientResult<T>,
+    findings: impl FnOnce(T) -> I,
+) -> Vec<String> {
+    match response {
+        Ok(found) => findings(found).into_iter().collect(),
+        Err(failure) => vec![format!("The state of {subject} is unknown: {}", failure.message)],
+    }
+}
+
+pub fn name(tenant: &str, bucket: &str) -> String {
+    if tenant == DEFAULT_TENANT { bucket.to_owned() } else { format!("{bucket} of the tenant {tenant}") }
+}
+
+pub fn of_zones(status: &StoreStatus) -> Vec<String> {
+    let mut findings = Vec::new();
+    if status.data_state() == DataState::Unreadable {
+        findings.push("Some data cannot be read. Do not delete any zone's files; see `cairn admin loss list`.".to_owned());
+    }
+    for zone in &status.zones {
+        let name = &zone.name;
+        // The advice refers to the error in the table of `zone status`.
+        findings.extend(
+            next::step(zone, status)
+                .map(|step| format!("Zone {name} {}", step.replace("shown above", "in `cairn admin zone status`"))),
+        );
+        findings.extend(zone.notices.iter().map(|notice| format!("Zone {name}: {notice}.")));
+        let nearly_full = percent_full(zone).filter(|percent| *percent >= NEARLY_FULL && !zone.is_full);
+        findings
+            .extend(nearly_full.map(|percent| format!("Zone {name} is {percent}% full. Add space, or see `cairn admin usage`.")));
+    }
+    findings.extend(status.notices.iter().map(|notice| format!("{notice}.")).chain(status.placement_wait().map(str::to_owned)));
+    if !status.is_fully_replicated() {
+        findings.push("Do not take a zone offline until `cairn admin zone wait` succeeds.".to_owned());
+    }
+    findings.extend(catalog_time_notice(status));
+    findings
+}
+
+pub fn of_quotas(report: &UsageReport) -> impl Iterator<Item = String> {
+    report.tenants.iter().flat_map(|tenant| &tenant.buckets).filter_map(|bucket| {
+        let share = |used: u64, most: Option<u64>| used.saturating_mul(100).checked_div(most?);
+        let percent =
+            share(bucket.usage.total_bytes, bucket.quota.bytes).max(share(bucket.usage.objects, bucket.quota.objects))?;
+        let name = name(&bucket.tenant, &bucket.name);
+        (percent >= NEARLY_FULL).then(|| format!("The bucket {name} uses {percent}% of its quota; see `cairn admin bucket set`."))
+    })
+}
+
+pub async fn of_services(client: &Client) -> Vec<String> {
+    let (catalog, keys, backup, jobs, queues, imports) = tokio::join!(
+        in_time(client.call(endpoints::GetCatalog())),
+        in_time(client.call(endpoints::GetEncryption())),
+        in_time(client.call(endpoints::GetBackup())),
+        in_time(client.list(endpoints::GetJobs())),
+        in_time(client.list(endpoints::ListQueues(TenantFilter::default()))),
+        in_time(client.list(endpoints::ListImports(Page::default()))),
+    );
+    let backup_problem = match backup {
+        // No backup has run since the gateway started.
+        Err(failure) if failure.code == FailureCode::NotFound => Ok(None),
+        response => response.map(|backup| backup.problem),
+    };
+    [
+        of("the catalog", catalog, |first| std::iter::once(&first).chain(&first.further).find_map(of_database)),
+        of("the master key", keys, |status| of_master_keys(&status)),
+        of("the backup", backup_problem, |problem| {
+            problem.map(|_| "The last backup failed; see `cairn backup status`.".to_owned())
+        }),
+        of("the jobs", jobs, |jobs| of_jobs(&jobs)),
+        of("replication and notifications", queues, |queues| queues.into_iter().filter_map(|queue| of_queue(&queue))),
+        of("the imports", imports, |all| {
+            all.iter().any(|import| import.blocked).then(|| "An import is blocked; see `cairn admin import status`.".to_owned())
+        }),
+    ]
+    .concat()
+}
+
+fn of_database(status: &CatalogStatus) -> Option<String> {
+    let backup_age = status.backup.as_ref().and_then(|backup| backup.age_seconds);
+    let finding = if status.problem.is_some() || (status.primary.is_none() && !status.servers.is_empty()) {
+        "A catalog database has no usable primary.".to_owned()
+    } else if status.may_lack || status.zones_differ {
+        "The catalog needs a review, and garbage collection waits for it.".to_owned()
+    } else if status.primary.is_some() && backup_age.is_none_or(|age| age > catalog::BACKUP_AGE_SECONDS_MAX) {
+        catalog::backup_sentence(status.backup.as_ref())
+    } else {
+        return None;
+    };
+    Some(format!("{finding} See `cairn admin catalog status`."))
+}
+
+fn of_master_keys(status: &EncryptionStatus) -> Option<String> {
+    let finding = if status.master_keys.iter().any(|key| !key.available) {
+        "A master key is missing"
+    } else if status.vault.as_ref().is_some_and(|check| check.state != VaultState::Unwraps) {
+        "Vault does not unwrap the master keys, so do not stop this gateway"
+    } else if status.objects_depend_on_master_key && !status.master_key_backed_up {
+        "The master key has no confirmed backup"
+    } else {
+        return None;
+    };
+    Some(format!("{finding}; see `cairn admin master-key status`."))
+}
+
+fn of_jobs(jobs: &[Job]) -> Option<String> {
+    let stuck = jobs.iter().filter(|job| {
+        matches!(job.state, JobState::Failing | JobState::Paused) || job.stalled_seconds >= job::STALLED_SECONDS_MIN
+    });
+    let stuck: std::collections::BTreeSet<_> = stuck.map(|job| format!("{} ({})", job.name, job::state(job))).collect();
+    (!stuck.is_empty())
+        .then(|| format!("Jobs make no progress: {}; see `cairn admin job list`.", crate::render::facts::names(&stuck)))
+}
+
+fn of_queue(queue: &Queue) -> Option<String> {
+    let differences = queue.verified.as_ref().map_or(0, |last| last.differences);
+    let command = if queue.replicates { "replication" } else { "notification" };
+    (queue.error.is_some() || queue.failed + queue.set_aside + differences > 0).then(|| {
+        format!(
+            "The remote {} lacks changes of {}; see `cairn admin {command} status`.",
+            queue.remote,
+            name(&queue.tenant, &queue.bucket)
+        )
+    })
+}

@@ -1,0 +1,128 @@
+//! `cairn admin trash`.
+
+use cairn_admin_api::{Empty, Failure, FailureCode, RestoreBucket, TenantFilter, TrashOwner, TrashedBucket, endpoints};
+use clap::{Args, Subcommand};
+
+use crate::arguments::{Confirmation, NOT_APPLIED};
+use crate::output::Output;
+use crate::render::{self, bytes, minute, number, row, table_of};
+use crate::{Client, ClientResult};
+
+/// The subcommands of `cairn admin trash`.
+#[derive(Debug, Clone, Subcommand)]
+pub enum TrashCommand {
+    /// List the deleted buckets that can still be restored
+    List {
+        /// Only this tenant [default: all tenants]
+        #[arg(long)]
+        tenant: Option<String>,
+    },
+    /// Restore a bucket and its contents
+    ///
+    /// The restored bucket is private, as after `cairn admin bucket make-private`.
+    Restore(RestoreArguments),
+    /// Delete a bucket in the trash for good, before it expires
+    Purge {
+        /// The bucket.
+        #[command(flatten)]
+        bucket: TrashedArguments,
+        /// Whether to make the change.
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+}
+
+/// Selects a bucket in the trash.
+#[derive(Debug, Clone, Args)]
+pub struct TrashedArguments {
+    /// The bucket's former name, or its ID from `cairn admin trash list`
+    #[arg(value_name = "BUCKET")]
+    name: String,
+    /// The tenant [default: the only one with such a bucket]
+    #[arg(long)]
+    tenant: Option<String>,
+}
+
+/// The arguments of `cairn admin trash restore`.
+#[derive(Debug, Clone, Args)]
+pub struct RestoreArguments {
+    #[command(flatten)]
+    bucket: TrashedArguments,
+    /// Restore it under this name
+    #[arg(long = "as", value_name = "BUCKET")]
+    new_name: Option<String>,
+}
+
+impl TrashedArguments {
+    async fn matching(&self, client: &Client) -> ClientResult<Vec<TrashedBucket>> {
+        let mut items = client.list(endpoints::ListTrash(TenantFilter::of(self.tenant.clone()))).await?;
+        // A tenant can give its bucket the ID of another one as a name.
+        let is_id = items.iter().any(|item| item.id == self.name);
+        items.retain(|item| self.name == *if is_id { &item.id } else { &item.name });
+        Ok(items)
+    }
+
+    fn only(&self, mut matching: Vec<TrashedBucket>) -> ClientResult<TrashedBucket> {
+        if matching.len() > 1 {
+            let all = table(&matching);
+            return Err(Failure::invalid(format!("several buckets in the trash have that name; use an ID:\n{}", all.trim_end())));
+        }
+        let message = format!("there is no bucket {:?} in the trash; see `cairn admin trash list`", self.name);
+        matching.pop().ok_or_else(|| Failure::new(FailureCode::NotFound, message))
+    }
+
+    /// The bucket's ID. The gateway decides about one that it does not list, such as that of an interrupted restore.
+    async fn id(&self, client: &Client) -> ClientResult<String> {
+        let matching = self.matching(client).await?;
+        if matching.is_empty() && self.tenant.is_none() { Ok(self.name.clone()) } else { Ok(self.only(matching)?.id) }
+    }
+}
+
+/// Runs the command.
+pub async fn run(client: &Client, output: Output, command: TrashCommand) -> ClientResult<()> {
+    match command {
+        TrashCommand::List { tenant } => output.list(client.list(endpoints::ListTrash(TenantFilter::of(tenant))).await?, table),
+        TrashCommand::Restore(RestoreArguments { bucket, new_name: name }) => {
+            let request = endpoints::RestoreBucket(bucket.id(client).await?, TrashOwner::default(), RestoreBucket { name });
+            let bucket = client.call(request).await?;
+            output.result(&bucket, || render::buckets(std::slice::from_ref(&bucket)))
+        }
+        TrashCommand::Purge { bucket, confirmation } if confirmation.apply => {
+            purge(client, output, bucket.id(client).await?).await
+        }
+        TrashCommand::Purge { bucket, .. } => {
+            let found = bucket.only(bucket.matching(client).await?)?;
+            output.result(&found, || {
+                format!("{}\nThis bucket would be deleted for good. {NOT_APPLIED}", table(std::slice::from_ref(&found)))
+            })
+        }
+    }
+}
+
+/// The released `bucket purge` has no preview, so it keeps refusing a name.
+pub(super) async fn purge_by_id(client: &Client, output: Output, bucket: TrashedArguments) -> ClientResult<()> {
+    let (id, name) = (bucket.id(client).await?, bucket.name);
+    if id != name {
+        let message =
+            format!("this command takes an ID, and {name} is in the trash as {id}. Run `cairn admin trash purge {id}`.");
+        return Err(Failure::new(FailureCode::NotFound, message));
+    }
+    purge(client, output, id).await
+}
+
+async fn purge(client: &Client, output: Output, id: String) -> ClientResult<()> {
+    let done = client.call(endpoints::PurgeTrashedBucket(id.clone(), Empty {})).await?;
+    output.result(&done, || format!("Purged {id}. The deletion of its contents starts within ten minutes.\n"))
+}
+
+fn table(items: &[TrashedBucket]) -> String {
+    table_of(
+        items,
+        "The trash is empty.\n",
+        ["BUCKET", "TENANT", "OBJECTS", "SIZE", "DELETED (UTC)", "EXPIRES (UTC)", "ID"],
+        |item| {
+            let (objects, size, deleted) = (number(item.objects), bytes(item.total_bytes), minute(&item.deleted));
+            row([&item.name, &item.tenant, &objects, &size, &deleted, &minute(&item.expires), &item.id])
+        },
+    )
+}

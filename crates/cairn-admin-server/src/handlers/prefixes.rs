@@ -1,0 +1,54 @@
+//! The usage of a bucket by prefix.
+
+use std::collections::BTreeMap;
+
+use cairn_admin_api::{List, PrefixFilter, PrefixUsage, endpoints};
+use cairn_types::ObjectKey;
+use cairn_types::records::VersionRow;
+
+use super::buckets::find_bucket;
+use super::directory::find_tenant;
+use crate::Database;
+use crate::error::{ApiError, ApiResult};
+use crate::router::Routes;
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes.on(async |context, endpoints::GetPrefixUsage(name, query)| list(context.database()?, &name, query).await)
+}
+
+/// The versions of one key so far, which come newest first.
+#[derive(Default)]
+struct OfKey {
+    usage: PrefixUsage,
+    has_newer: bool,
+}
+
+impl OfKey {
+    fn add(&mut self, row: &VersionRow) {
+        match row {
+            VersionRow::Version(version) if self.has_newer => {
+                self.usage.noncurrent_versions += 1;
+                self.usage.noncurrent_bytes += version.summary.length;
+            }
+            VersionRow::Version(version) => (self.usage.objects, self.usage.object_bytes) = (1, version.summary.length),
+            VersionRow::Marker(_) => {}
+        }
+        self.has_newer = true;
+    }
+}
+
+async fn list(database: &Database, name: &str, filter: PrefixFilter) -> ApiResult<List<PrefixUsage>> {
+    let bucket = find_bucket(&database.store, &find_tenant(&database.store, filter.tenant.as_deref()).await?, name).await?.id;
+    let after = filter.after.as_deref().map(str::parse::<ObjectKey>).transpose();
+    let after = after.map_err(|_| ApiError::invalid("`after` must be the `next` value of a page of prefixes"))?;
+    let (store, parent) = (database.stores.get(bucket.database())?, filter.prefix.unwrap_or_default());
+    let page = store.fold_keys((bucket, parent.as_str()), after, |of_key: &mut OfKey, _, row| of_key.add(&row)).await?;
+    let mut sums = BTreeMap::<&str, PrefixUsage>::new();
+    for (key, of_key) in &page.entries {
+        let slash = key.as_str().strip_prefix(&parent).and_then(|rest| rest.find('/'));
+        let prefix = slash.map_or(parent.as_str(), |slash| &key.as_str()[..=parent.len() + slash]);
+        sums.entry(prefix).or_default().add(&of_key.usage);
+    }
+    let items = sums.into_iter().map(|(prefix, sum)| PrefixUsage { prefix: prefix.to_owned(), ..sum }).collect();
+    Ok(List { items, next: page.entries.last().filter(|_| page.is_truncated).map(|(key, _)| key.as_str().to_owned()) })
+}

@@ -1,0 +1,85 @@
+//! What all commands have in common: synonyms of the verbs, kinds of values, the layout of the help, and tips.
+//!
+//! `docs/reference/command-line.md` states the grammar, and the tests of this module enforce it (ADR 76).
+
+pub mod help;
+#[cfg(test)]
+mod tests;
+pub mod tips;
+
+use std::ffi::OsString;
+
+use cairn_admin_client::arguments;
+use clap::{Arg, ArgMatches, Command};
+
+/// The other words that each verb accepts, unless a sibling has taken them.
+const SYNONYMS: [(&str, &[&str]); 7] = [
+    ("create", &["add", "new"]),
+    ("list", &["ls"]),
+    ("show", &["info", "describe", "get"]),
+    ("set", &["update", "edit"]),
+    ("delete", &["remove", "rm"]),
+    ("status", &["info", "show"]),
+    ("stop", &["cancel"]),
+];
+
+/// Completes the commands that the arguments name, and reduces the others to their names, because the tree is large and every
+/// start of the binary copies it several times.
+pub fn for_arguments(command: Command, words: &[OsString]) -> Command {
+    let mut taken: Vec<String> = command.get_subcommands().flat_map(names).map(str::to_owned).collect();
+    let mut command = command.mut_args(|arg| if kind(&arg) == "BUCKET" { arg.value_parser(arguments::bucket) } else { arg });
+    for (verb, synonyms) in SYNONYMS {
+        if let Some(subcommand) = command.get_subcommands_mut().find(|subcommand| subcommand.get_name() == verb) {
+            let free: Vec<String> = synonyms.iter().map(ToString::to_string).filter(|word| !taken.contains(word)).collect();
+            taken.extend_from_slice(&free);
+            *subcommand = std::mem::take(subcommand).aliases(free);
+        }
+    }
+    command.mut_subcommands(|subcommand| {
+        if names(&subcommand).any(|name| words.iter().any(|word| word == name)) {
+            return for_arguments(subcommand, words);
+        }
+        let about = subcommand.get_about().cloned().unwrap_or_default();
+        Command::new(subcommand.get_name().to_owned())
+            .about(about)
+            .hide(subcommand.is_hide_set())
+            .display_order(subcommand.get_display_order())
+    })
+}
+
+fn names(command: &Command) -> impl Iterator<Item = &str> {
+    std::iter::once(command.get_name()).chain(command.get_all_aliases())
+}
+
+fn visible(command: &Command) -> impl Iterator<Item = &Command> {
+    command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set())
+}
+
+/// The name of an argument's value in the help, which says how it is parsed.
+fn kind(arg: &Arg) -> &str {
+    arg.get_value_names().and_then(<[_]>::first).map_or("", clap::builder::Str::as_str)
+}
+
+/// The innermost command that the arguments name, and its path, such as `cairn admin key`.
+fn invoked<'a>(root: &'a Command, words: &[OsString]) -> (&'a Command, String) {
+    let (mut command, mut path) = (root, root.get_name().to_owned());
+    for word in words.iter().skip(1) {
+        if let Some(subcommand) = command.find_subcommand(word) {
+            (command, path) = (subcommand, format!("{path} {}", subcommand.get_name()));
+        }
+    }
+    (command, path)
+}
+
+/// Checks the values that only the gateway interprets. The command reports the result in its output format, as the gateway would.
+pub fn invalid_value(command: &Command, matches: &ArgMatches) -> Option<String> {
+    if let Some((name, matches)) = matches.subcommand() {
+        return invalid_value(command.find_subcommand(name)?, matches);
+    }
+    command.get_arguments().find_map(|arg| {
+        matches.get_raw(arg.get_id().as_str())?.find_map(|value| {
+            let error = arguments::check(kind(arg), value.to_str()?).err()?;
+            Some(format!("invalid value {:?} for --{}: {error}", value.to_str()?, arg.get_long()?))
+        })
+    })
+}

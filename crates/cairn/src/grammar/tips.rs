@@ -1,0 +1,118 @@
+//! Adds the next step to a usage error: Cairn's command for a word of another product, or an example.
+
+use std::ffi::OsString;
+
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::{Command, Error};
+
+use super::help::{self, EXAMPLES, examples};
+use super::{invoked, visible};
+
+const PHRASES: &str = include_str!("phrases.txt");
+
+/// Options of other tools, after the option that does the same here.
+const OPTIONS: [(&str, &str); 10] = [
+    ("apply", "--yes -y --force -f --execute --commit"),
+    ("dry-run", "-n --preview --plan --fake"),
+    ("size", "--max-size --quota --hard"),
+    ("objects", "--max-objects"),
+    ("versioning", "--with-versioning --versioned"),
+    ("read-only", "--read --ro"),
+    ("expire", "--expire-days --expiry-days --days --older-than"),
+    ("expires", "--expiry --expiry-duration --expires-in --ttl"),
+    ("description", "--name --comment"),
+    ("headers", "--verbose -v"),
+];
+
+/// Each phrase with its advice, which is the start of an example or a sentence.
+pub(super) fn phrases() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let lines = PHRASES.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once(" = "));
+    lines.flat_map(|(phrases, advice)| phrases.split(", ").map(move |phrase| (phrase, advice)))
+}
+
+/// Improves an error of clap.
+pub fn improve(mut error: Error, root: &Command, words: &[OsString]) -> Error {
+    let (command, path) = invoked(root, words);
+    let example = examples(&path).next().map(|line| format!("for example: {line}"));
+    let tips: Vec<String> = match error.kind() {
+        ErrorKind::MissingSubcommand | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+            // With options or their defaults, clap would only list the names, and every synonym among them.
+            let bare = help::decorate(root.clone(), words).try_get_matches_from(path.split(' ').chain(["-h"]));
+            return bare
+                .err()
+                .map_or(error, |help| Error::raw(ErrorKind::MissingSubcommand, format!("name a command\n\n{help}")));
+        }
+        ErrorKind::InvalidSubcommand => {
+            let unknown = error.get(ContextKind::InvalidSubcommand).map(ToString::to_string).unwrap_or_default();
+            let rest = words.iter().filter_map(|word| word.to_str()).skip_while(|word| *word != unknown);
+            let before = &words[..words.iter().position(|word| *word == *unknown).unwrap_or(words.len())];
+            let (command, path) = invoked(root, before);
+            // clap also suggests hidden commands, some of which act without a preview.
+            error.remove(ContextKind::SuggestedSubcommand);
+            vec![for_command(command, &path, &rest.collect::<Vec<_>>().join(" ").to_lowercase())]
+        }
+        ErrorKind::UnknownArgument => {
+            let unknown = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
+            let tip = for_option(command, &unknown);
+            if tip.is_some() {
+                error.remove(ContextKind::SuggestedArg);
+            }
+            tip.into_iter().chain(example).collect()
+        }
+        ErrorKind::MissingRequiredArgument => example.into_iter().collect(),
+        _ => Vec::new(),
+    };
+    if !tips.is_empty() {
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(tips.into_iter().map(Into::into).collect()));
+    }
+    error
+}
+
+/// Leaves out the words that other products do not have in the same place.
+fn essential(line: &str) -> Vec<&str> {
+    line.split(' ').skip_while(|word| ["cairn", "admin"].contains(word)).collect()
+}
+
+/// `rest` starts with the word that `command` does not know.
+fn for_command(command: &Command, path: &str, rest: &str) -> String {
+    let line = format!("{path} {rest}");
+    let (typed, known) = (essential(&line), essential(path).len());
+    let shared = |other: &str| {
+        essential(other)
+            .iter()
+            .zip(&typed)
+            .take_while(|(word, typed)| word == typed || typed.strip_suffix('s') == Some(**word))
+            .count()
+    };
+    let phrase =
+        phrases().filter(|(phrase, _)| shared(phrase) == essential(phrase).len()).max_by_key(|(phrase, _)| shared(phrase));
+    if let Some((_, advice)) = phrase.filter(|(phrase, _)| shared(phrase) > known) {
+        return examples(advice).next().map_or_else(|| advice.to_owned(), |example| format!("try: {example}"));
+    }
+    // The command exists with or without `admin`, or in the singular.
+    if let Some(example) = EXAMPLES.lines().rev().max_by_key(|example| shared(example)).filter(|example| shared(example) > known)
+    {
+        return format!("try: {example}");
+    }
+    let (unknown, names) = (rest.split(' ').next().unwrap_or_default(), || visible(command).map(Command::get_name));
+    match cairn_config::suggest::nearest(unknown, names()) {
+        Some(name) => format!("did you mean `{path} {name}`?"),
+        None => format!("`{path}` has these commands: {}", names().collect::<Vec<_>>().join(", ")),
+    }
+}
+
+fn for_option(command: &Command, unknown: &str) -> Option<String> {
+    let has = |long: &str| command.get_arguments().any(|arg| arg.get_long() == Some(long));
+    if let Some((long, _)) = OPTIONS.iter().find(|(long, others)| has(long) && others.split(' ').any(|other| other == unknown)) {
+        return Some(format!("here that is --{long}"));
+    }
+    let tip = match unknown {
+        "--apply" | "--confirm" | "--yes" | "--force" if !command.has_subcommands() => "this command needs no confirmation",
+        "--dry-run" if !command.has_subcommands() => "this command has no preview",
+        "--bucket" if command.get_positionals().any(|arg| super::kind(arg) == "BUCKET") => "name the bucket without --bucket",
+        "--public" => "`cairn admin bucket publish` makes a bucket public",
+        "--lifecycle" | "--expire" if has("versioning") => "`cairn admin lifecycle set` expires objects",
+        _ => return None,
+    };
+    Some(tip.to_owned())
+}
