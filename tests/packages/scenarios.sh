@@ -20,10 +20,10 @@ tour() {
     cairn --version
     cairn admin zone wait --timeout 2m
     block tour | tee printed
-    grep -x 'Hello, Cairn' printed
+    grep -x 1000000 printed
     export AWS_SHARED_CREDENTIALS_FILE=$PWD/cairn-data/root-credentials
-    [ "$(s3 cp s3://first/again.txt -)" = 'Still here' ]
-    # The tour's objects are stored inline. This one reaches the chunk stores.
+    [ "$(s3 cp s3://first/hello.txt -)" = 'Hello, Cairn' ]
+    # Unlike the tour's objects, this one takes a multipart upload.
     head -c 20M /dev/urandom >large
     s3 cp --quiet large s3://first/large
     s3 cp s3://first/large - | cmp - large

@@ -73,6 +73,11 @@ fn paste(suite: &mut Suite<'_, '_>, aws: &Path, variables: &[(&str, &str)], tour
     ensure!(!printed.to_lowercase().contains("secret"), "a command printed a secret");
     ensure!(std::fs::read_to_string(suite.scratch.join("buckets"))?.trim() == "first", "there is a bucket other than `first`");
     ensure!(std::fs::read_to_string(downloaded.join("hello.txt"))? == "Hello, Cairn\n", "hello.txt is not what was uploaded");
+    if tour.is_some() {
+        let numbers = downloaded.join("numbers.txt");
+        check_rebuilt(&std::fs::read_to_string(&numbers)?, &directory.join("cairn-data/gland"))?;
+        std::fs::remove_file(numbers)?;
+    }
     for object in std::fs::read_dir(&downloaded)? {
         // An object whose content appears in the pasted commands cannot have come from the data directory.
         let object = object?.path();
@@ -80,6 +85,14 @@ fn paste(suite: &mut Suite<'_, '_>, aws: &Path, variables: &[(&str, &str)], tour
             std::fs::read_to_string(&object).is_ok_and(|text| pasted.contains(&format!("echo '{}'", text.trim_end())));
         ensure!(is_literal, "{} was uploaded from a local file", object.display());
     }
+    Ok(())
+}
+
+/// Checks the tour's large object, and that its data is back in the zone that the tour has deleted.
+fn check_rebuilt(numbers: &str, zone: &Path) -> anyhow::Result<()> {
+    ensure!(numbers.lines().eq((1..=1_000_000).map(|number| number.to_string())), "numbers.txt is not what was uploaded");
+    let search = Command::new("grep").args(["-rqax", "999999"]).arg(zone).status()?;
+    ensure!(search.success(), "the rebuilt zone lacks the end of numbers.txt");
     Ok(())
 }
 

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use anyhow::Context as _;
 
-use super::figures::{Ratio, Row, Run};
+use super::figures::{Ratio, Run};
 
 const WIDTH: f64 = 800.0;
 /// The left and right edges of the plot.
@@ -41,7 +41,8 @@ impl Scale {
 /// An SVG document. It has its own background, so that a dark theme does not hide the text.
 pub fn svg(run: &Run) -> anyhow::Result<String> {
     let tables = run.tables();
-    let scale = Scale::around(tables.iter().flat_map(|(_, table)| &table.rows).flat_map(Row::ratios));
+    let ratios = tables.iter().flat_map(|&(_, table)| table.rows.iter().flat_map(move |row| table.ratios(row)));
+    let scale = Scale::around(ratios.flatten());
     let mut legend: Vec<&String> = Vec::new();
     let (mut body, mut y) = (String::new(), 50.0);
     for (setup, table) in tables {
@@ -59,7 +60,8 @@ pub fn svg(run: &Run) -> anyhow::Result<String> {
             }
             writeln!(body, r#"<text x="20" y="{}">{}</text>"#, y + height / 2.0 + 4.0, row.title)?;
             let mut middle = y + 9.0;
-            for (peer, ratio) in table.peers.iter().zip(row.ratios()) {
+            for (peer, ratio) in table.peers.iter().zip(table.ratios(row)) {
+                let Some(ratio) = ratio else { continue };
                 legend.extend((!legend.contains(&peer)).then_some(peer));
                 let colour = legend.iter().zip(COLOURS).find(|(name, _)| **name == peer).context("too many peers")?.1;
                 let [median, least, most] = [ratio.median, ratio.least, ratio.most].map(|ratio| scale.x(ratio));
@@ -84,7 +86,7 @@ pub fn svg(run: &Run) -> anyhow::Result<String> {
     Ok(format!(
         r##"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}" font-family="sans-serif" font-size="12">
 <rect width="{WIDTH}" height="{height}" fill="#fff"/>
-<text x="10" y="22" font-size="14">Cairn's rate over each peer's, with the range of the rounds. Above 1×, Cairn is faster.</text>
+<text x="10" y="22" font-size="14">Cairn's rate ÷ each peer's, with the range of the rounds. Above 1×, Cairn is faster.</text>
 {body}</svg>
 "##
     ))

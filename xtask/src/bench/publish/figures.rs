@@ -86,12 +86,18 @@ impl Table {
         })
     }
 
+    /// A row's ratio to each peer, or `None` where it is not published. Garage does not set `TCP_NODELAY`, so the rates of its
+    /// small requests measure delayed acknowledgements, also between its nodes.
+    pub fn ratios(&self, row: &Row) -> impl Iterator<Item = Option<Ratio>> {
+        let is_large = row.title.contains(" MiB");
+        self.peers.iter().zip(row.ratios()).map(move |(peer, ratio)| (is_large || peer != Peer::Garage.title()).then_some(ratio))
+    }
+
     /// The case and the peer with the lowest median ratio.
     pub fn weakest(&self) -> Option<(&Row, &str, Ratio)> {
-        let ratios = self
-            .rows
-            .iter()
-            .flat_map(|row| self.peers.iter().zip(row.ratios()).map(move |(peer, ratio)| (row, peer.as_str(), ratio)));
+        let ratios = self.rows.iter().flat_map(|row| {
+            self.peers.iter().zip(self.ratios(row)).filter_map(move |(peer, ratio)| Some((row, peer.as_str(), ratio?)))
+        });
         ratios.min_by(|one, other| one.2.median.total_cmp(&other.2.median))
     }
 }

@@ -4,7 +4,8 @@ use std::fmt::Write as _;
 
 use anyhow::Context as _;
 
-use super::figures::{Row, Run, Table};
+use super::figures::{Run, Table};
+use crate::bench::peers::Peer;
 use crate::bench::report::{median, shown};
 
 /// The rows of the README.
@@ -15,11 +16,12 @@ impl Table {
     pub fn markdown(&self) -> String {
         let has_requests = self.rows.iter().any(|row| row.p99_ms.is_some());
         let own: &[&str] = if has_requests { &["Operation", "Requests/s", "p99 ms"] } else { &["Workload", "Seconds"] };
-        let head = own.iter().map(|&name| name.to_owned()).chain(self.peers.iter().map(|peer| format!("Rate over {peer}")));
+        let head = own.iter().map(|&name| name.to_owned()).chain(self.peers.iter().map(|peer| format!("vs {peer}")));
         let rows = self.rows.iter().map(|row| {
             let rate = median(row.cairn.clone());
             let own = if has_requests { vec![rate, row.p99_ms] } else { vec![rate.map(f64::recip)] };
-            std::iter::once(row.title.clone()).chain(own.into_iter().map(shown)).chain(cells(row)).collect()
+            let ratios = self.ratios(row).map(|ratio| ratio.map(|ratio| ratio.to_string()).unwrap_or_default());
+            std::iter::once(row.title.clone()).chain(own.into_iter().map(shown)).chain(ratios).collect()
         });
         let mut text = grid(&head.collect::<Vec<_>>(), rows);
         for (peer, count) in &self.failed {
@@ -29,44 +31,37 @@ impl Table {
     }
 }
 
-/// The build, the machine and the weakest case of each table.
+/// The build and the machine.
 pub fn summary(run: &Run) -> String {
     let rounds = run.embedded.rows.first().map_or(0, |row| row.cairn.len());
     let Run { version, machine, seconds, .. } = run;
     let large = run.large_get_seconds.map(|seconds| format!(", or {seconds} s for GETs of 10 MiB")).unwrap_or_default();
-    format!(
-        "The run measured `{version}` in {rounds} rounds of {seconds} s{large}.\nThe machine had {machine}.\n\n{}",
-        weakest(run)
-    )
+    format!("The run measured `{version}` in {rounds} rounds of {seconds} s{large}.\nThe machine had {machine}.\n")
 }
 
-/// A few rows of both modes, and the weakest case of each table.
+/// A few medians of both modes, and the weakest case of the whole run.
 pub fn readme(run: &Run) -> anyhow::Result<String> {
-    let mut head = vec!["Operation".to_owned(), "Requests/s".to_owned()];
-    head.extend(run.embedded.peers.iter().map(|peer| format!("Over {peer}")));
-    head.extend(run.clustered.peers.iter().map(|peer| format!("In three datacentres, over {peer}")));
+    let columns = [
+        ("Embedded", &run.embedded, Peer::MinIo),
+        ("Embedded", &run.embedded, Peer::SeaweedFs),
+        ("Clustered", &run.clustered, Peer::SeaweedFs),
+    ];
+    let mut head = vec!["Operation".to_owned()];
+    head.extend(columns.map(|(mode, _, peer)| format!("{mode} vs {}", peer.title())));
     let mut rows = Vec::new();
     for title in HEADLINES {
-        let [embedded, clustered] = [&run.embedded, &run.clustered].map(|table| table.rows.iter().find(|row| row.title == title));
-        let (embedded, clustered) = embedded.zip(clustered).with_context(|| format!("the run has no {title}"))?;
-        let own = [title.to_owned(), shown(median(embedded.cairn.clone()))];
-        rows.push(own.into_iter().chain(cells(embedded)).chain(cells(clustered)).collect());
-    }
-    Ok(format!("{}\n{}", grid(&head, rows), weakest(run)))
-}
-
-fn weakest(run: &Run) -> String {
-    let mut text = "These are the weakest cases:\n\n".to_owned();
-    for (setup, table) in run.tables() {
-        if let Some((row, peer, ratio)) = table.weakest() {
-            let _ = writeln!(text, "- {setup}: {}, at {ratio} times the rate of {peer}.", row.title);
+        let mut cells = vec![title.to_owned()];
+        for (_, table, peer) in columns {
+            let row = table.rows.iter().find(|row| row.title == title).with_context(|| format!("the run has no {title}"))?;
+            let column = table.peers.iter().position(|name| name == peer.title());
+            let ratio = column.and_then(|column| table.ratios(row).nth(column)?).context("the run lacks a peer")?;
+            cells.push(format!("{:.1}×", ratio.median));
         }
+        rows.push(cells);
     }
-    text
-}
-
-fn cells(row: &Row) -> impl Iterator<Item = String> {
-    row.ratios().map(|ratio| ratio.to_string())
+    let weakest = run.tables().into_iter().filter_map(|(_, table)| table.weakest());
+    let (row, peer, ratio) = weakest.min_by(|one, other| one.2.median.total_cmp(&other.2.median)).context("the run is empty")?;
+    Ok(format!("{}\nThe weakest case is {}, at {:.1}× the rate of {peer}.\n", grid(&head, rows), row.title, ratio.median))
 }
 
 fn grid(head: &[String], rows: impl IntoIterator<Item = Vec<String>>) -> String {
