@@ -24,7 +24,8 @@ fn describe(cairn: &Path, words: &[&str], inherited: &[String], sections: &mut V
     let own: Vec<&str> = groups.iter().filter(|group| !inherited.contains(group)).map(String::as_str).collect();
     let (level, name) = ("#".repeat(words.len().clamp(2, 3)), [&["cairn"][..], words].concat().join(" "));
     sections.push(format!("{level} {name}\n\n```text\n{}\n```", own.join("\n\n")));
-    let listed = groups.iter().filter_map(|group| group.strip_prefix("Commands:\n")).flat_map(str::lines);
+    let headed = groups.iter().filter_map(|group| group.split_once('\n'));
+    let listed = headed.filter(|(heading, _)| heading.to_lowercase().ends_with("commands:")).flat_map(|(_, list)| list.lines());
     for word in listed.filter_map(|line| line.strip_prefix("  ")?.split(' ').next()).filter(|word| !["", "help"].contains(word)) {
         describe(cairn, &[words, &[word]].concat(), &groups, sections)?;
     }

@@ -1,4 +1,4 @@
-//! Derives the site's sidebar from the tables in `docs/README.md`, so that there is one list of pages.
+//! Derives the site's sidebar from the lists in `docs/README.md`, so that there is one list of pages.
 
 use std::collections::BTreeSet;
 
@@ -8,11 +8,11 @@ use super::{Pages, links};
 
 const INDEX: &str = "docs/README.md";
 
-/// Returns mdBook's `SUMMARY.md`. The first link of a table row is a chapter, and the pages that have no row of their own go
+/// Returns mdBook's `SUMMARY.md`. The first link of a row is a chapter, and the pages that have no row of their own go
 /// below the row that links to them or to their directory. A directory gets a page that lists its pages.
 pub fn summary(pages: &mut Pages, references: &[&str]) -> anyhow::Result<String> {
     let index = pages.get(INDEX).context("the index is missing")?.clone();
-    let rows = || index.lines().filter(|line| line.starts_with("| ["));
+    let rows = || index.lines().filter(|line| line.starts_with("- ["));
     let mut listed: BTreeSet<String> = rows().filter_map(|row| links(INDEX, row).next()).collect();
     listed.extend(["README.md", INDEX].iter().chain(references).map(|&path| path.to_owned()));
     let mut lines = vec!["[Cairn](README.md)".to_owned(), format!("[All pages]({INDEX})")];
@@ -23,7 +23,7 @@ pub fn summary(pages: &mut Pages, references: &[&str]) -> anyhow::Result<String>
                 lines.extend(references.iter().map(|path| entry(pages, path, "")));
             }
         }
-        let Some((name, _)) = line.strip_prefix("| [").and_then(|rest| rest.split_once(']')) else { continue };
+        let Some((name, _)) = line.strip_prefix("- [").and_then(|rest| rest.split_once(']')) else { continue };
         let mut chapter = links(INDEX, line).next().with_context(|| format!("this row links to no page: {line}"))?;
         let directory = format!("{}/", chapter.trim_end_matches("/README.md"));
         let within = pages.keys().filter(|path| path.starts_with(&directory)).cloned();
@@ -55,8 +55,7 @@ mod tests {
 
     #[test]
     fn every_page_is_in_the_sidebar_once() {
-        let index =
-            "## Use\n| [One](one.md) | With [two](two.md#a) and [records](adr/1.md) |\n| [Records](adr) | [One](one.md) |";
+        let index = "## Use\n- [One](one.md): with [two](two.md#a) and [records](adr/1.md)\n- [Records](adr): [One](one.md)";
         let named = [("README.md", ""), (INDEX, index), ("docs/one.md", ""), ("docs/two.md", "# Two")];
         let records = [("docs/adr/1.md", "# First"), ("docs/adr/2.md", "# Second")];
         let mut pages: Pages = named.iter().chain(&records).map(|&(path, text)| (path.to_owned(), text.to_owned())).collect();
