@@ -32,6 +32,7 @@ pub const THREE_NODES: &[&Tool] = &[
     &provision::SEAWEEDFS_LARGE_DISK,
     &provision::WGET,
     &provision::POSTGRESQL,
+    &provision::POSTGRESQL_18,
     &provision::LIBPQ,
     &provision::BARMAN,
     &provision::HAPROXY,
@@ -135,10 +136,10 @@ pub fn one_node(context: &mut Context<'_>) -> anyhow::Result<()> {
     Selection::of(&["kubernetes/test_pods.py"]).run(context, command.args(["--", "python"]))
 }
 
-/// The unit tests of the chart's backup reporter.
+/// The unit tests of the chart's backup reporter and WAL lookup.
 pub fn backup_reporter(context: &mut Context<'_>) -> anyhow::Result<()> {
     let mut python = Command::new(provision::BOTO3.program(&context.workspace.tools()));
-    Selection::of(&["kubernetes/test_report_backup.py"]).run(context, &mut python)
+    Selection::of(&["kubernetes/test_report_backup.py", "kubernetes/test_wal_lookup.py"]).run(context, &mut python)
 }
 
 /// Runs each scenario of a file below `tests` on a new cluster with three nodes.
@@ -190,7 +191,9 @@ fn cluster(context: &Context<'_>, nodes: Nodes, logs: &Path) -> anyhow::Result<C
     }
     let installed = context.workspace.tools();
     let scripts = context.workspace.root().join("tests/kubernetes");
-    let directories = tools(nodes).iter().map(|tool| tool.program(&installed).with_file_name(""));
+    // PostgreSQL 18 only goes into an image, and its directory has another `openssl`.
+    let on_path = tools(nodes).iter().filter(|tool| tool.name != provision::POSTGRESQL_18.name);
+    let directories = on_path.map(|tool| tool.program(&installed).with_file_name(""));
     let path = directories.filter(|path| path.starts_with(&installed)).chain(std::env::split_paths("/usr/sbin:/usr/bin"));
     let mut command = Command::new(provision::BOTO3.program(&installed));
     command
@@ -205,6 +208,7 @@ fn cluster(context: &Context<'_>, nodes: Nodes, logs: &Path) -> anyhow::Result<C
         .env("CAIRN_TEST_BINARY", context.cairn())
         .env("CAIRN_TEST_BARMAN_CLOUD", provision::BARMAN_CLOUD_MANAGER.program(&installed))
         .env("CAIRN_TEST_BARMAN_CLOUD_CRDS", provision::BARMAN_CLOUD_CRDS.program(&installed))
+        .env("CAIRN_TEST_POSTGRESQL_18", provision::POSTGRESQL_18.program(&installed))
         .env("CAIRN_TEST_COSI_CRDS", provision::COSI_CRDS.program(&installed))
         .env("CAIRN_TEST_COSI_PROTO", provision::COSI_PROTO.program(&installed))
         .env("CAIRN_TEST_CLOUDNATIVEPG", provision::CLOUDNATIVEPG_MANIFEST.program(&installed));

@@ -17,7 +17,47 @@ pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result
     suite.check("the backup plugin gets the settings of the built-in backup", |suite| settings(fixture, suite))?;
     suite.check("the backup plugin must be installed, and restores with the lost Cluster's image", |suite| {
         installation(fixture, suite)
+    })?;
+    suite.check("two major versions of PostgreSQL never share an archive", |suite| {
+        major_upgrade(fixture, suite, "plugin", "/spec/plugins/0/parameters/serverName")?;
+        major_upgrade(fixture, suite, "barmanObjectStore", "/spec/backup/barmanObjectStore/serverName")
     })
+}
+
+/// `server_name` points to the directory in a Cluster with this backup method.
+fn major_upgrade(fixture: &Fixture, suite: &mut Suite<'_, '_>, method: &str, server_name: &str) -> anyhow::Result<()> {
+    let namespace = format!("major-{}", method.to_lowercase());
+    let cluster = "clusters.postgresql.cnpg.io cairn-catalog";
+    let upgrade = |major: u8, suffix: &str| {
+        format!(
+            "helm upgrade --install cairn chart --namespace {namespace} --create-namespace --values chart/ci/routes-values.yaml \
+             --set admin.tlsSecret=admin,crd.install=false,operator.enabled=false,{VALUES}.backup.method={method} \
+             --set {VALUES}.spec.imageName=registry.example:5000/postgresql:{major}.1,{VALUES}.backup.serverNameSuffix={suffix}"
+        )
+    };
+    let set_healthy = |major: u8| {
+        let data = json!({ "image": "any", "majorVersion": major });
+        let patch = json!({ "status": { "phase": "Cluster in healthy state", "pgDataImageInfo": data } });
+        format!("kubectl --namespace {namespace} patch {cluster} --subresource=status --type=merge --patch '{patch}'")
+    };
+    fixture.shell(suite, &upgrade(17, ""))?;
+    suite.fails_with(&mut fixture.command(suite, &upgrade(18, "pg18")), "is not healthy")?;
+    // A Cluster of an older chart has no annotation.
+    fixture.shell(suite, &format!("{}\nkubectl --namespace {namespace} annotate {cluster} cairn/archives-", set_healthy(17)))?;
+    suite.fails_with(&mut fixture.command(suite, &upgrade(18, "")), "would overwrite")?;
+    // The first attempt is cancelled before pg_upgrade has finished.
+    fixture.shell(suite, &[upgrade(18, "pg18"), upgrade(17, ""), upgrade(18, "pg18"), set_healthy(18)].join("\n"))?;
+    expect(&fixture.get(suite, &namespace, cluster)?, server_name, "cairn-catalog-pg18")?;
+    let restore = format!(",gateway.replicas=0,{VALUES}.name=catalog-2,{VALUES}.restore.from=cairn-catalog");
+    for (mistake, cause) in [
+        (upgrade(18, ""), "would overwrite"),
+        (upgrade(17, ""), "only a restore"),
+        (upgrade(18, "") + &restore, "need PostgreSQL 17"),
+        (upgrade(17, "pg18") + &restore, "need PostgreSQL 18"),
+    ] {
+        suite.fails_with(&mut fixture.command(suite, &mistake), cause)?;
+    }
+    fixture.shell(suite, &(upgrade(17, "") + &restore)).map(drop)
 }
 
 fn settings(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
@@ -84,14 +124,14 @@ fn installation(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<
     let image = POSTGRESQL_IMAGE.replace("system", "standard");
     expect(&fixture.get(suite, NAMESPACE, &format!("{cluster} cairn-catalog"))?, "/spec/imageName", image)?;
     let restore = format!(
-        "{upgrade},{VALUES}.spec.imageName=older:16
+        "{upgrade},{VALUES}.spec.imageName=older:18
          {kubectl} delete {cluster} cairn-catalog
          {upgrade},gateway.replicas=0,{VALUES}.name=catalog-2,{VALUES}.restore.from=cairn-catalog
          {kubectl} delete deployment operator"
     );
     fixture.shell(suite, &restore)?;
     let restored = fixture.get(suite, NAMESPACE, &format!("{cluster} catalog-2"))?;
-    expect(&restored, "/spec/imageName", "older:16")?;
+    expect(&restored, "/spec/imageName", "older:18")?;
     let source = json!({ "barmanObjectName": "catalog-2-restore", "serverName": "cairn-catalog" });
     expect(&restored, "/spec/externalClusters/0/plugin/parameters", source)?;
     expect(&fixture.get(suite, NAMESPACE, "objectstores catalog-2-restore")?, "/spec/configuration/wal/maxParallel", 8)?;

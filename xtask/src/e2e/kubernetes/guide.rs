@@ -7,6 +7,9 @@ use super::fixture::{self, Fixture};
 use super::{configuration, status};
 use crate::pages::Kind;
 
+/// The suites with three nodes run these blocks.
+const NEED_PODS: [&str; 3] = ["prepare CloudNativePG", "upgrade PostgreSQL", "drain a node"];
+
 /// Runs the shell blocks of the Kubernetes pages verbatim.
 pub fn scenario(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     let blocks =
@@ -28,8 +31,7 @@ pub fn scenario(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<
     for block in blocks {
         match block.kind {
             Kind::Run(name) if name.starts_with("settings") => settings.push_str(&block.text),
-            // The suites with three nodes run the blocks that need pods.
-            Kind::Run(name) if name != status::HEALTH && name != "drain a node" && !name.starts_with("prepare") => {
+            Kind::Run(name) if name != status::HEALTH && !NEED_PODS.contains(&name.as_str()) => {
                 suite.context.say(&format!("running the block {name:?}"))?;
                 let mut command = fixture.command(suite, &format!("{settings}{}", block.text));
                 suite.output(command.env("RCLONE_CA_CERT", &authority))?;

@@ -53,6 +53,8 @@ const EXPECTED: &[(&str, &str, &str, &str)] = &[
     ("clusters", "Cluster", "/spec/backup/barmanObjectStore/wal/encryption", "AES256"),
     ("clusters", "Cluster", "/spec/backup/retentionPolicy", "14d"),
     ("clusters", "Cluster", "/spec/backup/volumeSnapshot/className", "snapshots"),
+    ("clusters", "Cluster", "/spec/projectedVolumeTemplate/sources/0/configMap/name", "check-cairn-wal-lookup"),
+    ("clusters", "ConfigMap", "/metadata/name", "check-cairn-wal-lookup"),
     ("clusters", "ScheduledBackup", "/spec/schedule", "0 0 2 * * *"),
     ("clusters", "Deployment", "/spec/template/spec/containers/0/command/2", "s3://backups/cairn/check-cairn-catalog"),
     ("routes", "HTTPRoute", "/spec/hostnames/2", "*.web.example"),
@@ -100,6 +102,7 @@ const REFUSED: &[(&str, &str)] = &[
     ("clusters.cloudNativePG.backup.endpoint=backups.example", "not a URL"),
     ("clusters.cloudNativePG.backup.endpoint=https://s3.example", "is this store"),
     ("clusters.cloudNativePG.backup.schedule=0 0 2 * * *", "five fields"),
+    ("clusters.cloudNativePG.backup.serverNameSuffix=pg/18", "not a name"),
     ("clusters.cloudNativePG.backup.retention=14", "days or weeks"),
     ("clusters.cloudNativePG.spec.backup.barmanObjectStore.serverName=own", "conflicts with"),
     ("clusters.cloudNativePG.spec.imageName=registry.example/cloudnative-pg/postgresql:18-minimal-trixie", "needs barman-cloud"),
@@ -280,11 +283,11 @@ fn primary_wait(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> 
     ensure!(help.contains("10s to 10m"), "the gateway's range for {PRIMARY_WAIT} differs from the chart's");
     let ingress = "ingress.enabled=true,ingress.hosts={s3.example}";
     for (example, settings, wait, shutdown_ms, grace_period, proxy_timeout) in [
-        ("trial", "", Some("120s"), Some("120000"), 150, "300"),
-        ("trial", "clusters.postgresql.primaryWait=9m30s", Some("570s"), Some("570000"), 600, "600"),
-        ("trial", "gateway.environment.CAIRN_POSTGRESQL_PRIMARY_WAIT=5m", Some("5m"), Some("300000"), 330, "330"),
-        ("trial", "gateway.environment.CAIRN_SHUTDOWN_TIMEOUT_MS=3000000", Some("120s"), Some("3000000"), 3030, "300"),
-        ("existing", "", None, None, 60, "300"),
+        ("trial", "", Some("120s"), Some("120000"), 165, "300"),
+        ("trial", "clusters.postgresql.primaryWait=9m30s", Some("570s"), Some("570000"), 615, "600"),
+        ("trial", "gateway.environment.CAIRN_POSTGRESQL_PRIMARY_WAIT=5m", Some("5m"), Some("300000"), 345, "330"),
+        ("trial", "gateway.environment.CAIRN_SHUTDOWN_TIMEOUT_MS=3000000", Some("120s"), Some("3000000"), 3045, "300"),
+        ("existing", "", None, None, 75, "300"),
     ] {
         let manifests = Manifests::of_example(fixture, suite, example, &format!("{ingress},{settings}"))?;
         let gateway = manifests.get("Deployment", "-geneva")?;
