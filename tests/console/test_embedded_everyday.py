@@ -131,12 +131,12 @@ class Tasks(BrowserTest):
 
     @extended
     def test_an_administrator_finds_what_uses_the_space(self) -> None:
-        self.gateway.versioned_bucket("roomy", "a", "small/a", "video/raw/b")
-        self.gateway.put("roomy", "video/raw/b", "video/c", body=bytes(1024))
+        self.gateway.versioned_bucket("spacious", "a", "small/a", "video/raw/b")
+        self.gateway.put("spacious", "video/raw/b", "video/c", body=bytes(1024))
         self.sign_in_as_administrator()
         self.follow("Usage")
         self.check_page("usage")
-        self.follow("roomy")
+        self.follow("spacious")
         self.follow("Folder sizes")
         self.check_page("closed-bucket")
         self.save("Open read-only")

@@ -102,7 +102,8 @@ class People(PersonTest):
 
     def test_a_tenant_administrator_switches_tenant_and_loses_the_role_with_its_line(self) -> None:
         self.sign_on("lead", "/admin/usage")
-        self.assertEqual(["Buckets", "Connect", "Usage", "Trash", "Keys", "Users", "Live requests", "History", "Queues"], self.links())
+        links = ["Buckets", "Connect", "Usage", "Trash", "Keys", "Users", "Live requests", "History", "Queues"]
+        self.assertEqual(links, self.links())
         self.sees("<b>léad</b>")
         self.check_page("tenant-usage")
         self.assertIn('href="/buckets/results"', html.unescape(self.send("/admin/buckets/lab/results").text))
