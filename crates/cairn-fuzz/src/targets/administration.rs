@@ -1,6 +1,8 @@
 //! The admin API's requests, and the files and addresses that administrators write.
 
 use cairn::fuzz;
+use cairn_s3::parse_balancer;
+use cairn_store::directory::TenantNames;
 
 use crate::{Memory, Part, Target};
 
@@ -16,6 +18,9 @@ const PARTS: &[Part] = &[
     Part { name: "option_value", run: fuzz::option_value, seeds: option_seeds, memory: Memory::PerByte(256) },
     Part { name: "certificate", run: fuzz::certificate, seeds: certificate_seeds, memory: Memory::PerByte(8) },
     Part { name: "source_listing", run: cairn_remote::fuzz_listing, seeds: listing_seeds, memory: Memory::PerByte(1024) },
+    Part { name: "selection", run: fuzz::selection, seeds: selection_seeds, memory: Memory::PerByte(1024) },
+    Part { name: "balancer", run: balancer, seeds: balancer_seeds, memory: Memory::PerByte(64) },
+    Part { name: "deleted_tenant", run: deleted_tenant, seeds: || vec![b"#17".to_vec()], memory: Memory::PerByte(64) },
 ];
 
 const HEX: &str = "0f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0";
@@ -23,6 +28,29 @@ const BASE64: &str = "q83vEjRWeJCrze8SNFZ4kKvN7xI0VniQq83vEjRWeJA=";
 
 fn owned<const COUNT: usize>(texts: [String; COUNT]) -> Vec<Vec<u8>> {
     texts.map(String::into_bytes).to_vec()
+}
+
+/// The network of a load balancer never has every address, and survives a round trip.
+fn balancer(input: &[u8]) {
+    if let Ok(network) = parse_balancer(&String::from_utf8_lossy(input)) {
+        assert_ne!(network.prefix_len(), 0);
+        assert_eq!(parse_balancer(&network.to_string()), Ok(network));
+    }
+}
+
+fn balancer_seeds() -> Vec<Vec<u8>> {
+    owned(["10.0.9.10", "10.0.9.0/24", "2001:db8::/32", "::ffff:10.0.0.0/104", "0.0.0.0/0"].map(str::to_owned))
+}
+
+fn deleted_tenant(input: &[u8]) {
+    if let Some(id) = TenantNames::parse_unknown(&String::from_utf8_lossy(input)) {
+        assert_eq!(TenantNames::parse_unknown(&TenantNames::unknown(id)), Some(id));
+    }
+}
+
+fn selection_seeds() -> Vec<Vec<u8>> {
+    let filter = r#"{"bucket":"b","prefix":"a/","operations":["s3:getobject","Rewind"],"statuses":["403","5xx","errors"]}"#;
+    owned([filter, r#"{"statuses":["4XX"]}"#, "9f.1-2.ab-0", "0.u.00ff", "1.c."].map(str::to_owned))
 }
 
 fn listing_seeds() -> Vec<Vec<u8>> {
@@ -69,7 +97,7 @@ fn root_key_seeds() -> Vec<Vec<u8>> {
     ])
 }
 
-/// The configuration files in the documentation.
+/// The configuration files in the documentation, and a line of `mountinfo`.
 fn configuration_seeds() -> Vec<Vec<u8>> {
     let pages = [
         include_str!("../../../../docs/reference/configuration.md"),
@@ -77,11 +105,14 @@ fn configuration_seeds() -> Vec<Vec<u8>> {
         include_str!("../../../../docs/how-to/manual-setup.md"),
     ];
     let blocks = pages.into_iter().flat_map(|page| page.split("```toml\n").skip(1));
-    blocks.filter_map(|block| Some(block.split_once("```")?.0.into())).collect()
+    let mount = r"36 35 8:1 / /mnt/a\040b rw shared:1 - ext4 /dev/sda1 rw,nobarrier";
+    blocks.filter_map(|block| Some(block.split_once("```")?.0)).chain([mount]).map(Vec::from).collect()
 }
 
 fn option_seeds() -> Vec<Vec<u8>> {
-    owned(["1.5Gi", "2e9", "https://[::1]:9000/", "storage.example.com", "master:9333.19400", "geneva=/a"].map(str::to_owned))
+    let amounts = ["1.5Gi", "2e9", "1,000", "10k", "6mo", "1y", "none", "5%"];
+    let places = ["https://[::1]:9000/", "storage.example.com", "master:9333.19400", "geneva=/a", "s3://a/"];
+    amounts.into_iter().chain(places).chain(["<Rule><ID>a</ID></Rule>"]).map(Vec::from).collect()
 }
 
 /// Only the fields that the parser reads.

@@ -1,6 +1,7 @@
 //! Clustered mode: responses from SeaweedFS, PostgreSQL and etcd, and the data stored in them.
 
 use cairn_catalog::postgres::fuzz as postgres;
+use cairn_types::failover::ManagerReport;
 use cairn_types::{ChunkId, Incarnation, Locator, SessionId, StoreId, ZoneIndex, crc};
 use cairn_zone::seaweedfs::format::{ChunkHeader, Cursor, Fid, NeedleAddress, NeedleHeader, SealHeader};
 use cairn_zone::seaweedfs::{collection, fuzz as seaweedfs, record};
@@ -32,7 +33,23 @@ const PARTS: &[Part] = &[
     },
     Part { name: "etcd", run: postgres::etcd, seeds: etcd_seeds, memory: Memory::PerByte(1024) },
     Part { name: "cloudnativepg", run: postgres::cloudnativepg, seeds: cloudnativepg_seeds, memory: Memory::PerByte(1024) },
+    Part { name: "manager_report", run: manager_report, seeds: report_seeds, memory: Memory::PerByte(1024) },
 ];
+
+/// The input has an annotation on each line. The operator's report on CloudNativePG survives a round trip.
+fn manager_report(input: &[u8]) {
+    let text = String::from_utf8_lossy(input);
+    let pairs = text.lines().filter_map(|line| line.split_once('='));
+    let mut annotations = pairs.map(|(name, value)| (format!("cairn/cloudnativepg-{name}"), value.to_owned())).collect();
+    let report = ManagerReport::read(&annotations);
+    assert!(report.lacks_quorum_fix().is_none() || report.version.is_some());
+    report.write(&mut annotations);
+    assert_eq!(ManagerReport::read(&annotations), report);
+}
+
+fn report_seeds() -> Vec<Vec<u8>> {
+    owned(&["version=v1.31.0-rc1\nzones=2\nblocked=false", "version=1.30.2"])
+}
 
 /// The input is a chunk header, seal header, locator or cursor, without its checksum.
 fn needles(input: &[u8]) {

@@ -2,13 +2,16 @@
 
 use bytes::Bytes;
 use cairn_store::history::Position;
-use cairn_types::codec::Record;
+use cairn_types::codec::{Field as _, Record};
 use cairn_types::records::{
     AbandonedRecord, AccessKeyRecord, AccountRecord, BlobRecord, BucketRecord, BucketTagsRecord, CompletedRecord, CorsRecord,
     LeaseRecord, ManifestRecord, PartRecord, SessionRecord, TenantRecord, UploadRecord, UsageRecord, VersionRecord, VersionRow,
     ZoneRecord,
 };
-use cairn_types::records::{DroppedRecord, HistoryRecord, LoggingRecord};
+use cairn_types::records::{
+    DroppedRecord, HistoryRecord, LoggingRecord, PolicyRecord, ReleasedNamesRecord, ReplicaRecord, ReplicationRecord,
+    UserNamesRecord, Verification,
+};
 
 use crate::{Memory, Part, Target};
 
@@ -17,6 +20,8 @@ pub(super) const TARGET: Target = Target { name: "records", parts: PARTS, cost: 
 const PARTS: &[Part] = &[
     Part { name: "records", run, seeds, memory: Memory::PerByte(256) },
     Part { name: "audit_trail", run: audit_trail, seeds: audit_trail_seeds, memory: Memory::PerByte(1024) },
+    Part { name: "bound_names", run: bound_names, seeds: bound_name_seeds, memory: Memory::PerByte(1024) },
+    Part { name: "replicas", run: replicas, seeds: replica_seeds, memory: Memory::PerByte(1024) },
 ];
 
 /// Every record of format 1, one per line: name and bytes.
@@ -106,6 +111,41 @@ fn audit_trail_seeds() -> Vec<Vec<u8>> {
         b"\x01\x01u\0\0\x01\x03::1\x03\x04\x05".to_vec(),
         b"\x01\x04logs\x07\x02a/\x01\x02".to_vec(),
         b"1-2-3-0".to_vec(),
+    ]
+}
+
+/// The records that bind the names in a bucket policy to users (A7).
+fn bound_names(input: &[u8]) {
+    for check in [canonical::<PolicyRecord> as Check, canonical::<ReleasedNamesRecord>, canonical::<UserNamesRecord>] {
+        check(&Bytes::copy_from_slice(input));
+    }
+}
+
+fn bound_name_seeds() -> Vec<Vec<u8>> {
+    vec![
+        b"\x01\x02{}\x01\x03\x01\x01a\x02\x01".to_vec(),
+        b"\x01\x02\x01b\x01\x01a\x02\0".to_vec(),
+        b"\x01\x01\x01\x01a\0\x02".to_vec(),
+    ]
+}
+
+/// A bucket's replication rules, a version's replica, and the result of a verification.
+fn replicas(input: &[u8]) {
+    let mut bytes = Bytes::copy_from_slice(input);
+    canonical::<ReplicationRecord>(&bytes);
+    canonical::<ReplicaRecord>(&bytes);
+    if let Ok(verification) = Verification::read(&mut bytes) {
+        let mut again = Vec::new();
+        verification.write(&mut again);
+        assert_eq!(again, input[..input.len() - bytes.len()], "a verification has two encodings");
+    }
+}
+
+fn replica_seeds() -> Vec<Vec<u8>> {
+    vec![
+        b"\x01\x01a\x01b\x01c\x05\0\x01\x06\x01\x07".to_vec(),
+        b"\x01\x02\x03\x01\x01v\x04\0\x01\x09".to_vec(),
+        b"\x01\x02\x03\x01\x04\x05\x06\x07\x01\0".to_vec(),
     ]
 }
 
