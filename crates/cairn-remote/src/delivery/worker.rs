@@ -168,9 +168,9 @@ impl Worker {
     pub async fn reject(&self, bucket: BucketId, change: Change, cause: &RemoteError) -> RemoteResult<()> {
         let (key, update) = (change.record.key.clone(), Some(QueueUpdate::Reject(Box::new(change), cause.to_string())));
         match self.store.update_queue(UpdateQueue { bucket, queue: self.queue, remove: Vec::new(), update }).await {
-            Err(StoreError::UpgradeRequired(_)) => {
-                Err(RemoteError::Busy(format!("{cause}. It can be set aside after `cairn admin upgrade finalize`")))
-            }
+            Err(StoreError::UpgradeRequired(_)) => Err(RemoteError::Busy(format!(
+                "{cause}. It can be set aside after `cairn admin upgrade finalize-format --apply`"
+            ))),
             rejected => {
                 rejected?;
                 tracing::warn!(queue = self.queue, key = key.as_str(), %cause, "set a rejected change aside");

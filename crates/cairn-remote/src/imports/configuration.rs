@@ -247,10 +247,10 @@ fn differences(software: Software, has_cors: bool) -> Vec<String> {
         Software::Seaweedfs => "SeaweedFS",
         Software::Unknown => "The source, if it is like MinIO,",
     };
-    let cors = "allows every origin by default, and Cairn none. For browsers, set CORS rules with `cairn admin bucket config set \
-                BUCKET cors FILE`";
+    let cors = "allows every origin by default, and Cairn none. For browsers, set CORS rules with `cairn admin bucket set \
+                BUCKET --cors FILE`";
     let acl = "accepts x-amz-acl, and Cairn rejects a public ACL unless ACLs are enabled. For applications that send one, set \
-               ObjectWriter with `cairn admin bucket config set BUCKET ownership FILE`. The ACL then makes the object public";
+               ObjectWriter with `cairn admin bucket set BUCKET --ownership FILE`. The ACL then makes the object public";
     let slash = "ignores a slash at the start of a key. In Cairn, /a and a are different keys, and no option changes that. Remove \
                  the slash in the application";
     [(!has_cors).then_some(cors), Some(acl), Some(slash)].into_iter().flatten().map(|text| format!("{source} {text}")).collect()
@@ -266,7 +266,7 @@ pub fn removed_lifecycle(bucket: &Bucket, record: &ImportRecord, settings: &[Set
     }
     let rules = (ConfigDocument::ALL.iter().find(|kind| kind.name == setting.name)?.read)(bucket).ok()??.finish();
     let rules = (rules.len() <= RULES_BYTES_MAX).then(|| format!(". They were: {}", String::from_utf8_lossy(&rules)));
-    let advice = "If you only stopped them for the switch, set them with `cairn admin bucket config set BUCKET lifecycle FILE`";
+    let advice = "If you only stopped them for the switch, set them with `cairn admin lifecycle set BUCKET --rules FILE`";
     Some(format!("{START}. {advice}{}", rules.unwrap_or_default()))
 }
 

@@ -145,7 +145,7 @@ impl Import {
             match (find(&self.remotes, &self.bucket).await?, created) {
                 (Some(found), _) => found,
                 (None, Err(StoreError::QuotaExceeded)) => {
-                    return Err(stopped("the tenant has reached its bucket quota; raise it with `cairn admin tenant set-quota`"));
+                    return Err(stopped("the tenant has reached its bucket quota; raise it with `cairn admin tenant set`"));
                 }
                 (None, created) => return Err(created.err().unwrap_or(StoreError::NoSuchBucket).into()),
             }

@@ -80,7 +80,7 @@ pub enum StoreError {
     #[error("{0}")]
     Destination(String),
     /// The request uses a feature that the store's format does not allow yet (U1).
-    #[error("{} needs store format {}: an administrator must run `cairn admin upgrade finalize` first", .0.name, .0.since)]
+    #[error("{} needs store format {}: an administrator must run `cairn admin upgrade finalize-format --apply` first", .0.name, .0.since)]
     UpgradeRequired(Kind),
     /// The store is overloaded. Retry later.
     #[error("too busy: {0}")]

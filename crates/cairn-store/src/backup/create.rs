@@ -251,7 +251,7 @@ impl BackupRun {
             names.extend((refused.len() > NAMED_MAX).then(|| format!("{} more", refused.len() - NAMED_MAX)));
             let step = if refused.iter().all(|need| worst(need) == Some(Gap::Lost)) {
                 "The data is lost: see `cairn admin loss list`. To back up everything else, run `cairn admin loss accept \
-                 --confirm` or delete what is lost, and repeat the backup"
+                 --apply` or delete what is lost, and repeat the backup"
             } else if hold.has_expired() {
                 "The hold has expired, so the data may have been deleted. Repeat the backup with a longer --hold"
             } else {

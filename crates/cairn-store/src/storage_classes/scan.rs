@@ -195,7 +195,7 @@ impl Scan {
             return Ok(is_finalized.then(|| Position { layouts, began: now.0, only_counts, ..Position::default() }));
         }
         if !is_finalized {
-            return Err("erasure coding needs store format 3. Run `cairn admin upgrade finalize`".into());
+            return Err("erasure coding needs store format 3. Run `cairn admin upgrade finalize-format --apply`".into());
         }
         // Cancels the tasks of other layouts at once.
         self.core.replicator.queue_conversions(&[layouts.erasure_coded, layouts.shared_disks], &[]).await?;

@@ -10,7 +10,7 @@ use super::record::{ClusterRecord, FORMAT_ENTRIES};
 use super::wire::{VolumeMarkReadonlyRequest, VolumeMarkWritableRequest};
 use crate::ZoneError;
 
-const NEEDS_FORMAT_3: &str = "a drain needs store format 3. Run `cairn admin upgrade finalize` first";
+const NEEDS_FORMAT_3: &str = "a drain needs store format 3. Run `cairn admin upgrade finalize-format --apply` first";
 
 /// The progress of a drain.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -296,7 +296,7 @@ impl ObjectStore for ImportingStore {
             // The admin API finds a bucket in the catalog, so the id may be new here.
             match self.imports.stored(bucket).await? {
                 Some((_, record)) if record.phase.is_active() => Err(StoreError::BucketState(
-                    "The bucket is being imported. Wait for the import, or end it with `cairn admin import cancel`",
+                    "The bucket is being imported. Wait for the import, or end it with `cairn admin import stop`",
                 )),
                 _ => self.objects().delete_bucket(bucket).await,
             }

@@ -119,7 +119,7 @@ impl Directory {
     }
 
     async fn check_format_4(&self, refusal: &str) -> AdministrationResult<()> {
-        let message = || format!("{refusal} until the upgrade is finalized. Run `cairn admin upgrade finalize`");
+        let message = || format!("{refusal} until the upgrade is finalized. Run `cairn admin upgrade finalize-format --apply`");
         has_format_4(&self.store).await?.then_some(()).ok_or_else(|| Refusal::InUse.because(message()))
     }
 

@@ -34,7 +34,7 @@ pub fn trash_id(id: BucketId) -> String {
 }
 
 fn unknown(id: &str) -> AdministrationError {
-    Refusal::Missing.because(format!("there is no bucket {id:?} in the trash; use an ID from `cairn admin bucket trash`"))
+    Refusal::Missing.because(format!("there is no bucket {id:?} in the trash; use an ID from `cairn admin trash list`"))
 }
 
 fn is_unknown(error: &AdministrationError) -> bool {
