@@ -24,11 +24,9 @@ class Page(TestCase):
         # page end
         self.assertEqual((b"some text", "text/plain", {"of": "test"}), (text, found["ContentType"], found["Metadata"]))
 
-        # page: list
         keys = []
         for page in s3.get_paginator("list_objects_v2").paginate(Bucket=bucket, Prefix="notes/"):
             keys += [entry["Key"] for entry in page.get("Contents", [])]
-        # page end
         self.assertEqual(["notes/first"], keys)
 
         with tempfile.TemporaryDirectory() as directory:
@@ -58,7 +56,5 @@ class Page(TestCase):
         self.assertTrue(was_there)
         self.assertEqual(b"some text", self.get("notes/first"))
 
-        # page: versions
         s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
-        # page end
         self.assertEqual("Enabled", s3.get_bucket_versioning(Bucket=bucket)["Status"])

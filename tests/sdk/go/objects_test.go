@@ -141,7 +141,6 @@ func TestPaginatorsGiveEverythingOnce(t *testing.T) {
 	slices.Sort(expected)
 
 	var found []string
-	// page: list
 	pages := s3.NewListObjectsV2Paginator(client, &s3.ListObjectsV2Input{Bucket: bucket, MaxKeys: aws.Int32(10)})
 	for pages.HasMorePages() {
 		page, err := pages.NextPage(t.Context())
@@ -152,7 +151,6 @@ func TestPaginatorsGiveEverythingOnce(t *testing.T) {
 			found = append(found, *object.Key)
 		}
 	}
-	// page end
 	equal(t, "keys", strings.Join(expected, "\n"), strings.Join(found, "\n"))
 
 	var folders []string

@@ -15,12 +15,10 @@ func TestVersions(t *testing.T) {
 	before, err := client.GetBucketVersioning(t.Context(), &s3.GetBucketVersioningInput{Bucket: bucket})
 	must(t, err)
 	equal(t, "state before", "", before.Status)
-	// page: versions
 	_, err = client.PutBucketVersioning(t.Context(), &s3.PutBucketVersioningInput{
 		Bucket:                  bucket,
 		VersioningConfiguration: &types.VersioningConfiguration{Status: types.BucketVersioningStatusEnabled},
 	})
-	// page end
 	must(t, err)
 	state, err := client.GetBucketVersioning(t.Context(), &s3.GetBucketVersioningInput{Bucket: bucket})
 	must(t, err)

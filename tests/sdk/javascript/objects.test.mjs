@@ -105,13 +105,11 @@ test("paginators give everything once", async (t) => {
   expected.sort();
 
   const found = [];
-  // page: list
   for await (const page of paginateListObjectsV2({ client, pageSize: 10 }, { Bucket })) {
     for (const object of page.Contents ?? []) {
       found.push(object.Key);
     }
   }
-  // page end
   assert.deepEqual(found, expected);
 
   const folders = [];
@@ -188,9 +186,7 @@ test("versions", async (t) => {
   const Key = "note";
   const read = async (VersionId) => (await get(client, { Bucket, Key, VersionId })).toString();
   assert.equal((await client.send(new GetBucketVersioningCommand({ Bucket }))).Status, undefined);
-  // page: versions
   await client.send(new PutBucketVersioningCommand({ Bucket, VersioningConfiguration: { Status: "Enabled" } }));
-  // page end
   assert.equal((await client.send(new GetBucketVersioningCommand({ Bucket }))).Status, "Enabled");
   const first = (await put(client, Bucket, Key, "first")).VersionId;
   const second = (await put(client, Bucket, Key, "second")).VersionId;

@@ -99,6 +99,14 @@ pub fn samtools(context: &mut Context<'_>) -> anyhow::Result<()> {
     run(context, &[Guide { page: "tools/samtools.md", ..PLAIN }], SAMTOOLS_TOOLS)
 }
 
+/// The programs and libraries that the page about Spark needs.
+pub const SPARK_TOOLS: &[&Tool] = &[&provision::SPARK, &provision::MC, &provision::MAVEN, &provision::HADOOP_AWS];
+
+/// Runs the page about Spark.
+pub fn spark(context: &mut Context<'_>) -> anyhow::Result<()> {
+    run(context, &[Guide { page: "tools/spark.md", fixture: Some("spark.sh"), ..PLAIN }], SPARK_TOOLS)
+}
+
 /// Runs the how-to guides.
 pub fn how_to(context: &mut Context<'_>) -> anyhow::Result<()> {
     run(context, GUIDES, GUIDE_TOOLS)
@@ -175,7 +183,8 @@ impl Shell<'_> {
     fn call_fixture(&self, suite: &mut Suite<'_, '_>, call: &[&str]) -> anyhow::Result<()> {
         let Some(fixture) = &self.fixture else { return Ok(()) };
         let mut command = self.command(suite, ". \"$FIXTURE\"\n\"$@\"", call);
-        suite.output(command.env("FIXTURE", fixture)).map(drop)
+        command.env("FIXTURE", fixture).env("TOOLS", suite.context.workspace.tools());
+        suite.output(&mut command).map(drop)
     }
 
     fn command(&self, suite: &Suite<'_, '_>, script: &str, arguments: &[&str]) -> Command {

@@ -133,6 +133,12 @@ pub const SDK_JAVA: Tool = Tool { name: "sdk-java", recipe: Recipe::Maven { proj
 /// The dependencies of the tests for the AWS SDK for JavaScript.
 pub const SDK_JAVASCRIPT: Tool = Tool { name: "sdk-javascript", recipe: Recipe::Npm { project: "tests/sdk/javascript" } };
 
+/// Spark. It needs the JDK of [`MAVEN`].
+pub const SPARK: Tool = Tool { name: "spark", recipe: Recipe::Python { packages: &["pyspark==4.3.0"], program: "python" } };
+
+/// Hadoop's S3A connector, in the version of Spark's Hadoop.
+pub const HADOOP_AWS: Tool = Tool { name: "hadoop-aws", recipe: Recipe::Maven { project: "tests/guides/spark" } };
+
 /// The Kafka broker and its tools.
 pub const KAFKA: Tool = Tool { name: "kafka", recipe: Recipe::Maven { project: "tests/changes/kafka" } };
 /// Maven and a JDK.

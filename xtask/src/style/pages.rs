@@ -19,6 +19,7 @@ const VERSIONS: &[(&str, &[&Tool])] = &[
     ("rclone.md", &[&provision::RCLONE]),
     ("restic.md", &[&provision::RESTIC]),
     ("s3cmd.md", &[&provision::S3CMD]),
+    ("spark.md", &[&provision::SPARK]),
     ("terraform.md", &[&provision::TERRAFORM_AWS]),
 ];
 

@@ -199,7 +199,15 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "e2e-aws-1",
         what: "AWS CLI 1: sync, cp, presign, rm",
-        paths: &[S3, WIRE, "xtask/src/e2e/aws", "docs/tools/aws-cli.md", "xtask/src/e2e/tour", "README.md"],
+        paths: &[
+            S3,
+            WIRE,
+            "xtask/src/e2e/aws",
+            "docs/tools/aws-cli.md",
+            "tests/guides/aws-cli.",
+            "xtask/src/e2e/tour",
+            "README.md",
+        ],
         needs: &[&provision::AWS_CLI_1],
         seconds: 150,
         cpu_seconds: 160,
@@ -209,7 +217,7 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "e2e-aws-2",
         what: "AWS CLI 2 from Debian: sync, cp, presign, rm",
-        paths: &[S3, WIRE, "xtask/src/e2e/aws", "docs/tools/aws-cli.md"],
+        paths: &[S3, WIRE, "xtask/src/e2e/aws", "docs/tools/aws-cli.md", "tests/guides/aws-cli."],
         needs: &[&provision::AWS_CLI_2, &provision::AWS_CLI_1],
         seconds: 160,
         cpu_seconds: 170,
@@ -219,7 +227,7 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "e2e-rclone",
         what: "rclone: sync, check --download",
-        paths: &[S3, WIRE, "xtask/src/e2e/rclone", "docs/tools/rclone.md"],
+        paths: &[S3, WIRE, "xtask/src/e2e/rclone", "docs/tools/rclone.md", "tests/guides/rclone."],
         needs: &[&provision::RCLONE],
         seconds: 80,
         cpu_seconds: 100,
@@ -229,7 +237,7 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "e2e-restic",
         what: "restic: backup, check --read-data and restore, of files and of a PostgreSQL dump",
-        paths: &[S3, WIRE, "xtask/src/e2e/restic", "docs/tools/restic.md"],
+        paths: &[S3, WIRE, "xtask/src/e2e/restic", "docs/tools/restic.md", "tests/guides/restic."],
         needs: &[&provision::RESTIC, &provision::POSTGRESQL],
         seconds: 60,
         cpu_seconds: 50,
@@ -239,7 +247,7 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "e2e-mc",
         what: "mc: mirror, diff, versions, share",
-        paths: &[S3, WIRE, "xtask/src/e2e/mc", "docs/tools/mc.md"],
+        paths: &[S3, WIRE, "xtask/src/e2e/mc", "docs/tools/mc.md", "tests/guides/mc."],
         needs: &[&provision::MC, e2e::PLAIN],
         seconds: 60,
         cpu_seconds: 60,
@@ -249,7 +257,7 @@ pub const STEPS: &[Step] = &[
     Step {
         name: "e2e-s3cmd",
         what: "s3cmd: sync, multipart put, signurl",
-        paths: &[S3, WIRE, "xtask/src/e2e/s3cmd", "docs/tools/s3cmd.md"],
+        paths: &[S3, WIRE, "xtask/src/e2e/s3cmd", "docs/tools/s3cmd.md", "tests/guides/s3cmd."],
         needs: &[&provision::S3CMD, e2e::PLAIN],
         seconds: 60,
         cpu_seconds: 50,
@@ -301,6 +309,16 @@ pub const STEPS: &[Step] = &[
         seconds: 50,
         cpu_seconds: 50,
         run: e2e::guides::data_lakes,
+        ..EXTENDED
+    },
+    Step {
+        name: "e2e-spark",
+        what: "Spark writes, replaces and reads a table through Hadoop S3A",
+        paths: &[GUIDES, S3, "tests/guides/spark", "docs/tools/spark.md"],
+        needs: e2e::guides::SPARK_TOOLS,
+        seconds: 90,
+        cpu_seconds: 120,
+        run: e2e::guides::spark,
         ..EXTENDED
     },
     Step {

@@ -121,11 +121,9 @@ class ObjectsTest {
             }
             expected.sort(null);
             List<String> found = new ArrayList<>();
-            // page: list
             client.listObjectsV2Paginator(list -> list.bucket(bucket).maxKeys(10))
                     .contents()
                     .forEach(object -> found.add(object.key()));
-            // page end
             assertEquals(expected, found);
 
             List<String> folders = client.listObjectsV2Paginator(r -> r.bucket(bucket).delimiter("/").maxKeys(3)).commonPrefixes()
@@ -210,10 +208,8 @@ class ObjectsTest {
         try (S3Client client = clientOnce(); Bucket made = new Bucket(client)) {
             String bucket = made.name;
             assertEquals(null, client.getBucketVersioning(r -> r.bucket(bucket)).status());
-            // page: versions
             client.putBucketVersioning(put -> put.bucket(bucket)
                     .versioningConfiguration(versioning -> versioning.status(BucketVersioningStatus.ENABLED)));
-            // page end
             assertEquals(BucketVersioningStatus.ENABLED, client.getBucketVersioning(r -> r.bucket(bucket)).status());
             String first = made.put("note", "first").versionId();
             String second = made.put("note", "second").versionId();
