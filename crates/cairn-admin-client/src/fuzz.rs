@@ -26,6 +26,6 @@ pub fn argument(text: &str) {
     for kind in ["WHEN", "TIME", "DATE", "INTERVAL"] {
         let _ = arguments::check(kind, text);
     }
-    let _ = (arguments::prefix(text), arguments::bucket(text));
+    let _ = (arguments::prefix(text), arguments::bucket(text), crate::commands::pasted_character(text));
     lifecycle::rules::fuzz(text);
 }

@@ -230,8 +230,11 @@ async fn restore(
         (false, false) => " WITHOUT the data of the objects and files above",
     };
     let with = if file.has_wrapped() { " with the same master key file and Vault options" } else { "" };
-    let summary =
-        format!("Restored the store to {}{lost}. Start it{with}, and run `cairn admin data-audit start`.", data.display());
+    let keys = "Access keys that were disabled or deleted after the backup work again; see `cairn admin key list`.";
+    let summary = format!(
+        "Restored the store to {}{lost}. Start it{with}, and run `cairn admin data-audit start`.\n{keys}",
+        data.display()
+    );
     Report::print(output, &backup, findings, &summary)
 }
 

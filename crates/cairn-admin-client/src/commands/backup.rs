@@ -114,7 +114,8 @@ fn copied(backup: &Backup) -> String {
 /// Describes what a backup holds.
 pub fn describe(contents: &BackupContents) -> String {
     format!(
-        "Store:        {}\nTaken:        {}\nContents:     {}, {} ({})\nMaster keys:  {} (not in the backup)\n",
+        "Store:        {}\nTaken:        {}\nContents:     {}, {} ({})\nMaster keys:  {} (not in the backup; a restore needs \
+         the file from `cairn admin master-key export`)\n",
         contents.store,
         contents.taken,
         count(contents.rows, "catalog row", "catalog rows"),

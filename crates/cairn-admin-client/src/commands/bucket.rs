@@ -45,7 +45,7 @@ pub enum BucketCommand {
     /// Change a bucket's quota, rate limits, versioning or configuration, and keep the rest
     ///
     /// Data above a new quota is kept. The limits of the tenant apply too.
-    #[command(group = changes())]
+    #[command(group = changes(), override_usage = "cairn admin bucket set <BUCKET> <OPTIONS>")]
     Set {
         /// The bucket.
         #[command(flatten)]

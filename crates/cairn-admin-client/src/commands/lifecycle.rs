@@ -116,7 +116,7 @@ async fn set(client: &Client, output: Output, arguments: SetArguments) -> Client
     }
     let rules = match file {
         Some(_) => listed("Rules to be replaced", before().await?.document.as_deref()),
-        None => listed("Rules after the change", document.as_deref()),
+        None => listed("Preview of the rules", document.as_deref()),
     };
     let total = if document.is_some() { examine(client, output, &bucket, document).await? } else { LifecyclePreview::default() };
     output.result(&total, || {

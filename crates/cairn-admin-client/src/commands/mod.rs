@@ -50,8 +50,31 @@ use crate::ClientResult;
 
 const DEFAULT_TENANT: &str = "default";
 
-/// Reads a configuration or a policy. The gateway limits its size further. `-` is standard input.
+/// Reads a configuration or a policy. The gateway validates it, but does not name a character that a word processor has put in.
 fn read_document(path: &std::path::Path) -> ClientResult<String> {
+    let text = read_file(path)?;
+    match pasted_character(&text) {
+        Some(cause) => Err(Failure::invalid(format!("{} is not valid JSON: {cause}.", path.display()))),
+        None => Ok(text),
+    }
+}
+
+/// Describes the character at which a JSON object fails to parse, unless it is ASCII.
+pub(crate) fn pasted_character(text: &str) -> Option<String> {
+    let text = Some(text.trim_end()).filter(|text| text.trim_ascii_start().starts_with('{'))?;
+    let error = serde_json::from_str::<serde_json::Value>(text).err().filter(serde_json::Error::is_syntax)?;
+    let found = text.lines().nth(error.line().checked_sub(1)?)?.get(error.column().checked_sub(1)?..)?.chars().next()?;
+    let advice = match found {
+        '\u{2018}'..='\u{201f}' | '«' | '»' => "a curly quote. Replace each with a straight one (\")",
+        '\u{a0}' | '\u{202f}' => "a no-break space. Replace each with a plain one",
+        _ if found.is_ascii() => return None,
+        _ => "valid only between quotes, and may be invisible. Type the line again",
+    };
+    Some(format!("in line {}, {} is {advice}", error.line(), cairn_config::value::character(found)))
+}
+
+/// Reads a document or a secret. The gateway limits its size further. `-` is standard input.
+fn read_file(path: &std::path::Path) -> ClientResult<String> {
     /// Twice the admin API's limit, because UTF-16 takes twice the space.
     const FILE_BYTES_MAX: u64 = 4 << 20;
     let text = match path.to_str() {

@@ -94,7 +94,7 @@ impl AddArguments {
             ca: ca.map_err(Failure::invalid)?,
             credentials: s3.is_some().then(|| read_credentials(self.credentials.as_deref())).transpose()?,
             kafka: self.kafka.map(|brokers| KafkaTopic { brokers, topic, tls, sasl, username }),
-            secret: self.secret_file.as_deref().map(super::read_document).transpose()?.map(Secret),
+            secret: self.secret_file.as_deref().map(super::read_file).transpose()?.map(Secret),
             virtual_hosted: self.virtual_hosted,
             omit_tags: self.omit_tags,
             name,
@@ -174,7 +174,7 @@ impl SetArguments {
         let ca = self.remote_ca.map(|file| cairn_config::file::read_pem(&file).map(|pem| pem.to_string())).transpose();
         let change = RemoteChange {
             credentials: self.credentials.map(|file| read_credentials(file.as_deref())).transpose()?,
-            secret: self.secret_file.as_deref().map(super::read_document).transpose()?.map(Secret),
+            secret: self.secret_file.as_deref().map(super::read_file).transpose()?.map(Secret),
             ca: ca.map_err(Failure::invalid)?.or(self.system_ca.then(String::new)),
             allow: grants(self.allow, self.tenant),
             omit_tags: self.omit_tags,
@@ -323,7 +323,7 @@ fn read_credentials(file: Option<&Path>) -> ClientResult<Credentials> {
             ))
         });
     };
-    select(&pairs(&super::read_document(file)?)).map_err(|cause| Failure::invalid(format!("{} {cause}", file.display())))
+    select(&pairs(&super::read_file(file)?)).map_err(|cause| Failure::invalid(format!("{} {cause}", file.display())))
 }
 
 /// The names and values of a JSON object, an INI file or a list of shell variables.

@@ -6,7 +6,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use cairn_admin_api::{
-    DataState, Failure, FailureCode, StoreStatus, TraceCounts, TraceQuery, TraceTotalKind, UpgradeStatus, Usage, Zone, endpoints,
+    DataState, Failure, FailureCode, StoreStatus, TraceCounts, TraceQuery, TraceTotalKind, UpgradeStatus, Usage, Zone, ZonePhase,
+    endpoints,
 };
 use serde::Serialize;
 use tokio::time::Instant;
@@ -111,7 +112,7 @@ fn percent_full(zone: &Zone) -> Option<u64> {
 fn zone(zone: &Zone) -> Vec<String> {
     let state = match zone {
         _ if zone.is_healthy() => "healthy",
-        Zone { rebuild: Some(_), .. } => "rebuilding",
+        Zone { rebuild: Some(_), .. } | Zone { phase: ZonePhase::Rebuilding { .. }, .. } => "rebuilding",
         Zone { is_full: true, .. } => "FULL",
         _ if zone.phase.is_online() => "UNHEALTHY",
         _ => "NOT SERVING",

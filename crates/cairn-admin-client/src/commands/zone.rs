@@ -15,9 +15,6 @@ use crate::{Client, ClientResult, render};
 #[derive(Debug, Clone, Subcommand)]
 pub enum ZoneCommand {
     /// Show the state of each zone, the progress of repair, and what to do next
-    ///
-    /// To replace a disk of an embedded store, mount an empty one at the zone's path. Cairn rebuilds the zone, and
-    /// `cairn admin zone wait` returns when it is done.
     Status,
     /// Wait until all three zones are healthy and repair is complete, then show their state
     Wait {

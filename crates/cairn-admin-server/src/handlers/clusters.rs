@@ -171,7 +171,8 @@ pub(super) fn find<'a>(admin: &Admin, database: &'a Database, name: &str) -> Api
     match &database.backend.form {
         Mode::Clusters { states, .. } => Ok((zone, &*states[zone.get()])),
         Mode::Directories(_) => Err(ApiError::invalid(
-            "this command is for SeaweedFS zones. An embedded zone is rebuilt automatically when its directory is empty",
+            "this command is for SeaweedFS zones. An embedded zone is rebuilt automatically when its directory is empty: mount \
+             an empty disk at the path that `cairn admin zone status` shows, and run `cairn admin zone wait`",
         )),
     }
 }

@@ -25,6 +25,8 @@ use crate::data_directory::{directories, parse_zone};
 
 const CONNECTION: &str = "Connection";
 const OUTPUT: &str = "Output";
+const REPLACE_A_DISK: &str =
+    "To replace a disk of an embedded store, mount an empty one at the zone's path, and run `cairn admin zone wait`.";
 
 /// The options of `cairn admin`.
 #[derive(Debug, Clone, Args)]
@@ -81,7 +83,7 @@ pub enum AdminCommand {
     #[command(hide = true)]
     Status,
     /// Show the state of the zones, and replace a lost disk or zone
-    #[command(subcommand)]
+    #[command(subcommand, after_help = REPLACE_A_DISK)]
     Zone(ZoneCommand),
     /// Check the PostgreSQL catalog, and record a restore or its review
     #[command(subcommand)]

@@ -119,5 +119,5 @@ fn waits(TracedExchange { waits, duration_ms, .. }: &TracedExchange) -> String {
 fn limit(TracedLimit { name, per_second }: &TracedLimit) -> String {
     let (owner, unit) = name.split_once('-').unwrap_or((name, ""));
     let amount = if unit == "bytes" { bytes(*per_second) } else { format!("{} {unit}", number(*per_second)) };
-    format!("the {owner} allows {amount} per second (cairn admin {owner} set-limit)")
+    format!("the {owner} allows {amount} per second (cairn admin {owner} set)")
 }
