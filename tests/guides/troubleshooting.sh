@@ -9,13 +9,20 @@ request() {
         --header "x-amz-content-sha256: UNSIGNED-PAYLOAD" "$@" "$ENDPOINT/$path"
 }
 
-repeat() {
-    tear_down
+client() {
+    echo $$ > client.pid
     for _ in $(seq 300); do
         request "$@" || break
         sleep 0.2
-    done > /dev/null 2>&1 &
-    echo $! > client.pid
+    done
+}
+
+# The client needs its own session, because the suite kills a command's process group when the command ends.
+repeat() {
+    tear_down
+    # shellcheck disable=SC2016 # the inner shell expands them
+    setsid sh -c '. "$FIXTURE"; client "$@"' sh "$@" > /dev/null 2>&1 &
+    until [ -s client.pid ]; do sleep 0.1; done
 }
 
 set_up() {
