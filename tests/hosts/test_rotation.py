@@ -6,7 +6,7 @@ from pathlib import Path
 import load
 import machines
 import pytest
-from machines import sh
+from machines import Host, sh
 from three_hosts import (
     GENEVA,
     GLAND,
@@ -42,15 +42,19 @@ def keep_files_of_a_removed_host() -> None:
 def check_removed_files(are_rejected: bool) -> None:
     """The client trusts the current CA, so only the server can refuse. A password must fail even with a current certificate."""
     curl = "curl -sS --max-time 20 -o /dev/null --cacert cluster/client/ca.crt"
-    for host in HOSTS:
+
+    def check(host: Host) -> None:
         for files, fails in (("removed", are_rejected), ("cluster/hosts/geneva-1/etc/gateway", False)):
             for port in PORTS:
-                sh(f"{curl} --cert {files}/host.crt --key {files}/host.key https://{host.address}:{port}/", fails)
+                protocol = "--http2" if port > 10000 else "--http1.1"
+                sh(f"{curl} {protocol} --cert {files}/host.crt --key {files}/host.key https://{host.address}:{port}/", fails)
         for files, reason in (("removed", "connection to server"), ("/etc/cairn/gateway", "FATAL")):
             for role, options in ROLES.items():
                 target = f"host={host.address} user={role} {options} sslcert={files}/host.crt sslkey={files}/host.key"
                 psql = f"sudo PGPASSWORD=$(cat removed/{role}-password) psql -w '{target} sslmode=require' -c 'SHOW port'"
                 assert (reason if are_rejected else "5432") in GENEVA.run(psql, are_rejected)
+
+    each(check)
 
 
 def generate(step: str) -> None:
@@ -62,17 +66,13 @@ def install_and_restart(step: str) -> None:
     """The client reads the CA file after the command has written it."""
     generate(step)
     with load.running(f"the step {step}"):
-        for host in HOSTS:
-            if "cairn-host restart" in host.run(block("install")):
+        for host, output in zip(HOSTS, each(lambda host: host.run(block("install"))), strict=True):
+            if "cairn-host restart" in output:
                 host.run(block("restart"))
         assert f"Every host runs the step `{step}`" in GENEVA.run(block("check-rotation"))
 
 
-def test_rotation() -> None:
-    """The administrator hurries, and a host loses its power. A restore of an earlier backup then revives no password."""
-    keep_files_of_a_removed_host()
-    check_removed_files(are_rejected=False)
-    before, kept = int(time.time()), set(load.acknowledged())
+def skip_ahead() -> None:
     generate("trust")
     GENEVA.run(block("install") + block("restart"))
     GLAND.run(block("install"))
@@ -81,7 +81,9 @@ def test_rotation() -> None:
     for message in ("gland-1: its services still use the earlier files", "lucerne-1: it has the original", "Nothing was changed"):
         assert message in output, output
     generate("back")
-    install_and_restart("trust")
+
+
+def cut_power_during_switch() -> None:
     generate("switch")
     with load.running("a power cut during the rotation"):
         interrupted = primary()
@@ -89,6 +91,16 @@ def test_rotation() -> None:
         machines.cut_power([interrupted])
         boot(interrupted)
         healthy()
+
+
+def test_rotation() -> None:
+    """The administrator hurries, and a host loses its power. A restore of an earlier backup then revives no password."""
+    keep_files_of_a_removed_host()
+    check_removed_files(are_rejected=False)
+    before, kept = int(time.time()), set(load.acknowledged())
+    skip_ahead()
+    install_and_restart("trust")
+    cut_power_during_switch()
     install_and_restart("switch")
     GLAND.run('cp -r "$HOST" earlier')
     install_and_restart("retire")

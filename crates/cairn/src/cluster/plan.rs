@@ -4,7 +4,7 @@ use super::layout::{ClusterFile, Host};
 use super::output::{Files, HOSTS, Output};
 use super::ports::{HealthPort, PROXY_PROTOCOL};
 use super::render::{GATEWAY_FILE, S3_CERTIFICATE, Service, connections, services};
-use super::rotation::{Rotation, Step};
+use super::rotation::{Rotation, Step, secret_name};
 use super::state::State;
 
 const WAIT: &str = "sudo cairn admin --config /etc/cairn/cairn.toml zone wait";
@@ -48,8 +48,8 @@ pub fn describe(output: &Output, layout: &ClusterFile, previous: Option<&State>,
             let name = &known.name;
             steps.push(format!("On {name}, stop and disable every service whose name starts with cairn, and delete /etc/cairn."));
             reminder.extend(["\nThe files of ", name, " stay valid until you rotate the secrets (docs/operations/hosts.md).\n"]);
-            if previous.rotation.is_unfinished() {
-                reminder.push_str("It may have the new secrets too. Finish this rotation, and then run another.\n");
+            if output.secret_path(&secret_name(previous.rotation.accepted().start() + 1, "")).exists() {
+                reminder.push_str("It may have the secrets of an unfinished rotation too. Finish that, and then run another.\n");
             }
         }
         for host in layout.hosts.iter().filter(|host| has_changed(&format!("{HOSTS}/{}/", host.name))) {

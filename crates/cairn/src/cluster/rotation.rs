@@ -41,16 +41,12 @@ impl Rotation {
         match (self.step(), step) {
             (Some(Trust), Trust) | (Some(Switch), Switch) | (Some(Retire), Retire) => Ok(self),
             (None | Some(Retire), Trust) | (Some(Trust), Switch) | (Some(Switch), Retire) => Ok(Self(self.0.saturating_add(1))),
+            (_, Back) if self.0 == 1 => Err("this is the first step, and a rotation cannot be undone. Finish it".to_owned()),
             (Some(_), Back) => Ok(Self(self.0 - 1)),
             (None, _) => Err("no rotation has begun. Its first step is --rotate trust".to_owned()),
             (Some(Trust), Retire) => Err("the hosts still use the old secrets. The next step is --rotate switch".to_owned()),
             (Some(_), _) => Err("the rotation is past this step. If a host has missed it, use --rotate back".to_owned()),
         }
-    }
-
-    /// Whether two generations are valid.
-    pub fn is_unfinished(self) -> bool {
-        matches!(self.step(), Some(Step::Trust | Step::Switch))
     }
 
     /// The generation that the hosts present.

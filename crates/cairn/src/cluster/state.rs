@@ -9,7 +9,7 @@ use super::layout::{ClusterFile, DISKS_MAX, Host};
 use super::rotation::Rotation;
 use crate::config::values::{ParseError, error_at};
 
-const REMOVAL: &str = "Move its volumes away (docs/operations/move-a-zone.md), and then run this with --allow-removal";
+const REMOVAL: &str = "Drain or abandon its volumes (docs/operations/zones.md), and then run this with --allow-removal";
 
 /// The contents of `state.json`.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
