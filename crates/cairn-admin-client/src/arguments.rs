@@ -98,9 +98,10 @@ pub fn check(kind: &str, text: &str) -> Result<(), String> {
     let checked = match kind {
         "WHEN" => any_time().or_else(|_| value::lifetime(text, Duration::ZERO)).map(drop),
         "TIME" => any_time().map(drop),
+        // The end of a range.
+        "DATE" if text.trim().eq_ignore_ascii_case("now") => Ok(()),
         "DATE" => value::period(text, Duration::ZERO).map(drop),
         "INTERVAL" => return or_none(value::duration)(text).map(drop),
-
         _ => Ok(()),
     };
     checked.map_err(|error| error.to_string())
