@@ -467,6 +467,7 @@ CONSOLE: dict[str, Callable[[Scene], Action]] = {
     "GET object": lambda s: shown(key=s.put(data=b"preview " * s.random.randint(LARGE // 8, 8000))),
     "GET content": lambda s: shown(key=s.put(data=s.data(LARGE))),
     "GET zip": lambda s: s.put(data=s.data(LARGE)) and s.put(data=s.data(LARGE)) and shown(folder="a/"),
+    "GET sizes": lambda s: s.put() and shown(),
     "GET settings": lambda s: shown(),
     "GET access": lambda s: having(s, "policy") and shown(),
     "GET uploads": lambda s: s.upload() and shown(),
