@@ -11,8 +11,8 @@ PARTIAL = 3
 
 def flip_chunk(store: Store, data: bytes, ordinal: int = 0) -> None:
     """Flips the same bit in each copy of one chunk of the blob that begins with this data. A second call undoes it."""
-    for zone in store.zones.values():
-        found = records(zone)
+    # All zones are listed first, because repair adds records as soon as one copy is good again.
+    for found in [records(zone) for zone in store.zones.values()]:
         files = {path: path.read_bytes() for path in {record.path for record in found}}
         blob = next(record.chunk[:16] for record in found if files[record.path].startswith(data[:64], record.offset + 128))
         (record,) = (record for record in found if record.chunk == blob + ordinal.to_bytes(4, "big"))
