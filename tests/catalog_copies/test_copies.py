@@ -85,7 +85,7 @@ class Copies(Machine):
         self.output(documented("restore the copy"), SCRATCH=scratch.create("again"))
         self.output(documented("configure the test"), SCRATCH=scratch.connection("again"))
         test = Gateway(self, "backup-test", documented("start the test"))
-        self.assertIn("Healthy", self.output(documented("check the copy").replace("audit", "audit --settle-seconds 1")))
+        self.assertIn("Healthy", self.output(documented("check the copy").replace("audit start", "audit start --settle 1s")))
         test.stop()
 
         # The dump replaces the catalog on its own server, so the system identifier does not reveal the restore.

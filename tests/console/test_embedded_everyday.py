@@ -54,7 +54,8 @@ class TemporaryKeys(unittest.TestCase):
         session.send(f"{url}/open", {})
         self.assertEqual(200, session.send(f"{url}/objects/content?key=a").status)
         gateway.stop()
-        gateway = Gateway("expiring", "--console-listen=127.0.0.1:0", **clock("+15m"))
+        # A gateway compares a key's expiry with its time in whole seconds.
+        gateway = Gateway("expiring", "--console-listen=127.0.0.1:0", **clock(f"+{15 * 60 + 1}"))
         self.addCleanup(gateway.stop)
         session.url = gateway.url
         self.assertEqual(403, session.send(f"{url}/objects/content?key=a").status)
