@@ -74,7 +74,7 @@ def test_major_upgrade() -> None:
         upgrade(others(primary())[0])
     check_runs(18)
     assert "already runs PostgreSQL 18" in GLAND.run(block("upgrade-major"))
-    restore_across_a_failover()
+    restore_across_a_failover(18)
     each(lambda host: host.run(block("stop-catalog")))
     restore(GLAND, f"--time @{before}", others(GLAND))
     load.forget(set(load.acknowledged()) - kept)
@@ -82,7 +82,7 @@ def test_major_upgrade() -> None:
     backed_up()
 
 
-def restore_across_a_failover() -> None:
+def restore_across_a_failover(major: int) -> None:
     old, backups = primary(), "sudo cairn-host pgbackrest info | grep 'backup: '"
     taken, new = old.run(backups), others(old)[0]
     with load.running("a failover"):
@@ -94,7 +94,11 @@ def restore_across_a_failover() -> None:
     assert old.run(backups) == taken, "the restore would start on the new timeline"
     each(lambda host: host.run(block("stop-catalog")))
     restore(new, "", others(new))
-    check_runs(18, may_lack=True)
+    check_runs(major, may_lack=True)
+
+
+def test_restore_across_timelines() -> None:
+    restore_across_a_failover(17)
 
 
 def test_interrupted_upgrade() -> None:
