@@ -4,7 +4,7 @@ use super::acked_commits::Snapshot;
 use super::connection::Connection;
 use super::failure::Failure;
 
-/// The conditions are those for attesting a timeline, and one more. `pg_upgrade` keeps the rows and creates the tables anew, so
+/// The conditions are those for attesting a timeline, and one more. `pg_upgrade` keeps the rows and recreates the tables, so
 /// the clock's row is older than its table. A dump or a logical replica, which can lack sequence values, has the opposite order.
 const ATTEST: &str = "WITH upgraded AS (UPDATE identity i SET system = $1 FROM clock c \
         WHERE i.system = $2 AND $3 = (SELECT max(timeline) FROM timelines WHERE system = $2) AND c.catalog_ms >= $4 \
