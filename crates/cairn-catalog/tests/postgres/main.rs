@@ -5,6 +5,7 @@
 mod background;
 mod cloudnativepg;
 mod common;
+mod diverged;
 mod downtime;
 mod early_reads;
 mod failover;

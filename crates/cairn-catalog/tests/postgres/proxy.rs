@@ -1,5 +1,6 @@
 //! A proxy between a gateway and its server that injects network faults.
 
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -77,6 +78,13 @@ impl Proxy {
     /// The proxy's connection string.
     pub fn connection(&self) -> ConnectionString {
         ConnectionString::new(format!("host={} user=cairn dbname=postgres", self.directory.path().display()))
+    }
+
+    /// Lets a standby connect. Under root, the servers run as another user.
+    pub fn open_to_servers(&self) {
+        for (path, mode) in [(self.directory.path(), 0o755), (&self.directory.path().join(".s.PGSQL.5432"), 0o777)] {
+            std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).expect("permissions");
+        }
     }
 
     /// Forwards new connections to another server. Open connections are not affected.

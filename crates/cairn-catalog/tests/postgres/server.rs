@@ -231,11 +231,16 @@ impl Server {
 
     /// Starts a standby with this `application_name`, or with the default if it is empty.
     pub fn standby_named(&self, name: &str) -> Self {
+        self.standby_with(&format!("cluster_name={name}"))
+    }
+
+    /// Starts a standby with one more setting, given as `NAME=VALUE`.
+    pub fn standby_with(&self, setting: &str) -> Self {
         let (directory, home) = Self::home();
         let mut copy = program(&home, "pg_basebackup");
         copy.args(["-h", &self.host(), "-U", "cairn", "-D", "data", "-R", "--no-sync", "-X", "stream"]);
         assert!(copy.args(["-c", "fast"]).status().expect("pg_basebackup").success(), "pg_basebackup failed");
-        Self::serve(directory, &home, &["-c".to_owned(), format!("cluster_name={name}")])
+        Self::serve(directory, &home, &["-c", setting].map(str::to_owned))
     }
 
     /// Promotes a standby.
