@@ -316,7 +316,7 @@ async fn receivers_that_wait_for_a_hung_primary_allow_a_vote_and_are_restarted()
     let receiver = async || standby.query_one(RECEIVER, &[]).await.expect("a row").get::<_, Option<i32>>(0);
     let can_restart = async || cluster.witness.cloudnativepg().await.expect("a state").can_restart_receivers;
     assert_eq!(can_restart().await, Some(false));
-    let script = include_str!("../../../../charts/cairn/files/restart-wal-receiver.sql").replace("'10 s'", "'1 s'");
+    let script = include_str!("../../../../charts/cairn/files/restart-wal-receiver.sql").replace("'7 s'", "'1 s'");
     cluster.servers[0].connect().await.batch_execute(&script).await.expect("the chart's function");
     assert_eq!(can_restart().await, Some(true));
     eventually(async || standby.query_one("SELECT cloudnativepg.restart_wal_receiver()", &[]).await.is_ok()).await;
