@@ -1,11 +1,12 @@
 """The catalog's backup on three nodes: its documented repairs and restores."""
 
 import shutil
+import time
 from pathlib import Path
 
 import backups
 import release
-from commands import CONTROL_PLANE, ZONES, CommandError, get, kubectl, report, run, wait_for
+from commands import CONTROL_PLANE, CommandError, get, kubectl, report, run, wait_for
 from node import Node
 from restoring import Restoring
 from scenario import documented, node_of, node_other_than, primary, switch_over
@@ -97,11 +98,10 @@ class Restore(Restoring):
         self.assertLess(seconds, 60)
         self.assertGreater(first_lost, reported)
 
-        # The guide starts two gateways per zone. Two cores cannot carry the clients of six gateways beside the backup.
-        kubectl("scale deployment --replicas=1", *(f"cairn-{zone}" for zone in ZONES))
-        wait_for("one gateway per zone", lambda: len(get(f"pods --selector={release.GATEWAYS}")["items"]) == len(ZONES))
         with self.under_load("serve from the restored catalog"):
             self.write()
+            # The clients that record the history pause for seconds between their requests.
+            time.sleep(30)
 
     def test_restore_to_a_time(self) -> None:
         """A restored Cluster has backups of its own, and the reported point is a valid target."""

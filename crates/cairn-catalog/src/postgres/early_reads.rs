@@ -109,16 +109,21 @@ impl EarlyReads {
     }
 }
 
-/// Keeps one connection to each standby ready while the primary responds. Opening one after a fault would take most of the pause.
+/// Keeps a connection to each standby ready while the primary responds. Opening one after a fault would take most of the pause.
+///
+/// Those that early reads have opened stay too. A busy primary is silent for a moment again and again, and new connections each
+/// time would add to the load.
 pub(super) async fn keep_connections_ready(monitor: &PrimaryMonitor, settings: &PostgresSettings) {
     loop {
         sleep(HEARTBEAT_INTERVAL).await;
         let Some((_, standbys)) = monitor.standbys(Duration::ZERO).filter(|_| monitor.has_recent_heartbeat()) else { continue };
-        let mut missing: Vec<_> = standbys.all.iter().collect();
-        monitor.standby_connections.lock().retain(|connection| {
-            let at = missing.iter().position(|standby| standby.status.instance == connection.server.instance);
-            connection.is_open() && at.map(|at| missing.swap_remove(at)).is_some()
-        });
+        let missing: Vec<_> = {
+            let leads_to =
+                |connection: &Connection, standby: &Standby<Link>| connection.server.instance == standby.status.instance;
+            let mut idle = monitor.standby_connections.lock();
+            idle.retain(|connection| connection.is_open() && standbys.all.iter().any(|standby| leads_to(connection, standby)));
+            standbys.all.iter().filter(|standby| !idle.iter().any(|connection| leads_to(connection, standby))).collect()
+        };
         for standby in missing {
             let prepare = async {
                 let connection = connection_to(monitor, settings, standby).await?;

@@ -16,8 +16,9 @@ use super::failure::Failure;
 use super::primary_monitor::PrimaryMonitor;
 use super::settings::{PostgresSettings, Primary};
 
-/// An idle connection is closed after this long, because a firewall or NAT may have dropped it.
-const IDLE_MAX: Duration = Duration::from_mins(1);
+/// An idle connection is closed after this long. If keepalives are off, a firewall or NAT may drop it after four minutes. A
+/// shorter time would make each burst of requests wait for new server processes.
+const IDLE_MAX: Duration = Duration::from_mins(3);
 
 pub(super) struct Idle {
     /// With the time of their last use, oldest first.

@@ -2,6 +2,7 @@
 //!
 //! The gateway under test is cut off from the primary. Another one keeps committing, so P6 never applies.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use cairn_catalog::{CatalogResult, DeleteVersion, WriteCondition};
 use cairn_testkit::catalog_conformance::etag;
 use cairn_types::ETag;
 use cairn_types::records::Versioning;
+use futures::future::join_all;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -108,6 +110,34 @@ async fn old_rows_are_served_for_a_few_seconds() {
     partition.cut().await;
     partition.cluster.primary.connect().await.batch_execute("UPDATE catalog.fence SET format = 999").await.expect("a fence");
     assert_waits(partition.read("first"), "the gateway is locked out").await;
+}
+
+/// A busy primary is silent again and again, and each new connection costs a standby a process.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "suite: postgres"]
+async fn connections_to_the_standbys_outlast_the_silence() {
+    /// One to each standby for the probes, and one that is kept ready.
+    const WITHOUT_READS: usize = 4;
+    let partition = Partition::prepare().await;
+    let processes = async || {
+        let mut all = BTreeSet::<i32>::new();
+        for standby in &partition.cluster.standbys {
+            let of_gateway = "SELECT pid FROM pg_stat_activity WHERE application_name = 'tested'";
+            let rows = standby.connect().await.query(of_gateway, &[]).await.expect("the processes");
+            all.extend(rows.iter().map(|row| row.get::<_, i32>(0)));
+        }
+        all
+    };
+    partition.cut().await;
+    for read in join_all((0..16).map(|_| partition.read("first"))).await {
+        assert_eq!(read.expect("a task").expect("an early read"), etag(1));
+    }
+    let before = processes().await;
+    for _ in 0..4 {
+        partition.heal().await;
+    }
+    let after = processes().await;
+    assert!(before.intersection(&after).count() > WITHOUT_READS, "{before:?} became {after:?}");
 }
 
 /// P10: an acknowledged overwrite is on one standby only, or has not been replayed, and no probe has seen it.
