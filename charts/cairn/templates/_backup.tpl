@@ -264,7 +264,9 @@ cannot see the operator, which needs cluster-wide permissions.
 {{- end -}}
 {{- with .Values.clusters.cloudNativePG.restore -}}
   {{- if and .time (not .from) }}{{ fail "clusters.cloudNativePG.restore.time needs clusters.cloudNativePG.restore.from" }}{{ end -}}
-  {{- if and .time (not (regexMatch `^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)$` .time)) -}}
+  {{- /* Go's parser checks the calendar, but also accepts forms that are not RFC 3339, such as an hour of one digit. */ -}}
+  {{- $time := regexFind `^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)$` (.time | default "") -}}
+  {{- if and .time (toDate "2006-01-02T15:04:05Z07:00" $time).IsZero -}}
     {{- fail (printf "clusters.cloudNativePG.restore.time: %q is not an RFC 3339 time with an offset, such as 2026-05-04T13:30:00Z" .time) -}}
   {{- end -}}
   {{- if eq (.from | default "") (include "cairn.databaseName" $) -}}

@@ -109,6 +109,7 @@ const REFUSED: &[(&str, &str)] = &[
     ("clusters.cloudNativePG.restore.from=check-cairn-catalog", "under its own name"),
     ("clusters.cloudNativePG.restore.time=2026-05-04T13:30:00Z", "needs clusters.cloudNativePG.restore.from"),
     ("clusters.cloudNativePG.restore.from=old,clusters.cloudNativePG.restore.time=2026-05-04 13:30", "RFC 3339"),
+    ("clusters.cloudNativePG.restore.from=old,clusters.cloudNativePG.restore.time=2026-02-30T13:30:00Z", "RFC 3339"),
     ("clusters.postgresql.connection=host=db", "only to the catalog that the chart creates"),
     ("s3.caSecret=a,s3.authoritySecret=b", "Set only caSecret"),
     ("networkPolicy.enabled=false", "networkPolicy.enabled"),
