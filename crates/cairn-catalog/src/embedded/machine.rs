@@ -26,6 +26,7 @@ use super::keyvalue::{KeyValue, KeyValueEngine, KeyValueError, Snapshot, Table, 
 use super::log::events::Keys;
 use super::log::outline::Change;
 use super::log::replicated::{Replicated, Settings, StartError, ZoneLocation};
+use super::log::rules::{Rule, holds};
 use super::log::sequencer::{Context, Machine, Unavailable};
 use super::log::writes::encoded_length;
 use crate::state::{Command, Outcome, Overlay, Query, QueryResult, run_query, sequence};
@@ -35,6 +36,8 @@ use crate::{
 
 /// How often a hung read checks whether reads have failed over to another zone.
 const FAILOVER_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How many failed reads a query makes before it gives up on a zone that never comes to serve reads.
+const FAILED_READS_MAX: usize = 8 * ZONE_COUNT;
 
 /// The catalog on a replicated log.
 pub type LogCatalog = BackendCatalog<LogMachine>;
@@ -215,6 +218,28 @@ impl LogMachine {
         }
     }
 
+    /// Runs the query in one zone after another until a zone can read its rows (R2, L11).
+    ///
+    /// Other queries and slow zones move reads too, so the same zone can come up again. A zone's error is therefore the result
+    /// only after every linked zone has failed.
+    async fn query_with_failover(&self, query: Query) -> CatalogResult<QueryResult> {
+        let (mut failed, mut hangs) = (Vec::new(), 0);
+        while failed.len() < FAILED_READS_MAX && hangs <= ZONE_COUNT {
+            let Some((response, failover)) = self.query_once(query.clone()).await? else {
+                hangs += 1;
+                continue;
+            };
+            let Some((state, unreadable)) = failover else { return response };
+            tracing::error!(detail = unreadable.detail, "cannot read a zone's copy of the catalog");
+            failed.push(Arc::downgrade(&state));
+            let _ = tokio::time::timeout(self.wait_max, self.log.submit(LogRequest::Failover(state, unreadable))).await;
+            if self.log.copies().are_all_among(&failed) || (failed.len() == ZONE_COUNT && !holds(Rule::L11EveryZone)) {
+                return response;
+            }
+        }
+        Err(CatalogError::Unavailable("no zone's key-value store responds".to_owned()))
+    }
+
     /// Runs the query on the state that currently serves reads, and also returns that state if it was unreadable. Returns `None`
     /// if the read hung and reads have failed over.
     async fn query_once(&self, query: Query) -> CatalogResult<Option<(CatalogResult<QueryResult>, Failover)>> {
@@ -351,17 +376,7 @@ impl Backend for LogMachine {
             if let Query::InlineBody(id) = query {
                 return self.read_in_every_zone(id).await;
             }
-            for _ in 0..ZONE_COUNT {
-                let Some((response, failover)) = self.query_once(query.clone()).await? else { continue };
-                let Some((state, unreadable)) = failover else { return response };
-                // A read is complete or an error (R2). Another zone has the same rows and may be intact.
-                tracing::error!(detail = unreadable.detail, "cannot read a zone's copy of the catalog");
-                let _ = tokio::time::timeout(self.wait_max, self.log.submit(LogRequest::Failover(state, unreadable))).await;
-            }
-            match self.query_once(query).await? {
-                Some((response, _)) => response,
-                None => Err(CatalogError::Unavailable("no zone's key-value store responds".to_owned())),
-            }
+            self.query_with_failover(query).await
         })
     }
 }

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use cairn_catalog::embedded::keyvalue::KeyValueEngine;
 use cairn_catalog::embedded::keyvalue::lsm_tree::{LsmTreeEngine, LsmTreeOptions};
 use cairn_catalog::embedded::log::replicated::{Replicated, Settings};
+use cairn_catalog::embedded::log::rules::{Rule, disable_rule};
 use cairn_catalog::embedded::log::supervisor::{SupervisorSettings, ZonePhase};
 use cairn_catalog::embedded::log::zone_log::LogSettings;
 use cairn_catalog::embedded::machine::{CatalogMachine, LogCatalog, LogMachine, ReadSettings};
@@ -104,6 +105,14 @@ impl OnLog {
         Self::open(Environment::real(), &root, engine, Resources::Real(directory)).await
     }
 
+    /// Runs on real threads, which a hung read needs.
+    async fn real_with_faults() -> (Self, [Arc<Faults>; 3]) {
+        let (directory, zone_faults) = (tempfile::tempdir().expect("a directory"), <[Arc<Faults>; 3]>::default());
+        let root = directory.path().to_owned();
+        let engine = Arc::new(FaultyEngine::in_zones(LsmTreeEngine::new(LsmTreeOptions::default()), &root, &zone_faults));
+        (Self::open(Environment::real(), &root, engine, Resources::Real(directory)).await, zone_faults)
+    }
+
     /// Retires a zone's incarnation through the log, and waits until the zone is rebuilt.
     async fn retire_by_the_log(&self, zone: ZoneIndex) -> CatalogResult<ZoneView> {
         // An incarnation is retired only while the other two zones vote.
@@ -195,6 +204,30 @@ async fn a_state_that_cannot_be_read_is_read_from_another_zone() {
     let scope = world.scope("", None, 10);
     let listed = world.catalog.list_objects(ListObjects { scope, after: None }).await;
     assert!(matches!(listed, Err(CatalogError::Corrupt(_) | CatalogError::Unavailable(_))), "{listed:?}");
+}
+
+/// L11: while the zone with the last intact copy is slow, reads return to the corrupt zones. The row is not lost.
+#[tokio::test]
+async fn a_row_is_not_corrupt_while_a_slow_zone_can_read_it() {
+    let (subject, [geneva, gland, lucerne]) = OnLog::real_with_faults().await;
+    let world = World::new(&subject).await;
+    world.put("a", 1, "text").await;
+    all_vote(&subject.log).await;
+    for switch in [&geneva.versions_are_corrupt, &gland.versions_are_corrupt, &lucerne.reads_hang] {
+        switch.store(true, Ordering::Release);
+    }
+    let with_rule = world.get("a", None).await;
+    disable_rule(Some(Rule::L11EveryZone));
+    let mut is_reported_lost = false;
+    for _ in 0..5 {
+        is_reported_lost = is_reported_lost || matches!(world.get("a", None).await, Err(CatalogError::Corrupt(_)));
+    }
+    disable_rule(None);
+    lucerne.reads_hang.store(false, Ordering::Release);
+    assert!(matches!(with_rule, Err(CatalogError::Unavailable(_))), "{with_rule:?}");
+    assert!(is_reported_lost, "the test does not need the rule");
+    world.get("a", None).await.expect("the last copy");
+    subject.log.stop().await;
 }
 
 /// A corrupt store is replaced by a copy instead of being reopened. A transient disk failure causes no copy.

@@ -68,6 +68,12 @@ impl Copies {
         }
     }
 
+    /// Whether these stores include every linked one.
+    pub(crate) fn are_all_among(&self, states: &[Weak<dyn KeyValue>]) -> bool {
+        let is_among = |linked: &Weak<dyn KeyValue>| states.iter().any(|state| state.ptr_eq(linked));
+        self.linked.iter().all(|linked| linked.lock().as_ref().is_none_or(is_among))
+    }
+
     /// Reads the marker of a catalog that has just been opened, and tells its store of any earlier finding.
     pub(super) async fn load_marker(&self, zone: ZoneIndex, directory: &ZoneDirectory, state: &dyn KeyValue) {
         if directory.disk().metadata(&directory.checkpoint_path().join(CORRUPT_MARKER)).await.is_ok() {

@@ -68,6 +68,8 @@ pub enum Rule {
     B15Uploads,
     /// A zone's catalog is still known to be corrupt after a restart.
     L11Marker,
+    /// A query reports corruption only after it has failed in every linked zone.
+    L11EveryZone,
     /// A version is committed only under an open session.
     S2,
     /// Reads and repair combine the good frames of damaged copies or shards.

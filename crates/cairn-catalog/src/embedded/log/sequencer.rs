@@ -609,13 +609,7 @@ impl<M: Machine> Sequencer<M> {
         }
         self.commands_max = None;
         let mut rest = commands.split_off(evaluated.outcomes.len().min(commands.len()));
-        if let Some(reason) = &evaluated.failed
-            && evaluated.command_failed
-            && !rest.is_empty()
-        {
-            let (_, reply) = rest.remove(0);
-            let _ = reply.send(Err(Unavailable::Refused(format!("the catalog could not be read: {reason}"))));
-        }
+        let refused = (evaluated.command_failed && !rest.is_empty()).then(|| rest.remove(0));
         self.requeue(rest, Vec::new());
         let mut releases: Vec<Release> = Vec::new();
         let mut ended = Vec::new();
@@ -657,6 +651,10 @@ impl<M: Machine> Sequencer<M> {
         }
         if let Some(error) = evaluated.failed {
             self.read_failed(primary, &error);
+            // The reply follows the failover, so that the caller's next attempt reads another zone.
+            if let Some((_, reply)) = refused {
+                let _ = reply.send(Err(Unavailable::Refused(format!("the catalog could not be read: {error}"))));
+            }
         }
     }
 

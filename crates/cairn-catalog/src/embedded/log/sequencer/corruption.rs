@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{Backoff, ZoneIndex};
 use tokio::time::Instant;
 
@@ -51,7 +52,8 @@ impl<M: Machine> Sequencer<M> {
 
     /// Unlinks a zone whose store is corrupt or must be reopened, one zone at a time.
     pub(super) fn check_stores(&mut self) {
-        if self.shared.copies.take_retry() {
+        // A copy that is still running may predate the request, and its failure would start the backoff again.
+        if self.voters() == ZONE_COUNT && self.shared.copies.take_retry() {
             (self.unreadable_at, self.last_copies) = Default::default();
         }
         for zone in ZoneIndex::ALL {

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::{Machine, Retirement, Sequencer, Unavailable};
 
 impl<M: Machine> Sequencer<M> {
-    fn voters(&self) -> usize {
+    pub(super) fn voters(&self) -> usize {
         self.links.iter().flatten().filter(|link| link.votes).count()
     }
 
