@@ -188,6 +188,20 @@ tests:
           - {labels: '{alertname="CairnServerErrors"}', value: 1}
           - {labels: '{alertname="CairnDiskSlow"}', value: 1}
           - {labels: '{alertname="CairnFilesShort"}', value: 1}
+  - name: the verdict raises its alert although no chunk is affected
+    interval: 1m
+    input_series:
+      - {series: 'cairn_chunks_without_copy{job="cairn"}', values: 0+0x60}
+      - {series: 'cairn_data_bytes{job="cairn", condition="at_risk"}', values: 0+0x60}
+      - {series: 'cairn_data_state{job="cairn", state="at_risk"}', values: 1+0x39 0+0x20}
+      - {series: 'cairn_data_state{job="cairn", state="unreadable"}', values: 0+0x39 1+0x20}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertname=~"CairnData.*", alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{alertname="CairnDataAtRisk"}', value: 1}]
+      - expr: count by (alertname) (ALERTS{alertname=~"CairnData.*", alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{alertname="CairnDataWithoutCopy"}', value: 1}]
   - name: an overdue deletion raises an alert, and one that is a month away does not
     interval: 1m
     input_series:

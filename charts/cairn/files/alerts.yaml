@@ -23,11 +23,16 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "Vault is unreachable, sealed or denies access. A gateway that stops cannot start again."}
       - alert: CairnDataWithoutCopy
-        expr: cairn_chunks_without_copy{job="cairn"} > 0
+        # Only the state covers the catalog and the key shares of an embedded store.
+        expr: |
+          cairn_chunks_without_copy{job="cairn"} > 0
+            or max without (state) (cairn_data_state{job="cairn", state="unreadable"}) == 1
         labels: {severity: page}
-        annotations: {summary: "Some chunks have no valid copy. Bring offline zones back and delete nothing."}
+        annotations: {summary: "Some data has no valid copy. Bring offline zones back and delete nothing."}
       - alert: CairnDataAtRisk
-        expr: max by (namespace, job) (cairn_data_bytes{job="cairn", condition="at_risk"}) > 0
+        expr: |
+          max by (namespace, job) (cairn_data_bytes{job="cairn", condition="at_risk"}) > 0
+            or max by (namespace, job) (cairn_data_state{job="cairn", state="at_risk"}) == 1
         for: 15m
         labels: {severity: page}
         annotations: {summary: "Some data would be unreadable after the loss of one more zone."}
