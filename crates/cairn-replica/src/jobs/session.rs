@@ -31,6 +31,9 @@ pub struct SessionConfig {
     /// The delay between seeing a quarantined volume and rotating an older session. It must allow all gateways to learn of the
     /// quarantine and one of them to record the newest session, because the release waits for every session up to that one.
     pub replace_after_quarantine: Duration,
+    /// How long a replaced session stays open during a quarantine. The quarantine job must move its lease to the new session
+    /// meanwhile. Another gateway would otherwise take the lease, start again and wait for the next rotation.
+    pub lease_handover: Duration,
     /// How long a replaced session stays open for in-flight writes before it is closed anyway.
     pub linger_max: Duration,
 }
@@ -42,6 +45,7 @@ impl Default for SessionConfig {
             silence_max: Duration::from_secs(10),
             replace_after: Duration::from_secs(3_600),
             replace_after_quarantine: Duration::from_secs(120),
+            lease_handover: Duration::from_secs(15),
             linger_max: Duration::from_secs(24 * 3_600),
         }
     }
@@ -214,6 +218,10 @@ impl SessionSupervisor {
     async fn close_idle(&self) -> PortResult<()> {
         let idle: Vec<Arc<WriterSession>> = {
             let mut state = self.state.lock();
+            let is_new = |kept: &HeldSession| kept.opened.elapsed() < self.config.lease_handover;
+            if !state.quarantined_volumes.is_empty() && state.current.as_ref().is_some_and(is_new) {
+                return Ok(());
+            }
             let linger_max = self.config.linger_max + self.config.replace_after;
             // No write can acquire a replaced session, so a reference count of one is final.
             let (idle, held) = std::mem::take(&mut state.replaced)

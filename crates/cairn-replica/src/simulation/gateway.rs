@@ -139,6 +139,7 @@ impl Gateway {
             silence_max: seconds(3),
             replace_after: seconds(12),
             replace_after_quarantine: seconds(4),
+            lease_handover: Duration::ZERO,
             linger_max: seconds(20),
         };
         jobs.start(Arc::new(SessionSupervisor::new(Arc::clone(&replicator), session)).job());

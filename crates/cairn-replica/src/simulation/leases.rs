@@ -15,6 +15,7 @@ use crate::jobs::deletion::{self, DeletionConfig};
 use crate::jobs::quarantine::{self, QuarantineConfig};
 use crate::jobs::repair::{self, RepairConfig};
 use crate::jobs::scrub::{self, ScrubConfig};
+use crate::jobs::session::{SessionConfig, SessionSupervisor};
 use crate::replicator::{Replicator, ReplicatorConfig};
 use crate::zones::Zones;
 
@@ -143,6 +144,42 @@ async fn a_remote_gateway_keeps_the_lease_of_a_running_quarantine() {
         fixture.open_session(&other).await;
         assert_eq!(holds(&job).await, is_kept);
     }
+}
+
+/// Whether a second gateway takes the lease of a running quarantine. Its holder checks it every ten seconds, at this offset.
+async fn rotation_loses_the_lease(config: SessionConfig, offset: u64) -> bool {
+    let (fixture, zone) = (Fixture::filled(3, 5_000).await, ZoneIndex::ALL[1]);
+    fixture.catalog.conditions.lock().is_shared = true;
+    fixture.zones[zone.get()].roll_back(0, 0);
+    let gateways = [another(&fixture, zone).await, another(&fixture, zone).await];
+    let [holder, rival] = gateways.each_ref().map(|gateway| {
+        Manual::new(gateway.leaseholder(), quarantine::job(gateway, QuarantineConfig::default())).contexts.remove(zone.get())
+    });
+    let supervisor = SessionSupervisor::new(Arc::clone(&gateways[0]), config);
+    supervisor.tick().await.unwrap();
+    let first = id(&gateways[0]);
+    assert!(holds(&holder).await);
+    for second in 0..150 {
+        supervisor.tick().await.unwrap();
+        if (second % 10 == offset && !holds(&holder).await) || holds(&rival).await {
+            return true;
+        }
+        pass(&fixture, 1, &[id(&gateways[1])]).await;
+    }
+    assert!(fixture.catalog.sessions().open_ids().all(|session| session != first), "the first session is still open");
+    false
+}
+
+/// A new holder waits for another rotation, so a lease that moved at each one would never release a volume.
+#[tokio::test(start_paused = true)]
+async fn the_lease_of_a_running_quarantine_outlives_a_rotation() {
+    let mut is_lost_without_handover = false;
+    for offset in [0, 3, 6] {
+        assert!(!rotation_loses_the_lease(SessionConfig::default(), offset).await, "{offset}");
+        let without = SessionConfig { lease_handover: Duration::ZERO, ..SessionConfig::default() };
+        is_lost_without_handover |= rotation_loses_the_lease(without, offset).await;
+    }
+    assert!(is_lost_without_handover, "the test would not notice");
 }
 
 /// The workers respect the leases: only one of two collectors and one of two compaction workers is active.
