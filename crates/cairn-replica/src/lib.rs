@@ -45,6 +45,7 @@ mod simulation;
 pub use data_path::read::{self, BlobReader, ReadError, ReadRequest};
 pub use data_path::write::{BlobWriter, FinishedWrite, WriteError};
 pub use hold::Hold;
+pub use jobs::corrupt_copies::fuzz_saved_report;
 pub use jobs::corruption_queue::CorruptionReport;
 pub use jobs::session::SessionSupervisor;
 pub use jobs::{audit, collector, compact, repair, scrub, session, transfer};

@@ -74,9 +74,8 @@ impl Views {
     }
 
     /// Passes a record to every view.
-    pub fn publish(&self, record: RequestRecord) {
-        let record = Arc::new(record);
-        self.each().for_each(|view| view.record(&record));
+    pub fn publish(&self, record: &Arc<RequestRecord>) {
+        self.each().for_each(|view| view.record(record));
     }
 }
 

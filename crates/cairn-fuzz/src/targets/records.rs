@@ -22,6 +22,7 @@ const PARTS: &[Part] = &[
     Part { name: "audit_trail", run: audit_trail, seeds: audit_trail_seeds, memory: Memory::PerByte(1024) },
     Part { name: "bound_names", run: bound_names, seeds: bound_name_seeds, memory: Memory::PerByte(1024) },
     Part { name: "replicas", run: replicas, seeds: replica_seeds, memory: Memory::PerByte(1024) },
+    Part { name: "corrupt_copy", run: cairn_replica::fuzz_saved_report, seeds: corrupt_copy_seeds, memory: Memory::PerByte(8) },
 ];
 
 /// Every record of format 1, one per line: name and bytes.
@@ -147,6 +148,11 @@ fn replica_seeds() -> Vec<Vec<u8>> {
         b"\x01\x02\x03\x01\x01v\x04\0\x01\x09".to_vec(),
         b"\x01\x02\x03\x01\x04\x05\x06\x07\x01\0".to_vec(),
     ]
+}
+
+/// Every byte is 1, which is a valid zone whatever the length of the chunk ID before it.
+fn corrupt_copy_seeds() -> Vec<Vec<u8>> {
+    vec![vec![1; 48]]
 }
 
 /// The first byte selects the record type.

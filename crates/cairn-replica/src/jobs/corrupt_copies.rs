@@ -46,6 +46,13 @@ fn decode(key: &[u8]) -> Option<CorruptionReport> {
     Some(CorruptionReport { id: ChunkId::decode(id), zone, incarnation, locator: Locator::new(Bytes::copy_from_slice(rest))? })
 }
 
+/// A fuzzing entry point: the key of a saved report has one encoding.
+pub fn fuzz_saved_report(key: &[u8]) {
+    if let Some(report) = decode(key) {
+        assert_eq!(encode(&report), key);
+    }
+}
+
 impl Replicator {
     /// A page of the saved reports, and the start of the next page.
     pub(crate) async fn saved_reports(&self, from: &[u8]) -> PortResult<(Vec<CorruptionReport>, Option<Bytes>)> {

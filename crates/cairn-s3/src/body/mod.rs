@@ -92,7 +92,7 @@ impl Inbound {
         Self::of(InboundOrigin::Stream(stream, is_awaited))
     }
 
-    /// Creates a body from buffers, for tests and fuzzing.
+    /// Creates a body from buffers.
     #[must_use]
     pub fn from_memory(pieces: impl IntoIterator<Item = Bytes>) -> Self {
         let pieces = pieces.into_iter().filter(|piece| !piece.is_empty()).collect();

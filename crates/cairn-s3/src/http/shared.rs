@@ -101,9 +101,12 @@ impl Shared {
         let Some(mut warned_at) = self.warned_at.try_lock() else { return };
         if warned_at.is_none_or(|at| now.saturating_sub(at) >= EVERY) {
             *warned_at = Some(now);
-            let (running, waiting, since_start) =
-                (self.admission.running(), self.admission.waiting(), self.metrics.slowed_down.get());
-            tracing::warn!(running, waiting, since_start, "the gateway is overloaded; rejecting requests with SlowDown");
+            tracing::warn!(
+                running = self.admission.running(),
+                waiting = self.admission.waiting(),
+                since_start = self.metrics.slowed_down.get(),
+                "the gateway is overloaded; rejecting requests with SlowDown. `cairn admin trace --summary` shows whose they are"
+            );
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cairn_store::api::alias_bucket_id;
-use cairn_store::requests::{Caller, Exchange, Failure, Origin, RequestRecord, Signature};
+use cairn_store::requests::{Caller, CopySource, Deletion, Exchange, Failure, Origin, RequestRecord, Signature};
 use cairn_types::{TenantId, VersionId, WallTime};
 use http::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_RANGE, HeaderName, REFERER, USER_AGENT};
 use http::{HeaderMap, Method, StatusCode, Version, request::Parts};
@@ -20,6 +20,8 @@ use crate::text::date;
 
 /// The fields of an error that explain it. Others can hold a signature or a token.
 const EXPLAINING_FIELDS: &[&str] = &["ArgumentName", "Expires", "HeadersNotSigned", "RequestTime", "ServerTime"];
+static VERSION_ID: HeaderName = HeaderName::from_static("x-amz-version-id");
+static DECODED_LENGTH: HeaderName = HeaderName::from_static("x-amz-decoded-content-length");
 /// How long a rejected request waits for the lookup of its tenant and its bucket.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -36,8 +38,8 @@ pub(super) struct Described<'a> {
 }
 
 impl Described<'_> {
-    /// Returns the record, without its deletions and without what is known only at the end of the response.
-    pub fn record(&self) -> RequestRecord {
+    /// Returns the record, without what is known only at the end of the response.
+    pub fn record(&self, deletions: Vec<Deletion>, source: Option<CopySource>) -> RequestRecord {
         let Self { shared, parts, info, error, .. } = *self;
         let query = query_of(parts);
         let (bucket_name, key) = info.endpoint.target(parts).map_or((None, None), |target| (target.bucket, target.key));
@@ -55,7 +57,7 @@ impl Described<'_> {
         };
         let has_failed = self.status >= 400;
         let name = |text: &str| if has_failed { redact::cut_at_credential(text).into_owned() } else { text.to_owned() };
-        let version_id = text(self.response, "x-amz-version-id").or(query.get("versionId"));
+        let version_id = text(self.response, &VERSION_ID).or(query.get("versionId"));
         let is_foreign = caller.as_ref().is_some_and(|caller| !caller.is_of_tenant);
         RequestRecord {
             origin: if parts.extensions.get::<Rewinding>().is_some() { Origin::Rewind } else { Origin::Client },
@@ -67,10 +69,12 @@ impl Described<'_> {
             key: info.key_in_form.as_ref().or(key.as_ref()).map(|key| name(key.as_str())),
             version_id: version_id.and_then(VersionId::parse_any),
             object_size: self.object_size().filter(|_| !has_failed),
+            source,
+            deletions,
             caller,
+            administrator: None,
             client: info.client.address,
             exchange: Some(self.exchange(&query, is_foreign)),
-            ..RequestRecord::default()
         }
     }
 
@@ -90,7 +94,7 @@ impl Described<'_> {
             request_id: info.request_id.map(|id| id.as_str().to_owned()).unwrap_or_default(),
             host_id: shared.request_ids.host_id().to_str().unwrap_or_default().to_owned(),
             peer: info.peer,
-            method: parts.method.to_string(),
+            method: parts.method.as_str().to_owned(),
             target: redact::target(&parts.uri, status >= 400),
             protocol: match parts.version {
                 Version::HTTP_2 => "HTTP/2.0",
@@ -114,13 +118,13 @@ impl Described<'_> {
     fn object_size(&self) -> Option<u64> {
         use OperationLabel::{GetObject, HeadObject, PutObject, UploadPart, Website};
         match self.info.label() {
-            GetObject | HeadObject | Website => match text(self.response, CONTENT_RANGE.as_str()) {
+            GetObject | HeadObject | Website => match text(self.response, &CONTENT_RANGE) {
                 Some(range) => range.rsplit('/').next()?.parse().ok(),
-                None => text(self.response, CONTENT_LENGTH.as_str())?.parse().ok(),
+                None => text(self.response, &CONTENT_LENGTH)?.parse().ok(),
             },
             PutObject | UploadPart => {
                 // Only an `aws-chunked` body is checked against this header, and such a body is longer than its data.
-                let decoded = text(&self.parts.headers, "x-amz-decoded-content-length").and_then(|size| size.parse().ok());
+                let decoded = text(&self.parts.headers, &DECODED_LENGTH).and_then(|size| size.parse().ok());
                 Some(decoded.map_or(self.received, |size| self.received.min(size)))
             }
             _ => None,
@@ -128,7 +132,8 @@ impl Described<'_> {
     }
 }
 
-fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+/// A `HeaderName` spares the lookup from parsing the name.
+fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
     headers.get(name)?.to_str().ok()
 }
 
@@ -163,9 +168,7 @@ pub(crate) fn claimed_key_id(parts: &Parts, info: &RequestInfo, error: Option<&S
         (Some(id), None) => Some(redact::unknown_key_id(id)),
         // A malformed header can have anything in the place of the ID.
         (None, None) => None,
-        (None, Some(_)) => {
-            auth::claimed_access_key_id(&query_of(parts), text(&parts.headers, AUTHORIZATION.as_str())).map(str::to_owned)
-        }
+        (None, Some(_)) => auth::claimed_access_key_id(&query_of(parts), text(&parts.headers, &AUTHORIZATION)).map(str::to_owned),
     }
 }
 

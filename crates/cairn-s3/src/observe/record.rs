@@ -89,7 +89,8 @@ pub(crate) struct SendingRequest {
     request_id: RequestId,
     started: Duration,
     sum: RequestSummary,
-    record: Option<Box<RequestRecord>>,
+    /// No view has it yet.
+    record: Option<Arc<RequestRecord>>,
     /// Set if there is a record.
     pub stopwatch: Option<Stopwatch>,
     /// Keeps the request counted as running.
@@ -135,7 +136,7 @@ impl<'a> ActiveRequest<'a> {
         // Such a response may yet become slow, or end after a trace has started.
         let may_take_long = is_stream || pacer.is_some();
         let record = (may_take_long || self.is_wanted(status.as_u16(), duration))
-            .then(|| Box::new(self.record(status.as_u16(), error, response.headers(), received)));
+            .then(|| Arc::new(self.record(status.as_u16(), error, response.headers(), received)));
         SendingRequest {
             shared: Arc::clone(self.shared),
             request_id: self.request_id,
@@ -161,8 +162,8 @@ impl<'a> ActiveRequest<'a> {
 
     fn record(&mut self, status: u16, error: Option<&S3Error>, response: &HeaderMap, received: u64) -> RequestRecord {
         let (shared, parts, elapsed) = (&**self.shared, self.parts, self.duration());
-        let record = Described { shared, parts, info: &self.info, status, error, response, received, elapsed }.record();
-        RequestRecord { deletions: std::mem::take(&mut self.info.deletions), source: self.info.source.take(), ..record }
+        let (deletions, source) = (std::mem::take(&mut self.info.deletions), self.info.source.take());
+        Described { shared, parts, info: &self.info, status, error, response, received, elapsed }.record(deletions, source)
     }
 }
 
@@ -180,7 +181,7 @@ impl Drop for ActiveRequest<'_> {
             if let Some(exchange) = &mut record.exchange {
                 (exchange.duration, exchange.waits, exchange.ending) = (exchange.response_after, waits, Ending::Abandoned);
             }
-            self.shared.config.views.publish(record);
+            self.shared.config.views.publish(&Arc::new(record));
         }
     }
 }
@@ -222,12 +223,12 @@ impl Drop for SendingRequest {
         if !self.is_complete {
             metrics.aborted_responses.add(1);
         }
-        let Some(mut record) = self.record.take() else { return };
-        if let Some(exchange) = &mut record.exchange {
+        let Some(record) = &mut self.record else { return };
+        if let Some(exchange) = &mut Arc::make_mut(record).exchange {
             (exchange.duration, exchange.waits, exchange.sent) = (duration, waits, self.sum.sent);
             exchange.is_billed = self.meter.is_some();
             exchange.ending = if self.is_complete { Ending::Answered } else { Ending::BrokenOff };
         }
-        self.shared.config.views.publish(*record);
+        self.shared.config.views.publish(record);
     }
 }

@@ -177,7 +177,7 @@ impl ServerLogs {
             lock: None,
             storage_class: StorageClass::default(),
         };
-        let (length, mut inbound) = (batch.text.len() as u64, Inbound::from_memory([batch.text.clone()]));
+        let (length, mut inbound) = (batch.text.len() as u64, Inbound::from_memory(batch.text.blocks()));
         let expectations = Expectations {
             payload: PayloadMode::Unsigned,
             chunk_signer: None,
@@ -199,7 +199,7 @@ impl ServerLogs {
     }
 
     /// AWS, "Log object key format".
-    fn key_of(&self, Batch { source, day, .. }: &Batch<Bytes>) -> String {
+    fn key_of(&self, Batch { source, day, .. }: &Batch) -> String {
         let DeliveryConfig { environment, region, .. } = &self.config;
         let (prefix, format) = logging_of(source).map_or(("", None), |logging| (&logging.prefix, logging.key_format));
         let time = match format {

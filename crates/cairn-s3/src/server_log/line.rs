@@ -162,15 +162,24 @@ fn push_text(out: &mut Vec<u8>, text: &str, bytes_max: usize, encoded: &'static 
 
 /// Appends a space and a field without quotes.
 fn push_word(out: &mut Vec<u8>, word: Option<&str>) {
-    out.push(b' ');
-    push_text(out, word.filter(|word| !word.is_empty()).unwrap_or("-"), FIELD_BYTES_MAX, IN_WORD);
+    match word.filter(|word| !word.is_empty()) {
+        Some(word) => {
+            out.push(b' ');
+            push_text(out, word, FIELD_BYTES_MAX, IN_WORD);
+        }
+        None => push_plain(out, None),
+    }
 }
 
-fn push_value(out: &mut Vec<u8>, value: Option<impl std::fmt::Display>) {
-    let _ = match value {
-        Some(value) => write!(out, " {value}"),
-        None => out.write_all(b" -"),
-    };
+/// The same for a text that is already encoded, or that the gateway has chosen.
+fn push_plain(out: &mut Vec<u8>, word: Option<&str>) {
+    out.push(b' ');
+    out.extend_from_slice(word.filter(|word| !word.is_empty()).unwrap_or("-").as_bytes());
+}
+
+fn push_number(out: &mut Vec<u8>, number: Option<impl itoa::Integer>) {
+    let mut digits = itoa::Buffer::new();
+    push_plain(out, number.map(|number| digits.format(number)));
 }
 
 fn push_quoted(out: &mut Vec<u8>, text: Option<&str>, encoded: &'static AsciiSet) {
@@ -208,52 +217,56 @@ impl<'a> Line<'a> {
         for piece in [&owner[..], b" ", self.bucket.name.as_str().as_bytes(), b" ", &date::common_log(record.time.0 / 1000)] {
             out.extend_from_slice(piece);
         }
-        push_value(out, record.client);
+        let _ = match record.client {
+            Some(address) => write!(out, " {address}"),
+            None => out.write_all(b" -"),
+        };
         self.push_requester(record, out);
-        push_word(out, request.map(|request| request.request_id.as_str()));
+        push_plain(out, request.map(|request| request.request_id.as_str()));
         for (separator, part) in [b' ', b'.', b'.'].into_iter().zip(self.operation) {
             out.push(separator);
             push_text(out, part, 32, IN_WORD);
         }
         let key =
             self.key.filter(|key| !key.is_empty()).map(|key| &key[..key.floor_char_boundary(cairn_types::ObjectKey::LENGTH_MAX)]);
-        push_value(out, key.map(|key| if key == "-" { "%2D".into() } else { percent::encode(key, true) }));
+        push_plain(out, key.map(|key| if key == "-" { "%2D".into() } else { percent::encode(key, true) }).as_deref());
         match own {
             Some(Exchange { method, target, protocol, .. }) => {
                 out.extend_from_slice(b" \"");
                 push_text(out, method, 32, IN_URL);
                 out.push(b' ');
                 push_text(out, target, TARGET_BYTES_MAX, IN_URL);
-                let _ = write!(out, " {protocol}\"");
+                push_plain(out, Some(protocol));
+                out.push(b'"');
             }
             None => out.extend_from_slice(b" \"-\""),
         }
-        push_value(out, self.status);
+        push_number(out, self.status);
         push_word(out, self.error);
-        push_value(out, own.map(|own| own.sent).filter(|sent| *sent > 0));
-        push_value(out, self.object_size);
-        push_value(out, own.map(|own| own.duration.as_millis()));
-        push_value(out, own.map(|own| own.response_after.as_millis()));
+        push_number(out, own.map(|own| own.sent).filter(|sent| *sent > 0));
+        push_number(out, self.object_size);
+        push_number(out, own.map(|own| own.duration.as_millis() as u64));
+        push_number(out, own.map(|own| own.response_after.as_millis() as u64));
         push_quoted(out, own.and_then(|own| own.referer.as_deref()), IN_URL);
         push_quoted(out, request.and_then(|request| request.user_agent.as_deref()), IN_QUOTES);
         // An imported version's ID can have any printable character.
         push_word(out, self.version_id.map(|id| id.to_string()).as_deref());
-        push_word(out, request.map(|request| request.host_id.as_str()));
+        push_plain(out, request.map(|request| request.host_id.as_str()));
         let signature = request.and_then(|request| request.signature);
-        push_word(out, signature.map(|signature| if signature.version == 2 { "SigV2" } else { "SigV4" }));
+        push_plain(out, signature.map(|signature| if signature.version == 2 { "SigV2" } else { "SigV4" }));
         // The cipher suite is not recorded.
-        push_word(out, None);
-        push_word(out, signature.map(|signature| if signature.is_presigned { "QueryString" } else { "AuthHeader" }));
+        push_plain(out, None);
+        push_plain(out, signature.map(|signature| if signature.is_presigned { "QueryString" } else { "AuthHeader" }));
         // The host of a copy can name a bucket of another tenant.
         push_word(out, own.and_then(|own| own.host.as_deref()));
-        push_value(out, request.and_then(|request| request.tls_version).map(|version| format!("TLSv{version}")));
+        push_plain(out, request.and_then(|request| request.tls_version).map(|version| ["TLSv", version].concat()).as_deref());
         // There are no access points, and whether an ACL decided is not recorded.
         out.extend_from_slice(b" - -\n");
     }
 
     fn push_requester(&self, record: &RequestRecord, out: &mut Vec<u8>) {
         let Some(Caller { access_key_id, identity: Some(identity), .. }) = self.caller else {
-            return push_word(out, record.exchange.is_none().then_some("Cairn"));
+            return push_plain(out, record.exchange.is_none().then_some("Cairn"));
         };
         let (account, session) = (identity.account.number(), identity.session.as_deref().unwrap_or_default());
         let _ = match identity.role {

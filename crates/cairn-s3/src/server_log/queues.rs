@@ -14,6 +14,8 @@ use super::{LineCounts, logging_of};
 
 /// A log object is written when it has this size.
 const OBJECT_BYTES: usize = 4 << 20;
+/// The size at which a batch starts a new block.
+const BLOCK_BYTES: usize = 60 << 10;
 /// The lines of all buckets.
 const BYTES_MAX: usize = 128 << 20;
 const DAY_MS: u64 = 86_400_000;
@@ -29,8 +31,33 @@ impl Denied {
     }
 }
 
+/// The text of a log object, in blocks. One growing buffer would be copied again and again, into new pages each time.
+pub(super) struct Text {
+    full: Vec<Bytes>,
+    last: Vec<u8>,
+    length: usize,
+}
+
+impl Text {
+    fn push(&mut self, lines: &[u8]) {
+        if self.last.len() + lines.len() > BLOCK_BYTES {
+            self.full.push(std::mem::replace(&mut self.last, Vec::with_capacity(BLOCK_BYTES)).into());
+        }
+        self.last.extend_from_slice(lines);
+        self.length += lines.len();
+    }
+
+    pub fn len(&self) -> usize {
+        self.length
+    }
+
+    pub fn blocks(&self) -> impl Iterator<Item = Bytes> {
+        self.full.iter().cloned().chain([Bytes::copy_from_slice(&self.last)])
+    }
+}
+
 /// Lines for one log object.
-pub(super) struct Batch<Text> {
+pub(super) struct Batch {
     /// The bucket that they describe, with the configuration that the requests had.
     pub source: Arc<Bucket>,
     /// The start of the day of the requests.
@@ -42,14 +69,14 @@ pub(super) struct Batch<Text> {
 
 /// A batch that gets no more lines.
 pub(super) struct Sealed {
-    pub batch: Batch<Bytes>,
+    pub batch: Batch,
     /// Every attempt uses this key, so that the object is written once.
     pub key: String,
 }
 
 #[derive(Default)]
 struct Queue {
-    open: Vec<Batch<Vec<u8>>>,
+    open: Vec<Batch>,
     sealed: VecDeque<Arc<Sealed>>,
     bytes: usize,
     /// When the first sealed batch is tried again.
@@ -83,15 +110,16 @@ impl Queues {
         if lines.denied.is_some_and(|denied| !queue.spend(denied, lines.text.len(), Instant::now())) {
             return counts.capped.add(lines.count);
         }
-        let takes = |batch: &&mut Batch<Vec<u8>>| {
-            batch.text.len() < OBJECT_BYTES && batch.day == day && logging_of(&batch.source) == logging_of(source)
+        let takes = |batch: &&mut Batch| {
+            let has_same_target = Arc::ptr_eq(&batch.source, source) || logging_of(&batch.source) == logging_of(source);
+            batch.text.len() < OBJECT_BYTES && batch.day == day && has_same_target
         };
         if let Some(batch) = queue.open.iter_mut().rev().find(takes) {
-            batch.text.extend_from_slice(&lines.text);
+            batch.text.push(&lines.text);
             batch.lines += lines.count;
         } else {
-            let (source, text) = (Arc::clone(source), lines.text.clone());
-            queue.open.push(Batch { source, day, opened: Instant::now(), text, lines: lines.count });
+            let text = Text { full: Vec::new(), last: lines.text.clone(), length: lines.text.len() };
+            queue.open.push(Batch { source: Arc::clone(source), day, opened: Instant::now(), text, lines: lines.count });
         }
         queue.bytes += lines.text.len();
         self.bytes += lines.text.len();
@@ -115,14 +143,13 @@ impl Queues {
     }
 
     /// Seals the batches that are full or at least this old. Returns the buckets that have one to write now.
-    pub fn seal(&mut self, age: Duration, key_of: impl Fn(&Batch<Bytes>) -> String) -> Vec<BucketId> {
+    pub fn seal(&mut self, age: Duration, key_of: impl Fn(&Batch) -> String) -> Vec<BucketId> {
         let now = Instant::now();
         self.queues.retain(|_, queue| queue.bytes > 0 || queue.spent.iter().flatten().any(|until| *until > now));
         let mut due = Vec::new();
         for (id, queue) in &mut self.queues {
-            let is_ready = |batch: &mut Batch<Vec<u8>>| batch.text.len() >= OBJECT_BYTES || now - batch.opened >= age;
-            for Batch { source, day, opened, text, lines } in queue.open.extract_if(.., is_ready) {
-                let batch = Batch { source, day, opened, text: text.into(), lines };
+            let is_ready = |batch: &mut Batch| batch.text.len() >= OBJECT_BYTES || now - batch.opened >= age;
+            for batch in queue.open.extract_if(.., is_ready) {
                 queue.sealed.push_back(Arc::new(Sealed { key: key_of(&batch), batch }));
             }
             due.extend((!queue.sealed.is_empty() && queue.retry.is_none_or(|retry| retry <= now)).then_some(*id));
@@ -188,6 +215,20 @@ mod tests {
         queues.add(&bucket, WallTime(0), &lines(1 << 20, Some(Denied::Keys)), &counts);
         queues.add(&bucket, WallTime(0), &lines(8 << 20, None), &counts);
         assert_eq!((queues.waiting().0, counts.capped.get()), (written + 2, 18_000 - written));
+    }
+
+    #[tokio::test]
+    async fn an_object_has_its_lines_in_order_across_blocks() {
+        let (mut queues, counts, bucket) = (Queues::default(), LineCounts::default(), logged_bucket(1));
+        let sizes = [10, BLOCK_BYTES - 10, 1, 3 * BLOCK_BYTES, BLOCK_BYTES, 7];
+        let texts: Vec<_> = (b'a'..).zip(sizes).map(|(letter, size)| vec![letter; size]).collect();
+        for text in &texts {
+            queues.add(&bucket, WallTime(0), &Lines { text: text.clone(), count: 1, denied: None }, &counts);
+        }
+        queues.seal(Duration::ZERO, |_| String::new());
+        let sealed = queues.first(bucket.id).unwrap();
+        assert_eq!(sealed.batch.text.len(), sizes.iter().sum::<usize>());
+        assert!(sealed.batch.text.blocks().flatten().eq(texts.concat()));
     }
 
     #[tokio::test]

@@ -347,6 +347,7 @@ async fn idle_and_header_timeouts_are_separate() {
         idle_timeout: Duration::from_millis(300),
         header_timeout: Duration::from_secs(2),
         body_idle_timeout: Duration::from_secs(60),
+        drain_timeout: Duration::from_secs(60),
         ..small_limits()
     };
     let fixture = Fixture::with(Config { limits, ..Config::default() }).await;

@@ -155,7 +155,7 @@ impl Drop for Recording {
             let Caller { name, session, .. } = &author.caller;
             let administrator = session.as_ref().map(|credential| format!("{name} ({credential})"));
             let record = RequestRecord::of_store(origin, time, Arc::clone(bucket), std::mem::take(deletions));
-            history.core.config.views.publish(RequestRecord { administrator, ..record });
+            history.core.config.views.publish(&Arc::new(RequestRecord { administrator, ..record }));
         }
     }
 }

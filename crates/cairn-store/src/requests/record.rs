@@ -120,15 +120,19 @@ impl Caller {
     #[must_use]
     pub fn verified(key: &AccessKey, tenant: Option<TenantId>) -> Self {
         let identity = Identity {
-            tenant_name: key.tenant_name.to_string(),
+            tenant_name: key.tenant_name.clone().into(),
             account: key.account,
-            account_name: key.account_name.to_string(),
+            account_name: key.account_name.clone().into(),
             user: key.user.as_ref().map(|user| user.name.clone()),
             role: key.role.as_ref().map(|role| role.name.as_str().to_owned()),
             session: key.session.as_ref().map(|session| session.name.clone()),
             temporary_id: key.temporary_id.as_deref().map(str::to_owned),
         };
-        Self { access_key_id: key.access_key_id.to_string(), is_of_tenant: tenant == Some(key.tenant), identity: Some(identity) }
+        Self {
+            access_key_id: key.access_key_id.clone().into(),
+            is_of_tenant: tenant == Some(key.tenant),
+            identity: Some(identity),
+        }
     }
 }
 
