@@ -20,6 +20,7 @@ class Limits(Provider):
             with Flood([url] * 4) as flood:
                 eventually("requests are refused", lambda flood=flood: flood.count(503) > 20)
                 other.s3.list_objects_v2(Bucket="data")
+                eventually("the status says so", lambda: "The tenant acme sent" in str(self.gateway.admin("status")["attention"]))
             self.assertLessEqual(flood.count(), 2 * (time.monotonic() - started + 1))
             self.admin(f"{limit} --none")
             self.assertEqual({Connection(url).send()[0] for _ in range(20)}, {200})

@@ -240,6 +240,8 @@ pub struct TraceCounts {
     pub requests: u64,
     /// How many had a status from 400.
     pub errors: u64,
+    /// How many of those got `SlowDown`, because of overload or a rate limit.
+    pub slowed_down: u64,
     /// The bytes of the request bodies.
     pub received_bytes: u64,
     /// The bytes of the response bodies.
@@ -252,6 +254,7 @@ impl std::ops::AddAssign for TraceCounts {
     fn add_assign(&mut self, other: Self) {
         self.requests += other.requests;
         self.errors += other.errors;
+        self.slowed_down += other.slowed_down;
         self.received_bytes += other.received_bytes;
         self.sent_bytes += other.sent_bytes;
         self.duration_ms += other.duration_ms;

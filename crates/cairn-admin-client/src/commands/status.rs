@@ -6,8 +6,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use cairn_admin_api::{
-    DataState, Failure, FailureCode, StoreStatus, TraceCounts, TraceQuery, TraceTotalKind, UpgradeStatus, Usage, Zone, ZonePhase,
-    endpoints,
+    DataState, Failure, FailureCode, StoreStatus, TraceCounts, TraceQuery, TraceTotal, TraceTotalKind, UpgradeStatus, Usage,
+    Zone, ZonePhase, endpoints,
 };
 use serde::Serialize;
 use tokio::time::Instant;
@@ -47,6 +47,8 @@ struct Traffic {
     gateways: Vec<String>,
     #[serde(flatten)]
     counts: TraceCounts,
+    #[serde(skip)]
+    totals: Vec<TraceTotal>,
     warnings: Vec<String>,
 }
 
@@ -69,6 +71,7 @@ pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
     let mut attention = attention::of_zones(&status);
     attention.extend(attention::of("the disks and the standbys", weak_points, |found| found.reasons));
     attention.extend(of_services.into_iter().chain(usage.iter().flat_map(attention::of_quotas)));
+    attention.extend(traffic.iter().filter_map(|traffic| attention::of_overload(traffic.counts, &traffic.totals)));
 
     let mut facts = Facts::default();
     facts
@@ -153,7 +156,8 @@ async fn sample(client: &Client) -> ClientResult<Traffic> {
     let page = client.call(endpoints::TraceRequests(TraceQuery { cursor, last: true, ..query })).await?;
     let mut counts = TraceCounts::default();
     page.totals.iter().filter(|total| total.kind == TraceTotalKind::All).for_each(|total| counts += total.counts);
-    Ok(Traffic { sample_ms: started.elapsed().as_millis() as u64, gateways: page.gateways, counts, warnings: page.warnings })
+    let sample_ms = started.elapsed().as_millis() as u64;
+    Ok(Traffic { sample_ms, gateways: page.gateways, counts, totals: page.totals, warnings: page.warnings })
 }
 
 impl Traffic {
@@ -194,6 +198,21 @@ fn findings(all: &[String]) -> String {
 mod tests {
     use super::*;
     use crate::render::tests::{status, voting};
+
+    #[test]
+    fn overload_names_the_tenant_with_the_most_rejections_on_all_gateways() {
+        let counts = |slowed_down| TraceCounts { requests: 90, errors: 80, slowed_down, ..TraceCounts::default() };
+        let of_tenant = |(tenant, slowed_down): (&str, u64)| TraceTotal {
+            kind: TraceTotalKind::Tenant,
+            tenant: Some(tenant.to_owned()),
+            name: String::new(),
+            counts: counts(slowed_down),
+        };
+        let totals = [("noisy", 20), ("other", 30), ("noisy", 20)].map(of_tenant);
+        let finding = attention::of_overload(counts(70), &totals).unwrap();
+        assert!(finding.starts_with("70 requests") && finding.contains("The tenant noisy sent 40 of them."), "{finding}");
+        assert_eq!(attention::of_overload(counts(0), &[of_tenant(("other", 0))]), None, "other errors are the clients' own");
+    }
 
     #[test]
     fn data_is_called_safe_only_if_that_is_known() {

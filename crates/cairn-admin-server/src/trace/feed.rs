@@ -115,6 +115,7 @@ impl Feed {
         let counts = TraceCounts {
             requests: 1,
             errors: (exchange.status >= 400).into(),
+            slowed_down: exchange.failure.as_ref().is_some_and(|failure| failure.code == "SlowDown").into(),
             received_bytes: exchange.received,
             sent_bytes: exchange.sent,
             duration_ms: milliseconds(exchange.duration),

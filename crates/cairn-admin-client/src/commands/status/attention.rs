@@ -1,14 +1,16 @@
 //! The findings of `cairn status`. Each names the next step.
 
+use std::collections::BTreeMap;
+
 use cairn_admin_api::{
-    CatalogStatus, DataState, EncryptionStatus, FailureCode, Job, JobState, Page, Queue, StoreStatus, TenantFilter, VaultState,
-    endpoints,
+    CatalogStatus, DataState, EncryptionStatus, FailureCode, Job, JobState, Page, Queue, StoreStatus, TenantFilter, TraceCounts,
+    TraceTotal, TraceTotalKind, VaultState, endpoints,
 };
 
 use super::{in_time, percent_full};
 use crate::commands::usage::UsageReport;
 use crate::commands::{DEFAULT_TENANT, catalog, job};
-use crate::render::{catalog_time_notice, next};
+use crate::render::{catalog_time_notice, count, next};
 use crate::{Client, ClientResult};
 
 /// A zone or a quota needs attention from this percentage on.
@@ -62,6 +64,24 @@ pub fn of_quotas(report: &UsageReport) -> impl Iterator<Item = String> {
             share(bucket.usage.total_bytes, bucket.quota.bytes).max(share(bucket.usage.objects, bucket.quota.objects))?;
         let name = name(&bucket.tenant, &bucket.name);
         (percent >= NEARLY_FULL).then(|| format!("The bucket {name} uses {percent}% of its quota; see `cairn admin bucket set`."))
+    })
+}
+
+/// Each gateway reports its own totals, so a tenant can have several.
+pub fn of_overload(all: TraceCounts, totals: &[TraceTotal]) -> Option<String> {
+    let mut tenants = BTreeMap::<&str, u64>::new();
+    for total in totals {
+        if let (TraceTotalKind::Tenant, Some(tenant), 1..) = (total.kind, &total.tenant, total.counts.slowed_down) {
+            *tenants.entry(tenant).or_default() += total.counts.slowed_down;
+        }
+    }
+    let most = tenants.into_iter().max_by_key(|(_, slowed_down)| *slowed_down);
+    let whose = most.map(|(tenant, slowed_down)| format!(" The tenant {tenant} sent {slowed_down} of them.")).unwrap_or_default();
+    (all.slowed_down > 0).then(|| {
+        format!(
+            "{} in the sample got SlowDown, because of overload or a rate limit.{whose} See `cairn admin trace --status 503`.",
+            count(all.slowed_down, "request", "requests")
+        )
     })
 }
 
