@@ -57,7 +57,7 @@ pub(crate) fn or_none<T, E: std::fmt::Display>(
         if ["none", "off", "never", "unlimited"].iter().any(|word| text.trim().eq_ignore_ascii_case(word)) {
             return Ok(OrNone(None));
         }
-        parse(text).map(|value| OrNone(Some(value))).map_err(|error| format!("{error}, or none"))
+        parse(text).map(|value| OrNone(Some(value))).map_err(|error| format!("{error}; none removes the setting"))
     }
 }
 
@@ -98,8 +98,6 @@ pub fn check(kind: &str, text: &str) -> Result<(), String> {
     let checked = match kind {
         "WHEN" => any_time().or_else(|_| value::lifetime(text, Duration::ZERO)).map(drop),
         "TIME" => any_time().map(drop),
-        // The end of a range.
-        "DATE" if text.trim().eq_ignore_ascii_case("now") => Ok(()),
         "DATE" => value::period(text, Duration::ZERO).map(drop),
         "INTERVAL" => return or_none(value::duration)(text).map(drop),
         _ => Ok(()),

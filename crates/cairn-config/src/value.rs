@@ -137,21 +137,23 @@ pub fn past_time(text: &str, now: Duration) -> Result<Duration, InvalidValue> {
     Some(time).filter(|time| *time <= now).ok_or_else(|| expected("a time in the past; a time without an offset is in UTC"))
 }
 
-/// Parses a month (`2027-01`), a day (`2027-01-31`, `today`, `yesterday`) or a time as in [`lifetime`], in UTC. Returns its start
-/// and its end, which are the same for a time. All count from 1970.
+/// Parses a month (`2027-01`), a day (`2027-01-31`, `today`, `yesterday`), the current hour (`now`) or a time as in [`lifetime`],
+/// in UTC. Returns its start and its end, which are the same for a time. All count from 1970.
 pub fn period(text: &str, now: Duration) -> Result<Range<Duration>, InvalidValue> {
+    const HOUR: Duration = Duration::from_hours(1);
     const DAY: Duration = Duration::from_hours(24);
     let text = text.trim().to_ascii_lowercase().replace('/', "-");
     let since_1970 = |text: &str| Duration::try_from(timestamp(text)?.as_duration()).ok();
-    let today = Duration::from_secs(now.as_secs() - now.as_secs() % DAY.as_secs());
+    let start_of = |period: Duration| Duration::from_secs(now.as_secs() - now.as_secs() % period.as_secs());
     let month = || {
         let first = format!("{text}-01");
         Some((since_1970(&first)?, DAY * u32::from(first.parse::<civil::Date>().ok()?.days_in_month().unsigned_abs())))
     };
     let is_date = text.trim_end_matches("utc").trim_end().len() <= "2027-01-31".len();
     let found = match text.as_str() {
-        "today" => Some((today, DAY)),
-        "yesterday" => Some((today.saturating_sub(DAY), DAY)),
+        "now" => Some((start_of(HOUR), HOUR)),
+        "today" => Some((start_of(DAY), DAY)),
+        "yesterday" => Some((start_of(DAY).saturating_sub(DAY), DAY)),
         _ if text.len() == "2027-01".len() => month(),
         _ => since_1970(&text).map(|start| (start, if is_date { DAY } else { Duration::ZERO })),
     };

@@ -200,7 +200,7 @@ impl Target<'_> {
 /// Explains the blocks, with the commands that lift them.
 fn blocked(blocks: &[Block], tenant: &str, name: &BucketName) -> String {
     let command = |block: &Block| match block.level {
-        BlockLevel::Service => "`cairn admin public-access unblock`".to_owned(),
+        BlockLevel::Service => "`cairn admin public-access unblock --all`".to_owned(),
         BlockLevel::Tenant => format!("`cairn admin public-access unblock --tenant {tenant}`"),
         BlockLevel::Bucket => format!("`cairn admin public-access unblock --tenant {tenant} --bucket {name}`"),
     };

@@ -48,11 +48,18 @@ pub async fn run(client: &Client, output: Output, arguments: &BucketArguments) -
     if bucket.problem.is_none() {
         describe(&bucket, &mut facts);
         settings = fetch(client, arguments, &bucket, &mut facts).await;
+        if is_over_quota(&bucket) {
+            output.remark(&format!("The bucket {} is over its quota, so it rejects uploads.", bucket.name));
+        }
     }
     output.result(&Report { bucket: &bucket, settings }, || {
         let text = format!("{}\n{}", render::buckets(std::slice::from_ref(&bucket)), facts.text());
         bucket.warnings.iter().fold(text, |text, warning| format!("{text}Warning: {}\n", render::printable(warning)))
     })
+}
+
+fn is_over_quota(Bucket { usage, quota, .. }: &Bucket) -> bool {
+    quota.bytes.is_some_and(|most| usage.total_bytes > most) || quota.objects.is_some_and(|most| usage.objects > most)
 }
 
 fn describe(bucket: &Bucket, facts: &mut Facts) {

@@ -85,6 +85,7 @@ pub async fn run(client: &Client, output: Output, command: TrashCommand) -> Clie
         TrashCommand::Restore(RestoreArguments { bucket, new_name: name }) => {
             let request = endpoints::RestoreBucket(bucket.id(client).await?, TrashOwner::default(), RestoreBucket { name });
             let bucket = client.call(request).await?;
+            output.remark("The restored bucket is private. `cairn admin bucket publish` makes it public.");
             output.result(&bucket, || render::buckets(std::slice::from_ref(&bucket)))
         }
         TrashCommand::Purge { bucket, confirmation } if confirmation.apply => {

@@ -67,8 +67,7 @@ fn parse(filter: &UsageFilter, now: WallTime) -> ApiResult<HistoryQuery> {
         whole.ok_or_else(|| ApiError::invalid(format!("invalid {name} {text:?}: usage is kept by full hours in UTC")))
     };
     let (start, present) = (hour("from", &filter.from, false)?, Hour(Hour::of(now).0 + 1));
-    let to = filter.to.as_ref().filter(|to| !to.trim().eq_ignore_ascii_case("now"));
-    let end = to.map(|to| hour("to", to, true)).transpose()?.unwrap_or(present);
+    let end = filter.to.as_ref().map(|to| hour("to", to, true)).transpose()?.unwrap_or(present);
     if start >= present {
         return Err(ApiError::invalid(format!("the range starts in the future; it is now {}", iso8601(now.0))));
     }

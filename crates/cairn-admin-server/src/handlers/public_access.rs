@@ -81,7 +81,7 @@ fn check_prefixes(prefixes: &[String]) -> ApiResult<()> {
 async fn check_not_blocked(database: &Database, tenant: &Tenant, bucket: &Bucket) -> ApiResult<()> {
     let blocks = blocks_of(database, Some(tenant), Some(bucket)).await?;
     let levels = [
-        (Some(blocks.service), "service", String::new()),
+        (Some(blocks.service), "service", " --all".to_owned()),
         (blocks.tenant, "tenant", format!(" --tenant {}", tenant.name)),
         (blocks.bucket, "bucket", format!(" --tenant {} --bucket {}", tenant.name, bucket.name)),
     ];

@@ -33,7 +33,7 @@ pub(super) fn phrases() -> impl Iterator<Item = (&'static str, &'static str)> {
 /// Improves an error of clap.
 pub fn improve(mut error: Error, root: &Command, words: &[OsString]) -> Error {
     let (command, path) = invoked(root, words);
-    let example = examples(&path).next().map(|line| format!("for example: {line}"));
+    let example = examples(&path).next().map(as_example);
     let tips: Vec<String> = match error.kind() {
         ErrorKind::MissingSubcommand | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
             // With options or their defaults, clap would only list the names, and every synonym among them.
@@ -68,6 +68,11 @@ pub fn improve(mut error: Error, root: &Command, words: &[OsString]) -> Error {
     error
 }
 
+/// An example has other arguments than the user's line, so it must not read as a correction of that line.
+fn as_example(line: &str) -> String {
+    format!("for example: {line}")
+}
+
 /// Leaves out the words that other products do not have in the same place.
 fn essential(line: &str) -> Vec<&str> {
     line.split(' ').skip_while(|word| ["cairn", "admin"].contains(word)).collect()
@@ -87,12 +92,12 @@ fn for_command(command: &Command, path: &str, rest: &str) -> String {
     let phrase =
         phrases().filter(|(phrase, _)| shared(phrase) == essential(phrase).len()).max_by_key(|(phrase, _)| shared(phrase));
     if let Some((_, advice)) = phrase.filter(|(phrase, _)| shared(phrase) > known) {
-        return examples(advice).next().map_or_else(|| advice.to_owned(), |example| format!("try: {example}"));
+        return examples(advice).next().map_or_else(|| advice.to_owned(), as_example);
     }
     // The command exists with or without `admin`, or in the singular.
     if let Some(example) = EXAMPLES.lines().rev().max_by_key(|example| shared(example)).filter(|example| shared(example) > known)
     {
-        return format!("try: {example}");
+        return as_example(example);
     }
     let (unknown, names) = (rest.split(' ').next().unwrap_or_default(), || visible(command).map(Command::get_name));
     match cairn_config::suggest::nearest(unknown, names()) {

@@ -27,6 +27,8 @@ async fn everyday_tasks() {
 }
 
 fn set_changes_only_what_it_names(service: &Service) {
+    assert_contains(&service.run("bucket set photos --size 10").error, &["over its quota"]);
+    assert_eq!(service.run("bucket set photos --size 10GiB").error, "");
     service.text("bucket set photos --requests 10k");
     let set = service.json("bucket set photos --objects 1,000 --bandwidth 1GB/s");
     assert_eq!(set["quota"], json!({ "bytes": 10_u64 << 30, "objects": 1000 }));
@@ -150,7 +152,7 @@ fn a_purge_is_previewed(service: &Service) {
     service.assert_fails("bucket purge photos", 1, &["photos is in the trash", "trash purge"]);
     service.assert_fails("trash purge photos --tenant acme --apply", 1, &["there is no bucket"]);
     assert_contains(&service.text("trash purge photos"), &["511 B", "--apply"]);
-    service.text("trash restore photos");
+    assert_contains(&service.run("trash restore photos").error, &["is private", "bucket publish"]);
     service.text("bucket delete photos");
     service.text("trash purge photos --apply");
     assert_eq!(service.run("trash restore photos").code, 1);

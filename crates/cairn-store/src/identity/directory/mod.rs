@@ -165,7 +165,8 @@ pub async fn has_format_4(store: &Store) -> AdministrationResult<bool> {
 pub async fn find_bucket(store: &Store, tenant: &Tenant, name: &str) -> AdministrationResult<Bucket> {
     let parsed = name.parse::<BucketName>().map_err(|error| Refusal::Invalid.because(error.to_string()))?;
     let found = store.find_bucket(tenant.id, &parsed).await?;
-    found.ok_or_else(|| Refusal::Missing.because(format!("the tenant {} has no bucket {name:?}", tenant.name)))
+    let missing = || format!("the tenant {} has no bucket {name:?}; check the name and --tenant", tenant.name);
+    found.ok_or_else(|| Refusal::Missing.because(missing()))
 }
 
 /// Checks that a text fits on one line of a table or log.
