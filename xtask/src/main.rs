@@ -12,6 +12,8 @@ mod image;
 mod lab;
 mod manual;
 mod pages;
+#[path = "../../crates/cairn-testkit/src/polling.rs"]
+mod polling;
 #[path = "../../crates/cairn-testkit/src/ports.rs"]
 mod ports;
 mod process;

@@ -4,6 +4,8 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::Command;
 
+use anyhow::Context as _;
+
 use crate::results::{self, Test};
 use crate::steps::Context;
 
@@ -45,6 +47,11 @@ impl<'a> Selection<'a> {
         let labelled = |test: Test| Test { name: format!("{label} {}", test.name).trim_start().to_owned(), ..test };
         let tests: Vec<Test> = results::read(&report)?.into_iter().map(labelled).collect();
         std::fs::remove_file(report)?;
+        let chosen = chosen_names();
+        if tests.is_empty() && !chosen.is_empty() {
+            let cause = format!("no test matches {ONLY}={}; unset it, or name a test of {:?}", chosen.join(","), self.paths);
+            return status.context(cause);
+        }
         context.record_program(status, &tests)
     }
 

@@ -5,6 +5,7 @@ pub mod catalog_invariants;
 pub mod exposition;
 pub mod faulty_zone;
 pub mod notes;
+pub mod polling;
 pub mod ports;
 pub mod process;
 #[cfg(feature = "s3")]

@@ -12,7 +12,6 @@ pub mod upgrade;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
@@ -196,9 +195,10 @@ fn script_path(context: &Context<'_>, script: &str) -> PathBuf {
 /// Polls `condition` until it is true.
 fn wait_until(what: &str, mut condition: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
     let deadline = clock::now() + Duration::from_secs(WAIT_SECONDS_MAX);
+    let mut poll = clock::Poll::every(Duration::from_millis(100));
     while !condition()? {
         ensure!(clock::now() < deadline, "timed out after {WAIT_SECONDS_MAX} s waiting until {what}");
-        sleep(Duration::from_millis(100));
+        poll.pause();
     }
     Ok(())
 }

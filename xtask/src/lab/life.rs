@@ -166,6 +166,7 @@ impl Lab {
     fn wait_for_phase(&self, phase: u8) -> anyhow::Result<()> {
         let started = clock::now();
         for component in self.components().iter().filter(|component| component.phase == phase) {
+            let mut poll = clock::Poll::every(POLL_INTERVAL);
             while let Err(error) = self.is_ready(component) {
                 let log = || component.end_of_log(&self.name);
                 if component.state(&self.name) == State::Down {
@@ -175,7 +176,7 @@ impl Lab {
                     let what = format!("{} {} was not up after {START_SECONDS_MAX} s", component.home.name(), component.name);
                     return Err(error).with_context(|| format!("{what}; the end of its log:\n{}\n", log()));
                 }
-                sleep(POLL_INTERVAL);
+                poll.pause();
             }
         }
         Ok(())
@@ -251,6 +252,7 @@ impl Lab {
 /// The last error of `check`, after `seconds_max`.
 pub fn wait_until(what: &str, seconds_max: u64, mut check: impl FnMut() -> anyhow::Result<()>) -> anyhow::Result<Duration> {
     let started = clock::now();
+    let mut poll = clock::Poll::every(POLL_INTERVAL);
     loop {
         let Err(error) = check() else {
             return Ok(started.elapsed());
@@ -258,7 +260,7 @@ pub fn wait_until(what: &str, seconds_max: u64, mut check: impl FnMut() -> anyho
         if is_past(started, seconds_max) {
             return Err(error).with_context(|| format!("timed out after {seconds_max} s waiting until {what}"));
         }
-        sleep(POLL_INTERVAL);
+        poll.pause();
     }
 }
 

@@ -16,7 +16,7 @@ pub fn since(root: &Path, commit: &str) -> anyhow::Result<Vec<String>> {
     let range = format!("{commit}..HEAD");
     let commits: &[&str] = if commit == RECENT { &["--max-count=30"] } else { &["--end-of-options", &range, "--"] };
     let committed = git(&[&["log", "-z", "--no-renames", "--name-only", "--format="], commits].concat())
-        .context("--changed needs a git checkout, and a commit or branch of it")?;
+        .context("--changed needs a git checkout, and a commit or branch of it; HEAD selects only uncommitted changes")?;
     let modified = git(&["diff", "-z", "--no-renames", "--name-only", "HEAD"])?;
     let untracked = git(&["ls-files", "-z", "--others", "--exclude-standard"])?;
     let lists = [untracked, modified, committed];

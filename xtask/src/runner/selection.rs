@@ -44,7 +44,7 @@ pub(super) fn by_name_or_tier(all: &[&'static Step], options: &Options) -> anyho
     let is_wanted = |step: &&Step| match options.tier.as_slice() {
         _ if !options.only.is_empty() => options.only.iter().any(|name| name == step.name),
         _ if options.quick => step.tier == Tier::Quick,
-        [] => options.list || step.tier <= Tier::Default,
+        [] => (options.list && options.minutes.is_none()) || step.tier <= Tier::Default,
         tiers => tiers.contains(&step.tier) || (step.tier == Tier::Quick && tiers.contains(&Tier::Default)),
     };
     Ok(all.iter().copied().filter(is_wanted).collect())

@@ -47,6 +47,7 @@ fn tiers_and_names_select_suites_and_long_does_not() {
     let selected = |options| selection::by_name_or_tier(STEPS, &options).map(|steps| names(&steps));
     assert_eq!(selected(Options::default()).unwrap(), ["build", "waits"]);
     assert_eq!(selected(Options { long: true, ..Options::default() }).unwrap(), ["build", "waits"]);
+    assert_eq!(selected(Options { list: true, minutes: Some(5), ..Options::default() }).unwrap(), ["build", "waits"]);
     assert_eq!(selected(Options { quick: true, ..Options::default() }).unwrap(), ["build"]);
     let tier = vec![Tier::Default, Tier::Release];
     assert_eq!(selected(Options { tier, ..Options::default() }).unwrap(), ["build", "waits", "benchmark"]);

@@ -44,6 +44,8 @@ async fn filled() -> Service {
     }
     let copy = S3Request::new("PUT", path("films", "copy")).header("x-amz-copy-source", "/films/0");
     assert_eq!(status(&service.root, &copy).await, 200);
+    // A PUT does not wait for the third zone.
+    service.text("zone wait");
     service
 }
 

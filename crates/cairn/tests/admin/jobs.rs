@@ -10,11 +10,11 @@ fn states(service: &Service, name: &str) -> Vec<String> {
 }
 
 fn wait_until_paused(service: &Service, name: &str) {
-    for _ in 0..600 {
+    for _ in 0..150 {
         if states(service, name) == ["paused"; 3] {
             return;
         }
-        std::thread::sleep(std::time::Duration::from_millis(50));
+        std::thread::sleep(std::time::Duration::from_millis(200));
     }
     panic!("{}", service.text("job list"));
 }

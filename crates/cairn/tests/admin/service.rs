@@ -249,10 +249,11 @@ pub async fn succeed(client: &S3Client, request: S3Request) -> TestResponse {
 pub async fn eventually<T>(what: &str, mut probe: impl AsyncFnMut() -> Option<T>) -> T {
     let end = tokio::time::Instant::now() + Duration::from_secs(30);
     loop {
+        let began = tokio::time::Instant::now();
         if let Some(found) = probe().await {
             return found;
         }
         assert!(tokio::time::Instant::now() < end, "not within 30 s: {what}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        tokio::time::sleep(cairn_testkit::polling::pause_after(began.elapsed(), Duration::from_millis(50))).await;
     }
 }

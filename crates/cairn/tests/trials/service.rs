@@ -8,6 +8,7 @@ use std::process::Child;
 use std::time::Duration;
 
 use cairn_testkit::exposition::Exposed;
+use cairn_testkit::polling::pause_after;
 use cairn_testkit::s3_client::{S3Client, read_response};
 use serde_json::Value;
 use tokio::io::{AsyncWriteExt, BufReader};
@@ -218,13 +219,14 @@ impl Service {
     pub async fn until_replicated(&self, incarnations: [u64; 3]) -> Duration {
         let start = tokio::time::Instant::now();
         loop {
+            let began = tokio::time::Instant::now();
             let status = self.status().await;
             let has_incarnation = |zone: usize| status["zones"][zone]["incarnation"].as_u64() >= Some(incarnations[zone]);
             if is_replicated(&status) && (0..3).all(has_incarnation) {
                 return start.elapsed();
             }
             assert!(start.elapsed() < REPLICATION_DEADLINE, "not fully replicated within {REPLICATION_DEADLINE:?}: {status:#}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            tokio::time::sleep(pause_after(began.elapsed(), Duration::from_millis(50))).await;
         }
     }
 }
@@ -254,9 +256,13 @@ impl Drop for Process {
 /// Waits until a condition holds.
 pub async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     let end = tokio::time::Instant::now() + DEADLINE;
-    while !holds().await {
+    loop {
+        let began = tokio::time::Instant::now();
+        if holds().await {
+            return;
+        }
         assert!(tokio::time::Instant::now() < end, "{what}: not within {DEADLINE:?}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        tokio::time::sleep(pause_after(began.elapsed(), Duration::from_millis(100))).await;
     }
 }
 

@@ -3,7 +3,6 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
@@ -110,12 +109,13 @@ impl Cluster {
         self.run(suite, "kube-apiserver", &mut command)?;
         let deadline = clock::now() + Duration::from_secs(READY_SECONDS_MAX);
         let mut ready = self.kubectl(suite, "get --raw /readyz");
+        let mut poll = clock::Poll::every(Duration::from_millis(200));
         while process::capture(&mut ready).is_err() {
             let has_ended = self.running.first_mut().map(|(_, running)| running.ended()).transpose()?.flatten().is_some();
             if has_ended || clock::now() >= deadline {
                 bail!("the API server was not ready after {READY_SECONDS_MAX} s: see {}", self.directory.display());
             }
-            sleep(Duration::from_millis(200));
+            poll.pause();
         }
         Ok(())
     }

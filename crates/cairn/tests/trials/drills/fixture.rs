@@ -130,12 +130,13 @@ impl Fixture {
     pub async fn until_status(&self, message: &str) -> String {
         let end = tokio::time::Instant::now() + MESSAGE_DEADLINE;
         loop {
+            let began = tokio::time::Instant::now();
             let text = self.home.admin("zone status");
             if text.contains(message) {
                 return text;
             }
             assert!(tokio::time::Instant::now() < end, "never shown: {message}\n{text}\n{}", self.home.log());
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            tokio::time::sleep(cairn_testkit::polling::pause_after(began.elapsed(), Duration::from_millis(20))).await;
         }
     }
 }
