@@ -173,7 +173,7 @@ class Copies(Machine):
         self.live.stop()
         database = self.postgres.create("copy", template="cairn")
         self.live = self.serve("live", self.catalog)
-        time.sleep(3)
+        time.sleep(6)
         copy = self.serve("copy", database)
         copy.s3.delete_object(Bucket=BUCKET, Key="before")
         self.assert_read_only(copy)

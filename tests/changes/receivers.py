@@ -11,7 +11,7 @@ import urllib.request
 from collections.abc import Callable
 from typing import Any
 
-from harness import KEY, SECRET, GatewayTest, Machine, Minio, Source, eventually, serve_http
+from harness import GatewayTest, Machine, Minio, Source, eventually, serve_http
 
 
 class Webhook:
@@ -88,7 +88,9 @@ listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config=org.apache.kafka.common.se
 
     @property
     def records(self) -> list[dict[str, Any]]:
-        lines = self.tool("consumer.ConsoleConsumer --topic events --from-beginning --timeout-ms 15000").splitlines()
+        count = sum(map(int, re.findall(r"^events:\d+:(\d+)$", self.tool("GetOffsetShell --topic events"), re.MULTILINE)))
+        options = f"--from-beginning --max-messages {count} --timeout-ms 120000"
+        lines = self.tool(f"consumer.ConsoleConsumer --topic events {options}").splitlines()
         return [json.loads(line)["Records"][0] for line in lines if line.startswith("{")]
 
 
@@ -162,12 +164,13 @@ class Changing(GatewayTest):
         """Creates a key at the destination with the policy that Cairn prints."""
         kind = "minio" if isinstance(destination, Minio) else "cairn"
         self.admin(f"replication policy {bucket} --kind {kind} > policy.json")
-        if kind == "cairn":
+        if not isinstance(destination, Minio):
             created = self.output(f"cairn admin --data other key create --bucket {bucket} --policy policy.json")
             key_id, secret = re.findall(r"^aws_\w+ = (.*)", created, re.MULTILINE)
             return key_id, secret
+        self.environment["MC_HOST_far"] = destination.address_for_mc()
         self.output(
-            f"mc alias set far {destination.url} {KEY} {SECRET}; mc admin user add far {bucket} replica-secret;"
+            f"mc admin user add far {bucket} replica-secret;"
             f"mc admin policy create far {bucket} policy.json; mc admin policy attach far {bucket} --user {bucket}"
         )
         return bucket, "replica-secret"

@@ -121,6 +121,7 @@ class Replication(Changing):
         expected = {f"key-{key}": [str(key + 50 * turn).encode() for turn in range(3)] for key in range(50)}
         self.assertEqual(versions(other.s3, "data"), expected)
         eventually("lifecycle rules apply", lambda: len(s3.list_object_versions(Bucket="data")["Versions"]) == 49)
+        s3.delete_bucket_lifecycle(Bucket="data")
 
         # A replica is not replicated again, so a rule in the other direction sends nothing back.
         self.assertEqual(self.status_of("key-1", other.s3), "REPLICA")

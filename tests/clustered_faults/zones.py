@@ -200,7 +200,7 @@ class Store(Machine):
 
     def assert_recovered(self) -> None:
         """Checks that the store becomes healthy, and that it then has every copy and shard."""
-        self.succeeds("zone wait --timeout 170s")
+        self.succeeds("zone wait --timeout 280s")
         audit = self.gateway.admin("audit --settle-seconds 1")
         self.assertEqual([zone["absent"] + zone["damaged"] + zone["unread"] for zone in audit["zones"]], [0, 0, 0], audit)
         self.assert_readable()

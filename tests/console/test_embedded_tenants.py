@@ -342,7 +342,9 @@ class Tenants(BrowserTest):
         key = call("POST", "/v1/keys", {"grants": [{"scope": "tenant", "access": "administer"}]})[1]
         s3 = self.gateway.client(key["accessKeyId"], key["secretAccessKey"])
         s3.create_bucket(Bucket="large")
+        s3.put_bucket_versioning(Bucket="large", VersioningConfiguration={"Status": "Enabled"})
         s3.put_object(Bucket="large", Key="data", Body=bytes(2000))
+        written = datetime.now(UTC).isoformat(timespec="milliseconds")
         restore = f"/v1/trash/{call('POST', '/v1/buckets/large/trash', {})[1]['id']}/restore"
         self.gateway.admin("tenant", "set-quota", "own", "--size=1kB")
         self.assertIn("does not fit in the size quota", call("POST", restore, {})[1]["message"])
@@ -350,11 +352,10 @@ class Tenants(BrowserTest):
         self.assertEqual(200, call("POST", restore, {})[0])
         self.addCleanup(self.gateway.admin, "tenant", "set-quota", "own", "--size=1GB")
         self.gateway.admin("tenant", "set-quota", "own", "--size=1kB")
-        rewind = {"to": "1s", "apply": True}
-        eventually(
-            "the quota refuses a rewind",
-            lambda: "reached its size quota" in call("POST", "/v1/buckets/large/rewind", rewind)[1].get("message", ""),
-        )
+        s3.delete_object(Bucket="large", Key="data")
+        # The first request starts the rewind, and the second copies the object, which alone exceeds the quota.
+        _, refusal = (call("POST", "/v1/buckets/large/rewind", {"to": written, "apply": True})[1] for _ in range(2))
+        self.assertIn("quota of the bucket or its tenant is exceeded", refusal["message"])
 
     @extended
     def test_the_trash_of_a_tenant_holds_no_more_than_its_size_quota(self) -> None:

@@ -108,10 +108,25 @@ class Store:
     def stop(self) -> None:
         self.gateway.stop()
 
-    def stop_with_current_checkpoints(self) -> None:
-        # Two zones apply their log every 300 ms, and nothing shows when they have. A stop leaves the rest in the log.
-        time.sleep(1.5)
-        self.stop()
+    def catalog_files_with(self, key: str, zone: str) -> list[Path]:
+        """The files of a zone's key-value store that hold this small object. Compression leaves its start as it is."""
+        files = self.zones[zone].glob("checkpoint-*/tree/*/*")
+        return [path for path in files if self.objects[key][:32] in path.read_bytes()]
+
+    def stop_with_applied(self, key: str) -> None:
+        """Stops once each zone has moved this small object from its log to its key-value store."""
+
+        def attempt() -> bool:
+            self.wait()
+            # Two zones apply their log every 300 ms, and nothing shows when they have. A stop leaves the rest in the log.
+            time.sleep(1.5)
+            self.stop()
+            if all(self.catalog_files_with(key, zone) for zone in self.zones):
+                return True
+            self.start()
+            return False
+
+        eventually("every zone has applied the object", attempt)
 
     def crash(self) -> None:
         self.wait()

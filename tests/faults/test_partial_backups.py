@@ -92,7 +92,7 @@ class Backups(Faults):
             store.stop()
             store.replace_disk(zone)
             store.start().wait()
-        store.stop_with_current_checkpoints()
+        store.stop_with_applied("small-3")
         corrupt = {"early-0": ZONES, "small-0": ZONES, "small-1": ZONES[:2], "small-2": ZONES[1:]}
         for key, zones in corrupt.items():
             data = store.objects[key]

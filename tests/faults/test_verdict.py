@@ -3,7 +3,6 @@
 import os
 import re
 import shutil
-from pathlib import Path
 
 from faults.embedded import MIB, SMALL, Faults, Store, records
 from harness import BUCKET, ZONES, eventually
@@ -87,12 +86,10 @@ class Verdict(Faults):
             store.s3.put_object(Bucket=BUCKET, Key=key, Body=body)
 
         def restart_with_corrupt(key: str, zones: list[str]) -> None:
-            store.wait()
-            store.stop_with_current_checkpoints()
+            store.stop_with_applied(key)
             for zone in zones:
-                files = {path: path.read_bytes() for path in store.zones[zone].glob("checkpoint-*/tree/blobs/*")}
-                [path] = [path for path, data in files.items() if store.objects[key] in data]
-                path.write_bytes(files[path].replace(store.objects[key][:32], bytes(32)))
+                [path] = store.catalog_files_with(key, zone)
+                path.write_bytes(path.read_bytes().replace(store.objects[key][:32], bytes(32)))
             store.start().wait()
 
         def catalogs() -> list[str]:
@@ -125,8 +122,7 @@ class Verdict(Faults):
         store = Store(self).start()
         store.put("tiny", 60, 300)
         store.put_parts("part", 300)
-        store.wait()
-        store.stop_with_current_checkpoints()
+        store.stop_with_applied("tiny-59")
         # The blocks of different zones can end at different rows. These copies give all three the same corrupt block.
         for zone in ["gland", "lucerne"]:
             shutil.rmtree(store.zones[zone] / "checkpoint-0")
@@ -146,26 +142,13 @@ class Verdict(Faults):
         """L11: the copy takes each body from any zone that can read it, including the zone that is replaced."""
         store = Store(self).start()
         store.put("tiny", 140, 300)
-
-        def files_with(key: str, directory: Path) -> list[Path]:
-            return [path for path in directory.glob("checkpoint-*/tree/tables/*") if store.objects[key] in path.read_bytes()]
-
-        def stop_with_all_applied() -> bool:
-            # A zone that serves no reads applies its log later.
-            store.wait()
-            store.stop_with_current_checkpoints()
-            if all(files_with("tiny-139", directory) for directory in store.zones.values()):
-                return True
-            store.start()
-            return False
-
-        eventually("every zone has the bodies in its tables", stop_with_all_applied)
+        store.stop_with_applied("tiny-139")
         # A block holds about 14 bodies. No zone can read one of the blocks, and each zone has the last copy of another.
         last_copies = dict(zip(ZONES, ["tiny-60", "tiny-85", "tiny-110"], strict=True))
-        for zone, directory in store.zones.items():
+        for zone in ZONES:
             for key in {"tiny-30", *last_copies.values()} - {last_copies[zone]}:
                 body = store.objects[key]
-                [path] = files_with(key, directory)
+                [path] = store.catalog_files_with(key, zone)
                 path.write_bytes(path.read_bytes().replace(body, bytes(len(body))))
         store.start()
 

@@ -78,7 +78,10 @@ class Failures(Importing):
         self.admin("import start old")
         self.refused("import wait old", "does not match its ETag")
         self.assertEqual([item["Key"] for item in new.list_objects_v2(Bucket="data")["Contents"]], ["b", "c", "folder/d"])
+        # A retry must not combine the true listing with intact objects.
+        self.admin("job pause import")
         proxy.change = lambda target, body: EMPTY if "versions=" in target else body
+        self.admin("job resume import")
         self.refused("import wait old", "much emptier")
         self.assertEqual(new.list_objects_v2(Bucket="data")["KeyCount"], 3)
 

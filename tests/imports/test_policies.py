@@ -95,7 +95,7 @@ class Policies(Importing):
         self.embedded()
         source, choices = Minio(self), random.Random(SEED)
         old, buckets = source.s3, {}
-        self.environment["MC_HOST_old"] = source.url.replace("://", f"://{KEY}:{SECRET}@")
+        self.environment["MC_HOST_old"] = source.address_for_mc()
         self.output(
             f"mc admin user add old {' '.join(READER)}; mc admin policy attach old readonly --user reader;"
             f"mc admin user add old {' '.join(OUTSIDER)}; mc admin policy attach old writeonly --user outsider;"

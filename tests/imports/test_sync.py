@@ -4,7 +4,7 @@ import json
 from typing import Any
 
 from botocore.exceptions import ClientError
-from harness import KEY, SECRET, Minio, client
+from harness import Minio, client
 from imports.sources import Importing
 
 READ = {"Effect": "Allow", "Action": ["s3:GetObject"], "Resource": ["arn:aws:s3:::data/*"]}
@@ -42,7 +42,7 @@ class Sync(Importing):
         return "s3.json"
 
     def test_minio(self) -> None:
-        address = Minio(self).url.replace("//", f"//{KEY}:{SECRET}@")
+        address = Minio(self).address_for_mc()
 
         def export(*commands: str) -> str:
             lines = [f"mc admin {command}" for command in [*commands, "cluster iam export old --output users.zip"]]

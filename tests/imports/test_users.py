@@ -13,7 +13,7 @@ from typing import Any
 from botocore.auth import S3SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
-from harness import Gateway, Minio, Sandbox, client, eventually
+from harness import Gateway, Minio, Sandbox, client
 
 ROOT = ("root-user", "root-secret")
 TAGS = "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>"
@@ -174,9 +174,7 @@ class ImportUsers(unittest.TestCase):
         cls.addClassCleanup(cls.sandbox.close)
         cls.directory, minio = cls.sandbox.directory, Minio(cls.sandbox, key=ROOT)
         cls.gateway = Gateway(cls.sandbox, "cairn", "cairn serve", key=ROOT)
-        cls.sandbox.environment["MC_HOST_old"] = minio.url.replace("//", f"//{ROOT[0]}:{ROOT[1]}@")
-        # MinIO loads its users in the background, and already serves the root user meanwhile.
-        eventually("MinIO has loaded its users", lambda: cls.sandbox.shell("mc admin policy list old").returncode == 0)
+        cls.sandbox.environment["MC_HOST_old"] = minio.address_for_mc()
         cls.minio, cls.cairn = Server(minio.port), Server(cls.gateway.port)
         cls.create_users()
         cls.mc("cluster iam export old --output users.zip")

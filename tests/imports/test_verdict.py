@@ -188,7 +188,7 @@ class Verdict(Importing):
         self.assertLess(preflight(f"{source.url}/busy/a"), 300)
         self.copy(source)
         plan = self.admin("import plan old")
-        for words in ["busy: Open multipart uploads", "BUCKET cors FILE", "BUCKET ownership FILE", "slash", "No check can see"]:
+        for words in ["busy: Open multipart uploads", "--cors FILE", "--ownership FILE", "slash", "No check can see"]:
             self.assertIn(words, plan)
         self.assertNotIn("idle: Open multipart uploads", plan)
 

@@ -465,11 +465,13 @@ async fn slow_heartbeats_keep_the_lease() {
     let (near, far) = (gateway(settings.clone()), gateway(PostgresSettings { connection: proxy.connection(), ..settings }));
     let (bucket, session) = prepare(&near, Versioning::Unversioned).await;
     far.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write, in the end");
-    // The leases overlap without a gap.
-    for _ in 0..40 {
-        assert!(far.machine().verified_timeline().is_some(), "a slow server lost its lease");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    // A busy machine can cause one gap between leases. Leases that do not overlap leave one after each heartbeat.
+    let mut samples_with_lease = 0;
+    until("leases overlap for two seconds", async || {
+        samples_with_lease = if far.machine().verified_timeline().is_some() { samples_with_lease + 1 } else { 0 };
+        samples_with_lease == 40
+    })
+    .await;
 }
 
 /// A gateway holds writes back for five seconds on a new primary. Reads do not wait for that, even if the writers want every

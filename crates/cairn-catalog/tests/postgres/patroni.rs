@@ -163,17 +163,19 @@ async fn a_primary_whose_patroni_hangs_is_abandoned_before_its_lock_expires() {
     let old = catalog.machine().verified_primary().expect("a primary");
     let leader = members.iter().find(|member| member.host == old.endpoint.host).expect("its member");
     // While Patroni renews the lock, its remaining time exceeds a heartbeat's lease.
-    let remaining = witness.leader_lease_remaining(old.clone()).await.expect("the remaining time");
+    let mut remaining = Duration::ZERO;
+    until("the remaining time", async || witness.leader_lease_remaining(old.clone()).await.map(|left| remaining = left).is_ok())
+        .await;
     assert!(remaining >= Duration::from_secs(8) && remaining < Duration::from_secs(LOCK_SECONDS), "{remaining:?}");
     let another = hosts.iter().find(|host| **host != old.endpoint.host).expect("another");
     let mut elsewhere = old.clone();
     elsewhere.endpoint.address = Some(format!("{another}:{port}").parse().expect("an address"));
     assert!(witness.leader_lease_remaining(elsewhere).await.is_err(), "that server has no lock");
-    assert_eq!(witness.is_strict().await, Some(true));
+    until("strict mode", async || witness.is_strict().await == Some(true)).await;
     until("the quorum in etcd", async || witness.next_election_consults(old.clone(), 2).await).await;
     leader.manager.signal("STOP");
     // The remaining time never grows again, and the gateway's lease ends before it runs out.
-    let (mut last, mut responded) = (remaining, tokio::time::Instant::now());
+    let (mut last, mut responded) = (Duration::from_secs(LOCK_SECONDS), tokio::time::Instant::now());
     loop {
         match witness.leader_lease_remaining(old.clone()).await {
             Ok(left) => {

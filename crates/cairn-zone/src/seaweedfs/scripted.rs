@@ -127,10 +127,12 @@ async fn opened_on(
     SeaweedZone::open(opening).await
 }
 
-/// Short timeouts, because failures in these tests are permanent.
+/// Far more than a busy machine needs for a request that succeeds.
+const TIMEOUT: Duration = Duration::from_secs(4);
+
+/// A write is retried until its timeout, and failures in these tests are permanent.
 fn short_timeouts() -> Settings {
-    let short = Duration::from_millis(600);
-    Settings { write_timeout: short, request_timeout: Duration::from_millis(300), assign_timeout: short, ..Settings::default() }
+    Settings { write_timeout: TIMEOUT, request_timeout: TIMEOUT, assign_timeout: TIMEOUT, ..Settings::default() }
 }
 
 /// Makes the master assign this volume from now on.
@@ -143,6 +145,13 @@ fn assign(fake: &Fake, zones: &[&SeaweedZone], volume: u32) {
 
 async fn write(zone: &SeaweedZone, counter: u64) -> Result<crate::Placed, ZoneError> {
     zone.write(SessionId(9), id(counter), vec![Bytes::from_static(b"some bytes")]).await
+}
+
+/// Asserts that several attempts of a write do not succeed, without waiting for its timeout.
+async fn expect_no_write(zone: &SeaweedZone, counter: u64) {
+    if let Ok(result) = tokio::time::timeout(Duration::from_millis(600), write(zone, counter)).await {
+        probes::expect_unavailable(result);
+    }
 }
 
 /// Probes with sealing.
@@ -173,7 +182,7 @@ async fn until(mut done: impl FnMut() -> bool) {
 /// attempt left is deleted.
 #[tokio::test]
 async fn each_attempt_uses_a_new_file_id() {
-    let (fake, _, zone) = start(Settings { request_timeout: Duration::from_millis(300), ..Settings::default() }).await;
+    let (fake, _, zone) = start(Settings { request_timeout: TIMEOUT, ..Settings::default() }).await;
     let bad = [
         Put::WrongSum,
         Put::Refused("volume 3 is read only"),

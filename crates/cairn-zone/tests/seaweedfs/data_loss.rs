@@ -14,17 +14,13 @@ use cairn_zone::seaweedfs::format::NeedleAddress;
 use cairn_zone::seaweedfs::{Cluster, ProbeResult, Settings};
 use cairn_zone::{Zone, ZoneError};
 
-use crate::zones::{TestZone, settings};
+use crate::zones::{TestZone, expect_no_write, expect_unavailable, settings};
 
 /// A probe interval so long that only the test probes.
 const NEVER: Duration = Duration::from_secs(3_600);
 
-/// Short timeouts, because failures in these tests are permanent.
-fn short_timeouts() -> Settings {
-    let short = Duration::from_secs(2);
-    let times =
-        Settings { write_timeout: short, request_timeout: short, master_timeout: short, assign_timeout: short, ..settings() };
-    Settings { probe_age_max: NEVER, avoid_for: Duration::from_millis(200), ..times }
+fn prompt_retries() -> Settings {
+    Settings { probe_age_max: NEVER, avoid_for: Duration::from_millis(200), ..settings() }
 }
 
 struct Written(Vec<(ChunkId, Locator, Bytes)>);
@@ -48,13 +44,6 @@ impl Written {
 
 fn volume_of(locator: &Locator) -> u32 {
     NeedleAddress::decode(locator).expect("a place").fid.volume
-}
-
-fn expect_unavailable<T: std::fmt::Debug>(result: Result<T, ZoneError>) {
-    match result {
-        Err(ZoneError::Offline(_) | ZoneError::VolumeUnavailable(_)) => {}
-        other => panic!("it should be away, not: {other:?}"),
-    }
 }
 
 fn copy(from: &Path, to: &Path) {
@@ -100,7 +89,7 @@ async fn a_rolled_back_server_takes_no_writes_and_the_others_continue() {
         assign_count: 4,
         volume_growth_count: 12,
         volumes_in_use: 4,
-        ..short_timeouts()
+        ..prompt_retries()
     };
     let subject = TestZone::probed_every(NEVER, Cluster::new(weed.masters()), eager).await;
     weed.wait_for_warm_up();
@@ -195,7 +184,7 @@ async fn a_rolled_back_server_takes_no_writes_and_the_others_continue() {
 async fn a_fresh_cluster_at_the_same_addresses_takes_nothing() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut weed = Weed::start(directory.path(), &Plan::default());
-    let subject = TestZone::probed_every(NEVER, Cluster::new(weed.masters()), short_timeouts()).await;
+    let subject = TestZone::probed_every(NEVER, Cluster::new(weed.masters()), prompt_retries()).await;
     let zone = subject.zone();
     let kept = Written::write(&*zone, 0, 20).await;
     subject.engine().probe(true).await.expect("a probe");
@@ -209,7 +198,7 @@ async fn a_fresh_cluster_at_the_same_addresses_takes_nothing() {
     weed.start_all();
     // It creates volumes with our collection name and the same numbers as soon as it is asked for one.
     for number in 100..104 {
-        expect_unavailable(zone.write(WRITER, chunk_id(number), vec![payload(number, 3_000)]).await);
+        expect_no_write(&*zone, chunk_id(number), &payload(number, 3_000)).await;
     }
     let (id, locator, _) = &kept.0[0];
     expect_unavailable(zone.read(locator, *id, 0, 10).await);
@@ -237,7 +226,7 @@ async fn an_erasure_coded_volume_is_read_only() {
     // Use a memory file system, because `ec.encode` refuses an almost full disk.
     let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a directory");
     let mut weed = Weed::start(directory.path(), &Plan::default());
-    let mut subject = TestZone::probed_every(NEVER, Cluster::new(weed.masters()), short_timeouts()).await;
+    let mut subject = TestZone::probed_every(NEVER, Cluster::new(weed.masters()), prompt_retries()).await;
     weed.wait_for_warm_up();
     let zone = subject.zone();
     let kept = Written::write(&*zone, 0, 20).await;
@@ -277,7 +266,7 @@ async fn an_erasure_coded_volume_is_read_only() {
 async fn a_reused_number_is_another_volume() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut weed = Weed::start(directory.path(), &Plan::default());
-    let subject = TestZone::probed_every(NEVER, Cluster::new(weed.masters()), short_timeouts()).await;
+    let subject = TestZone::probed_every(NEVER, Cluster::new(weed.masters()), prompt_retries()).await;
     let zone = subject.zone();
     let kept = Written::write(&*zone, 0, 12).await;
     let held: BTreeSet<u32> = kept.0.iter().map(|(_, locator, _)| volume_of(locator)).collect();
@@ -305,7 +294,7 @@ async fn a_reused_number_is_another_volume() {
         expect_unavailable(delete(&*zone, locator, *id).await);
     }
     expect_unavailable(zone.enumerate(SessionId(0), None, 10).await);
-    expect_unavailable(zone.write(WRITER, chunk_id(100), vec![payload(100, 3_000)]).await);
+    expect_no_write(&*zone, chunk_id(100), &payload(100, 3_000)).await;
     weed.kill_volume_server(0);
     std::fs::remove_dir_all(weed.volume_directory(0)).expect("removing");
     std::fs::rename(&aside, weed.volume_directory(0)).expect("moving back");
@@ -323,7 +312,7 @@ async fn a_reused_number_is_another_volume() {
 async fn a_recorded_volume_is_never_empty() {
     let directory = tempfile::tempdir().expect("a directory");
     let weed = Weed::start(directory.path(), &Plan::default());
-    let subject = TestZone::probed_every(NEVER, Cluster::new(weed.masters()), short_timeouts()).await;
+    let subject = TestZone::probed_every(NEVER, Cluster::new(weed.masters()), prompt_retries()).await;
     let zone = subject.zone();
     for (id, locator, _) in Written::write(&*zone, 0, 30).await.0 {
         delete(&*zone, &locator, id).await.expect("deleting");

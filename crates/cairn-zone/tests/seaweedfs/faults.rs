@@ -16,13 +16,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName}
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use crate::capacity::overshoot_throttle;
-use crate::zones::{TestZone, settings};
-
-/// Short timeouts, because an offline server stays offline in these tests.
-fn short_timeouts() -> Settings {
-    let short = Duration::from_secs(2);
-    Settings { write_timeout: short, request_timeout: short, master_timeout: short, assign_timeout: short, ..settings() }
-}
+use crate::zones::{TestZone, expect_no_write, expect_unavailable, settings};
 
 struct Written(Vec<(ChunkId, Locator, Bytes)>);
 
@@ -53,13 +47,6 @@ impl Written {
     }
 }
 
-fn expect_unavailable<T: std::fmt::Debug>(result: Result<T, ZoneError>) -> bool {
-    match result {
-        Err(ZoneError::Offline(_) | ZoneError::VolumeUnavailable(_)) => true,
-        other => panic!("it should be away, not: {other:?}"),
-    }
-}
-
 /// Retries until the operation succeeds. The master learns of changes only by heartbeat.
 async fn retry_until_ok<T, F: Future<Output = Result<T, ZoneError>>>(mut what: impl FnMut() -> F) -> T {
     let mut failed = None;
@@ -80,7 +67,7 @@ async fn retry_until_ok<T, F: Future<Output = Result<T, ZoneError>>>(mut what: i
 async fn an_offline_volume_server_loses_nothing() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut weed = Weed::start(directory.path(), &Plan::default());
-    let subject = TestZone::new(Cluster::new(weed.masters()), short_timeouts()).await;
+    let subject = TestZone::new(Cluster::new(weed.masters()), settings()).await;
     let zone = subject.zone();
     let mut kept = Written::write(&*zone, 20, 9_000).await;
     let (gone, locator, _) = kept.0.remove(4);
@@ -89,20 +76,23 @@ async fn an_offline_volume_server_loses_nothing() {
     // The outcome of deleting this chunk during the outage is unknown.
     let (tried_with, elsewhere, _) = kept.0.remove(0);
 
+    // Each call waits for its timeout, so they run together.
     weed.hang_volume_server(0);
-    assert!(expect_unavailable(zone.read(&first_locator, id, 0, 10).await));
-    assert!(expect_unavailable(zone.write(zone_conformance::WRITER, id, vec![bytes.clone()]).await));
-    assert!(expect_unavailable(delete(&*zone, &elsewhere, tried_with).await));
+    tokio::join!(
+        async { expect_unavailable(zone.read(&first_locator, id, 0, 10).await) },
+        async { expect_unavailable(zone.write(zone_conformance::WRITER, id, vec![bytes.clone()]).await) },
+        async { expect_unavailable(delete(&*zone, &elsewhere, tried_with).await) },
+    );
     weed.wake_volume_server(0);
     retry_until_ok(|| zone.read(&first_locator, id, 0, 10)).await;
 
     weed.kill_volume_server(0);
-    assert!(expect_unavailable(zone.read(&first_locator, id, 0, 10).await));
-    assert!(expect_unavailable(zone.write(zone_conformance::WRITER, id, vec![bytes.clone()]).await));
-    assert!(expect_unavailable(delete(&*zone, &elsewhere, tried_with).await));
+    expect_unavailable(zone.read(&first_locator, id, 0, 10).await);
+    expect_no_write(&*zone, id, &bytes).await;
+    expect_unavailable(delete(&*zone, &elsewhere, tried_with).await);
     // Once the master notices, the server's volumes drop out of its list.
-    assert!(expect_unavailable(zone.enumerate(cairn_types::SessionId(0), None, 100).await));
-    assert!(expect_unavailable(zone.usage().await));
+    expect_unavailable(zone.enumerate(cairn_types::SessionId(0), None, 100).await);
+    expect_unavailable(zone.usage().await);
 
     weed.start_volume_server(0);
     retry_until_ok(|| zone.read(&first_locator, id, 0, 10)).await;
@@ -337,7 +327,7 @@ async fn tokens_are_signed() {
     let weed = Weed::start(directory.path(), &Plan { security, ..Plan::default() });
     let keys = SigningKeys { write: Some(b"for writes".to_vec()), read: Some(b"for reads".to_vec()) };
     let cluster = Cluster { keys: keys.clone(), ..Cluster::new(weed.masters()) };
-    let mut subject = TestZone::new(cluster, short_timeouts()).await;
+    let mut subject = TestZone::new(cluster, settings()).await;
     let zone = subject.zone();
     let kept = Written::write(&*zone, 5, 10_000).await;
     kept.assert_exactly_listed(&*zone).await;
@@ -349,8 +339,8 @@ async fn tokens_are_signed() {
     ] {
         subject.cluster.keys = wrong;
         subject.open().await.expect("masters ask for no tokens");
-        assert!(expect_unavailable(subject.zone().read(&locator, id, 0, 10).await));
-        assert!(expect_unavailable(subject.zone().write(zone_conformance::WRITER, id, vec![bytes.clone()]).await));
+        expect_unavailable(subject.zone().read(&locator, id, 0, 10).await);
+        expect_no_write(&*subject.zone(), id, &bytes).await;
     }
     kept.assert_exactly_listed(&*zone).await;
 }
@@ -400,7 +390,7 @@ async fn masters_and_volume_servers_are_reached_over_tls() {
     let cluster = |grpc_tls, http_tls| Cluster { grpc_tls, http_tls, ..Cluster::new(weed.masters()) };
 
     let both = cluster(tls(known.clone(), "seaweedfs"), tls(known.clone(), "seaweedfs"));
-    let mut subject = TestZone::new(both, short_timeouts()).await;
+    let mut subject = TestZone::new(both, settings()).await;
     let kept = Written::write(&*subject.zone(), 5, 400_000).await;
     kept.assert_exactly_listed(&*subject.zone()).await;
     let usage = subject.zone().usage().await.expect("usage");
@@ -412,12 +402,12 @@ async fn masters_and_volume_servers_are_reached_over_tls() {
         cluster(tls(known.clone(), "another"), None),
     ] {
         subject.cluster = wrong;
-        assert!(expect_unavailable(subject.open().await));
+        expect_unavailable(subject.open().await);
     }
     subject.cluster = cluster(tls(known.clone(), "seaweedfs"), tls(known, "another"));
     subject.open().await.expect("masters are as they were");
     let (id, locator, _) = &kept.0[0];
-    assert!(expect_unavailable(subject.zone().read(locator, *id, 0, 10).await));
+    expect_unavailable(subject.zone().read(locator, *id, 0, 10).await);
 }
 
 /// Trap 10: with two replicas inside the zone, a write reaches both, and reads survive the loss of either server.
@@ -427,7 +417,7 @@ async fn replicas_inside_the_zone_are_written_read_and_deleted() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut weed = Weed::start(directory.path(), &Plan { volume_servers: 2, ..Plan::default() });
     let cluster = Cluster { replication: "001".to_owned(), ..Cluster::new(weed.masters()) };
-    let subject = TestZone::new(cluster, short_timeouts()).await;
+    let subject = TestZone::new(cluster, settings()).await;
     let zone = subject.zone();
     let mut kept = Written::write(&*zone, 12, 30_000).await;
     let volumes = volumes_of(&weed, &subject.collection());
@@ -448,7 +438,7 @@ async fn replicas_inside_the_zone_are_written_read_and_deleted() {
         let (id, first_locator, _) = &kept.0[0];
         assert!(delete(&*zone, first_locator, *id).await.is_err(), "not while a copy is away: it would come back with it");
         let (id, _, bytes) = kept.0.remove(0);
-        assert!(expect_unavailable(zone.write(zone_conformance::WRITER, id, vec![bytes]).await));
+        expect_no_write(&*zone, id, &bytes).await;
         weed.start_volume_server(number);
         weed.wait_for_volume_servers();
         retry_until_ok(|| zone.write(zone_conformance::WRITER, chunk_id(500), vec![payload(500, 10)])).await;

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use cairn_disk::Environment;
-use cairn_testkit::zone_conformance::Subject;
-use cairn_types::{Incarnation, StoreId, ZoneIndex};
+use cairn_testkit::zone_conformance::{Subject, WRITER};
+use cairn_types::{ChunkId, Incarnation, StoreId, ZoneIndex};
 use cairn_zone::seaweedfs::record::{ClusterRecord, MemoryRecordStore, RecordCache};
 use cairn_zone::seaweedfs::{Cluster, Opening, SeaweedZone, Settings};
 use cairn_zone::{Zone, ZoneError};
@@ -18,8 +19,25 @@ use futures::future::BoxFuture;
 static STORES: AtomicU64 = AtomicU64::new(1);
 
 /// Few volumes, and chunk sizes on both sides of 1 MiB, up to which SeaweedFS reads a needle whole.
+///
+/// Keep the default timeouts. Shorter ones fail correct calls on a busy machine.
 pub fn settings() -> Settings {
     Settings { chunk_bytes_max: 1_500_000, volume_growth_count: 2, volumes_in_use: 2, ..Settings::default() }
+}
+
+#[track_caller]
+pub fn expect_unavailable<T: std::fmt::Debug>(result: Result<T, ZoneError>) {
+    match result {
+        Err(ZoneError::Offline(_) | ZoneError::VolumeUnavailable(_)) => {}
+        other => panic!("the zone should be unavailable, but returned {other:?}"),
+    }
+}
+
+/// Asserts that the zone does not acknowledge a write. The zone would retry for 30 s, so this abandons the write sooner.
+pub async fn expect_no_write(zone: &dyn Zone, id: ChunkId, bytes: &Bytes) {
+    if let Ok(result) = tokio::time::timeout(Duration::from_secs(2), zone.write(WRITER, id, vec![bytes.clone()])).await {
+        expect_unavailable(result);
+    }
 }
 
 /// A zone that can be reopened, with a background task that probes its cluster.

@@ -6,7 +6,6 @@ use super::super::Access;
 use super::super::format::SealHeader;
 use super::super::record::{Mark, MemoryRecordStore, Seal, VolumeRecord};
 use super::fake::VOLUME;
-use super::probes::expect_unavailable;
 use super::*;
 
 /// The first of the idle volumes.
@@ -217,7 +216,7 @@ async fn a_starting_gateway_finds_a_rollback_at_once_and_never_writes_to_the_vol
     large.fake.change_volume(COLD, |volume| *volume = earlier);
     large.fake.assign(COLD);
     large.fake.clear_log();
-    expect_unavailable(write(&running, 2).await);
+    expect_no_write(&running, 2).await;
     assert!(large.fake.logged("put ").is_empty());
     assert_eq!(probes_until_noticed(&large.open().await).await, 2);
 }
@@ -259,7 +258,7 @@ async fn a_new_volume_is_adopted_without_a_listing_and_only_in_the_zones_cluster
     assert!(large.fake.logged("list ").is_empty());
     large.fake.restore(large.fake.snapshot().into_iter().map(|(volume, own)| (volume, own.again())).collect());
     assign(&large.fake, &[&zone], 9);
-    expect_unavailable(write(&zone, 2).await);
+    expect_no_write(&zone, 2).await;
     assert!(probe(&zone).await.unverified.is_some());
 }
 

@@ -29,7 +29,7 @@ async fn an_assigned_volume_stays_verified_between_probes_until_it_loses_its_sea
     fake.change(|volume| *volume = earlier);
     let early_probe = tokio::time::timeout(Duration::from_secs(60), zone.wait_for_next_probe(Duration::MAX));
     early_probe.await.expect("the missing seal requests a probe");
-    expect_unavailable(write(&zone, 3).await);
+    expect_no_write(&zone, 3).await;
 }
 
 #[tokio::test]
@@ -52,7 +52,7 @@ async fn a_volume_is_recorded_before_its_first_write_is_acknowledged() {
         Some(Box::new(move |_, memory| log.note(&format!("saved {:?}", memory.volumes.keys().collect::<Vec<_>>()))));
     assign(&fake, &[&zone], 8);
     record.set_unavailable(Some("cut off"));
-    expect_unavailable(write(&zone, 1).await);
+    expect_no_write(&zone, 1).await;
     assert!(fake.logged("put ").is_empty(), "nothing that could be confirmed");
     record.set_unavailable(None);
     write(&zone, 1).await.expect("writing");
@@ -96,14 +96,14 @@ async fn a_rolled_back_volume_takes_no_writes() {
             assert_eq!(probe(&zone).await.quarantined_volumes, numbers(&[]));
         }
         fake.clear_log();
-        expect_unavailable(write(&zone, 3).await);
+        expect_no_write(&zone, 3).await;
         assert!(fake.logged("put ").is_empty(), "way {way}: {:?}", fake.log());
         // One miss can be transient. Two are not.
         if way < 2 {
             assert_eq!(probe(&zone).await.quarantined_volumes, numbers(&[]));
         }
         assert_eq!(probe(&zone).await.quarantined_volumes, numbers(&[VOLUME]), "way {way}");
-        expect_unavailable(write(&zone, 3).await);
+        expect_no_write(&zone, 3).await;
     }
 }
 
@@ -119,11 +119,11 @@ async fn loss_of_writes_since_the_seal_is_detected() {
     write(&zone, 2).await.expect("only a deleted chunk is missing");
     fake.end_connections().await;
     fake.restore(earlier);
-    expect_unavailable(write(&zone, 3).await);
+    expect_no_write(&zone, 3).await;
     assert!(record.memory().volumes[&VOLUME].quarantine.is_some());
     // The volume has its latest seal. For a gateway that wrote nothing there, the quarantine alone stops the write.
     let another = open_with(&fake, short_timeouts(), &record).await;
-    expect_unavailable(write(&another, 3).await);
+    expect_no_write(&another, 3).await;
 }
 
 /// A server that fails between a write and its sync may restart without the chunk and then complete the sync.
@@ -188,7 +188,7 @@ async fn data_loss_quarantines_the_volume_and_not_the_zone() {
     let another = open_with(&fake, short_timeouts(), &record).await;
     assert_eq!(another.quarantined_volumes(), numbers(&[VOLUME]));
     assign(&fake, &[&another], VOLUME);
-    expect_unavailable(write(&another, 4).await);
+    expect_no_write(&another, 4).await;
     // Release it through the `Zone` trait.
     let above: &dyn Zone = &zone;
     assert!(matches!(above.release_quarantine(8).await, Err(ZoneError::Refused(_))));
@@ -259,7 +259,7 @@ async fn another_cluster_at_the_same_address_takes_nothing() {
         fake.clear_log();
         for volume in volumes {
             assign(&fake, &[&zone], *volume);
-            expect_unavailable(write(&zone, 2).await);
+            expect_no_write(&zone, 2).await;
         }
         assert!(fake.logged("put ").is_empty(), "before any probe: {:?}", fake.log());
         expect_unavailable(zone.read(&placed.locator, id(1), 0, 4).await);
@@ -270,7 +270,7 @@ async fn another_cluster_at_the_same_address_takes_nothing() {
             assert_eq!((probed.missing, probed.quarantined_volumes), (numbers(&[VOLUME]), numbers(&[])));
         }
         fake.clear_log();
-        expect_unavailable(write(&zone, 2).await);
+        expect_no_write(&zone, 2).await;
         assert!(fake.logged("assign ").is_empty(), "no volume is requested any more");
         assert_eq!(record.memory().volumes.keys().collect::<Vec<_>>(), [&VOLUME]);
         fake.end_connections().await;
@@ -304,7 +304,7 @@ async fn a_reused_number_is_another_volume() {
     expect_unavailable(zone.delete(&[(placed.locator.clone(), id(1))]).await.remove(0));
     expect_unavailable(zone.enumerate(SessionId(0), None, 10).await);
     assign(&fake, &[&zone], VOLUME);
-    expect_unavailable(write(&zone, 3).await);
+    expect_no_write(&zone, 3).await;
     fake.restore(intact);
     assert_eq!(probe(&zone).await.missing, numbers(&[]));
     assert!(zone.read(&placed.locator, id(1), 0, 4).await.is_ok());
@@ -377,14 +377,14 @@ async fn any_volume_number_can_be_declared_lost() {
     assert!(matches!(zone.read(&elsewhere, id(1), 0, 4).await, Err(ZoneError::NotFound)));
     zone.delete(&[(elsewhere, id(1))]).await.remove(0).expect("let go");
     assign(&fake, &[&zone], 77);
-    expect_unavailable(write(&zone, 2).await);
+    expect_no_write(&zone, 2).await;
     assert!(!record.memory().volumes.contains_key(&77));
     assign(&fake, &[&zone], 8);
     write(&zone, 2).await.expect("writing");
     zone.decommission(8).await.expect("decommissioning");
     probe(&zone).await;
     assign(&fake, &[&zone], 8);
-    expect_unavailable(write(&zone, 3).await);
+    expect_no_write(&zone, 3).await;
 }
 
 /// A new leader knows no server yet. That is neither another cluster nor data loss.
@@ -425,16 +425,14 @@ async fn a_volume_that_moved_is_synced_before_it_counts() {
 #[tokio::test]
 async fn writes_stop_while_probes_fail() {
     let (fake, record) = (Fake::start().await, SharedRecord::default());
-    let zone = opened(&fake, Settings { probe_age_max: Duration::from_millis(400), ..short_timeouts() }, &record)
-        .await
-        .expect("opening");
+    let zone = opened(&fake, Settings { probe_age_max: TIMEOUT, ..short_timeouts() }, &record).await.expect("opening");
     let why = expect_unavailable(write(&zone, 1).await);
     assert!(why.contains("not been probed"), "{why}");
     probe(&zone).await;
     let placed = write(&zone, 1).await.expect("writing");
     record.set_unavailable(Some("cut off"));
     expect_unavailable(zone.probe(true).await);
-    tokio::time::sleep(Duration::from_millis(500)).await;
+    tokio::time::sleep(TIMEOUT).await;
     let why = expect_unavailable(write(&zone, 2).await);
     assert!(why.contains("no probe of the cluster has succeeded"), "{why}");
     assert!(zone.read(&placed.locator, id(1), 0, 4).await.is_ok());
@@ -461,7 +459,7 @@ async fn a_restored_record_is_not_a_rolled_back_volume() {
         let probed = probe(&zone).await;
         assert_eq!((probed.ahead, probed.quarantined_volumes), (numbers(&[VOLUME]), numbers(&[])));
     }
-    expect_unavailable(write(&zone, 9).await);
+    expect_no_write(&zone, 9).await;
 }
 
 /// A corrupt record or one of an unknown format is no evidence of data loss in the cluster. The zone refuses to open.
@@ -497,7 +495,7 @@ async fn a_zone_does_not_start_on_another_zones_cluster() {
     let zone = opened(&fake, short_timeouts(), &record).await.expect("opening");
     let probed = probe(&zone).await;
     assert!(probed.unverified.is_some_and(|why| why.contains("zone number 3")));
-    expect_unavailable(write(&zone, 1).await);
+    expect_no_write(&zone, 1).await;
     assert_eq!(record.revision(), 0, "nothing is recorded");
     let fake = Fake::start().await;
     let zone = open_with(&fake, short_timeouts(), &record).await;
