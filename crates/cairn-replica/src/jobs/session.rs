@@ -31,8 +31,8 @@ pub struct SessionConfig {
     /// The delay between seeing a quarantined volume and rotating an older session. It must allow all gateways to learn of the
     /// quarantine and one of them to record the newest session, because the release waits for every session up to that one.
     pub replace_after_quarantine: Duration,
-    /// How long a replaced session stays open during a quarantine. The quarantine job must move its lease to the new session
-    /// meanwhile. Another gateway would otherwise take the lease, start again and wait for the next rotation.
+    /// How long a replaced session stays open on a shared catalog, so that running jobs can move their leases to the new one.
+    /// Another gateway would otherwise take a lease and repeat work. It must be shorter than the time between two rotations.
     pub lease_handover: Duration,
     /// How long a replaced session stays open for in-flight writes before it is closed anyway.
     pub linger_max: Duration,
@@ -219,7 +219,7 @@ impl SessionSupervisor {
         let idle: Vec<Arc<WriterSession>> = {
             let mut state = self.state.lock();
             let is_new = |kept: &HeldSession| kept.opened.elapsed() < self.config.lease_handover;
-            if !state.quarantined_volumes.is_empty() && state.current.as_ref().is_some_and(is_new) {
+            if self.catalog.is_shared() && state.current.as_ref().is_some_and(is_new) {
                 return Ok(());
             }
             let linger_max = self.config.linger_max + self.config.replace_after;

@@ -146,14 +146,29 @@ async fn a_remote_gateway_keeps_the_lease_of_a_running_quarantine() {
     }
 }
 
-/// Whether a second gateway takes the lease of a running quarantine. Its holder checks it every ten seconds, at this offset.
-async fn rotation_loses_the_lease(config: SessionConfig, offset: u64) -> bool {
+/// Why a session is rotated after two minutes.
+#[derive(Debug, Clone, Copy)]
+enum Rotation {
+    Quarantine,
+    Age,
+}
+
+/// Whether a second gateway takes the lease of a running job. Its holder checks it every ten seconds, at this offset.
+async fn rotation_loses_the_lease(mut config: SessionConfig, rotation: Rotation, offset: u64) -> bool {
     let (fixture, zone) = (Fixture::filled(3, 5_000).await, ZoneIndex::ALL[1]);
     fixture.catalog.conditions.lock().is_shared = true;
-    fixture.zones[zone.get()].roll_back(0, 0);
+    match rotation {
+        Rotation::Quarantine => {
+            fixture.zones[zone.get()].roll_back(0, 0);
+        }
+        Rotation::Age => config.replace_after = config.replace_after_quarantine,
+    }
     let gateways = [another(&fixture, zone).await, another(&fixture, zone).await];
-    let [holder, rival] = gateways.each_ref().map(|gateway| {
-        Manual::new(gateway.leaseholder(), quarantine::job(gateway, QuarantineConfig::default())).contexts.remove(zone.get())
+    let [holder, rival] = gateways.each_ref().map(|gateway| match rotation {
+        Rotation::Quarantine => {
+            Manual::new(gateway.leaseholder(), quarantine::job(gateway, QuarantineConfig::default())).contexts.remove(zone.get())
+        }
+        Rotation::Age => leases(gateway).repair,
     });
     let supervisor = SessionSupervisor::new(Arc::clone(&gateways[0]), config);
     supervisor.tick().await.unwrap();
@@ -170,16 +185,18 @@ async fn rotation_loses_the_lease(config: SessionConfig, offset: u64) -> bool {
     false
 }
 
-/// A new holder waits for another rotation, so a lease that moved at each one would never release a volume.
+/// A quarantine's new holder waits for another rotation, so a lease that moved at each one would never release a volume.
 #[tokio::test(start_paused = true)]
-async fn the_lease_of_a_running_quarantine_outlives_a_rotation() {
-    let mut is_lost_without_handover = false;
-    for offset in [0, 3, 6] {
-        assert!(!rotation_loses_the_lease(SessionConfig::default(), offset).await, "{offset}");
-        let without = SessionConfig { lease_handover: Duration::ZERO, ..SessionConfig::default() };
-        is_lost_without_handover |= rotation_loses_the_lease(without, offset).await;
+async fn the_lease_of_a_running_job_outlives_a_rotation() {
+    for rotation in [Rotation::Quarantine, Rotation::Age] {
+        let mut is_lost_without_handover = false;
+        for offset in [0, 3, 6] {
+            assert!(!rotation_loses_the_lease(SessionConfig::default(), rotation, offset).await, "{rotation:?}, {offset}");
+            let without = SessionConfig { lease_handover: Duration::ZERO, ..SessionConfig::default() };
+            is_lost_without_handover |= rotation_loses_the_lease(without, rotation, offset).await;
+        }
+        assert!(is_lost_without_handover, "{rotation:?}: the test would not notice");
     }
-    assert!(is_lost_without_handover, "the test would not notice");
 }
 
 /// The workers respect the leases: only one of two collectors and one of two compaction workers is active.
