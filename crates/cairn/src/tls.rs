@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_admin_server::network::{PlainHttpResponse, require_tls};
 use cairn_config::file::read_pem;
 use cairn_jobs::Registration;
 use cairn_metrics::Counter;
@@ -225,7 +226,8 @@ pub struct Tls(pub Arc<Certificates>);
 
 impl Handshake for Tls {
     fn accept(&self, stream: TcpStream) -> BoxFuture<'static, io::Result<HandshakeResult>> {
-        handshake(self.0.in_use(), stream)
+        let body = "<Error><Code>InvalidRequest</Code><Message>This address requires TLS: use https://.</Message></Error>\n";
+        handshake(self.0.in_use(), stream, PlainHttpResponse { content_type: "application/xml", body })
     }
 }
 
@@ -236,14 +238,19 @@ impl Handshake for ConsoleTls {
     fn accept(&self, stream: TcpStream) -> BoxFuture<'static, io::Result<HandshakeResult>> {
         let mut config = ServerConfig::clone(&self.0.in_use());
         config.alpn_protocols = vec![HTTP1.to_vec()];
-        handshake(Arc::new(config), stream)
+        let body = "This address requires TLS: use https://.\n";
+        handshake(Arc::new(config), stream, PlainHttpResponse { content_type: "text/plain", body })
     }
 }
 
-fn handshake(config: Arc<ServerConfig>, stream: TcpStream) -> BoxFuture<'static, io::Result<HandshakeResult>> {
+fn handshake(
+    config: Arc<ServerConfig>,
+    stream: TcpStream,
+    to_plain_http: PlainHttpResponse,
+) -> BoxFuture<'static, io::Result<HandshakeResult>> {
     let acceptor = TlsAcceptor::from(config);
     Box::pin(async move {
-        let stream = acceptor.accept(stream).await?;
+        let stream = acceptor.accept(require_tls(stream, to_plain_http).await?).await?;
         let protocol = match stream.get_ref().1.alpn_protocol() {
             Some(HTTP2) => Protocol::Http2,
             _ => Protocol::Http1,

@@ -5,6 +5,7 @@
 
 mod attempts;
 pub(super) mod authenticate;
+mod plain_http;
 pub(super) mod tokens;
 
 use std::io;
@@ -15,7 +16,6 @@ use std::time::Duration;
 use cairn_s3::ConnectionCounts;
 use hyper::body::Incoming;
 use sha2::{Digest, Sha256};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
@@ -26,6 +26,8 @@ use tokio_rustls::server::TlsStream;
 pub use self::attempts::{Attempts, Verdict};
 pub use self::authenticate::TokenSource;
 use self::authenticate::{Authenticator, Peer};
+use self::plain_http::linger;
+pub use self::plain_http::{PlainHttpResponse, require_tls};
 pub use self::tokens::Tokens;
 use super::connections::{self, HttpResponse};
 use super::error::ApiError;
@@ -39,15 +41,10 @@ const CONNECTIONS_PER_SOURCE_MAX: usize = 32;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Clients must reconnect after this time, so that an expired client certificate is noticed.
 const CONNECTION_AGE_MAX: Duration = Duration::from_secs(600);
-/// The time limit of [`linger`].
-const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
-/// The size limit of [`linger`].
-const LINGER_BYTES_MAX: u64 = 64 << 10;
-/// The first byte of a TLS connection (RFC 8446, section 5.1).
-const TLS_HANDSHAKE_RECORD: u8 = 22;
-const PLAIN_HTTP_RESPONSE: &[u8] =
-    b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain; charset=utf-8\r\nconnection: close\r\ncontent-length: 103\r\n\r\n\
-This address requires TLS: use https://. If this request had a token, rotate it: it was not encrypted.\n";
+const PLAIN_HTTP_RESPONSE: PlainHttpResponse = PlainHttpResponse {
+    content_type: "text/plain",
+    body: "This address requires TLS: use https://. If this request had a token, rotate it: it was not encrypted.\n",
+};
 
 /// The settings of the network listener.
 pub struct Settings {
@@ -113,16 +110,11 @@ impl Server {
 
     async fn handshake(
         self: &Arc<Self>,
-        mut stream: TcpStream,
+        stream: TcpStream,
         address: SocketAddr,
     ) -> Option<(TlsStream<TcpStream>, Arc<ServerConfig>)> {
-        let mut first = [0];
-        if stream.peek(&mut first).await.ok()? == 1 && first != [TLS_HANDSHAKE_RECORD] {
-            tracing::debug!(from = %address, "administration: rejected a connection without TLS");
-            let _ = stream.write_all(PLAIN_HTTP_RESPONSE).await;
-            linger(stream).await;
-            return None;
-        }
+        let log_failure = |error: &io::Error| tracing::debug!(from = %address, %error, "administration: TLS handshake failed");
+        let stream = require_tls(stream, PLAIN_HTTP_RESPONSE).await.inspect_err(log_failure).ok()?;
         let server = self.clone();
         let config = tokio::task::spawn_blocking(move || (server.tls)()).await.ok()?;
         match TlsAcceptor::from(config.clone()).accept(stream).into_fallible().await {
@@ -131,7 +123,7 @@ impl Server {
                 if is_about_certificate(&error) {
                     self.authenticator.refuse_handshake(address, &error);
                 } else {
-                    tracing::debug!(from = %address, %error, "administration: TLS handshake failed");
+                    log_failure(&error);
                 }
                 linger(stream).await;
                 None
@@ -157,17 +149,6 @@ impl Server {
     }
 }
 
-/// Discards input briefly before closing. Closing a socket with unread input sends a reset, which can destroy the rejection
-/// before the client reads it.
-async fn linger(mut stream: TcpStream) {
-    let reading = async {
-        let _ = stream.shutdown().await;
-        let mut rest = (&mut stream).take(LINGER_BYTES_MAX);
-        let _ = tokio::io::copy(&mut rest, &mut tokio::io::sink()).await;
-    };
-    let _ = tokio::time::timeout(LINGER_TIMEOUT, reading).await;
-}
-
 fn is_about_certificate(error: &io::Error) -> bool {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<tokio_rustls::rustls::Error>());
     matches!(cause, Some(tokio_rustls::rustls::Error::InvalidCertificate(_)))
@@ -176,16 +157,4 @@ fn is_about_certificate(error: &io::Error) -> bool {
 /// The SHA-256 fingerprint, as `openssl x509 -fingerprint -sha256` prints it, but in lower case and without colons.
 fn fingerprint(certificate: &CertificateDer<'_>) -> String {
     hex::encode(Sha256::digest(certificate))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_plain_http_response_has_the_right_length() {
-        let text = std::str::from_utf8(PLAIN_HTTP_RESPONSE).unwrap();
-        let (head, body) = text.split_once("\r\n\r\n").unwrap();
-        assert!(head.ends_with(&format!("content-length: {}", body.len())), "{}", body.len());
-    }
 }

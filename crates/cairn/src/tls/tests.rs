@@ -1,4 +1,7 @@
+use cairn_testkit::s3_client::read_response;
 use rcgen::{CertificateParams, KeyPair};
+use tokio::io::{AsyncWriteExt, BufReader};
+use tokio::net::TcpListener;
 
 use super::*;
 
@@ -45,6 +48,24 @@ impl Fixture {
 fn counts(certificates: &Certificates) -> (u64, u64, bool) {
     let status = certificates.status();
     (status.replaced, status.failed, status.is_stale)
+}
+
+#[tokio::test]
+async fn plain_http_is_told_to_use_https() {
+    let certificates = Arc::new(Fixture::loaded().1);
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (s3, console) = (Tls(certificates.clone()), ConsoleTls(certificates));
+    for (handshake, is_s3) in [(&s3 as &dyn Handshake, true), (&console, false)] {
+        let mut client = BufReader::new(TcpStream::connect(listener.local_addr().unwrap()).await.unwrap());
+        let accepting = tokio::spawn(handshake.accept(listener.accept().await.unwrap().0));
+        client.write_all(b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n").await.unwrap();
+        let response = read_response(&mut client, false).await.unwrap();
+        assert_eq!(response.status, 400);
+        assert!(response.text().contains("requires TLS: use https://"), "{}", response.text());
+        assert_eq!(response.text().contains("<Code>InvalidRequest</Code>"), is_s3);
+        drop(client);
+        assert!(accepting.await.unwrap().is_err());
+    }
 }
 
 #[test]
