@@ -122,7 +122,7 @@ pub struct AuditedObjects {
     pub versions: u64,
     /// Their size in bytes.
     pub bytes: u64,
-    /// Versions that refer to missing data.
+    /// Versions that refer to data that no online zone can read.
     pub broken: u64,
 }
 

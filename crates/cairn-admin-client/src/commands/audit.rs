@@ -190,7 +190,7 @@ pub fn text(audit: &Audit) -> String {
     }
     if objects.broken > 0 {
         let broken = count(objects.broken, "object refers", "objects refer");
-        let _ = writeln!(text, "ATTENTION: {broken} to missing data.");
+        let _ = writeln!(text, "ATTENTION: {broken} to data that no online zone can read.");
     }
     text += &lost_chunks(audit.chunks_without_copy);
     text.push('\n');

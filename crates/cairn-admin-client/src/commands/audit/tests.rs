@@ -54,7 +54,7 @@ fn problems_are_rendered() {
     let text = text(&audit);
     for line in [
         "PROBLEMS FOUND.",
-        "ATTENTION: 2 objects refer to missing data.",
+        "ATTENTION: 2 objects refer to data that no online zone can read.",
         "ATTENTION: 1 chunk has no intact copy in any reachable zone.",
         "Do not delete any zone's files.",
         "geneva   1,200, 4.0 MiB  0        1 (3 replaced)  0         none         none",
