@@ -121,7 +121,8 @@ class Users(Provider):
         cy = self.user("cy", allow("s3:GetObject"))
         earlier = Caller(self.gateway, cy.sts.get_session_token()["Credentials"])
         time.sleep(1)
-        older = {"DateLessThan": {"aws:TokenIssueTime": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())}}
+        # Without an argument, gmtime reads a coarse clock that can still show the previous second.
+        older = {"DateLessThan": {"aws:TokenIssueTime": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time()))}}
         self.iam.put_user_policy(UserName="cy", PolicyName="revoke", PolicyDocument=policy(deny("*", Condition=older)))
         later = Caller(self.gateway, cy.sts.get_session_token()["Credentials"])
         self.assertEqual([caller.read() for caller in [earlier, later, cy]], ["AccessDenied", "OK", "OK"])

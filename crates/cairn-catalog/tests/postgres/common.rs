@@ -121,6 +121,12 @@ pub fn gateway(settings: PostgresSettings) -> Arc<PostgresCatalog> {
     Arc::new(PostgresCatalog::new(PostgresMachine::new(settings, Limits::default(), Environment::real().clock)))
 }
 
+/// Gives each new connection its own usage stripe. Lane IDs are otherwise random, so one pair in 256 waits for the same row.
+pub async fn separate_stripes(observer: &tokio_postgres::Client, schema: &str) {
+    let change = format!("CREATE SEQUENCE {schema}.ids; ALTER TABLE {schema}.lanes ALTER id SET DEFAULT nextval('{schema}.ids')");
+    observer.batch_execute(&change).await.expect("consecutive lanes");
+}
+
 /// Creates a bucket and a session through this gateway.
 pub async fn prepare(catalog: &PostgresCatalog, versioning: Versioning) -> (BucketId, SessionId) {
     let tenant = CreateTenant { name: "default".parse().expect("a name"), uid: None };

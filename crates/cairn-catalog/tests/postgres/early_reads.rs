@@ -16,7 +16,7 @@ use futures::future::join_all;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::common::{create_bucket, current, gateway, put, target, until, until_true};
+use crate::common::{create_bucket, current, gateway, put, separate_stripes, target, until, until_true};
 use crate::proxy::Proxy;
 use crate::standby_reads::{Cluster, Suspended};
 
@@ -57,6 +57,7 @@ impl Partition {
 
     async fn cut(&self) {
         self.proxy.redirect_to("/nonexistent".into());
+        self.proxy.disconnect();
         let observer = self.cluster.primary.connect().await;
         let disconnect = "SELECT count(pg_terminate_backend(pid)) = 0 FROM pg_stat_activity WHERE application_name = 'tested'";
         until_true(&observer, disconnect).await;
@@ -79,10 +80,19 @@ impl Partition {
         tokio::spawn(async move { catalog.put_version(request).await.map(drop).expect("a write") })
     }
 
+    /// A gateway with its own role, so that the leases of the others do not wait for its stalled commit (P6).
+    async fn writer(&self, role: &str) -> Arc<PostgresCatalog> {
+        let Cluster { primary, settings, bucket, session, .. } = &self.cluster;
+        primary.connect().await.batch_execute(&format!("CREATE ROLE {role} LOGIN SUPERUSER")).await.expect("a role");
+        let connection = ConnectionString::new(format!("host={} user={role} dbname=postgres", primary.host()));
+        let writer = gateway(PostgresSettings { connection, ..settings.clone() });
+        // This leaves an idle connection. A new one would need a commit of its own.
+        writer.put_version(put(*bucket, *session, "other", 1, WriteCondition::None)).await.expect("a write");
+        writer
+    }
+
     /// Runs a commit that the standbys show, and that the primary does not show while the result exists.
     async fn stall(&self, commit: impl Future<Output = ()> + Send + 'static, statement: &str) -> Suspended {
-        // This leaves an idle connection. A new one would need a commit of its own.
-        self.cluster.write("other").await.expect("a write");
         let standbys = &self.cluster.standbys;
         let _receivers = [Suspended::receiver_of(&standbys[0]).await, Suspended::receiver_of(&standbys[1]).await];
         tokio::spawn(commit);
@@ -180,9 +190,11 @@ async fn an_overwritten_version_is_not_served() {
 async fn nothing_is_served_before_the_primary_has_shown_it() {
     let partition = Partition::prepare().await;
     let (other, bucket) = (partition.cluster.catalog.clone(), partition.cluster.bucket);
-    let (writer, request) = (other.clone(), put(bucket, partition.cluster.session, "overwritten", 2, WriteCondition::None));
+    separate_stripes(&partition.cluster.primary.connect().await, "catalog").await;
+    let writer = partition.writer("overwriter").await;
+    let request = put(bucket, partition.cluster.session, "overwritten", 2, WriteCondition::None);
     let overwrite = partition.stall(async move { drop(writer.put_version(request).await) }, "put_version").await;
-    let (writer, request) = (other.clone(), DeleteVersion { bucket, target: target("deleted", None) });
+    let (writer, request) = (partition.writer("deleter").await, DeleteVersion { bucket, target: target("deleted", None) });
     let deletion = partition.stall(async move { drop(writer.delete_version(request).await) }, "delete_key").await;
     partition.heal().await;
     partition.cut().await;

@@ -201,6 +201,7 @@ async fn a_primary_without_patroni_is_abandoned_before_a_promotion() {
     // Patroni is dead. As the witness promised, its lock outlasts every lease.
     witness.elect(None);
     until("the gateway leaves the unconfirmed primary", async || catalog.machine().verified_timeline().is_none()).await;
+    split.wait_for_both_standbys().await;
     split.new.promote();
     split.assert_old_primary_commits().await;
     witness.elect(Some(split.new.host()));

@@ -11,7 +11,8 @@ use cairn_types::records::Versioning;
 use futures::future::join_all;
 
 use crate::common::{
-    assert_consistent, assert_unavailable, current, gateway, names, open_session, prepare, put, target, until, until_true,
+    assert_consistent, assert_unavailable, current, gateway, names, open_session, prepare, put, separate_stripes, target, until,
+    until_true,
 };
 use crate::proxy::{Cut, Proxy};
 use crate::server::{Server, server};
@@ -84,13 +85,14 @@ async fn no_conditional_write_is_lost() {
 async fn writers_into_one_bucket_do_not_wait_for_each_other() {
     let server = server();
     let settings = server.migrated("stripes").await;
+    let observer = server.connect().await;
+    separate_stripes(&observer, "stripes").await;
     let catalog = gateway(PostgresSettings { lock_wait_max: Duration::from_secs(60), ..settings });
     let (bucket, session) = prepare(&catalog, Versioning::Unversioned).await;
     let write = |name: String| {
         let catalog = catalog.clone();
         tokio::spawn(async move { catalog.put_version(put(bucket, session, &name, 1, WriteCondition::None)).await })
     };
-    let observer = server.connect().await;
     // Writes until several pooled connections have a stripe.
     let stripes = "SELECT count(*) FROM stripes.usage_deltas WHERE objects > 0";
     for round in 0.. {

@@ -39,6 +39,7 @@ struct State {
     delay: Mutex<Duration>,
     /// Requests that followed a response, excluding heartbeats.
     round_trips: AtomicU64,
+    disconnect: watch::Sender<()>,
 }
 
 /// A Unix socket that forwards to a server's socket.
@@ -65,11 +66,19 @@ impl Proxy {
             cuts: AtomicU64::new(0),
             delay: Mutex::new(delay),
             round_trips: AtomicU64::new(0),
+            disconnect: watch::Sender::new(()),
         });
         let shared = state.clone();
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
-                tokio::spawn(forward(client, shared.clone()));
+                let (mut disconnected, forwarding) = (shared.disconnect.subscribe(), forward(client, shared.clone()));
+                tokio::spawn(async move {
+                    tokio::select! {
+                        biased;
+                        _ = disconnected.changed() => {}
+                        () = forwarding => {}
+                    }
+                });
             }
         });
         Self { directory, state }
@@ -90,6 +99,11 @@ impl Proxy {
     /// Forwards new connections to another server. Open connections are not affected.
     pub fn redirect_to(&self, server: PathBuf) {
         *self.state.server.lock().expect("a lock") = server;
+    }
+
+    /// Closes the open connections, including those that the server does not list yet.
+    pub fn disconnect(&self) {
+        self.state.disconnect.send_replace(());
     }
 
     /// Changes the latency of later responses.

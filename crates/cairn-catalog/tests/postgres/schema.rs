@@ -95,7 +95,9 @@ async fn a_catalog_that_has_lost_commits_collects_nothing() {
     assert!(!other.machine().has_unreviewed_loss().await.expect("a response"), "a new catalog has lost nothing");
     // Simulates a rollback by one hour.
     let observer = server.connect().await;
-    observer.batch_execute("UPDATE rolled_back.clock SET catalog_ms = catalog_ms - 3600000").await.expect("an earlier time");
+    // Without the lock, a heartbeat that has already checked the clock would set it forward again.
+    let roll_back = "BEGIN; LOCK rolled_back.clock; UPDATE rolled_back.clock SET catalog_ms = catalog_ms - 3600000; COMMIT";
+    observer.batch_execute(roll_back).await.expect("an earlier time");
     until("the rollback is detected", async || other.machine().has_unreviewed_loss().await.expect("a response")).await;
     let silent_for = Duration::from_hours(10_000);
     // The collector also checks the candidates that it already has in memory (S2).

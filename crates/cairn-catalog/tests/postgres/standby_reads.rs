@@ -69,10 +69,11 @@ impl Suspended {
         let mut processes: Vec<u32> = Vec::new();
         until(condition, async || {
             processes = client.query(&query, &[]).await.expect("processes").iter().map(|row| row.get(0)).collect();
+            // A connection attempt may have ended since the query.
+            processes.retain(|process| signal(*process, "STOP"));
             !processes.is_empty()
         })
         .await;
-        assert!(processes.iter().all(|process| signal(*process, "STOP")));
         Self(processes)
     }
 
