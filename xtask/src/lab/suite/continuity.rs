@@ -171,7 +171,8 @@ impl Suite<'_, '_> {
             })?;
             suite.context.say(&format!("       attempts that got SlowDown: {:?}", report.slowed))?;
             ensure!(report.slowed.contains_key("PutObject"), "the writers did not fill the gateways");
-            ensure!(report.slowed.len() == 1, "reads got SlowDown");
+            let is_write = |operation: &String| ["PutObject", "DeleteObject"].contains(&operation.as_str());
+            ensure!(report.slowed.keys().all(is_write), "reads got SlowDown");
             ensure!(report.failures.iter().all(|failure| failure.starts_with("put")), "reads failed: {:?}", report.failures);
             Ok(())
         })
