@@ -4,8 +4,8 @@
 //! resumes beside its successor does no harm. A lease is therefore checked periodically and not before every step, and confirming
 //! a held lease writes nothing.
 //!
-//! A lease belongs to the gateway's session and expires with it. When the session is rotated, a running job moves its lease to the
-//! new session at its next check, so the gateway continues its scan. An idle job's lease ends with the old session.
+//! A lease belongs to the gateway's session and expires with it. When the session is rotated, a running job moves its lease to
+//! the new session at its next check, so the gateway continues its scan. An idle job's lease ends with the old session.
 
 use std::time::Duration;
 
