@@ -29,8 +29,8 @@ from machine import (
 from maintenance import exclusively
 
 # `bootstrap.dcs` applies only to a new cluster. Patroni otherwise drops the slot of a missing standby after 30 minutes.
-# max_slot_wal_keep_size still limits the WAL that the slot keeps.
-SETTINGS = {"member_slots_ttl": "30d"}
+# max_slot_wal_keep_size still limits the WAL that the slot keeps. patroni.yml gives the reasons for the other two.
+SETTINGS = {"member_slots_ttl": "30d", "maximum_lag_on_failover": str(1 << 62), "check_timeline": "true"}
 # The gateways write WAL twice a second, so a standby that works never stands still for this long.
 STUCK_SECONDS = 60
 # A copy that does not help must not fill the disk with old directories.

@@ -55,7 +55,7 @@ pub use members::Quorum;
 pub use crate::Generations;
 pub use cloudnativepg::{CloudNativePg, CloudNativePgSettings, CloudNativePgState};
 pub use inspect::{InactiveSlot, Inspected, inspect};
-pub use patroni::{EtcdUser, Patroni, PatroniSettings};
+pub use patroni::{ElectionSettings, EtcdUser, Patroni, PatroniSettings};
 pub use schema::migrate;
 pub use server_reports::{ServerReport, ServerRole};
 pub use settings::{ConnectionString, EarlyFailover, Endpoint, PostgresSettings, Primary, Replication, ServerInstance, Witness};

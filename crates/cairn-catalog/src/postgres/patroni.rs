@@ -34,6 +34,8 @@ use super::tls::TlsSettings;
 const MARGIN: Duration = Duration::from_secs(1);
 /// Patroni's default `ttl`.
 const DEFAULT_TTL_SECONDS: u64 = 30;
+/// Patroni's default `maximum_lag_on_failover`.
+const DEFAULT_LAG_MAX: i64 = 1 << 20;
 /// The folder with each zone's vote for an early failover, and the number of votes that fence the leader (P7).
 const VOTES: &str = "cairn-failover";
 const FENCE_VOTES: usize = 2;
@@ -58,6 +60,22 @@ pub struct PatroniSettings {
     pub user: Option<EtcdUser>,
     /// Enables early failover (P7): the zone for which this gateway votes.
     pub voting_zone: Option<String>,
+}
+
+/// Patroni's settings that decide which standby can win an election (P11).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ElectionSettings {
+    /// `maximum_lag_on_failover`, in bytes.
+    pub lag_max: i64,
+    /// `check_timeline`.
+    pub checks_timeline: bool,
+}
+
+impl ElectionSettings {
+    fn of(settings: &Value) -> Self {
+        let lag_max = settings["maximum_lag_on_failover"].to_string().trim_matches('"').parse().unwrap_or(DEFAULT_LAG_MAX);
+        Self { lag_max, checks_timeline: is_on(&settings["check_timeline"]) }
+    }
 }
 
 /// The [`Witness`] for a PostgreSQL cluster that Patroni manages.
@@ -88,10 +106,11 @@ struct LeaderState {
     connection: String,
     /// The timeline that the leader last reported.
     timeline: Option<i64>,
-    /// The revision of Patroni's configuration, and two of its settings.
+    /// The revision of Patroni's configuration, and some of its settings.
     config_revision: String,
     ttl_seconds: u64,
     is_strict: bool,
+    election: ElectionSettings,
     /// The votes against this revision of the leader key, each with its own revision.
     votes: BTreeMap<String, String>,
     /// The number of voting standbys, if a candidate must compare its position with all of them.
@@ -203,6 +222,10 @@ impl Witness for Patroni {
         Box::pin(async { self.state().await.ok().map(|state| state.is_strict) })
     }
 
+    fn election_settings(&self) -> BoxFuture<'_, Option<ElectionSettings>> {
+        Box::pin(async { self.state().await.ok().map(|state| state.election) })
+    }
+
     fn quorum(&self) -> BoxFuture<'_, Result<Option<super::Quorum>, String>> {
         Box::pin(async { self.etcd.quorum(&self.key("leader")).await.map(Some) })
     }
@@ -265,6 +288,7 @@ fn read(response: &Value, prefix: &str) -> Result<LeaderState, String> {
         config_revision: text(config, "/mod_revision")?.to_owned(),
         ttl_seconds: settings["ttl"].as_u64().unwrap_or(DEFAULT_TTL_SECONDS),
         is_strict: is_on(&settings["synchronous_mode"]) && is_on(&settings["synchronous_mode_strict"]),
+        election: ElectionSettings::of(&settings),
         votes,
         consulted: voters.filter(|voters| sync["quorum"] == voters - 1 && sync["leader"] == leader),
         leader,

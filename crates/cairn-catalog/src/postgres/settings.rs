@@ -115,6 +115,11 @@ pub trait Witness: Send + Sync {
         Box::pin(std::future::ready(None))
     }
 
+    /// The settings of Patroni's elections; `None` if unknown, or for another cluster manager.
+    fn election_settings(&self) -> BoxFuture<'_, Option<super::ElectionSettings>> {
+        Box::pin(std::future::ready(None))
+    }
+
     /// The servers of the lock service. `None` if it is not part of the store, as Kubernetes' API server is not.
     fn quorum(&self) -> BoxFuture<'_, Result<Option<super::Quorum>, String>> {
         Box::pin(std::future::ready(Ok(None)))

@@ -134,6 +134,7 @@ async fn database(settings: &PostgresSettings) -> Vec<Finding> {
             "Run `patronictl edit-config -s synchronous_mode=quorum -s synchronous_mode_strict=true`, or set dataDurability: required in the Cluster.",
         ));
     }
+    findings.extend(super::patroni::all(settings).await);
     findings.extend(super::cloudnativepg::all(settings).await);
     if inspected.locks_per_transaction < LOCKS_MIN {
         findings.push(Finding::warning(

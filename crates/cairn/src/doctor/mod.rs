@@ -14,6 +14,7 @@ mod file_system;
 mod finding;
 mod headroom;
 mod master_key;
+mod patroni;
 pub mod redundancy;
 mod tcp;
 mod upkeep;

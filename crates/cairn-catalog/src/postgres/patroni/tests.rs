@@ -47,6 +47,7 @@ fn reads_the_holder_of_the_leader_lock() {
         revision: "8".to_owned(),
         config_revision: "2".to_owned(),
         ttl_seconds: 30,
+        election: ElectionSettings { lag_max: 1 << 20, checks_timeline: false },
         ..LeaderState::default()
     };
     assert_eq!(state, expected);

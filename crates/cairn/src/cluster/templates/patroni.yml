@@ -33,7 +33,7 @@ etcd3:
 {% endif %}
 
 # This section applies when the cluster is created. Afterwards, use `patronictl edit-config`.
-# cairn-upkeep adds member_slots_ttl, to older clusters too.
+# cairn-upkeep adds member_slots_ttl, maximum_lag_on_failover and check_timeline, to older clusters too.
 bootstrap:
   dcs:
     # The lowest ttl that Patroni accepts. One loop and two retry timeouts must fit in it.
@@ -42,6 +42,10 @@ bootstrap:
     retry_timeout: 7
     synchronous_mode: quorum
     synchronous_mode_strict: true
+    # No limit. The quorum protects every commit, and the default refuses both standbys after a short stall of replication.
+    maximum_lag_on_failover: 4611686018427387904
+    # A server on an earlier timeline must not win an election by its higher WAL position.
+    check_timeline: true
     postgresql:
       use_pg_rewind: true
       # install.sh adds shared_buffers, max_wal_size and max_slot_wal_keep_size, from the sizes of the memory and the disk.
