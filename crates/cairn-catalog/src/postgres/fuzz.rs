@@ -8,9 +8,9 @@ use cairn_types::records::VersionRow;
 use tokio_postgres::Config;
 use tokio_postgres::config::SslMode;
 
-pub use super::cloudnativepg::fuzz_status as cloudnativepg;
 use super::columns::VersionColumns;
-pub use super::patroni::fuzz_etcd as etcd;
+pub use super::failover::cloudnativepg::fuzz_status as cloudnativepg;
+pub use super::failover::patroni::fuzz_etcd as etcd;
 use super::{ConnectionString, PostgresSettings, connection};
 
 /// A version record round-trips through its columns, and a missing or corrupt column never turns it into a delete marker.

@@ -12,8 +12,8 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
 use super::connection::Connection;
+use super::failover::primary_monitor::PrimaryMonitor;
 use super::failure::Failure;
-use super::primary_monitor::PrimaryMonitor;
 use super::settings::{PostgresSettings, Primary};
 
 /// An idle connection is closed after this long. If keepalives are off, a firewall or NAT may drop it after four minutes. A

@@ -84,7 +84,7 @@ impl PostgresMachine {
 
     /// What this gateway last saw of each server.
     pub fn servers(&self) -> Vec<super::ServerReport> {
-        super::server_reports::all(&self.inner.pool)
+        super::failover::server_reports::all(&self.inner.pool)
     }
 
     /// Whether the standbys could serve reads in place of a primary at some time in the last `period` (P6).
@@ -135,7 +135,7 @@ impl PostgresMachine {
 
     /// The groups of servers that writes and a failover need. It takes a few seconds if a server does not respond.
     pub async fn quorums(&self) -> CatalogResult<Vec<super::Quorum>> {
-        super::members::quorums(&self.inner.pool).await
+        super::failover::members::quorums(&self.inner.pool).await
     }
 
     /// Resumes garbage collection after an administrator has reviewed `seen`. A later loss or promotion needs another review.

@@ -9,56 +9,46 @@
 //! - **A query is one snapshot**, taken after the call, on a server that has recently committed a heartbeat (R1, P4).
 //!   While there is none, the standbys serve it (P6, P10).
 
-mod acked_commits;
 mod allow_list;
-mod cloudnativepg;
 mod columns;
 mod connection;
-mod early_reads;
+mod failover;
 mod failure;
 mod fast_path;
 mod fence;
 mod folders;
 pub mod fuzz;
-mod heartbeat;
 mod idle;
 mod inspect;
 mod locks;
 mod lookups;
 mod machine;
-mod major_upgrade;
-mod members;
-mod outage;
-mod patroni;
 mod pool;
 mod pooler;
 mod prefetch;
-mod primary_monitor;
-mod probes;
 mod queries;
 mod reads;
 mod row_cache;
 mod rows;
 mod schema;
-mod server_reports;
 mod sessions;
 mod settings;
-mod standbys;
 mod timekeeper;
 mod tls;
 mod upkeep;
 mod writes;
 
+pub use failover::members::Quorum;
 pub use machine::{BackupReport, PostgresMachine};
-pub use members::Quorum;
 
 pub use crate::Generations;
-pub use cloudnativepg::{CloudNativePg, CloudNativePgSettings, CloudNativePgState};
+pub use failover::cloudnativepg::{CloudNativePg, CloudNativePgSettings, CloudNativePgState};
+pub use failover::patroni::{ElectionSettings, EtcdUser, Patroni, PatroniSettings};
+pub use failover::server_reports::{ServerReport, ServerRole};
+pub use failover::witness::{EarlyFailover, Witness};
 pub use inspect::{InactiveSlot, Inspected, inspect};
-pub use patroni::{ElectionSettings, EtcdUser, Patroni, PatroniSettings};
 pub use schema::migrate;
-pub use server_reports::{ServerReport, ServerRole};
-pub use settings::{ConnectionString, EarlyFailover, Endpoint, PostgresSettings, Primary, Replication, ServerInstance, Witness};
+pub use settings::{ConnectionString, Endpoint, PostgresSettings, Primary, Replication, ServerInstance};
 pub use tls::TlsSettings;
 pub use upkeep::{HeldSnapshot, Upkeep};
 

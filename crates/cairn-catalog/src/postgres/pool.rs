@@ -17,12 +17,12 @@ use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
 
 use super::connection::{Connection, Link, RawConnection, is_dns_name, target_for};
+use super::failover::primary_monitor::{HEARTBEAT_INTERVAL, NOT_PROVEN, PrimaryMonitor, poll_until};
+use super::failover::standbys::Standbys;
+use super::failover::{heartbeat, outage, probes};
 use super::failure::{Failure, WARNED, describe};
 use super::idle::Idle;
-use super::primary_monitor::{HEARTBEAT_INTERVAL, NOT_PROVEN, PrimaryMonitor, poll_until};
 use super::settings::{PostgresSettings, Primary, Replication};
-use super::standbys::Standbys;
-use super::{heartbeat, outage, probes};
 use crate::state::Outcome;
 use crate::{CatalogError, CatalogLoad, CatalogResult};
 

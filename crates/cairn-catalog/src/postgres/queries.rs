@@ -8,7 +8,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::connection::Connection;
-use super::early_reads::{self, EarlyReads};
+use super::failover::early_reads::{self, EarlyReads};
 use super::failure::Failure;
 use super::lookups::Lookups;
 use super::pool::{Access, Pool};

@@ -4,9 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_types::StoreFormat;
-use futures::future::BoxFuture;
-
+use super::Witness;
 use super::failure::Failure;
 use super::tls::TlsSettings;
 
@@ -53,98 +51,6 @@ pub struct Primary {
     pub endpoint: Endpoint,
     /// The server's identity.
     pub instance: ServerInstance,
-}
-
-/// The authority that decides which server is the primary (P4), such as Patroni's lock in etcd.
-pub trait Witness: Send + Sync {
-    /// A lower bound on how long this server remains the leader, measured from the call, whatever happens afterwards. Fails if
-    /// the server is not the leader or that cannot be determined.
-    ///
-    /// An implementation must meet these conditions:
-    ///
-    /// - The result is about the server instance at that *address*. A host name may resolve elsewhere by the time it is checked.
-    /// - The time is counted from a renewal that the lock service has *proven*. Patroni's REST API is no proof: `dcs_last_seen`
-    ///   is the time of a read, and a Patroni that cannot query its PostgreSQL keeps reading without renewing until the lock
-    ///   expires.
-    /// - While elections are disabled (Patroni's `pause`), the lock guarantees nothing, so the call fails.
-    ///
-    /// A witness without a lock may instead prove that no successor had been promoted at the time of the call, and return the
-    /// length of one lease. The write delay after a promotion covers that lease (ADR 32).
-    fn leader_lease_remaining(&self, primary: Primary) -> BoxFuture<'_, Result<Duration, String>>;
-
-    /// Whether no election to replace this primary has started, and the next one will compare the positions of all its
-    /// `standbys`. WAL that one of them had before the call then survives a failover (P6).
-    fn next_election_consults(&self, _primary: Primary, _standbys: usize) -> BoxFuture<'_, bool> {
-        Box::pin(std::future::ready(false))
-    }
-
-    /// Called after a heartbeat has committed, before a gateway without a lease takes one. Fails if the primary may be fenced
-    /// (P9). Returns whether every lease on its predecessor has ended, so that writes need no delay.
-    fn readmit<'a>(&'a self, _primary: &'a Primary) -> BoxFuture<'a, Result<bool, String>> {
-        // With early failover, no lease outlasts the previous primary's lock (P7).
-        Box::pin(std::future::ready(Ok(self.early_failover().is_some())))
-    }
-
-    /// Called twice a second while the gateway has a lease on this primary.
-    fn maintain<'a>(&'a self, _primary: &'a Primary) -> BoxFuture<'a, ()> {
-        Box::pin(std::future::ready(()))
-    }
-
-    /// Called twice a second while the gateway has no lease, with the primary on which it last had one.
-    fn recover<'a>(&'a self, _lost: &'a Primary) -> BoxFuture<'a, ()> {
-        Box::pin(std::future::ready(()))
-    }
-
-    /// The state of CloudNativePG, if that is the cluster manager.
-    fn cloudnativepg(&self) -> BoxFuture<'_, Option<super::CloudNativePgState>> {
-        Box::pin(std::future::ready(None))
-    }
-
-    /// How to replace a lost primary before its lock expires, if the administrator has enabled that.
-    fn early_failover(&self) -> Option<&dyn EarlyFailover> {
-        None
-    }
-
-    /// Why the witness confirms no primary, if an administrator caused that. S3 clients may see the text.
-    fn outage_cause(&self) -> Option<&'static str> {
-        None
-    }
-
-    /// Whether the cluster manager keeps synchronous replication on when all standbys are offline (P3); `None` if unknown.
-    fn is_strict(&self) -> BoxFuture<'_, Option<bool>> {
-        Box::pin(std::future::ready(None))
-    }
-
-    /// The settings of Patroni's elections; `None` if unknown, or for another cluster manager.
-    fn election_settings(&self) -> BoxFuture<'_, Option<super::ElectionSettings>> {
-        Box::pin(std::future::ready(None))
-    }
-
-    /// The servers of the lock service. `None` if it is not part of the store, as Kubernetes' API server is not.
-    fn quorum(&self) -> BoxFuture<'_, Result<Option<super::Quorum>, String>> {
-        Box::pin(std::future::ready(Ok(None)))
-    }
-}
-
-/// Replaces a lost primary before its cluster manager would (P7, P9).
-pub trait EarlyFailover: Send + Sync {
-    /// Votes to replace the primary. `has_no_leases` queries the standbys, and proves that every lease has lapsed. Returns
-    /// whether this call released the primary's lock.
-    fn vote<'a>(&'a self, primary: &'a Primary, has_no_leases: BoxFuture<'a, bool>) -> BoxFuture<'a, Result<bool, String>>;
-
-    /// How long a primary that has announced its shutdown or its startup may stay unusable before gateways vote (ADR 67). With
-    /// `None`, they vote once it is silent.
-    fn restart_max(&self) -> Option<Duration> {
-        None
-    }
-
-    /// Withdraws this gateway's vote, if it has one.
-    fn withdraw(&self) -> BoxFuture<'_, ()>;
-
-    /// The first store format whose gateways all read the votes. Older gateways must be locked out before any votes (U2).
-    fn format_min(&self) -> StoreFormat {
-        StoreFormat::V2
-    }
 }
 
 /// The connection settings and timeouts of one catalog database.

@@ -13,7 +13,8 @@ use super::CloudNativePg;
 use super::api::StoredRecord;
 use super::receivers::{Process, Receiver};
 use super::status::Verdict;
-use crate::postgres::settings::{EarlyFailover, Primary};
+use crate::postgres::EarlyFailover;
+use crate::postgres::settings::Primary;
 
 /// How often a gateway with a lease notes the WAL receivers.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);

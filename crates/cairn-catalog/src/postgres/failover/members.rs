@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::pool::Pool;
+use crate::postgres::pool::Pool;
 use crate::{CatalogError, CatalogResult};
 
 /// How long a standby may take to replay what the primary has written.
@@ -28,7 +28,7 @@ pub struct Quorum {
 }
 
 /// The PostgreSQL servers, and those of the witness. Fails if either is unknown.
-pub(super) async fn quorums(pool: &Pool) -> CatalogResult<Vec<Quorum>> {
+pub(in crate::postgres) async fn quorums(pool: &Pool) -> CatalogResult<Vec<Quorum>> {
     let unknown = |reason: &str| CatalogError::Unavailable(reason.to_owned());
     let primary = pool.monitor().verified_primary().ok_or_else(|| unknown("there is no verified primary"))?;
     let witness = pool.settings().witness.as_ref().ok_or_else(|| unknown("no witness shows whether a failover would work"))?;

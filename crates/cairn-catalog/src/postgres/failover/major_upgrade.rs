@@ -1,8 +1,8 @@
 //! Attests a database that `pg_upgrade` has made, whose new system identifier would otherwise need a review (P5, ADR 74).
 
 use super::acked_commits::Snapshot;
-use super::connection::Connection;
-use super::failure::Failure;
+use crate::postgres::connection::Connection;
+use crate::postgres::failure::Failure;
 
 /// The conditions are those for attesting a timeline, and one more. `pg_upgrade` keeps the rows and recreates the tables, so
 /// the clock's row is older than its table. A dump or a logical replica, which can lack sequence values, has the opposite order.

@@ -10,7 +10,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::primary_monitor::{HEARTBEAT_INTERVAL, POLL_INTERVAL, PrimaryMonitor};
 use super::probes::are_unchanged;
-use super::settings::{LEASE_DURATION, PostgresSettings, Replication, Witness};
+use crate::postgres::Witness;
+use crate::postgres::settings::{LEASE_DURATION, PostgresSettings, Replication};
 
 /// The age at which the last heartbeat starts an outage. The witness must confirm the standbys' position before the election.
 const OVERDUE: Duration = HEARTBEAT_INTERVAL.saturating_mul(2);
@@ -19,7 +20,7 @@ const OVERDUE: Duration = HEARTBEAT_INTERVAL.saturating_mul(2);
 const WARN_AFTER: Duration = Duration::from_secs(30);
 
 /// Without probes, the gateway knows no standbys and can only report that.
-pub(super) fn job(monitor: Arc<PrimaryMonitor>, settings: &PostgresSettings, is_probed: bool) -> Registration {
+pub(in crate::postgres) fn job(monitor: Arc<PrimaryMonitor>, settings: &PostgresSettings, is_probed: bool) -> Registration {
     let (witness, is_replicated) = (settings.witness.clone(), settings.replication == Replication::Required);
     Registration::watcher("catalog-failover", move |_| {
         let handling = is_probed.then(|| handle_outages(monitor.clone(), witness.clone()));

@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use tokio::time::timeout;
 
-use super::super::settings::LEASE_DURATION;
-use super::super::tls::TlsSettings;
 use super::status::ClusterStatus;
+use crate::postgres::settings::LEASE_DURATION;
+use crate::postgres::tls::TlsSettings;
 
 /// Two requests that time out, and the interval between heartbeats, fit in a lease.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);

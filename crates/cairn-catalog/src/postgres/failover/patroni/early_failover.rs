@@ -7,8 +7,9 @@ use serde_json::{Value, json};
 
 use super::etcd::{encode, text};
 use super::{LeaderState, NO_LEADER, Patroni, VOTES};
-use crate::postgres::primary_monitor::HEARTBEAT_INTERVAL;
-use crate::postgres::settings::{EarlyFailover, Primary};
+use crate::postgres::EarlyFailover;
+use crate::postgres::failover::primary_monitor::HEARTBEAT_INTERVAL;
+use crate::postgres::settings::Primary;
 
 /// The votes of gateways that have crashed block the primary for this long.
 const VOTE_SECONDS: u64 = 5;

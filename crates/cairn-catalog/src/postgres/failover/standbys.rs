@@ -11,7 +11,7 @@ use cairn_types::StoreFormat;
 use tokio::time::Instant;
 
 use super::server_reports::{ProbeFailure, ServerRole};
-use super::settings::{Endpoint, LEASE_DURATION, Primary, ServerInstance};
+use crate::postgres::settings::{Endpoint, LEASE_DURATION, Primary, ServerInstance};
 
 /// A lease, and a margin for clocks that run at different rates.
 const QUIESCENT_AFTER: Duration = LEASE_DURATION.saturating_add(Duration::from_millis(100));
@@ -135,8 +135,8 @@ pub(super) struct Servers<Link> {
 
 /// All standbys of one primary, the most advanced first.
 #[derive(Debug, Clone)]
-pub(super) struct Standbys<Link> {
-    pub all: Vec<Standby<Link>>,
+pub(in crate::postgres) struct Standbys<Link> {
+    pub(super) all: Vec<Standby<Link>>,
     is_any_sufficient: bool,
     durable: Option<Lsn>,
 }

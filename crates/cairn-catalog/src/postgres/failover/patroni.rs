@@ -27,8 +27,9 @@ use tokio_postgres::config::Host;
 
 pub use self::etcd::EtcdUser;
 use self::etcd::{Etcd, EtcdEndpoint, encode, parse_error, row, text};
-use super::settings::{EarlyFailover, Primary, Witness};
-use super::tls::TlsSettings;
+use crate::postgres::settings::Primary;
+use crate::postgres::tls::TlsSettings;
+use crate::postgres::{EarlyFailover, Witness};
 
 /// Allows for clock drift and for rounding to whole seconds.
 const MARGIN: Duration = Duration::from_secs(1);
@@ -226,7 +227,7 @@ impl Witness for Patroni {
         Box::pin(async { self.state().await.ok().map(|state| state.election) })
     }
 
-    fn quorum(&self) -> BoxFuture<'_, Result<Option<super::Quorum>, String>> {
+    fn quorum(&self) -> BoxFuture<'_, Result<Option<crate::postgres::Quorum>, String>> {
         Box::pin(async { self.etcd.quorum(&self.key("leader")).await.map(Some) })
     }
 }

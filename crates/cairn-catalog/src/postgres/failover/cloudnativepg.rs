@@ -25,7 +25,8 @@ use self::early_failover::Evidence;
 use self::receivers::{Receiver, Receivers};
 pub use self::status::fuzz_status;
 use self::status::{ClusterStatus, Verdict};
-use super::settings::{EarlyFailover, LEASE_DURATION, PostgresSettings, Primary, Witness};
+use crate::postgres::settings::{LEASE_DURATION, PostgresSettings, Primary};
+use crate::postgres::{EarlyFailover, Witness};
 
 /// What `cairn doctor` reports about CloudNativePG.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

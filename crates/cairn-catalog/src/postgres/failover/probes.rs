@@ -11,20 +11,20 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_postgres::{Config, Row};
 
-use super::connection::{INSTANCE, Link, RawConnection, Target, endpoint_of, resolve_targets};
 use super::early_reads::keep_connections_ready;
-use super::failure::{announces_restart, describe};
 use super::primary_monitor::{HEARTBEAT_INTERVAL, PrimaryMonitor};
 use super::server_reports::{ProbeFailure, ServerRole};
-use super::settings::{Endpoint, LEASE_DURATION, PostgresSettings, ServerInstance};
 use super::standbys::{Lsn, StandbyStatus, Standbys};
+use crate::postgres::connection::{INSTANCE, Link, RawConnection, Target, endpoint_of, resolve_targets};
+use crate::postgres::failure::{announces_restart, describe};
+use crate::postgres::settings::{Endpoint, LEASE_DURATION, PostgresSettings, ServerInstance};
 
 /// How often host names are resolved.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(2);
 const POSITIONS: &str = "(pg_last_wal_receive_lsn() - '0/0')::bigint, (pg_last_wal_replay_lsn() - '0/0')::bigint";
 
 /// Probes all addresses of these hosts, and keeps a connection to each standby ready (P10).
-pub(super) fn job(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, hosts: Vec<Config>) -> Registration {
+pub(in crate::postgres) fn job(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, hosts: Vec<Config>) -> Registration {
     // Until it resolves, a name stands for a server that does not respond.
     for host in &hosts {
         monitor.servers.lock().add(endpoint_of(host), Instant::now());
@@ -126,7 +126,7 @@ pub(super) async fn readable_status(link: &Link) -> Option<StandbyStatus> {
 }
 
 /// Queries all standbys again. Returns whether all are still readable, and none has moved or been promoted since its probe.
-pub(super) async fn are_unchanged(standbys: &Standbys<Link>) -> bool {
+pub(in crate::postgres) async fn are_unchanged(standbys: &Standbys<Link>) -> bool {
     let state = |status: StandbyStatus| (status.instance, status.received, status.is_promoted);
     let checks = standbys.all.iter().map(|before| async move {
         readable_status(&before.link).await.filter(|now| state(*now) == state(before.status)).ok_or(())

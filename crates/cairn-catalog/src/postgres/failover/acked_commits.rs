@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::settings::ServerInstance;
+use crate::postgres::settings::ServerInstance;
 
 /// Older entries prove nothing, because their lane may have expired. Lanes are kept for an hour of catalog time, which gains at
 /// most an hour a day on real time.

@@ -2,8 +2,8 @@
 
 use tokio_postgres::Config;
 
-use super::connection::{address, endpoint_of, hosts};
-use super::pool::Pool;
+use crate::postgres::connection::{address, endpoint_of, hosts};
+use crate::postgres::pool::Pool;
 
 /// The role that a server reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub struct ServerReport {
     pub error: Option<String>,
 }
 
-pub(super) fn all(pool: &Pool) -> Vec<ServerReport> {
+pub(in crate::postgres) fn all(pool: &Pool) -> Vec<ServerReport> {
     hosts(pool.settings()).unwrap_or_default().iter().flat_map(|host| of_host(pool, host)).collect()
 }
 

@@ -23,16 +23,17 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::acked_commits::AckedCommits;
-use super::columns::unsigned;
-use super::connection::{Connection, Link};
-use super::failure::{Failure, WARNED};
-use super::settings::{Endpoint, LEASE_DURATION, PostgresSettings, Primary, Replication, ServerInstance, Witness};
 use super::standbys::{Mark, Membership, Servers, Standbys};
-use super::timekeeper::Timekeeper;
+use crate::postgres::Witness;
+use crate::postgres::columns::unsigned;
+use crate::postgres::connection::{Connection, Link};
+use crate::postgres::failure::{Failure, WARNED};
+use crate::postgres::settings::{Endpoint, LEASE_DURATION, PostgresSettings, Primary, Replication, ServerInstance};
+use crate::postgres::timekeeper::Timekeeper;
 use crate::{CatalogError, CatalogResult, ConfirmedSettings};
 
 /// The interval of heartbeats and probes.
-pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
+pub(in crate::postgres) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// How long writes are held back on a new timeline.
 const PROMOTION_WRITE_DELAY: Duration = Duration::from_secs(5);
 /// A gateway that has just started writes at once to a timeline of this age in catalog time. It is longer than
@@ -41,7 +42,7 @@ const ESTABLISHED_TIMELINE_AGE: Duration = Duration::from_secs(10);
 /// How long a host must report that it is no longer primary on a timeline before that timeline is ignored.
 const DEMOTION_CONFIRMED_AFTER: Duration = Duration::from_mins(1);
 /// How often a waiting task checks the results of the probes.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
+pub(in crate::postgres) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The age at which the last heartbeat makes the primary silent (P10): the next one has had no response for 100 ms.
 const SILENT_AFTER: Duration = HEARTBEAT_INTERVAL.saturating_add(Duration::from_millis(100));
@@ -58,7 +59,7 @@ const REPLICATION: &str = "SELECT was_awaited(), (SELECT format FROM fence), \
     count(*) FILTER (WHERE sync_state = 'quorum' AND current_setting('synchronous_standby_names') ~* '^ *ANY +1 *[(]') \
     FROM pg_stat_replication r";
 
-pub(super) const NOT_PROVEN: &str = "the catalog database has not recently proven that it is the primary (P4)";
+pub(in crate::postgres) const NOT_PROVEN: &str = "the catalog database has not recently proven that it is the primary (P4)";
 const NO_STANDBY: &str = "the catalog database acknowledged a commit without a synchronous standby (P3)";
 
 /// An acknowledged heartbeat.
@@ -105,7 +106,7 @@ struct Seen {
     writes_from: Instant,
 }
 
-pub(super) struct PrimaryMonitor {
+pub(in crate::postgres) struct PrimaryMonitor {
     last: watch::Sender<Option<Beat>>,
     seen: Mutex<Option<Seen>>,
     /// Set once the server is found without synchronous standbys. Writes then fail until the gateway restarts (P3).
@@ -122,12 +123,12 @@ pub(super) struct PrimaryMonitor {
     pub(super) acked: Mutex<AckedCommits>,
     /// An error that an administrator must resolve before any server can be used.
     refused: Mutex<Option<CatalogError>>,
-    pub(super) lapses: Counter,
-    pub(super) connection_attempts: Counter,
+    pub(in crate::postgres) lapses: Counter,
+    pub(in crate::postgres) connection_attempts: Counter,
 }
 
 /// Returns once the condition holds.
-pub(super) async fn poll_until(mut condition: impl FnMut() -> bool) {
+pub(in crate::postgres) async fn poll_until(mut condition: impl FnMut() -> bool) {
     while !condition() {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -159,7 +160,7 @@ async fn await_delayed_commits(connection: &Connection) -> Result<(), Failure> {
 }
 
 impl PrimaryMonitor {
-    pub(super) fn new(settings: &PostgresSettings) -> Arc<Self> {
+    pub(in crate::postgres) fn new(settings: &PostgresSettings) -> Arc<Self> {
         Arc::new(Self {
             last: watch::channel(None).0,
             seen: Mutex::default(),
@@ -217,7 +218,7 @@ impl PrimaryMonitor {
         let known_ms = acked.time_ms.cast_signed();
         let known_timeline = acked.timeline_of(primary.instance.system);
         let (lanes, numbers): (Vec<i64>, Vec<i64>) = acked.commits.iter().map(|(lane, number)| (*lane, *number)).unzip();
-        let lock = super::locks::new_session(settings);
+        let lock = crate::postgres::locks::new_session(settings);
         let parameters: [&(dyn tokio_postgres::types::ToSql + Sync); 8] =
             [&connection.lane, &number, &proposed, &known_ms, &known_timeline, &lanes, &numbers, &lock];
         // Pipelined right after the heartbeat, so that a standby that the commit did not wait for has no time to receive it.
@@ -297,7 +298,7 @@ impl PrimaryMonitor {
     }
 
     /// Records a commit that a verified primary acknowledged.
-    pub(super) fn acknowledged(&self, lane: i64, number: i64) {
+    pub(in crate::postgres) fn acknowledged(&self, lane: i64, number: i64) {
         self.acked.lock().acknowledged(lane, number, Instant::now());
     }
 
@@ -325,7 +326,7 @@ impl PrimaryMonitor {
     }
 
     /// Why [`Self::standbys`] would fail if the primary were lost now. `None` before the first heartbeat.
-    pub(super) fn standby_reads_disabled(&self) -> Option<String> {
+    pub(in crate::postgres) fn standby_reads_disabled(&self) -> Option<String> {
         let beat = self.last.borrow().clone()?;
         if self.has_no_standby.load(Ordering::Acquire) {
             return Some("synchronous_standby_names was empty; correct it and restart the gateway".to_owned());
@@ -349,26 +350,26 @@ impl PrimaryMonitor {
     }
 
     /// The standby that serves reads now, and all standbys, which must be unchanged after each read (P6).
-    pub(super) fn readable_standbys(&self) -> Option<(Primary, Standbys<Link>)> {
+    pub(in crate::postgres) fn readable_standbys(&self) -> Option<(Primary, Standbys<Link>)> {
         let (now, (_, standbys)) = (Instant::now(), self.standbys(LEASE_DURATION)?);
         let reader = standbys.reader(now)?;
         *self.standbys_readable_at.lock() = Some(now);
         Some((Primary { endpoint: reader.endpoint.clone(), instance: reader.status.instance }, standbys))
     }
 
-    pub(super) fn were_standbys_readable_within(&self, period: Duration) -> bool {
+    pub(in crate::postgres) fn were_standbys_readable_within(&self, period: Duration) -> bool {
         self.standbys_readable_at.lock().is_some_and(|at| at.elapsed() < period)
     }
 
     /// A lower bound on the catalog time that the next heartbeat will store.
-    pub(super) fn extrapolated_time(&self) -> CatalogTime {
+    pub(in crate::postgres) fn extrapolated_time(&self) -> CatalogTime {
         self.last.borrow().as_ref().map_or(CatalogTime(0), |beat| {
             CatalogTime(beat.time.0.saturating_add(beat.sent.elapsed().saturating_sub(LEASE_DURATION).as_millis() as u64))
         })
     }
 
     /// Returns once probes show a primary at another endpoint, and only an earlier one or none at this endpoint.
-    pub(super) async fn superseded(&self, endpoint: &Endpoint) {
+    pub(in crate::postgres) async fn superseded(&self, endpoint: &Endpoint) {
         poll_until(|| {
             let probes = self.probes.lock();
             let own = probes.get(endpoint).map(|probe| probe.instance);
@@ -458,19 +459,19 @@ impl PrimaryMonitor {
 
     /// The settings epoch from the last heartbeat, while its lease is valid. It counts as confirmed when the heartbeat was sent,
     /// not when it returned (R3).
-    pub(super) fn confirmed_settings(&self) -> Option<ConfirmedSettings> {
+    pub(in crate::postgres) fn confirmed_settings(&self) -> Option<ConfirmedSettings> {
         let last = self.last.borrow();
         let beat = last.as_ref().filter(|beat| beat.has_lease())?;
         Some(ConfirmedSettings { epoch: beat.epoch, confirmed: beat.sent, time: beat.time })
     }
 
     /// The zones' incarnations from the last heartbeat, which may be stale.
-    pub(super) fn incarnations(&self) -> Option<[Incarnation; ZONE_COUNT]> {
+    pub(in crate::postgres) fn incarnations(&self) -> Option<[Incarnation; ZONE_COUNT]> {
         self.last.borrow().as_ref().and_then(|beat| beat.incarnations)
     }
 
     /// The server on which this gateway holds a valid lease.
-    pub(super) fn verified_primary(&self) -> Option<Arc<Primary>> {
+    pub(in crate::postgres) fn verified_primary(&self) -> Option<Arc<Primary>> {
         self.last.borrow().as_ref().filter(|beat| beat.has_lease()).map(|beat| beat.primary.clone())
     }
 
@@ -478,7 +479,7 @@ impl PrimaryMonitor {
     /// because a partitioned server may never respond. The lease is checked again afterwards, because a paused process may find a
     /// response that was sent after another server's promotion. For writes, a server without synchronous standbys is rejected
     /// too.
-    pub(super) async fn under_lease<T>(
+    pub(in crate::postgres) async fn under_lease<T>(
         &self,
         instance: ServerInstance,
         for_writing: bool,
@@ -518,18 +519,18 @@ impl PrimaryMonitor {
     }
 
     /// The verified primary, if it is usable for this purpose now.
-    pub(super) fn primary_now(&self, for_writing: bool) -> Option<Arc<Primary>> {
+    pub(in crate::postgres) fn primary_now(&self, for_writing: bool) -> Option<Arc<Primary>> {
         let last = self.last.borrow();
         let beat = last.as_ref().filter(|beat| beat.has_lease() && !self.are_writes_blocked(for_writing))?;
         (!for_writing || beat.writes_from <= Instant::now()).then(|| beat.primary.clone())
     }
 
-    pub(super) fn outage_cause(&self) -> Option<&'static str> {
+    pub(in crate::postgres) fn outage_cause(&self) -> Option<&'static str> {
         self.witness.as_ref()?.outage_cause()
     }
 
     /// Waits for a verified primary.
-    pub(super) async fn primary(&self, for_writing: bool, until: Instant) -> CatalogResult<Arc<Primary>> {
+    pub(in crate::postgres) async fn primary(&self, for_writing: bool, until: Instant) -> CatalogResult<Arc<Primary>> {
         let mut beats = self.last.subscribe();
         loop {
             if self.are_writes_blocked(for_writing) {

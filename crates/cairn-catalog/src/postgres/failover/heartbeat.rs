@@ -22,11 +22,11 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_postgres::Config;
 
-use super::connection::{Connection, RawConnection, Target, address, endpoint_of, first, hosts, resolve_targets};
-use super::failure::Failure;
 use super::primary_monitor::{HEARTBEAT_INTERVAL, PrimaryMonitor};
-use super::settings::{Endpoint, LEASE_DURATION, PostgresSettings};
 use crate::CatalogError;
+use crate::postgres::connection::{Connection, RawConnection, Target, address, endpoint_of, first, hosts, resolve_targets};
+use crate::postgres::failure::Failure;
+use crate::postgres::settings::{Endpoint, LEASE_DURATION, PostgresSettings};
 
 /// The maximum number of heartbeats in flight.
 const IN_FLIGHT_MAX: usize = 4;
@@ -57,7 +57,7 @@ struct Heartbeats {
 }
 
 /// After a panic, the job restarts with new connections. The lease lasts for longer than the first delay.
-pub(super) fn job(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, clock: Arc<dyn Clock>) -> Registration {
+pub(in crate::postgres) fn job(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, clock: Arc<dyn Clock>) -> Registration {
     Registration::watcher("catalog-heartbeat", move |_| run(monitor.clone(), settings.clone(), clock.clone()))
 }
 

@@ -1,5 +1,5 @@
-use super::super::settings::{Endpoint, ServerInstance};
 use super::*;
+use crate::postgres::settings::{Endpoint, ServerInstance};
 
 const PREFIX: &str = "/service/cairn/";
 

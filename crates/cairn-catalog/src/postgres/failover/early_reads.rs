@@ -10,13 +10,13 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::connection::{Connection, Link, target_for};
 use super::primary_monitor::{HEARTBEAT_INTERVAL, POLL_INTERVAL, PrimaryMonitor, poll_until};
 use super::probes::readable_status;
-use super::queries::Queries;
-use super::reads::GET_VERSIONS;
-use super::settings::{LEASE_DURATION, PostgresSettings};
 use super::standbys::{Mark, Standby, Standbys};
+use crate::postgres::connection::{Connection, Link, target_for};
+use crate::postgres::queries::Queries;
+use crate::postgres::reads::GET_VERSIONS;
+use crate::postgres::settings::{LEASE_DURATION, PostgresSettings};
 use crate::state::{Query, QueryResult, tables};
 
 /// How long a query waits for the primary first. A primary whose commits are slow still serves its reads.
@@ -35,7 +35,7 @@ const WRITERS: &str = "SELECT (SELECT xmin::text::bigint FROM meta WHERE key = '
     WHERE format <= $4 AND EXISTS (SELECT FROM lanes WHERE id = $5 AND committed >= $6)";
 
 /// The queries of a GET or HEAD: its version, the parts of that version, and the settings that authorize it.
-pub(super) fn applies_to(query: &Query) -> bool {
+pub(in crate::postgres) fn applies_to(query: &Query) -> bool {
     matches!(
         query,
         Query::GetVersion(_)
@@ -51,7 +51,7 @@ pub(super) fn applies_to(query: &Query) -> bool {
     )
 }
 
-pub(super) struct EarlyReads {
+pub(in crate::postgres) struct EarlyReads {
     free: Semaphore,
     /// When the last heartbeat was sent after which a query waited for the primary in vain.
     silent_since: Mutex<Option<Instant>>,
@@ -72,7 +72,7 @@ enum Attempt {
 
 impl EarlyReads {
     /// Returns only if the standbys can serve the query. The caller waits for the primary meanwhile.
-    pub(super) async fn run(&self, queries: &Queries, query: &Query) -> QueryResult {
+    pub(in crate::postgres) async fn run(&self, queries: &Queries, query: &Query) -> QueryResult {
         let monitor = queries.pool.monitor();
         if monitor.early_standbys().is_none_or(|(_, mark)| *self.silent_since.lock() != Some(mark.sent)) {
             sleep(PATIENCE).await;
@@ -178,7 +178,7 @@ async fn is_settled(connection: &Connection, query: &Query, result: &QueryResult
     if let (Query::GetVersion(request), QueryResult::GetVersion(found)) = (query, result) {
         let (key, number) = (request.key.as_bytes(), found.version.summary.sequence);
         current = Some(tables::current_key(request.bucket, key).to_vec());
-        sequence = Some(super::columns::signed(number));
+        sequence = Some(crate::postgres::columns::signed(number));
         other = request.version_id.map(|_| tables::noncurrent_key(request.bucket, key, number).to_vec());
     }
     let (statement, format) = (connection.statement(WRITERS).await.ok()?, cairn_types::StoreFormat::CURRENT.0.cast_signed());
