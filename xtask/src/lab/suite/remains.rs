@@ -12,7 +12,7 @@ use crate::lab::plan::Name;
 use crate::steps::Context;
 
 /// The name prefixes of a run's labs. The run's number follows.
-const KINDS: [&str; 8] = ["few", "gate", "hosts", "kill", "roll", "six", "stock", "two"];
+const KINDS: [&str; 10] = ["few", "flood", "gate", "hosts", "kill", "roll", "seed", "six", "stock", "two"];
 
 /// Limits on the leftovers listed in an error, and on the length of each command line.
 const LISTED_MAX: usize = 12;
@@ -39,8 +39,9 @@ impl Run {
     /// The name of one of this run's labs.
     ///
     /// # Errors
-    /// Never, because the prefixes are short.
+    /// If the kind is not in [`KINDS`].
     pub fn lab(&self, kind: &str) -> anyhow::Result<Name> {
+        anyhow::ensure!(KINDS.contains(&kind), "add {kind:?} to KINDS, or an interrupted run leaves its lab behind");
         format!("{kind}{}", self.number).parse()
     }
 
