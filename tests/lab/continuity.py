@@ -4,14 +4,19 @@ Usage: continuity.py MARKER FLOOD_THREADS URL...
 
 The client creates the file MARKER when it is running, and stops when the file is gone. It prints its report as JSON. The load
 balancer's address and the credentials come from the environment.
+
+If CAIRN_TEST_PROGRESS names a directory, the client also creates and deletes objects through each gateway. The file N there holds
+the Unix time at which the last successful PUT and GET through the Nth gateway began.
 """
 
+import contextlib
 import hashlib
 import itertools
 import json
 import os
 import random
 import sys
+import threading
 import time
 from collections import Counter
 from collections.abc import Callable
@@ -29,7 +34,11 @@ KEYS = ["shared/a", "shared/b", "shared/c"]
 CALM_KEYS = ["calm/a", "calm/b", "calm/c"]
 IMAGE = os.urandom(100_000)
 INTERVAL_SECONDS = float(os.environ.get("CAIRN_TEST_INTERVAL_SECONDS", "0.2"))
-DEADLINE = time.monotonic() + 1200
+DEADLINE = time.monotonic() + int(os.environ.get("CAIRN_TEST_SECONDS_MAX", "1200"))
+PROGRESS = os.environ.get("CAIRN_TEST_PROGRESS")
+# The checker's time is quadratic in the requests of a key, and exponential in its writes without a response.
+KEY_REQUESTS_MAX = 2000
+KEY_UNKNOWN_MAX = 8
 # A retry could apply one write twice, which no linearizable store can hide.
 NO_RETRIES = Config(retries={"total_max_attempts": 1}, connect_timeout=2, read_timeout=12)
 MARKER = Path(sys.argv[1])
@@ -37,7 +46,10 @@ MARKER = Path(sys.argv[1])
 ticks = itertools.count(1)
 history: dict[str, list[dict[str, Any]]] = {key: [] for key in KEYS + CALM_KEYS}
 values_by_etag: dict[str, int] = {}
-written: dict[str, bytes] = {}
+current_keys = {key: key for key in history}
+current_keys_lock = threading.Lock()
+# None stands for an acknowledged deletion.
+written: dict[str, bytes | None] = {}
 failures: list[str] = []
 slowed: list[str] = []
 
@@ -112,16 +124,62 @@ def flood(s3: Any, number: int) -> None:
             time.sleep(INTERVAL_SECONDS)
 
 
+def fetch(s3: Any, key: str) -> bytes | None:
+    try:
+        return bytes(s3.get_object(Bucket=BUCKET, Key=key)["Body"].read())
+    except ClientError as error:
+        if error.response["Error"]["Code"] != "NoSuchKey":
+            raise
+        return None
+
+
+def create_and_delete(s3: Any, progress: Path) -> None:
+    """Uses each key once, so that no later write hides a loss. It needs a client without retries."""
+    keys = []
+    while is_running():
+        began = time.time()
+        key = f"once/{began:.3f}-{progress.name}"
+        with contextlib.suppress(BotoCoreError, ClientError):
+            s3.put_object(Bucket=BUCKET, Key=key, Body=IMAGE)
+            written[key] = IMAGE
+            assert fetch(s3, key) == IMAGE, f"{key} was acknowledged and is lost"
+            progress.with_suffix(".new").write_text(str(began))
+            progress.with_suffix(".new").replace(progress)
+            keys.append(key)
+            if random.random() < 0.5:
+                # An old object, so that one failover cannot undo both its creation and its deletion.
+                oldest = keys.pop(0)
+                assert fetch(s3, oldest) == IMAGE, f"{oldest} was acknowledged and is lost"
+                del written[oldest]
+                s3.delete_object(Bucket=BUCKET, Key=oldest)
+                written[oldest] = None
+        time.sleep(INTERVAL_SECONDS)
+
+
+def current_key(first: str) -> str:
+    """Replaces a key before its history is too long to check."""
+    with current_keys_lock:
+        requests = history[current_keys[first]]
+        if len(requests) >= KEY_REQUESTS_MAX or sum("ended" not in request for request in requests) >= KEY_UNKNOWN_MAX:
+            current_keys[first] = f"{next(ticks)}/{first}"
+            history[current_keys[first]] = []
+        return current_keys[first]
+
+
+def is_shared(key: str) -> bool:
+    return key.endswith(tuple(KEYS))
+
+
 def read(s3: Any, key: str) -> int | None:
-    begun, kind = next(ticks), random.choice(["get", "head", "list"] if key in KEYS else ["get", "head"])
+    begun, kind = next(ticks), random.choice(["get", "head", "list"] if is_shared(key) else ["get", "head"])
     value: int | None = None
     try:
         if kind == "get":
             value = int(s3.get_object(Bucket=BUCKET, Key=key)["Body"].read())
         elif kind == "head":
             value = values_by_etag[s3.head_object(Bucket=BUCKET, Key=key)["ETag"]]
-        else:
-            value = values_by_etag[s3.list_objects_v2(Bucket=BUCKET, Prefix=key)["Contents"][0]["ETag"]]
+        elif listed := s3.list_objects_v2(Bucket=BUCKET, Prefix=key).get("Contents"):
+            value = values_by_etag[listed[0]["ETag"]]
     except ClientError as error:
         if error.response["Error"]["Code"] not in ("NoSuchKey", "404"):
             raise
@@ -153,11 +211,11 @@ def delete(s3: Any, key: str) -> None:
 
 def record(s3: Any, keys: list[str], share_of_writes: float) -> None:
     while is_running():
-        key = random.choice(keys)
+        key = current_key(random.choice(keys))
         try:
             # The read comes first, so that a dead gateway adds only one write with an unknown outcome.
             seen, writes = read(s3, key), random.random() < share_of_writes
-            if writes and key in KEYS:
+            if writes and is_shared(key):
                 write(s3, key, random.choice([seen, None]))
             elif writes and seen is not None and random.random() < 0.3:
                 delete(s3, key)
@@ -189,18 +247,21 @@ def main(flood_threads: int, gateways: list[str]) -> None:
     for client in [flooding, *direct, *(client for _, client in stock)]:
         client.meta.events.register("response-received.s3", note_slow_down)
     MARKER.touch()
-    with ThreadPoolExecutor(len(stock) + (3 + len(CALM_KEYS)) * len(direct) + flood_threads) as pool:
+    with ThreadPoolExecutor(len(stock) + (4 + len(CALM_KEYS)) * len(direct) + flood_threads) as pool:
         timed = [(name, pool.submit(slowest, client, requests[name])) for name, client in stock]
         waits = [pool.submit(longest_wait, client) for client in direct]
         others = [pool.submit(record, client, KEYS, share) for client in direct for share in (1, 0)]
         others += [pool.submit(record, client, [key], 0.03) for client in direct for key in CALM_KEYS]
         others += [pool.submit(flood, flooding, number) for number in range(flood_threads)]
+        if PROGRESS:
+            others += [pool.submit(create_and_delete, client, Path(PROGRESS, str(index))) for index, client in enumerate(direct)]
         for task in others:
             task.result()
         pauses = {name: round(max(task.result() for kind, task in timed if kind == name), 1) for name in requests}
     with ThreadPoolExecutor(8) as pool:
-        bodies = pool.map(lambda key: s3.get_object(Bucket=BUCKET, Key=key)["Body"].read(), written)
-        assert all(body == expected for body, expected in zip(bodies, written.values(), strict=True))
+        matches = pool.map(lambda key: fetch(s3, key) == written[key], written)
+        lost = [key for key, is_match in zip(written, matches, strict=True) if not is_match]
+    assert not lost, f"{len(lost)} acknowledged writes or deletions are lost: {lost[:50]}"
     # `record` ignores errors, and a history of only the first write is always linearizable.
     assert all(len(history[key]) > 1 for key in KEYS), "no request to a gateway succeeded"
     keys = [{"last": read(s3, key), "requests": history[key]} for key in history]

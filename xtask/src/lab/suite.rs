@@ -18,6 +18,7 @@ mod migration;
 mod remains;
 mod replication;
 mod restored;
+mod sequences;
 mod table;
 mod upgrade;
 

@@ -20,6 +20,8 @@ use crate::lab::{database, http, life, wire};
 use crate::process::{Running, Streams};
 use crate::provision::{BOTO3, PATRONI};
 
+/// The clients run while this file exists.
+const MARKER: &str = "running";
 /// How long clients run before and after a disturbance.
 const CALM: Duration = Duration::from_secs(3);
 /// A delay that outlasts every scenario, in milliseconds.
@@ -38,11 +40,27 @@ impl Suite<'_, '_> {
         flood_threads: u32,
         disturbance: impl FnOnce(&mut Self, Zone) -> anyhow::Result<()>,
     ) -> anyhow::Result<Report> {
-        self.wait_until_healthy()?;
-        let (marker, output, primary) = (self.scratch("running")?, self.scratch("output")?, self.primary()?);
+        self.disturb_clients(self.continuity_client(flood_threads)?, disturbance)
+    }
+
+    pub(super) fn continuity_client(&self, flood_threads: u32) -> anyhow::Result<Command> {
+        let marker = self.scratch(MARKER)?;
         let mut command = self.client(BOTO3.program(&self.context.workspace.tools()))?;
         command.arg(self.context.workspace.root().join("tests/lab/continuity.py")).arg(&marker).arg(flood_threads.to_string());
         command.args(Zone::ALL.map(|zone| format!("http://{}", zone.at(ports::S3))));
+        Ok(command)
+    }
+
+    /// Like `disturb`, with a command from `continuity_client`.
+    pub(super) fn disturb_clients(
+        &mut self,
+        mut command: Command,
+        disturbance: impl FnOnce(&mut Self, Zone) -> anyhow::Result<()>,
+    ) -> anyhow::Result<Report> {
+        self.wait_until_healthy()?;
+        let marker = self.scratch(MARKER)?;
+        let output = self.scratch("output")?;
+        let primary = self.primary()?;
         let streams = Streams { input: None, output: File::create(&output)?, errors: self.context.log.try_clone()? };
         let client = Running::start(&mut command, streams)?;
         life::wait_until("the clients have started", RECOVERY_SECONDS_MAX, || Ok(marker.metadata().map(drop)?))?;
@@ -71,15 +89,16 @@ impl Suite<'_, '_> {
     }
 
     pub(super) fn wait_for_successor_of(&self, old: Zone) -> anyhow::Result<()> {
+        life::wait_until("another server is the primary", RECOVERY_SECONDS_MAX, || self.has_successor(old)).map(drop)
+    }
+
+    pub(super) fn has_successor(&self, old: Zone) -> anyhow::Result<()> {
         let name = self.name()?;
         let is_primary = |zone: Zone| {
             http::get(name, Place::Zone(zone), zone.at(ports::PATRONI), "/primary").is_ok_and(|response| response.status == 200)
         };
-        life::wait_until("another server is the primary", RECOVERY_SECONDS_MAX, || {
-            ensure!(old.others().any(is_primary), "none is");
-            Ok(())
-        })
-        .map(drop)
+        ensure!(old.others().any(is_primary), "no standby has been promoted");
+        Ok(())
     }
 
     /// Delays what one datacentre sends to another, on the connections to one port or to all (0).
@@ -110,14 +129,19 @@ impl Suite<'_, '_> {
         Ok(())
     }
 
-    /// Whether one of Patroni's keys exists, according to a datacentre's etcd member.
     pub(super) fn has_key(&self, zone: Zone, key: &str) -> anyhow::Result<bool> {
+        Ok(self.key(zone, key)?.is_some())
+    }
+
+    /// The value of one of Patroni's keys, according to a datacentre's etcd member.
+    pub(super) fn key(&self, zone: Zone, key: &str) -> anyhow::Result<Option<String>> {
         let query = serde_json::json!({"key": BASE64_STANDARD.encode(format!("/service/cairn/{key}"))}).to_string();
         let response =
             http::request(self.name()?, Place::Zone(zone), zone.at(ports::ETCD), "POST", "/v3/kv/range", query.as_bytes())?
                 .json();
         ensure!(response["header"].is_object(), "etcd returns {response}");
-        Ok(!response["kvs"].is_null())
+        let Some(entry) = response["kvs"].get(0) else { return Ok(None) };
+        Ok(Some(String::from_utf8(BASE64_STANDARD.decode(entry["value"].as_str().unwrap_or_default())?)?))
     }
 
     /// An early failover prevents another one for a while (P7), which would add to the next scenario's pause.

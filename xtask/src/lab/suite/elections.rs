@@ -1,4 +1,5 @@
-//! When an election must start and when it must not (P7, ADR 67): restarts of the primary, and its return during an election.
+//! When an election must start and when it must not (P7, ADR 67): restarts of the primary, a stall of replication, and the
+//! primary's return during an election.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -6,7 +7,8 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use rustix::process::Signal;
 
-use super::{RECOVERY_SECONDS_MAX, Suite};
+use super::{RECOVERY_SECONDS_MAX, STATEMENT_SECONDS_MAX, Suite};
+use crate::lab::database::{self, Target};
 use crate::lab::plan::{Place, Zone, ports};
 use crate::lab::stack::{gateway, patroni};
 use crate::lab::{life, namespaces};
@@ -16,6 +18,10 @@ use crate::process::{Running, Streams};
 const ELECTION_DELAY_MS: u64 = 700;
 /// Longer than the silence after which gateways replace a primary that announced nothing.
 const SLOW_RESTART: Duration = Duration::from_secs(6);
+/// Advances the WAL by at least one segment, without a commit that would wait for a standby. `archive_timeout` switches too.
+const SKIP_SEGMENT: &str = "SELECT pg_switch_wal(), pg_logical_emit_message(false, 'lab', ''), pg_switch_wal()";
+/// Far more than Patroni's default `maximum_lag_on_failover` of 1 MiB.
+const SEGMENT_BYTES: u64 = 16 << 20;
 
 /// What resumes in a hung datacentre.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -79,13 +85,72 @@ impl Suite<'_, '_> {
         .no_request_failed()
     }
 
+    fn superuser_sql(&self, zone: Zone, statement: &str) -> anyhow::Result<String> {
+        let timeout = Duration::from_secs(STATEMENT_SECONDS_MAX);
+        database::run(
+            self.name()?,
+            Place::Zone(zone),
+            Target::Member(zone),
+            (patroni::ADMINISTRATOR, patroni::USER),
+            statement,
+            timeout,
+        )
+    }
+
+    /// Suspends one WAL sender or all of them, as soon as the primary has one. Returns its datacentre, where `heal` resumes them.
+    pub(super) fn stall_replication(&self, only: Option<usize>) -> anyhow::Result<Zone> {
+        let mut stalled = None;
+        life::wait_until("the primary has a WAL sender", RECOVERY_SECONDS_MAX, || {
+            let primary = database::primary(self.name()?)?;
+            let rows = self.superuser_sql(primary, "SELECT pid FROM pg_stat_replication ORDER BY application_name")?;
+            let senders = rows.lines().map(str::parse).collect::<Result<Vec<i32>, _>>()?;
+            ensure!(!senders.is_empty(), "{} has none", primary.name());
+            for (index, sender) in senders.iter().enumerate() {
+                if only.is_none_or(|only| only % senders.len() == index) {
+                    life::signal(*sender, Signal::STOP);
+                }
+            }
+            stalled = Some(primary);
+            Ok(())
+        })?;
+        stalled.context("no sender was suspended")
+    }
+
+    /// The primary is killed after Patroni has published a position far beyond both standbys, which have every acknowledged commit.
+    pub fn stalled_replication(&mut self) -> anyhow::Result<()> {
+        self.wait_for_cooldown()?;
+        self.disturb(0, |suite, primary| {
+            let lab = suite.lab()?;
+            // These gateways could otherwise start the election before Patroni's next loop publishes the position.
+            primary.others().try_for_each(|zone| lab.hang(zone, Some(gateway::NAME)).map(drop))?;
+            suite.stall_replication(None)?;
+            suite.superuser_sql(primary, SKIP_SEGMENT)?;
+            life::wait_until("Patroni reports the lag of both standbys", patroni::LEADER_SECONDS, || {
+                let members = database::members(lab.name())?;
+                ensure!(members.iter().filter(|member| member.lag >= Some(SEGMENT_BYTES)).count() == 2, "{members:?}");
+                Ok(())
+            })?;
+            lab.kill(primary, None)?;
+            primary.others().try_for_each(|zone| lab.heal(zone))?;
+            let took = life::wait_until("Patroni has failed over", 3 * patroni::LEADER_SECONDS, || suite.has_successor(primary))?;
+            Self::retry(crate::clock::now(), || suite.commit("INSERT INTO public.remarks VALUES (gen_random_uuid())"))?;
+            suite.context.say(&format!("       a standby was promoted {} after the kill", super::seconds(took)))
+        })
+        .map(drop)
+    }
+
+    pub(super) fn lengthen_election(&self, primary: Zone) -> anyhow::Result<()> {
+        let candidates: Vec<_> = primary.others().collect();
+        self.slow(candidates[0], candidates[1], ports::PATRONI, ELECTION_DELAY_MS)?;
+        self.slow(candidates[1], candidates[0], ports::PATRONI, ELECTION_DELAY_MS)
+    }
+
     /// The primary's datacentre hangs, and resumes between the release of its lock and the end of the election.
     pub fn returns_during_election(&mut self, returning: Returning) -> anyhow::Result<()> {
         self.wait_for_cooldown()?;
         self.disturb(0, |suite, primary| {
             let candidates: Vec<_> = primary.others().collect();
-            suite.slow(candidates[0], candidates[1], ports::PATRONI, ELECTION_DELAY_MS)?;
-            suite.slow(candidates[1], candidates[0], ports::PATRONI, ELECTION_DELAY_MS)?;
+            suite.lengthen_election(primary)?;
             let (lab, name) = (suite.lab()?, suite.name()?);
             let manager = lab.component(primary, patroni::NAME).and_then(|manager| manager.process_id(name));
             let manager = i32::try_from(manager.context("Patroni is down")?)?;

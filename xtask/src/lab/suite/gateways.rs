@@ -35,7 +35,7 @@ const IDLE_SECONDS_MAX: f64 = 10.0;
 const REVOKED_SECONDS_MAX: f64 = 1.0;
 
 /// A fault of a whole datacentre.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// A network partition.
     Cut,

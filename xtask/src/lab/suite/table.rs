@@ -180,10 +180,19 @@ pub const SUITES: &[(&str, &[Scenario])] = &[
             shared("returning_server", "it returns without its Patroni, and no request fails", |suite| {
                 suite.returns_during_election(Returning::AllButPatroni)
             }),
+            shared("stalled_replication", "Patroni fails over although both standbys lag by a WAL segment", |suite| {
+                suite.stalled_replication()
+            }),
             shared("no_primary", "without a primary, the catalog's status names each server's error", |suite| {
                 suite.status_without_primary()
             }),
         ],
+    ),
+    (
+        "lab-sequences",
+        &[own("random_faults", "random sequences of faults lose no write, and service returns unaided", |suite| {
+            suite.random_faults()
+        })],
     ),
     (
         "lab-load",

@@ -89,8 +89,24 @@ pub const STEPS: &[Step] = &[
         what: "no request fails when the primary's datacentre is lost, or the primary is moved or restarted",
         paths: FAILOVER_PATHS,
         load: Load::Exclusive,
-        seconds: 900,
-        cpu_seconds: 750,
+        seconds: 960,
+        cpu_seconds: 800,
+        ..LAB
+    },
+    Step {
+        name: "lab-sequences",
+        what: "random sequences of faults lose no write, keep requests linearizable, and need no administrator",
+        paths: &[
+            "crates/cairn-catalog/src/postgres/",
+            "crates/cairn/src/cluster/templates/",
+            "packaging/hosts/holds_lock.py",
+            "xtask/src/lab/suite/elections.rs",
+            "xtask/src/lab/suite/sequences",
+            "tests/lab/continuity.py",
+        ],
+        load: Load::Exclusive,
+        seconds: 240,
+        cpu_seconds: 240,
         ..LAB
     },
     Step {
