@@ -1,7 +1,11 @@
 //! The gateways' votes against a CloudNativePG primary, and the operator's fence (P9, ADR 39).
 
+mod rejoin;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+
+pub use self::rejoin::{CloneRequest, CompletePrimary, Handover};
 
 const POD: &str = "pod";
 const ADDRESS: &str = "address";
@@ -35,6 +39,11 @@ pub struct Timeline {
 impl Timeline {
     fn text(self) -> String {
         format!("{}/{}", self.system, self.number)
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let (system, number) = text.split_once('/')?;
+        Some(Self { system: system.parse().ok()?, number: number.parse().ok()? })
     }
 }
 
@@ -82,6 +91,21 @@ impl FailoverRecord {
         let mut data = if is_same { self.0.clone() } else { primary.map(|(key, value)| (key.to_owned(), value)).into() };
         let is_new = data.insert(format!("{VOTE}{zone}"), "true".to_owned()).is_none();
         (is_new && self.fence().is_none()).then_some(Self(data))
+    }
+
+    /// Adds the standbys' highest WAL position to a zone's vote (P13).
+    pub fn note_position(&mut self, zone: &str, position: i64) {
+        self.0.entry(format!("{VOTE}{zone}")).and_modify(|vote| *vote = position.to_string());
+    }
+
+    /// What the fence proves to the primary in this pod. Only the last vote's position is a limit, and the order of the votes is
+    /// unknown. One without a position, as from release 0.5.0, therefore leaves no proof.
+    pub fn handover(&self, successor: &str) -> Option<Handover> {
+        self.fence().filter(|_| successor != self.pod())?;
+        let votes = self.0.iter().filter(|(key, _)| key.starts_with(VOTE));
+        let positions: Vec<i64> = votes.map(|(_, position)| position.parse().ok()).collect::<Option<_>>()?;
+        let timeline = Timeline::parse(self.get(TIMELINE)?)?;
+        Some(Handover { timeline, position: positions.into_iter().max()?, successor: successor.to_owned() })
     }
 
     /// Returns the record with a fence on the pod that has this UID.
@@ -166,6 +190,23 @@ mod tests {
             report.write(&mut annotations);
             assert_eq!((report.lacks_quorum_fix(), ManagerReport::read(&annotations)), (lacks_fix, report), "{version}");
         }
+    }
+
+    /// P13
+    #[test]
+    fn a_fence_limits_the_acknowledged_wal_only_if_every_vote_has_a_position() {
+        let timeline = Timeline { system: -7, number: 1 };
+        let vote = |record: FailoverRecord, zone| record.with_vote(zone, "db-1", [10, 0, 0, 1].into(), timeline).unwrap();
+        let mut record = vote(vote(FailoverRecord::default(), "geneva"), "gland");
+        record.note_position("geneva", 100);
+        assert_eq!(record.clone().with_fence("uid").handover("db-2"), None);
+        record.note_position("gland", 90);
+        assert_eq!(record.handover("db-2"), None, "votes are no fence");
+        let fenced = record.with_fence("uid");
+        assert_eq!(fenced.handover("db-1"), None, "the same instance continues its timeline");
+        let mut annotations = BTreeMap::new();
+        fenced.handover("db-2").unwrap().write(&mut annotations);
+        assert_eq!(Handover::read(&annotations), Some(Handover { timeline, position: 100, successor: "db-2".to_owned() }));
     }
 
     /// P9

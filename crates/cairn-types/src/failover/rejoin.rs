@@ -1,0 +1,107 @@
+//! What the gateways and the operator record to bring back a standby (P13, ADR 80).
+//!
+//! These are annotations of the failover record's ConfigMap, which releases up to 0.5.0 preserve. A malformed one counts as
+//! absent.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use super::Timeline;
+
+const COMPLETE_PRIMARY: &str = "cairn/complete-primary";
+const LIFTED_FENCE: &str = "cairn/lifted-fence";
+const CLONE_REQUEST: &str = "cairn/clone-request";
+
+type Annotations = BTreeMap<String, String>;
+
+fn fields<'a, const COUNT: usize>(annotations: &'a Annotations, key: &str) -> Option<[&'a str; COUNT]> {
+    annotations.get(key)?.split(' ').collect::<Vec<_>>().try_into().ok()
+}
+
+/// The last primary that was proven to have every acknowledged commit of every instance.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CompletePrimary {
+    /// The name of its pod.
+    pub pod: String,
+    /// Its timeline.
+    pub timeline: Timeline,
+    /// The catalog time of its first heartbeat, which distinguishes two timelines with one number.
+    pub seen_ms: i64,
+}
+
+impl CompletePrimary {
+    /// Reads it from annotations.
+    pub fn read(annotations: &Annotations) -> Option<Self> {
+        let [pod, timeline, seen_ms] = fields(annotations, COMPLETE_PRIMARY)?;
+        Some(Self { pod: pod.to_owned(), timeline: Timeline::parse(timeline)?, seen_ms: seen_ms.parse().ok()? })
+    }
+
+    /// Replaces the previous one.
+    pub fn write(&self, annotations: &mut Annotations) {
+        annotations.insert(COMPLETE_PRIMARY.to_owned(), format!("{} {} {}", self.pod, self.timeline.text(), self.seen_ms));
+    }
+}
+
+/// What a fence proves to the fenced primary's successor.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Handover {
+    /// The fenced timeline.
+    pub timeline: Timeline,
+    /// No commit beyond this WAL position was acknowledged on it.
+    pub position: i64,
+    /// The name of the successor's pod.
+    pub successor: String,
+}
+
+impl Handover {
+    /// Reads that of the last fence that the operator has lifted.
+    pub fn read(annotations: &Annotations) -> Option<Self> {
+        let [timeline, position, successor] = fields(annotations, LIFTED_FENCE)?;
+        Some(Self { timeline: Timeline::parse(timeline)?, position: position.parse().ok()?, successor: successor.to_owned() })
+    }
+
+    /// Replaces the previous one.
+    pub fn write(&self, annotations: &mut Annotations) {
+        annotations.insert(LIFTED_FENCE.to_owned(), format!("{} {} {}", self.timeline.text(), self.position, self.successor));
+    }
+}
+
+/// A gateway's request to replace a standby with a copy of the primary.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CloneRequest {
+    /// The name of the standby's pod.
+    pub pod: String,
+    /// The address at which the gateway examined it.
+    pub address: IpAddr,
+    /// The name of the pod that has all its acknowledged commits.
+    pub primary: String,
+    /// That primary's timeline.
+    pub timeline: Timeline,
+    /// When the gateway made the request, in seconds since 1970.
+    pub requested_s: u64,
+}
+
+impl CloneRequest {
+    /// Reads it from annotations.
+    pub fn read(annotations: &Annotations) -> Option<Self> {
+        let [pod, address, primary, timeline, requested_s] = fields(annotations, CLONE_REQUEST)?;
+        Some(Self {
+            pod: pod.to_owned(),
+            address: address.parse().ok()?,
+            primary: primary.to_owned(),
+            timeline: Timeline::parse(timeline)?,
+            requested_s: requested_s.parse().ok()?,
+        })
+    }
+
+    /// Replaces the previous one.
+    pub fn write(&self, annotations: &mut Annotations) {
+        let Self { pod, address, primary, timeline, requested_s } = self;
+        annotations.insert(CLONE_REQUEST.to_owned(), format!("{pod} {address} {primary} {} {requested_s}", timeline.text()));
+    }
+
+    /// Removes any request.
+    pub fn remove(annotations: &mut Annotations) {
+        annotations.remove(CLONE_REQUEST);
+    }
+}
