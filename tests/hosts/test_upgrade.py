@@ -29,10 +29,19 @@ pytestmark = pytest.mark.usefixtures("empty_hosts")
 
 
 def test_from_latest() -> None:
+    upgrade("the latest release")
+
+
+def test_from_0_4_0() -> None:
+    """This upgrade also turns on the PROXY protocol, which that release lacks."""
+    upgrade("0.4.0")
+
+
+def upgrade(release: str) -> None:
     install(RELEASED)
     use_binary()
     each(copy)
-    with load.running("an upgrade from the latest release"):
+    with load.running(f"an upgrade from {release}"):
         each(lambda host: host.run(block("upgrade-cairn")))
         sh("sed -i 's/^# load_balancers/load_balancers/' cluster.toml")
         follow_steps()

@@ -2,6 +2,7 @@
 
 import json
 from datetime import datetime
+from pathlib import Path
 
 import backups
 import images
@@ -14,6 +15,12 @@ from scenario import admin, documented, node_of, node_other_than, primary, switc
 
 UPGRADE = "helm", "upgrade", "cairn", release.CHART, "--reuse-values"
 VALUES = "clusters.cloudNativePG"
+
+
+def released_chart() -> Path:
+    """The archive of the chart that is installed."""
+    version = get("service/cairn")["metadata"]["labels"]["app.kubernetes.io/version"]
+    return REPOSITORY / f"crates/cairn-operator/fixtures/chart-{version}.tgz"
 
 
 def instances() -> set[str]:
@@ -57,9 +64,17 @@ class Upgrade(Restoring):
         self.assertFalse(json.loads(admin("--json catalog status"))["mayLack"], "the catalog awaits review (P5)")
 
     def test_from_latest(self) -> None:
+        """The release has the plugin's backup, which continues after the upgrade."""
+        backups.install_plugin()
+        backups.configure(released_chart(), method="plugin", image=images.BARMAN_CLOUD)
+        backups.wait_for_sidecars()
+        backups.wait_until_restorable("the backup is configured")
+        self.upgrade("backed up to s3://")
+        backups.wait_until_restorable("the upgrade")
+
+    def test_from_0_4_0(self) -> None:
         """The release has the built-in backup. A restore from its base backup crosses the move to the plugin."""
-        version = get("service/cairn")["metadata"]["labels"]["app.kubernetes.io/version"]
-        backups.configure(REPOSITORY / f"crates/cairn-operator/fixtures/chart-{version}.tgz")
+        backups.configure(released_chart())
         backups.wait_until_restorable("the built-in backup is configured")
         self.upgrade("stops working with CloudNativePG 1.32")
         point = self.move_to_plugin()

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 
-use crate::e2e::release::upgrade::{FIRST, PREVIOUS, Release, SECOND, THIRD};
+use crate::e2e::release::upgrade::{PREVIOUS, RELEASES, Release};
 use crate::provision::{BOTO3, Unavailable};
 use crate::pytest::{ONLY, Selection};
 use crate::results::{Outcome, Test};
@@ -42,7 +42,7 @@ impl Scenario {
     pub fn release(&self) -> anyhow::Result<Option<&'static Release>> {
         let Some(version) = self.name().strip_prefix("from_") else { return Ok(None) };
         let version = if version == "latest" { PREVIOUS.version.to_owned() } else { version.replace('_', ".") };
-        let release = [&FIRST, &SECOND, &THIRD, &PREVIOUS].into_iter().find(|release| release.version == version);
+        let release = RELEASES.into_iter().find(|release| release.version == version);
         release.with_context(|| format!("there is no release {version}")).map(Some)
     }
 

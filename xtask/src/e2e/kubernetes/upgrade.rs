@@ -4,7 +4,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
 use super::super::Suite;
-use super::super::release::upgrade::{PREVIOUS, Release, SECOND, THIRD};
+use super::super::release::upgrade::{PREVIOUS, RELEASES, Release};
 use super::fixture::{Fixture, page};
 use super::manifests::{Manifests, POSTGRESQL_IMAGE, expect};
 use crate::pages::Kind;
@@ -27,9 +27,7 @@ fn check_later(fixture: &Fixture, suite: &mut Suite<'_, '_>, Release { version, 
 /// Runs every scenario.
 pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     suite.check("releases of chart 0.1.0 upgrade with their old values", |suite| from_released(fixture, suite))?;
-    check_later(fixture, suite, &SECOND)?;
-    check_later(fixture, suite, &THIRD)?;
-    from_latest(fixture, suite)?;
+    RELEASES.into_iter().skip(1).try_for_each(|release| check_later(fixture, suite, release))?;
     suite.check("a new Cluster gets the pinned image and its sizes, and an existing one keeps its own", |suite| {
         images(fixture, suite)
     })?;

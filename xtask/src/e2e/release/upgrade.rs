@@ -51,14 +51,19 @@ pub const THIRD: Release = Release {
     variable: "CAIRN_THIRD_BINARY",
     schema_refusal: "needs a Cairn that knows version 9; this one knows 7",
 };
-/// The latest release. Finalizing locks it out only if the current binary has a newer format.
-pub const PREVIOUS: Release = Release {
+/// The fourth release.
+pub const FOURTH: Release = Release {
     version: "0.4.0",
     commit: "de4187d",
     format: 4,
-    variable: PREVIOUS_BINARY,
+    variable: "CAIRN_FOURTH_BINARY",
     schema_refusal: "needs a Cairn that knows version 9; this one knows 8",
 };
+/// The latest release. Finalizing locks it out only if the current binary has a newer format.
+pub const PREVIOUS: Release =
+    Release { version: "0.5.0", commit: "ea64dec", format: 5, variable: PREVIOUS_BINARY, schema_refusal: "; this one knows 9" };
+/// Every release, oldest first.
+pub const RELEASES: [&Release; 5] = [&FIRST, &SECOND, &THIRD, &FOURTH, &PREVIOUS];
 
 impl Release {
     /// The release's binary. Unless its variable names one, the first call builds it from this repository's history.
@@ -88,10 +93,9 @@ impl Release {
 /// All releases, or the one that [`ONLY`] names.
 pub(super) fn chosen_releases() -> anyhow::Result<Vec<&'static Release>> {
     let only = std::env::var(ONLY).ok();
-    let releases = [&FIRST, &SECOND, &THIRD, &PREVIOUS];
     let chosen: Vec<_> =
-        releases.into_iter().filter(|release| only.as_ref().is_none_or(|only| only == release.version)).collect();
-    ensure!(!chosen.is_empty(), "{ONLY} must be one of {}", releases.map(|release| release.version).join(", "));
+        RELEASES.into_iter().filter(|release| only.as_ref().is_none_or(|only| only == release.version)).collect();
+    ensure!(!chosen.is_empty(), "{ONLY} must be one of {}", RELEASES.map(|release| release.version).join(", "));
     Ok(chosen)
 }
 

@@ -161,8 +161,8 @@ pub const STEPS: &[Step] = &[
         what: "a rolling upgrade from 0.2.0 or a later release fails no request, and finalizing locks older gateways out",
         tier: Tier::Release,
         load: Load::Exclusive,
-        seconds: 720,
-        cpu_seconds: 800,
+        seconds: 960,
+        cpu_seconds: 1070,
         ..LAB
     },
     Step {
@@ -232,10 +232,10 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "hosts-upgrade",
-        what: "hosts are upgraded from 0.3.0 and from the latest release as documented, and no request fails",
+        what: "hosts are upgraded from 0.3.0 and from each later release as documented, and no request fails",
         tier: Tier::Release,
-        seconds: 900,
-        cpu_seconds: 700,
+        seconds: 1350,
+        cpu_seconds: 1050,
         run: |context| hosts::run(context, "hosts/test_upgrade.py"),
         ..HOSTS
     },
@@ -334,8 +334,8 @@ pub const STEPS: &[Step] = &[
         name: "pods-upgrade",
         what: "helm upgrade from a release on three Kubernetes nodes fails no request and restarts no database without need",
         tier: Tier::Release,
-        seconds: 2000,
-        cpu_seconds: 2600,
+        seconds: 2500,
+        cpu_seconds: 3250,
         run: |context| pods::three_nodes(context, "kubernetes/test_upgrade.py"),
         ..NODES
     },

@@ -53,10 +53,10 @@ pub const STEPS: &[Step] = &[
         what: "an upgraded store can be rolled back to each released binary until the upgrade is finalized",
         tier: Tier::Release,
         needs: e2e::release::STORE_TOOLS,
-        // It builds four releases.
-        seconds: 4500,
-        cpu_seconds: 7000,
-        minutes_max: 180,
+        // It builds five releases.
+        seconds: 6000,
+        cpu_seconds: 9200,
+        minutes_max: 240,
         run: e2e::release::upgrade::run,
         ..SUITE
     },
