@@ -4,12 +4,46 @@
 image:
   # Required. No image is published: build one with `cargo xtask image`.
   repository: ""
-  # Defaults to the chart's appVersion.
+  # Replaces the registry of every image, such as `mirror.example/proxy`. It changes neither an existing Cluster's image
+  # nor `clusters.cloudNativePG.spec.imageName`.
+  registry: ""
+  # Defaults to the chart's appVersion. Append `@sha256:DIGEST` to pin the image.
   tag: ""
   # `Always`, `IfNotPresent` or `Never`.
   pullPolicy: IfNotPresent
-  # Image pull Secrets, as a list of `{name: NAME}`.
+  # Image pull Secrets of every pod, as a list of `{name: NAME}`.
   pullSecrets: []
+
+# Labels of every resource and pod, except the StatefulSets' volume claims.
+commonLabels: {}
+# Annotations of every resource that the chart renders. Pods have `podAnnotations`.
+commonAnnotations: {}
+# Whether the pods leave their user and group IDs to OpenShift, instead of using 65532. `auto` is true if the cluster
+# serves `security.openshift.io/v1`, unless the release's StatefulSets already run as 65532.
+openShift: auto
+
+# The next nine values apply to every pod. The sections `gateway`, `operator`, `cosi`, `clusters.seaweedfs`,
+# `clusters.cloudNativePG` and `clusters.cloudNativePG.backup` accept them too, as in `gateway.nodeSelector`. A
+# section's map is merged over the top-level one, and its list or string replaces it unless it is empty.
+
+# Labels of the pods.
+podLabels: {}
+# Annotations of the pods.
+podAnnotations: {}
+# Merged over the pods' security context. PostgreSQL takes user and group IDs only from its own section.
+podSecurityContext: {}
+# Merged over the containers' security context, with the same exception.
+securityContext: {}
+# Node selector. A zone's `topologyZone` takes precedence.
+nodeSelector: {}
+# Tolerations.
+tolerations: []
+# Added to the chart's rules, which keep the zones on different nodes.
+affinity: {}
+# Replaces the chart's constraints, which spread the gateways and the operator.
+topologySpreadConstraints: []
+# PriorityClass.
+priorityClassName: ""
 
 # Deployment mode. `directories` (embedded) runs one gateway on three volumes. `clusters` (clustered) runs gateways in
 # three zones on SeaweedFS and PostgreSQL. It cannot change after installation.
@@ -36,11 +70,15 @@ s3:
     # Addresses or networks (CIDR) of TCP load balancers that send the PROXY protocol. If set, a second Service serves
     # S3 to them, and bucket policies see the client's address. Anything in these networks can claim any address.
     from: []
-    # Type of that Service: `ClusterIP`, `LoadBalancer` or `NodePort`. The last two keep the load balancer's source
-    # address.
+    # Type of that Service: `ClusterIP`, `LoadBalancer` or `NodePort`.
     serviceType: ClusterIP
     # Annotations of that Service, such as the one that makes your provider send the header.
     annotations: {}
+    # Defaults to `Local`, which keeps the load balancer's address. With `Cluster`, `from` must list the nodes, so
+    # anything that reaches a node can claim any address.
+    externalTrafficPolicy: ""
+    # `s3.proxyProtocol` also accepts these values of `s3.service` for its own Service: `labels`, `port`, `nodePort`,
+    # `loadBalancerClass`, `loadBalancerIP`, `loadBalancerSourceRanges` and `ipFamilyPolicy`.
   # TLS Secret with which the gateways serve HTTPS. Not needed behind an Ingress that terminates TLS.
   tlsSecret: ""
   # Secret with `ca.crt`, if a private CA signed the S3 certificate. The operator copies it into bucket Secrets.
@@ -53,6 +91,22 @@ s3:
     preferSameZone: true
     # Annotations of the S3 Service.
     annotations: {}
+    # Labels of the Service.
+    labels: {}
+    # Port of the Service. Defaults to 80, or to 443 with `s3.tlsSecret`.
+    port: 0
+    # Port on the nodes. By default, Kubernetes chooses one.
+    nodePort: 0
+    # `Cluster`, or `Local`, which keeps the client's address.
+    externalTrafficPolicy: ""
+    # Load balancer implementation. It cannot change later.
+    loadBalancerClass: ""
+    # Address of the load balancer, if the provider reads this field.
+    loadBalancerIP: ""
+    # Networks (CIDR) that the load balancer admits. Defaults to all.
+    loadBalancerSourceRanges: []
+    # `SingleStack`, `PreferDualStack` or `RequireDualStack`. IPv6 needs `[::]` as `gateway.listenAddress`.
+    ipFamilyPolicy: ""
 
 # Settings for `mode: directories`.
 directories:
@@ -89,7 +143,7 @@ clusters:
   seaweedfs:
     # SeaweedFS image. The start script and the probes need the BusyBox tools of the official image. Use 4.19 or
     # later, because an older master can reuse a volume number after a restart.
-    image: 'chrislusf/seaweedfs:4.48'
+    image: docker.io/chrislusf/seaweedfs:4.48
     # Volume servers per zone. It can never be lowered.
     volumeServers: 1
     # Disk size of each volume server. One volume's size stays free for vacuum, so use at least 10 times
@@ -101,9 +155,6 @@ clusters:
     volumeSizeLimitMB: 30000
     resources:
       requests: {cpu: 100m, memory: 512Mi}
-    nodeSelector: {}
-    tolerations: []
-    priorityClassName: ""
   # How the gateways reach the catalog database.
   postgresql:
     # Connection string of an existing PostgreSQL, such as `host=db user=cairn dbname=cairn`. If empty, the chart
@@ -165,7 +216,9 @@ clusters:
       # built into CloudNativePG up to 1.31. A change restarts PostgreSQL.
       method: barmanObjectStore
       # The plugin's sidecar image, in which the backup reporter runs with `method: plugin`.
-      image: ghcr.io/cloudnative-pg/plugin-barman-cloud-sidecar:v0.15.0
+      image: ghcr.io/cloudnative-pg/plugin-barman-cloud-sidecar:v0.15.1
+      # Merged over the backup reporter's resources: requests of 10m CPU and 96Mi, and a limit of 512Mi.
+      resources: {}
       # Bucket and path, such as `s3://backups/cairn`. The bucket must exist. If empty, the chart configures no backup.
       destination: ""
       # URL of the S3 server. Defaults to Amazon S3.
@@ -222,10 +275,6 @@ gateway:
   resources:
     requests: {cpu: 500m, memory: 1Gi}
     limits: {memory: 4Gi}
-  podAnnotations: {}
-  nodeSelector: {}
-  tolerations: []
-  priorityClassName: ""
 
 # Credentials of the admin API, which the operator uses. Supply both Secrets if a tool such as Argo CD applies the
 # output of `helm template`, because each rendering generates new ones.
@@ -255,8 +304,6 @@ operator:
   resources:
     requests: {cpu: 50m, memory: 64Mi}
     limits: {memory: 256Mi}
-  nodeSelector: {}
-  tolerations: []
 
 # The COSI driver, which provisions BucketClaims and BucketAccesses. It uses `operator.clusterName` and
 # `operator.apiGroup`, even without the operator.
@@ -276,8 +323,6 @@ cosi:
   resources:
     requests: {cpu: 20m, memory: 64Mi}
     limits: {memory: 256Mi}
-  nodeSelector: {}
-  tolerations: []
 
 # Lets pods use a Bucket with a service account token instead of a stored key (`spec.serviceAccounts`).
 workloadIdentity:
@@ -331,6 +376,12 @@ console:
     host: ""
     # Annotations of the HTTPRoute.
     annotations: {}
+    # Labels of the HTTPRoute.
+    labels: {}
+    # Filters of the route's rule.
+    filters: []
+    # Defaults to `httpRoute.requestTimeout`.
+    requestTimeout: ""
   ingress:
     # Whether to create a Service and an Ingress for the console. Requires `s3.trustedProxies`.
     enabled: false
@@ -342,6 +393,8 @@ console:
     tlsSecret: ""
     # Merged over the chart's ingress-nginx annotations.
     annotations: {}
+    # Labels of the Ingress.
+    labels: {}
   # Single sign-on (docs/how-to/single-sign-on.md). Requires `console.httpRoute` or `console.ingress`.
   sso:
     # URL of the OpenID Connect provider, exactly as in its `iss` claim. Empty disables single sign-on.
@@ -371,6 +424,13 @@ httpRoute:
   hosts: []
   # Annotations of the HTTPRoute.
   annotations: {}
+  # Labels of the HTTPRoute.
+  labels: {}
+  # Filters of the route's rule.
+  filters: []
+  # Time limit of a whole request. `0s` disables it. `omit` leaves the field out, for controllers that reject it, such
+  # as GKE's.
+  requestTimeout: 0s
 
 # An Ingress for S3.
 ingress:
@@ -386,6 +446,8 @@ ingress:
   websiteTlsSecret: ""
   # Merged over the chart's ingress-nginx annotations, which stream bodies of any size.
   annotations: {}
+  # Labels of the Ingress.
+  labels: {}
 
 # Prometheus metrics.
 metrics:
@@ -418,3 +480,5 @@ networkPolicy:
   adminFrom: []
   # NetworkPolicy peers that may scrape the gateways. Defaults to all.
   metricsFrom: []
+  # Allows SeaweedFS in a Cozystack tenant's namespace, where other pods can reach it despite these policies.
+  acceptCozystackTenant: false

@@ -5,7 +5,8 @@ the same files to the same directory, so either restores the backups of the othe
 
 {{- /* clusters.cloudNativePG.backup, with the defaults that an upgrade with --reuse-values lacks. */ -}}
 {{- define "cairn.backup" -}}
-{{- $defaults := dict "schedule" "0 2 * * *" "retention" "14d" "image" "ghcr.io/cloudnative-pg/plugin-barman-cloud-sidecar:v0.15.0" -}}
+{{- $defaults := dict "schedule" "0 2 * * *" "retention" "14d" "image" "ghcr.io/cloudnative-pg/plugin-barman-cloud-sidecar:v0.15.1" -}}
+{{- $_ := set $defaults "resources" (dict "requests" (dict "cpu" "10m" "memory" "96Mi") "limits" (dict "memory" "512Mi")) -}}
 {{- $backup := merge (deepCopy (.Values.clusters.cloudNativePG.backup | default dict)) $defaults -}}
 {{- toYaml (set $backup "destination" (regexReplaceAll "/+$" ($backup.destination | default "") "")) -}}
 {{- end }}
@@ -157,13 +158,18 @@ barmanObjectStore: {{- include "cairn.restoreStore" . | nindent 2 }}
 wal: {maxParallel: 8}
 {{- end }}
 
-{{- /* The image that the Cluster runs, or will run. */ -}}
-{{- define "cairn.clusterImage" -}}
+{{- /* The image that the Cluster runs, or will run. It is empty if the chart cannot see what CloudNativePG chooses. */ -}}
+{{- define "cairn.knownClusterImage" -}}
 {{- $image := (include "cairn.databaseSpec" . | fromYaml).imageName -}}
 {{- if and (not $image) (.Capabilities.APIVersions.Has "postgresql.cnpg.io/v1") -}}
   {{- $image = dig "status" "image" "" (lookup "postgresql.cnpg.io/v1" "Cluster" .Release.Namespace (include "cairn.databaseName" .)) -}}
 {{- end -}}
-{{ $image | default (include "cairn.pinnedDatabaseImage" .) }}
+{{ $image | default "" }}
+{{- end }}
+
+{{- /* That image, or else one with the same tools. */ -}}
+{{- define "cairn.clusterImage" -}}
+{{ include "cairn.knownClusterImage" . | default (include "cairn.pinnedDatabaseImage" .) }}
 {{- end }}
 
 {{- /*

@@ -85,8 +85,9 @@ its webhook are its replicas.
 
 {{- /* The chart's defaults, with clusters.cloudNativePG.spec merged over them. */ -}}
 {{- define "cairn.databaseSpec" -}}
-{{- $spec := mergeOverwrite (include "cairn.databaseDefaults" . | fromYaml) (include "cairn.backupSpec" . | fromYaml) -}}
+{{- $spec := mergeOverwrite (include "cairn.databaseDefaults" . | fromYaml) (include "cairn.databasePods" . | fromYaml) (include "cairn.backupSpec" . | fromYaml) -}}
 {{- $spec = mergeOverwrite $spec (deepCopy .Values.clusters.cloudNativePG.spec) -}}
+{{- with include "cairn.pullSecrets" (dict "root" . "component" "catalog") | fromJsonArray }}{{ $_ := set $spec "imagePullSecrets" . }}{{ end -}}
 {{- include "cairn.selectArchiver" (dict "root" . "spec" $spec) -}}
 {{- include "cairn.addWalLookup" (dict "root" . "spec" $spec) -}}
 {{- if include "cairn.restoreSource" . -}}
@@ -208,8 +209,9 @@ then, so the chart leaves the image to CloudNativePG, which chooses it once.
 {{- else if include "cairn.restoreSource" . -}}
   {{- /* The backup reporter records the image of the lost Cluster. That of chart 0.4.0 runs in it. */ -}}
   {{- $reporter := lookup "apps/v1" "Deployment" .Release.Namespace (printf "%s-backup-reporter" (include "cairn.name" .)) -}}
-  {{- if $reporter -}}
-imageName: {{ dig "metadata" "annotations" "cairn/postgresql-image" (first $reporter.spec.template.spec.containers).image $reporter }}
+  {{- $recorded := and $reporter (dig "metadata" "annotations" "cairn/postgresql-image" (first $reporter.spec.template.spec.containers).image $reporter) -}}
+  {{- if $recorded -}}
+imageName: {{ $recorded }}
   {{- else if $isNew -}}
 imageName: {{ include "cairn.pinnedDatabaseImage" . }}
   {{- end -}}
@@ -220,7 +222,8 @@ imageName: {{ include "cairn.pinnedDatabaseImage" . }}
 
 {{- /* Only the deprecated `system` images have barman-cloud, which the built-in backup needs. */ -}}
 {{- define "cairn.pinnedDatabaseImage" -}}
-ghcr.io/cloudnative-pg/postgresql:18.7-{{ ternary "system" "standard" (empty (include "cairn.backupPlugin" .)) }}-trixie
+{{- $flavour := ternary "system" "standard" (empty (include "cairn.backupPlugin" .)) -}}
+{{ include "cairn.imageReference" (dict "root" . "image" (printf "ghcr.io/cloudnative-pg/postgresql:18.7-%s-trixie" $flavour)) }}
 {{- end }}
 
 {{- /*

@@ -64,16 +64,15 @@
 {{- if $embeddedKey }}{{ $_ := set $variables "CAIRN_MASTER_KEY_FILE" "/etc/cairn/master-key/master-key" }}{{ end -}}
 {{- $variables = merge $variables (include "cairn.vaultVariables" $vault | fromYaml) -}}
 {{- $variables = mergeOverwrite $variables $given -}}
+{{- $checksum := include (print $root.Template.BasePath "/configmap.yaml") $root | sha256sum -}}
+{{- $pod := dict "root" $root "component" "gateway" "zone" .zone "usesApi" $usesApi "annotations" (dict "checksum/configuration" $checksum) -}}
+{{- with .zone -}}
+  {{- $_ := set $pod "labels" (dict "cairn/zone" .name) -}}
+  {{- $peers := dict "matchLabels" (merge (include "cairn.selector" $pod | fromYaml) $pod.labels) -}}
+  {{- $_ := set $pod "spread" (list (dict "maxSkew" 1 "topologyKey" "kubernetes.io/hostname" "whenUnsatisfiable" "ScheduleAnyway" "labelSelector" $peers)) -}}
+{{- end -}}
 {{- with .root.Values -}}
-metadata:
-  labels:
-    {{- include "cairn.labels" (dict "root" $root "component" "gateway") | nindent 4 }}
-    {{- if $.zone }}
-    cairn/zone: {{ $.zone.name | quote }}
-    {{- end }}
-  annotations:
-    checksum/configuration: {{ include (print $root.Template.BasePath "/configmap.yaml") $root | sha256sum }}
-    {{- with .gateway.podAnnotations }}{{ toYaml . | nindent 4 }}{{ end }}
+metadata: {{- include "cairn.podMetadata" $pod | nindent 2 }}
 spec:
   {{- if or $usesApi $vault.kubernetesRole }}
   serviceAccountName: {{ include "cairn.name" $root }}-gateway
@@ -83,33 +82,7 @@ spec:
   enableServiceLinks: false
   # The preStop sleep, the shutdown timeout for running requests, 15 s to flush the logs and the history, and 25 s to close the store.
   terminationGracePeriodSeconds: {{ add 5 $shutdown 15 25 }}
-  {{- with .image.pullSecrets }}
-  imagePullSecrets: {{ toYaml . | nindent 4 }}
-  {{- end }}
-  {{- with .gateway.priorityClassName }}
-  priorityClassName: {{ . }}
-  {{- end }}
-  securityContext: {{- include "cairn.chunkPodSecurity" $root | nindent 4 }}
-  {{- $selector := .gateway.nodeSelector }}
-  {{- if $.zone }}{{ with $.zone.topologyZone }}
-  {{- $selector = merge (dict "topology.kubernetes.io/zone" .) $selector }}
-  {{- end }}{{ end }}
-  {{- with $selector }}
-  nodeSelector: {{ toYaml . | nindent 4 }}
-  {{- end }}
-  {{- with .gateway.tolerations }}
-  tolerations: {{ toYaml . | nindent 4 }}
-  {{- end }}
-  {{- if $.zone }}
-  topologySpreadConstraints:
-    - maxSkew: 1
-      topologyKey: kubernetes.io/hostname
-      whenUnsatisfiable: ScheduleAnyway
-      labelSelector:
-        matchLabels:
-          {{- include "cairn.selector" (dict "root" $root "component" "gateway") | nindent 10 }}
-          cairn/zone: {{ $.zone.name | quote }}
-  {{- end }}
+  {{- include "cairn.podSpec" $pod | nindent 2 }}
   containers:
     - name: cairn
       image: {{ include "cairn.image" $root }}
@@ -148,7 +121,7 @@ spec:
         # Gives load balancers time to remove the pod.
         preStop: {sleep: {seconds: 5}}
       resources: {{- toYaml .gateway.resources | nindent 8 }}
-      securityContext: {{- include "cairn.containerSecurity" $root | nindent 8 }}
+      securityContext: {{- include "cairn.containerSecurity" $pod | nindent 8 }}
       volumeMounts:
         - {name: configuration, mountPath: /etc/cairn/cairn.toml, subPath: cairn.toml, readOnly: true}
         - {name: data, mountPath: /var/lib/cairn}

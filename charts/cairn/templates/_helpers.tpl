@@ -2,52 +2,25 @@
 {{- if contains "cairn" .Release.Name }}{{ .Release.Name | trunc 40 | trimSuffix "-" }}{{ else }}{{ printf "%s-cairn" .Release.Name | trunc 40 | trimSuffix "-" }}{{ end -}}
 {{- end }}
 
-{{- define "cairn.selector" -}}
-app.kubernetes.io/name: cairn
-app.kubernetes.io/instance: {{ .root.Release.Name }}
-app.kubernetes.io/component: {{ .component }}
-{{- end }}
-
-{{- define "cairn.labels" -}}
-{{ include "cairn.selector" . }}
-app.kubernetes.io/version: {{ .root.Chart.AppVersion | quote }}
-app.kubernetes.io/managed-by: {{ .root.Release.Service }}
-helm.sh/chart: {{ printf "%s-%s" .root.Chart.Name .root.Chart.Version }}
-{{- end }}
-
 {{- define "cairn.image" -}}
-{{ required "image.repository is required: no image is published, so build one (docs/getting-started/kubernetes.md) and set its repository" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+{{- $repository := required "image.repository is required: no image is published, so build one (docs/getting-started/kubernetes.md) and set its repository" .Values.image.repository -}}
+{{ include "cairn.imageReference" (dict "root" . "image" $repository) }}:{{ .Values.image.tag | default .Chart.AppVersion }}
 {{- end }}
 
-{{- define "cairn.podSecurity" -}}
-runAsNonRoot: true
-runAsUser: 65532
-runAsGroup: 65532
-fsGroup: 65532
-# Avoids a recursive ownership change of large volumes at every start.
-fsGroupChangePolicy: OnRootMismatch
-seccompProfile: {type: RuntimeDefault}
+{{- /* A map without its empty entries, as YAML. */ -}}
+{{- define "cairn.withoutEmpty" -}}
+{{- $entries := dict -}}
+{{- range $name, $value := . }}{{ if $value }}{{ $_ := set $entries $name $value }}{{ end }}{{ end -}}
+{{- toYaml $entries -}}
 {{- end }}
 
-{{/* For the pods that send chunks to other zones. The value is missing after an upgrade with --reuse-values. */}}
-{{- define "cairn.chunkPodSecurity" -}}
-{{ include "cairn.podSecurity" . }}
-{{- $keep := toString (dig "keepTcpWindows" "auto" .Values.clusters) }}
-{{- $isSafe := semverCompare ">=1.37.0-0" .Capabilities.KubeVersion.Version }}
-{{- if and (eq .Values.mode "clusters") (or (eq $keep "true") (and (eq $keep "auto") $isSafe)) }}
-sysctls: [{name: net.ipv4.tcp_slow_start_after_idle, value: "0"}]
-{{- end }}
-{{- end }}
-
-{{- define "cairn.containerSecurity" -}}
-allowPrivilegeEscalation: false
-readOnlyRootFilesystem: true
-capabilities: {drop: [ALL]}
+{{- define "cairn.s3Port" -}}
+{{ .Values.s3.service.port | default (ternary 443 80 (ne .Values.s3.tlsSecret "")) }}
 {{- end }}
 
 {{- define "cairn.s3Endpoint" -}}
 {{- if .Values.s3.endpoint }}{{ .Values.s3.endpoint }}{{ else -}}
-{{ ternary "https" "http" (ne .Values.s3.tlsSecret "") }}://{{ include "cairn.name" . }}.{{ .Release.Namespace }}.svc
+{{ ternary "https" "http" (ne .Values.s3.tlsSecret "") }}://{{ include "cairn.name" . }}.{{ .Release.Namespace }}.svc{{ with .Values.s3.service.port }}:{{ . }}{{ end }}
 {{- end }}
 {{- end }}
 
@@ -74,6 +47,18 @@ capabilities: {drop: [ALL]}
 {{- /* Whether the chart runs SeaweedFS in any zone. */ -}}
 {{- define "cairn.hasSeaweedfs" -}}
 {{- if eq .Values.mode "clusters" }}{{ range .Values.clusters.zones }}{{ if not .masters }}yes{{ end }}{{ end }}{{ end -}}
+{{- end }}
+
+{{- /*
+Whether SeaweedFS runs in a Cozystack tenant, whose own network policies admit every client. The group apps.cozystack.io alone does
+not identify Cozystack, because this chart's CRD uses it too.
+*/ -}}
+{{- define "cairn.hasOpenSeaweedfs" -}}
+{{- if and (include "cairn.hasSeaweedfs" .) (hasPrefix "tenant-" .Release.Namespace) (not .Values.networkPolicy.acceptCozystackTenant) -}}
+  {{- range list "cozystack.io/v1alpha1" "core.cozystack.io/v1alpha1" "apps.cozystack.io/v1alpha1/Tenant" -}}
+    {{- if $.Capabilities.APIVersions.Has . }}yes{{ end -}}
+  {{- end -}}
+{{- end -}}
 {{- end }}
 
 {{- /*
@@ -129,14 +114,9 @@ missing, and their defaults are repeated in the templates.
 {{ divf $milliseconds 1000 | ceil | int64 }}
 {{- end }}
 
-{{- /* gateway.environment with every value as a string. Helm reads numbers as floats and prints large ones with an exponent. */ -}}
+{{- /* gateway.environment with every value as a string. */ -}}
 {{- define "cairn.environment" -}}
-{{- $variables := dict -}}
-{{- range $name, $value := .Values.gateway.environment -}}
-  {{- if kindIs "float64" $value }}{{ if eq $value (floor $value) }}{{ $value = int64 $value }}{{ end }}{{ end -}}
-  {{- $_ := set $variables $name (toString $value) -}}
-{{- end -}}
-{{- toYaml $variables -}}
+{{ include "cairn.strings" (list .Values.gateway.environment) }}
 {{- end }}
 
 {{- /*

@@ -17,32 +17,70 @@
 {{- first $hosts | default "" -}}
 {{- end }}
 
-{{- /* An HTTPRoute to the Service of the same name. Takes `root`, `name`, `port`, `hosts`, `parentRefs` and `annotations`. */ -}}
+{{- /* A Service for S3 clients. Takes `root`, `name`, `targetPort`, and the `settings` that the values have at `key`. */ -}}
+{{- define "cairn.s3Service" -}}
+{{- $values := .root.Values -}}
+{{- $component := dict "root" .root "component" "gateway" "labels" .settings.labels "annotations" .settings.annotations -}}
+{{- $balancer := list "loadBalancerClass" "loadBalancerIP" "loadBalancerSourceRanges" -}}
+{{- $invalid := dict "LoadBalancer" list "NodePort" $balancer "ClusterIP" (concat $balancer (list "nodePort" "externalTrafficPolicy")) -}}
+{{- $type := .settings.type | default "ClusterIP" -}}
+{{- range get $invalid $type -}}
+  {{- if get $.settings . }}{{ fail (printf "%s.%s does not apply to a Service of type %s. Remove it, or change the type" $.key . $type) }}{{ end -}}
+{{- end -}}
+{{- $fields := pick .settings "externalTrafficPolicy" "ipFamilyPolicy" "loadBalancerClass" "loadBalancerIP" "loadBalancerSourceRanges" -}}
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .name }}
+  {{- include "cairn.metadata" $component | nindent 2 }}
+spec:
+  {{- include "cairn.withoutEmpty" (set $fields "type" $type) | nindent 2 }}
+  {{- if eq $values.mode "directories" }}
+  # A full store is not ready, but its only pod must still serve reads and deletes.
+  publishNotReadyAddresses: true
+  {{- else if dig "preferSameZone" true $values.s3.service }}
+  {{- include "cairn.preferSameZone" .root | nindent 2 }}
+  {{- end }}
+  selector: {{- include "cairn.selector" $component | nindent 4 }}
+  ports:
+    - name: s3
+      port: {{ .settings.port | default (include "cairn.s3Port" .root) }}
+      targetPort: {{ .targetPort }}
+      {{- with .settings.nodePort }}
+      nodePort: {{ . }}
+      {{- end }}
+{{- end }}
+
+{{- /* An HTTPRoute to the Service of the same name. Takes `root`, `name`, `port`, `hosts`, `parentRefs` and its `settings`. */ -}}
 {{- define "cairn.httpRoute" -}}
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
 metadata:
   name: {{ .name }}
-  labels: {{- include "cairn.labels" (dict "root" .root "component" "gateway") | nindent 4 }}
-  {{- with .annotations }}
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "cairn.metadata" (dict "root" .root "component" "gateway" "labels" .settings.labels "annotations" .settings.annotations) | nindent 2 }}
 spec:
   parentRefs: {{- toYaml .parentRefs | nindent 4 }}
   hostnames: {{ toJson .hosts }}
   rules:
     - backendRefs: [{name: {{ .name }}, port: {{ .port }}}]
-      # This limits the whole transfer and not a pause in it, so any value would end some large upload or download.
-      timeouts: {request: 0s}
+      {{- with .settings.filters }}
+      filters: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- /* This limits the whole transfer and not a pause in it, so any other default would end some large upload or download. */}}
+      {{- $timeout := .settings.requestTimeout | default (.root.Values.httpRoute).requestTimeout | default "0s" }}
+      {{- if ne $timeout "omit" }}
+      timeouts: {request: {{ $timeout }}}
+      {{- end }}
 {{- end }}
 
-{{- /* The annotations of an Ingress. Takes `root`, and `own` with those that the administrator set. */ -}}
-{{- define "cairn.ingressAnnotations" -}}
+{{- /* The labels and annotations of an Ingress. Takes `root` and its `settings`. */ -}}
+{{- define "cairn.ingressMetadata" -}}
 {{- /* The proxy must outwait a request that waits for a PostgreSQL primary. */ -}}
 {{- $timeout := include "cairn.primaryWaitSeconds" .root | int | add 30 | max 300 | toString -}}
 {{- /* Streams bodies of any size in both directions. */ -}}
 {{- $nginx := dict "proxy-body-size" "0" "proxy-request-buffering" "off" "proxy-buffering" "off" "proxy-http-version" "1.1" "proxy-read-timeout" $timeout "proxy-send-timeout" $timeout "backend-protocol" (ternary "HTTPS" "HTTP" (ne .root.Values.s3.tlsSecret "")) -}}
 {{- $annotations := dict -}}
 {{- range $name, $value := $nginx }}{{ $_ := set $annotations (printf "nginx.ingress.kubernetes.io/%s" $name) $value }}{{ end -}}
-{{- merge (deepCopy (.own | default dict)) $annotations | toYaml -}}
+{{- $annotations = merge (deepCopy (.settings.annotations | default dict)) $annotations -}}
+{{- include "cairn.metadata" (dict "root" .root "component" "gateway" "labels" .settings.labels "annotations" $annotations) -}}
 {{- end -}}

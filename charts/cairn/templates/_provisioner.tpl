@@ -38,20 +38,11 @@ readinessProbe: {httpGet: {path: /readyz, port: metrics}, periodSeconds: 5, time
 {{- end }}
 {{- end }}
 
-{{- /* The pod settings of a `component`, from its section of the values (`settings`). */ -}}
+{{- /* The fields of a pod's spec that both share. Takes the arguments of cairn.podSpec. */ -}}
 {{- define "cairn.provisionerPod" -}}
 serviceAccountName: {{ include "cairn.name" .root }}-{{ .component }}
 enableServiceLinks: false
-{{- with .root.Values.image.pullSecrets }}
-imagePullSecrets: {{ toYaml . | nindent 2 }}
-{{- end }}
-securityContext: {{- include "cairn.podSecurity" .root | nindent 2 }}
-{{- with .settings.nodeSelector }}
-nodeSelector: {{ toYaml . | nindent 2 }}
-{{- end }}
-{{- with .settings.tolerations }}
-tolerations: {{ toYaml . | nindent 2 }}
-{{- end }}
+{{ include "cairn.podSpec" . }}
 {{- end }}
 
 {{- /* The Service through which Prometheus finds the pods of a `component`. */ -}}
@@ -62,9 +53,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "cairn.name" .root }}-{{ .component }}-metrics
-  labels:
-    {{- include "cairn.labels" . | nindent 4 }}
-    cairn/metrics: "yes"
+  {{- include "cairn.metadata" (dict "root" .root "component" .component "labels" (dict "cairn/metrics" "yes")) | nindent 2 }}
 spec:
   clusterIP: None
   selector: {{- include "cairn.selector" . | nindent 4 }}

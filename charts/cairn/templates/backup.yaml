@@ -4,7 +4,7 @@
 {{- $cluster := include "cairn.databaseName" . -}}
 {{- $spec := include "cairn.databaseSpec" . | fromYaml -}}
 {{- $component := dict "root" . "component" "backup" -}}
-{{- $labels := include "cairn.labels" $component -}}
+{{- $metadata := include "cairn.metadata" $component -}}
 {{- $name := printf "%s-backup-reporter" (include "cairn.name" .) -}}
 {{- $script := .Files.Get "files/report_backup.py" -}}
 {{- $plugin := include "cairn.backupPlugin" . -}}
@@ -14,29 +14,21 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
-  annotations:
-    # A restore needs it after the Cluster is gone.
-    cairn/postgresql-image: {{ include "cairn.clusterImage" . | quote }}
+  # A restore needs the image after the Cluster is gone.
+  {{- include "cairn.metadata" (dict "root" . "component" "backup" "annotations" (dict "cairn/postgresql-image" (include "cairn.knownClusterImage" .))) | nindent 2 }}
 spec:
   replicas: 1
   selector:
     matchLabels: {{- include "cairn.selector" $component | nindent 6 }}
   template:
-    metadata:
-      labels: {{- $labels | nindent 8 }}
-      annotations:
-        checksum/script: {{ sha256sum $script }}
+    metadata: {{- include "cairn.podMetadata" (dict "root" . "component" "backup" "usesApi" true "annotations" (dict "checksum/script" (sha256sum $script))) | nindent 6 }}
     spec:
       serviceAccountName: {{ $name }}
-      securityContext: {{- include "cairn.podSecurity" . | nindent 8 }}
-      {{- with merge (pick $spec "imagePullSecrets") (pick $spec.affinity "nodeSelector" "tolerations") }}
-      {{- toYaml . | nindent 6 }}
-      {{- end }}
+      {{- include "cairn.podSpec" $component | nindent 6 }}
       containers:
         - name: reporter
           # The image that runs barman-cloud has Python, boto3 and psycopg2, and is on the nodes already.
-          image: {{ ternary (include "cairn.clusterImage" .) $backup.image (empty $plugin) }}
+          image: {{ ternary (include "cairn.clusterImage" .) (include "cairn.imageReference" (dict "root" . "image" $backup.image)) (empty $plugin) }}
           command:
             - python3
             - /etc/cairn/script/report_backup.py
@@ -67,10 +59,8 @@ spec:
             {{- end }}
             {{- /* Such as the proxy through which the instances reach the bucket. */}}
             {{- with (.Values.clusters.cloudNativePG.spec).env }}{{ toYaml . | nindent 12 }}{{ end }}
-          resources:
-            requests: {cpu: 10m, memory: 96Mi}
-            limits: {memory: 512Mi}
-          securityContext: {{- include "cairn.containerSecurity" . | nindent 12 }}
+          resources: {{- toYaml $backup.resources | nindent 12 }}
+          securityContext: {{- include "cairn.containerSecurity" $component | nindent 12 }}
           volumeMounts:
             {{- range list "script" "credentials" "postgresql" "postgresql-ca" (ternary "" "s3-ca" (empty $backup.caSecret)) | compact }}
             - {name: {{ . }}, mountPath: /etc/cairn/{{ . }}, readOnly: true}
@@ -92,7 +82,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 data:
   report_backup.py: {{ quote $script }}
 ---
@@ -100,7 +90,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ include "cairn.name" . }}-wal-lookup
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 data:
   wal_lookup.py: {{ .Files.Get "files/wal_lookup.py" | quote }}
 ---
@@ -108,13 +98,13 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 rules:
   - {apiGroups: [postgresql.cnpg.io], resources: [backups], verbs: [list, create]}
 ---
@@ -122,7 +112,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
 subjects:
   - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace }}}
@@ -139,10 +129,8 @@ apiVersion: barmancloud.cnpg.io/v1
 kind: ObjectStore
 metadata:
   name: {{ $store }}
-  labels: {{- $labels | nindent 4 }}
-  annotations:
-    # The Cluster outlives the release, and does not fail over without it.
-    helm.sh/resource-policy: keep
+  # The Cluster outlives the release, and does not fail over without it.
+  {{- include "cairn.metadata" (dict "root" $ "component" "backup" "keep" true) | nindent 2 }}
 spec:
   {{- toYaml $fields | nindent 2 }}
   instanceSidecarConfiguration:
@@ -162,10 +150,8 @@ apiVersion: v1
 kind: Secret
 metadata:
   name: {{ include "cairn.name" $ }}-backup-region
-  labels: {{- $labels | nindent 4 }}
-  annotations:
-    # The Cluster outlives the release, and cannot archive without it.
-    helm.sh/resource-policy: keep
+  # The Cluster outlives the release, and cannot archive without it.
+  {{- include "cairn.metadata" (dict "root" $ "component" "backup" "keep" true) | nindent 2 }}
 data:
   region: {{ b64enc . }}
 {{- end }}
@@ -176,7 +162,7 @@ kind: ScheduledBackup
 metadata:
   # Another Cluster or directory gives another name, and so an immediate backup.
   name: {{ $cluster }}-{{ print $backup.endpoint $backup.destination ($backup.serverNameSuffix | default "") | sha256sum | trunc 6 }}
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 spec:
   {{- include "cairn.baseBackup" . | nindent 2 }}
   # CloudNativePG's first field is the second.

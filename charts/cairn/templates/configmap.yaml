@@ -3,7 +3,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}
-  labels: {{- include "cairn.labels" (dict "root" . "component" "gateway") | nindent 4 }}
+  {{- include "cairn.metadata" (dict "root" . "component" "gateway") | nindent 2 }}
 data:
   cairn.toml: |
     data = "/var/lib/cairn/data"

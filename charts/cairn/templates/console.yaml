@@ -1,7 +1,7 @@
 {{- with $host := include "cairn.consoleHost" . -}}
 {{- $key := ternary "console.httpRoute" "console.ingress" (not (empty ($.Values.console.httpRoute).enabled)) -}}
 {{- $name := printf "%s-console" (include "cairn.name" $) -}}
-{{- $labels := include "cairn.labels" (dict "root" $ "component" "gateway") -}}
+{{- $metadata := include "cairn.metadata" (dict "root" $ "component" "gateway") -}}
 {{- if not (dig "enabled" true $.Values.console) }}{{ fail (printf "%s.enabled needs console.enabled" $key) }}{{ end -}}
 {{- if not $.Values.s3.trustedProxies -}}
   {{- fail (printf "%s.enabled needs s3.trustedProxies: the console accepts a sign-in only if the proxy reports TLS" $key) -}}
@@ -15,7 +15,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 spec:
   publishNotReadyAddresses: {{ eq $.Values.mode "directories" }}
   selector: {{- include "cairn.selector" (dict "root" $ "component" "gateway") | nindent 4 }}
@@ -26,7 +26,7 @@ spec:
 {{- $parents := .parentRefs | default ($.Values.httpRoute).parentRefs }}
 {{- if not $parents }}{{ fail "console.httpRoute.parentRefs is empty: name a Gateway, such as [{name: public, namespace: gateways}]" }}{{ end }}
 ---
-{{ include "cairn.httpRoute" (dict "root" $ "name" $name "port" 9002 "hosts" (list $host) "parentRefs" $parents "annotations" .annotations) }}
+{{ include "cairn.httpRoute" (dict "root" $ "name" $name "port" 9002 "hosts" (list $host) "parentRefs" $parents "settings" .) }}
 {{- end }}
 {{- end }}
 {{- if ($.Values.console.ingress).enabled }}
@@ -36,8 +36,7 @@ apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
   name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
-  annotations: {{- include "cairn.ingressAnnotations" (dict "root" $ "own" .annotations) | nindent 4 }}
+  {{- include "cairn.ingressMetadata" (dict "root" $ "settings" .) | nindent 2 }}
 spec:
   {{- with .className | default $.Values.ingress.className }}
   ingressClassName: {{ . }}

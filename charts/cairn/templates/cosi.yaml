@@ -1,14 +1,14 @@
 {{- $cosi := include "cairn.cosi" . | fromYaml -}}
 {{- if $cosi.enabled }}
 {{- $name := printf "%s-cosi" (include "cairn.name" .) -}}
-{{- $component := dict "root" . "component" "cosi" "settings" $cosi -}}
-{{- $labels := include "cairn.labels" $component -}}
+{{- $component := dict "root" . "component" "cosi" "usesApi" true -}}
+{{- $metadata := include "cairn.metadata" $component -}}
 {{- $subjects := list (dict "kind" "ServiceAccount" "name" $name "namespace" .Release.Namespace) -}}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 spec:
   replicas: {{ $cosi.replicas }}
   # A sidecar that finds the Lease taken waits a minute before it tries again.
@@ -16,11 +16,7 @@ spec:
   selector:
     matchLabels: {{- include "cairn.selector" $component | nindent 6 }}
   template:
-    metadata:
-      labels:
-        {{- $labels | nindent 8 }}
-        # Cozystack's network policies keep other pods of a tenant from the API server.
-        policy.cozystack.io/allow-to-apiserver: "true"
+    metadata: {{- include "cairn.podMetadata" $component | nindent 6 }}
     spec:
       {{- include "cairn.provisionerPod" $component | nindent 6 }}
       containers:
@@ -38,16 +34,16 @@ spec:
             - {name: CAIRN_LOG_FORMAT, value: json}
           {{- include "cairn.provisionerPorts" . | nindent 10 }}
           resources: {{- toYaml ($cosi.resources | default dict) | nindent 12 }}
-          securityContext: {{- include "cairn.containerSecurity" . | nindent 12 }}
+          securityContext: {{- include "cairn.containerSecurity" $component | nindent 12 }}
           volumeMounts:
             - {name: socket, mountPath: /var/lib/cosi}
             {{- include "cairn.provisionerMounts" . | nindent 12 }}
         - name: sidecar
-          image: {{ $cosi.sidecarImage }}
+          image: {{ include "cairn.imageReference" (dict "root" . "image" $cosi.sidecarImage) }}
           env:
             - {name: POD_NAMESPACE, value: {{ quote .Release.Namespace }}}
           resources: {{- toYaml ($cosi.resources | default dict) | nindent 12 }}
-          securityContext: {{- include "cairn.containerSecurity" . | nindent 12 }}
+          securityContext: {{- include "cairn.containerSecurity" $component | nindent 12 }}
           volumeMounts:
             - {name: socket, mountPath: /var/lib/cosi}
       volumes:
@@ -59,14 +55,14 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 ---
 # The sidecar's leader election, and the driver's Secrets.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 rules:
   - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [get, create, update]}
   - {apiGroups: [""], resources: [secrets], verbs: [list]}
@@ -75,7 +71,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: {{ .Release.Namespace }}-{{ $name }}
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 rules:
   - {apiGroups: [objectstorage.k8s.io], resources: [buckets, bucketclaims, bucketaccesses], verbs: [get, list, watch, update]}
   - {apiGroups: [objectstorage.k8s.io], resources: [buckets/status, bucketclaims/status, bucketaccesses/status], verbs: [update]}
@@ -90,7 +86,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: {{ $kind }}Binding
 metadata:
   name: {{ $role }}
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: {{ $kind }}, name: {{ $role }}}
 subjects: {{- toYaml $subjects | nindent 2 }}
 {{- end }}
@@ -101,7 +97,7 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
   name: {{ $cosi.driverName | quote }}
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 spec:
   matchConstraints:
     resourceRules:
@@ -130,7 +126,7 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
   name: {{ $cosi.driverName | quote }}
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 spec:
   policyName: {{ $cosi.driverName | quote }}
   validationActions: [Deny]
@@ -145,7 +141,7 @@ apiVersion: objectstorage.k8s.io/v1alpha1
 kind: BucketClass
 metadata:
   name: {{ print $class $suffix | quote }}
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 driverName: {{ $cosi.driverName | quote }}
 deletionPolicy: {{ ternary "Retain" "Delete" (eq $suffix "-lock") }}
 {{- with $parameters }}
@@ -158,7 +154,7 @@ apiVersion: objectstorage.k8s.io/v1alpha1
 kind: BucketAccessClass
 metadata:
   name: {{ print $class $suffix | quote }}
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 driverName: {{ $cosi.driverName | quote }}
 authenticationType: KEY
 parameters: {accessPolicy: {{ $policy }}}

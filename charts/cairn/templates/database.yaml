@@ -6,18 +6,15 @@ apiVersion: postgresql.cnpg.io/v1
 kind: Cluster
 metadata:
   name: {{ include "cairn.databaseName" . }}
-  labels: {{- include "cairn.labels" (dict "root" . "component" "catalog") | nindent 4 }}
-  annotations:
-    # It holds all object names, versions and access keys.
-    helm.sh/resource-policy: keep
-    cairn/archives: {{ include "cairn.checkedArchives" . | quote }}
+  # It holds all object names, versions and access keys.
+  {{- include "cairn.metadata" (dict "root" . "component" "catalog" "keep" true "annotations" (dict "cairn/archives" (include "cairn.checkedArchives" .))) | nindent 2 }}
 spec: {{- include "cairn.databaseSpec" . | nindent 2 }}
 ---
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "cairn.databaseName" . }}-instances
-  labels: {{- include "cairn.labels" (dict "root" . "component" "catalog") | nindent 4 }}
+  {{- include "cairn.metadata" (dict "root" . "component" "catalog") | nindent 2 }}
 spec:
   # Gateways find the primary themselves, and read from the standbys while there is none.
   clusterIP: None

@@ -1,11 +1,11 @@
 {{- if or (include "cairn.readsClusterKeys" .) (include "cairn.hasWitness" .) (.Values.vault | default dict).kubernetesRole }}
 {{- $name := printf "%s-gateway" (include "cairn.name" .) -}}
-{{- $labels := include "cairn.labels" (dict "root" . "component" "gateway") -}}
+{{- $metadata := include "cairn.metadata" (dict "root" . "component" "gateway") -}}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 {{- if include "cairn.hasWitness" . }}
 ---
 # The Cluster's status tells the gateways which instance is the primary.
@@ -13,7 +13,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 rules:
   - {apiGroups: [postgresql.cnpg.io], resources: [clusters], resourceNames: [{{ include "cairn.databaseName" . | quote }}], verbs: [get]}
   # The votes for an early failover. Gateways that do not vote must still see those of the others.
@@ -23,7 +23,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
 subjects:
   - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace | quote }}}
@@ -35,7 +35,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: {{ .Release.Namespace }}-{{ $name }}
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "system:service-account-issuer-discovery"}
 subjects:
   - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace | quote }}}

@@ -1,12 +1,12 @@
 {{- $name := include "cairn.name" . -}}
-{{- $labels := include "cairn.labels" (dict "root" . "component" "gateway") -}}
+{{- $metadata := include "cairn.metadata" (dict "root" . "component" "gateway") -}}
 {{- $selector := include "cairn.selector" (dict "root" . "component" "gateway") -}}
 {{- if eq .Values.mode "directories" -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+  {{- include "cairn.metadata" (dict "root" . "component" "gateway" "keepInArgoCD" true) | nindent 2 }}
 spec:
   # Only one gateway can open the three volumes.
   replicas: {{ min 1 .Values.gateway.replicas }}
@@ -34,7 +34,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ $name }}-{{ .name }}
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 spec:
   replicas: {{ $.Values.gateway.replicas }}
   # An upgrade rolls all three zones at once, so each starts a new gateway before it stops an old one.
@@ -50,65 +50,28 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 spec:
   maxUnavailable: 1
   selector:
     matchLabels: {{- $selector | nindent 6 }}
 {{- end }}
 ---
-apiVersion: v1
-kind: Service
-metadata:
-  name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
-  {{- with .Values.s3.service.annotations }}
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
-spec:
-  type: {{ .Values.s3.service.type }}
-  {{- if eq .Values.mode "directories" }}
-  # A full store is not ready, but its only pod must still serve reads and deletes.
-  publishNotReadyAddresses: true
-  {{- else if dig "preferSameZone" true .Values.s3.service }}
-  {{- include "cairn.preferSameZone" . | nindent 2 }}
-  {{- end }}
-  selector: {{- $selector | nindent 4 }}
-  ports:
-    - {name: s3, port: {{ ternary 443 80 (ne .Values.s3.tlsSecret "") }}, targetPort: s3}
+{{ include "cairn.s3Service" (dict "root" . "name" $name "targetPort" "s3" "key" "s3.service" "settings" .Values.s3.service) }}
 {{- if (.Values.s3.proxyProtocol).from }}
-{{- $type := .Values.s3.proxyProtocol.serviceType | default "ClusterIP" }}
+{{- $settings := set (deepCopy .Values.s3.proxyProtocol) "type" (.Values.s3.proxyProtocol.serviceType | default "ClusterIP") }}
+{{- /* Otherwise connections come from a node's address, which anything that reaches the node can use. */}}
+{{- if ne $settings.type "ClusterIP" }}{{ $settings = merge $settings (dict "externalTrafficPolicy" "Local") }}{{ end }}
 ---
 # A provider sends the PROXY protocol to every port of a Service, so this port has its own.
-apiVersion: v1
-kind: Service
-metadata:
-  name: {{ $name }}-proxy
-  labels: {{- $labels | nindent 4 }}
-  {{- with .Values.s3.proxyProtocol.annotations }}
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
-spec:
-  type: {{ $type }}
-  {{- if ne $type "ClusterIP" }}
-  # Otherwise connections come from a node's address, which anything that reaches the node can use.
-  externalTrafficPolicy: Local
-  {{- end }}
-  {{- if eq .Values.mode "directories" }}
-  publishNotReadyAddresses: true
-  {{- else if dig "preferSameZone" true .Values.s3.service }}
-  {{- include "cairn.preferSameZone" . | nindent 2 }}
-  {{- end }}
-  selector: {{- $selector | nindent 4 }}
-  ports:
-    - {name: s3, port: {{ ternary 443 80 (ne .Values.s3.tlsSecret "") }}, targetPort: proxy-protocol}
+{{ include "cairn.s3Service" (dict "root" . "name" (print $name "-proxy") "targetPort" "proxy-protocol" "key" "s3.proxyProtocol" "settings" $settings) }}
 {{- end }}
 ---
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}-admin
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 spec:
   {{- if eq .Values.mode "directories" }}
   publishNotReadyAddresses: true
@@ -124,9 +87,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}-metrics
-  labels:
-    {{- $labels | nindent 4 }}
-    cairn/metrics: "yes"
+  {{- include "cairn.metadata" (dict "root" . "component" "gateway" "labels" (dict "cairn/metrics" "yes")) | nindent 2 }}
 spec:
   clusterIP: None
   selector: {{- $selector | nindent 4 }}

@@ -4,7 +4,6 @@
 {{- if not .parentRefs }}{{ fail "httpRoute.parentRefs is empty: name a Gateway, such as [{name: public, namespace: gateways}]" }}{{ end -}}
 {{- $hosts := .hosts -}}
 {{- with $.Values.s3.websiteDomain }}{{ $hosts = append $hosts (printf "*.%s" .) | uniq }}{{ end -}}
-{{- $route := dict "root" $ "name" (include "cairn.name" $) "port" (ternary 443 80 (ne $.Values.s3.tlsSecret "")) "hosts" $hosts -}}
-{{ include "cairn.httpRoute" (merge $route (pick . "parentRefs" "annotations")) }}
+{{ include "cairn.httpRoute" (dict "root" $ "name" (include "cairn.name" $) "port" (include "cairn.s3Port" $) "hosts" $hosts "parentRefs" .parentRefs "settings" .) }}
 {{- end }}
 {{- end }}

@@ -1,6 +1,6 @@
 {{- if .Values.ingress.enabled }}
 {{- with .Values.ingress -}}
-{{- $port := ternary 443 80 (ne $.Values.s3.tlsSecret "") -}}
+{{- $port := include "cairn.s3Port" $ -}}
 {{- $hosts := .hosts -}}
 {{- $tls := list -}}
 {{- with .tlsSecret }}{{ $tls = list (dict "secretName" . "hosts" $hosts) }}{{ end -}}
@@ -14,8 +14,7 @@ apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
   name: {{ include "cairn.name" $ }}
-  labels: {{- include "cairn.labels" (dict "root" $ "component" "gateway") | nindent 4 }}
-  annotations: {{- include "cairn.ingressAnnotations" (dict "root" $ "own" .annotations) | nindent 4 }}
+  {{- include "cairn.ingressMetadata" (dict "root" $ "settings" .) | nindent 2 }}
 spec:
   {{- with .className }}
   ingressClassName: {{ . }}

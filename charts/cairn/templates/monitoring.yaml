@@ -4,13 +4,11 @@ apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: {{ include "cairn.name" $ }}
-  labels:
-    {{- include "cairn.labels" (dict "root" $ "component" "metrics") | nindent 4 }}
-    {{- with .labels }}{{ toYaml . | nindent 4 }}{{ end }}
+  {{- include "cairn.metadata" (dict "root" $ "component" "metrics" "labels" .labels) | nindent 2 }}
 spec:
   selector:
     matchLabels:
-      app.kubernetes.io/instance: {{ $.Release.Name }}
+      app.kubernetes.io/instance: {{ quote $.Release.Name }}
       cairn/metrics: "yes"
   endpoints:
     - {port: metrics, interval: {{ .interval }}}
@@ -33,9 +31,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: {{ include "cairn.name" . }}
-  labels:
-    {{- include "cairn.labels" (dict "root" . "component" "metrics") | nindent 4 }}
-    {{- with .Values.metrics.prometheusRule.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+  {{- include "cairn.metadata" (dict "root" . "component" "metrics" "labels" .Values.metrics.prometheusRule.labels) | nindent 2 }}
 spec: {{- .Files.Get "files/alerts.yaml" | replace "job=\"cairn\"" $gateways | replace "job=\"cairn-operator\"" $operator | replace "job=\"cairn-cosi\"" $cosi | trim | nindent 2 }}
 {{- end }}
 {{- if and .Values.metrics.enabled (.Values.metrics.dashboard).enabled }}
@@ -44,11 +40,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ include "cairn.name" . }}-dashboard
-  labels:
-    {{- include "cairn.labels" (dict "root" . "component" "metrics") | nindent 4 }}
-    {{- range $name, $value := .Values.metrics.dashboard.labels | default (dict "grafana_dashboard" "1") }}
-    {{ $name | quote }}: {{ $value | quote }}
-    {{- end }}
+  {{- include "cairn.metadata" (dict "root" . "component" "metrics" "labels" (.Values.metrics.dashboard.labels | default (dict "grafana_dashboard" "1"))) | nindent 2 }}
 data:
   cairn.json: | {{- .Files.Get "files/dashboard.json" | trim | nindent 4 }}
 {{- end }}

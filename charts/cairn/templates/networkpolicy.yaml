@@ -8,7 +8,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: {{ $name }}
-  labels: {{- include "cairn.labels" (dict "root" $ "component" "gateway") | nindent 4 }}
+  {{- include "cairn.metadata" (dict "root" $ "component" "gateway") | nindent 2 }}
 spec:
   podSelector:
     matchLabels: {{- $gateway | nindent 6 }}
@@ -43,7 +43,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: {{ $name }}-{{ $component }}
-  labels: {{- include "cairn.labels" (dict "root" $ "component" $component) | nindent 4 }}
+  {{- include "cairn.metadata" (dict "root" $ "component" $component) | nindent 2 }}
 spec:
   podSelector:
     matchLabels: {{- include "cairn.selector" (dict "root" $ "component" $component) | nindent 6 }}
@@ -59,7 +59,8 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: {{ $name }}-seaweedfs
-  labels: {{- include "cairn.labels" (dict "root" $ "component" "seaweedfs") | nindent 4 }}
+  # It must last as long as the StatefulSets.
+  {{- include "cairn.metadata" (dict "root" $ "component" "seaweedfs" "keepInArgoCD" true) | nindent 2 }}
 spec:
   podSelector:
     matchLabels: {{- include "cairn.selector" (dict "root" $ "component" "seaweedfs") | nindent 6 }}

@@ -1,34 +1,30 @@
 {{- if .Values.operator.enabled }}
 {{- $name := printf "%s-operator" (include "cairn.name" .) -}}
-{{- $component := dict "root" . "component" "operator" "settings" .Values.operator -}}
-{{- $labels := include "cairn.labels" $component -}}
+{{- $component := dict "root" . "component" "operator" "usesApi" true -}}
+{{- $metadata := include "cairn.metadata" $component -}}
 {{- $selector := include "cairn.selector" $component -}}
+{{- $spread := list -}}
+{{- range list "topology.kubernetes.io/zone" "kubernetes.io/hostname" -}}
+  {{- $constraint := dict "maxSkew" 1 "topologyKey" . "whenUnsatisfiable" "ScheduleAnyway" "labelSelector" (dict "matchLabels" (fromYaml $selector)) -}}
+  {{- /* Old pods do not count during an upgrade, or all new ones could start in one zone. */ -}}
+  {{- $spread = append $spread (set $constraint "matchLabelKeys" (list "pod-template-hash")) -}}
+{{- end -}}
+{{- $_ := set $component "spread" $spread -}}
 {{- with .Values -}}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 spec:
   # The replica that holds the Lease reconciles. The others stand by.
   replicas: {{ .operator.replicas }}
   selector:
     matchLabels: {{- $selector | nindent 6 }}
   template:
-    metadata:
-      labels: {{- $labels | nindent 8 }}
+    metadata: {{- include "cairn.podMetadata" $component | nindent 6 }}
     spec:
       {{- include "cairn.provisionerPod" $component | nindent 6 }}
-      topologySpreadConstraints:
-        {{- range list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
-        - maxSkew: 1
-          topologyKey: {{ . }}
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels: {{- $selector | nindent 14 }}
-          # Old pods do not count during an upgrade, or all new ones could start in one zone.
-          matchLabelKeys: [pod-template-hash]
-        {{- end }}
       containers:
         - name: operator
           image: {{ include "cairn.image" $ }}
@@ -59,7 +55,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
           {{- include "cairn.provisionerPorts" $ | nindent 10 }}
           resources: {{- toYaml .operator.resources | nindent 12 }}
-          securityContext: {{- include "cairn.containerSecurity" $ | nindent 12 }}
+          securityContext: {{- include "cairn.containerSecurity" $component | nindent 12 }}
           volumeMounts: {{- include "cairn.provisionerMounts" $ | nindent 12 }}
       volumes: {{- include "cairn.provisionerVolumes" $ | nindent 8 }}
 ---
@@ -67,7 +63,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 spec:
   maxUnavailable: 1
   selector:

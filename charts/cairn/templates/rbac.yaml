@@ -1,20 +1,20 @@
 {{- if .Values.operator.enabled }}
 {{- $name := printf "%s-operator" (include "cairn.name" .) -}}
-{{- $labels := include "cairn.labels" (dict "root" . "component" "operator") -}}
+{{- $metadata := include "cairn.metadata" (dict "root" . "component" "operator") -}}
 {{- $group := .Values.operator.apiGroup -}}
 {{- $subjects := list (dict "kind" "ServiceAccount" "name" $name "namespace" .Release.Namespace) -}}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 ---
 # Leader election and cleanup records, in the release namespace.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 rules:
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [{{ $name }}], verbs: [get, update]}
   # RBAC cannot restrict create by resource name.
@@ -35,7 +35,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
 subjects: {{- toYaml $subjects | nindent 2 }}
 ---
@@ -44,7 +44,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: {{ .Release.Namespace }}-{{ $name }}
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 rules:
   - {apiGroups: [{{ $group }}], resources: [buckets], verbs: [get, list, watch, patch]}
   - {apiGroups: [{{ $group }}], resources: [buckets/status], verbs: [get, patch]}
@@ -65,7 +65,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: {{ .Release.Namespace }}-{{ $name }}
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ .Release.Namespace }}-{{ $name }}}
 subjects: {{- toYaml $subjects | nindent 2 }}
 {{- range uniq .Values.operator.watchNamespaces }}
@@ -75,7 +75,7 @@ kind: Role
 metadata:
   name: {{ $.Release.Namespace }}-{{ $name }}
   namespace: {{ . | quote }}
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 rules:
   {{- include "cairn.watchedRules" $ | nindent 2 }}
 ---
@@ -84,7 +84,7 @@ kind: RoleBinding
 metadata:
   name: {{ $.Release.Namespace }}-{{ $name }}
   namespace: {{ . | quote }}
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $.Release.Namespace }}-{{ $name }}}
 subjects: {{- toYaml $subjects | nindent 2 }}
 {{- end }}
@@ -95,9 +95,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: {{ $.Release.Namespace }}-{{ include "cairn.name" $ }}-buckets-{{ $role }}
-  labels:
-    {{- $labels | nindent 4 }}
-    rbac.authorization.k8s.io/aggregate-to-{{ $role }}: "true"
+  {{- include "cairn.metadata" (dict "root" $ "component" "operator" "labels" (dict (print "rbac.authorization.k8s.io/aggregate-to-" $role) "true")) | nindent 2 }}
 rules:
   - {apiGroups: [{{ $group }}], resources: [buckets], verbs: {{ toJson $verbs }}}
 {{- end }}

@@ -7,9 +7,8 @@
 {{- $zone := . }}
 {{- $prefix := printf "%s-%s" (include "cairn.name" $root) .name }}
 {{- if gt (len (printf "%s-volume" $prefix)) 52 }}{{ fail (printf "the StatefulSet name %s-volume is longer than 52 characters. Shorten the release name or the zone name" $prefix) }}{{ end }}
-{{- $component := include "cairn.selector" (dict "root" $root "component" "seaweedfs") }}
 {{- $selector := printf "%s\ncairn/zone: %q" (include "cairn.selector" (dict "root" $root "component" "seaweedfs")) .name }}
-{{- $labels := printf "%s\ncairn/zone: %q" (include "cairn.labels" (dict "root" $root "component" "seaweedfs")) .name }}
+{{- $zoneLabel := dict "cairn/zone" .name }}
 {{- /* Each zone is an independent SeaweedFS cluster. */ -}}
 {{- range $role := list "master" "volume" }}
 {{- $name := printf "%s-%s" $prefix $role }}
@@ -20,12 +19,14 @@
 {{- end }}
 {{- $domain := printf "%s.%s.svc" $name $root.Release.Namespace }}
 {{- $master := include "cairn.masters" (dict "root" $root "zone" $zone) | fromJsonArray | first }}
+{{- $pod := dict "root" $root "component" "seaweedfs" "zone" $zone "labels" (merge (dict "cairn/role" $role) $zoneLabel) }}
+{{- $_ := set $pod "antiAffinity" (include "cairn.seaweedfsAntiAffinity" $pod | fromYaml) }}
 ---
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+  {{- include "cairn.metadata" (dict "root" $root "component" "seaweedfs" "labels" $zoneLabel) | nindent 2 }}
 spec:
   clusterIP: None
   # Pods must resolve each other before they are ready, and gateways must reach a zone that is only partly ready.
@@ -42,7 +43,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
-  labels: {{- $labels | nindent 4 }}
+  {{- include "cairn.metadata" (dict "root" $root "component" "seaweedfs" "labels" $zoneLabel "keepInArgoCD" true) | nindent 2 }}
 spec:
   replicas: {{ $replicas }}
   # A rolling update would restart all three zones at once. The administrator deletes the pods one zone at a time.
@@ -54,49 +55,15 @@ spec:
       {{- $selector | nindent 6 }}
       cairn/role: {{ $role }}
   template:
-    metadata:
-      labels:
-        {{- $selector | nindent 8 }}
-        cairn/role: {{ $role }}
+    metadata: {{- include "cairn.podMetadata" $pod | nindent 6 }}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       terminationGracePeriodSeconds: 60
-      securityContext: {{- include "cairn.chunkPodSecurity" $root | nindent 8 }}
-      {{- $nodes := $weed.nodeSelector }}
-      {{- with $zone.topologyZone }}{{ $nodes = merge (dict "topology.kubernetes.io/zone" .) $nodes }}{{ end }}
-      {{- with $nodes }}
-      nodeSelector: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with $weed.tolerations }}
-      tolerations: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with $weed.priorityClassName }}
-      priorityClassName: {{ . }}
-      {{- end }}
-      affinity:
-        podAntiAffinity:
-          # Losing one node must not take out two zones.
-          {{- $isRequired := eq (include "cairn.antiAffinity" $root) "required" }}
-          {{- $otherZones := list (dict "key" "cairn/zone" "operator" "NotIn" "values" (list $zone.name)) }}
-          {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (fromYaml $component) "matchExpressions" $otherZones) }}
-          {{- if $isRequired }}
-          requiredDuringSchedulingIgnoredDuringExecution: [{{ toJson $term }}]
-          {{- end }}
-          preferredDuringSchedulingIgnoredDuringExecution:
-            {{- if not $isRequired }}
-            - {weight: 100, podAffinityTerm: {{ toJson $term }}}
-            {{- end }}
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels:
-                    {{- $selector | nindent 20 }}
-                    cairn/role: {{ $role }}
+      {{- include "cairn.podSpec" $pod | nindent 6 }}
       containers:
         - name: {{ $role }}
-          image: {{ $weed.image }}
+          image: {{ include "cairn.imageReference" (dict "root" $root "image" $weed.image) }}
           {{- if eq $role "master" }}
           command: [weed]
           {{- else }}
@@ -154,7 +121,7 @@ spec:
             # 15 s of successes: a gateway's circuit breaker retries an offline zone after at most 10 s.
             successThreshold: 6
           resources: {{- toYaml $weed.resources | nindent 12 }}
-          securityContext: {{- include "cairn.containerSecurity" $root | nindent 12 }}
+          securityContext: {{- include "cairn.containerSecurity" $pod | nindent 12 }}
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: temporary, mountPath: /tmp}
@@ -180,7 +147,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ include "cairn.name" . }}-seaweedfs
-  labels: {{- include "cairn.labels" (dict "root" . "component" "seaweedfs") | nindent 4 }}
+  {{- include "cairn.metadata" (dict "root" . "component" "seaweedfs") | nindent 2 }}
 spec:
   # One budget covers all zones, so evictions disrupt one zone at a time.
   maxUnavailable: 1
@@ -190,4 +157,24 @@ spec:
   selector:
     matchLabels: {{- include "cairn.selector" (dict "root" . "component" "seaweedfs") | nindent 6 }}
 {{- end }}
+{{- end }}
+
+{{- /* Losing one node must not take out two zones. Takes `root`, `component`, and the pod's `zone` and `labels`. */}}
+{{- define "cairn.seaweedfsAntiAffinity" -}}
+{{- $all := include "cairn.selector" . | fromYaml }}
+{{- $isRequired := eq (include "cairn.antiAffinity" .root) "required" }}
+{{- $otherZones := list (dict "key" "cairn/zone" "operator" "NotIn" "values" (list .zone.name)) }}
+{{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" $all "matchExpressions" $otherZones) }}
+{{- if $isRequired }}
+requiredDuringSchedulingIgnoredDuringExecution: [{{ toJson $term }}]
+{{- end }}
+preferredDuringSchedulingIgnoredDuringExecution:
+  {{- if not $isRequired }}
+  - {weight: 100, podAffinityTerm: {{ toJson $term }}}
+  {{- end }}
+  - weight: 100
+    podAffinityTerm:
+      topologyKey: kubernetes.io/hostname
+      labelSelector:
+        matchLabels: {{ merge dict $all .labels | toJson }}
 {{- end }}

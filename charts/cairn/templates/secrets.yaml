@@ -1,6 +1,6 @@
 {{- /* The admin token, the root key and the admin certificate. Each is generated once and kept across upgrades. */ -}}
 {{- $name := include "cairn.name" . -}}
-{{- $labels := include "cairn.labels" (dict "root" . "component" "admin") -}}
+{{- $metadata := include "cairn.metadata" (dict "root" . "component" "admin") -}}
 {{- if not .Values.admin.tokenSecret }}
 {{- $secret := include "cairn.tokenSecret" . -}}
 {{- $found := (lookup "v1" "Secret" .Release.Namespace $secret).data | default dict -}}
@@ -8,7 +8,7 @@ apiVersion: v1
 kind: Secret
 metadata:
   name: {{ $secret }}
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 type: Opaque
 data:
   tokens: {{ get $found "tokens" | default (randBytes 32 | b64dec | printf "%x" | printf "operator %s\n" | b64enc) }}
@@ -22,10 +22,8 @@ apiVersion: v1
 kind: Secret
 metadata:
   name: {{ $secret }}
-  labels: {{- $labels | nindent 4 }}
-  annotations:
-    # The store outlives the release, and so must its key.
-    helm.sh/resource-policy: keep
+  # The store outlives the release, and so must its key.
+  {{- include "cairn.metadata" (dict "root" $ "component" "admin" "keep" true) | nindent 2 }}
 type: Opaque
 data:
   accessKeyID: {{ get $found "accessKeyID" | default (randAlphaNum 20 | upper | b64enc) }}
@@ -39,7 +37,7 @@ apiVersion: v1
 kind: Secret
 metadata:
   name: {{ $secret }}
-  labels: {{- $labels | nindent 4 }}
+  {{- $metadata | nindent 2 }}
 type: kubernetes.io/tls
 data:
   {{- if get $found "tls.key" }}

@@ -6,7 +6,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ include "cairn.name" . }}-sso-roles
-  labels: {{- include "cairn.labels" (dict "root" . "component" "gateway") | nindent 4 }}
+  {{- include "cairn.metadata" (dict "root" . "component" "gateway") | nindent 2 }}
 data:
   roles: {{ join "\n" .Values.console.sso.roles | quote }}
 {{- end }}

@@ -60,6 +60,27 @@
   {{- end }}
 {{- end }}
 
+{{- /* An upgrade only warns, because a refusal would not close the port. */}}
+{{- if and .Release.IsInstall (include "cairn.hasOpenSeaweedfs" .) }}
+  {{- fail (printf "the namespace %s belongs to a Cozystack tenant, whose network policies admit other pods to SeaweedFS. SeaweedFS does not authenticate them, so they could delete every object. Install Cairn in a namespace of its own. See docs/how-to/kubernetes-platforms.md#cozystack" .Release.Namespace) }}
+{{- end }}
+
+{{- $labelled := list "commonLabels" "podLabels" }}
+{{- range list "gateway" "operator" "cosi" "clusters.seaweedfs" "clusters.cloudNativePG" "clusters.cloudNativePG.backup" }}
+  {{- $labelled = append $labelled (print . ".podLabels") }}
+{{- end }}
+{{- range list "s3.service" "s3.proxyProtocol" "httpRoute" "ingress" "console.httpRoute" "console.ingress" }}
+  {{- $labelled = append $labelled (print . ".labels") }}
+{{- end }}
+{{- range $labelled }}
+  {{- $value := $.Values }}
+  {{- range splitList "." . }}{{ $value = index $value . | default dict }}{{ end }}
+  {{- include "cairn.checkLabels" (dict "key" . "labels" $value) }}
+{{- end }}
+{{- range keys (pick (.Values.commonAnnotations | default dict) "helm.sh/hook" "argocd.argoproj.io/hook") }}
+  {{- fail (printf "commonAnnotations: %s would make every resource a hook, which each upgrade deletes. Remove it" .) }}
+{{- end }}
+
 {{- if and .Values.ingress.enabled (not .Values.ingress.hosts) }}
   {{- fail "ingress.hosts is empty: list the host names that S3 clients use" }}
 {{- end }}

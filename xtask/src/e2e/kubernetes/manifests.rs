@@ -435,6 +435,8 @@ fn is_documented(path: &str, schema: &Value, page: &str) -> anyhow::Result<()> {
     let (prefix, fields) = match (schema["properties"].as_object(), schema["items"]["properties"].as_object()) {
         (Some(fields), _) => (format!("{path}."), fields),
         (_, Some(fields)) => (format!("{path}[]."), fields),
+        // The page describes the value that this one refers to.
+        _ if schema["$ref"].is_string() => return Ok(()),
         _ => {
             let description = schema["description"].as_str().with_context(|| format!("{path} has no description"))?;
             let row = page.lines().find(|line| line.starts_with(&format!("| `{path}` |")));
