@@ -4,7 +4,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
 use super::super::Suite;
-use super::super::release::upgrade::{PREVIOUS, RELEASES, Release};
+use super::super::release::upgrade::{RELEASES, Release};
 use super::fixture::{Fixture, page};
 use super::manifests::{Manifests, POSTGRESQL_IMAGE, expect};
 use crate::pages::Kind;
@@ -13,11 +13,6 @@ const NAMESPACE: &str = "upgraded";
 /// The variables of `docs/how-to/restore-on-kubernetes.md`.
 const VARIABLES: &str =
     "RELEASE=clusters NAMESPACE=upgraded CHART=chart OLD=clusters-cairn-catalog NEW=catalog-2 TIME=2026-05-04T13:30:00Z";
-
-/// Upgrades the latest released chart.
-pub fn from_latest(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    check_later(fixture, suite, &PREVIOUS)
-}
 
 fn check_later(fixture: &Fixture, suite: &mut Suite<'_, '_>, Release { version, .. }: &Release) -> anyhow::Result<()> {
     suite
