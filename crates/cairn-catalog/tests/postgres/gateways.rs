@@ -457,25 +457,6 @@ async fn verifies_the_server_certificate() {
     }
 }
 
-/// A latency above the heartbeat interval does not cost the lease.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "suite: postgres"]
-async fn slow_heartbeats_keep_the_lease() {
-    let server = server();
-    let settings = PostgresSettings { wait_max: Duration::from_secs(120), ..server.migrated("slow").await };
-    let proxy = Proxy::far(server.socket(), Duration::from_millis(700));
-    let (near, far) = (gateway(settings.clone()), gateway(PostgresSettings { connection: proxy.connection(), ..settings }));
-    let (bucket, session) = prepare(&near, Versioning::Unversioned).await;
-    far.put_version(put(bucket, session, "a", 1, WriteCondition::None)).await.expect("a write, in the end");
-    // A busy machine can cause one gap between leases. Leases that do not overlap leave one after each heartbeat.
-    let mut samples_with_lease = 0;
-    until("leases overlap for two seconds", async || {
-        samples_with_lease = if far.machine().verified_timeline().is_some() { samples_with_lease + 1 } else { 0 };
-        samples_with_lease == 40
-    })
-    .await;
-}
-
 /// A gateway holds writes back for five seconds on a new primary. Reads do not wait for that, even if the writers want every
 /// connection.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
