@@ -44,6 +44,8 @@ pub enum Recipe {
     Python { packages: &'static [&'static str], program: &'static str },
     /// Prebuilt conda-forge packages (`name==version`) in their own environment. Needs micromamba.
     Conda { packages: &'static [&'static str], program: &'static str },
+    /// Python packages in an environment from conda-forge, for a tool that needs a certain version of Python.
+    CondaPython { conda: &'static [&'static str], packages: &'static [&'static str], program: &'static str },
     /// The `packages` that a Go project imports, compiled at the versions of its `go.mod` and `go.sum`.
     GoModules { project: &'static str, packages: &'static [&'static str] },
     /// A Go project, built as `program`. `others` are programs among its dependencies, which keep their package names.
@@ -85,7 +87,9 @@ impl Tool {
         let directory = self.directory(tools);
         match *self.chosen() {
             Recipe::Cargo { package: program, .. } | Recipe::GoProgram { program, .. } => tools.join("bin").join(program),
-            Recipe::Python { program, .. } | Recipe::Conda { program, .. } => directory.join("bin").join(program),
+            Recipe::Python { program, .. } | Recipe::Conda { program, .. } | Recipe::CondaPython { program, .. } => {
+                directory.join("bin").join(program)
+            }
             Recipe::Debian { program, .. } | Recipe::Namespaces { program, .. } => PathBuf::from(program),
             Recipe::DebianFiles { program, .. } | Recipe::GoBuild { program, .. } => directory.join(program),
             Recipe::GoModules { .. } => directory.join("go.mod"),
@@ -122,7 +126,7 @@ impl Tool {
         let kind = match self.chosen() {
             Recipe::Cargo { .. } => "build",
             Recipe::Python { .. } => "python",
-            Recipe::Conda { .. } | Recipe::DebianOrConda { .. } => "conda",
+            Recipe::Conda { .. } | Recipe::CondaPython { .. } | Recipe::DebianOrConda { .. } => "conda",
             Recipe::GoModules { .. } | Recipe::GoProgram { .. } | Recipe::GoBuild { .. } => "go",
             Recipe::GoFiles { .. } | Recipe::Chromium => "files",
             Recipe::Maven { .. } => "maven",
@@ -163,7 +167,7 @@ impl Tool {
             _ if self.is_installed(workspace) => 0,
             Recipe::Cargo { .. } | Recipe::GoBuild { .. } | Recipe::GoProgram { .. } => 900,
             Recipe::GoModules { .. } => 240,
-            Recipe::Python { .. } | Recipe::Conda { .. } | Recipe::Maven { .. } => 30,
+            Recipe::Python { .. } | Recipe::Conda { .. } | Recipe::CondaPython { .. } | Recipe::Maven { .. } => 30,
             _ => 10,
         }
     }
@@ -189,6 +193,10 @@ impl Tool {
             Recipe::Cargo { package, version } => recipes::cargo(context, &directory, package, version)?,
             Recipe::Python { packages, .. } => recipes::python(context, &directory, packages)?,
             Recipe::Conda { packages, .. } => recipes::conda(context, &directory, packages)?,
+            Recipe::CondaPython { conda, packages, .. } => {
+                recipes::conda(context, &directory, conda)?;
+                recipes::pip(context, &directory, packages)?;
+            }
             Recipe::Debian { packages, .. } => recipes::debian(context, packages)?,
             Recipe::DebianFiles { package, .. } => recipes::debian_files(context, &directory, package)?,
             Recipe::Namespaces { packages, .. } => {

@@ -30,6 +30,11 @@ pub fn python(context: &mut Context<'_>, environment: &Path, packages: &[&str]) 
     let mut create = Command::new("python3");
     create.args(["-m", "venv", "--clear"]).arg(environment);
     context.run(&mut create)?;
+    pip(context, environment, packages)
+}
+
+/// Adds Python packages to an environment.
+pub fn pip(context: &mut Context<'_>, environment: &Path, packages: &[&str]) -> anyhow::Result<()> {
     let mut install = Command::new(environment.join("bin").join("python"));
     install.args(["-m", "pip", "install", "--disable-pip-version-check", "--no-input", "--progress-bar=off"]).args(packages);
     context.run(&mut install)

@@ -91,6 +91,16 @@ pub const BARMAN: Tool = Tool {
     recipe: Recipe::Python { packages: &["barman[cloud]==3.19.1", "boto3==1.44.5"], program: "barman-cloud-backup" },
 };
 
+/// Barman and Python at the versions of the Barman Cloud plugin's sidecar image.
+pub const SIDECAR_BARMAN: Tool = Tool {
+    name: "sidecar-barman",
+    recipe: Recipe::CondaPython {
+        conda: &["python==3.13.16", "psycopg2==2.9.11", "pip"],
+        packages: &["barman[cloud]==3.20.1", "boto3==1.44.5"],
+        program: "barman-cloud-backup",
+    },
+};
+
 /// The MariaDB server and its clients, without the system service.
 pub const MARIADB: Tool = Tool {
     name: "mariadb",
