@@ -17,11 +17,14 @@ mod guide;
 mod identity;
 mod load;
 mod manifests;
+mod platforms;
 mod probes;
 mod s3;
 mod status;
 mod upgrade;
 mod velero;
+
+use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
@@ -30,9 +33,11 @@ use self::fixture::Fixture;
 use super::service::Scheme;
 use super::{Selected, Suite, with_schemes, with_service};
 use crate::provision::{self, AWS_CLI_1, COSI_CRDS, CURL, ETCD, HELM, KUBERNETES, Tool};
-use crate::pytest::ONLY;
+use crate::pytest::{ONLY, Selection};
 use crate::steps::Context;
 
+/// The tools of [`render`].
+pub const RENDER_TOOLS: &[&Tool] = &[&HELM, &provision::PYYAML];
 /// The tools of [`load`].
 pub const LOAD_TOOLS: &[&Tool] = &[&ETCD, &KUBERNETES, &HELM, &CURL];
 /// The tools of [`access`].
@@ -102,11 +107,20 @@ pub fn chart(context: &mut Context<'_>) -> anyhow::Result<()> {
     with_cluster(context, |fixture, suite| {
         suite.check("the commands in the Kubernetes pages work", |suite| guide::scenario(fixture, suite))?;
         manifests::scenarios(fixture, suite)?;
+        platforms::scenarios(fixture, suite)?;
         backup::scenarios(fixture, suite)?;
         suite
             .check("SeaweedFS pods are ready only while their zone can serve", |suite| probes::follow_the_zone(fixture, suite))?;
         upgrade::scenarios(fixture, suite)
     })
+}
+
+/// Runs the tests with these pytest markers that render the chart without a cluster.
+pub fn render(context: &mut Context<'_>, markers: &str) -> anyhow::Result<()> {
+    let tools = context.workspace.tools();
+    let mut python = Command::new(provision::PYYAML.program(&tools));
+    python.env("CAIRN_TEST_HELM", HELM.program(&tools));
+    Selection { markers, ..Selection::of(&["chart"]) }.run(context, &mut python)
 }
 
 /// Runs the Velero scenarios.

@@ -21,6 +21,10 @@ pub const BOTO3: Tool = Tool {
     recipe: Recipe::Python { packages: &["boto3[crt]==1.44.5", PYTEST, PYTEST_XDIST, PYTEST_TIMEOUT], program: "python" },
 };
 
+/// pytest with a YAML parser, for the chart's manifests.
+pub const PYYAML: Tool =
+    Tool { name: "pyyaml", recipe: Recipe::Python { packages: &["pyyaml==6.0.5", PYTEST, PYTEST_TIMEOUT], program: "python" } };
+
 /// Node, with `npm` in the same directory.
 pub const NODE: Tool = Tool { name: "node", recipe: Recipe::Conda { packages: &["nodejs==22.22.3"], program: "node" } };
 

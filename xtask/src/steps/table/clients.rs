@@ -77,6 +77,29 @@ pub const STEPS: &[Step] = &[
         ..EXTENDED
     },
     Step {
+        name: "chart",
+        what: "the chart's manifests let no GitOps tool delete data that Helm would keep",
+        needs: e2e::kubernetes::RENDER_TOOLS,
+        needs_build: false,
+        seconds: 2,
+        cpu_seconds: 2,
+        minutes_max: 5,
+        run: |context| e2e::kubernetes::render(context, "not extended"),
+        ..SUITE
+    },
+    Step {
+        name: "chart-values",
+        what: "the chart's common values reach every workload, and the values of every release still render",
+        paths: &["charts/", "crates/cairn-operator/fixtures/", "tests/chart/", "docs/how-to/kubernetes-platforms.md"],
+        needs: e2e::kubernetes::RENDER_TOOLS,
+        needs_build: false,
+        seconds: 35,
+        cpu_seconds: 30,
+        minutes_max: 10,
+        run: |context| e2e::kubernetes::render(context, "extended"),
+        ..EXTENDED
+    },
+    Step {
         name: "e2e-kubernetes",
         what: "a real Kubernetes API server accepts the chart and its upgrades, and the commands of the docs work",
         paths: &[
