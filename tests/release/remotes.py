@@ -12,6 +12,8 @@ OUTSIDE = "outside"
 # The remotes of format 4.
 PICKY = "picky"
 TAGLESS = "tagless"
+# The remote of format 5.
+ONWARD = "onward"
 WEBHOOK_PORT = int(os.environ["CAIRN_TEST_WEBHOOK_PORT"])
 PICKY_URL = f"http://127.0.0.1:{WEBHOOK_PORT}/{PICKY}"
 
@@ -49,6 +51,9 @@ def queue(bucket: str) -> Any:
 if __name__ == "__main__":
     define_s3_remote(replace=True)
     define_webhook(replace=True)
-    if any(remote["name"] == TAGLESS for remote in admin("GET", "/v1/remotes")["items"]):
+    names = {remote["name"] for remote in admin("GET", "/v1/remotes")["items"]}
+    if TAGLESS in names:
         move_s3_remote(TAGLESS)
         admin("POST", f"/v1/remotes/{PICKY}", {"webhook": PICKY_URL})
+    if ONWARD in names:
+        move_s3_remote(ONWARD)

@@ -71,12 +71,16 @@ FORMAT_4_ROUTES = (
     *(f"/v1/{kind}?tenant={tenant}" for tenant in SUSPENDED_TENANTS for kind in ("accounts", "buckets", "keys")),
     *(f"/v1/tenants/{tenant}/limits" for tenant in (*SUSPENDED_TENANTS, "leaving", "limited")),
 )
+HAS_FORMAT_5 = admin_request("GET", "/v1/buckets/relayed")[0] == 200
+FORMAT_5_ROUTES = ("/v1/buckets?tenant=damaged", "/v1/iam/users?tenant=bound", "/v1/losses")
 # Fields that change without a request: with the time, with a scan, or with an attempt to reach a remote.
 VOLATILE_FIELDS = {"/v1/queues": ("error", "lagSeconds", "position"), "/v1/storage-classes": ("usage",)}
 if HAS_FORMAT_3:
     TENANT_KEYS["outside"] = "outside"
 if HAS_FORMAT_4:
     TENANT_KEYS |= {tenant: tenant for tenant in ("leaving", "limited", "staff")}
+if HAS_FORMAT_5:
+    TENANT_KEYS["bound"] = "bound"
 ATTRIBUTES = ["Checksum", "ETag", "ObjectParts", "ObjectSize", "StorageClass"]
 # A gateway forecasts the date of a deadline in catalog time from the latest commit, so the date is late by that commit's age.
 FORECAST_ERROR = timedelta(minutes=1)
@@ -143,6 +147,14 @@ def read_entities() -> Iterator[tuple[str, Any]]:
         yield f"{entry['PolicyName']} get_policy", call(iam, "get_policy", PolicyArn=entry["Arn"])
 
 
+def read_audit_trail() -> Iterator[tuple[str, Any]]:
+    """Leaves out the log objects, which these requests add to, and the history's coverage, which changes with time."""
+    for bucket in ("data", "gone", "simple"):
+        yield f"audited/{bucket} history", admin("GET", f"/v1/buckets/{bucket}/history?tenant=audited")["items"]
+    for entry in s3("audited").list_buckets()["Buckets"]:
+        yield f"audited/{entry['Name']} get_bucket_logging", call(s3("audited"), "get_bucket_logging", Bucket=entry["Name"])
+
+
 def read_store() -> Iterator[tuple[str, Any]]:
     status = admin("GET", "/v1/zones")
     # A zone that could not be opened would be rebuilt from the others under a new incarnation.
@@ -152,6 +164,9 @@ def read_store() -> Iterator[tuple[str, Any]]:
     if HAS_FORMAT_4:
         routes += FORMAT_4_ROUTES
         yield from read_entities()
+    if HAS_FORMAT_5:
+        routes += FORMAT_5_ROUTES
+        yield from read_audit_trail()
     for route in ["/v1/tenants", "/v1/trash", *routes]:
         page = admin("GET", route)
         if route.endswith("/rejected"):

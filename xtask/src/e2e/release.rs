@@ -72,6 +72,20 @@ impl Fixture {
             Mode::Clustered => 6,
         }
     }
+
+    /// The number of chunks that `contents_format_5.py` corrupts in all zones, and that a version needs.
+    fn lost_chunks(&self) -> u64 {
+        u64::from(self.format >= 5)
+    }
+
+    /// The keys of the versions whose loss it accepts.
+    fn lost_keys(&self) -> &'static [&'static str] {
+        match self.mode {
+            _ if self.format < 5 => &[],
+            Mode::Embedded => &["lost", "lost-inline"],
+            Mode::Clustered => &["lost"],
+        }
+    }
 }
 
 /// Opens the store of every released format in both deployment modes with the current binary.
@@ -115,7 +129,7 @@ fn check_store(checks: &mut Checks<'_, '_>, fixture: &Fixture, mode: Mode, direc
     checks.run("everything reads back as recorded", |context| {
         context.run(gateway.script(context, "snapshot.py").arg("verify").arg(&fixture.snapshot))
     })?;
-    checks.run("a full audit is clean", |_| gateway.audit(fixture.coded_chunks()))?;
+    checks.run("a full audit is clean", |_| gateway.audit(fixture))?;
     checks.use_store(&gateway)?;
     checks.run("the store has kept its format", |_| {
         let status = gateway.admin("upgrade status")?;
@@ -136,7 +150,7 @@ fn check_store(checks: &mut Checks<'_, '_>, fixture: &Fixture, mode: Mode, direc
     })?;
     checks.run_tests(&gateway, &fixture.tests().iter().map(String::as_str).collect::<Vec<_>>())?;
     checks.run("a full audit of the finalized store is clean", |_| {
-        gateway.audit(fixture.coded_chunks())?;
+        gateway.audit(fixture)?;
         gateway.stop()
     })?;
     let Some(usage) = &fixture.usage else { return Ok(()) };

@@ -79,7 +79,7 @@ fn move_store(checks: &mut Checks<'_, '_>, fixture: &Fixture, mode: Mode, direct
         lose(1, "gland", &fixture.snapshot)?;
         let gateway = store.serve(context, arm64)?;
         context.run(gateway.script(context, "snapshot.py").args(["verify", "expected.json"]))?;
-        gateway.audit(fixture.coded_chunks()).map(|()| gateway)
+        gateway.audit(fixture).map(|()| gateway)
     })?;
     checks.use_store(&gateway)?;
     checks.run("on ARM64, the new data reads back and is fully replicated", |context| {
@@ -91,7 +91,7 @@ fn move_store(checks: &mut Checks<'_, '_>, fixture: &Fixture, mode: Mode, direct
         lose(0, "geneva", &directory.join("changed.json"))?;
         let gateway = store.serve(context, &native)?;
         context.run(gateway.script(context, "snapshot.py").args(["verify", "expected.json"]))?;
-        gateway.audit(fixture.coded_chunks())?;
+        gateway.audit(fixture)?;
         gateway.stop()
     })
 }

@@ -47,6 +47,7 @@ fn write(context: &mut Context<'_>, binary: &Path, mode: Mode, fixture: &Fixture
     let directory = tempfile::Builder::new().prefix("cairn-fixture-").tempdir_in("/tmp")?.keep();
     context.say(&format!("The store and its logs are in {}", directory.display()))?;
     let mut store = Store::create(context, mode, &directory)?;
+    store.limit_history();
     if fixture.needs_admin_tokens() {
         store.accept_admin_tokens()?;
         store.accept_single_sign_on()?;
@@ -57,7 +58,7 @@ fn write(context: &mut Context<'_>, binary: &Path, mode: Mode, fixture: &Fixture
     gateway.stop()?;
     let gateway = store.serve(context, binary)?;
     fill(context, &gateway, fixture.format, "after-restart")?;
-    gateway.audit(fixture.coded_chunks())?;
+    gateway.audit(fixture)?;
     context.run(gateway.script(context, "snapshot.py").arg("record").arg(&fixture.snapshot))?;
     if let Some(usage) = &fixture.usage {
         context.run(gateway.script(context, "usage_history.py").arg("record").arg(usage))?;

@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
-use super::{python, script_path, wait_until};
+use super::{Fixture, python, script_path, wait_until};
 use crate::e2e::{ISSUER, ISSUER_KEYS, Keys, create_issuer_keys, wait_until_ready};
 use crate::ports;
 use crate::process::{self, Running, Streams};
@@ -76,14 +76,16 @@ impl Gateway {
         format!("127.0.0.1:{}", self.s3_port)
     }
 
+    fn admin_command(&self, arguments: &str) -> Command {
+        let mut command = Command::new(&self.binary);
+        command.env_clear().current_dir(&self.directory);
+        command.args(["admin", "--json", "--data", &self.data]).args(arguments.split(' '));
+        command
+    }
+
     /// Runs `cairn admin` with the space-separated `arguments` and returns its JSON output.
     pub fn admin(&self, arguments: &str) -> anyhow::Result<Value> {
-        let mut command = Command::new(&self.binary);
-        command
-            .env_clear()
-            .current_dir(&self.directory)
-            .args(["admin", "--json", "--data", &self.data])
-            .args(arguments.split(' '));
+        let mut command = self.admin_command(arguments);
         serde_json::from_str(&process::capture(&mut command)?).with_context(|| format!("cairn admin {arguments} printed no JSON"))
     }
 
@@ -124,13 +126,19 @@ impl Gateway {
         .with_context(|| status.to_string())
     }
 
-    /// Runs a full audit. Fails if a copy is orphaned, or unless each zone has three good shards of `coded_chunks` chunks and a
-    /// good copy of every other chunk.
-    pub fn audit(&self, coded_chunks: u64) -> anyhow::Result<()> {
+    /// Runs a full audit, which must find exactly the fixture's losses and no orphaned copy. Each zone must have three good shards
+    /// of each erasure-coded chunk, and a good copy of every other chunk that is not lost.
+    pub(super) fn audit(&self, fixture: &Fixture) -> anyhow::Result<()> {
         self.wait_until_healthy()?;
-        let audit = self.admin("audit --settle-seconds 1 --mebibytes-per-second 4096")?;
-        ensure!(audit["whole"] == true && audit["chunks"] != 0, "{audit}");
-        let good = audit["chunks"].as_u64().context("the audit has no chunks")? + 2 * coded_chunks;
+        let output = self.admin_command("audit --settle-seconds 1 --mebibytes-per-second 4096").output()?;
+        let audit: Value =
+            serde_json::from_slice(&output.stdout).with_context(|| format!("the audit has no result: {output:?}"))?;
+        let lost = fixture.lost_chunks();
+        ensure!(output.status.success() == (lost == 0) && audit["whole"] == (lost == 0), "{audit}");
+        ensure!(audit["state"] == "done" && audit["chunks"] != 0 && audit["chunksWithoutCopy"] == lost, "{audit}");
+        let damaged = audit["damagedObjects"].as_array().into_iter().flatten().filter_map(|object| object["key"].as_str());
+        ensure!(damaged.eq(fixture.lost_keys().iter().copied()), "{audit}");
+        let good = audit["chunks"].as_u64().context("the audit has no chunks")? + 2 * fixture.coded_chunks() - lost;
         for zone in audit["zones"].as_array().context("the audit has no zones")? {
             ensure!(zone["good"] == good && zone["replaced"] == 0 && zone["leftOver"] == 0, "{audit}");
         }

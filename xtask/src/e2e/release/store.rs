@@ -117,6 +117,11 @@ impl Store {
         Ok(Self { directory: directory.to_owned(), backends, gateways_started: 0, options })
     }
 
+    /// Gives the next gateways the smallest bucket history, so that a few deletions exceed it.
+    pub fn limit_history(&mut self) {
+        self.options.variables.push(("CAIRN_HISTORY_SIZE", "64KiB".to_owned()));
+    }
+
     /// Lets the next gateways deliver changes.
     pub fn deliver_changes(&mut self) {
         self.options.variables.retain(|(name, _)| *name != DELIVER_CHANGES);

@@ -135,13 +135,13 @@ fn check(
     checks.run("the current binary reads what it has written, and a full audit is clean", |context| {
         context.run(gateway.script(context, "snapshot.py").args(["record", "upgraded.json"]))?;
         // The audit leaves a note, which the released binary must ignore.
-        gateway.audit(fixture.coded_chunks())?;
+        gateway.audit(fixture)?;
         gateway.stop()
     })?;
     let roll_back = |store: &mut Store, context: &mut Context<'_>| {
         let gateway = store.serve(context, previous)?;
         context.run(gateway.script(context, "snapshot.py").args(["verify-rollback", "upgraded.json"]))?;
-        gateway.audit(fixture.coded_chunks())?;
+        gateway.audit(fixture)?;
         gateway.stop()
     };
     checks.run("after a rollback, the released binary reads all of that", |context| roll_back(&mut store, context))?;
@@ -165,7 +165,7 @@ fn check(
     checks.run("the released binary changed nothing", |context| {
         let gateway = store.serve(context, &current)?;
         context.run(gateway.script(context, "snapshot.py").args(["verify", "upgraded.json"]))?;
-        gateway.audit(fixture.coded_chunks())?;
+        gateway.audit(fixture)?;
         gateway.stop()
     })
 }

@@ -43,8 +43,8 @@ pub const STEPS: &[Step] = &[
         name: "release-stores",
         what: "stores written by released binaries open in both deployment modes, and everything reads back",
         needs: e2e::release::STORE_TOOLS,
-        seconds: 390,
-        cpu_seconds: 236,
+        seconds: 510,
+        cpu_seconds: 300,
         run: e2e::release::stores,
         ..SUITE
     },
