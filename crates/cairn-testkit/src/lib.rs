@@ -8,6 +8,7 @@ pub mod notes;
 pub mod polling;
 pub mod ports;
 pub mod process;
+pub mod refusals;
 #[cfg(feature = "s3")]
 pub mod s3_client;
 pub mod sim_disk;

@@ -184,6 +184,21 @@ impl SeaweedZone {
     pub fn unsupported_servers(&self) -> Vec<String> {
         self.core.unsupported.messages()
     }
+
+    /// Like [`Zone::write`], but passes the cause of each failed attempt to `should_retry`, which can end the write early.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Zone::write`]. A write that ends early returns [`ZoneError::Offline`] with the last cause.
+    pub async fn write_while(
+        &self,
+        session: SessionId,
+        id: ChunkId,
+        pieces: Vec<Bytes>,
+        should_retry: impl FnMut(&str) -> bool + Send,
+    ) -> Result<Placed, ZoneError> {
+        self.core.write(&self.core.assignments, session, id, pieces, should_retry).await
+    }
 }
 
 impl Zone for SeaweedZone {
@@ -201,7 +216,7 @@ impl Zone for SeaweedZone {
     }
 
     fn write(&self, session: SessionId, id: ChunkId, pieces: Vec<Bytes>) -> BoxFuture<'_, Result<Placed, ZoneError>> {
-        self.core.write(&self.core.assignments, session, id, pieces).boxed()
+        self.write_while(session, id, pieces, |_| true).boxed()
     }
 
     fn disks(&self) -> Vec<String> {
@@ -219,7 +234,7 @@ impl Zone for SeaweedZone {
         id: ChunkId,
         pieces: Vec<Bytes>,
     ) -> BoxFuture<'a, Result<Placed, ZoneError>> {
-        async move { self.core.write(&self.core.assignments_on(disk)?, session, id, pieces).await }.boxed()
+        async move { self.core.write(&self.core.assignments_on(disk)?, session, id, pieces, |_| true).await }.boxed()
     }
 
     fn read<'a>(

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_disk::Environment;
+use cairn_testkit::refusals::expect_refusals_for;
 use cairn_types::{BlobId, ChunkId, Incarnation, SessionId, StoreId, ZoneIndex};
 use futures::future::{BoxFuture, FutureExt as _, join_all};
 use parking_lot::Mutex;
@@ -147,11 +148,12 @@ async fn write(zone: &SeaweedZone, counter: u64) -> Result<crate::Placed, ZoneEr
     zone.write(SessionId(9), id(counter), vec![Bytes::from_static(b"some bytes")]).await
 }
 
-/// Asserts that several attempts of a write do not succeed, without waiting for its timeout.
+/// Asserts that the zone refuses a write and its retries. An attempt that times out fails the test.
 async fn expect_no_write(zone: &SeaweedZone, counter: u64) {
-    if let Ok(result) = tokio::time::timeout(Duration::from_millis(600), write(zone, counter)).await {
-        probes::expect_unavailable(result);
-    }
+    let refusals = expect_refusals_for(Duration::from_millis(600));
+    probes::expect_unavailable(
+        zone.write_while(SessionId(9), id(counter), vec![Bytes::from_static(b"some bytes")], refusals).await,
+    );
 }
 
 /// Probes with sealing.

@@ -42,13 +42,14 @@ fn retry(why: impl Into<String>, backoff: Duration) -> Failed {
 }
 
 impl Core {
-    /// Stores a chunk in a volume of these assignments.
+    /// Stores a chunk in a volume of these assignments. `should_retry` gets the cause of each attempt that could be retried.
     pub async fn write(
         self: &Arc<Self>,
         assignments: &Arc<Assignments>,
         session: SessionId,
         id: ChunkId,
         pieces: Vec<Bytes>,
+        mut should_retry: impl FnMut(&str) -> bool + Send,
     ) -> Result<Placed, ZoneError> {
         let length: usize = pieces.iter().map(Bytes::len).sum();
         let longest = self.settings.chunk_bytes_max;
@@ -78,7 +79,7 @@ impl Core {
                 Err(_) => (format!("the write timed out after {:?}", self.settings.write_timeout), Duration::MAX),
             };
             tracing::debug!(%why, "retrying a chunk write");
-            if deadline.saturating_duration_since(Instant::now()) <= backoff {
+            if !should_retry(&why) || deadline.saturating_duration_since(Instant::now()) <= backoff {
                 return Err(ZoneError::Offline(why));
             }
             tokio::time::sleep(backoff).await;

@@ -198,7 +198,7 @@ async fn a_fresh_cluster_at_the_same_addresses_takes_nothing() {
     weed.start_all();
     // It creates volumes with our collection name and the same numbers as soon as it is asked for one.
     for number in 100..104 {
-        expect_no_write(&*zone, chunk_id(number), &payload(number, 3_000)).await;
+        expect_no_write(&subject.engine(), chunk_id(number), &payload(number, 3_000)).await;
     }
     let (id, locator, _) = &kept.0[0];
     expect_unavailable(zone.read(locator, *id, 0, 10).await);
@@ -294,7 +294,7 @@ async fn a_reused_number_is_another_volume() {
         expect_unavailable(delete(&*zone, locator, *id).await);
     }
     expect_unavailable(zone.enumerate(SessionId(0), None, 10).await);
-    expect_no_write(&*zone, chunk_id(100), &payload(100, 3_000)).await;
+    expect_no_write(&subject.engine(), chunk_id(100), &payload(100, 3_000)).await;
     weed.kill_volume_server(0);
     std::fs::remove_dir_all(weed.volume_directory(0)).expect("removing");
     std::fs::rename(&aside, weed.volume_directory(0)).expect("moving back");

@@ -88,7 +88,7 @@ async fn an_offline_volume_server_loses_nothing() {
 
     weed.kill_volume_server(0);
     expect_unavailable(zone.read(&first_locator, id, 0, 10).await);
-    expect_no_write(&*zone, id, &bytes).await;
+    expect_no_write(&subject.engine(), id, &bytes).await;
     expect_unavailable(delete(&*zone, &elsewhere, tried_with).await);
     // Once the master notices, the server's volumes drop out of its list.
     expect_unavailable(zone.enumerate(cairn_types::SessionId(0), None, 100).await);
@@ -340,7 +340,7 @@ async fn tokens_are_signed() {
         subject.cluster.keys = wrong;
         subject.open().await.expect("masters ask for no tokens");
         expect_unavailable(subject.zone().read(&locator, id, 0, 10).await);
-        expect_no_write(&*subject.zone(), id, &bytes).await;
+        expect_no_write(&subject.engine(), id, &bytes).await;
     }
     kept.assert_exactly_listed(&*zone).await;
 }
@@ -438,7 +438,7 @@ async fn replicas_inside_the_zone_are_written_read_and_deleted() {
         let (id, first_locator, _) = &kept.0[0];
         assert!(delete(&*zone, first_locator, *id).await.is_err(), "not while a copy is away: it would come back with it");
         let (id, _, bytes) = kept.0.remove(0);
-        expect_no_write(&*zone, id, &bytes).await;
+        expect_no_write(&subject.engine(), id, &bytes).await;
         weed.start_volume_server(number);
         weed.wait_for_volume_servers();
         retry_until_ok(|| zone.write(zone_conformance::WRITER, chunk_id(500), vec![payload(500, 10)])).await;

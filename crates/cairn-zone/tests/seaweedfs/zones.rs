@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_disk::Environment;
+use cairn_testkit::refusals::expect_refusals_for;
 use cairn_testkit::zone_conformance::{Subject, WRITER};
 use cairn_types::{ChunkId, Incarnation, StoreId, ZoneIndex};
 use cairn_zone::seaweedfs::record::{ClusterRecord, MemoryRecordStore, RecordCache};
@@ -33,11 +34,9 @@ pub fn expect_unavailable<T: std::fmt::Debug>(result: Result<T, ZoneError>) {
     }
 }
 
-/// Asserts that the zone does not acknowledge a write. The zone would retry for 30 s, so this abandons the write sooner.
-pub async fn expect_no_write(zone: &dyn Zone, id: ChunkId, bytes: &Bytes) {
-    if let Ok(result) = tokio::time::timeout(Duration::from_secs(2), zone.write(WRITER, id, vec![bytes.clone()])).await {
-        expect_unavailable(result);
-    }
+/// Asserts that the zone refuses a write and its retries. An attempt that times out fails the test.
+pub async fn expect_no_write(zone: &SeaweedZone, id: ChunkId, bytes: &Bytes) {
+    expect_unavailable(zone.write_while(WRITER, id, vec![bytes.clone()], expect_refusals_for(Duration::from_secs(2))).await);
 }
 
 /// A zone that can be reopened, with a background task that probes its cluster.
