@@ -1,4 +1,4 @@
-"""Patroni's pre_promote script, against a real etcd (P7)."""
+"""Patroni's pre_promote script, against a real etcd (P7, P11)."""
 
 import base64
 import json
@@ -30,7 +30,7 @@ def may_promote(member: str) -> bool:
 
 
 class HoldsLock(unittest.TestCase):
-    def test_a_member_whose_key_was_released_is_refused_although_its_lease_is_valid(self) -> None:
+    def test_a_member_is_refused_if_its_key_was_released_or_a_standby_is_ahead(self) -> None:
         options = [f"--data-dir={self.enterContext(tempfile.TemporaryDirectory())}", f"--initial-cluster=default={PEER}"]
         options += [f"--{name}-urls={CLIENT}" for name in ["listen-client", "advertise-client"]]
         options += [f"--{name}-urls={PEER}" for name in ["listen-peer", "initial-advertise-peer"]]
@@ -51,6 +51,25 @@ class HoldsLock(unittest.TestCase):
         self.assertFalse(may_promote("gland"))
         post("kv/put", key=KEY, value="geneva")
         self.assertEqual([may_promote("gland"), may_promote("geneva")], [False, True])
+        self.check_positions()
         etcd.kill()
         etcd.wait()
+        self.assertTrue(may_promote("geneva"))
+
+    def check_positions(self) -> None:
+        """geneva holds the lock, and lucerne was the primary. Files stand for Patroni's REST API."""
+        directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
+
+        def report(member: str, timeline: int, received: int) -> None:
+            status = {"timeline": timeline, "xlog": {"received_location": received, "replayed_location": 50}}
+            (directory / member).write_text(json.dumps(status))
+            post("kv/put", key=f"/service/cairn/members/{member}", value=json.dumps({"api_url": (directory / member).as_uri()}))
+
+        post("kv/put", key="/service/cairn/sync", value=json.dumps({"leader": "lucerne", "sync_standby": "geneva"}))
+        report("geneva", 2, 100)
+        report("lucerne", 2, 900)
+        for timeline, received, is_allowed in [(2, 100, True), (1, 200, True), (2, 101, False)]:
+            report("gland", timeline, received)
+            self.assertEqual(may_promote("geneva"), is_allowed, (timeline, received))
+        post("kv/put", key="/service/cairn/config", value=json.dumps({"pause": True}))
         self.assertTrue(may_promote("geneva"))
