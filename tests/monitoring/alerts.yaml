@@ -41,6 +41,10 @@ tests:
         values: 1+0x119 0+0x120
       - series: 'cairn_zone_unsupported_servers{job="cairn", zone="a"}'
         values: 0+0x119 1+0x120
+      - series: 'cairn_catalog_primary_held{job="cairn"}'
+        values: 0+0x119 1+0x120
+      - series: 'cairn_catalog_servers_ahead{job="cairn"}'
+        values: 0+0x119 1+0x120
       - series: 'cairn_catalog_needs_review{job="cairn"}'
         values: 0+0x119 1+0x120
       - series: 'cairn_catalog_restorable_timestamp_seconds{job="cairn"}'
@@ -154,6 +158,8 @@ tests:
           - {labels: '{alertname="CairnSpaceShort"}', value: 1}
           - {labels: '{alertname="CairnZoneTakesNoWrites"}', value: 1}
           - {labels: '{alertname="CairnUnsupportedVolumeServer"}', value: 1}
+          - {labels: '{alertname="CairnPrimaryHeld"}', value: 1}
+          - {labels: '{alertname="CairnServerAhead"}', value: 1}
           - {labels: '{alertname="CairnCatalogNeedsReview"}', value: 1}
           - {labels: '{alertname="CairnCatalogBackup"}', value: 1}
           - {labels: '{alertname="CairnStandbyReadsDisabled"}', value: 1}

@@ -79,6 +79,15 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "Zone {{ $labels.zone }} has a SeaweedFS volume server whose writes may not be durable."}
+      - alert: CairnPrimaryHeld
+        expr: max by (namespace, job) (cairn_catalog_primary_held{job="cairn"}) == 1
+        labels: {severity: page}
+        annotations: {summary: "Requests fail: the PostgreSQL primary lacks acknowledged changes that another server has."}
+      - alert: CairnServerAhead
+        expr: max by (namespace, job) (cairn_catalog_servers_ahead{job="cairn"}) > 0
+        for: 5m
+        labels: {severity: page}
+        annotations: {summary: "A diverged PostgreSQL server could win the next election, which would lose writes."}
       - alert: CairnCatalogNeedsReview
         expr: max by (namespace, job) (cairn_catalog_needs_review{job="cairn"}) == 1
         for: 15m

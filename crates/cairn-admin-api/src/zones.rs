@@ -1,5 +1,7 @@
 //! The status of the zones and of the catalog, and the requests that declare their losses.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -373,6 +375,9 @@ pub struct CatalogStatus {
     /// What the backup tool of a PostgreSQL catalog last reported. Absent if none has, and in embedded mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<CatalogBackup>,
+    /// The verdict on a restore by the Helm chart, until its review.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<CatalogRestore>,
     /// Set if the status is unknown because the database is unavailable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
@@ -414,6 +419,23 @@ pub struct CatalogBackup {
     pub age_seconds: Option<u64>,
     /// When the tool reported, in ISO 8601.
     pub reported: String,
+    /// The estimated time until unarchived WAL fills the primary's volume. Absent unless the tool reports that it grows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wal_full_in_seconds: Option<u64>,
+    /// A sentence for each kind of risk that the tool has found, such as `slow_lookups`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub risks: BTreeMap<String, String>,
+}
+
+/// The comparison of a restored catalog with its archive.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct CatalogRestore {
+    /// Whether the recovery has replayed the whole archive, or has reached its target. Absent if that is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub complete: Option<bool>,
+    /// The evidence, or why there is none.
+    pub detail: String,
 }
 
 /// A request to record that a catalog database was restored from a backup.
@@ -443,6 +465,9 @@ pub struct CatalogPrimary {
 pub struct ReviewedCatalog {
     /// The `generation` that was reviewed.
     pub generation: i64,
+    /// Whether to keep a restore that is not known to be complete.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accept_incomplete_restore: bool,
     /// The `unattested` timeline that was reviewed, if there was one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unattested: Option<i64>,

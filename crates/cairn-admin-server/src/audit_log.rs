@@ -131,6 +131,7 @@ logged_inputs! {
     database = "/database",
     generation = "/generation",
     timeline = "/unattested",
+    accept_incomplete_restore = "/acceptIncompleteRestore",
     bytes_per_second = "/bytesPerSecond",
     requests_per_second = "/requestsPerSecond",
     state = "/state",

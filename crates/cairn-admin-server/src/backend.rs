@@ -178,11 +178,19 @@ impl Backend {
         }
     }
 
+    /// The PostgreSQL servers that need an administrator after an election (P11, P12). None in embedded mode.
+    pub fn divergence(&self) -> cairn_catalog::postgres::Divergence {
+        match &self.form {
+            Mode::Directories(_) => cairn_catalog::postgres::Divergence::default(),
+            Mode::Clusters { catalog, .. } => catalog.machine().divergence(),
+        }
+    }
+
     /// What the backup tool of a PostgreSQL catalog last reported. `None` if none has, and in embedded mode.
     pub async fn backup_report(&self) -> CatalogResult<Option<BackupReport>> {
         match &self.form {
             Mode::Directories(_) => Ok(None),
-            Mode::Clusters { catalog, .. } => catalog.machine().backup_report().await,
+            Mode::Clusters { catalog, .. } => catalog.machine().backups().report().await,
         }
     }
 

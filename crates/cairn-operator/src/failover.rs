@@ -4,6 +4,7 @@
 //! read, and each deletion the pod's UID, so replicas can race or crash at any step.
 
 mod checks;
+mod clones;
 mod survey;
 
 use std::sync::Arc;
@@ -47,7 +48,7 @@ impl Failover {
 
     /// Never returns.
     pub async fn run(self) {
-        futures::join!(self.follow_record(), self.survey_periodically());
+        futures::join!(self.follow_record(), self.survey_periodically(), self.clone_on_request());
     }
 
     async fn follow_record(&self) {
@@ -86,7 +87,7 @@ impl Failover {
             match pods.iter().find(|pod| pod.metadata.uid.as_deref() == Some(uid)) {
                 Some(pod) if pod.metadata.deletion_timestamp.is_none() => self.delete(pod, false).await?,
                 Some(pod) if cluster.data["status"]["currentPrimary"] == pod.name_any() => self.release_lease(uid).await?,
-                None if checks::has_primary(&cluster, &pods) => self.store(stored, FailoverRecord::default()).await?,
+                None if checks::has_primary(&cluster, &pods) => self.lift_fence(stored, &record, &cluster).await?,
                 _ => {}
             }
             return Ok(None);
@@ -108,6 +109,19 @@ impl Failover {
             }
             Err(reason) => self.store(stored, FailoverRecord::default()).await.map(|()| Some(reason)),
         }
+    }
+
+    /// Keeps what the fence proves, because a diverged standby may not have been rewound yet (P13).
+    async fn lift_fence(
+        &self,
+        mut stored: ConfigMap,
+        record: &FailoverRecord,
+        cluster: &DynamicObject,
+    ) -> Result<(), kube::Error> {
+        if let Some(handover) = cluster.data["status"]["currentPrimary"].as_str().and_then(|primary| record.handover(primary)) {
+            handover.write(stored.annotations_mut());
+        }
+        self.store(stored, FailoverRecord::default()).await
     }
 
     async fn instances(&self) -> Result<Vec<Pod>, kube::Error> {

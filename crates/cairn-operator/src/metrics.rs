@@ -25,6 +25,8 @@ pub struct Metrics {
     pub is_failover_ready: Mutex<Option<bool>>,
     /// The primaries that this replica has fenced.
     pub failovers: Counter,
+    /// The standbys that it has marked for replacement.
+    pub clones: Counter,
     /// What this replica last found out about CloudNativePG.
     pub cloudnativepg: Mutex<ManagerReport>,
 }
@@ -38,6 +40,7 @@ impl Default for Metrics {
             failing: Gauge::default(),
             is_failover_ready: Mutex::default(),
             failovers: Counter::default(),
+            clones: Counter::default(),
             cloudnativepg: Mutex::default(),
         }
     }

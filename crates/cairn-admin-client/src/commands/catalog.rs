@@ -6,7 +6,7 @@ use clap::Subcommand;
 
 use crate::output::Output;
 use crate::{Client, ClientResult, render};
-use cairn_admin_api::{CatalogBackup, CatalogStatus, Failure, RestoredCatalog, ReviewedCatalog, endpoints};
+use cairn_admin_api::{CatalogBackup, CatalogRestore, CatalogStatus, Failure, RestoredCatalog, ReviewedCatalog, endpoints};
 
 /// The age from which a backup needs attention. The alert `CairnCatalogBackup` has the same limit.
 pub const BACKUP_AGE_SECONDS_MAX: u64 = 15 * 60;
@@ -21,6 +21,8 @@ pub enum CatalogCommand {
     /// The restored catalog takes over the SeaweedFS clusters, unless another copy of it still uses them. That check takes up to
     /// a minute. Garbage collection is paused until you run `cairn admin catalog reviewed`, which keeps the data of objects that
     /// were written after the backup.
+    ///
+    /// If the primary is held because it lacks changes that another server has, this command gives up those changes.
     Restored {
         /// The catalog database, numbered from 0; required if the store has several
         #[arg(long)]
@@ -35,6 +37,9 @@ pub enum CatalogCommand {
         /// The timeline that `status` printed, if it printed one
         #[arg(long)]
         timeline: Option<i64>,
+        /// Keep a restore that is not known to be complete; the data of the objects that it lacks is permanently deleted
+        #[arg(long)]
+        accept_incomplete_restore: bool,
         /// The catalog database, numbered from 0; required if the store has several
         #[arg(long)]
         database: Option<usize>,
@@ -46,8 +51,8 @@ pub async fn run(client: &Client, output: Output, command: CatalogCommand) -> Cl
     let status = match command {
         CatalogCommand::Status => client.call(endpoints::GetCatalog()).await?,
         CatalogCommand::Restored { database } => client.call(endpoints::NoteRestored(RestoredCatalog { database })).await?,
-        CatalogCommand::Reviewed { generation, timeline, database } => {
-            let request = ReviewedCatalog { generation, unattested: timeline, database };
+        CatalogCommand::Reviewed { generation, timeline, accept_incomplete_restore, database } => {
+            let request = ReviewedCatalog { generation, accept_incomplete_restore, unattested: timeline, database };
             check_reviewed(client.call(endpoints::NoteReviewed(request)).await?, database)?
         }
     };
@@ -84,6 +89,29 @@ pub fn backup_sentence(backup: Option<&CatalogBackup>) -> String {
     }
 }
 
+/// A sentence for each risk that the backup tool reports, the most urgent first.
+pub fn backup_risks(backup: &CatalogBackup) -> Vec<String> {
+    let full = |seconds| format!("Unarchived WAL will fill the PostgreSQL primary's volume in about {}.", render::span(seconds));
+    let others = backup.risks.values().map(|risk| risk.replace(char::is_control, " "));
+    backup.wal_full_in_seconds.map(full).into_iter().chain(others).collect()
+}
+
+fn restore_text(restore: &CatalogRestore) -> String {
+    let detail = restore.detail.replace(char::is_control, " ");
+    let guide = "docs/how-to/restore-on-kubernetes.md#if-the-restore-is-incomplete";
+    match restore.complete {
+        Some(true) => format!("The restore is complete: {detail}.\n"),
+        Some(false) => format!(
+            "ATTENTION: the restore is incomplete: {detail}.\n\
+             Cairn refuses the review. Keep the old backups, and restore again ({guide}).\n"
+        ),
+        None => format!(
+            "ATTENTION: the restore may be incomplete: {detail}.\n\
+             Cairn refuses the review until the backup reporter has verified it ({guide}).\n"
+        ),
+    }
+}
+
 fn text_of(status: &CatalogStatus, number: Option<usize>) -> String {
     let mut text = String::new();
     if let Some(problem) = &status.problem {
@@ -93,6 +121,10 @@ fn text_of(status: &CatalogStatus, number: Option<usize>) -> String {
         let _ = writeln!(text, "PostgreSQL primary: {}:{}, timeline {}", primary.host, primary.port, primary.timeline);
         let _ = writeln!(text, "{}", backup_sentence(status.backup.as_ref()));
     }
+    for risk in status.backup.iter().flat_map(backup_risks) {
+        let _ = writeln!(text, "{risk}");
+    }
+    text.extend(status.restore.as_ref().map(restore_text));
     if status.primary.is_none() && !status.servers.is_empty() {
         text.push_str("No PostgreSQL primary is usable: reads use the standbys, and writes wait.\n");
     }

@@ -98,7 +98,13 @@ async fn query_status(database: &Database) -> ApiResult<CatalogStatus> {
             .restorable_to
             .map(|point| cairn_disk::Environment::real().clock.wall().as_secs().saturating_sub(point)),
         reported: time(report.reported),
+        wal_full_in_seconds: report.wal_full_in_seconds,
+        risks: report.risks,
     });
+    let restore = match &database.backend.form {
+        Mode::Directories(_) => None,
+        Mode::Clusters { catalog, .. } => catalog.machine().backups().pending_restore().await.map_err(failed)?,
+    };
     Ok(CatalogStatus {
         primary,
         servers: Vec::new(),
@@ -109,6 +115,7 @@ async fn query_status(database: &Database) -> ApiResult<CatalogStatus> {
         zones_differ: database.backend.differs_from_catalog(),
         standby_reads_disabled: database.backend.standby_reads_disabled(),
         backup,
+        restore: restore.map(|restore| api::CatalogRestore { complete: restore.is_complete, detail: restore.detail }),
         problem: None,
         further: Vec::new(),
     })
@@ -142,11 +149,14 @@ pub async fn restored(first: &Database, request: RestoredCatalog) -> ApiResult<C
 
 /// The review covers only the given generation and timeline, not later ones.
 pub async fn reviewed(first: &Database, request: ReviewedCatalog) -> ApiResult<CatalogStatus> {
-    let ReviewedCatalog { generation, unattested, database: number } = request;
+    let ReviewedCatalog { generation, accept_incomplete_restore, unattested, database: number } = request;
     let seen = Generations { now: generation, reviewed: 0, unattested };
     let reviewed = database(first, number)?;
     if reviewed.backend.differs_from_catalog() {
         return refused("the SeaweedFS clusters do not match this catalog; see `cairn admin catalog status`");
+    }
+    if accept_incomplete_restore && let Mode::Clusters { catalog, .. } = &reviewed.backend.form {
+        catalog.machine().backups().accept_restore(generation).await.map_err(failed)?;
     }
     reviewed.catalog.note_reviewed(seen).await.map_err(failed)?;
     catalog(first).await

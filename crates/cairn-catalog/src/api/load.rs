@@ -24,6 +24,26 @@ pub struct CatalogLoad {
     pub connection_attempts: u64,
     /// How often the lease on a primary had lapsed when the next one was taken (P4).
     pub lease_lapses: u64,
+    /// `None` unless CloudNativePG manages a database.
+    pub standby_repairs: Option<StandbyRepairs>,
+}
+
+/// A gateway's work on the standbys that cannot follow their primary (P13).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct StandbyRepairs {
+    /// `None` if the last comparison failed.
+    pub stuck: Option<StuckStandbys>,
+    /// How often it has stopped a standby for a rewind.
+    pub rewinds: u64,
+}
+
+/// The standbys that make no progress, although their nodes respond.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct StuckStandbys {
+    /// Their number.
+    pub all: usize,
+    /// Those that may have an acknowledged commit that the primary lacks.
+    pub kept: usize,
 }
 
 impl Default for CatalogLoad {
@@ -38,6 +58,7 @@ impl Default for CatalogLoad {
             write_waits: empty,
             connection_attempts: 0,
             lease_lapses: 0,
+            standby_repairs: None,
         }
     }
 }

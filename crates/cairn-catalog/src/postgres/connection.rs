@@ -135,6 +135,19 @@ impl RawConnection {
         Ok((raw, Primary { endpoint: target.endpoint, instance }))
     }
 
+    /// Connects to exactly this primary.
+    pub(super) async fn open_instance(
+        settings: &PostgresSettings,
+        target: Target,
+        instance: ServerInstance,
+    ) -> Result<Self, Failure> {
+        let (raw, primary) = Self::open_primary(settings, target).await?;
+        if primary.instance != instance {
+            return Err(Failure::Unreachable("a different server is now at this address".to_owned()));
+        }
+        Ok(raw)
+    }
+
     /// Connects to a primary or a standby.
     pub(super) async fn open_in_any_role(settings: &PostgresSettings, target: &Target) -> Result<Self, tokio_postgres::Error> {
         let mut config = target.config.clone();

@@ -78,6 +78,8 @@ impl Failure {
             "CN004" => return Self::Rejected(CatalogError::SessionClosed),
             // check_quota.
             "CN005" => return Self::Rejected(CatalogError::QuotaExceeded),
+            // require_complete_restore.
+            "CN011" => return Self::Rejected(CatalogError::Refused(text)),
             _ => {}
         }
         match code {

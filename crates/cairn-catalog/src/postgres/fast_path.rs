@@ -14,6 +14,7 @@ use tokio_postgres::Row;
 
 use super::allow_list;
 use super::columns::{attributes, blob_columns, encode, enum_number, part_content, signed, unsigned};
+use super::failover::receipts::CommitKind;
 use super::failure::{Failure, WARNED};
 use super::locks::Locks;
 use super::pool::{Caller, Pool, PooledConnection, Resolution};
@@ -127,7 +128,7 @@ impl FastPath<'_> {
             let failure = match self.pool.under_lease(&connection, self.execute(&connection, command, call, number)).await {
                 Ok(Ok(row)) => {
                     if row.as_ref().is_some_and(|row| row.get::<_, i16>(0) == COMMITTED) {
-                        self.pool.monitor().acknowledged(lane, number);
+                        self.pool.monitor().acknowledged(lane, number, CommitKind::of(command));
                     }
                     self.pool.release(connection);
                     return row.map(|row| outcome(command, row.get(0), &row)).transpose();
@@ -148,7 +149,7 @@ impl FastPath<'_> {
                 Failure::Retry(_) | Failure::Unreachable(_) => {}
                 Failure::Unknown(reason) => {
                     tracing::warn!(lane, number, reason, "the outcome of a write is unknown");
-                    match self.pool.resolve_commit(lane, number, until).await {
+                    match self.pool.resolve_commit(lane, number, CommitKind::of(command), until).await {
                         // The lane was not used again, so its last commit is this one.
                         Resolution::Committed(row) => return outcome(command, COMMITTED, &row).map(Some),
                         Resolution::NotCommitted => {}

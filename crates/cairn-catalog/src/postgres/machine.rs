@@ -12,6 +12,8 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::columns::unsigned;
+use super::failover::election::{Divergence, accept_loss};
+use super::failover::receipts::CommitKind;
 use super::failure::Failure;
 use super::fast_path::{FastPath, JudgedBuckets};
 use super::locks::Locks;
@@ -39,15 +41,6 @@ const EXCLUSIVE_RETRY_DELAY: Duration = Duration::from_millis(300);
 /// [`Backend`] on PostgreSQL.
 pub struct PostgresMachine {
     inner: Arc<Inner>,
-}
-
-/// What a backup tool last reported with the SQL function `report_backup`, in seconds since the Unix epoch.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct BackupReport {
-    /// The latest point in time that can be restored, if there is one.
-    pub restorable_to: Option<u64>,
-    /// When the tool reported that.
-    pub reported: u64,
 }
 
 struct Inner {
@@ -99,6 +92,11 @@ impl PostgresMachine {
         self.inner.pool.monitor().standby_reads_disabled().filter(|_| is_required)
     }
 
+    /// The servers that need an administrator after an election (P11, P12).
+    pub fn divergence(&self) -> Divergence {
+        self.inner.pool.monitor().divergence()
+    }
+
     /// The timeline of the verified primary (P4).
     pub fn verified_timeline(&self) -> Option<i64> {
         self.inner.pool.monitor().verified_primary().map(|primary| primary.instance.timeline)
@@ -112,7 +110,9 @@ impl PostgresMachine {
     }
 
     /// Records a restore from a backup (P5). Call it after every restore, because only gateways that kept running can detect one.
+    /// It also ends a hold, which gives up the changes that the primary lacks (P12).
     pub async fn note_restored(&self) -> CatalogResult<()> {
+        Box::pin(accept_loss(self.inner.pool.monitor(), self.inner.pool.settings())).await.map_err(Failure::into_error)?;
         let lock = super::locks::new_session(self.inner.pool.settings());
         self.inner.pool.execute("SELECT has_forgotten($1)", &[&lock]).await.map(|_| ())
     }
@@ -124,13 +124,9 @@ impl PostgresMachine {
         Ok(Generations { now: row.get(0), reviewed: row.get(1), unattested: row.get(2) })
     }
 
-    /// `None` if no backup tool has reported.
-    pub async fn backup_report(&self) -> CatalogResult<Option<BackupReport>> {
-        let query = "SELECT floor(extract(epoch FROM max(restorable_to)))::bigint, \
-            floor(extract(epoch FROM max(reported)))::bigint FROM backup_report";
-        let row = self.inner.pool.read_row(query, &[]).await?;
-        let seconds = |column: usize| row.get::<_, Option<i64>>(column).map(unsigned);
-        Ok(seconds(1).map(|reported| BackupReport { restorable_to: seconds(0), reported }))
+    /// The reports of the backup tool, and the WAL switches for its archive.
+    pub fn backups(&self) -> super::Backups<'_> {
+        super::backups::Backups(&self.inner.pool)
     }
 
     /// The groups of servers that writes and a failover need. It takes a few seconds if a server does not respond.
@@ -321,7 +317,7 @@ impl Inner {
                 }
                 Attempt::Unresolved { lane, number, outcome, reason } => {
                     tracing::warn!(lane, number, reason, "the outcome of a commit is unknown");
-                    match self.pool.resolve_commit(lane, number, until).await {
+                    match self.pool.resolve_commit(lane, number, CommitKind::of(&command), until).await {
                         Resolution::Committed(_) => {
                             self.sessions.lock().note(&outcome, lane);
                             return Ok(outcome);
@@ -353,7 +349,7 @@ impl Inner {
         match transacted {
             Ok(attempt) => {
                 if let Some(outcome) = &committing {
-                    self.pool.monitor().acknowledged(connection.lane, number);
+                    self.pool.monitor().acknowledged(connection.lane, number, CommitKind::of(command));
                     self.sessions.lock().note(outcome, connection.lane);
                 }
                 self.pool.release(connection);

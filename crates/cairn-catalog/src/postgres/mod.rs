@@ -10,6 +10,7 @@
 //!   While there is none, the standbys serve it (P6, P10).
 
 mod allow_list;
+mod backups;
 mod columns;
 mod connection;
 mod failover;
@@ -39,10 +40,13 @@ mod upkeep;
 mod writes;
 
 pub use failover::members::Quorum;
-pub use machine::{BackupReport, PostgresMachine};
+pub use machine::PostgresMachine;
 
 pub use crate::Generations;
+pub use backups::{BackupReport, Backups, PendingRestore};
 pub use failover::cloudnativepg::{CloudNativePg, CloudNativePgSettings, CloudNativePgState};
+pub use failover::decisions;
+pub use failover::election::Divergence;
 pub use failover::patroni::{ElectionSettings, EtcdUser, Patroni, PatroniSettings};
 pub use failover::server_reports::{ServerReport, ServerRole};
 pub use failover::witness::{EarlyFailover, Witness};

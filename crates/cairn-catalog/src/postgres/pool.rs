@@ -18,6 +18,7 @@ use tokio_postgres::types::ToSql;
 
 use super::connection::{Connection, Link, RawConnection, is_dns_name, target_for};
 use super::failover::primary_monitor::{HEARTBEAT_INTERVAL, NOT_PROVEN, PrimaryMonitor, poll_until};
+use super::failover::receipts::CommitKind;
 use super::failover::standbys::Standbys;
 use super::failover::{heartbeat, outage, probes};
 use super::failure::{Failure, WARNED, describe};
@@ -107,6 +108,7 @@ impl Pool {
         load.write_waits.add(&self.write_waits.snapshot());
         load.connection_attempts += self.monitor.connection_attempts.get();
         load.lease_lapses += self.monitor.lapses.get();
+        load.standby_repairs = load.standby_repairs.or_else(|| self.settings.witness.as_ref()?.standby_repairs());
     }
 
     /// Limits how far the server's wall clock is ahead of the gateway's. A client chooses a retain-until date by a clock that is
@@ -139,7 +141,7 @@ impl Pool {
             return self.monitor.under_lease(connection.server.instance, connection.for_writing, request).await;
         };
         let response = self.while_standbys_are_readable(request).await?;
-        if Box::pin(probes::are_unchanged(standbys)).await {
+        if Box::pin(probes::confirm_read(&self.monitor, standbys, &connection.server)).await {
             return Ok(response);
         }
         // Until the next probe, every retry would fail in the same way.
@@ -243,11 +245,8 @@ impl Pool {
         let target = target_for(&self.settings, &server.endpoint)?;
         let opened = if server.instance.is_primary() {
             let open = async {
-                let (raw, primary) = RawConnection::open_primary(&self.settings, target).await?;
-                if primary.instance != server.instance {
-                    return Err(Failure::Unreachable("a different server is now at this address".to_owned()));
-                }
-                Connection::with_new_lane(&self.settings, raw, primary).await
+                let raw = RawConnection::open_instance(&self.settings, target, server.instance).await?;
+                Connection::with_new_lane(&self.settings, raw, server.clone()).await
             };
             self.monitor.under_lease(server.instance, false, open).await
         } else {
@@ -331,7 +330,7 @@ impl Pool {
 
     /// Determines whether a commit happened, and prevents it from happening later (P2). Fencing its lane waits for a transaction
     /// that is still running, and is itself a synchronous commit. After that, the lane's last commit number is final.
-    pub(super) async fn resolve_commit(&self, lane: i64, number: i64, until: Instant) -> Resolution {
+    pub(super) async fn resolve_commit(&self, lane: i64, number: i64, kind: CommitKind, until: Instant) -> Resolution {
         // Unlike a new write, this also waits while Patroni is paused.
         while self.monitor.primary(false, until).await.is_ok()
             && let Ok(connection) = self.take(Access::Write, until).await
@@ -343,7 +342,7 @@ impl Pool {
                     self.release(connection);
                     return match row.get::<_, Option<i64>>(0) {
                         Some(committed) if committed >= number => {
-                            self.monitor.acknowledged(lane, number);
+                            self.monitor.acknowledged(lane, number, kind);
                             Resolution::Committed(row)
                         }
                         Some(_) => Resolution::NotCommitted,

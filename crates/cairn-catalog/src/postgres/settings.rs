@@ -32,6 +32,15 @@ pub struct Endpoint {
     pub address: Option<SocketAddr>,
 }
 
+impl std::fmt::Display for Endpoint {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.address {
+            Some(address) => address.fmt(formatter),
+            None => write!(formatter, "{}:{}", self.host, self.port),
+        }
+    }
+}
+
 /// One run of a server, from start to shutdown. The timeline number is not enough: two servers that were promoted independently
 /// have the same number, but different start times.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,6 +1,8 @@
 //! The CloudNativePG witness (P4) and its votes (P9) on real servers. The test plays the API server; `pods-failover` runs
 //! the real operator.
 
+mod rejoin;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -12,13 +14,17 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, UnixStream};
+use tokio::task::JoinHandle;
 use tokio::time::{Duration, sleep};
 
 use crate::server::Server;
 
+const FUNCTIONS: &str = include_str!("../../../../charts/cairn/files/cloudnativepg.sql");
+
 /// Three instances, `db-1` to `db-3`, at the addresses `127.0.0.1` to `127.0.0.3`.
 struct Cluster {
     servers: [Server; 3],
+    listeners: Vec<JoinHandle<()>>,
     port: u16,
     instance: ServerInstance,
     response: Arc<Mutex<(u16, String)>>,
@@ -36,14 +42,16 @@ impl Cluster {
         let primary = Server::start();
         // Keepalives take the place of the gateways' heartbeats.
         primary.set(&primary.connect().await, "wal_receiver_timeout", "3s").await;
-        let (second, third) = (primary.standby(), primary.standby());
+        primary.set(&primary.connect().await, "wal_retrieve_retry_interval", "500ms").await;
+        let [second, third] = ["db-2", "db-3"].map(|name| primary.standby_named(name));
         let row = primary.connect().await.query_one("SELECT system_identifier FROM pg_control_system()", &[]).await;
         let instance = ServerInstance { system: row.expect("an identifier").get(0), timeline: 1, started_us: 0 };
         let (servers, mut port) = ([primary, second, third], 0);
+        let mut listeners = Vec::new();
         for (host, server) in (1..).zip(&servers) {
             let listener = TcpListener::bind(SocketAddr::from(([127, 0, 0, host], port))).await.expect("a port");
             port = listener.local_addr().expect("an address").port();
-            tokio::spawn(forward(listener, server.socket()));
+            listeners.push(tokio::spawn(forward(listener, server.socket())));
         }
         let api = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let settings = settings(" Storage/db ", &format!("http://{}", api.local_addr().expect("an address")));
@@ -60,6 +68,7 @@ impl Cluster {
         };
         Self {
             servers,
+            listeners,
             port,
             instance,
             response,
@@ -185,9 +194,10 @@ async fn serve_api(
                 _ if response.lock().0 == 503 => (503, String::new()),
                 _ if record.is_null() => (403, String::new()),
                 Err(_) => (200, record.to_string()),
-                Ok(new) if new["metadata"] == record["metadata"] => {
+                Ok(new) if new["metadata"]["resourceVersion"] == record["metadata"]["resourceVersion"] => {
                     let version = format!("{}1", new["metadata"]["resourceVersion"].as_str().expect("a version"));
-                    *record = json!({ "metadata": { "resourceVersion": version }, "data": new["data"] });
+                    *record = new;
+                    record["metadata"]["resourceVersion"] = json!(version);
                     (200, record.to_string())
                 }
                 Ok(_) => (409, String::new()),
@@ -314,11 +324,14 @@ async fn receivers_that_wait_for_a_hung_primary_allow_a_vote_and_are_restarted()
     let cluster = Cluster::start().await;
     let (primary, standby) = (cluster.primary(), cluster.servers[2].connect().await);
     let receiver = async || standby.query_one(RECEIVER, &[]).await.expect("a row").get::<_, Option<i32>>(0);
-    let can_restart = async || cluster.witness.cloudnativepg().await.expect("a state").can_restart_receivers;
-    assert_eq!(can_restart().await, Some(false));
-    let script = include_str!("../../../../charts/cairn/files/restart-wal-receiver.sql").replace("'7 s'", "'1 s'");
+    let has_functions = async || {
+        let state = cluster.witness.cloudnativepg().await.expect("a state");
+        [state.can_restart_receivers, state.can_repair_standbys]
+    };
+    assert_eq!(has_functions().await, [Some(false); 2]);
+    let script = FUNCTIONS.replace("'7 s'", "'1 s'");
     cluster.servers[0].connect().await.batch_execute(&script).await.expect("the chart's function");
-    assert_eq!(can_restart().await, Some(true));
+    assert_eq!(has_functions().await, [Some(true); 2]);
     eventually(async || standby.query_one("SELECT cloudnativepg.restart_wal_receiver()", &[]).await.is_ok()).await;
 
     // Like the kernel of a hung node, it accepts connections and never responds.

@@ -10,8 +10,9 @@ use crate::common::{gateway, until, until_true};
 use crate::proxy::Proxy;
 use crate::server::Server;
 
+/// The replay position of a promoted server is the fork.
 const FALSE_REPORTS: &str =
-    "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum' AND flush_lsn > pg_current_wal_insert_lsn()";
+    "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum' AND flush_lsn > pg_last_wal_replay_lsn()";
 
 /// P3: such a standby reports its old position to the new primary, which then acknowledges commits that no standby has.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -45,7 +46,6 @@ async fn a_diverged_standby_does_not_prove_replication() {
     })
     .await;
 
-    on_new.batch_execute("SELECT pg_switch_wal()").await.expect("a position after the false one");
     let _healthy = new.standby();
     let tenant = CreateTenant { name: "another".parse().expect("a name"), uid: None };
     catalog.create_tenant(tenant).await.expect("a replicated commit");

@@ -109,6 +109,15 @@ impl Server {
         Self::serve(directory, &home, &["-c", "fsync=on", "-c", "wal_level=logical"].map(str::to_owned))
     }
 
+    /// A server with `fsync` on, and with WAL segments of this size.
+    pub fn start_with_segments(mebibytes: i64) -> Self {
+        let template = Template::shared();
+        let (directory, home) = template.copy();
+        let mut reset = program(&home, "pg_resetwal");
+        assert!(reset.args([&format!("--wal-segsize={mebibytes}"), "data"]).status().expect("pg_resetwal").success());
+        Self::serve(directory, &home, &["-c", "fsync=on"].map(str::to_owned))
+    }
+
     /// A server that accepts only TLS on `127.0.0.1`, with this PEM certificate and key. Also returns its port.
     pub fn start_with_tls(certificate: &str, key: &str) -> (Self, u16) {
         let template = Template::shared();
@@ -158,6 +167,27 @@ impl Server {
         let mut log = std::fs::OpenOptions::new();
         self.process = Self::spawn(&home, &[], log.append(true).open(self.directory.path().join("log")).expect("a log"));
         self.wait(&home, "5432");
+    }
+
+    /// Restarts a crashed primary as a standby, without a rewind.
+    pub fn restart_as_standby(&mut self) {
+        let mut touch = unprivileged(&self.directory.path().join("home"), Path::new("touch"));
+        assert!(touch.arg("data/standby.signal").status().expect("touch").success());
+        self.restart();
+    }
+
+    /// Replaces a crashed server with a new standby at the same address.
+    pub fn rebuild_from(&mut self, primary: &Self) {
+        let home = self.directory.path().join("home");
+        std::fs::remove_dir_all(home.join("data")).expect("the old data");
+        primary.copy_to(&home);
+        self.restart();
+    }
+
+    fn copy_to(&self, home: &Path) {
+        let mut copy = program(home, "pg_basebackup");
+        copy.args(["-h", &self.host(), "-U", "cairn", "-D", "data", "-R", "--no-sync", "-X", "stream"]);
+        assert!(copy.args(["-c", "fast"]).status().expect("pg_basebackup").success(), "pg_basebackup failed");
     }
 
     /// Replaces the server with a new cluster that has its data. `change` runs there before anything can connect.
@@ -237,10 +267,15 @@ impl Server {
     /// Starts a standby with one more setting, given as `NAME=VALUE`.
     pub fn standby_with(&self, setting: &str) -> Self {
         let (directory, home) = Self::home();
-        let mut copy = program(&home, "pg_basebackup");
-        copy.args(["-h", &self.host(), "-U", "cairn", "-D", "data", "-R", "--no-sync", "-X", "stream"]);
-        assert!(copy.args(["-c", "fast"]).status().expect("pg_basebackup").success(), "pg_basebackup failed");
+        self.copy_to(&home);
         Self::serve(directory, &home, &["-c", setting].map(str::to_owned))
+    }
+
+    /// Shuts a primary down cleanly, and starts it as a standby.
+    pub fn demote(&mut self) {
+        let home = self.directory.path().join("home");
+        assert!(program(&home, "pg_ctl").args(["stop", "-D", "data", "-m", "fast"]).status().expect("pg_ctl").success());
+        self.restart_as_standby();
     }
 
     /// Promotes a standby.

@@ -12,6 +12,7 @@ mod retired;
 pub mod settings;
 mod supervisor;
 mod takeover;
+mod wal_switch;
 
 pub use identity::record_master_key;
 pub use takeover::take_over;
@@ -153,6 +154,7 @@ impl Engines {
         let (jobs, incarnations) = (Runner::default(), watch::Sender::new(incarnations_of(&view)));
         let poll = IncarnationPoll { catalog: catalog.clone(), incarnations: incarnations.clone() };
         jobs.start(Registration::new("incarnations", INCARNATION_POLL_INTERVAL, move |_| poll.clone()).cancellable());
+        jobs.start(wal_switch::job(catalog.clone()));
         let states = ZoneIndex::ALL.map(|_| Arc::new(ClusterState::new(settings.is_backup_test)));
         let slot = || ZoneSlot::new(chunks.chunk_bytes_max, Some(seaweedfs::volume_of));
         let slots = states.clone().map(|state| Arc::new(slot().with_retired(state)));

@@ -1,13 +1,45 @@
-//! Decides from a Cluster and its instances' pods whether the primary may be fenced. No I/O.
+//! Decides from a Cluster and its instances' pods whether the primary may be fenced, or a standby cloned. No I/O.
 
-use cairn_types::failover::FailoverRecord;
+use std::net::IpAddr;
+
+use cairn_types::failover::{CloneRequest, FailoverRecord};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt as _;
 use kube::api::DynamicObject;
 use serde_json::Value;
 
 const HEALTHY: &str = "Cluster in healthy state";
+/// How long a gateway's proof counts, in seconds.
+const REQUEST_AGE_MAX_S: u64 = 60;
+/// A clone that does not help must not keep the primary busy with copies.
+const CLONE_INTERVAL_S: i64 = 6 * 3600;
+
+/// Fails with the reason of the first obstacle that applies.
+fn check(obstacles: &[(bool, &'static str)]) -> Result<(), &'static str> {
+    obstacles.iter().find(|(applies, _)| *applies).map_or(Ok(()), |(_, reason)| Err(*reason))
+}
+
+fn check_not_suspended(cluster: &DynamicObject) -> Result<(), &'static str> {
+    let annotation = |name: &str| cluster.annotations().get(name).map_or("", |value| value.trim());
+    check(&[
+        (!matches!(annotation("cnpg.io/fencedInstances"), "" | "[]"), "an administrator has fenced an instance"),
+        (annotation("cnpg.io/hibernation") == "on", "the Cluster is hibernated"),
+        (annotation("cnpg.io/reconciliationLoop") == "disabled", "the Cluster's reconciliation is disabled"),
+    ])
+}
+
+fn address(pod: &Pod) -> Option<IpAddr> {
+    pod.status.as_ref()?.pod_ip.as_ref()?.parse().ok()
+}
+
+/// A container that waits for its image or its configuration would also wait with new volumes.
+fn has_run(pod: &Pod) -> bool {
+    let mut containers = pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
+    let state = containers.find(|container| container.name == "postgres").and_then(|container| container.state.as_ref());
+    state.is_some_and(|state| state.waiting.as_ref().is_none_or(|waiting| waiting.reason.as_deref() == Some("CrashLoopBackOff")))
+}
 
 fn is_ready(pod: &Pod) -> bool {
     let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
@@ -31,23 +63,47 @@ pub(super) fn pod_to_fence<'a>(
     cluster: &DynamicObject,
     pods: &'a [Pod],
 ) -> Result<&'a Pod, &'static str> {
-    let annotation = |name: &str| cluster.annotations().get(name).map_or("", |value| value.trim());
+    check_not_suspended(cluster)?;
     let spec = |path: &str| cluster.data["spec"].pointer(path).unwrap_or(&Value::Null);
-    let address = |pod: &Pod| pod.status.as_ref()?.pod_ip.as_ref()?.parse().ok();
     let is_voted = |pod: &&Pod| pod.name_any() == record.pod() && address(pod).is_some() && address(pod) == record.address();
     let obstacles = [
-        (!matches!(annotation("cnpg.io/fencedInstances"), "" | "[]"), "an administrator has fenced an instance"),
-        (annotation("cnpg.io/hibernation") == "on", "the Cluster is hibernated"),
-        (annotation("cnpg.io/reconciliationLoop") == "disabled", "the Cluster's reconciliation is disabled"),
         (spec("/failoverDelay").as_u64().is_some_and(|delay| delay > 0), "the Cluster has a failoverDelay"),
         (spec("/postgresql/synchronous/failoverQuorum") != true, "the Cluster lacks postgresql.synchronous.failoverQuorum"),
         (cluster.data["status"]["phase"] != HEALTHY, "the Cluster is not healthy, so CloudNativePG is already acting"),
         (spec("/instances") != pods.len() || !pods.iter().all(is_ready), "the pod of an instance is not Ready"),
     ];
-    match obstacles.into_iter().find(|(applies, _)| *applies) {
-        Some((_, reason)) => Err(reason),
-        None => primary(cluster, pods).filter(is_voted).ok_or("the votes are not against the current primary"),
-    }
+    check(&obstacles)?;
+    primary(cluster, pods).filter(is_voted).ok_or("the votes are not against the current primary")
+}
+
+/// Returns the pod that a gateway wants cloned, or the reason why it must stay. `last` is the time of the previous clone.
+pub(super) fn pod_to_clone<'a>(
+    request: &CloneRequest,
+    cluster: &DynamicObject,
+    pods: &'a [Pod],
+    last: Option<Timestamp>,
+    now: Timestamp,
+) -> Result<&'a Pod, &'static str> {
+    check_not_suspended(cluster)?;
+    let is_examined = |pod: &&Pod| pod.name_any() == request.pod && address(pod) == Some(request.address);
+    let pod = pods.iter().find(is_examined).ok_or("the pod has been replaced")?;
+    let is_same_primary = primary(cluster, pods).is_some_and(|primary| primary.name_any() == request.primary)
+        && cluster.data["status"]["timelineID"] == request.timeline.number;
+    let others: Vec<_> = pods.iter().filter(|other| other.name_any() != request.pod).collect();
+    check(&[
+        (
+            now.as_second().unsigned_abs().abs_diff(request.requested_s) > REQUEST_AGE_MAX_S,
+            "the request is old, or the clocks differ",
+        ),
+        (!is_same_primary || request.pod == request.primary, "the primary has changed"),
+        (others.len() < 2 || !others.into_iter().all(is_ready), "the pod of another instance is not Ready"),
+        (pod.metadata.deletion_timestamp.is_some() || !has_run(pod), "the pod is terminating, or its container cannot start"),
+        (
+            last.is_some_and(|last| now.as_second() - last.as_second() < CLONE_INTERVAL_S),
+            "a standby was cloned in the last six hours",
+        ),
+    ])?;
+    Ok(pod)
 }
 
 /// Returns the Lease without its holder, if that is the pod with the fenced UID and the pod is being deleted.
@@ -64,23 +120,62 @@ mod tests {
 
     use super::*;
 
-    /// Decides about a healthy Cluster after one replacement in its JSON and that of its pods.
-    fn decide(from: &str, to: &str) -> Result<String, &'static str> {
+    /// A healthy Cluster and its pods, after one replacement in their JSON.
+    fn resources(from: &str, to: &str) -> (DynamicObject, Vec<Pod>) {
         let pod = |number| {
-            let status = json!({ "podIP": format!("10.0.0.{number}"), "conditions": [{ "type": "Ready", "status": "True" }] });
+            let mut status =
+                json!({ "podIP": format!("10.0.0.{number}"), "conditions": [{ "type": "Ready", "status": "True" }] });
+            status["containerStatuses"] = json!([{ "name": "postgres", "state": { format!("state-{number}"): {} } }]);
             json!({ "metadata": { "name": format!("db-{number}"), "uid": format!("uid-{number}") }, "status": status })
         };
         let cluster = json!({
             "metadata": { "annotations": { "note": "" } },
             "spec": { "instances": 3, "failoverDelay": 0, "postgresql": { "synchronous": { "failoverQuorum": true } } },
-            "status": { "phase": HEALTHY, "currentPrimary": "db-1", "targetPrimary": "db-1" },
+            "status": { "phase": HEALTHY, "currentPrimary": "db-1", "targetPrimary": "db-1", "timelineID": 1 },
         });
         let text = json!([cluster, [pod(1), pod(2), pod(3)]]).to_string();
         assert!(text.contains(from), "{from}");
-        let (cluster, pods): (DynamicObject, Vec<Pod>) = serde_json::from_str(&text.replacen(from, to, 1)).unwrap();
+        serde_json::from_str(&text.replacen(from, to, 1)).unwrap()
+    }
+
+    fn decide(from: &str, to: &str) -> Result<String, &'static str> {
+        let (cluster, pods) = resources(from, to);
         let timeline = Timeline { system: 1, number: 1 };
         let record = FailoverRecord::default().with_vote("gland", "db-1", [10, 0, 0, 1].into(), timeline).unwrap();
         pod_to_fence(&record, &cluster, &pods).map(|pod| pod.uid().unwrap())
+    }
+
+    /// P13
+    #[test]
+    fn only_the_examined_standby_beside_two_ready_instances_is_cloned() {
+        let request = CloneRequest {
+            pod: "db-3".to_owned(),
+            address: [10, 0, 0, 3].into(),
+            primary: "db-1".to_owned(),
+            timeline: Timeline { system: 1, number: 1 },
+            requested_s: 30_000,
+        };
+        let decide = |from: &str, to: &str, last_s, now_s| {
+            let (cluster, pods) = resources(from, to);
+            let time = |second| Timestamp::from_second(second).unwrap();
+            pod_to_clone(&request, &cluster, &pods, Some(time(last_s)), time(now_s)).map_or_else(str::to_owned, Pod::name_any)
+        };
+        assert!(decide("", "", 0, 30_061).contains("is old"));
+        assert!(decide("", "", 10_000, 30_000).contains("six hours"));
+        for (from, to, expected) in [
+            ("", "", "db-3"),
+            (r#""state-3":{}"#, r#""waiting":{"reason":"CrashLoopBackOff"}"#, "db-3"),
+            (r#""state-3":{}"#, r#""waiting":{"reason":"ImagePullBackOff"}"#, "cannot start"),
+            (r#""note":"""#, r#""cnpg.io/fencedInstances":"[\"db-3\"]""#, "has fenced"),
+            (r#""uid":"uid-2""#, r#""deletionTimestamp":"2026-01-01T00:00:00Z""#, "not Ready"),
+            (r#""uid":"uid-3""#, r#""deletionTimestamp":"2026-01-01T00:00:00Z""#, "terminating"),
+            (r#""targetPrimary":"db-1""#, r#""targetPrimary":"db-3""#, "primary has changed"),
+            (r#""timelineID":1"#, r#""timelineID":3"#, "primary has changed"),
+            ("10.0.0.3", "10.0.0.9", "replaced"),
+        ] {
+            let decision = decide(from, to, 0, 30_005);
+            assert!(decision.contains(expected), "{to}: {decision}");
+        }
     }
 
     /// P9

@@ -451,6 +451,7 @@ async fn service(data: &Path, options: &ServeOptions) -> Vec<Finding> {
         findings.extend(super::master_key::findings(&encryption));
         if let Ok(catalog) = Client::of_data(data).call(endpoints::GetCatalog()).await {
             findings.extend(super::redundancy::catalog_backups(&catalog));
+            findings.extend(super::redundancy::backup_risks(&catalog));
         }
     }
     findings

@@ -29,6 +29,14 @@ fn findings(state: &CloudNativePgState) -> Vec<Finding> {
             "Create the function as docs/operations/kubernetes.md#prepare-cloudnativepg describes. That restarts nothing.",
         ));
     }
+    if state.can_repair_standbys == Some(false) {
+        findings.push(Finding::warning(
+            "cloudNativePgStandbys",
+            "The catalog database lacks cloudnativepg.request_rewind, or another function that brings back a standby.",
+            "If a standby diverges in a failover, requests wait until the lost node returns. A standby may not outlast its slot.",
+            "Create the functions as docs/operations/kubernetes.md#prepare-cloudnativepg describes. That restarts nothing.",
+        ));
+    }
     findings
 }
 
@@ -77,9 +85,10 @@ mod tests {
         let state = |version: &str, zones, is_sound: bool| CloudNativePgState {
             report: ManagerReport { version: Some(version.to_owned()), zones: Some(zones), is_blocked: Some(!is_sound) },
             can_restart_receivers: Some(is_sound),
+            can_repair_standbys: Some(is_sound),
         };
         assert_eq!(levels(state("1.31.0", 2, true)), [Good, Good]);
-        assert_eq!(levels(state("1.28.2", 1, false)), [Problem, Warning, Problem, Warning]);
+        assert_eq!(levels(state("1.28.2", 1, false)), [Problem, Warning, Problem, Warning, Warning]);
         assert_eq!(levels(CloudNativePgState::default()), [Warning, Warning]);
     }
 }

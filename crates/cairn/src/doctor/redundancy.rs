@@ -149,6 +149,19 @@ pub(super) fn catalog_backups(first: &CatalogStatus) -> impl Iterator<Item = Fin
     })
 }
 
+/// The risks that the backup tools of the PostgreSQL databases report.
+pub(super) fn backup_risks(first: &CatalogStatus) -> impl Iterator<Item = Finding> {
+    let backups = std::iter::once(first).chain(&first.further).filter_map(|database| database.backup.as_ref());
+    backups.flat_map(cairn_admin_client::commands::catalog::backup_risks).map(|risk| {
+        Finding::warning(
+            "catalogBackupRisk",
+            risk,
+            "This can cause or prolong an outage.",
+            "See docs/how-to/restore-on-kubernetes.md#check-the-backup.",
+        )
+    })
+}
+
 /// The problems with a zone's SeaweedFS volumes, catalog or master key shares, if it has any.
 pub(super) fn notices(zone: &cairn_admin_api::Zone) -> Option<Finding> {
     let report = if zone.missing_volumes.is_empty() { Finding::warning } else { Finding::problem };

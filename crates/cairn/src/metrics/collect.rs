@@ -335,6 +335,9 @@ fn catalog(text: &mut Exposition, first: &Database) {
     text.single(&CATALOG_PRIMARY, u8::from(first.has_primaries()));
     let is_disabled = first.databases().any(|database| database.backend.standby_reads_disabled().is_some());
     text.single(&CATALOG_STANDBY_READS_DISABLED, u8::from(is_disabled));
+    let divergences: Vec<_> = first.databases().map(|database| database.backend.divergence()).collect();
+    text.single(&CATALOG_HELD, u8::from(divergences.iter().any(|divergence| !divergence.holders.is_empty())));
+    text.single(&CATALOG_SERVERS_AHEAD, divergences.iter().map(|divergence| divergence.too_far_ahead.len() as u64).sum::<u64>());
     let Some(log) = first.backend.log() else { return };
     let statistics = log.statistics();
     text.family(&CATALOG_COMMANDS).histogram(&[], &statistics.batch_commands.snapshot(), 1);
@@ -366,6 +369,12 @@ async fn load(text: &mut Exposition, first: &Database) {
     text.single(&COMMITS_LIMIT, load.running_max);
     text.single(&CONNECTION_ATTEMPTS, load.connection_attempts);
     text.single(&LEASE_LAPSES, load.lease_lapses);
+    text.single(&STANDBY_REWINDS, load.standby_repairs.unwrap_or_default().rewinds);
+    let mut samples = text.family(&STUCK_STANDBYS);
+    if let Some(stuck) = load.standby_repairs.and_then(|repairs| repairs.stuck) {
+        samples.sample(&["waiting"], stuck.all - stuck.kept);
+        samples.sample(&["kept"], stuck.kept);
+    }
 }
 
 async fn review(text: &mut Exposition, first: &Database) {
@@ -386,8 +395,12 @@ async fn backups(text: &mut Exposition, admin: &Admin, database: &Database) {
         if database.has_primaries()
             && let Ok(Ok(all)) = tokio::time::timeout(USAGE_TIMEOUT, futures::future::try_join_all(queries)).await
         {
-            let points = all.iter().map(|report| report.and_then(|report| report.restorable_to));
+            let points = all.iter().map(|report| report.as_ref().and_then(|report| report.restorable_to));
             text.single(&CATALOG_RESTORABLE, points.min().flatten().unwrap_or(0));
+            text.single(&CATALOG_BACKUP_RISKS, all.iter().flatten().map(|report| report.risks.len()).sum::<usize>());
+            if let Some(seconds) = all.iter().flatten().filter_map(|report| report.wal_full_in_seconds).min() {
+                text.single(&CATALOG_WAL_REMAINING, seconds);
+            }
         }
         return;
     }

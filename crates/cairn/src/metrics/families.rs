@@ -130,6 +130,10 @@ families! {
         "Attempts to open a PostgreSQL connection for the pool or for heartbeats. Always 0 in embedded mode.";
     LEASE_LAPSES = "cairn_catalog_lease_lapses_total" Counter []
         "Times that the gateway had no verified primary, counted when it has one again. Always 0 in embedded mode.";
+    STUCK_STANDBYS = "cairn_catalog_stuck_standbys" Gauge ["state"]
+        "CloudNativePG standbys that cannot follow: waiting, or kept because they may have unique commits. Absent if unknown.";
+    STANDBY_REWINDS = "cairn_catalog_standby_rewinds_total" Counter []
+        "Times that this gateway stopped a diverged standby for a rewind. Always 0 without CloudNativePG.";
     CATALOG_COMMANDS = "cairn_catalog_batch_commands" Histogram [] "Commands per batch of the catalog log.";
     CATALOG_BYTES = "cairn_catalog_batch_bytes" Histogram [] "Bytes per batch of the catalog log.";
     CATALOG_APPENDED = "cairn_catalog_appended_bytes_total" Counter [] "Bytes appended to the catalog log, per copy.";
@@ -140,10 +144,18 @@ families! {
         "1 if the gateway has a verified primary for every catalog database; otherwise requests wait. Always 1 in embedded mode.";
     CATALOG_STANDBY_READS_DISABLED = "cairn_catalog_standby_reads_disabled" Gauge []
         "1 if standby reads and early failover would not work if a PostgreSQL primary were lost now. Always 0 in embedded mode.";
+    CATALOG_HELD = "cairn_catalog_primary_held" Gauge []
+        "1 while requests fail because a PostgreSQL primary lacks acknowledged changes that another server has.";
+    CATALOG_SERVERS_AHEAD = "cairn_catalog_servers_ahead" Gauge []
+        "Diverged PostgreSQL servers that are more than 1 GiB of WAL ahead of their primary.";
     CATALOG_NEEDS_REVIEW = "cairn_catalog_needs_review" Gauge []
         "1 while garbage collection is paused because the catalog may have lost writes or differs from a zone. Absent if unknown.";
     CATALOG_RESTORABLE = "cairn_catalog_restorable_timestamp_seconds" Gauge []
         "The latest time to which all PostgreSQL catalog databases can be restored, in Unix seconds; 0 if no backup is known.";
+    CATALOG_BACKUP_RISKS = "cairn_catalog_backup_risks" Gauge []
+        "Risks that the catalog's backup tool reports, such as slow WAL lookups. `cairn admin catalog status` lists them.";
+    CATALOG_WAL_REMAINING = "cairn_catalog_wal_remaining_seconds" Gauge []
+        "Estimated time until unarchived WAL fills a PostgreSQL primary's volume. Absent unless the backup tool reports growth.";
     CATALOG_TIME_LAG = "cairn_catalog_time_lag_seconds" Gauge []
         "How far catalog time is behind the gateway's clock, for example after downtime; negative if it is ahead.";
     BACKUP_TIME = "cairn_backup_last_success_timestamp_seconds" Gauge []

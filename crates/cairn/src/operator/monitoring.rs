@@ -25,6 +25,7 @@ families! {
     FAILOVER_READY = "cairn_operator_early_failover_ready" Gauge []
         "1 while this replica can read the gateways' votes. Absent without early failover.";
     FAILOVERS = "cairn_operator_early_failovers_total" Counter [] "PostgreSQL primaries that this replica has fenced.";
+    CLONES = "cairn_operator_standby_clones_total" Counter [] "PostgreSQL standbys that this replica has marked for replacement.";
     RISKS = "cairn_operator_cloudnativepg_risk" Gauge ["risk"]
         "1 while CloudNativePG has this risk: failover_quorum, one_zone or plugin. Absent while that is unknown.";
 }
@@ -83,6 +84,7 @@ impl Monitored for Metrics {
         if let Some(is_ready) = *self.is_failover_ready.lock() {
             exposition.single(&FAILOVER_READY, u64::from(is_ready));
             exposition.single(&FAILOVERS, self.failovers.get());
+            exposition.single(&CLONES, self.clones.get());
             let report = self.cloudnativepg.lock().clone();
             let mut risks = exposition.family(&RISKS);
             for (risk, applies) in [

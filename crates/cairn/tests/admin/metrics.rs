@@ -65,7 +65,9 @@ async fn metrics_match_the_requests_and_the_documentation() {
         .filter_map(|line| line.strip_prefix("| `")?.split('`').next())
         .collect();
     assert!(documented.remove("cairn_repair_remaining_seconds"), "it is absent while nothing is repaired");
-    assert!(documented.remove("cairn_catalog_restorable_timestamp_seconds"), "it is only for a catalog on PostgreSQL");
+    for name in ["restorable_timestamp_seconds", "backup_risks", "wal_remaining_seconds"] {
+        assert!(documented.remove(format!("cairn_catalog_{name}").as_str()), "it is only for a catalog on PostgreSQL");
+    }
     assert_eq!(exposed_names, documented);
 
     for secret in [service.root.secret_access_key.as_str(), &service.root.access_key_id, "hidden-name", "no-such-bucket-name"] {

@@ -120,6 +120,8 @@ fn of_database(status: &CatalogStatus) -> Option<String> {
         "A catalog database has no usable primary.".to_owned()
     } else if status.may_lack || status.zones_differ {
         "The catalog needs a review, and garbage collection waits for it.".to_owned()
+    } else if let Some(backup) = status.backup.as_ref().filter(|backup| !catalog::backup_risks(backup).is_empty()) {
+        format!("{} {}", catalog::backup_risks(backup).join(" "), catalog::backup_sentence(Some(backup)))
     } else if status.primary.is_some() && backup_age.is_none_or(|age| age > catalog::BACKUP_AGE_SECONDS_MAX) {
         catalog::backup_sentence(status.backup.as_ref())
     } else {

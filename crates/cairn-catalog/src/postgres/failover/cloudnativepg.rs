@@ -7,6 +7,7 @@
 mod api;
 mod early_failover;
 mod receivers;
+mod rejoin;
 mod status;
 
 use std::net::IpAddr;
@@ -23,9 +24,11 @@ pub use self::api::CloudNativePgSettings;
 use self::api::{ClusterApi, REQUEST_TIMEOUT, TIMED_OUT};
 use self::early_failover::Evidence;
 use self::receivers::{Receiver, Receivers};
+use self::rejoin::Rejoin;
 pub use self::status::fuzz_status;
 use self::status::{ClusterStatus, Verdict};
-use crate::postgres::settings::{LEASE_DURATION, PostgresSettings, Primary};
+use crate::StandbyRepairs;
+use crate::postgres::settings::{LEASE_DURATION, PostgresSettings, Primary, ServerInstance};
 use crate::postgres::{EarlyFailover, Witness};
 
 /// What `cairn doctor` reports about CloudNativePG.
@@ -35,12 +38,15 @@ pub struct CloudNativePgState {
     pub report: ManagerReport,
     /// Whether the database has the function that frees a standby from a hung primary; `None` if unknown.
     pub can_restart_receivers: Option<bool>,
+    /// Whether it has the functions that bring back a standby (P13); `None` if unknown.
+    pub can_repair_standbys: Option<bool>,
 }
 
 /// The [`Witness`] for a PostgreSQL cluster that CloudNativePG manages.
 pub struct CloudNativePg {
     api: ClusterApi,
     receivers: Receivers,
+    rejoin: Rejoin,
     /// The latest status, and when it was requested.
     last: Mutex<Option<(Instant, ClusterStatus)>>,
     is_api_failing: AtomicBool,
@@ -53,7 +59,8 @@ impl CloudNativePg {
     pub fn new(settings: &CloudNativePgSettings, database: PostgresSettings) -> Result<Self, String> {
         Ok(Self {
             api: ClusterApi::new(settings)?,
-            receivers: Receivers::new(database),
+            receivers: Receivers::new(database.clone()),
+            rejoin: Rejoin::new(database),
             last: Mutex::default(),
             is_api_failing: AtomicBool::new(false),
             voting_zone: settings.voting_zone.clone(),
@@ -136,9 +143,12 @@ impl CloudNativePg {
     async fn inspect(&self) -> CloudNativePgState {
         // Only an operator that handles the votes keeps its report current.
         let stored = if self.voting_zone.is_some() { self.api.record(true).await.ok().flatten() } else { None };
+        let functions = self.receivers.functions().await;
+        let has = |names: &[&str]| functions.as_ref().map(|functions| names.iter().all(|name| functions.contains(*name)));
         CloudNativePgState {
-            report: stored.map(|stored| stored.report()).unwrap_or_default(),
-            can_restart_receivers: self.receivers.can_restart().await,
+            report: stored.map(|stored| ManagerReport::read(&stored.annotations())).unwrap_or_default(),
+            can_restart_receivers: has(&["restart_wal_receiver"]),
+            can_repair_standbys: has(&["forks", "keeps_wal", "renew_slot", "request_rewind"]),
         }
     }
 
@@ -173,6 +183,14 @@ impl Witness for CloudNativePg {
 
     fn recover<'a>(&'a self, lost: &'a Primary) -> BoxFuture<'a, ()> {
         Box::pin(self.redirect_standbys(lost))
+    }
+
+    fn repair_standbys(&self, leased: Option<ServerInstance>, elapsed: Duration) -> BoxFuture<'_, ()> {
+        Box::pin(self.rejoin_standbys(leased, elapsed))
+    }
+
+    fn standby_repairs(&self) -> Option<StandbyRepairs> {
+        Some(*self.rejoin.repairs.lock())
     }
 
     fn cloudnativepg(&self) -> BoxFuture<'_, Option<CloudNativePgState>> {

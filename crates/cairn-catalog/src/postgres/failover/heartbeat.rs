@@ -22,6 +22,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_postgres::Config;
 
+use super::election::{self, Filler};
 use super::primary_monitor::{HEARTBEAT_INTERVAL, PrimaryMonitor};
 use crate::CatalogError;
 use crate::postgres::connection::{Connection, RawConnection, Target, address, endpoint_of, first, hosts, resolve_targets};
@@ -111,6 +112,9 @@ impl Heartbeats {
         }
         let late = self.late.clone();
         self.beats.push(Box::pin(async move {
+            if !monitor.has_lease(connection.server.instance, false) {
+                election::check(&monitor, &settings, &connection.server, connection.client(), Filler::Allowed).await?;
+            }
             let Ok(result) = tokio::time::timeout(LEASE_DURATION, monitor.beat(&settings, &*clock, &mut connection)).await else {
                 cairn_jobs::spawn_bounded(async move {
                     if let Ok(Ok(())) = tokio::time::timeout(settings.attempt_max(), connection.drain()).await {
@@ -213,6 +217,10 @@ async fn connect(settings: &PostgresSettings, host: &Config, monitor: &PrimaryMo
         let open = async {
             let (raw, primary) = RawConnection::open_primary(settings, target).await?;
             monitor.admit(settings, &primary).await?;
+            if !monitor.has_lease(primary.instance, false) {
+                // A primary that must be held may have no standby, and would never commit the lane.
+                election::check(monitor, settings, &primary, raw.client(), Filler::Deferred).await?;
+            }
             Connection::with_new_lane(settings, raw, primary).await
         };
         // The host is retried only after all attempts have ended, and an old primary may never respond.

@@ -1,15 +1,29 @@
-//! Leases, witnesses, fences and reads from the standbys.
+//! Decides which PostgreSQL server a gateway may use. `docs/design/failover.md` describes the protocol.
+//!
+//! [`decisions`] has the decisions as pure functions. The other modules collect their inputs and act on their results:
+//!
+//! - **Leases** (P3, P4): `heartbeat` sends the heartbeats, and `primary_monitor` keeps the lease that they prove.
+//! - **Witnesses and fences** (P4, P7, P9): `witness` has the traits, which `patroni` and `cloudnativepg` implement. `outage`
+//!   votes.
+//! - **Reads from the standbys** (P6, P10): `probes` feeds `standbys`, and `early_reads` serves old rows sooner.
+//! - **Elections** (P11, P12): `election` compares each server's `history` with the `receipts`.
+//! - **Lost commits** (P5): `acked_commits` and `major_upgrade`.
+//! - **Reports** for administrators: `members` and `server_reports`.
 
 mod acked_commits;
 pub(super) mod cloudnativepg;
+pub mod decisions;
 pub(super) mod early_reads;
+pub(super) mod election;
 pub(super) mod heartbeat;
+mod history;
 mod major_upgrade;
 pub(super) mod members;
 pub(super) mod outage;
 pub(super) mod patroni;
 pub(super) mod primary_monitor;
 pub(super) mod probes;
+pub(super) mod receipts;
 pub(super) mod server_reports;
 pub(super) mod standbys;
 pub(super) mod witness;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cairn_jobs::Registration;
 use futures::FutureExt as _;
-use futures::future::{OptionFuture, join3};
+use futures::future::{OptionFuture, join, join3};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::primary_monitor::{HEARTBEAT_INTERVAL, POLL_INTERVAL, PrimaryMonitor};
@@ -19,13 +19,20 @@ const OVERDUE: Duration = HEARTBEAT_INTERVAL.saturating_mul(2);
 /// How long standby reads must be disabled before that is logged. A standby's restart takes less.
 const WARN_AFTER: Duration = Duration::from_secs(30);
 
+/// How often the standbys are compared with the primary (P13), with a lease and without one.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
+const URGENT_REPAIR_INTERVAL: Duration = Duration::from_secs(2);
+
 /// Without probes, the gateway knows no standbys and can only report that.
 pub(in crate::postgres) fn job(monitor: Arc<PrimaryMonitor>, settings: &PostgresSettings, is_probed: bool) -> Registration {
     let (witness, is_replicated) = (settings.witness.clone(), settings.replication == Replication::Required);
     Registration::watcher("catalog-failover", move |_| {
         let handling = is_probed.then(|| handle_outages(monitor.clone(), witness.clone()));
         let reporting = is_replicated.then(|| report_readiness(monitor.clone()));
-        let maintaining = witness.clone().filter(|_| is_replicated).map(|witness| maintain(monitor.clone(), witness));
+        let maintaining = witness
+            .clone()
+            .filter(|_| is_replicated)
+            .map(|witness| join(maintain(monitor.clone(), witness.clone()), repair_standbys(monitor.clone(), witness)));
         join3(OptionFuture::from(handling), OptionFuture::from(reporting), OptionFuture::from(maintaining)).map(drop)
     })
 }
@@ -59,6 +66,14 @@ async fn maintain(monitor: Arc<PrimaryMonitor>, witness: Arc<dyn Witness>) {
         } else if let Some(lost) = &last {
             witness.recover(lost).await;
         }
+    }
+}
+
+async fn repair_standbys(monitor: Arc<PrimaryMonitor>, witness: Arc<dyn Witness>) {
+    loop {
+        let interval = if monitor.verified_primary().is_some() { REPAIR_INTERVAL } else { URGENT_REPAIR_INTERVAL };
+        sleep(interval).await;
+        witness.repair_standbys(monitor.verified_primary().map(|primary| primary.instance), interval).await;
     }
 }
 

@@ -27,6 +27,7 @@ use tokio_postgres::config::Host;
 
 pub use self::etcd::EtcdUser;
 use self::etcd::{Etcd, EtcdEndpoint, encode, parse_error, row, text};
+use super::primary_monitor::POLL_INTERVAL;
 use crate::postgres::settings::Primary;
 use crate::postgres::tls::TlsSettings;
 use crate::postgres::{EarlyFailover, Witness};
@@ -107,6 +108,8 @@ struct LeaderState {
     connection: String,
     /// The timeline that the leader last reported.
     timeline: Option<i64>,
+    /// The timeline that a candidate needs with `check_timeline`.
+    required_timeline: i64,
     /// The revision of Patroni's configuration, and some of its settings.
     config_revision: String,
     ttl_seconds: u64,
@@ -129,6 +132,12 @@ struct MemberRecord {
 impl LeaderState {
     fn is_fenced(&self) -> bool {
         self.votes.len() >= FENCE_VOTES
+    }
+
+    /// Whether `check_timeline` already excludes the earlier timelines. Patroni derives the required one from its parent, which
+    /// is too low if the primary has skipped a number. It then shows in the leader's record, which is written after the history.
+    fn has_published(&self, timeline: i64) -> bool {
+        self.required_timeline >= timeline || (self.timeline == Some(timeline) && self.member.fields["role"] == "primary")
     }
 
     async fn is_led_by(&self, primary: &Primary) -> Result<(), String> {
@@ -192,7 +201,8 @@ impl Patroni {
         let key = |name: &str| json!({ "requestRange": { "key": self.key(name) } });
         // '0' is the character after '/'.
         let folder = |name: &str| json!({ "requestRange": { "key": self.key(&format!("{name}/")), "range_end": self.key(&format!("{name}0")) } });
-        let query = json!({ "success": [key("leader"), key("config"), folder("members"), folder(VOTES), key("sync")] });
+        let query =
+            json!({ "success": [key("leader"), key("config"), folder("members"), folder(VOTES), key("sync"), key("history")] });
         let state = read(&self.etcd.post("/v3/kv/txn", query).await?, &self.prefix);
         self.was_paused.store(state.as_ref().is_err_and(|reason| reason == PAUSED), Ordering::Relaxed);
         state
@@ -208,6 +218,19 @@ impl Witness for Patroni {
         Box::pin(async move {
             let Ok(state) = self.state().await else { return false };
             state.consulted == Some(standbys) && state.is_led_by(&primary).await.is_ok()
+        })
+    }
+
+    fn readmit<'a>(&'a self, primary: &'a Primary) -> BoxFuture<'a, Result<bool, String>> {
+        Box::pin(async move {
+            // Until then, a server that lacks the changes of this lease could win an election (P11).
+            loop {
+                let state = self.state().await?;
+                if !state.election.checks_timeline || state.has_published(primary.instance.timeline) {
+                    return Ok(self.early_failover().is_some());
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
         })
     }
 
@@ -280,12 +303,15 @@ fn read(response: &Value, prefix: &str) -> Result<LeaderState, String> {
     let sync = rows(4).first().and_then(|sync| document(sync, "the synchronous state").ok()).unwrap_or_default();
     // `quorum` is the number of other voters that a candidate must compare its position with.
     let voters = sync["sync_standby"].as_str().map(|names| names.split(',').count());
+    let history = rows(5).first().and_then(|history| document(history, "the history").ok()).unwrap_or_default();
+    let parent = history.as_array().and_then(|lines| lines.last()?.get(0)?.as_i64());
     Ok(LeaderState {
         term: text(response, "/header/raft_term")?.to_owned(),
         lease: text(lock, "/lease")?.to_owned(),
         revision,
         connection: text(&member, "/conn_url")?.to_owned(),
         timeline: member["timeline"].as_i64(),
+        required_timeline: parent.unwrap_or(0).saturating_add(1),
         config_revision: text(config, "/mod_revision")?.to_owned(),
         ttl_seconds: settings["ttl"].as_u64().unwrap_or(DEFAULT_TTL_SECONDS),
         is_strict: is_on(&settings["synchronous_mode"]) && is_on(&settings["synchronous_mode_strict"]),
@@ -322,11 +348,11 @@ async fn points_to(connection: &str, address: SocketAddr) -> bool {
     found.is_ok_and(|mut found| found.any(|found| found.ip() == address.ip()))
 }
 
-/// A fuzz target. The input is tried as an endpoint, as an etcd response, and as five lines with the values of the leader key,
-/// the configuration, the member `one`, a vote and the synchronous state.
+/// A fuzz target. The input is tried as an endpoint, as an etcd response, and as six lines with the values of the leader key,
+/// the configuration, the member `one`, a vote, the synchronous state and the history.
 pub fn fuzz_etcd(data: &[u8]) {
     let _ = EtcdEndpoint::of(&String::from_utf8_lossy(data), None);
-    let rows = ["leader", "config", "members/one", "cairn-failover/a", "sync"].into_iter().zip(data.split(|byte| *byte == b'\n')).map(|(key, value)| {
+    let rows = ["leader", "config", "members/one", "cairn-failover/a", "sync", "history"].into_iter().zip(data.split(|byte| *byte == b'\n')).map(|(key, value)| {
         json!({ "response_range": { "kvs": [{ "key": encode(key), "value": encode(value), "lease": "1", "mod_revision": "1" }] } })
     });
     if let Ok(state) = read(&json!({ "header": { "raft_term": "1" }, "responses": rows.collect::<Vec<_>>() }), "") {

@@ -23,6 +23,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::acked_commits::AckedCommits;
+use super::decisions::{self, LeaseDecision, ProvenHeartbeat, Receipt};
+use super::election::{Comparisons, Divergence, HELD};
+use super::receipts::{CommitKind, Receipts};
 use super::standbys::{Mark, Membership, Servers, Standbys};
 use crate::postgres::Witness;
 use crate::postgres::columns::unsigned;
@@ -42,14 +45,14 @@ const ESTABLISHED_TIMELINE_AGE: Duration = Duration::from_secs(10);
 /// How long a host must report that it is no longer primary on a timeline before that timeline is ignored.
 const DEMOTION_CONFIRMED_AFTER: Duration = Duration::from_mins(1);
 /// How often a waiting task checks the results of the probes.
-pub(in crate::postgres) const POLL_INTERVAL: Duration = Duration::from_millis(50);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The age at which the last heartbeat makes the primary silent (P10): the next one has had no response for 100 ms.
 const SILENT_AFTER: Duration = HEARTBEAT_INTERVAL.saturating_add(Duration::from_millis(100));
 
 /// The snapshot precedes the commit, whose acknowledgement therefore covers everything that the snapshot shows (P10).
-const HEARTBEAT: &str = "SELECT *, pg_snapshot_xmin(pg_current_snapshot())::text::bigint AS oldest_running \
-    FROM beat($1, $2, $3, $4, $5, $6, $7, $8)";
+const HEARTBEAT: &str = "SELECT *, pg_snapshot_xmin(pg_current_snapshot())::text::bigint AS oldest_running, \
+    store_receipts($1, catalog_ms, $9, $10, $11) FROM beat($1, $2, $3, $4, $5, $6, $7, $8)";
 
 /// Whether a standby has the heartbeat (P3), the fence (U2), and the fields of a [`Membership`]. An asynchronous client counts
 /// only if it is a physical standby, which a cluster manager may make synchronous next.
@@ -60,6 +63,7 @@ const REPLICATION: &str = "SELECT was_awaited(), (SELECT format FROM fence), \
     FROM pg_stat_replication r";
 
 pub(in crate::postgres) const NOT_PROVEN: &str = "the catalog database has not recently proven that it is the primary (P4)";
+const REPLACED: &str = "another server is on a later timeline";
 const NO_STANDBY: &str = "the catalog database acknowledged a commit without a synchronous standby (P3)";
 
 /// An acknowledged heartbeat.
@@ -78,7 +82,7 @@ struct Beat {
     /// `None` if some gateway's lease may not follow P6 and P7: replication is waived, or 0.1.0 is not locked out.
     membership: Option<Membership>,
     mark: Mark,
-    /// A probe has found the server's successor. That ends the lease, but P6 still needs the membership.
+    /// The server has a successor or a hold. That ends the lease, but P6 still needs the membership.
     is_revoked: bool,
 }
 
@@ -121,6 +125,8 @@ pub(in crate::postgres) struct PrimaryMonitor {
     witness: Option<Arc<dyn Witness>>,
     time: Mutex<Timekeeper>,
     pub(super) acked: Mutex<AckedCommits>,
+    pub(super) receipts: Mutex<Receipts>,
+    pub(super) comparisons: Mutex<Comparisons>,
     /// An error that an administrator must resolve before any server can be used.
     refused: Mutex<Option<CatalogError>>,
     pub(in crate::postgres) lapses: Counter,
@@ -173,6 +179,8 @@ impl PrimaryMonitor {
             witness: settings.witness.clone(),
             time: Mutex::default(),
             acked: Mutex::default(),
+            receipts: Mutex::default(),
+            comparisons: Mutex::new(Comparisons::new()),
             refused: Mutex::default(),
             lapses: Counter::new(),
             connection_attempts: Counter::new(),
@@ -192,7 +200,7 @@ impl PrimaryMonitor {
     pub(super) async fn admit(&self, settings: &PostgresSettings, primary: &Primary) -> Result<(), Failure> {
         self.observe(&primary.endpoint, Some(primary.instance));
         if self.is_replaced(primary) {
-            return Err(Failure::Unreachable("another server is on a later timeline".to_owned()));
+            return Err(Failure::Unreachable(REPLACED.to_owned()));
         }
         settings.check_witness(primary).await
     }
@@ -219,8 +227,21 @@ impl PrimaryMonitor {
         let known_timeline = acked.timeline_of(primary.instance.system);
         let (lanes, numbers): (Vec<i64>, Vec<i64>) = acked.commits.iter().map(|(lane, number)| (*lane, *number)).unzip();
         let lock = crate::postgres::locks::new_session(settings);
-        let parameters: [&(dyn tokio_postgres::types::ToSql + Sync); 8] =
-            [&connection.lane, &number, &proposed, &known_ms, &known_timeline, &lanes, &numbers, &lock];
+        let receipts = self.receipts.lock().to_store().filter(|_| is_required);
+        let column = |field: fn(&Receipt) -> i64| receipts.as_ref().map(|all| all.iter().map(field).collect::<Vec<_>>());
+        let parameters: [&(dyn tokio_postgres::types::ToSql + Sync); 11] = [
+            &connection.lane,
+            &number,
+            &proposed,
+            &known_ms,
+            &known_timeline,
+            &lanes,
+            &numbers,
+            &lock,
+            &column(|receipt| receipt.lane),
+            &column(|receipt| receipt.number),
+            &column(|receipt| receipt.time_ms),
+        ];
         // Pipelined right after the heartbeat, so that a standby that the commit did not wait for has no time to receive it.
         let proof = async {
             match &awaited {
@@ -245,6 +266,8 @@ impl PrimaryMonitor {
         }
         let (is_awaited, membership) = proof?;
         if !is_awaited {
+            // The cause may be another gateway's hold, or a diverged standby.
+            self.comparisons.lock().request();
             return Err(Failure::Unreachable(
                 "the catalog database acknowledged a heartbeat that no standby has (P3)".to_owned(),
             ));
@@ -261,7 +284,6 @@ impl PrimaryMonitor {
         let mut beat =
             Beat { sent, primary: primary.clone(), writes_from, incarnations, epoch, time, membership, mark, is_revoked: false };
         if !self.grant(&beat, is_required)? {
-            // While this gateway had no lease, others may have read from the standbys (P6) or fenced this server (P7, P9).
             let ((), (), are_earlier_leases_over) = futures::try_join!(
                 await_delayed_commits(connection),
                 settings.check_witness(primary),
@@ -275,6 +297,9 @@ impl PrimaryMonitor {
         }
         // From now on, a server that lacks this heartbeat or anything before it has lost commits.
         self.acked.lock().beat(&acked, (connection.lane, number), primary.instance, time_ms, sent);
+        if let Some(receipts) = &receipts {
+            self.receipts.lock().note_stored(receipts);
+        }
         Ok(())
     }
 
@@ -283,23 +308,51 @@ impl PrimaryMonitor {
         let mut result = Ok(true);
         // Decided under the channel's lock, so that this does not override a probe that has just found another primary.
         self.last.send_if_modified(|last| {
-            if self.is_replaced(&beat.primary) {
-                result = Err(Failure::Unreachable("another server is on a later timeline".to_owned()));
-            } else if only_to_renew && !last.as_ref().is_some_and(|last| last.is_of(beat.primary.instance)) {
-                result = Ok(false);
-            } else if last.as_ref().is_none_or(|last| last.is_revoked || last.sent <= beat.sent) {
-                self.lapses.add(last.as_ref().is_some_and(|last| !last.has_lease()).into());
-                *last = Some(beat.clone());
-                return true;
+            let instance = beat.primary.instance;
+            let is_held = self.comparisons.lock().held().is_some_and(|held| held.instance == instance);
+            match decisions::lease(ProvenHeartbeat {
+                is_disqualified: is_held || self.is_replaced(&beat.primary),
+                has_lease: last.as_ref().is_some_and(|last| last.is_of(instance)),
+                is_readmitted: !only_to_renew,
+            }) {
+                LeaseDecision::Refuse => result = Err(Failure::Unreachable(if is_held { HELD } else { REPLACED }.to_owned())),
+                LeaseDecision::Readmit => result = Ok(false),
+                LeaseDecision::Grant if last.as_ref().is_none_or(|last| last.is_revoked || last.sent <= beat.sent) => {
+                    self.lapses.add(last.as_ref().is_some_and(|last| !last.has_lease()).into());
+                    *last = Some(beat.clone());
+                    return true;
+                }
+                LeaseDecision::Grant => {}
             }
             false
         });
         result
     }
 
+    /// Ends the lease on a server that is held (P12), and wakes the requests that wait for one.
+    pub(super) fn revoke(&self, instance: ServerInstance) {
+        self.last.send_modify(|last| {
+            if let Some(beat) = last.as_mut().filter(|beat| beat.primary.instance == instance) {
+                beat.is_revoked = true;
+            }
+        });
+    }
+
+    pub(in crate::postgres) fn divergence(&self) -> Divergence {
+        self.comparisons.lock().divergence.clone()
+    }
+
+    pub(super) fn last_mark(&self) -> Option<Mark> {
+        self.last.borrow().as_ref().map(|beat| beat.mark)
+    }
+
     /// Records a commit that a verified primary acknowledged.
-    pub(in crate::postgres) fn acknowledged(&self, lane: i64, number: i64) {
+    pub(in crate::postgres) fn acknowledged(&self, lane: i64, number: i64, kind: CommitKind) {
         self.acked.lock().acknowledged(lane, number, Instant::now());
+        if kind == CommitKind::Change {
+            let time_ms = self.last.borrow().as_ref().map_or(0, |beat| beat.time.0.cast_signed());
+            self.receipts.lock().add(Receipt { lane, number, time_ms, format: StoreFormat::CURRENT.0.cast_signed() });
+        }
     }
 
     /// The last primary and all its standbys, if the last heartbeat is at least `overdue` old.
@@ -369,7 +422,7 @@ impl PrimaryMonitor {
     }
 
     /// Returns once probes show a primary at another endpoint, and only an earlier one or none at this endpoint.
-    pub(in crate::postgres) async fn superseded(&self, endpoint: &Endpoint) {
+    pub(super) async fn superseded(&self, endpoint: &Endpoint) {
         poll_until(|| {
             let probes = self.probes.lock();
             let own = probes.get(endpoint).map(|probe| probe.instance);
@@ -501,7 +554,7 @@ impl PrimaryMonitor {
         for_writing && self.has_no_standby.load(Ordering::Acquire)
     }
 
-    fn has_lease(&self, instance: ServerInstance, for_writing: bool) -> bool {
+    pub(super) fn has_lease(&self, instance: ServerInstance, for_writing: bool) -> bool {
         !self.are_writes_blocked(for_writing) && self.last.borrow().as_ref().is_some_and(|beat| beat.is_of(instance))
     }
 
@@ -526,6 +579,9 @@ impl PrimaryMonitor {
     }
 
     pub(in crate::postgres) fn outage_cause(&self) -> Option<&'static str> {
+        if self.comparisons.lock().held().is_some() {
+            return Some(HELD);
+        }
         self.witness.as_ref()?.outage_cause()
     }
 

@@ -6,24 +6,26 @@ use std::time::Duration;
 use cairn_jobs::{Children, Registration};
 use cairn_types::StoreFormat;
 use futures::FutureExt as _;
-use futures::future::{join, join_all, try_join_all};
+use futures::future::{join, join_all, join3, try_join_all};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_postgres::{Config, Row};
 
+use super::decisions::Lsn;
 use super::early_reads::keep_connections_ready;
+use super::election::{self, Sighting};
 use super::primary_monitor::{HEARTBEAT_INTERVAL, PrimaryMonitor};
 use super::server_reports::{ProbeFailure, ServerRole};
-use super::standbys::{Lsn, StandbyStatus, Standbys};
+use super::standbys::{StandbyStatus, Standbys};
 use crate::postgres::connection::{INSTANCE, Link, RawConnection, Target, endpoint_of, resolve_targets};
 use crate::postgres::failure::{announces_restart, describe};
-use crate::postgres::settings::{Endpoint, LEASE_DURATION, PostgresSettings, ServerInstance};
+use crate::postgres::settings::{Endpoint, LEASE_DURATION, PostgresSettings, Primary, ServerInstance};
 
 /// How often host names are resolved.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(2);
 const POSITIONS: &str = "(pg_last_wal_receive_lsn() - '0/0')::bigint, (pg_last_wal_replay_lsn() - '0/0')::bigint";
 
-/// Probes all addresses of these hosts, and keeps a connection to each standby ready (P10).
+/// Probes all addresses of these hosts, compares the servers (P11, P12), and keeps a connection to each standby ready (P10).
 pub(in crate::postgres) fn job(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, hosts: Vec<Config>) -> Registration {
     // Until it resolves, a name stands for a server that does not respond.
     for host in &hosts {
@@ -33,7 +35,8 @@ pub(in crate::postgres) fn job(monitor: Arc<PrimaryMonitor>, settings: PostgresS
     Registration::watcher("catalog-probes", move |context| {
         let probe = |host| probe_host(Children::new(context.clone()), monitor.clone(), settings.clone(), host);
         let (probes, monitor, settings) = (join_all(hosts.iter().cloned().map(probe)), monitor.clone(), settings.clone());
-        join(probes, async move { keep_connections_ready(&monitor, &settings).await }).map(drop)
+        let comparisons = election::watch(monitor.clone(), settings.clone());
+        join3(probes, comparisons, async move { keep_connections_ready(&monitor, &settings).await }).map(drop)
     })
 }
 
@@ -49,6 +52,7 @@ async fn probe_host(mut probes: Children<Endpoint>, monitor: Arc<PrimaryMonitor>
             let before = std::mem::replace(&mut *endpoints, targets.iter().map(|target| target.endpoint.clone()).collect());
             for gone in before.iter().filter(|endpoint| !endpoints.contains(endpoint)) {
                 servers.remove(gone);
+                monitor.comparisons.lock().probed(gone, None);
             }
             probes.retain(|endpoint| endpoints.contains(endpoint));
             for target in targets {
@@ -86,6 +90,12 @@ async fn probe_server(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, 
                 Err(ProbeFailure { error: format!("no response within {} s", LEASE_DURATION.as_secs()), is_restart: false })
             }
         };
+        let sighting = result.as_ref().ok().and_then(|probe| probe.as_ref().ok()).map(|(row, link)| Sighting {
+            instance: ServerInstance::of(row),
+            positions: [row.get(3), row.get(4)],
+            link: link.clone(),
+        });
+        monitor.comparisons.lock().probed(endpoint, sighting);
         monitor.servers.lock().note_probe(endpoint, outcome, Instant::now());
         match result {
             Ok(Ok((row, link))) => {
@@ -125,8 +135,20 @@ pub(super) async fn readable_status(link: &Link) -> Option<StandbyStatus> {
     standby_status(&timeout(LEASE_DURATION, link.client().query_typed_one(&query, &[])).await.ok()?.ok()?)
 }
 
+/// Whether the result of a read from `reader` is valid (P6). A diverged standby can have the highest position, but it lacks the
+/// last heartbeat.
+pub(in crate::postgres) async fn confirm_read(monitor: &PrimaryMonitor, standbys: &Standbys<Link>, reader: &Primary) -> bool {
+    let heartbeat = async {
+        let (lane, number) = monitor.last_mark()?.commit;
+        let link = &standbys.all.iter().find(|standby| standby.status.instance == reader.instance)?.link;
+        let query = format!("SELECT FROM lanes WHERE id = {lane} AND committed >= {number}");
+        timeout(LEASE_DURATION, link.client().query_typed_one(&query, &[])).await.ok()?.ok()
+    };
+    matches!(join(heartbeat, are_unchanged(standbys)).await, (Some(_), true))
+}
+
 /// Queries all standbys again. Returns whether all are still readable, and none has moved or been promoted since its probe.
-pub(in crate::postgres) async fn are_unchanged(standbys: &Standbys<Link>) -> bool {
+pub(super) async fn are_unchanged(standbys: &Standbys<Link>) -> bool {
     let state = |status: StandbyStatus| (status.instance, status.received, status.is_promoted);
     let checks = standbys.all.iter().map(|before| async move {
         readable_status(&before.link).await.filter(|now| state(*now) == state(before.status)).ok_or(())

@@ -5,6 +5,10 @@ use tokio_postgres::Config;
 use crate::postgres::connection::{address, endpoint_of, hosts};
 use crate::postgres::pool::Pool;
 
+const HAS_CHANGES: &str =
+    "it has acknowledged changes that the primary lacks. Do not rebuild it; see docs/operations/failover.md";
+const TOO_FAR_AHEAD: &str = "it has diverged by more than 1 GiB of WAL, and could win the next election. Rebuild it";
+
 /// The role that a server reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ServerRole {
@@ -28,7 +32,7 @@ pub struct ServerReport {
     pub address: String,
     /// `None` if it does not respond.
     pub role: Option<ServerRole>,
-    /// Why it does not respond, or why this gateway cannot use it although it is a primary.
+    /// Why it does not respond, or why this gateway cannot use it.
     pub error: Option<String>,
 }
 
@@ -43,6 +47,7 @@ fn of_host(pool: &Pool, host: &Config) -> Vec<ServerReport> {
         Some(error) => error.strip_prefix(&format!("{name}: ")).unwrap_or(error).to_owned(),
         None => "it has acknowledged no recent heartbeat, and may have no synchronous standby".to_owned(),
     });
+    let divergence = monitor.divergence();
     let servers = monitor.servers.lock();
     let probed: Vec<_> = servers.outcomes().filter(|(at, _)| (&at.host, at.port) == (&own.host, own.port)).collect();
     if probed.is_empty() {
@@ -52,7 +57,11 @@ fn of_host(pool: &Pool, host: &Config) -> Vec<ServerReport> {
     let mut reports = Vec::new();
     for (endpoint, outcome) in &probed {
         let ip = endpoint.address.filter(|_| probed.len() > 1).map(|socket| socket.ip());
+        let socket = endpoint.to_string();
         let (role, error) = match outcome {
+            Some(Ok(role)) if divergence.holders.contains(&socket) => (Some(*role), Some(HAS_CHANGES.to_owned())),
+            Some(Err(error)) if divergence.holders.contains(&socket) => (None, Some(format!("{error}; {HAS_CHANGES}"))),
+            Some(Ok(role)) if divergence.too_far_ahead.contains(&socket) => (Some(*role), Some(TOO_FAR_AHEAD.to_owned())),
             Some(Ok(ServerRole::Standby)) => (Some(ServerRole::Standby), None),
             Some(Ok(ServerRole::Primary)) => (Some(ServerRole::Primary), heartbeat_error.clone()),
             Some(Err(error)) => (None, Some(error.clone())),

@@ -10,6 +10,7 @@ use std::time::Duration;
 use cairn_types::StoreFormat;
 use tokio::time::Instant;
 
+use super::decisions::{self, Lsn, Progress, STANDBYS_MIN};
 use super::server_reports::{ProbeFailure, ServerRole};
 use crate::postgres::settings::{Endpoint, LEASE_DURATION, Primary, ServerInstance};
 
@@ -17,11 +18,6 @@ use crate::postgres::settings::{Endpoint, LEASE_DURATION, Primary, ServerInstanc
 const QUIESCENT_AFTER: Duration = LEASE_DURATION.saturating_add(Duration::from_millis(100));
 /// Time alone would also pass while this gateway is stalled.
 const UNCHANGED_PROBES_MIN: u32 = 5;
-/// A standby that was offline at the last heartbeat may return and acknowledge commits, so one standby is never enough.
-const STANDBYS_MIN: usize = 2;
-
-/// A position in the WAL, in bytes.
-pub(super) type Lsn = i64;
 
 /// What a standby reports once it has started streaming. Before that, it may have WAL that it does not report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -249,10 +245,7 @@ impl<Link> Standbys<Link> {
 
     /// The standby that serves reads, under the same condition.
     pub(super) fn reader(&self, now: Instant) -> Option<&Standby<Link>> {
-        let first = self.all.first()?;
-        let mut must_have_all = self.promoted().chain([first]);
-        let is_replayed = must_have_all.all(|standby| standby.status.replayed == first.status.received);
-        (self.are_quiescent(now) && is_replayed && self.at_risk().is_none()).then_some(first)
+        self.all.get(decisions::reader(&self.progress(), self.durable)?).filter(|_| self.are_quiescent(now))
     }
 
     pub(super) fn promoted(&self) -> impl Iterator<Item = &Standby<Link>> {
@@ -261,13 +254,12 @@ impl<Link> Standbys<Link> {
 
     /// The position that reads wait for the witness to confirm as durable.
     pub(super) fn awaiting_witness(&self) -> Option<Lsn> {
-        self.at_risk().filter(|_| self.is_any_sufficient && self.promoted().next().is_none())
+        decisions::at_risk(&self.progress(), self.durable).filter(|_| self.is_any_sufficient && self.promoted().next().is_none())
     }
 
-    /// The highest position, if the next primary may lack it.
-    fn at_risk(&self) -> Option<Lsn> {
-        let (highest, lowest) = (self.all.first()?.status.received, self.all.last()?.status.received);
-        (highest != lowest && self.durable != Some(highest)).then_some(highest)
+    fn progress(&self) -> Vec<Progress> {
+        let progress = |StandbyStatus { received, replayed, is_promoted, .. }| Progress { received, replayed, is_promoted };
+        self.all.iter().map(|standby| progress(standby.status)).collect()
     }
 }
 

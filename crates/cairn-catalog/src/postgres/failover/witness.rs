@@ -5,7 +5,8 @@ use std::time::Duration;
 use cairn_types::StoreFormat;
 use futures::future::BoxFuture;
 
-use crate::postgres::{CloudNativePgState, ElectionSettings, Primary, Quorum};
+use crate::StandbyRepairs;
+use crate::postgres::{CloudNativePgState, ElectionSettings, Primary, Quorum, ServerInstance};
 
 /// The authority that decides which server is the primary (P4), such as Patroni's lock in etcd.
 pub trait Witness: Send + Sync {
@@ -45,6 +46,17 @@ pub trait Witness: Send + Sync {
     /// Called twice a second while the gateway has no lease, with the primary on which it last had one.
     fn recover<'a>(&'a self, _lost: &'a Primary) -> BoxFuture<'a, ()> {
         Box::pin(std::future::ready(()))
+    }
+
+    /// Repairs the standbys that the cluster manager leaves behind (P13). `leased` is the server on which the gateway has a
+    /// lease, and at least `elapsed` has passed since the previous call.
+    fn repair_standbys(&self, _leased: Option<ServerInstance>, _elapsed: Duration) -> BoxFuture<'_, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
+    /// What those calls have found and done; `None` if this witness repairs nothing.
+    fn standby_repairs(&self) -> Option<StandbyRepairs> {
+        None
     }
 
     /// The state of CloudNativePG, if that is the cluster manager.

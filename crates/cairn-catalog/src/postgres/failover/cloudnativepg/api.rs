@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_http::{Client, Limits, Origin, Server};
-use cairn_types::failover::{FailoverRecord, ManagerReport, config_map_name};
+use cairn_types::failover::{FailoverRecord, config_map_name};
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use serde::{Deserialize, Serialize};
@@ -37,15 +37,16 @@ pub struct CloudNativePgSettings {
 }
 
 /// A failover record, and the other fields of its ConfigMap. They include the resource version.
+#[derive(Clone)]
 pub(super) struct StoredRecord {
     pub record: FailoverRecord,
     other: Map<String, Value>,
 }
 
 impl StoredRecord {
-    pub(super) fn report(&self) -> ManagerReport {
+    pub(super) fn annotations(&self) -> BTreeMap<String, String> {
         let annotations = self.other.get("metadata").and_then(|metadata| BTreeMap::deserialize(&metadata["annotations"]).ok());
-        ManagerReport::read(&annotations.unwrap_or_default())
+        annotations.unwrap_or_default()
     }
 }
 
@@ -137,6 +138,20 @@ impl ClusterApi {
             StatusCode::CONFLICT | StatusCode::NOT_FOUND => Ok(false),
             other => Err(self.record_error(other)),
         }
+    }
+
+    /// Changes the record's annotations, under the same condition.
+    pub(super) async fn annotate(
+        &self,
+        stored: &StoredRecord,
+        change: impl FnOnce(&mut BTreeMap<String, String>),
+    ) -> Result<bool, String> {
+        let mut annotations = stored.annotations();
+        change(&mut annotations);
+        let mut changed = stored.clone();
+        let metadata = changed.other.get_mut("metadata").and_then(Value::as_object_mut).ok_or("the ConfigMap has no metadata")?;
+        metadata.insert("annotations".to_owned(), annotations.into_iter().collect());
+        self.replace(changed, stored.record.clone()).await
     }
 
     fn record_error(&self, status: StatusCode) -> String {

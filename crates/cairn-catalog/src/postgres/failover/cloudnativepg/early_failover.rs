@@ -4,7 +4,7 @@ use std::future::ready;
 use std::time::Duration;
 
 use cairn_types::StoreFormat;
-use cairn_types::failover::{FailoverRecord, Timeline};
+use cairn_types::failover::{CompletePrimary, FailoverRecord, Timeline};
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep};
@@ -39,7 +39,7 @@ fn timeline(primary: &Primary) -> Timeline {
 }
 
 impl CloudNativePg {
-    async fn record(&self) -> Result<Option<StoredRecord>, String> {
+    pub(super) async fn record(&self) -> Result<Option<StoredRecord>, String> {
         let is_required = self.voting_zone.is_some() || self.evidence.lock().was_record_read;
         let stored = self.api.record(is_required).await?;
         let mut evidence = self.evidence.lock();
@@ -70,7 +70,10 @@ impl CloudNativePg {
     pub(super) async fn check_fence(&self, primary: &Primary) -> Result<bool, String> {
         self.evidence.lock().checked = None;
         let record = match self.record().await {
-            Ok(stored) => self.without_votes(stored).await?,
+            Ok(stored) => {
+                self.void_later_primary(stored.as_ref(), timeline(primary)).await?;
+                self.without_votes(stored).await?
+            }
             Err(_) if self.is_fence_excluded(primary).await => return Ok(false),
             Err(error) => return Err(format!("{error}, and the standbys have reconnected since the last check for a fence")),
         };
@@ -82,6 +85,16 @@ impl CloudNativePg {
             ));
         }
         Ok(record.fences(Timeline { number: own.number - 1, ..own }))
+    }
+
+    /// A former primary that resumes its timeline makes a later one incomplete (P13). No server has the row of timeline 0.
+    async fn void_later_primary(&self, stored: Option<&StoredRecord>, own: Timeline) -> Result<(), String> {
+        let Some(stored) = stored else { return Ok(()) };
+        let recorded = CompletePrimary::read(&stored.annotations());
+        let Some(mut later) = recorded.filter(|recorded| recorded.timeline.number > own.number) else { return Ok(()) };
+        later.timeline.number = 0;
+        let is_stored = self.api.annotate(stored, |annotations| later.write(annotations)).await?;
+        if is_stored { Ok(()) } else { Err("the failover record has just changed".to_owned()) }
     }
 
     /// The second voter must find every WAL receiver stopped, so one that has kept streaming excludes a fence.
@@ -118,9 +131,13 @@ impl CloudNativePg {
         let standbys = status.standbys(address.ip());
         let is_candidate = status.verdict(address.ip()) == Verdict::Confirmed && standbys.len() == status.standby_count();
         let voted = stored.record.with_vote(zone, &status.current_primary, address.ip(), timeline(primary));
-        let Some(voted) = voted.filter(|_| is_candidate) else { return Ok(false) };
+        let Some(mut voted) = voted.filter(|_| is_candidate) else { return Ok(false) };
         // The order matters: the earlier vote, then the receivers, and last the proof that every lease has lapsed.
         let are_stopped = self.receivers.query(&standbys, primary).all(|receiver| ready(receiver == Receiver::Stopped)).await;
+        // That proof also finds these positions unchanged, so no acknowledged commit lies beyond them (P13).
+        if are_stopped && let Some(position) = self.receivers.highest_position(&standbys, primary).await {
+            voted.note_position(zone, position);
+        }
         Ok(are_stopped && has_no_leases.await && self.api.replace(stored, voted).await?)
     }
 }

@@ -1,11 +1,11 @@
 //! Queries the standbys' WAL receivers, and restarts those that wait for a hung primary.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use futures::Stream;
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::time::timeout;
@@ -25,10 +25,14 @@ const RECEIVER: &str = "SELECT pid, (extract(epoch FROM pg_postmaster_start_time
     AND received_tli = $2::bigint AND last_msg_receipt_time > now() - interval '2 s', false) FROM pg_stat_wal_receiver \
     WHERE status IS DISTINCT FROM 'connecting' OR sender_host IS NOT NULL";
 
-/// The chart's `restart-wal-receiver.sql` creates this function.
+/// The chart's `cloudnativepg.sql` creates this function.
 const RESTART: &str = "SELECT cloudnativepg.restart_wal_receiver()";
-const CAN_RESTART: &str = "SELECT EXISTS (SELECT FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace \
-    JOIN pg_roles r ON r.oid = p.proowner WHERE nspname = 'cloudnativepg' AND proname = 'restart_wal_receiver' AND rolsuper)";
+const FUNCTIONS: &str = "SELECT proname::text FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace \
+    JOIN pg_roles r ON r.oid = p.proowner WHERE nspname = 'cloudnativepg' AND rolsuper";
+
+/// A standby without a received position may have more WAL than it has replayed.
+const POSITION: &str = "SELECT (greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) - '0/0')::bigint \
+    WHERE pg_last_wal_receive_lsn() IS NOT NULL";
 
 /// A WAL receiver process. It exits when its stream fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,10 +92,22 @@ impl Receivers {
         join_all(standbys.iter().map(|standby| timeout(TIMEOUT, restart(*standby)))).await;
     }
 
-    /// Whether the database has the function for [`Self::restart_stuck`]; `None` if unknown.
-    pub(super) async fn can_restart(&self) -> Option<bool> {
+    /// The end of the longest WAL among these standbys; `None` unless all report theirs.
+    pub(super) async fn highest_position(&self, standbys: &[IpAddr], primary: &Primary) -> Option<i64> {
+        let position = |standby| async move {
+            let connection = self.connection(standby, primary).await?;
+            let row = connection.client().query_typed_one(POSITION, &[]).await?;
+            self.idle.lock().insert(standby, connection);
+            Ok::<i64, Failure>(row.get(0))
+        };
+        let positions: Vec<_> = standbys.iter().copied().map(position).collect();
+        timeout(TIMEOUT, try_join_all(positions)).await.ok()?.ok()?.into_iter().max()
+    }
+
+    /// Those of the chart's functions that the database has; `None` if unknown.
+    pub(super) async fn functions(&self) -> Option<BTreeSet<String>> {
         let connection = schema::open(&self.database).await.ok()?;
-        Some(connection.client().query_typed_one(CAN_RESTART, &[]).await.ok()?.get(0))
+        Some(connection.client().query_typed(FUNCTIONS, &[]).await.ok()?.iter().map(|row| row.get(0)).collect())
     }
 
     async fn connection(&self, standby: IpAddr, primary: &Primary) -> Result<RawConnection, Failure> {

@@ -75,7 +75,22 @@ impl ClusterStatus {
         if target == PENDING { Verdict::FailoverPending } else { Verdict::Confirmed }
     }
 
-    fn addresses(&self) -> BTreeSet<IpAddr> {
+    /// The address of the primary, unless CloudNativePG is replacing it.
+    pub(super) fn settled_primary(&self) -> Option<IpAddr> {
+        self.address_of(&self.current_primary).filter(|_| self.target_primary == self.current_primary)
+    }
+
+    /// Every instance but the primary, with the address of its pod.
+    pub(super) fn others(&self) -> BTreeMap<String, Option<IpAddr>> {
+        let names = self.instance_names.iter().chain(self.instances_reported_state.keys());
+        names.filter(|name| **name != self.current_primary).map(|name| (name.clone(), self.address_of(name))).collect()
+    }
+
+    fn address_of(&self, name: &str) -> Option<IpAddr> {
+        self.instances_reported_state.get(name)?.ip.parse().ok()
+    }
+
+    pub(super) fn addresses(&self) -> BTreeSet<IpAddr> {
         self.instances_reported_state.values().filter_map(|instance| instance.ip.parse().ok()).collect()
     }
 

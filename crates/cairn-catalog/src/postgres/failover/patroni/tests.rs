@@ -46,12 +46,30 @@ fn reads_the_holder_of_the_leader_lock() {
         connection,
         revision: "8".to_owned(),
         config_revision: "2".to_owned(),
+        required_timeline: 1,
         ttl_seconds: 30,
         election: ElectionSettings { lag_max: 1 << 20, checks_timeline: false },
         ..LeaderState::default()
     };
     assert_eq!(state, expected);
     assert_eq!(read(&response(Some("one"), r#"{"pause":false}"#, &[ONE]), PREFIX).expect("a leader").timeline, Some(3));
+}
+
+/// P11.
+#[test]
+fn a_timeline_is_published_by_the_history_or_else_by_the_leader() {
+    let has_published = |history: &str, member| {
+        let mut response = response(Some("one"), r#"{"check_timeline":"on","maximum_lag_on_failover":"7"}"#, &[("one", member)]);
+        let history = json!({ "response_range": { "kvs": [{ "key": encode("history"), "value": encode(history) }] } });
+        response["responses"].as_array_mut().unwrap().extend([json!({}), json!({}), history]);
+        let state = read(&response, PREFIX).expect("a leader");
+        assert_eq!(state.election, ElectionSettings { lag_max: 7, checks_timeline: true });
+        state.has_published(3)
+    };
+    let promoting = ONE.1.replace("primary", "promoted");
+    assert!(!has_published(r#"[[1,50,"why"]]"#, &promoting));
+    assert!(has_published(r#"[[1,50,"why"],[2,70,"why"]]"#, &promoting));
+    assert!(has_published(r#"[[1,50,"why"]]"#, ONE.1), "the primary has skipped timeline 2");
 }
 
 #[test]

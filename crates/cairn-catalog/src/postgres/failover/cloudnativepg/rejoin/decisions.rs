@@ -25,11 +25,17 @@ pub struct Succession {
     pub unconfirmed: usize,
     /// Whether the recorded primary is one of those.
     pub is_recorded_unconfirmed: bool,
+    /// Whether the last row that some instance shows is missing on the primary.
+    pub has_foreign_row: bool,
 }
 
 /// Whether the primary has every acknowledged commit that any instance has.
 pub fn is_complete(succession: Succession) -> bool {
-    let Succession { timeline, complete_timeline, fenced_at, received, unconfirmed, is_recorded_unconfirmed } = succession;
+    let Succession { timeline, complete_timeline, fenced_at, received, unconfirmed, is_recorded_unconfirmed, .. } = succession;
+    // A lease does not wait for the record, so a primary that was never recorded may have acknowledged commits.
+    if succession.has_foreign_row {
+        return false;
+    }
     if unconfirmed == 0 || complete_timeline == Some(timeline) {
         return true;
     }

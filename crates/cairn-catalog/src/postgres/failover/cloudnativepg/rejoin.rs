@@ -1,0 +1,295 @@
+//! Brings back the standbys that cannot follow the primary (P13, ADR 80).
+//!
+//! Every gateway does this by itself. A repeated rewind fails on the standby, and the operator limits the clones.
+
+mod decisions;
+mod servers;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use cairn_types::failover::{CloneRequest, CompletePrimary, Handover, Timeline};
+use futures::future::join_all;
+use parking_lot::Mutex;
+
+use self::decisions::{CLONE_UNSTARTED_AFTER_S, Case, Comparison, Fault, REWIND_AFTER_S, Remedy, Succession};
+use self::servers::{PrimaryState, Servers, Silence, StandbyState};
+use super::CloudNativePg;
+use super::api::StoredRecord;
+use crate::postgres::settings::{PostgresSettings, ServerInstance};
+use crate::{StandbyRepairs, StuckStandbys};
+
+/// How long a gateway waits before it repeats a request or a message.
+const REPEAT_AFTER: Duration = Duration::from_secs(30);
+
+pub(super) struct Rejoin {
+    servers: Servers,
+    stalls: Mutex<BTreeMap<String, Stall>>,
+    pub(super) repairs: Mutex<StandbyRepairs>,
+}
+
+impl Rejoin {
+    pub(super) fn new(database: PostgresSettings) -> Self {
+        Self { servers: Servers::new(database), stalls: Mutex::default(), repairs: Mutex::default() }
+    }
+}
+
+/// A period in which an instance has made no progress. Time in which its state is unknown does not count.
+#[derive(Clone, Copy)]
+struct Stall {
+    primary: ServerInstance,
+    address: IpAddr,
+    replayed: Option<i64>,
+    is_disconnected: bool,
+    /// The primary's position at its start.
+    flushed: i64,
+    length: Duration,
+    last_remedy: Remedy,
+    /// The length at which that remedy is repeated.
+    repeat_at: Duration,
+}
+
+impl Stall {
+    fn is_continued_by(&self, next: &Self) -> bool {
+        self.primary == next.primary
+            && self.address == next.address
+            && self.is_disconnected == next.is_disconnected
+            && (next.replayed.is_none() || self.replayed == next.replayed)
+    }
+}
+
+/// An instance other than the primary.
+struct Instance {
+    pod: String,
+    address: Option<IpAddr>,
+    state: Result<StandbyState, Silence>,
+}
+
+/// What one round has read.
+struct Survey {
+    primary_pod: String,
+    primary: PrimaryState,
+    others: Vec<Instance>,
+    stored: Option<StoredRecord>,
+}
+
+struct Diagnosis {
+    fault: Fault,
+    is_contained: bool,
+    replayed: Option<i64>,
+}
+
+impl Survey {
+    fn timeline(&self) -> Timeline {
+        Timeline { system: self.primary.instance.system, number: self.primary.instance.timeline }
+    }
+
+    /// The timeline of a standby's last row, if the primary has the same row.
+    fn shared_timeline(&self, standby: &StandbyState) -> Option<i64> {
+        let (timeline, seen_ms) = standby.rows.last_key_value()?;
+        (standby.system == self.timeline().system && self.primary.rows.get(timeline) == Some(seen_ms)).then_some(*timeline)
+    }
+
+    fn shows_row(&self, instance: &Instance) -> bool {
+        instance.state.as_ref().is_ok_and(|standby| self.shared_timeline(standby) == Some(self.timeline().number))
+    }
+
+    fn follows(&self, instance: &Instance) -> bool {
+        self.shows_row(instance) && self.primary.senders.get(&instance.pod).is_some_and(|sender| sender.is_streaming)
+    }
+
+    fn has_copy_up_to(&self, position: i64) -> bool {
+        let following = self.others.iter().filter(|other| self.follows(other));
+        let mut senders = following.filter_map(|other| self.primary.senders.get(&other.pod));
+        senders.any(|sender| sender.is_synchronous && sender.flushed >= Some(position))
+    }
+
+    fn succession(&self) -> Succession {
+        let own = self.timeline();
+        let previous = Timeline { number: own.number - 1, ..own };
+        let annotations = self.stored.as_ref().map(StoredRecord::annotations).unwrap_or_default();
+        let recorded = CompletePrimary::read(&annotations).filter(|recorded| {
+            recorded.timeline.system == own.system && self.primary.rows.get(&recorded.timeline.number) == Some(&recorded.seen_ms)
+        });
+        let standing = self.stored.as_ref().and_then(|stored| stored.record.handover(&self.primary_pod));
+        let handover = standing.or_else(|| Handover::read(&annotations));
+        let handover = handover.filter(|handover| handover.timeline == previous && handover.successor == self.primary_pod);
+        let unconfirmed: Vec<_> = self.others.iter().filter(|other| !self.shows_row(other)).map(|other| &other.pod).collect();
+        let mut responding = self.others.iter().filter_map(|other| other.state.as_ref().ok());
+        Succession {
+            timeline: own.number,
+            complete_timeline: recorded.as_ref().map(|recorded| recorded.timeline.number),
+            fenced_at: handover.map(|handover| handover.position),
+            // The fork is at the last whole record, but the votes include half a record.
+            received: self.primary.forks.get(&previous.number).copied().max(self.primary.received),
+            unconfirmed: unconfirmed.len(),
+            is_recorded_unconfirmed: recorded.is_some_and(|recorded| unconfirmed.contains(&&recorded.pod)),
+            has_foreign_row: responding.any(|standby| self.shared_timeline(standby).is_none()),
+        }
+    }
+}
+
+impl CloudNativePg {
+    pub(super) async fn rejoin_standbys(&self, leased: Option<ServerInstance>, elapsed: Duration) {
+        let stuck = self.repair_all(leased, elapsed).await;
+        if let Err(error) = &stuck {
+            tracing::debug!(error, "cannot compare the PostgreSQL standbys with the primary");
+        }
+        self.rejoin.repairs.lock().stuck = stuck.ok();
+    }
+
+    /// The standbys come first. One may time out, and the evidence about the primary must be fresh.
+    async fn survey(&self) -> Result<Survey, String> {
+        let servers = &self.rejoin.servers;
+        let status = self.api.status_within_lease().await?;
+        let address = status.settled_primary().ok_or("the Cluster has no primary")?;
+        servers.retain(|address| status.addresses().contains(address));
+        let examine = |(pod, address): (String, Option<IpAddr>)| async move {
+            let state = match address {
+                Some(address) => servers.standby(address).await,
+                None => Err(Silence::Unknown("the instance has no pod".to_owned())),
+            };
+            Instance { pod, address, state }
+        };
+        let others = join_all(status.others().into_iter().map(examine)).await;
+        let stored = self.record().await?;
+        let current = self.api.status_within_lease().await?;
+        if current.settled_primary() != Some(address) || current.others() != status.others() || others.is_empty() {
+            return Err("the Cluster's instances are changing".to_owned());
+        }
+        Ok(Survey { primary_pod: current.current_primary, primary: servers.primary(address).await?, others, stored })
+    }
+
+    async fn repair_all(&self, leased: Option<ServerInstance>, elapsed: Duration) -> Result<StuckStandbys, String> {
+        let survey = self.survey().await?;
+        let primary = &survey.primary;
+        let has_lease = leased == Some(primary.instance);
+        let is_complete = decisions::is_complete(survey.succession());
+        let absent: Vec<_> = survey.others.iter().filter(|other| !survey.follows(other)).collect();
+        self.rejoin.stalls.lock().retain(|pod, _| absent.iter().any(|instance| instance.pod == *pod));
+        let mut stuck = StuckStandbys::default();
+        for instance in absent {
+            let Some(address) = instance.address else { continue };
+            let Some(Diagnosis { fault, is_contained, replayed }) = self.diagnose(&survey, instance).await? else { continue };
+            if self.rejoin.servers.renew_slot(primary, &instance.pod).await? {
+                tracing::info!(pod = instance.pod, "replaced the invalidated replication slot of a PostgreSQL standby");
+            }
+            let new = Stall {
+                primary: primary.instance,
+                address,
+                replayed,
+                is_disconnected: fault == Fault::Disconnected,
+                flushed: primary.flushed,
+                length: Duration::ZERO,
+                last_remedy: Remedy::Wait,
+                repeat_at: Duration::ZERO,
+            };
+            let known = self.rejoin.stalls.lock().get(&instance.pod).copied().filter(|known| known.is_continued_by(&new));
+            let mut stall = known.map_or(new, |known| Stall { length: known.length + elapsed, ..known });
+            let stuck_s = stall.length.as_secs();
+            let remedy = match decisions::remedy(Case {
+                fault,
+                stuck_s,
+                is_proven: is_complete || is_contained,
+                is_held: primary.is_held,
+                awaits_review: primary.awaits_review,
+                has_other_copy: has_lease && survey.has_copy_up_to(stall.flushed),
+            }) {
+                // An ordinary start needs no administrator.
+                Remedy::Keep if fault == Fault::Unstarted && stuck_s < CLONE_UNSTARTED_AFTER_S => Remedy::Wait,
+                remedy => remedy,
+            };
+            stuck.all += usize::from(stuck_s >= REWIND_AFTER_S);
+            stuck.kept += usize::from(remedy == Remedy::Keep);
+            if remedy != stall.last_remedy || stall.length >= stall.repeat_at {
+                match self.apply(remedy, &survey, &instance.pod, stall).await {
+                    Ok(()) => stall = Stall { last_remedy: remedy, repeat_at: stall.length + REPEAT_AFTER, ..stall },
+                    Err(error) => tracing::warn!(pod = instance.pod, error, "cannot repair a PostgreSQL standby; retrying"),
+                }
+            }
+            self.rejoin.stalls.lock().insert(instance.pod.clone(), stall);
+        }
+        if is_complete && has_lease && !primary.is_held {
+            self.record_complete(&survey).await?;
+        }
+        Ok(stuck)
+    }
+
+    /// Returns `None` if the instance's state is unknown.
+    async fn diagnose(&self, survey: &Survey, instance: &Instance) -> Result<Option<Diagnosis>, String> {
+        let primary = &survey.primary;
+        let standby = match &instance.state {
+            Ok(standby) if standby.system == primary.instance.system => standby,
+            Err(Silence::Unstarted) => {
+                let replayed = primary.senders.get(&instance.pod).and_then(|sender| sender.replayed);
+                return Ok(Some(Diagnosis { fault: Fault::Unstarted, is_contained: false, replayed }));
+            }
+            Ok(_) | Err(Silence::Unknown(_)) => return Ok(None),
+        };
+        let replayed = standby.replayed;
+        let shared = survey.shared_timeline(standby);
+        let shared_until = match shared {
+            Some(timeline) if timeline == primary.instance.timeline => Some(primary.flushed),
+            earlier => earlier.and_then(|timeline| primary.forks.get(&timeline).copied()),
+        };
+        let is_behind = shared == Some(standby.timeline) && Some(replayed) <= shared_until;
+        let fault = if primary.forks.get(&standby.timeline).is_some_and(|fork| replayed > *fork) {
+            Fault::Diverged
+        } else if is_behind && self.rejoin.servers.keeps_wal(primary, replayed).await? {
+            Fault::Disconnected
+        } else {
+            Fault::Stranded
+        };
+        let are_commits_shared = self.rejoin.servers.has_commits(primary, standby).await?;
+        let comparison = Comparison { is_replayed: standby.is_replayed, replayed, shared_until, are_commits_shared };
+        Ok(Some(Diagnosis { fault, is_contained: decisions::is_contained(comparison), replayed: Some(replayed) }))
+    }
+
+    async fn apply(&self, remedy: Remedy, survey: &Survey, pod: &str, stall: Stall) -> Result<(), String> {
+        match remedy {
+            Remedy::Wait => {}
+            Remedy::Keep => tracing::error!(
+                pod,
+                "a PostgreSQL standby cannot follow the primary, and may have acknowledged commits that the primary lacks; \
+                 see the runbook CairnStandbyKept"
+            ),
+            Remedy::Rewind => {
+                let replayed = stall.replayed.unwrap_or_default();
+                if !self.rejoin.servers.request_rewind(stall.address, survey.timeline().number, replayed).await? {
+                    return Err("the standby has not confirmed that it has diverged".to_owned());
+                }
+                self.rejoin.repairs.lock().rewinds += 1;
+                tracing::warn!(pod, "stopped a diverged PostgreSQL standby, so that CloudNativePG rewinds it");
+            }
+            Remedy::Clone => {
+                let stored = survey.stored.as_ref().ok_or("a clone needs Cairn's operator with early failover")?;
+                let request = CloneRequest {
+                    pod: pod.to_owned(),
+                    address: stall.address,
+                    primary: survey.primary_pod.clone(),
+                    timeline: survey.timeline(),
+                    requested_s: survey.primary.now_s,
+                };
+                if !self.api.annotate(stored, |annotations| request.write(annotations)).await? {
+                    return Err("the failover record has just changed".to_owned());
+                }
+                tracing::warn!(pod, "a PostgreSQL standby cannot catch up; requested a clone from the operator");
+            }
+        }
+        Ok(())
+    }
+
+    /// After a conflict, the next round tries again.
+    async fn record_complete(&self, survey: &Survey) -> Result<(), String> {
+        let timeline = survey.timeline();
+        let Some((stored, seen_ms)) = survey.stored.as_ref().zip(survey.primary.rows.get(&timeline.number)) else {
+            return Ok(());
+        };
+        let complete = CompletePrimary { pod: survey.primary_pod.clone(), timeline, seen_ms: *seen_ms };
+        if CompletePrimary::read(&stored.annotations()).as_ref() != Some(&complete) {
+            self.api.annotate(stored, |annotations| complete.write(annotations)).await?;
+        }
+        Ok(())
+    }
+}

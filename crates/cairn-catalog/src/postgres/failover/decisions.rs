@@ -1,0 +1,198 @@
+//! A gateway's decisions in a failover, as pure functions. The model in `tests/failover_model` calls them too.
+
+use std::collections::BTreeMap;
+
+/// A position in the WAL, in bytes.
+pub type Lsn = i64;
+
+/// The most filler that a primary writes to overtake a server (P11).
+pub const OVERTAKE_MAX: Lsn = 1 << 30;
+/// A lane exists for an hour of catalog time after a commit. The margin covers the time until that commit was acknowledged.
+const LANE_EXISTS_MS: i64 = 50 * 60 * 1000;
+/// The time of a receipt precedes its commit by less than a lease. A primary with a later time has served since the loss.
+const RECEIPT_LAG_MS: i64 = 3000;
+/// A standby that is offline or missing from DNS may return, so one standby is never all of them.
+pub(super) const STANDBYS_MIN: usize = 2;
+
+/// What a gateway knows when a heartbeat has committed, a standby has it (P3) and the witness has confirmed its server (P4).
+#[derive(Debug, Clone, Copy)]
+pub struct ProvenHeartbeat {
+    /// A probe has found the server's successor, or the server is held (P12).
+    pub is_disqualified: bool,
+    /// The gateway's previous lease on the server is still valid.
+    pub has_lease: bool,
+    /// The witness has confirmed the server again since the commit, and has found no fence.
+    pub is_readmitted: bool,
+}
+
+/// What a proven heartbeat gives the gateway.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LeaseDecision {
+    /// A lease.
+    Grant,
+    /// Nothing yet. While the gateway had no lease, others may have read from the standbys (P6) or fenced the server (P7, P9).
+    Readmit,
+    /// Nothing.
+    Refuse,
+}
+
+/// Decides whether a heartbeat gives a lease.
+pub fn lease(heartbeat: ProvenHeartbeat) -> LeaseDecision {
+    if heartbeat.is_disqualified {
+        LeaseDecision::Refuse
+    } else if heartbeat.has_lease || heartbeat.is_readmitted {
+        LeaseDecision::Grant
+    } else {
+        LeaseDecision::Readmit
+    }
+}
+
+/// How far a standby is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct Progress {
+    /// The end of the WAL on its disk.
+    pub received: Lsn,
+    /// The end of the WAL that queries see.
+    pub replayed: Lsn,
+    /// It is a primary that has committed no heartbeat yet.
+    pub is_promoted: bool,
+}
+
+/// The highest position of the standbys, if the next primary may lack it. The witness has confirmed that `durable` will survive.
+pub fn at_risk(standbys: &[Progress], durable: Option<Lsn>) -> Option<Lsn> {
+    let highest = standbys.iter().map(|standby| standby.received).max()?;
+    (standbys.iter().any(|standby| standby.received < highest) && durable != Some(highest)).then_some(highest)
+}
+
+/// The index of the standby that serves reads in a quiescent cluster (P6). A promoted server has replayed every whole record that
+/// it received, so half a record at the end does not exclude it.
+pub fn reader(standbys: &[Progress], durable: Option<Lsn>) -> Option<usize> {
+    let highest = standbys.iter().map(|standby| standby.received).max()?;
+    let replayed = standbys.iter().map(|standby| standby.replayed).max()?;
+    let is_behind = |standby: &Progress| standby.received < highest || standby.replayed < replayed;
+    if at_risk(standbys, durable).is_some() || standbys.iter().any(|standby| standby.is_promoted && is_behind(standby)) {
+        return None;
+    }
+    standbys.iter().position(|standby| standby.replayed == highest || standby.is_promoted)
+}
+
+/// The record of a change that a gateway has acknowledged to a client (P12).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Receipt {
+    /// The lane of the commit. A lane commits on one server only, so no other history can reach the same number.
+    pub lane: i64,
+    /// The number of the commit in its lane.
+    pub number: i64,
+    /// The catalog time of the gateway's last heartbeat before the acknowledgement.
+    pub time_ms: i64,
+    /// The gateway's store format.
+    pub format: i32,
+}
+
+/// A primary's record that another server has acknowledged changes which it lacks (P12).
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Hold {
+    /// The other server's address.
+    pub server: String,
+    /// The other server's catalog time.
+    pub until_ms: i64,
+    /// An administrator has given up the changes until that time.
+    pub is_accepted: bool,
+}
+
+/// What one server shows of its history.
+#[derive(Debug, Clone, Default)]
+pub struct History {
+    /// The server's address.
+    pub server: String,
+    /// The latest timeline that it writes, receives or has a heartbeat of.
+    pub timeline: i64,
+    /// The catalog time of the first heartbeat on its last timeline that has one. It differs between two histories.
+    pub opened_ms: i64,
+    /// The end of the WAL that it has replayed, if it is a standby.
+    pub replayed: Option<Lsn>,
+    /// The position that it would report in an election.
+    pub position: Lsn,
+    /// The highest position that one of its standbys claims to have.
+    pub claimed: Lsn,
+    /// It may have commits that it does not show, because it has not replayed all its WAL or its query has failed.
+    pub is_incomplete: bool,
+    /// Its catalog time.
+    pub time_ms: i64,
+    /// The lanes of earlier store formats were deleted (U2).
+    pub format: i32,
+    /// The number of the last commit of each lane.
+    pub lanes: BTreeMap<i64, i64>,
+    /// The receipts that heartbeats have stored.
+    pub receipts: Vec<Receipt>,
+    /// The holds, which standbys get from their primary.
+    pub holds: Vec<Hold>,
+}
+
+impl History {
+    /// Whether it has this commit; `None` if its lane may have been deleted.
+    fn has(&self, receipt: &Receipt) -> Option<bool> {
+        match self.lanes.get(&receipt.lane) {
+            Some(committed) => Some(*committed >= receipt.number),
+            None if self.time_ms > receipt.time_ms + LANE_EXISTS_MS || self.format > receipt.format => None,
+            None => Some(false),
+        }
+    }
+
+    fn lacks(&self, receipt: &Receipt) -> bool {
+        self.has(receipt) == Some(false) && !self.holds.iter().any(|hold| hold.is_accepted && receipt.time_ms <= hold.until_ms)
+    }
+}
+
+/// What follows from a comparison of the primary with the other servers.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Comparison {
+    /// The holds that the primary has, or must get. While there is one, no gateway uses the primary.
+    pub holds: Vec<Hold>,
+    /// The holds that protect nothing any more, because their server now follows the primary.
+    pub void_holds: Vec<Hold>,
+    /// The position whose segment the primary must leave, unless it has done so.
+    pub overtake: Option<Lsn>,
+    /// The servers that are further ahead than [`OVERTAKE_MAX`].
+    pub too_far_ahead: Vec<String>,
+}
+
+/// Compares a primary with the `others` that have responded, of `listed` other servers (P11, P12). The primary must have been
+/// queried last, so that it shows everything that its own standbys do. `own` are the receipts in the gateway's memory.
+pub fn compare(primary: &History, others: &[History], listed: usize, own: &[Receipt]) -> Comparison {
+    let stored = others.iter().chain([primary]).flat_map(|server| &server.receipts);
+    let lacking: Vec<&Receipt> = own.iter().chain(stored).filter(|receipt| primary.lacks(receipt)).collect();
+    let mut comparison = Comparison::default();
+    for hold in primary.holds.iter().filter(|hold| !hold.is_accepted) {
+        // Only a server that follows the primary can show the hold. Its address may have changed when it was rebuilt.
+        let followers: Vec<&History> = others.iter().filter(|other| other.holds.contains(hold)).collect();
+        if followers.len() >= listed.max(STANDBYS_MIN) || followers.iter().any(|follower| follower.server == hold.server) {
+            comparison.void_holds.push(hold.clone());
+        } else {
+            comparison.holds.push(hold.clone());
+        }
+    }
+    let is_loss_new = lacking.iter().any(|receipt| primary.time_ms <= receipt.time_ms + RECEIPT_LAG_MS);
+    for other in others {
+        let has_change = lacking.iter().any(|receipt| other.has(receipt).unwrap_or_else(|| other.receipts.contains(receipt)));
+        let may_have_change = is_loss_new && other.is_incomplete && other.timeline < primary.timeline;
+        if (has_change || may_have_change) && !comparison.holds.iter().any(|hold| hold.server == other.server) {
+            let until_ms = lacking.iter().map(|receipt| receipt.time_ms).fold(other.time_ms, i64::max);
+            comparison.holds.push(Hold { server: other.server.clone(), until_ms, is_accepted: false });
+        }
+    }
+    if comparison.holds.is_empty() {
+        let reach = primary.position + 1..=primary.position + OVERTAKE_MAX;
+        let positions = others.iter().map(|other| other.position).chain([primary.claimed]);
+        // With a reused timeline number, a standby also acknowledges WAL just beyond its own. The primary leaves that segment.
+        let foreign = others.iter().filter(|other| other.opened_ms != primary.opened_ms).filter_map(|other| other.replayed);
+        let behind = foreign.filter(|replayed| *replayed <= primary.position);
+        comparison.overtake = positions.filter(|position| reach.contains(position)).chain(behind).max();
+        comparison.too_far_ahead =
+            others.iter().filter(|other| other.position > *reach.end()).map(|other| other.server.clone()).collect();
+    }
+    comparison
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,274 @@
+//! Checks the result of an election, by comparing the primary with the other servers (ADR 79).
+//!
+//! The primary overtakes a server that is only ahead (P11). It is held if a server has acknowledged changes that it lacks (P12).
+//! A comparison is due for each new primary, and whenever a server appears or stops following.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio_postgres::Client;
+
+use super::decisions::{self, Comparison, History, Lsn};
+use super::history;
+use super::primary_monitor::{HEARTBEAT_INTERVAL, POLL_INTERVAL, PrimaryMonitor, poll_until};
+use crate::postgres::connection::{Link, RawConnection, target_for};
+use crate::postgres::failure::Failure;
+use crate::postgres::settings::{Endpoint, LEASE_DURATION, PostgresSettings, Primary, Replication, ServerInstance};
+
+/// How long a gateway that has just started waits for the first probe of every server.
+const FIRST_PROBES_WAIT: Duration = Duration::from_secs(1);
+/// Heartbeats move a standby twice a second, so one that this many probes find unchanged does not follow.
+const STALLED_PROBES: u32 = 2;
+
+/// S3 clients may see this text.
+pub(super) const HELD: &str = "the PostgreSQL primary lacks acknowledged changes that another server has, so an administrator \
+    must choose between them (P12)";
+
+const ADD_HOLD: &str = "INSERT INTO holds (server, until_ms) VALUES ($1, $2) ON CONFLICT DO NOTHING";
+/// The changes are lost, so the catalog needs a review (P5).
+const REMOVE_HOLD: &str = "WITH void AS (DELETE FROM holds WHERE server = $1 AND until_ms = $2 AND NOT is_accepted RETURNING 1) \
+    SELECT has_forgotten($3) FROM void";
+const OVERTAKE: &str = "SELECT overtake('0/0'::pg_lsn + $1::bigint)";
+
+/// The servers that need an administrator after an election, by their addresses.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Divergence {
+    /// They have acknowledged changes that the primary lacks, so no gateway uses the primary (P12).
+    pub holders: Vec<String>,
+    /// They are too far ahead to be overtaken, and could win the next election (P11).
+    pub too_far_ahead: Vec<String>,
+}
+
+/// A server's response to a probe.
+#[derive(Clone)]
+pub(super) struct Sighting {
+    pub instance: ServerInstance,
+    /// What it has received, and what it has replayed.
+    pub positions: [Option<Lsn>; 2],
+    pub link: Link,
+}
+
+struct Responding {
+    sighting: Sighting,
+    unchanged_probes: u32,
+}
+
+/// What a comparison has covered.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Scope {
+    primary: ServerInstance,
+    events: u64,
+}
+
+/// Knows when a comparison is due, and what the last one found.
+pub(super) struct Comparisons {
+    started: Instant,
+    responding: BTreeMap<Endpoint, Responding>,
+    /// Counts the reasons to compare again.
+    events: u64,
+    /// The last comparison that left nothing to do.
+    settled: Option<Scope>,
+    /// The primary that [`Self::divergence`] is about.
+    compared: Option<Primary>,
+    pub divergence: Divergence,
+}
+
+impl Comparisons {
+    pub(super) fn new() -> Self {
+        Self {
+            started: Instant::now(),
+            responding: BTreeMap::new(),
+            events: 0,
+            settled: None,
+            compared: None,
+            divergence: Divergence::default(),
+        }
+    }
+
+    /// Records a probe; `None` if it has failed.
+    pub(super) fn probed(&mut self, endpoint: &Endpoint, sighting: Option<Sighting>) {
+        let before = self.responding.remove(endpoint);
+        let Some(sighting) = sighting else { return };
+        let before = before.filter(|before| before.sighting.instance == sighting.instance);
+        let unchanged = before.as_ref().filter(|before| before.sighting.positions == sighting.positions);
+        let unchanged_probes = unchanged.map_or(0, |before| before.unchanged_probes.saturating_add(1));
+        let is_suspect = if sighting.instance.is_primary() {
+            self.settled.is_some_and(|settled| settled.primary != sighting.instance)
+        } else {
+            unchanged_probes == STALLED_PROBES
+        };
+        if before.is_none() || is_suspect {
+            self.request();
+        }
+        self.responding.insert(endpoint.clone(), Responding { sighting, unchanged_probes });
+    }
+
+    /// Makes a comparison due.
+    pub(super) fn request(&mut self) {
+        self.events += 1;
+    }
+
+    /// The primary that is held, if there is one.
+    pub(super) fn held(&self) -> Option<&Primary> {
+        self.compared.as_ref().filter(|_| !self.divergence.holders.is_empty())
+    }
+
+    fn due(&self, primary: &Primary) -> Option<Scope> {
+        Some(Scope { primary: primary.instance, events: self.events }).filter(|scope| self.settled != Some(*scope))
+    }
+
+    /// The other servers of the primary's cluster that respond. One server may have several addresses.
+    fn others(&self, primary: &Primary) -> BTreeMap<String, Link> {
+        let mut processes = vec![primary.instance.started_us];
+        let mut others = BTreeMap::new();
+        for (endpoint, Responding { sighting, .. }) in &self.responding {
+            let ServerInstance { system, started_us, .. } = sighting.instance;
+            if *endpoint != primary.endpoint && system == primary.instance.system && !processes.contains(&started_us) {
+                processes.push(started_us);
+                others.insert(endpoint.to_string(), sighting.link.clone());
+            }
+        }
+        others
+    }
+
+    fn record(&mut self, primary: &Primary, comparison: &Comparison) {
+        let holders: Vec<String> = comparison.holds.iter().map(|hold| hold.server.clone()).collect();
+        if !holders.is_empty() && holders != self.divergence.holders {
+            tracing::error!(primary = %primary.endpoint, ?holders, "{HELD}; see docs/operations/failover.md");
+        }
+        let too_far_ahead = comparison.too_far_ahead.clone();
+        if !too_far_ahead.is_empty() && too_far_ahead != self.divergence.too_far_ahead {
+            tracing::error!(servers = ?too_far_ahead, "a diverged PostgreSQL server could win the next election; rebuild it (P11)");
+        }
+        self.compared = Some(primary.clone());
+        self.divergence = Divergence { holders, too_far_ahead };
+        self.settled = None;
+    }
+}
+
+/// Whether a comparison may write filler.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Filler {
+    Allowed,
+    /// No standby has acknowledged a commit yet. If this primary is lost now, filler would make it the server that is ahead.
+    Deferred,
+}
+
+/// Compares the servers if that is due, and acts on the result. Fails if the primary must not be used. `client` leads to it.
+pub(super) async fn check(
+    monitor: &PrimaryMonitor,
+    settings: &PostgresSettings,
+    primary: &Primary,
+    client: &Client,
+    filler: Filler,
+) -> Result<(), Failure> {
+    if settings.replication == Replication::Waived {
+        return Ok(());
+    }
+    let first_probes_until = monitor.comparisons.lock().started + FIRST_PROBES_WAIT;
+    let are_all_probed = || monitor.servers.lock().outcomes().all(|(_, outcome)| outcome.is_some());
+    let _ = timeout_at(first_probes_until, poll_until(are_all_probed)).await;
+    let Some(scope) = monitor.comparisons.lock().due(primary) else { return Ok(()) };
+
+    let own = monitor.receipts.lock().all();
+    let listed = monitor.servers.lock().outcomes().count().saturating_sub(1);
+    let links = monitor.comparisons.lock().others(primary);
+    let reads: Vec<_> =
+        links.iter().map(|(server, link)| timeout(LEASE_DURATION, history::read(link.client(), server.clone()))).collect();
+    let responses = join_all(reads).await;
+    let have_all_responded = responses.iter().all(|response| matches!(response, Ok(Ok(_))));
+    let mut others = Vec::new();
+    for (server, response) in links.into_keys().zip(responses) {
+        others.push(response.ok().and_then(Result::ok).unwrap_or(History { server, is_incomplete: true, ..History::default() }));
+    }
+    let on_primary = timeout(LEASE_DURATION, history::read(client, primary.endpoint.to_string())).await.map_err(timed_out)??;
+    let mut comparison = decisions::compare(&on_primary, &others, listed, &own);
+
+    if comparison != Comparison::default() {
+        // A primary that has been replaced lacks its successor's changes, and must not overtake it.
+        monitor.admit(settings, primary).await?;
+    }
+    monitor.comparisons.lock().record(primary, &comparison);
+    let is_held = !comparison.holds.is_empty();
+    if is_held {
+        monitor.revoke(primary.instance);
+    }
+    comparison.overtake = comparison.overtake.filter(|_| filler == Filler::Allowed);
+    comparison.holds.retain(|hold| !on_primary.holds.contains(hold));
+    timeout(LEASE_DURATION, apply(settings, primary, &comparison)).await.map_err(timed_out)??;
+    if is_held {
+        return Err(Failure::Unreachable(HELD.to_owned()));
+    }
+    // The servers can change while the first commit waits for a standby, so a comparison before it settles nothing.
+    let mut comparisons = monitor.comparisons.lock();
+    if have_all_responded && filler == Filler::Allowed && comparisons.divergence == Divergence::default() {
+        comparisons.settled = Some(scope);
+    }
+    Ok(())
+}
+
+fn timed_out(_: tokio::time::error::Elapsed) -> Failure {
+    Failure::Unreachable("the comparison of the primary with the other servers timed out".to_owned())
+}
+
+/// Adds holds before it removes any, so that no gateway takes a lease in between.
+async fn apply(settings: &PostgresSettings, primary: &Primary, comparison: &Comparison) -> Result<(), Failure> {
+    if comparison.holds.is_empty() && comparison.void_holds.is_empty() && comparison.overtake.is_none() {
+        return Ok(());
+    }
+    let connection = connect(settings, primary).await?;
+    let client = connection.client();
+    for hold in &comparison.holds {
+        client.execute(ADD_HOLD, &[&hold.server, &hold.until_ms]).await?;
+    }
+    for hold in &comparison.void_holds {
+        let lock = crate::postgres::locks::new_session(settings);
+        if client.execute(REMOVE_HOLD, &[&hold.server, &hold.until_ms, &lock]).await? > 0 {
+            tracing::error!(server = hold.server, "a PostgreSQL server was rewound or rebuilt, and lost acknowledged changes");
+        }
+    }
+    if let Some(position) = comparison.overtake {
+        client.execute(OVERTAKE, &[&position]).await?;
+        tracing::info!(position, "the PostgreSQL primary is ahead of a server that has not followed its timeline");
+    }
+    Ok(())
+}
+
+/// A connection whose commits wait for no standby, because a held primary may have none.
+async fn connect(settings: &PostgresSettings, primary: &Primary) -> Result<RawConnection, Failure> {
+    let connection = RawConnection::open_instance(settings, target_for(settings, &primary.endpoint)?, primary.instance).await?;
+    connection.client().batch_execute("SET synchronous_commit = local").await?;
+    Ok(connection)
+}
+
+/// Ends a hold, and gives up the changes that the primary lacks.
+pub(in crate::postgres) async fn accept_loss(monitor: &PrimaryMonitor, settings: &PostgresSettings) -> Result<(), Failure> {
+    let Some(primary) = monitor.comparisons.lock().held().cloned() else { return Ok(()) };
+    let accept = async {
+        let connection = connect(settings, &primary).await?;
+        connection.client().batch_execute("SELECT accept_loss()").await?;
+        tracing::warn!("an administrator has accepted the loss of acknowledged changes");
+        check(monitor, settings, &primary, connection.client(), Filler::Deferred).await
+    };
+    timeout(settings.attempt_max(), accept).await.map_err(timed_out)?
+}
+
+/// Runs the comparisons that become due during a lease, so that they delay no heartbeat.
+pub(super) async fn watch(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings) {
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let Some(primary) = monitor.verified_primary() else { continue };
+        let sighting = {
+            let comparisons = monitor.comparisons.lock();
+            comparisons.due(&primary).and(comparisons.responding.get(&primary.endpoint)).map(|server| server.sighting.clone())
+        };
+        let Some(Sighting { link, .. }) = sighting.filter(|sighting| sighting.instance == primary.instance) else { continue };
+        if let Err(error) = check(&monitor, &settings, &primary, link.client(), Filler::Allowed).await {
+            tracing::warn!(%error, "the PostgreSQL primary did not pass the comparison with the other servers");
+        }
+        sleep(HEARTBEAT_INTERVAL / 2).await;
+    }
+}

@@ -1,0 +1,80 @@
+//! The latest changes that this gateway has acknowledged to its clients (P12).
+
+use std::collections::VecDeque;
+
+use super::decisions::Receipt;
+use crate::state::Command;
+
+/// A server that lacks a commit lacks all later ones, so the lanes that committed last are enough.
+const LANES_MAX: usize = 64;
+
+/// Who depends on a commit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::postgres) enum CommitKind {
+    /// A client or an administrator.
+    Change,
+    /// Only the gateways. P5 makes its loss harmless, so that does not stop the store.
+    Housekeeping,
+}
+
+impl CommitKind {
+    pub(in crate::postgres) fn of(command: &Command) -> Self {
+        match command {
+            Command::UpdateAccessKey(update) if update.last_used.is_some() => Self::Housekeeping,
+            Command::OpenSession(_)
+            | Command::HeartbeatSession(_)
+            | Command::CloseSession(_)
+            | Command::CloseSilentSessions(_)
+            | Command::TakeLease(_)
+            | Command::ReleaseLease(_)
+            | Command::SaveNote(_)
+            | Command::SaveNoteEntries(_)
+            | Command::SaveImport(_)
+            | Command::UpdateQueue(_)
+            | Command::ApplyLifecycle(_)
+            | Command::AddTraffic(_)
+            | Command::AddSizes(_)
+            | Command::PruneMeters(())
+            | Command::ExchangeDemand(_)
+            | Command::AddLocators(_)
+            | Command::MoveLocators(_)
+            | Command::ClearLocators(_)
+            | Command::ConvertBlob(_)
+            | Command::ConfirmDeletions(_)
+            | Command::AdvanceRebuild(_)
+            | Command::Reap(_) => Self::Housekeeping,
+            _ => Self::Change,
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Receipts {
+    /// One for each lane, the oldest first.
+    latest: VecDeque<Receipt>,
+    /// The newest one that a heartbeat has stored.
+    stored: Option<Receipt>,
+}
+
+impl Receipts {
+    pub(super) fn add(&mut self, receipt: Receipt) {
+        self.latest.retain(|older| older.lane != receipt.lane);
+        if self.latest.len() == LANES_MAX {
+            self.latest.pop_front();
+        }
+        self.latest.push_back(receipt);
+    }
+
+    pub(super) fn all(&self) -> Vec<Receipt> {
+        self.latest.iter().copied().collect()
+    }
+
+    /// What the next heartbeat stores. An idle gateway stores nothing.
+    pub(super) fn to_store(&self) -> Option<Vec<Receipt>> {
+        (self.latest.back() != self.stored.as_ref()).then(|| self.all())
+    }
+
+    pub(super) fn note_stored(&mut self, receipts: &[Receipt]) {
+        self.stored = receipts.last().copied();
+    }
+}
