@@ -11,7 +11,7 @@ import control_plane
 import images
 import release
 from commands import CONTROL_PLANE, STATE, get, kubectl, report, run, setting, start, wait_for, write
-from scenario import admin, documented
+from scenario import admin, documented, primary, psql
 
 ADDRESS = f"{CONTROL_PLANE}:9200"
 BUCKET = "backups"
@@ -98,9 +98,17 @@ def restorable_to() -> datetime | None:
     return datetime.fromisoformat(point) if point else None
 
 
-def wait_until_restorable(event: str) -> datetime:
-    """Waits until the reported point has passed the present, and returns it."""
+def wait_until_restorable(event: str, is_idle: bool = True) -> datetime:
+    """Waits until the reported point has passed the present, and returns it. An idle store would need five minutes by itself."""
     started = now()
-    point = wait_for(f"a restorable point after {event}", lambda: (point := restorable_to()) and point > started and point)
+
+    def later_point() -> datetime | None:
+        if is_idle:
+            # Earlier releases lack the function, and do not need it.
+            psql(primary(), "DO 'BEGIN PERFORM cairn.request_wal_switch(); EXCEPTION WHEN undefined_function THEN END'")
+        point = restorable_to()
+        return point if point and point > started else None
+
+    point = wait_for(f"a restorable point after {event}", later_point)
     report(f"measured: {event}; restorable after {(now() - started).total_seconds():.0f} s")
     return point

@@ -1,5 +1,6 @@
 """The catalog's backup on three nodes: its documented repairs and restores."""
 
+import json
 import shutil
 import time
 from pathlib import Path
@@ -9,7 +10,7 @@ import release
 from commands import CONTROL_PLANE, CommandError, get, kubectl, report, run, wait_for
 from node import Node
 from restoring import Restoring
-from scenario import documented, node_of, node_other_than, primary, switch_over
+from scenario import documented, node_of, node_other_than, primary, psql, switch_over
 
 
 def catalog_volumes() -> list[Path]:
@@ -30,7 +31,6 @@ class Restore(Restoring):
         backups.wait_until_restorable("writes")
         self.restore("cairn-catalog", "catalog-2")
         self.assertEqual(self.readable("latest"), set(written))
-        kubectl("delete clusters.postgresql.cnpg.io cairn-catalog")
 
     def lose_backups(self) -> None:
         """The reported point follows the bucket's content, and the reporter repairs the backup."""
@@ -54,7 +54,7 @@ class Restore(Restoring):
         upgrade = "helm", "upgrade", "cairn", release.CHART, "--reuse-values", "--set"
         endpoint = "clusters.cloudNativePG.backup.endpoint"
         run(*upgrade, f"{endpoint}=https://{CONTROL_PLANE}:9201")
-        wait_for("unarchived WAL", lambda: unarchived() >= 2)
+        wait_for("unarchived WAL", lambda: psql(primary(), "SELECT pg_switch_wal()") and unarchived() >= 4)
         self.write()
         documented(backups.GUIDE, "suspend the backup")
         wait_for("PostgreSQL to release the WAL", lambda: unarchived() == 0)
@@ -70,6 +70,26 @@ class Restore(Restoring):
     def test_lost_bucket(self) -> None:
         self.lose_bucket()
         self.restore_latest_state()
+
+    def test_interrupted_restore(self) -> None:
+        """The bucket refuses a download during the first recovery. The second also has the writes just before the restore."""
+        segment = psql(primary(), "SELECT pg_walfile_name(pg_current_wal_insert_lsn())")
+        written = self.write_objects("archived", 2)
+        backups.wait_until_restorable("writes", is_idle=False)
+        report(json.dumps(backups.status()))
+        last = self.write_objects("last", 2)
+        resource = f"arn:aws:s3:::{backups.BUCKET}/cairn/cairn-catalog/wals/*/{segment}*"
+        denial = {"Effect": "Deny", "Principal": "*", "Action": "s3:GetObject", "Resource": resource}
+        store = backups.store()
+        store.put_bucket_policy(Bucket=backups.BUCKET, Policy=json.dumps({"Version": "2012-10-17", "Statement": [denial]}))
+        self.recover("cairn-catalog", "catalog-2")
+        store.delete_bucket_policy(Bucket=backups.BUCKET)
+        self.take_over()
+        with self.assertRaisesRegex(CommandError, "the review is refused.* is incomplete"):
+            self.review()
+        kubectl("delete clusters.postgresql.cnpg.io catalog-2")
+        self.restore("cairn-catalog", "catalog-3")
+        self.assertEqual((self.readable("archived"), self.readable("last")), (set(written), set(last)))
 
     def test_lost_catalog(self) -> None:
         # The recovery must follow the WAL to another timeline.

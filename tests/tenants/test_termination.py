@@ -15,7 +15,8 @@ BLOCKS = dict(re.findall(r"<!-- run: (.*?) -->\n```sh\n(.*?)```", GUIDE, re.DOTA
 # The tables that describe the deployment or the usage history, or that queue work which ends by itself.
 OTHER_TABLES = {
     *["backup_report", "clock", "demands", "fence", "identity", "lanes", "leases", "meta", "note_entries", "notes"],
-    *["sessions", "timelines", "zones", "meters", "blobs", "completed", "completed_due"],
+    *["sessions", "timelines", "zones", "meters", "blobs", "completed", "completed_due", "restore_report", "wal_switch"],
+    *["holds", "receipts"],
 }
 
 

@@ -2,7 +2,7 @@
 
 A failover waits for about eleven such commands in sequence, and loading takes most of their time. The chart mounts this file as
 `sitecustomize`, which Python imports first. It sends the same listing as Barman Cloud, reports a missing file, and downloads a
-timeline history. For a segment, and after an error or an unknown option, Barman Cloud runs as usual.
+timeline history. For a segment, and after an error, an unknown option or an unknown version, Barman Cloud runs as usual.
 """
 
 from __future__ import annotations
@@ -13,6 +13,8 @@ import sys
 # Exit statuses of barman-cloud-wal-restore.
 RESTORED, NOT_FOUND = 0, 1
 TIMEOUT_SECONDS = 2
+# The releases of Barman with which the results were compared. Another could store its files under other keys.
+KNOWN_VERSIONS = {"3.16", "3.17", "3.18", "3.19", "3.20"}
 # Any other variable of the SDK could give Barman Cloud another server or account.
 KNOWN_VARIABLES = {
     "AWS_ACCESS_KEY_ID",
@@ -24,6 +26,40 @@ KNOWN_VARIABLES = {
     "AWS_RESPONSE_CHECKSUM_VALIDATION",
 }
 REGION = os.environ.get("AWS_DEFAULT_REGION", "us-east-1")
+
+
+class Unsupported(Exception):
+    """Barman Cloud could have another result than this script."""
+
+
+def package_directory(name: str) -> str:
+    """Finds a package without loading it."""
+    from importlib.machinery import PathFinder
+
+    spec = PathFinder.find_spec(name)
+    if not spec or not spec.origin:
+        raise Unsupported(f"the package {name} is missing")
+    return os.path.dirname(spec.origin)
+
+
+def check_version() -> None:
+    # importlib.metadata would take longer to load than the lookup takes.
+    entries = map(os.path.splitext, os.listdir(os.path.dirname(package_directory("barman"))))
+    versions = [name.split("-")[1] for name, kind in entries if name.startswith("barman-") and kind.endswith("-info")]
+    if not versions or any(".".join(version.split(".")[:2]) not in KNOWN_VERSIONS for version in versions):
+        raise Unsupported(f"the chart does not know Barman {' or '.join(versions) or 'without a version'}")
+
+
+def ca_bundle() -> str:
+    """The file that boto3 trusts."""
+    for variable in ("AWS_CA_BUNDLE", "REQUESTS_CA_BUNDLE"):
+        if variable in os.environ:
+            return os.environ[variable]
+    try:
+        import certifi
+    except ImportError:
+        return f"{package_directory('botocore')}/cacert.pem"
+    return str(certifi.where())
 
 
 def signed_headers(host: str, path: str, query: str) -> dict[str, str]:
@@ -54,7 +90,10 @@ def get(endpoint: str, path: str, parameters: dict[str, str]) -> bytes:
     if scheme == "http":
         connection = HTTPConnection(host, timeout=TIMEOUT_SECONDS)
     else:
-        tls = ssl.create_default_context(cafile=os.environ.get("AWS_CA_BUNDLE"))
+        # From Python 3.13 on, create_default_context rejects CAs that boto3 accepts, and accepts chains that it rejects.
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        tls.hostname_checks_common_name = False
+        tls.load_verify_locations(ca_bundle())
         connection = HTTPSConnection(host, timeout=TIMEOUT_SECONDS, context=tls)
     path, query = quote(path), urlencode(sorted(parameters.items()), quote_via=quote)
     with closing(connection):
@@ -81,18 +120,21 @@ def restore(arguments: list[str]) -> int | None:
     if arguments[0] == "--endpoint-url":
         _, endpoint, *arguments = arguments
     if arguments[:2] != ["--cloud-provider", "aws-s3"] or len(arguments) != 6:
-        return None
+        raise Unsupported("the command has unknown options")
     destination, server, name, target = arguments[2:]
     data = os.environ["PGDATA"]
     is_history, is_local = name.endswith(".history"), os.path.exists(f"{data}/pg_wal/{name}")
     # The restore of a backup ends at the first missing file, so only Barman Cloud reports one.
     if os.path.exists(f"{data}/recovery.signal"):
         return None
+    check_version()
     # A timeline's history never changes, and PostgreSQL reads its own copy next.
     if is_history and is_local:
         return NOT_FOUND
     settings = {variable for variable in os.environ if variable.startswith("AWS_") or variable.upper().endswith("_PROXY")}
-    if settings - KNOWN_VARIABLES or not os.path.exists(f"{data}/standby.signal"):
+    if unknown := settings - KNOWN_VARIABLES:
+        raise Unsupported(f"the environment has {', '.join(sorted(unknown))}")
+    if not os.path.exists(f"{data}/standby.signal"):
         return None
     bucket, _, path = destination.removeprefix("s3://").partition("/")
     key = os.path.join(path, server, "wals", "" if is_history else name[:16], name)
@@ -116,5 +158,5 @@ if os.path.basename(sys.argv[0]) == "barman-cloud-wal-restore":
             os._exit(status)
     except Exception as error:
         # The text of other errors could contain the request's headers.
-        cause = error if isinstance(error, OSError) else type(error).__name__
+        cause = error if isinstance(error, (OSError, Unsupported)) else type(error).__name__
         print(f"the fast WAL lookup failed, so Barman Cloud starts: {cause}", file=sys.stderr)

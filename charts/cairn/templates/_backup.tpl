@@ -81,8 +81,6 @@ barmanObjectStore:
 {{- /* The defaults of a Cluster that archives its WAL. */ -}}
 {{- define "cairn.backupSpec" -}}
 {{- if include "cairn.archivesWal" . -}}
-postgresql:
-  parameters: {archive_timeout: 30s}
 backup:
   # A standby's backup starts at its last restartpoint, whose WAL may be older than the archive.
   target: primary
@@ -107,6 +105,28 @@ backup:
   {{- $_ := set .spec "plugins" (append (.spec.plugins | default list) $entry) -}}
 {{- else if $isArchiving -}}
   {{- $_ := merge .spec.backup.barmanObjectStore $directory -}}
+{{- end -}}
+{{- end }}
+
+{{- /*
+Sets when WAL segments are completed (ADR 82), unless the values do. It also names a restore, whose review then waits for the
+reporter's verdict (ADR 81). PostgreSQL reloads these parameters without a restart. Takes `root` and `spec`.
+*/ -}}
+{{- define "cairn.addBackupParameters" -}}
+{{- $parameters := .spec.postgresql.parameters -}}
+{{- if not (hasKey $parameters "archive_timeout") -}}
+  {{- if not (include "cairn.archivesWal" .root) -}}
+    {{- /* CloudNativePG's default completes a segment every five minutes, even without an archive. */ -}}
+    {{- if not (or (.spec.backup).barmanObjectStore .spec.plugins) }}{{ $_ := set $parameters "archive_timeout" "0" }}{{ end -}}
+  {{- else if regexMatch `^v?0\.[1-5]\.` (toString .root.Values.image.tag) -}}
+    {{- /* These gateways complete no segments. */ -}}
+    {{- $_ := set $parameters "archive_timeout" "30s" -}}
+  {{- else -}}
+    {{- $_ := merge $parameters (dict "archive_timeout" "5min" "cairn.archive_timeout" "30s") -}}
+  {{- end -}}
+{{- end -}}
+{{- with include "cairn.restoreSource" .root -}}
+  {{- $_ := set $parameters "cairn.restore" (printf "%s from %s" (include "cairn.databaseName" $.root) .) -}}
 {{- end -}}
 {{- end }}
 
@@ -154,7 +174,7 @@ barmanObjectStore: {{- include "cairn.restoreStore" . | nindent 2 }}
 
 {{- define "cairn.restoreStore" -}}
 {{ include "cairn.objectStore" . }}
-# A day has at least 2,880 segments.
+# A day with writes has at least 2,880 segments.
 wal: {maxParallel: 8}
 {{- end }}
 
@@ -197,6 +217,24 @@ cannot see the operator, which needs cluster-wide permissions.
 {{- $lacksCrd := and ($apis.Has "postgresql.cnpg.io/v1") (not ($apis.Has "barmancloud.cnpg.io/v1")) -}}
 {{- if or $lacksCrd (eq (include "cairn.pluginInstallation" .) "none") -}}
   {{- fail "clusters.cloudNativePG.backup.method is plugin, but CloudNativePG lacks the Barman Cloud plugin, so the catalog could not fail over. See docs/how-to/restore-on-kubernetes.md#install-the-plugin" -}}
+{{- end -}}
+{{- include "cairn.checkPluginRestores" . -}}
+{{- end }}
+
+{{- /* From 1.31 on, CloudNativePG restores in an instance's pod, which the plugin supports from 0.15.0 on. */ -}}
+{{- define "cairn.checkPluginRestores" -}}
+{{- if and (include "cairn.restoreSource" .) (hasKey (include "cairn.clusterFields" . | fromJson) "immediateShutdownTimeout") -}}
+  {{- if not (lookup "postgresql.cnpg.io/v1" "Cluster" .Release.Namespace (include "cairn.databaseName" .)) -}}
+    {{- range (lookup "apps/v1" "Deployment" "" "").items -}}
+      {{- /* Backup reporters run the sidecar's image too. */ -}}
+      {{- $isOperator := eq (dig "metadata" "labels" "app.kubernetes.io/name" "" .) "cloudnative-pg" -}}
+      {{- $pattern := printf `plugin-barman-cloud%s:v?\d+\.\d+\.\d+` (ternary "(-sidecar)?" "" $isOperator) -}}
+      {{- $version := regexFind $pattern (toJson .spec.template.spec) | splitList ":" | last -}}
+      {{- if and $version (semverCompare "<0.15.0" $version) -}}
+        {{- fail (printf "the Barman Cloud plugin %s in the Deployment %s/%s cannot restore with this CloudNativePG. Update it first. See docs/how-to/restore-on-kubernetes.md#install-the-plugin" $version .metadata.namespace .metadata.name) -}}
+      {{- end -}}
+    {{- end -}}
+  {{- end -}}
 {{- end -}}
 {{- end }}
 

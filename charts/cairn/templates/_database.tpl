@@ -89,6 +89,7 @@ its webhook are its replicas.
 {{- $spec = mergeOverwrite $spec (deepCopy .Values.clusters.cloudNativePG.spec) -}}
 {{- with include "cairn.pullSecrets" (dict "root" . "component" "catalog") | fromJsonArray }}{{ $_ := set $spec "imagePullSecrets" . }}{{ end -}}
 {{- include "cairn.selectArchiver" (dict "root" . "spec" $spec) -}}
+{{- include "cairn.addBackupParameters" (dict "root" . "spec" $spec) -}}
 {{- include "cairn.addWalLookup" (dict "root" . "spec" $spec) -}}
 {{- if include "cairn.restoreSource" . -}}
   {{- $_ := set $spec "externalClusters" (append ($spec.externalClusters | default list) (include "cairn.restoreCluster" . | fromYaml)) -}}
@@ -105,7 +106,7 @@ its webhook are its replicas.
 {{- $parameters := $spec.postgresql.parameters -}}
 {{- if not (hasKey $parameters "max_slot_wal_keep_size") -}}
   {{- /*
-  CloudNativePG keeps the replication slot of an offline standby, and heartbeats alone add about 4.5 GiB of WAL a day.
+  CloudNativePG keeps the replication slot of an offline standby, and even an idle store writes WAL.
   Slots may hold a quarter of the data volume, or half of a dedicated WAL volume.
   */ -}}
   {{- $limit := div (include "cairn.walMebibytes" $spec) (ternary 4 2 (empty $spec.walStorage)) -}}
@@ -288,10 +289,10 @@ yes
     {{- end -}}
     {{- $_ := set $settings $field "cairn" -}}
   {{- end -}}
-  {{- /* The other methods copy a whole instance, including this grant and this function. */ -}}
+  {{- /* The other methods copy a whole instance, including this grant and these functions. */ -}}
   {{- if eq $method "initdb" -}}
     {{- $statements := append ($settings.postInitApplicationSQL | default list) "GRANT pg_read_all_stats TO cairn" -}}
-    {{- $statements = append $statements ($.Files.Get "files/restart-wal-receiver.sql" | trim) -}}
+    {{- $statements = append $statements ($.Files.Get "files/cloudnativepg.sql" | trim) -}}
     {{- $_ := set $settings "postInitApplicationSQL" (uniq $statements) -}}
   {{- end -}}
 {{- end -}}

@@ -6,10 +6,14 @@
 {{- $component := dict "root" . "component" "backup" -}}
 {{- $metadata := include "cairn.metadata" $component -}}
 {{- $name := printf "%s-backup-reporter" (include "cairn.name" .) -}}
-{{- $script := .Files.Get "files/report_backup.py" -}}
+{{- /* With the first two files, the reporter tries a standby's WAL lookup. */ -}}
+{{- $scripts := dict "sitecustomize.py" (.Files.Get "files/wal_lookup.py") "standby.signal" "" -}}
+{{- range list "report_backup.py" "repository.py" "verify_restore.py" "backup_risks.py" -}}
+  {{- $_ := set $scripts . ($.Files.Get (print "files/" .)) -}}
+{{- end -}}
 {{- $plugin := include "cairn.backupPlugin" . -}}
 {{- $isArchiving := include "cairn.archivesWal" . -}}
-# Checks the repository, reports the last restorable point to the catalog, and requests a base backup after a gap.
+# Checks the repository, reports the last restorable point to the catalog, verifies a restore, and repairs a gap.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -21,7 +25,7 @@ spec:
   selector:
     matchLabels: {{- include "cairn.selector" $component | nindent 6 }}
   template:
-    metadata: {{- include "cairn.podMetadata" (dict "root" . "component" "backup" "usesApi" true "annotations" (dict "checksum/script" (sha256sum $script))) | nindent 6 }}
+    metadata: {{- include "cairn.podMetadata" (dict "root" . "component" "backup" "usesApi" true "annotations" (dict "checksum/script" (toJson $scripts | sha256sum))) | nindent 6 }}
     spec:
       serviceAccountName: {{ $name }}
       {{- include "cairn.podSpec" $component | nindent 6 }}
@@ -38,6 +42,17 @@ spec:
             {{- end }}
             {{- if $isArchiving }}
             - {{ include "cairn.baseBackup" . | fromYaml | toJson | print "--base-backup=" | quote }}
+            - {{ print "--image=" $backup.image | quote }}
+            - --volume-mib={{ include "cairn.walMebibytes" $spec | int64 }}
+            {{- if $spec.walStorage }}
+            - --wal-volume
+            {{- end }}
+            {{- if dig "fastLookups" true $backup }}
+            - --lookup-hook=/etc/cairn/script
+            {{- end }}
+            {{- end }}
+            {{- if include "cairn.restoreSource" . }}
+            - {{ printf "--restored-from=%s/%s" $backup.destination (include "cairn.restoreServerName" .) | quote }}
             {{- end }}
             - --credentials=/etc/cairn/credentials
             - --password-file=/etc/cairn/postgresql/password
@@ -59,6 +74,9 @@ spec:
             {{- end }}
             {{- /* Such as the proxy through which the instances reach the bucket. */}}
             {{- with (.Values.clusters.cloudNativePG.spec).env }}{{ toYaml . | nindent 12 }}{{ end }}
+          {{- with $spec.envFrom }}
+          envFrom: {{- toYaml . | nindent 12 }}
+          {{- end }}
           resources: {{- toYaml $backup.resources | nindent 12 }}
           securityContext: {{- include "cairn.containerSecurity" $component | nindent 12 }}
           volumeMounts:
@@ -83,8 +101,7 @@ kind: ConfigMap
 metadata:
   name: {{ $name }}
   {{- $metadata | nindent 2 }}
-data:
-  report_backup.py: {{ quote $script }}
+data: {{- toYaml $scripts | nindent 2 }}
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -107,6 +124,7 @@ metadata:
   {{- $metadata | nindent 2 }}
 rules:
   - {apiGroups: [postgresql.cnpg.io], resources: [backups], verbs: [list, create]}
+  - {apiGroups: [postgresql.cnpg.io], resources: [clusters], resourceNames: [{{ quote $cluster }}], verbs: [get]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

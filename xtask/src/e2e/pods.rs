@@ -136,12 +136,6 @@ pub fn one_node(context: &mut Context<'_>) -> anyhow::Result<()> {
     Selection::of(&["kubernetes/test_pods.py"]).run(context, command.args(["--", "python"]))
 }
 
-/// The unit tests of the chart's backup reporter and WAL lookup.
-pub fn backup_reporter(context: &mut Context<'_>) -> anyhow::Result<()> {
-    let mut python = Command::new(provision::BOTO3.program(&context.workspace.tools()));
-    Selection::of(&["kubernetes/test_report_backup.py", "kubernetes/test_wal_lookup.py"]).run(context, &mut python)
-}
-
 /// Runs each scenario of a file below `tests` on a new cluster with three nodes.
 pub fn three_nodes(context: &mut Context<'_>, file: &str) -> anyhow::Result<()> {
     scenarios::each(context, file, on_new_cluster)

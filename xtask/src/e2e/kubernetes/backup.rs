@@ -123,6 +123,11 @@ fn installation(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<
     let cluster = "clusters.postgresql.cnpg.io";
     let image = POSTGRESQL_IMAGE.replace("system", "standard");
     expect(&fixture.get(suite, NAMESPACE, &format!("{cluster} cairn-catalog"))?, "/spec/imageName", image)?;
+    let plugin = |version| format!("{kubectl} set image deployment/operator barman-cloud=plugin-barman-cloud-sidecar:{version}");
+    let too_old =
+        format!("{}\n{upgrade},gateway.replicas=0,{VALUES}.name=new,{VALUES}.restore.from=cairn-catalog", plugin("v0.13.0"));
+    suite.fails_with(&mut fixture.command(suite, &too_old), "cannot restore with this CloudNativePG")?;
+    fixture.shell(suite, &plugin("v0.15.1"))?;
     let restore = format!(
         "{upgrade},{VALUES}.spec.imageName=older:18
          {kubectl} delete {cluster} cairn-catalog

@@ -49,7 +49,7 @@ const EXPECTED: &[(&str, &str, &str, &str)] = &[
     ("clusters", "Cluster", WAL_LIMIT, "5120MB"),
     ("clusters", "Cluster", "/spec/affinity/podAntiAffinityType", "required"),
     ("clusters", "Cluster", "/spec/bootstrap/initdb/postInitApplicationSQL/0", "GRANT pg_read_all_stats TO cairn"),
-    ("clusters", "Cluster", "/spec/postgresql/parameters/archive_timeout", "30s"),
+    ("clusters", "Cluster", "/spec/postgresql/parameters/cairn.archive_timeout", "30s"),
     ("clusters", "Cluster", "/spec/backup/barmanObjectStore/wal/encryption", "AES256"),
     ("clusters", "Cluster", "/spec/backup/retentionPolicy", "14d"),
     ("clusters", "Cluster", "/spec/backup/volumeSnapshot/className", "snapshots"),
@@ -394,7 +394,7 @@ fn tcp_windows(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
 }
 
 fn cluster_overrides(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
-    let function = std::fs::read_to_string(suite.scratch.join("chart/files/restart-wal-receiver.sql"))?;
+    let function = std::fs::read_to_string(suite.scratch.join("chart/files/cloudnativepg.sql"))?;
     for (setting, pointer, expected) in [
         (
             "spec.backup.barmanObjectStore.destinationPath=s3://own",

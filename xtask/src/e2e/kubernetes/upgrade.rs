@@ -147,7 +147,9 @@ fn restore(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     expect(&restored, "/spec/bootstrap", json!({ "recovery": recovery }))?;
     expect(&restored, "/spec/externalClusters/0/barmanObjectStore/destinationPath", "s3://backups")?;
     expect(&restored, "/spec/imageName", old["spec"]["imageName"].clone())?;
-    expect(&restored, "/spec/postgresql", old["spec"]["postgresql"].clone())?;
+    let mut postgresql = old["spec"]["postgresql"].clone();
+    postgresql["parameters"]["cairn.restore"] = json!("catalog-2 from clusters-cairn-catalog");
+    expect(&restored, "/spec/postgresql", postgresql)?;
     fixture.shell(suite, &step("start the gateways")?)?;
     let gateway = get(suite, "deployment clusters-cairn-geneva")?;
     expect(&gateway, "/spec/replicas", 2)?;

@@ -114,7 +114,7 @@ pub const STEPS: &[Step] = &[
         what: "overload causes no failover, waiting writers do not block reads, and six gateways do not fill the volume slots",
         paths: &[
             "crates/cairn-catalog/src/postgres/pool.rs",
-            "crates/cairn-catalog/src/postgres/primary_monitor",
+            "crates/cairn-catalog/src/postgres/failover/primary_monitor",
             "crates/cairn-s3/src/http/",
             "crates/cairn-zone/src/seaweedfs/",
             "xtask/src/lab/suite/capacity.rs",
@@ -258,17 +258,6 @@ pub const STEPS: &[Step] = &[
         ..HOSTS
     },
     Step {
-        name: "backup-reporter",
-        what: "the chart's backup reporter finds the last restorable point despite gaps and failovers",
-        needs: &[&provision::BOTO3],
-        needs_build: false,
-        seconds: 1,
-        cpu_seconds: 1,
-        minutes_max: 5,
-        run: pods::backup_reporter,
-        ..SUITE
-    },
-    Step {
         name: "pods",
         what: "the chart on one real Kubernetes node: a pod uses a Bucket",
         tier: Tier::Extended,
@@ -313,6 +302,15 @@ pub const STEPS: &[Step] = &[
         ..NODES
     },
     Step {
+        name: "pods-standbys",
+        what: "a PostgreSQL standby that cannot follow is rewound or cloned, unless it has the only copy of a write",
+        tier: Tier::Release,
+        seconds: 1100,
+        cpu_seconds: 1500,
+        run: |context| pods::three_nodes(context, "kubernetes/test_standbys.py"),
+        ..NODES
+    },
+    Step {
         name: "pods-stability",
         what: "neither overload nor an outage of the API server causes a failover on Kubernetes",
         tier: Tier::Release,
@@ -325,8 +323,8 @@ pub const STEPS: &[Step] = &[
         name: "pods-restore",
         what: "the catalog's backup on Kubernetes is repaired and restored as documented",
         tier: Tier::Release,
-        seconds: 3600,
-        cpu_seconds: 4000,
+        seconds: 4500,
+        cpu_seconds: 5000,
         run: |context| pods::three_nodes(context, "kubernetes/test_restore.py"),
         ..NODES
     },

@@ -8,7 +8,7 @@ use crate::provision::{
     BOTO3, CURL, DATA_LAKE, ETCD, GARAGE, KAFKA, KUBERNETES, MAVEN, MC, MINIO, NGINX, POSTGRESQL, RCLONE, RESTIC, SEAWEEDFS,
     Tool, VAULT,
 };
-use crate::provision::{HAPROXY, S3_LOG_PARSE};
+use crate::provision::{HAPROXY, S3_LOG_PARSE, SIDECAR_BARMAN};
 use crate::steps::{BENCHMARK, Load, SUITE, Step, Tier};
 
 const CLUSTER: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS];
@@ -24,6 +24,16 @@ pub const STEPS: &[Step] = &[
         cpu_seconds: 120,
         minutes_max: 20,
         run: |context| run(context, all(&["catalog_copies"], 5)),
+        ..SUITE
+    },
+    Step {
+        name: "backup-reporter",
+        what: "with the chart's scripts and real Barman, changes reach the archive, and no incomplete restore passes its review",
+        needs: &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &SIDECAR_BARMAN],
+        seconds: 140,
+        cpu_seconds: 55,
+        minutes_max: 15,
+        run: |context| run(context, all(&["catalog_backup"], 2)),
         ..SUITE
     },
     Step {

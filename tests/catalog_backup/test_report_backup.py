@@ -2,14 +2,14 @@
 
 import gzip
 import io
-import runpy
 import unittest
 from datetime import UTC, datetime
-from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-reporter = SimpleNamespace(**runpy.run_path(str(Path(__file__).parents[2] / "charts/cairn/files/report_backup.py")))
+from report_backup import Repair
+from repository import Mark, Repository
+
 SYSTEM = "7000"
 SIZE = 16 << 20
 
@@ -24,7 +24,7 @@ def position(segment: int) -> str:
 
 
 def mark(minute: int, timeline: int, segment: int) -> Any:
-    return reporter.Mark(at(minute), SYSTEM, f"{timeline:08X}{segment >> 8:08X}{segment & 0xFF:08X}", segment * SIZE + 100)
+    return Mark(at(minute), SYSTEM, f"{timeline:08X}{segment >> 8:08X}{segment & 0xFF:08X}", segment * SIZE + 100)
 
 
 class Bucket:
@@ -69,7 +69,7 @@ class LastPoint(unittest.TestCase):
     def expect(self, minute: int | None, *marks: tuple[int, int, int]) -> None:
         """A mark is a minute, a timeline and a segment."""
         known = [mark(*fields) for fields in marks]
-        point = reporter.Repository(self.bucket, "s3://backups/c").last_point(SYSTEM, known)
+        point = Repository(self.bucket, "s3://backups/c").last_point(SYSTEM, known)
         self.assertEqual(point.time, minute and at(minute))
 
     def test_the_point_is_the_last_archived_mark(self) -> None:
@@ -128,7 +128,7 @@ class Repairs(unittest.TestCase):
         self.marks = [mark(segment, 1, segment) for segment in range(4, 9)]
         self.spec = {"cluster": {"name": "c"}, "method": "plugin"}
         self.resources: list[Any] = []
-        self.repair = reporter.Repair(self.spec, self.api)
+        self.repair = Repair(self.spec, self.api)
 
     def api(self, body: Any = None) -> Any:
         if not body:
@@ -138,7 +138,7 @@ class Repairs(unittest.TestCase):
 
     def requests(self, now: float = 0) -> bool:
         """Whether a round at this time requests a base backup."""
-        repository, before = reporter.Repository(self.bucket, "s3://backups/c"), len(self.resources)
+        repository, before = Repository(self.bucket, "s3://backups/c"), len(self.resources)
         if archived := repository.archived_mark(self.marks):
             self.repair.check(archived, repository.last_point(SYSTEM, self.marks), now)
         return len(self.resources) > before

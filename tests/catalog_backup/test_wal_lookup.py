@@ -58,6 +58,9 @@ class Lookup(unittest.TestCase):
         (self.data / "sitecustomize.py").symlink_to(Path(__file__).resolve().parents[2] / "charts/cairn/files/wal_lookup.py")
         (self.data / "standby.signal").touch()
         (self.data / "pg_wal").mkdir()
+        (self.data / "barman").mkdir()
+        (self.data / "barman/__init__.py").touch()
+        (self.data / "barman-3.20.1.dist-info").mkdir()
 
     def starts_barman(self, arguments: str = f"s3://backups/a=b db {SEGMENT}", command: str = "restore", **more: str) -> bool:
         program = self.data / f"barman-cloud-wal-{command}"
@@ -107,6 +110,17 @@ class Lookup(unittest.TestCase):
         self.assertTrue(self.starts_barman(AWS_PROFILE="other"))
         self.assertTrue(self.starts_barman(https_proxy=f"http://127.0.0.1:{self.store.server_port}"))
         self.assertEqual(self.store.prefixes, [])
+
+    def test_an_unknown_version_of_barman_handles_everything(self) -> None:
+        (self.data / "pg_wal/00000002.history").touch()
+        metadata = self.data / "barman-3.20.1.dist-info"
+        for name in ("barman-3.21.0.dist-info", "barman-3.200.dist-info", "barman-4.20.1.egg-info", "other"):
+            metadata = metadata.rename(self.data / name)
+            self.assertTrue(self.starts_barman(), name)
+            self.assertTrue(self.starts_barman("s3://backups db 00000002.history"), name)
+        self.assertEqual(self.store.prefixes, [])
+        metadata.rename(self.data / "barman-3.19.1.egg-info")
+        self.assertFalse(self.starts_barman())
 
     def test_archiving_restoring_and_rewinding_are_left_to_barman(self) -> None:
         self.assertTrue(self.starts_barman(command="archive"))
