@@ -112,6 +112,12 @@ pub fn sync_mutations(context: &mut Context<'_>) -> anyhow::Result<()> {
     Ignored::of(context, &["sync-mutations"])?.run(context, &mut command, 1)
 }
 
+/// Runs the large searches of the failover model, one at a time to limit the memory.
+pub fn failover_model(context: &mut Context<'_>) -> anyhow::Result<()> {
+    let mut command = tests(context, &["--test", "failover_model"])?;
+    Ignored::of(context, &["failover-model"])?.run(context, &mut command, 1)
+}
+
 /// The command for the simulation. The thousands of seeds of `--long` repay an optimized build.
 fn simulator(context: &Context<'_>) -> anyhow::Result<Command> {
     if !context.long {

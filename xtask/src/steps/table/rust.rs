@@ -58,6 +58,22 @@ pub const STEPS: &[Step] = &[
         ..SUITE
     },
     Step {
+        name: "failover-model",
+        what: "a model of up to three PostgreSQL elections loses no write, apart from the listed risks",
+        tier: Tier::Extended,
+        paths: &[
+            "crates/cairn-catalog/tests/failover_model",
+            "crates/cairn-catalog/src/postgres/failover/decisions.rs",
+            "crates/cairn-catalog/src/postgres/failover/cloudnativepg/rejoin/decisions.rs",
+            "crates/cairn-types/src/failover.rs",
+        ],
+        load: Load::Background,
+        seconds: 360,
+        cpu_seconds: 360,
+        run: cargo::failover_model,
+        ..SUITE
+    },
+    Step {
         name: "sync-mutations",
         what: "the simulation notices when a class of fsync is disabled, and lists the classes that it does not notice",
         tier: Tier::Extended,

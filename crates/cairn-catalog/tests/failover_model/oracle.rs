@@ -1,0 +1,300 @@
+//! Remembers what the clients were told, and compares it with the servers' real WAL.
+//!
+//! No decision reads the oracle, and the oracle calls no function of the product.
+
+use crate::servers::{NAMES, Name};
+use crate::state::{ManagerState, State, WRITES_MAX};
+use crate::wal::{Term, Write};
+
+/// The circumstances of an election.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Election {
+    Regular,
+    /// A switchover named the winner.
+    Named,
+    /// The winner was still running as a primary.
+    Resumed,
+    /// Patroni's quorum lacked this standby.
+    Without(Name),
+    /// Another member held Patroni's lock after the winner's comparison.
+    Delayed,
+    /// The loser reported less WAL than it had.
+    Underreported,
+    /// Leases were still possible when CloudNativePG read the positions. Clients knew of these writes then.
+    Unfenced {
+        promised: [bool; WRITES_MAX],
+    },
+}
+
+/// How a server's timeline relates to the history of a write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Branch {
+    /// That history has forked from it.
+    Ancestor,
+    /// That history does not include it.
+    Abandoned,
+    /// The same, and that history has reused its number.
+    Twin,
+}
+
+/// A server with another history than that of a write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct Rival {
+    pub branch: Branch,
+    /// A gateway has queried it in this role and at this position, and a standby has then caught up with the primary.
+    pub was_compared: bool,
+}
+
+/// Why a primary lacks a write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Cause {
+    /// No standby had the write, because a rival acknowledged it.
+    FalseAcknowledgement(Rival),
+    RivalWon(Rival),
+    Switchover,
+    ResumedPrimary(Rival),
+    ShrunkQuorum,
+    PausedCandidate,
+    RestartedStandby,
+    /// The write came after CloudNativePG had read the positions.
+    UnfencedElection,
+    Unexplained,
+}
+
+/// How the loss of a write reached the clients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Exposure {
+    /// The manager rewound the last copy.
+    Rewound,
+    /// A gateway took a lease while no server with the write responded to it.
+    HolderSilent,
+    /// The write was only read. Or another gateway acknowledged it, and no responding server has a later heartbeat of that one.
+    NoReceipt,
+    /// The standbys served a read, and neither had the write.
+    NotOnStandbys,
+    /// A gateway could have known.
+    Avoidable,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Incident {
+    /// A write that a client has seen exists nowhere, or a gateway serves reads without it.
+    Loss { cause: Cause, exposure: Exposure },
+    /// Cairn discarded a standby's copy of an acknowledged write, which the primary lacks.
+    Discard {
+        had_started: bool,
+        /// The gateway that acknowledged the write has a lease, and has not restarted.
+        is_remembered: bool,
+    },
+}
+
+/// A write that a client has seen.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+struct Promise {
+    term: Term,
+    is_acknowledged: bool,
+    /// The gateway that acknowledged it, until that gateway restarts.
+    gateway: Option<u8>,
+    /// The servers that have a later heartbeat of that gateway.
+    informed: [bool; 3],
+    endangered_by: Option<Cause>,
+    /// Its loss was reported. The search continues, for the other write and for the remaining copies.
+    is_broken: bool,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub struct Oracle {
+    promises: [Option<Promise>; WRITES_MAX],
+    /// See [`Rival::was_compared`].
+    compared: [bool; 3],
+    /// The last step was a repair.
+    pub has_repaired: bool,
+    /// What the last step has done to each write.
+    pub incidents: [Option<Incident>; WRITES_MAX],
+}
+
+impl Oracle {
+    pub fn promised(&self) -> [bool; WRITES_MAX] {
+        self.promises.map(|promise| promise.is_some())
+    }
+
+    pub fn has_acknowledged_in(&self, term: Term) -> bool {
+        self.promises.iter().flatten().any(|promise| promise.is_acknowledged && promise.term == term)
+    }
+
+    pub fn note_restart(&mut self, gateway: usize) {
+        for promise in self.promises.iter_mut().flatten() {
+            promise.gateway.take_if(|index| usize::from(*index) == gateway);
+        }
+    }
+
+    fn intact(&self, write: Write) -> Option<Promise> {
+        self.promises[usize::from(write)].filter(|promise| !promise.is_broken)
+    }
+
+    fn endanger(&mut self, write: Write, cause: Option<Cause>) {
+        if let Some(promise) = &mut self.promises[usize::from(write)] {
+            promise.endangered_by = cause;
+        }
+    }
+
+    fn report(&mut self, write: Write, exposure: Exposure) {
+        let Some(promise) = self.intact(write) else { return };
+        self.incidents[usize::from(write)] =
+            Some(Incident::Loss { cause: promise.endangered_by.unwrap_or(Cause::Unexplained), exposure });
+        self.promises[usize::from(write)] =
+            Some(Promise { is_broken: true, informed: [false; 3], endangered_by: None, ..promise });
+    }
+}
+
+impl State {
+    fn holders(&self, write: Write) -> impl Iterator<Item = Name> {
+        NAMES.into_iter().filter(move |name| self[*name].wal.has(write))
+    }
+
+    fn rival(&self, name: Name, holder: Name) -> Rival {
+        let history = &self[holder].wal;
+        let branch = if history.end_of_term(self[name].wal.term()).is_some() {
+            Branch::Ancestor
+        } else if history.end_of_timeline(self[name].wal.timeline).is_some() {
+            Branch::Twin
+        } else {
+            Branch::Abandoned
+        };
+        Rival { branch, was_compared: self.oracle.compared[name as usize] }
+    }
+
+    fn promise(&mut self, server: Name, write: Write) -> &mut Promise {
+        let wal = &self[server].wal;
+        let is_acknowledger = |other: &Name| self.has_diverged(*other, server) && self[*other].source == Some(server);
+        let endangered_by = (self.holders(write).count() == 1).then(|| {
+            let rival =
+                server.others().into_iter().filter(is_acknowledger).max_by_key(|other| self[*other].false_claim(&self[server]));
+            rival.map_or(Cause::Unexplained, |rival| Cause::FalseAcknowledgement(self.rival(rival, server)))
+        });
+        let promise = Promise {
+            term: wal.term(),
+            is_acknowledged: false,
+            gateway: None,
+            informed: [false; 3],
+            endangered_by,
+            is_broken: false,
+        };
+        self.oracle.promises[usize::from(write)].get_or_insert(promise)
+    }
+
+    pub fn judge_acknowledgement(&mut self, gateway: usize, primary: Name, write: Write) {
+        let promise = self.promise(primary, write);
+        promise.is_acknowledged = true;
+        promise.gateway = Some(gateway as u8);
+    }
+
+    pub fn judge_read(&mut self, server: Name) {
+        for write in self.writes() {
+            if self.shows(server, write) {
+                self.promise(server, write);
+            } else {
+                let is_replicated = self.holders(write).count() > 1;
+                self.oracle.report(write, if is_replicated { Exposure::Avoidable } else { Exposure::NotOnStandbys });
+            }
+        }
+    }
+
+    pub fn note_comparison(&mut self, primary: Name, silent: Option<Name>) {
+        let is_too_late = matches!(&self.manager, ManagerState::CloudNativePg(cluster) if cluster.has_chosen());
+        if !is_too_late && primary.others().into_iter().any(|standby| self.has_caught_up(standby, primary)) {
+            for other in primary.others_but(silent) {
+                self.oracle.compared[other as usize] = self.has_diverged(other, primary);
+            }
+        }
+    }
+
+    pub fn judge_lease(&mut self, gateway: usize, primary: Name, silent: Option<Name>) {
+        for write in self.writes() {
+            let Some(promise) = self.oracle.intact(write) else { continue };
+            let is_own = promise.gateway == Some(gateway as u8);
+            if self[primary].wal.has(write) {
+                if is_own {
+                    let informed =
+                        NAMES.map(|name| promise.informed[name as usize] || self[primary].wal.is_prefix_of(&self[name].wal));
+                    self.oracle.promises[usize::from(write)] = Some(Promise { informed, ..promise });
+                }
+            } else if self.holders(write).all(|holder| Some(holder) == silent) {
+                self.oracle.report(write, Exposure::HolderSilent);
+            } else if !is_own && !primary.others_but(silent).any(|other| promise.informed[other as usize]) {
+                self.oracle.report(write, Exposure::NoReceipt);
+            }
+        }
+    }
+
+    /// Notes why the winner lacks a write. That is no incident yet, because a hold can still save the write.
+    pub fn judge_election(&mut self, winner: Name, election: Election) {
+        for write in self.writes() {
+            let Some(promise) = self.oracle.intact(write) else { continue };
+            if self[winner].wal.has(write) || promise.endangered_by.is_some() {
+                continue;
+            }
+            let rival = self.rival(winner, self.holders(write).next().expect("an intact write has a copy"));
+            let cause = match election {
+                Election::Named => Cause::Switchover,
+                Election::Resumed if self[winner].is_primary => Cause::ResumedPrimary(rival),
+                // It was rewound after CloudNativePG had chosen it, and the write came later still.
+                Election::Resumed => Cause::UnfencedElection,
+                Election::Delayed => Cause::PausedCandidate,
+                Election::Underreported => Cause::RestartedStandby,
+                Election::Without(excluded) if self[excluded].wal.has(write) => Cause::ShrunkQuorum,
+                Election::Unfenced { promised } if !promised[usize::from(write)] => Cause::UnfencedElection,
+                _ if self.holders(write).all(|holder| self.has_diverged(winner, holder)) => Cause::RivalWon(rival),
+                _ => Cause::Unexplained,
+            };
+            self.oracle.endanger(write, Some(cause));
+        }
+    }
+
+    pub fn judge_discard(&mut self, standby: Name, primary: Name, had_started: bool) {
+        self.oracle.has_repaired = true;
+        for write in self.writes() {
+            let is_unique = self[standby].wal.has(write) && !self[primary].wal.has(write);
+            let Some(promise) = self.oracle.promises[usize::from(write)].filter(|_| is_unique) else { continue };
+            self.oracle.report(write, Exposure::NoReceipt);
+            if promise.is_acknowledged {
+                let is_remembered = promise.gateway.is_some_and(|index| self.gateways[usize::from(index)].lease.is_some());
+                self.oracle.incidents[usize::from(write)] = Some(Incident::Discard { had_started, is_remembered });
+            }
+        }
+    }
+
+    /// Runs after every step. A gateway with a lease can read at any time, so its primary must show every promised write.
+    pub fn judge_step(&mut self, before: &Self) {
+        for name in NAMES {
+            self.oracle.compared[name as usize] &=
+                self[name].wal.end() == before[name].wal.end() && self[name].is_primary == before[name].is_primary;
+            if !before[name].wal.is_prefix_of(&self[name].wal) {
+                self.oracle.promises.iter_mut().flatten().for_each(|promise| promise.informed[name as usize] = false);
+            }
+        }
+        for write in self.writes() {
+            if self.oracle.intact(write).is_none() {
+                continue;
+            }
+            let copies = self.holders(write).count();
+            if copies == 0 {
+                self.oracle.report(write, Exposure::Rewound);
+            } else if self.gateways.iter().filter_map(|gateway| gateway.lease).any(|primary| !self.shows(primary, write)) {
+                self.oracle.report(write, Exposure::Avoidable);
+            } else if copies > 1 && self.gateways.iter().any(|gateway| gateway.lease.is_some()) {
+                // The store is in service with a replicated write, so no earlier cause may excuse a later loss.
+                self.oracle.endanger(write, None);
+            }
+        }
+    }
+
+    /// Whether a server is held although it has every acknowledged write.
+    pub fn has_needless_hold(&self) -> bool {
+        let is_acknowledged =
+            |write: &Write| self.oracle.promises[usize::from(*write)].is_some_and(|promise| promise.is_acknowledged);
+        self.servers
+            .iter()
+            .any(|server| server.wal.is_held() && self.writes().filter(is_acknowledged).all(|write| server.wal.has(write)))
+    }
+}
