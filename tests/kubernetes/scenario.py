@@ -39,6 +39,10 @@ from commands import (
 from node import Node
 
 BALANCER = f"http://{CONTROL_PLANE}:9000"
+# The client that records the history runs while this file exists.
+MARKER = STATE / "running"
+# Longer than the pause of any failover.
+DENSE_SECONDS = 30
 # Like an Ingress controller, it follows the Service's endpoints. It also checks them, because Kubernetes keeps the endpoints
 # of a lost node for about 50 s.
 HAPROXY = f"""
@@ -95,15 +99,37 @@ def failover_record() -> dict[str, str]:
     return dict(get("configmap/cairn-catalog-failover").get("data") or {})
 
 
+def psql(pod: Any, *statements: str) -> str:
+    commands = [f"--command={statement}" for statement in statements]
+    return kubectl(f"exec {pod['metadata']['name']} -c postgres -- psql -qAt -v ON_ERROR_STOP=1 cairn", *commands).strip()
+
+
+def announce_fault(seconds: float = DENSE_SECONDS) -> None:
+    """Makes the history dense from 3 s before the caller's next step, until this long after it."""
+    MARKER.write_text(str(time.time() + 3 + seconds))
+    time.sleep(3)
+
+
+def set_target(pod: Any, phase: str) -> None:
+    status = {"targetPrimary": pod["metadata"]["name"], "phase": phase}
+    kubectl("patch clusters/cairn-catalog --subresource=status --type=merge --patch", json.dumps({"status": status}))
+
+
 def switch_over(node: Node) -> None:
     """Makes the instance on this node the primary, as `kubectl cnpg promote` does."""
     if node_of(primary()) != node:
         pod = get(f"pods --selector=cnpg.io/podRole=instance --field-selector=spec.nodeName={node.name}")["items"][0]
-        status = {"targetPrimary": pod["metadata"]["name"], "phase": "Switchover in progress"}
-        kubectl("patch clusters/cairn-catalog --subresource=status --type=merge --patch", json.dumps({"status": status}))
+        set_target(pod, "Switchover in progress")
         wait_for("the switchover", lambda: node_of(primary()) == node)
         wait_for("a healthy Cluster", lambda: get("clusters/cairn-catalog")["status"]["phase"] == "Cluster in healthy state")
         release.wait_until_ready()
+
+
+def node_of_primary_alone() -> Node:
+    """Moves the primary away from CloudNativePG's leader."""
+    if node_of(primary()) == (leader := node_of_cloudnativepg_leader()):
+        switch_over(node_other_than(leader))
+    return node_of(primary())
 
 
 @dataclass(frozen=True)
@@ -158,16 +184,17 @@ class Scenario(unittest.TestCase):
     def history(self, name: str, flood_threads: int = 0) -> Iterator[None]:
         """Runs the lab's client through the balancer and each gateway. xtask checks that the saved history is linearizable."""
         gateways = [f"http://{pod['status']['podIP']}:9000" for pod in get(f"pods --selector={release.GATEWAYS}")["items"]]
-        marker, path = STATE / "running", LOGS / f"history-{time.time_ns()}.json"
-        command = [sys.executable, str(REPOSITORY / "tests/lab/continuity.py"), str(marker), str(flood_threads), *gateways]
-        # At the lab's rate, this client alone would take a core from the nodes.
+        path = LOGS / f"history-{time.time_ns()}.json"
+        command = [sys.executable, str(REPOSITORY / "tests/lab/continuity.py"), str(MARKER), str(flood_threads), *gateways]
+        # At the lab's rate, this client takes too much CPU time from the nodes. It has that rate only around a fault.
         environment = os.environ | {"AWS_ENDPOINT_URL": BALANCER, "CAIRN_TEST_INTERVAL_SECONDS": "6"}
         with path.open("w") as output, subprocess.Popen(command, stdout=output, env=environment) as process:
             try:
-                wait_for("the clients", marker.exists)
+                wait_for("the clients", MARKER.exists)
+                announce_fault()
                 yield
             finally:
-                marker.unlink(missing_ok=True)
+                MARKER.unlink(missing_ok=True)
         self.assertEqual(process.returncode, 0, "an acknowledged write is not readable")
         result = json.loads(path.read_text())
         report(f"measured: {name}; balancer: longest {result['pauses']} s, failed: {result['failures']}")
@@ -192,7 +219,6 @@ class Scenario(unittest.TestCase):
             whole = Phase(name)
             try:
                 with self.history(name, flood_threads):
-                    time.sleep(3)
                     report(name)
                     yield phases
                     release.wait_until_ready()

@@ -12,9 +12,11 @@ from node import Node
 from scenario import (
     Phase,
     Scenario,
+    announce_fault,
     failover_record,
     node_of,
     node_of_cloudnativepg_leader,
+    node_of_primary_alone,
     node_other_than,
     primary,
     switch_over,
@@ -31,13 +33,6 @@ def instance_manager(pod: Any) -> int:
     variable = f"POD_NAME={pod['metadata']['name']}\0".encode()
     pids = run("pgrep", "--full", "^/controller/manager instance run").split()
     return next(int(pid) for pid in pids if variable in Path(f"/proc/{pid}/environ").read_bytes())
-
-
-def node_of_primary_alone() -> Node:
-    """Moves the primary away from CloudNativePG's leader."""
-    if node_of(primary()) == (leader := node_of_cloudnativepg_leader()):
-        switch_over(node_other_than(leader))
-    return node_of(primary())
 
 
 class Failover(Scenario):
@@ -59,6 +54,7 @@ class Failover(Scenario):
                 wait_for("a primary on another node", lambda: node_of(primary()) != node)
                 self.write()
                 self.assertEqual("fence" in failover_record(), has_primary)
+                announce_fault()
                 phases.append(Phase(f"{recovery.__name__} {node.name}", PAUSE_MAX, PAUSE_MAX))
             finally:
                 recovery()
@@ -126,6 +122,7 @@ class Failover(Scenario):
     def test_freeze(self) -> None:
         pod = primary()
         with self.under_load("freeze the primary's instance manager"):
+            announce_fault(90)
             os.kill(instance_manager(pod), signal.SIGSTOP)
             name, restarts = pod["metadata"]["name"], pod["status"]["containerStatuses"][0]["restartCount"]
             wait_for("a restart", lambda: get(f"pod/{name}")["status"]["containerStatuses"][0]["restartCount"] > restarts)

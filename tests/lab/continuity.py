@@ -5,6 +5,8 @@ Usage: continuity.py MARKER FLOOD_THREADS URL...
 The client creates the file MARKER when it is running, and stops when the file is gone. It prints its report as JSON. The load
 balancer's address and the credentials come from the environment.
 
+If MARKER holds a Unix time, the history is dense until then, whatever CAIRN_TEST_INTERVAL_SECONDS is.
+
 If CAIRN_TEST_PROGRESS names a directory, the client also creates and deletes objects through each gateway. The file N there holds
 the Unix time at which the last successful PUT and GET through the Nth gateway began.
 """
@@ -34,6 +36,7 @@ KEYS = ["shared/a", "shared/b", "shared/c"]
 CALM_KEYS = ["calm/a", "calm/b", "calm/c"]
 IMAGE = os.urandom(100_000)
 INTERVAL_SECONDS = float(os.environ.get("CAIRN_TEST_INTERVAL_SECONDS", "0.2"))
+DENSE_INTERVAL_SECONDS = 0.2
 DEADLINE = time.monotonic() + int(os.environ.get("CAIRN_TEST_SECONDS_MAX", "1200"))
 PROGRESS = os.environ.get("CAIRN_TEST_PROGRESS")
 # The checker's time is quadratic in the requests of a key, and exponential in its writes without a response.
@@ -209,6 +212,22 @@ def delete(s3: Any, key: str) -> None:
     entry["ended"] = next(ticks)
 
 
+def is_dense() -> bool:
+    try:
+        return time.time() < float(MARKER.read_text() or 0)
+    except FileNotFoundError:
+        return False
+
+
+def pause(dense_interval: float) -> None:
+    """Waits for a random part of the interval. A dense period ends a long wait early."""
+    part = random.random()
+    end = time.monotonic() + part * INTERVAL_SECONDS
+    time.sleep(part * min(INTERVAL_SECONDS, dense_interval))
+    while (left := end - time.monotonic()) > 0 and not is_dense():
+        time.sleep(min(left, dense_interval))
+
+
 def record(s3: Any, keys: list[str], share_of_writes: float) -> None:
     while is_running():
         key = current_key(random.choice(keys))
@@ -225,7 +244,8 @@ def record(s3: Any, keys: list[str], share_of_writes: float) -> None:
             assert error.response["ResponseMetadata"]["HTTPStatusCode"] >= 500, error
         except BotoCoreError:
             pass
-        time.sleep(random.uniform(0, INTERVAL_SECONDS))
+        # Each calm key has a thread of its own, and the shared keys take turns.
+        pause(DENSE_INTERVAL_SECONDS * len(KEYS) / len(keys))
 
 
 def main(flood_threads: int, gateways: list[str]) -> None:
