@@ -304,6 +304,19 @@ tests:
       - expr: count by (risk) (ALERTS{alertname="CairnCloudNativePgAtRisk", alertstate="firing"})
         eval_time: 20m
         exp_samples: [{labels: '{risk="failover_quorum"}', value: 1}]
+  - name: a kept standby is reported despite a failed comparison, and one that waits has time for its clone
+    interval: 1m
+    input_series:
+      - {series: 'cairn_catalog_stuck_standbys{job="cairn", instance="a", state="kept"}', values: 1 1 stale 1 1 1 0+0x24}
+      - {series: 'cairn_catalog_stuck_standbys{job="cairn", instance="a", state="waiting"}', values: 1+0x30}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertname=~"CairnStandby.*", alertstate="firing"})
+        eval_time: 5m
+        exp_samples: [{labels: '{alertname="CairnStandbyKept"}', value: 1}]
+      - {expr: 'ALERTS{alertname=~"CairnStandby.*", alertstate="firing"}', eval_time: 15m, exp_samples: []}
+      - expr: count by (alertname) (ALERTS{alertname=~"CairnStandby.*", alertstate="firing"})
+        eval_time: 25m
+        exp_samples: [{labels: '{alertname="CairnStandbyStuck"}', value: 1}]
   - name: an early failover that was turned off is not at risk
     interval: 1m
     input_series:

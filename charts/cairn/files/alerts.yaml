@@ -103,6 +103,17 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations: {summary: "If the PostgreSQL primary is lost, reads will wait for a full failover."}
+      - alert: CairnStandbyStuck
+        # The series is absent after a comparison that failed.
+        expr: max by (namespace, job) (max_over_time(cairn_catalog_stuck_standbys{job="cairn", state="waiting"}[2m])) > 0
+        for: 20m
+        labels: {severity: warning}
+        annotations: {summary: "A PostgreSQL standby cannot follow the primary, and has not been repaired."}
+      - alert: CairnStandbyKept
+        expr: max by (namespace, job) (max_over_time(cairn_catalog_stuck_standbys{job="cairn", state="kept"}[2m])) > 0
+        for: 3m
+        labels: {severity: critical}
+        annotations: {summary: "A PostgreSQL standby cannot follow the primary, and may have writes that the primary lacks."}
       - alert: CairnEarlyFailoverAtRisk
         # The second part applies when no replica is up, if one reported early failover in the past week.
         expr: |

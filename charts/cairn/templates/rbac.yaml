@@ -25,8 +25,12 @@ rules:
   # Early failover. RBAC cannot select the catalog's pods by label, and their names are not known in advance.
   - {apiGroups: [""], resources: [configmaps], resourceNames: [{{ include "cairn.databaseName" . }}-failover], verbs: [update]}
   - {apiGroups: [postgresql.cnpg.io], resources: [clusters], resourceNames: [{{ include "cairn.databaseName" . | quote }}], verbs: [get]}
-  - {apiGroups: [""], resources: [pods], verbs: [list, delete]}
+  # An annotation on a pod makes CloudNativePG clone that standby.
+  - {apiGroups: [""], resources: [pods], verbs: [list, delete, patch]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [{{ include "cairn.databaseName" . | quote }}], verbs: [get, update]}
+  # These rewind a diverged standby that CloudNativePG has stopped, and let it start again.
+  - {apiGroups: [""], resources: [pods/ephemeralcontainers], verbs: [patch]}
+  - {apiGroups: [postgresql.cnpg.io], resources: [clusters/status], resourceNames: [{{ include "cairn.databaseName" . | quote }}], verbs: [patch]}
   # This Service has CloudNativePG's version.
   - {apiGroups: [""], resources: [services], resourceNames: [{{ include "cairn.databaseName" . }}-rw], verbs: [get]}
   {{- end }}
