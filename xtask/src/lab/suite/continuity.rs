@@ -257,6 +257,27 @@ impl Suite<'_, '_> {
         .no_request_failed()
     }
 
+    /// A switchover names a standby that lacks acknowledged commits. Patroni itself compares no positions then (ADR 79).
+    pub fn lagging_candidate(&mut self) -> anyhow::Result<()> {
+        const TIMELINE: &str = "SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)";
+        self.disturb(0, |suite, primary| {
+            let candidate = primary.others().next().context("no other datacentre")?;
+            let before = suite.commit(TIMELINE)?;
+            suite.slow(primary, candidate, ports::POSTGRESQL, FOREVER_MS)?;
+            suite.commit("INSERT INTO public.remarks VALUES ('not on the candidate')")?;
+            sleep(CALM);
+            suite.patronictl(&["switchover", "--force", "--leader", primary.name(), "--candidate", candidate.name()])?;
+            life::wait_until("a new primary commits", 3 * patroni::LEADER_SECONDS, || {
+                ensure!(suite.commit(TIMELINE)? != before, "no server has been promoted");
+                suite.commit("INSERT INTO public.remarks VALUES (gen_random_uuid())").map(drop)
+            })?;
+            let rows = suite.commit("SELECT count(*) FROM public.remarks WHERE note = 'not on the candidate'")?;
+            ensure!(rows == "1", "{} was promoted without an acknowledged commit", suite.primary()?.name());
+            Ok(())
+        })
+        .map(drop)
+    }
+
     /// Patroni is paused for longer than writes wait.
     pub fn paused(&mut self) -> anyhow::Result<()> {
         const ADVICE: &str = "patronictl resume";

@@ -183,6 +183,7 @@ pub const SUITES: &[(&str, &[Scenario])] = &[
             shared("stalled_replication", "Patroni fails over although both standbys lag by a WAL segment", |suite| {
                 suite.stalled_replication()
             }),
+            shared("lagging_candidate", "a switchover to a standby that lags loses no write", |suite| suite.lagging_candidate()),
             shared("no_primary", "without a primary, the catalog's status names each server's error", |suite| {
                 suite.status_without_primary()
             }),
