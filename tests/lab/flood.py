@@ -87,6 +87,8 @@ class Load:
     outcomes: Counter[str] = field(default_factory=Counter)
     successes: list[float] = field(default_factory=list)
     rejection_waits: list[float] = field(default_factory=list)
+    # A writer's first request also waits while all the connections are opened.
+    first_rejection_waits: list[float] = field(default_factory=list)
     stopped: float = 0
     drained: float = 0
 
@@ -136,6 +138,7 @@ class Writer:
         return "ok" if status == 200 else code[1].decode() if code else str(status)
 
     async def run(self, load: Load) -> None:
+        first = self.number + 1
         while load.is_running:
             began = time.monotonic()
             outcome = await self.write()
@@ -145,7 +148,8 @@ class Writer:
                 load.successes.append(time.monotonic())
                 continue
             if outcome == "SlowDown":
-                load.rejection_waits.append(time.monotonic() - began)
+                waits = load.first_rejection_waits if self.number == first else load.rejection_waits
+                waits.append(time.monotonic() - began)
             else:
                 self.unknown.add(self.number)
             await asyncio.sleep(PAUSE_SECONDS)
@@ -195,6 +199,7 @@ def report(peak: Load, flood: Load, gets: list[Sample], puts: list[Sample]) -> d
         "outcomes": flood.outcomes,
         "slow_down_median_s": round(statistics.median(flood.rejection_waits or [TIMEOUT_SECONDS]), 3),
         "slow_down_p99_s": percentile_99(flood.rejection_waits),
+        "slow_down_max_s": round(max(flood.first_rejection_waits + flood.rejection_waits, default=TIMEOUT_SECONDS), 3),
         "get_p99_s": percentile_99(during(gets)),
         "put_p99_s": percentile_99(during(puts)),
         "polite_failures": [error for _, _, error in gets + puts if error],

@@ -41,6 +41,10 @@ struct Report {
     /// The flood's requests, by `ok`, error code or failure of the connection.
     outcomes: BTreeMap<String, u64>,
     slow_down_median_s: f64,
+    /// Without each writer's first request, which also waits while all the connections are opened.
+    slow_down_p99_s: f64,
+    /// Of every request.
+    slow_down_max_s: f64,
     get_p99_s: f64,
     polite_failures: Vec<String>,
     normal_after_s: f64,
@@ -69,6 +73,8 @@ impl Suite<'_, '_> {
                 let report = suite.finish_flood(flood)?;
                 ensure!(report.outcomes.keys().eq(["SlowDown", "ok"]), "the flood got {:?}", report.outcomes);
                 ensure!(report.slow_down_median_s < 3.0, "SlowDown took {} s", report.slow_down_median_s);
+                ensure!(report.slow_down_p99_s < 4.0, "SlowDown took {} s at the 99th percentile", report.slow_down_p99_s);
+                ensure!(report.slow_down_max_s < 15.0, "the slowest SlowDown took {} s", report.slow_down_max_s);
                 ensure!(report.rate >= 0.8 * report.peak_rate, "{} of {} writes per second", report.rate, report.peak_rate);
                 ensure!(report.get_p99_s < 1.0, "the other tenant's GETs took {} s", report.get_p99_s);
                 ensure!(report.polite_failures.is_empty(), "the other tenant got {:?}", report.polite_failures);
