@@ -82,12 +82,13 @@ def standby_ahead(client: OpenerDirector, keys: dict[str, str], member: str) -> 
 def objection(client: OpenerDirector, url: str, key: str, member: str) -> str | None:
     folder, _, name = key.rpartition("/")
     keys = read_keys(client, url, folder)
-    if keys.get(name) != member:
-        return f"{keys.get(name) or 'no member'} holds the leader lock"
     # During a pause, an administrator chooses the primary.
-    if not json.loads(keys.get("config") or "{}").get("pause") and (ahead := standby_ahead(client, keys, member)):
-        return f"{ahead} has more WAL"
-    return None
+    if keys.get(name) == member and not json.loads(keys.get("config") or "{}").get("pause"):
+        if ahead := standby_ahead(client, keys, member):
+            return f"{ahead} has more WAL"
+        # The comparison can take seconds.
+        keys = read_keys(client, url, folder)
+    return None if keys.get(name) == member else f"{keys.get(name) or 'no member'} holds the leader lock"
 
 
 def main(url: str, key: str, member: str, *tls: str) -> int:

@@ -194,3 +194,17 @@ class Progress(unittest.TestCase):
         self.assertEqual([progress.observe(0, at, now) for at, now in ((9, 0), (0, 30), (9, 60))], [None, None, "restart"])
         progress.restarted()
         self.assertEqual([progress.observe(0, 9, now) for now in (70, 129, 130)], [None, None, "copy"])
+
+    def test_a_stuck_standby_is_not_restarted_while_the_primary_may_be_held(self) -> None:
+        """P12"""
+        stuck = standby.Standby(mock.Mock(**{"member.return_value": {}, "is_following.return_value": False}))
+        stuck.progress = mock.Mock(**{"observe.return_value": "restart"})
+        systemctl = mock.Mock()
+        host = {"patroni_processes": dict, "state_of": lambda _: "active", "others_carry_the_catalog": lambda _: True}
+        admin = mock.Mock(side_effect=[Failure("no usable PostgreSQL primary"), {}, {"primary": {}}])
+        with mock.patch.multiple(standby, **host, admin=admin, systemctl=systemctl, exclusively=mock.MagicMock()):
+            for _ in range(2):
+                self.assertRaises(Failure, stuck.rejoin)
+            systemctl.assert_not_called()
+            stuck.rejoin()
+        systemctl.assert_called_once()

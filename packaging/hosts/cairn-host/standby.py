@@ -112,6 +112,9 @@ class Standby:
         replayed = max([position.get("replayed_location") or 0, *(Segment.of(name).number * SEGMENT_BYTES for name in titles)])
         action = self.progress.observe(position.get("received_location") or 0, replayed, time.monotonic())
         if action == "restart":
+            # The primary may be held, because only this server has some changes (P12). A diverged server cannot start again.
+            if "primary" not in admin("catalog", "status"):
+                raise Failure("PostgreSQL follows no primary. It is left alone until the gateways use one")
             with exclusively():
                 say(f"PostgreSQL has not followed the primary for {STUCK_SECONDS} s. Restarting {PATRONI}.")
                 self.progress.restarted()

@@ -137,9 +137,20 @@ fn database(first: &Database, number: Option<usize>) -> ApiResult<&Database> {
     }
 }
 
-/// Pauses garbage collection (P5), and then takes over the clusters (P8).
+/// Ends a hold (P12), pauses garbage collection (P5), and then takes over the clusters (P8).
 pub async fn restored(first: &Database, request: RestoredCatalog) -> ApiResult<CatalogStatus> {
     let restored = database(first, request.database)?;
+    if let Mode::Clusters { catalog, .. } = &restored.backend.form
+        && catalog.machine().accept_loss().await.map_err(failed)?
+    {
+        // This query waits for a lease.
+        restored.catalog.generations().await.map_err(|_| {
+            ApiError::unavailable(
+                "the loss is accepted, but the PostgreSQL primary is not usable yet. It needs a standby, and Patroni must not be \
+                 paused. See `cairn admin catalog status`",
+            )
+        })?;
+    }
     restored.catalog.note_restored().await.map_err(failed)?;
     if let Mode::Clusters { states, .. } = &restored.backend.form {
         take_over(states).await.map_err(|reason| ApiError::new(FailureCode::InUse, reason))?;

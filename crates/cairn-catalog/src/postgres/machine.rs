@@ -109,10 +109,14 @@ impl PostgresMachine {
         Ok(self.generations().await?.has_unreviewed_loss())
     }
 
+    /// Ends a hold, and gives up the changes that the primary lacks (P12). Only an administrator may decide that. Returns whether
+    /// the primary was held.
+    pub fn accept_loss(&self) -> CatalogFuture<'_, bool> {
+        Box::pin(async { accept_loss(self.inner.pool.monitor(), self.inner.pool.settings()).await.map_err(Failure::into_error) })
+    }
+
     /// Records a restore from a backup (P5). Call it after every restore, because only gateways that kept running can detect one.
-    /// It also ends a hold, which gives up the changes that the primary lacks (P12).
     pub async fn note_restored(&self) -> CatalogResult<()> {
-        Box::pin(accept_loss(self.inner.pool.monitor(), self.inner.pool.settings())).await.map_err(Failure::into_error)?;
         let lock = super::locks::new_session(self.inner.pool.settings());
         self.inner.pool.execute("SELECT has_forgotten($1)", &[&lock]).await.map(|_| ())
     }

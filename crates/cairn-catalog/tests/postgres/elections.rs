@@ -258,7 +258,8 @@ async fn a_hold_outlasts_restarts_until_the_loss_is_accepted() {
     trio.assert_held(&catalog).await;
 
     trio.loser.restart();
-    catalog.machine().note_restored().await.expect("an accepted loss");
+    assert!(catalog.machine().accept_loss().await.expect("an accepted loss"));
+    until("a lease", async || catalog.machine().verified_primary().is_some()).await;
     trio.write(&catalog, "after").await.expect("a write");
     assert_eq!(trio.objects(&trio.gateway()).await, ["after"]);
     assert!(catalog.machine().has_unreviewed_loss().await.expect("the generations"));

@@ -244,14 +244,15 @@ async fn connect(settings: &PostgresSettings, primary: &Primary) -> Result<RawCo
     Ok(connection)
 }
 
-/// Ends a hold, and gives up the changes that the primary lacks.
-pub(in crate::postgres) async fn accept_loss(monitor: &PrimaryMonitor, settings: &PostgresSettings) -> Result<(), Failure> {
-    let Some(primary) = monitor.comparisons.lock().held().cloned() else { return Ok(()) };
+/// Ends a hold, and gives up the changes that the primary lacks. Returns whether this gateway knew of a hold.
+pub(in crate::postgres) async fn accept_loss(monitor: &PrimaryMonitor, settings: &PostgresSettings) -> Result<bool, Failure> {
+    let Some(primary) = monitor.comparisons.lock().held().cloned() else { return Ok(false) };
     let accept = async {
         let connection = connect(settings, &primary).await?;
         connection.client().batch_execute("SELECT accept_loss()").await?;
         tracing::warn!("an administrator has accepted the loss of acknowledged changes");
-        check(monitor, settings, &primary, connection.client(), Filler::Deferred).await
+        monitor.comparisons.lock().record(&primary, &Comparison::default());
+        Ok(true)
     };
     timeout(settings.attempt_max(), accept).await.map_err(timed_out)?
 }
