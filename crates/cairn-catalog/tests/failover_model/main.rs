@@ -330,11 +330,6 @@ mod reachable {
     }
 
     #[test]
-    fn unstarted_holder() {
-        cloudnativepg(&[Failover, GatewayRestart, Repair]).elections(2).find(risk!(UnstartedHolder));
-    }
-
-    #[test]
     fn each_way_past_a_hold() {
         patroni(&[Switchover]).find(loss!(_, Exposure::Rewound));
         cloudnativepg(&[Switchover]).find(loss!(_, Exposure::HolderSilent));

@@ -81,11 +81,7 @@ pub enum Incident {
     /// A write that a client has seen exists nowhere, or a gateway serves reads without it.
     Loss { cause: Cause, exposure: Exposure },
     /// Cairn discarded a standby's copy of an acknowledged write, which the primary lacks.
-    Discard {
-        had_started: bool,
-        /// The gateway that acknowledged the write has a lease, and has not restarted.
-        is_remembered: bool,
-    },
+    Discard,
 }
 
 /// A write that a client has seen.
@@ -251,15 +247,14 @@ impl State {
         }
     }
 
-    pub fn judge_discard(&mut self, standby: Name, primary: Name, had_started: bool) {
+    pub fn judge_discard(&mut self, standby: Name, primary: Name) {
         self.oracle.has_repaired = true;
         for write in self.writes() {
             let is_unique = self[standby].wal.has(write) && !self[primary].wal.has(write);
             let Some(promise) = self.oracle.promises[usize::from(write)].filter(|_| is_unique) else { continue };
             self.oracle.report(write, Exposure::NoReceipt);
             if promise.is_acknowledged {
-                let is_remembered = promise.gateway.is_some_and(|index| self.gateways[usize::from(index)].lease.is_some());
-                self.oracle.incidents[usize::from(write)] = Some(Incident::Discard { had_started, is_remembered });
+                self.oracle.incidents[usize::from(write)] = Some(Incident::Discard);
             }
         }
     }

@@ -65,7 +65,7 @@ pub fn take(scenario: &Scenario, state: &mut State, mut cluster: Cluster, step: 
     };
     let remedy = rejoin::remedy(Case {
         fault,
-        stuck_s: rejoin::CLONE_UNSTARTED_AFTER_S,
+        stuck_s: rejoin::START_MAX_S,
         is_proven: is_proven || !scenario.has(Rule::ProveDiscard),
         is_held: wal.is_held(),
         awaits_review: state
@@ -75,7 +75,7 @@ pub fn take(scenario: &Scenario, state: &mut State, mut cluster: Cluster, step: 
         has_other_copy: !state.is_quiescent() && name.others_but(Some(standby)).all(|other| state.has_caught_up(other, name)),
     });
     require(matches!(remedy, Remedy::Rewind | Remedy::Clone))?;
-    state.judge_discard(standby, name, has_started);
+    state.judge_discard(standby, name);
     state.copy(standby, name);
     Some(())
 }

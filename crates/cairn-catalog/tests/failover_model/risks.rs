@@ -23,16 +23,13 @@ pub enum Risk {
     AbandonedTimeline,
     /// A standby with a reused timeline number acknowledges a commit before it has been overtaken.
     TwinAcknowledges,
-    /// After another risk, Cairn clones a holder that cannot start, and no gateway in service remembers the write.
-    UnstartedHolder,
 }
 
 impl Risk {
     /// `None` means that the incident is a fault of the protocol.
     pub fn of(scenario: &Scenario, incident: Incident) -> Option<Self> {
         let cause = match incident {
-            Incident::Discard { had_started: false, is_remembered: false } => return Some(Self::UnstartedHolder),
-            Incident::Discard { .. } | Incident::Loss { exposure: Exposure::Avoidable, .. } => return None,
+            Incident::Discard | Incident::Loss { exposure: Exposure::Avoidable, .. } => return None,
             Incident::Loss { cause, .. } => cause,
         };
         let ignores_timelines = scenario.manager == Manager::CloudNativePg || !scenario.has(Rule::CheckTimeline);

@@ -73,7 +73,9 @@ pub fn reader(standbys: &[Progress], durable: Option<Lsn>) -> Option<usize> {
     if at_risk(standbys, durable).is_some() || standbys.iter().any(|standby| standby.is_promoted && is_behind(standby)) {
         return None;
     }
-    standbys.iter().position(|standby| standby.replayed == highest || standby.is_promoted)
+    // Equal positions do not prove equal histories, and only the promoted server's will survive.
+    let promoted = standbys.iter().position(|standby| standby.is_promoted);
+    promoted.or_else(|| standbys.iter().position(|standby| standby.replayed == highest))
 }
 
 /// The record of a change that a gateway has acknowledged to a client (P12).

@@ -92,4 +92,5 @@ fn half_a_record_stops_reads_only_until_the_promotion() {
     assert_eq!(reader(&[standby, standby], None), None);
     assert_eq!(reader(&[standby, promoted], None), Some(1));
     assert_eq!(reader(&[Progress { replayed: 20, ..standby }, promoted], None), None, "the record was whole");
+    assert_eq!(reader(&[standby, promoted].map(|server| Progress { replayed: 20, ..server }), None), Some(1));
 }
