@@ -4,7 +4,8 @@
 //! read, and each deletion the pod's UID, so replicas can race or crash at any step.
 
 mod checks;
-mod clones;
+mod parked;
+mod repairs;
 mod survey;
 
 use std::sync::Arc;
@@ -48,7 +49,7 @@ impl Failover {
 
     /// Never returns.
     pub async fn run(self) {
-        futures::join!(self.follow_record(), self.survey_periodically(), self.clone_on_request());
+        futures::join!(self.follow_record(), self.survey_periodically(), self.repair_on_request());
     }
 
     async fn follow_record(&self) {

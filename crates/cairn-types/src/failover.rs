@@ -5,7 +5,7 @@ mod rejoin;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-pub use self::rejoin::{CloneRequest, CompletePrimary, Handover};
+pub use self::rejoin::{CompletePrimary, Handover, Repair, RepairRequest};
 
 const POD: &str = "pod";
 const ADDRESS: &str = "address";

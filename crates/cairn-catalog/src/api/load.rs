@@ -33,7 +33,7 @@ pub struct CatalogLoad {
 pub struct StandbyRepairs {
     /// `None` if the last comparison failed.
     pub stuck: Option<StuckStandbys>,
-    /// How often it has stopped a standby for a rewind.
+    /// How often it has requested the rewind of a standby.
     pub rewinds: u64,
 }
 

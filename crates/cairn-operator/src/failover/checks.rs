@@ -1,14 +1,16 @@
-//! Decides from a Cluster and its instances' pods whether the primary may be fenced, or a standby cloned. No I/O.
+//! Decides from a Cluster and its instances' pods whether the primary may be fenced, or a standby repaired. No I/O.
 
 use std::net::IpAddr;
 
-use cairn_types::failover::{CloneRequest, FailoverRecord};
+use cairn_types::failover::{FailoverRecord, Repair, RepairRequest};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt as _;
 use kube::api::DynamicObject;
 use serde_json::Value;
+
+use super::parked::{CONTAINER, is_parked};
 
 const HEALTHY: &str = "Cluster in healthy state";
 /// How long a gateway's proof counts, in seconds.
@@ -23,8 +25,10 @@ fn check(obstacles: &[(bool, &'static str)]) -> Result<(), &'static str> {
 
 fn check_not_suspended(cluster: &DynamicObject) -> Result<(), &'static str> {
     let annotation = |name: &str| cluster.annotations().get(name).map_or("", |value| value.trim());
+    let fenced = annotation("cnpg.io/fencedInstances");
+    let are_parked = serde_json::from_str::<Vec<String>>(fenced).is_ok_and(|pods| pods.iter().all(|pod| is_parked(cluster, pod)));
     check(&[
-        (!matches!(annotation("cnpg.io/fencedInstances"), "" | "[]"), "an administrator has fenced an instance"),
+        (!fenced.is_empty() && !are_parked, "an administrator has fenced an instance"),
         (annotation("cnpg.io/hibernation") == "on", "the Cluster is hibernated"),
         (annotation("cnpg.io/reconciliationLoop") == "disabled", "the Cluster's reconciliation is disabled"),
     ])
@@ -37,7 +41,7 @@ fn address(pod: &Pod) -> Option<IpAddr> {
 /// A container that waits for its image or its configuration would also wait with new volumes.
 fn has_run(pod: &Pod) -> bool {
     let mut containers = pod.status.iter().flat_map(|status| status.container_statuses.iter().flatten());
-    let state = containers.find(|container| container.name == "postgres").and_then(|container| container.state.as_ref());
+    let state = containers.find(|container| container.name == CONTAINER).and_then(|container| container.state.as_ref());
     state.is_some_and(|state| state.waiting.as_ref().is_none_or(|waiting| waiting.reason.as_deref() == Some("CrashLoopBackOff")))
 }
 
@@ -76,9 +80,9 @@ pub(super) fn pod_to_fence<'a>(
     primary(cluster, pods).filter(is_voted).ok_or("the votes are not against the current primary")
 }
 
-/// Returns the pod that a gateway wants cloned, or the reason why it must stay. `last` is the time of the previous clone.
-pub(super) fn pod_to_clone<'a>(
-    request: &CloneRequest,
+/// Returns the pod that a gateway wants repaired, or the reason why it must stay. `last` is the time of the previous clone.
+pub(super) fn pod_to_repair<'a>(
+    request: &RepairRequest,
     cluster: &DynamicObject,
     pods: &'a [Pod],
     last: Option<Timestamp>,
@@ -90,18 +94,16 @@ pub(super) fn pod_to_clone<'a>(
     let is_same_primary = primary(cluster, pods).is_some_and(|primary| primary.name_any() == request.primary)
         && cluster.data["status"]["timelineID"] == request.timeline.number;
     let others: Vec<_> = pods.iter().filter(|other| other.name_any() != request.pod).collect();
+    let is_clone = request.repair == Repair::Clone;
+    let are_others_ready = others.len() >= 2 && others.into_iter().all(is_ready);
+    let age_s = now.as_second().unsigned_abs().abs_diff(request.requested_s);
+    let is_too_soon = last.is_some_and(|last| now.as_second() - last.as_second() < CLONE_INTERVAL_S);
     check(&[
-        (
-            now.as_second().unsigned_abs().abs_diff(request.requested_s) > REQUEST_AGE_MAX_S,
-            "the request is old, or the clocks differ",
-        ),
+        (age_s > REQUEST_AGE_MAX_S, "the request is old, or the clocks differ"),
         (!is_same_primary || request.pod == request.primary, "the primary has changed"),
-        (others.len() < 2 || !others.into_iter().all(is_ready), "the pod of another instance is not Ready"),
+        (is_clone && !are_others_ready, "the pod of another instance is not Ready"),
         (pod.metadata.deletion_timestamp.is_some() || !has_run(pod), "the pod is terminating, or its container cannot start"),
-        (
-            last.is_some_and(|last| now.as_second() - last.as_second() < CLONE_INTERVAL_S),
-            "a standby was cloned in the last six hours",
-        ),
+        (is_clone && is_too_soon, "a standby was cloned in the last six hours"),
     ])?;
     Ok(pod)
 }
@@ -148,7 +150,8 @@ mod tests {
     /// P13
     #[test]
     fn only_the_examined_standby_beside_two_ready_instances_is_cloned() {
-        let request = CloneRequest {
+        let request = RepairRequest {
+            repair: Repair::Clone,
             pod: "db-3".to_owned(),
             address: [10, 0, 0, 3].into(),
             primary: "db-1".to_owned(),
@@ -158,7 +161,7 @@ mod tests {
         let decide = |from: &str, to: &str, last_s, now_s| {
             let (cluster, pods) = resources(from, to);
             let time = |second| Timestamp::from_second(second).unwrap();
-            pod_to_clone(&request, &cluster, &pods, Some(time(last_s)), time(now_s)).map_or_else(str::to_owned, Pod::name_any)
+            pod_to_repair(&request, &cluster, &pods, Some(time(last_s)), time(now_s)).map_or_else(str::to_owned, Pod::name_any)
         };
         assert!(decide("", "", 0, 30_061).contains("is old"));
         assert!(decide("", "", 10_000, 30_000).contains("six hours"));

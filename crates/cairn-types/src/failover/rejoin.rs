@@ -10,7 +10,7 @@ use super::Timeline;
 
 const COMPLETE_PRIMARY: &str = "cairn/complete-primary";
 const LIFTED_FENCE: &str = "cairn/lifted-fence";
-const CLONE_REQUEST: &str = "cairn/clone-request";
+const REPAIR_REQUEST: &str = "cairn/repair-request";
 
 type Annotations = BTreeMap<String, String>;
 
@@ -40,6 +40,11 @@ impl CompletePrimary {
     pub fn write(&self, annotations: &mut Annotations) {
         annotations.insert(COMPLETE_PRIMARY.to_owned(), format!("{} {} {}", self.pod, self.timeline.text(), self.seen_ms));
     }
+
+    /// Leaves no primary recorded.
+    pub fn remove(annotations: &mut Annotations) {
+        annotations.remove(COMPLETE_PRIMARY);
+    }
 }
 
 /// What a fence proves to the fenced primary's successor.
@@ -66,9 +71,29 @@ impl Handover {
     }
 }
 
-/// A gateway's request to replace a standby with a copy of the primary.
+/// What the operator does to a standby.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Repair {
+    /// Discards its WAL beyond the fork, after CloudNativePG has stopped it.
+    Rewind,
+    /// Replaces it with a copy of the primary.
+    Clone,
+}
+
+impl Repair {
+    fn text(self) -> &'static str {
+        match self {
+            Self::Rewind => "rewind",
+            Self::Clone => "clone",
+        }
+    }
+}
+
+/// A gateway's request to the operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CloneRequest {
+pub struct RepairRequest {
+    /// What the standby needs.
+    pub repair: Repair,
     /// The name of the standby's pod.
     pub pod: String,
     /// The address at which the gateway examined it.
@@ -81,11 +106,12 @@ pub struct CloneRequest {
     pub requested_s: u64,
 }
 
-impl CloneRequest {
+impl RepairRequest {
     /// Reads it from annotations.
     pub fn read(annotations: &Annotations) -> Option<Self> {
-        let [pod, address, primary, timeline, requested_s] = fields(annotations, CLONE_REQUEST)?;
+        let [repair, pod, address, primary, timeline, requested_s] = fields(annotations, REPAIR_REQUEST)?;
         Some(Self {
+            repair: [Repair::Rewind, Repair::Clone].into_iter().find(|known| known.text() == repair)?,
             pod: pod.to_owned(),
             address: address.parse().ok()?,
             primary: primary.to_owned(),
@@ -96,12 +122,13 @@ impl CloneRequest {
 
     /// Replaces the previous one.
     pub fn write(&self, annotations: &mut Annotations) {
-        let Self { pod, address, primary, timeline, requested_s } = self;
-        annotations.insert(CLONE_REQUEST.to_owned(), format!("{pod} {address} {primary} {} {requested_s}", timeline.text()));
+        let Self { repair, pod, address, primary, timeline, requested_s } = self;
+        let text = format!("{} {pod} {address} {primary} {} {requested_s}", repair.text(), timeline.text());
+        annotations.insert(REPAIR_REQUEST.to_owned(), text);
     }
 
     /// Removes any request.
     pub fn remove(annotations: &mut Annotations) {
-        annotations.remove(CLONE_REQUEST);
+        annotations.remove(REPAIR_REQUEST);
     }
 }

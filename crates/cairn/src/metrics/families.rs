@@ -133,7 +133,7 @@ families! {
     STUCK_STANDBYS = "cairn_catalog_stuck_standbys" Gauge ["state"]
         "CloudNativePG standbys that cannot follow: waiting, or kept because they may have unique commits. Absent if unknown.";
     STANDBY_REWINDS = "cairn_catalog_standby_rewinds_total" Counter []
-        "Times that this gateway stopped a diverged standby for a rewind. Always 0 without CloudNativePG.";
+        "Times that this gateway requested the rewind of a diverged standby. Always 0 without CloudNativePG.";
     CATALOG_COMMANDS = "cairn_catalog_batch_commands" Histogram [] "Commands per batch of the catalog log.";
     CATALOG_BYTES = "cairn_catalog_batch_bytes" Histogram [] "Bytes per batch of the catalog log.";
     CATALOG_APPENDED = "cairn_catalog_appended_bytes_total" Counter [] "Bytes appended to the catalog log, per copy.";

@@ -11,7 +11,7 @@ use super::{Cluster, FUNCTIONS};
 use crate::common::{until, until_true};
 
 const COMPLETE: &str = "cairn/complete-primary";
-const REQUEST: &str = "cairn/clone-request";
+const REQUEST: &str = "cairn/repair-request";
 const WAITING: StuckStandbys = StuckStandbys { all: 1, kept: 0 };
 const KEPT: StuckStandbys = StuckStandbys { all: 1, kept: 1 };
 const HOLD: &str = "INSERT INTO holds (server, until_ms) VALUES ('db-3', 1)";
@@ -100,7 +100,7 @@ impl Cluster {
     async fn expect_clone(&self, primary: usize) {
         self.repair_until(primary, REQUEST).await;
         let request = self.take_annotation(REQUEST).expect("a request").to_string();
-        assert!(request.contains(&format!("db-3 127.0.0.3 db-{} ", primary + 1)), "{request}");
+        assert!(request.contains(&format!("clone db-3 127.0.0.3 db-{} ", primary + 1)), "{request}");
     }
 
     fn is_standby(&self, server: usize) -> bool {
@@ -167,6 +167,25 @@ async fn a_diverged_standby_is_rewound_only_with_the_proof_of_a_fence() {
         !cluster.is_standby(2) && cluster.servers[2].log().contains("database system is shut down")
     })
     .await;
+
+    // CloudNativePG 1.31 stops the standby first, and only the operator can then rewind it.
+    cluster.listeners[2].abort();
+    let park = |timeline: i64| {
+        let body = &mut cluster.response.lock().1;
+        let mut resource: Value = body.parse().expect("JSON");
+        resource["status"]["divergedInstances"] = json!({ "db-3": { "parked": true, "timeLineID": timeline } });
+        *body = resource.to_string();
+    };
+    park(3);
+    until("a standby on an unknown timeline is kept", async || {
+        cluster.witness.repair_standbys(None, Duration::from_mins(1)).await;
+        assert_eq!(cluster.take_annotation(REQUEST), None);
+        cluster.witness.standby_repairs().expect("a report").stuck == Some(KEPT)
+    })
+    .await;
+    park(1);
+    cluster.repair_until(1, REQUEST).await;
+    assert!(cluster.take_annotation(REQUEST).expect("a request").to_string().contains("rewind db-3 127.0.0.3 db-2 "));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -209,9 +228,8 @@ async fn a_standby_that_has_outlived_its_slot_is_cloned_beside_another_copy() {
     cluster.expect_untouched("its state is unknown", leased, StuckStandbys::default()).await;
     // As after a failed rewind, its node now refuses connections.
     cluster.listeners[2].abort();
-    cluster.expect_untouched("nothing proves what it has", leased, KEPT).await;
     cluster.record.lock()["metadata"]["annotations"][COMPLETE] = complete;
-    cluster.expect_clone(0).await;
+    cluster.expect_untouched("it may have followed an unrecorded primary", leased, KEPT).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -249,5 +267,5 @@ async fn the_record_proves_nothing_about_a_timeline_that_the_primary_lacks() {
     let system = cluster.instance.system;
     cluster.record.lock()["metadata"]["annotations"][COMPLETE] = json!(format!("db-3 {system}/2 5"));
     cluster.expect_readmission(&cluster.primary(), "Ok(false)").await;
-    assert_eq!(cluster.take_annotation(COMPLETE), Some(json!(format!("db-3 {system}/0 5"))));
+    assert_eq!(cluster.take_annotation(COMPLETE), None);
 }

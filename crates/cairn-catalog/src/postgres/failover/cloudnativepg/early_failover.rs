@@ -87,13 +87,14 @@ impl CloudNativePg {
         Ok(record.fences(Timeline { number: own.number - 1, ..own }))
     }
 
-    /// A former primary that resumes its timeline makes a later one incomplete (P13). No server has the row of timeline 0.
+    /// A former primary that resumes its timeline makes a later one incomplete (P13).
     async fn void_later_primary(&self, stored: Option<&StoredRecord>, own: Timeline) -> Result<(), String> {
         let Some(stored) = stored else { return Ok(()) };
         let recorded = CompletePrimary::read(&stored.annotations());
-        let Some(mut later) = recorded.filter(|recorded| recorded.timeline.number > own.number) else { return Ok(()) };
-        later.timeline.number = 0;
-        let is_stored = self.api.annotate(stored, |annotations| later.write(annotations)).await?;
+        if recorded.is_none_or(|recorded| recorded.timeline.number <= own.number) {
+            return Ok(());
+        }
+        let is_stored = self.api.annotate(stored, CompletePrimary::remove).await?;
         if is_stored { Ok(()) } else { Err("the failover record has just changed".to_owned()) }
     }
 

@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use cairn_types::failover::{CloneRequest, CompletePrimary, Handover, Timeline};
+use cairn_types::failover::{CompletePrimary, Handover, Repair, RepairRequest, Timeline};
 use futures::future::join_all;
 use parking_lot::Mutex;
 
-use self::decisions::{CLONE_UNSTARTED_AFTER_S, Case, Comparison, Fault, REWIND_AFTER_S, Remedy, Succession};
+use self::decisions::{Case, Comparison, Fault, REWIND_AFTER_S, Remedy, Succession};
 use self::servers::{PrimaryState, Servers, Silence, StandbyState};
 use super::CloudNativePg;
 use super::api::StoredRecord;
@@ -71,6 +71,8 @@ struct Survey {
     primary_pod: String,
     primary: PrimaryState,
     others: Vec<Instance>,
+    /// The timeline of each standby that CloudNativePG has stopped.
+    parked: BTreeMap<String, i64>,
     stored: Option<StoredRecord>,
 }
 
@@ -125,7 +127,8 @@ impl Survey {
             received: self.primary.forks.get(&previous.number).copied().max(self.primary.received),
             unconfirmed: unconfirmed.len(),
             is_recorded_unconfirmed: recorded.is_some_and(|recorded| unconfirmed.contains(&&recorded.pod)),
-            has_foreign_row: responding.any(|standby| self.shared_timeline(standby).is_none()),
+            has_foreign_row: responding.any(|standby| self.shared_timeline(standby).is_none())
+                || self.parked.values().any(|timeline| !self.primary.rows.contains_key(timeline)),
         }
     }
 }
@@ -158,7 +161,13 @@ impl CloudNativePg {
         if current.settled_primary() != Some(address) || current.others() != status.others() || others.is_empty() {
             return Err("the Cluster's instances are changing".to_owned());
         }
-        Ok(Survey { primary_pod: current.current_primary, primary: servers.primary(address).await?, others, stored })
+        Ok(Survey {
+            parked: current.parked(),
+            primary_pod: current.current_primary,
+            primary: servers.primary(address).await?,
+            others,
+            stored,
+        })
     }
 
     async fn repair_all(&self, leased: Option<ServerInstance>, elapsed: Duration) -> Result<StuckStandbys, String> {
@@ -188,18 +197,14 @@ impl CloudNativePg {
             let known = self.rejoin.stalls.lock().get(&instance.pod).copied().filter(|known| known.is_continued_by(&new));
             let mut stall = known.map_or(new, |known| Stall { length: known.length + elapsed, ..known });
             let stuck_s = stall.length.as_secs();
-            let remedy = match decisions::remedy(Case {
+            let remedy = decisions::remedy(Case {
                 fault,
                 stuck_s,
                 is_proven: is_complete || is_contained,
                 is_held: primary.is_held,
                 awaits_review: primary.awaits_review,
                 has_other_copy: has_lease && survey.has_copy_up_to(stall.flushed),
-            }) {
-                // An ordinary start needs no administrator.
-                Remedy::Keep if fault == Fault::Unstarted && stuck_s < CLONE_UNSTARTED_AFTER_S => Remedy::Wait,
-                remedy => remedy,
-            };
+            });
             stuck.all += usize::from(stuck_s >= REWIND_AFTER_S);
             stuck.kept += usize::from(remedy == Remedy::Keep);
             if remedy != stall.last_remedy || stall.length >= stall.repeat_at {
@@ -223,7 +228,8 @@ impl CloudNativePg {
             Ok(standby) if standby.system == primary.instance.system => standby,
             Err(Silence::Unstarted) => {
                 let replayed = primary.senders.get(&instance.pod).and_then(|sender| sender.replayed);
-                return Ok(Some(Diagnosis { fault: Fault::Unstarted, is_contained: false, replayed }));
+                let fault = if survey.parked.contains_key(&instance.pod) { Fault::Diverged } else { Fault::Unstarted };
+                return Ok(Some(Diagnosis { fault, is_contained: false, replayed }));
             }
             Ok(_) | Err(Silence::Unknown(_)) => return Ok(None),
         };
@@ -254,6 +260,10 @@ impl CloudNativePg {
                 "a PostgreSQL standby cannot follow the primary, and may have acknowledged commits that the primary lacks; \
                  see the runbook CairnStandbyKept"
             ),
+            Remedy::Rewind if survey.parked.contains_key(pod) => {
+                self.request(Repair::Rewind, survey, pod, stall.address).await?;
+                self.rejoin.repairs.lock().rewinds += 1;
+            }
             Remedy::Rewind => {
                 let replayed = stall.replayed.unwrap_or_default();
                 if !self.rejoin.servers.request_rewind(stall.address, survey.timeline().number, replayed).await? {
@@ -262,21 +272,25 @@ impl CloudNativePg {
                 self.rejoin.repairs.lock().rewinds += 1;
                 tracing::warn!(pod, "stopped a diverged PostgreSQL standby, so that CloudNativePG rewinds it");
             }
-            Remedy::Clone => {
-                let stored = survey.stored.as_ref().ok_or("a clone needs Cairn's operator with early failover")?;
-                let request = CloneRequest {
-                    pod: pod.to_owned(),
-                    address: stall.address,
-                    primary: survey.primary_pod.clone(),
-                    timeline: survey.timeline(),
-                    requested_s: survey.primary.now_s,
-                };
-                if !self.api.annotate(stored, |annotations| request.write(annotations)).await? {
-                    return Err("the failover record has just changed".to_owned());
-                }
-                tracing::warn!(pod, "a PostgreSQL standby cannot catch up; requested a clone from the operator");
-            }
+            Remedy::Clone => self.request(Repair::Clone, survey, pod, stall.address).await?,
         }
+        Ok(())
+    }
+
+    async fn request(&self, repair: Repair, survey: &Survey, pod: &str, address: IpAddr) -> Result<(), String> {
+        let stored = survey.stored.as_ref().ok_or("this needs Cairn's operator with early failover")?;
+        let request = RepairRequest {
+            repair,
+            pod: pod.to_owned(),
+            address,
+            primary: survey.primary_pod.clone(),
+            timeline: survey.timeline(),
+            requested_s: survey.primary.now_s,
+        };
+        if !self.api.annotate(stored, |annotations| request.write(annotations)).await? {
+            return Err("the failover record has just changed".to_owned());
+        }
+        tracing::warn!(pod, ?repair, "a PostgreSQL standby cannot follow; requested a repair from the operator");
         Ok(())
     }
 

@@ -25,6 +25,7 @@ pub(super) struct ClusterStatus {
     /// Every instance that has a volume, including those without a pod.
     instance_names: BTreeSet<String>,
     instances_reported_state: BTreeMap<String, Instance>,
+    diverged_instances: BTreeMap<String, Divergence>,
     /// From the spec: commits wait for a standby even when all standbys are offline.
     #[serde(skip)]
     pub is_strict: bool,
@@ -40,6 +41,14 @@ pub(super) struct ClusterStatus {
 #[serde(default)]
 struct Instance {
     ip: String,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+struct Divergence {
+    #[serde(rename = "timeLineID")]
+    timeline: i64,
+    parked: bool,
 }
 
 impl ClusterStatus {
@@ -84,6 +93,12 @@ impl ClusterStatus {
     pub(super) fn others(&self) -> BTreeMap<String, Option<IpAddr>> {
         let names = self.instance_names.iter().chain(self.instances_reported_state.keys());
         names.filter(|name| **name != self.current_primary).map(|name| (name.clone(), self.address_of(name))).collect()
+    }
+
+    /// The timelines of the standbys that CloudNativePG has stopped because they diverged. It does that from 1.31 on.
+    pub(super) fn parked(&self) -> BTreeMap<String, i64> {
+        let parked = self.diverged_instances.iter().filter(|(_, divergence)| divergence.parked);
+        parked.map(|(name, divergence)| (name.clone(), divergence.timeline)).collect()
     }
 
     fn address_of(&self, name: &str) -> Option<IpAddr> {

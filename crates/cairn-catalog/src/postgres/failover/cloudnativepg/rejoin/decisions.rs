@@ -3,12 +3,12 @@
 //! No I/O and no dependencies, so that the model of the failover can call these functions. A timeline's *row* is what its first
 //! heartbeat inserts. Every acknowledged commit follows that row, and two timelines with one number have different rows.
 
-/// How long a diverged standby stands still before it is rewound, in seconds. Every lease on an earlier primary has ended by then.
+/// How long a diverged standby stands still before it is rewound, in seconds. Every lease on an earlier primary is over then.
 pub const REWIND_AFTER_S: u64 = 5;
 /// How long a standby stands still before it is cloned, in seconds.
 pub const CLONE_AFTER_S: u64 = 120;
-/// The same for a server that accepts no connections. It shows no progress while it runs `pg_rewind` or its crash recovery.
-pub const CLONE_UNSTARTED_AFTER_S: u64 = 600;
+/// How long a server may accept no connections before it needs an administrator. `pg_rewind` and crash recovery take less.
+pub const START_MAX_S: u64 = 600;
 
 /// How the primary came to its role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,11 +113,14 @@ pub fn remedy(case: Case) -> Remedy {
     if case.stuck_s < REWIND_AFTER_S || case.fault == Fault::Disconnected {
         return Remedy::Wait;
     }
+    // Such a server shows no rows, so it may have the commits of a primary that was never recorded.
+    if case.fault == Fault::Unstarted {
+        return if case.stuck_s < START_MAX_S { Remedy::Wait } else { Remedy::Keep };
+    }
     if case.is_held || !case.is_proven {
         return Remedy::Keep;
     }
-    let clone_after_s = if case.fault == Fault::Unstarted { CLONE_UNSTARTED_AFTER_S } else { CLONE_AFTER_S };
-    if case.stuck_s >= clone_after_s && case.has_other_copy && !case.awaits_review {
+    if case.stuck_s >= CLONE_AFTER_S && case.has_other_copy && !case.awaits_review {
         Remedy::Clone
     } else if case.fault == Fault::Diverged {
         Remedy::Rewind
