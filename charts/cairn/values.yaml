@@ -207,6 +207,10 @@ clusters:
     # Whether a lost primary is replaced within seconds, before Kubernetes notices its node. It needs the witness and
     # the operator, which may then delete pods in the release's namespace. No other application may use the Cluster.
     earlyFailover: true
+    # Whether the operator may clone a stuck standby, and rewind one that CloudNativePG has stopped. It needs early
+    # failover. The operator may then patch pods in the release's namespace, which exposes the master key to it. `auto`
+    # is true unless `operator.watchNamespaces` excludes that namespace.
+    repairStandbys: auto
     # Whether the installation checks the zones of the control plane, and the version and zones of CloudNativePG. It
     # lists the Nodes and reads CloudNativePG's pods for that.
     checkControlPlane: true

@@ -25,12 +25,18 @@ rules:
   # Early failover. RBAC cannot select the catalog's pods by label, and their names are not known in advance.
   - {apiGroups: [""], resources: [configmaps], resourceNames: [{{ include "cairn.databaseName" . }}-failover], verbs: [update]}
   - {apiGroups: [postgresql.cnpg.io], resources: [clusters], resourceNames: [{{ include "cairn.databaseName" . | quote }}], verbs: [get]}
-  # An annotation on a pod makes CloudNativePG clone that standby.
-  - {apiGroups: [""], resources: [pods], verbs: [list, delete, patch]}
+  - {apiGroups: [""], resources: [pods], verbs: [list, delete]}
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [{{ include "cairn.databaseName" . | quote }}], verbs: [get, update]}
+  {{- /* Whoever can patch a pod can run code in it. `auto` allows that only if the operator can read these Secrets anyway. */}}
+  {{- $repairs := dig "repairStandbys" "auto" .Values.clusters.cloudNativePG | toString }}
+  {{- $watched := .Values.operator.watchNamespaces | default (list .Release.Namespace) }}
+  {{- if or (eq $repairs "true") (and (eq $repairs "auto") (has .Release.Namespace $watched)) }}
+  # An annotation on a pod makes CloudNativePG clone that standby.
+  - {apiGroups: [""], resources: [pods], verbs: [patch]}
   # These rewind a diverged standby that CloudNativePG has stopped, and let it start again.
   - {apiGroups: [""], resources: [pods/ephemeralcontainers], verbs: [patch]}
   - {apiGroups: [postgresql.cnpg.io], resources: [clusters/status], resourceNames: [{{ include "cairn.databaseName" . | quote }}], verbs: [patch]}
+  {{- end }}
   # This Service has CloudNativePG's version.
   - {apiGroups: [""], resources: [services], resourceNames: [{{ include "cairn.databaseName" . }}-rw], verbs: [get]}
   {{- end }}

@@ -150,6 +150,7 @@ pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result
         options(fixture, suite)
     })?;
     suite.check("the gateway gets its options for Vault, and a token for Vault alone", |suite| vault(fixture, suite))?;
+    suite.check("a confined operator may patch pods only on request", |suite| repair_permissions(fixture, suite))?;
     suite.check("values that cannot work are refused with the cause", |suite| {
         for (settings, cause) in REFUSED {
             let script = format!("helm template check chart --values chart/ci/clusters-values.yaml --set '{settings}'");
@@ -328,6 +329,22 @@ fn options(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
     let patroni = Manifests::of_example(fixture, suite, "existing", "clusters.postgresql.patroni.earlyFailover=true")?;
     let config = patroni.get("ConfigMap", "")?["data"].to_string();
     ensure!(config.contains("\\nearly_failover = true"), "{config}");
+    Ok(())
+}
+
+fn repair_permissions(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
+    let own = format!("operator.watchNamespaces={{{NAMESPACE}}}");
+    for (settings, is_granted) in [
+        ("", true),
+        (own.as_str(), true),
+        ("operator.watchNamespaces={kube-public}", false),
+        ("clusters.cloudNativePG.repairStandbys=false", false),
+        ("clusters.cloudNativePG.repairStandbys=true,operator.watchNamespaces={kube-public}", true),
+    ] {
+        let manifests = Manifests::of_example(fixture, suite, "trial", settings)?;
+        let rules = manifests.get("Role", "-operator")?["rules"].to_string();
+        ensure!(rules.contains("pods") && rules.contains("patch") == is_granted, "with {settings:?}: {rules}");
+    }
     Ok(())
 }
 
