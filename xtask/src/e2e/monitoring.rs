@@ -122,7 +122,14 @@ fn test_rules(suite: &mut Suite<'_, '_>, rules: &str, cases: &str) -> anyhow::Re
 fn selectors(text: &str) -> anyhow::Result<Vec<String>> {
     let starts = text.match_indices("cairn_").chain(text.match_indices("process_"));
     // The scraped gateway is embedded, so it lacks these.
-    let others = ["cairn_operator_", "cairn_cosi_", "cairn_catalog_restorable_", "cairn_catalog_backup_", "cairn_catalog_wal_"];
+    let others = [
+        "cairn_operator_",
+        "cairn_cosi_",
+        "cairn_catalog_restorable_",
+        "cairn_catalog_backup_",
+        "cairn_catalog_wal_",
+        "cairn_catalog_stuck_",
+    ];
     let starts = starts.filter(|(start, _)| !others.iter().any(|other| text[*start..].starts_with(other)));
     let found = starts.map(|(start, _)| {
         let selector = text[start..].split_inclusive('}').next().unwrap_or_default();
