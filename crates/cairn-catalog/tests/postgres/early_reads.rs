@@ -233,7 +233,10 @@ async fn a_promotion_ends_early_reads() {
 #[ignore = "suite: postgres"]
 async fn a_diverged_standby_serves_nothing() {
     let mut partition = Partition::prepare().await;
-    let Cluster { standbys: [diverged, _], .. } = &mut partition.cluster;
+    let Cluster { primary, standbys: [diverged, _], .. } = &mut partition.cluster;
+    // As if the standby were too far ahead to be overtaken (P11).
+    let no_filler = "CREATE OR REPLACE FUNCTION catalog.overtake(rival pg_lsn) RETURNS void LANGUAGE sql AS ''";
+    primary.connect().await.batch_execute(no_filler).await.expect("a function");
     let transactions = "FOR n IN 1..2000 LOOP CREATE TEMP TABLE t ON COMMIT DROP AS SELECT n; COMMIT; END LOOP";
     diverged.diverge(&format!("DO $$ BEGIN {transactions}; PERFORM pg_switch_wal(); END $$"));
     partition.overwrite(&partition.cluster.catalog, 2).await.expect("a write");
