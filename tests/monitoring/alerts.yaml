@@ -49,6 +49,10 @@ tests:
         values: 0+0x119 1+0x120
       - series: 'cairn_catalog_restorable_timestamp_seconds{job="cairn"}'
         values: 0+60x119 7140+0x120
+      - series: 'cairn_catalog_backup_risks{job="cairn"}'
+        values: 0+0x119 1+0x120
+      - series: 'cairn_catalog_wal_remaining_seconds{job="cairn"}'
+        values: 93600-60x240
       - series: 'cairn_catalog_standby_reads_disabled{job="cairn"}'
         values: 0+0x59 1+0x9 0+0x49 1+0x120
       - series: 'cairn_changes_backlog_percent{job="cairn"}'
@@ -162,6 +166,8 @@ tests:
           - {labels: '{alertname="CairnServerAhead"}', value: 1}
           - {labels: '{alertname="CairnCatalogNeedsReview"}', value: 1}
           - {labels: '{alertname="CairnCatalogBackup"}', value: 1}
+          - {labels: '{alertname="CairnCatalogBackupRisk"}', value: 1}
+          - {labels: '{alertname="CairnCatalogWalFilling"}', value: 1}
           - {labels: '{alertname="CairnStandbyReadsDisabled"}', value: 1}
           - {labels: '{alertname="CairnLifecycleLag"}', value: 1}
           - {labels: '{alertname="CairnScrubTooSlow"}', value: 1}

@@ -98,6 +98,16 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations: {summary: "The catalog has no backup, or its latest restorable point is over 15 minutes old."}
+      - alert: CairnCatalogBackupRisk
+        expr: max by (namespace, job) (cairn_catalog_backup_risks{job="cairn"}) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations: {summary: "The catalog's backup could prolong a failover, or fail to restore."}
+      - alert: CairnCatalogWalFilling
+        expr: min by (namespace, job) (cairn_catalog_wal_remaining_seconds{job="cairn"}) < 24 * 3600
+        for: 5m
+        labels: {severity: page}
+        annotations: {summary: "Unarchived WAL will fill the catalog's volume in {{ $value | humanizeDuration }}, which stops the store."}
       - alert: CairnStandbyReadsDisabled
         expr: cairn_catalog_standby_reads_disabled{job="cairn"} == 1
         for: 30m
