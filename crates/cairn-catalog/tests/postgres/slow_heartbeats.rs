@@ -90,7 +90,8 @@ impl Network {
         owe(-owed_here.load(Ordering::SeqCst));
     }
 
-    /// Advances the clock once the server has responded to everything. It never lets the runtime idle, which would advance it too.
+    /// Advances the clock once the server has responded to everything. It never lets the runtime idle, which would advance it
+    /// too.
     async fn step(&self) {
         let mut quiet_turns = 0;
         let mut waited_ms = 0;

@@ -126,8 +126,8 @@ impl Gateway {
         .with_context(|| status.to_string())
     }
 
-    /// Runs a full audit, which must find exactly the fixture's losses and no orphaned copy. Each zone must have three good shards
-    /// of each erasure-coded chunk, and a good copy of every other chunk that is not lost.
+    /// Runs a full audit, which must find exactly the fixture's losses and no orphaned copy. Each zone must have three good
+    /// shards of each erasure-coded chunk, and a good copy of every other chunk that is not lost.
     pub(super) fn audit(&self, fixture: &Fixture) -> anyhow::Result<()> {
         self.wait_until_healthy()?;
         let output = self.admin_command("audit --settle-seconds 1 --mebibytes-per-second 4096").output()?;

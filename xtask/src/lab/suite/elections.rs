@@ -116,7 +116,8 @@ impl Suite<'_, '_> {
         stalled.context("no sender was suspended")
     }
 
-    /// The primary is killed after Patroni has published a position far beyond both standbys, which have every acknowledged commit.
+    /// The primary is killed after Patroni has published a position far beyond both standbys, which have every acknowledged
+    /// commit.
     pub fn stalled_replication(&mut self) -> anyhow::Result<()> {
         self.wait_for_cooldown()?;
         self.disturb(0, |suite, primary| {
