@@ -36,6 +36,7 @@ class Switches(Machine):
         self.server.query("SELECT pg_switch_wal(), switch_wal_if_due()")
         self.assertEqual([self.switches_after(minutes) for minutes in (20, 15, 35, 35, 35)], [False, True, True, False, False])
         self.write("leases")
+        self.write("meters")
         self.assertFalse(self.switches_after(35))
         self.write("access_keys")
         self.assertTrue(self.switches_after(0))
@@ -58,20 +59,21 @@ class Switches(Machine):
 
 class Risks(unittest.TestCase):
     def hours_left(self, written: int, archived: int, holds_data: bool = True) -> list[int | None]:
-        """The forecast every five minutes, in which so many segments are written and archived. The tables take 10 GiB."""
+        """The forecast every minute. So many segments are written and archived every fifth. The tables take 10 GiB."""
         volume = Volume(20 << 30, holds_data)
         forecasts = []
-        for step in range(14):
-            now = START + timedelta(minutes=5 * step)
+        for minute in range(66):
+            now = START + timedelta(minutes=minute)
+            step = minute // 5
             full = volume.full_at(Usage(now, (2 + step * written) * SEGMENT, (1 + step * archived) * SEGMENT, SEGMENT, 10 << 30))
             forecasts.append(full and round((full - now) / timedelta(hours=1)))
         return forecasts
 
     def test_only_a_growing_backlog_has_a_forecast(self) -> None:
-        self.assertEqual(self.hours_left(50, 50), [None] * 14)
-        self.assertEqual(self.hours_left(1, 0)[:2], [None, 48])
+        self.assertEqual(self.hours_left(50, 50), [None] * 66)
+        self.assertEqual(self.hours_left(1, 0)[:10], [None] * 5 + [48] * 5)
         self.assertEqual(self.hours_left(1, 0)[-1], 47)
-        self.assertEqual(self.hours_left(1, 0, holds_data=False)[1], 101)
+        self.assertEqual(self.hours_left(1, 0, holds_data=False)[5], 101)
         self.assertEqual(self.hours_left(50, 40)[-1], 4)
 
     def test_an_old_or_unknown_plugin_is_a_risk(self) -> None:

@@ -86,7 +86,10 @@ class Volume:
             samples.popleft()
         if not samples or usage.time - samples[0].time < LAG_MIN or used <= samples[0].used_bytes:
             return None
-        rate = (used - samples[0].used_bytes) / (usage.time - samples[0].time).total_seconds()
+        # An idle store's WAL grows in steps, so the time since the last step would understate the rate.
+        first = samples[0]
+        recent = (last for last in samples if usage.time - last.time < LAG_MIN <= last.time - first.time)
+        rate = max((last.used_bytes - first.used_bytes) / (last.time - first.time).total_seconds() for last in recent)
         seconds = max(0, self.size * USABLE_SHARE - used) / rate
         return usage.time + timedelta(seconds=seconds) if seconds < FORECAST_MAX.total_seconds() else None
 
