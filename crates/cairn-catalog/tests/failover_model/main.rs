@@ -65,6 +65,11 @@ mod safety {
     }
 
     #[test]
+    fn a_fence_proves_the_repair_of_a_parked_standby() {
+        cloudnativepg(&[EarlyFailover, Repair]).vacuum().find(repairs::can_repair_parked);
+    }
+
+    #[test]
     fn patroni_with_one_election() {
         patroni(&[Failover, Switchover, Read, QuorumChange, StandbyRestart]).two_writes().verify();
     }
@@ -138,6 +143,7 @@ mod safety {
     #[ignore = "suite: failover-model"]
     fn cloudnativepg_with_three_elections() {
         cloudnativepg(&[Failover, Repair]).elections(3).vacuum().verify();
+        cloudnativepg(&[Failover, EarlyFailover, Repair]).elections(3).verify();
     }
 }
 

@@ -129,7 +129,15 @@ impl Wal {
     }
 
     pub fn end_of_timeline(&self, timeline: u8) -> Option<Position> {
-        self.end_of_term(if timeline == 1 { 0 } else { self.find(Content::Timeline(timeline))?.term })
+        self.end_of_term(self.term_of(timeline)?)
+    }
+
+    pub fn has_row_of_timeline(&self, timeline: u8) -> bool {
+        self.term_of(timeline).is_some_and(|term| self.has_row(term))
+    }
+
+    fn term_of(&self, timeline: u8) -> Option<Term> {
+        if timeline == 1 { Some(0) } else { self.find(Content::Timeline(timeline)).map(|record| record.term) }
     }
 }
 
