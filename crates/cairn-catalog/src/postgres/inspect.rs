@@ -50,6 +50,14 @@ pub async fn inspect(settings: &PostgresSettings) -> CatalogResult<Inspected> {
         Failure::Retry(reason) | Failure::Unreachable(reason) | Failure::Unknown(reason) => CatalogError::Unavailable(reason),
     })?;
     let failed = |error: tokio_postgres::Error| CatalogError::Unavailable(describe(&error));
+    // The usual advice for a missing standby would destroy the changes. A schema of 0.5.0 lacks the table.
+    let holders = line.client().query_typed_one("SELECT string_agg(server, ' and ') FROM holds WHERE NOT is_accepted", &[]).await;
+    if let Some(holders) = holders.ok().and_then(|row| row.get::<_, Option<String>>(0)) {
+        return Err(CatalogError::Unavailable(format!(
+            "the primary is held, because it lacks acknowledged changes that are on {holders}. Rebuild no server, and follow \
+             docs/operations/failover.md#the-primary-is-held"
+        )));
+    }
     let text = "SELECT current_setting('server_version'), host(inet_server_addr()), current_setting('synchronous_standby_names'), \
         (SELECT count(*) FROM pg_stat_replication WHERE sync_state IN ('sync', 'quorum')), \
         current_setting('max_locks_per_transaction')::bigint, \

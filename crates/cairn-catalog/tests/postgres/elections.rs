@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog::WriteCondition;
-use cairn_catalog::postgres::{ConnectionString, PostgresCatalog, PostgresSettings, Replication};
+use cairn_catalog::postgres::{ConnectionString, PostgresCatalog, PostgresSettings, Replication, inspect};
 use cairn_catalog::prelude::*;
 use cairn_types::records::Versioning;
 use cairn_types::{BucketId, SessionId};
@@ -105,6 +105,7 @@ impl Trio {
         let catalog = catalog.unwrap_or_else(|| self.gateway());
         self.assert_held(&catalog).await;
         until_true(&self.winner.connect().await, "SELECT catalog.is_held()").await;
+        assert_unavailable(&inspect(&self.winner.settings("catalog")).await, &self.loser.host(), "doctor must name the holder");
         catalog
     }
 

@@ -185,7 +185,8 @@ impl SettingsCache {
         // One deadline covers the queue and the query. The margin lets the catalog's own error reach the first request.
         let timeout = core.config.request_timeout + core.config.retry_pause_max;
         let refreshed = during(Wait::Catalog, pin!(tokio::time::timeout(timeout, self.refresh(core)))).await;
-        refreshed.unwrap_or_else(|_| Err(StoreError::Unavailable("the catalog did not confirm settings in time".to_owned())))
+        let cause = || core.catalog.outage_cause().unwrap_or("the catalog did not confirm settings in time");
+        refreshed.unwrap_or_else(|_| Err(StoreError::Unavailable(cause().to_owned())))
     }
 
     /// Confirms the epoch with the catalog. One request at a time does this, and the others use its result.

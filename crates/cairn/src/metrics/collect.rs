@@ -188,7 +188,7 @@ async fn buckets(text: &mut Exposition, service: &S3Service, database: &Database
         used.entry(series.clone()).or_insert((tenant, bucket));
         counted.entry(series).or_default().push(counts);
     }
-    let held = usages(database, used).await;
+    let held = usages(database, used, until).await;
     counted.entry((String::new(), OTHER_BUCKETS.to_owned())).or_default().push(table.other());
     let sum = |all: &[&BucketCounts], of: fn(&BucketCounts) -> u64| all.iter().map(|counts| of(counts)).sum::<u64>();
     let mut samples = text.family(&BUCKET_REQUESTS);
@@ -220,8 +220,8 @@ async fn buckets(text: &mut Exposition, service: &S3Service, database: &Database
 async fn usages<Series: Ord + Send>(
     database: &Database,
     used: BTreeMap<Series, (TenantId, &BucketName)>,
+    until: Instant,
 ) -> BTreeMap<Series, UsageRecord> {
-    let until = Instant::now() + USAGE_TIMEOUT;
     let mut results: Vec<BoxFuture<'_, Option<(Series, UsageRecord)>>> = Vec::new();
     for (series, (tenant, bucket)) in used {
         let result = async move { Some((series, tokio::time::timeout_at(until, usage(database, tenant, bucket)).await.ok()??)) };
