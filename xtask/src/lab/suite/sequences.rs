@@ -51,7 +51,14 @@ impl Suite<'_, '_> {
             let mut clients = suite.continuity_client(0)?;
             clients.env("CAIRN_TEST_PROGRESS", &progress);
             clients.env("CAIRN_TEST_SECONDS_MAX", (RECOVERY_SECONDS_MAX * u64::try_from(count)?).to_string());
-            suite.disturb_clients(clients, |suite, _| suite.follow(&schedule::generate(seed, count), &progress))?;
+            suite.disturb_clients(clients, |suite, _| {
+                suite.follow(&schedule::generate(seed, count), &progress)?;
+                life::wait_until("both standbys stream", RECOVERY_SECONDS_MAX, || {
+                    suite.copy_after_failed_rewind()?;
+                    suite.lab()?.has_quorum()
+                })
+                .map(drop)
+            })?;
             suite.audit()?;
             // A slow recovery needs an explanation even if it met the deadline.
             suite.keep_logs("random_faults")
@@ -109,6 +116,21 @@ impl Suite<'_, '_> {
         for (component, _) in Zone::ALL.into_iter().flat_map(|zone| lab.at_fault(zone)) {
             self.context.say(&format!("       {}: {} exited and is restarted", component.home.name(), component.name))?;
             component.start(lab.name())?;
+        }
+        Ok(())
+    }
+
+    /// `pg_rewind` leaves an unusable directory if it loses its source. On hosts, `cairn-upkeep` then copies the database (ADR 54).
+    fn copy_after_failed_rewind(&mut self) -> anyhow::Result<()> {
+        let members = database::members(self.name()?)?;
+        let works = |zone: Zone| members.iter().any(|member| member.zone == zone && (member.leads() || member.follows()));
+        let Some(zone) = Zone::ALL.into_iter().find(|zone| !works(*zone) && zone.others().all(works)) else { return Ok(()) };
+        let manager = self.lab()?.component(zone, patroni::NAME).context("the lab has no Patroni")?;
+        let log = std::fs::read_to_string(manager.log(self.name()?))?;
+        let last = log.lines().rfind(|line| line.contains("pg_rewind exit code") || line.contains("Removing data directory"));
+        if last.is_some_and(|line| line.ends_with("code=1")) {
+            self.context.say(&format!("       {}: pg_rewind failed, so the database is copied again", zone.name()))?;
+            self.patronictl(&["reinit", "--force", "cairn", zone.name()])?;
         }
         Ok(())
     }

@@ -89,7 +89,7 @@ pub const STEPS: &[Step] = &[
         what: "no request fails when the primary's datacentre is lost, or the primary is moved or restarted",
         paths: FAILOVER_PATHS,
         load: Load::Exclusive,
-        seconds: 960,
+        seconds: 980,
         cpu_seconds: 800,
         ..LAB
     },
@@ -105,8 +105,8 @@ pub const STEPS: &[Step] = &[
             "tests/lab/continuity.py",
         ],
         load: Load::Exclusive,
-        seconds: 240,
-        cpu_seconds: 240,
+        seconds: 180,
+        cpu_seconds: 100,
         ..LAB
     },
     Step {
@@ -305,8 +305,8 @@ pub const STEPS: &[Step] = &[
         name: "pods-standbys",
         what: "a PostgreSQL standby that cannot follow is rewound or cloned, unless it has the only copy of a write",
         tier: Tier::Release,
-        seconds: 1100,
-        cpu_seconds: 1500,
+        seconds: 1300,
+        cpu_seconds: 1800,
         run: |context| pods::three_nodes(context, "kubernetes/test_standbys.py"),
         ..NODES
     },
