@@ -1,6 +1,10 @@
 """`helm upgrade` on three nodes: to a new PostgreSQL, or from the release in the test's name, which xtask installs."""
 
+import contextlib
 import json
+import threading
+from collections import defaultdict
+from collections.abc import Iterator
 from datetime import datetime
 from pathlib import Path
 
@@ -33,6 +37,36 @@ def pod_settings() -> list[object]:
     return [spec["probes"], spec.get("env")]
 
 
+@contextlib.contextmanager
+def postgresql_starts() -> Iterator[dict[str, set[str]]]:
+    """Collects the start times of PostgreSQL on each node. A restart inside a running container shows in no resource."""
+    starts: dict[str, set[str]] = defaultdict(set)
+    stopped = threading.Event()
+
+    def watch() -> None:
+        while not stopped.wait(0.2):
+            for node in map(Node, ZONES):
+                for file in node.disk.glob("volume-*/pgdata/postmaster.pid"):
+                    with contextlib.suppress(FileNotFoundError):
+                        starts[node.name].update(file.read_text().splitlines()[2:3])
+
+    thread = threading.Thread(target=watch)
+    thread.start()
+    try:
+        yield starts
+    finally:
+        stopped.set()
+        thread.join()
+
+
+def doctor() -> str:
+    """Its exit status also reflects the findings about this small cluster."""
+    try:
+        return kubectl("exec deployment/cairn-geneva -- cairn doctor")
+    except CommandError as error:
+        return str(error)
+
+
 class Upgrade(Restoring):
     def test_postgresql(self) -> None:
         """The upgrade needs no review (P5), and the backups of both major versions can be restored."""
@@ -46,7 +80,6 @@ class Upgrade(Restoring):
         backups.wait_until_restorable("writes to PostgreSQL 18")
         self.restore("cairn-catalog", "catalog-2")
         self.assertEqual((self.readable("before"), self.readable("after")), (set(before), set(after)))
-        kubectl("delete clusters.postgresql.cnpg.io cairn-catalog")
         earlier = f"{VALUES}.spec.imageName={images.POSTGRESQL},{VALUES}.backup.serverNameSuffix="
         self.restore("cairn-catalog", "catalog-3", values=earlier)
         self.assertEqual((self.readable("before"), self.readable("after")), (set(before), set()))
@@ -69,8 +102,17 @@ class Upgrade(Restoring):
         backups.configure(released_chart(), method="plugin", image=images.BARMAN_CLOUD)
         backups.wait_for_sidecars()
         backups.wait_until_restorable("the backup is configured")
-        self.upgrade("backed up to s3://")
-        backups.wait_until_restorable("the upgrade")
+        with postgresql_starts() as starts:
+            self.upgrade("backed up to s3://")
+            before = doctor()
+            documented("operations/kubernetes.md", "create the functions")
+            backups.wait_until_restorable("the upgrade")
+            release.wait_until_ready()
+        restarts = [len(starts[zone]) - 1 for zone in ZONES]
+        report(f"measured: helm upgrade; restarts of each PostgreSQL instance: {restarts}")
+        self.assertLessEqual(set(restarts), {0, 1})
+        self.assertIn("cloudnativepg.request_rewind", before)
+        self.assertNotIn("cloudnativepg.request_rewind", doctor())
 
     def test_from_0_4_0(self) -> None:
         """The release has the built-in backup. A restore from its base backup crosses the move to the plugin."""

@@ -8,6 +8,7 @@ use std::process::{Command, ExitCode};
 use anyhow::{Context as _, anyhow};
 use clap::{Args, ValueEnum};
 
+use crate::e2e::release::upgrade::RELEASES;
 use crate::lab::scenarios::{self, Scenario};
 use crate::provision::{self, Tool, Unavailable};
 use crate::pytest::Selection;
@@ -67,9 +68,13 @@ enum CloudNativePg {
 }
 
 impl CloudNativePg {
-    /// Earlier releases of the chart were installed on the previous version.
+    /// Releases of the chart before 0.5.0 were installed on the previous version.
     fn of(scenario: &Scenario) -> Self {
-        if scenario.name().starts_with("from_") || scenario.name().ends_with("_on_1_30") { Self::Previous } else { Self::Current }
+        if scenario.name().starts_with("from_0_") || scenario.name().ends_with("_on_1_30") {
+            Self::Previous
+        } else {
+            Self::Current
+        }
     }
 
     /// Installs this version, and passes it to the command that starts a cluster.
@@ -96,6 +101,9 @@ pub struct Arguments {
     /// Run this `cairn` binary instead of building the release binary.
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
+    /// Install this earlier release, for a test of the upgrade.
+    #[arg(long, value_name = "VERSION")]
+    from: Option<String>,
     /// Run this command instead of a shell, and then check the histories that its scenarios have recorded.
     #[arg(last = true)]
     command: Vec<String>,
@@ -118,6 +126,11 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitC
     }
     if matches!(arguments.nodes, Nodes::Three) {
         arguments.cloudnativepg.provide(&mut context, &mut command)?;
+    }
+    if let Some(version) = &arguments.from {
+        let release = RELEASES.into_iter().find(|release| release.version == version);
+        let release = release.with_context(|| format!("there is no release {version}"))?;
+        command.arg("--previous").arg(release.binary(&mut context)?).args(["--previous-version", release.version]);
     }
     command.envs(std::env::var_os("TERM").map(|terminal| ("TERM", terminal)));
     if arguments.command.is_empty() {
