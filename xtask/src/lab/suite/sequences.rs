@@ -120,7 +120,8 @@ impl Suite<'_, '_> {
         Ok(())
     }
 
-    /// `pg_rewind` leaves an unusable directory if it loses its source. On hosts, `cairn-upkeep` then copies the database (ADR 54).
+    /// `pg_rewind` leaves an unusable directory if it loses its source. On hosts, `cairn-upkeep` then copies the
+    /// database (ADR 54).
     fn copy_after_failed_rewind(&mut self) -> anyhow::Result<()> {
         let members = database::members(self.name()?)?;
         let works = |zone: Zone| members.iter().any(|member| member.zone == zone && (member.leads() || member.follows()));
