@@ -28,6 +28,14 @@ pub struct Now {
 /// Catalog time gains at most one part in this many on real time.
 const SLEW: u32 = 24;
 
+impl WallTime {
+    /// Whether this stored time is further after `now` than correct clocks differ. No job may wait for such a time (ADR 90).
+    #[must_use]
+    pub fn is_ahead_of(self, now: Self) -> bool {
+        self.since(now) > Duration::from_mins(15)
+    }
+}
+
 impl Now {
     /// A difference between the two clocks up to this is normal, for example after a restart.
     pub const TOLERANCE: Duration = Duration::from_secs(60);

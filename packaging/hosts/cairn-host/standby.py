@@ -149,7 +149,7 @@ class Standby:
         # Patroni copies nothing without its own member of etcd.
         etcd.check_own_member(machine)
         for aside in machine.database.glob(f"{ASIDE}*-stuck"):
-            if time.time() - aside.stat().st_ctime < COPY_INTERVAL_SECONDS:
+            if abs(time.time() - aside.stat().st_ctime) < COPY_INTERVAL_SECONDS:
                 raise Failure(f"it was copied less than six hours ago. To try again, move {aside} to another directory")
         needed = size_of(machine.database / "data/base") * 5 // 4
         if shutil.disk_usage(machine.database).free < needed:

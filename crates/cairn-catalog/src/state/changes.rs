@@ -202,7 +202,8 @@ pub(super) fn update(transaction: &mut Transaction<'_>, request: UpdateQueue) ->
             if format(transaction)? < StoreFormat::V5 {
                 result.coverage = None;
             }
-            state.checks.verified = state.checks.verified.filter(|last| last.time > result.time).or(Some(result));
+            state.checks.verified =
+                state.checks.verified.filter(|last| last.time > result.time && !last.time.is_ahead_of(now)).or(Some(result));
         }
         QueueUpdate::Schedule(interval) => state.checks.verify_every = interval,
         QueueUpdate::Resubscribe => return subscribers::resubscribe(transaction, queue.bucket),

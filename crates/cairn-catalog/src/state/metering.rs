@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_types::codec::Record;
 use cairn_types::records::{Hour, Kind, Meter, MeterRecord, Resolution, SizeSample};
-use cairn_types::{BucketId, CatalogTime, StoreFormat, TenantId, WallTime};
+use cairn_types::{BucketId, CatalogTime, Now, StoreFormat, TenantId, WallTime};
 
 use super::directory::{page, tenant};
 use super::reader::{StateReader, queue_with_prefix, record};
@@ -89,19 +89,27 @@ pub(super) fn add_traffic(transaction: &mut Transaction<'_>, request: &AddTraffi
 
 /// See [`crate::MeterCatalog::add_sizes`].
 pub(super) fn add_sizes(transaction: &mut Transaction<'_>, samples: &[(MeteredBucket, SizeSample)]) -> CatalogResult<()> {
+    let now = transaction.now();
     for (bucket, sample) in samples {
-        update(transaction, bucket, Hour::of(sample.time), |hours, day| add_size(hours, day, sample))?;
+        update(transaction, bucket, Hour::of(sample.time), |hours, day| add_size(hours, day, sample, now))?;
     }
     Ok(())
 }
 
 /// The previous sample of the hour was counted until the hour's end. This one replaces it for the time that remains.
-fn add_size(hours: &mut MeterRecord, day: &mut MeterRecord, sample: &SizeSample) {
+///
+/// After a clock was wrong, an hour can have a count whose sample is no longer known. The count is then also the hour's mean size.
+fn add_size(hours: &mut MeterRecord, day: &mut MeterRecord, sample: &SizeSample, now: Now) {
     let hour = Hour::of(sample.time);
+    let counted = hours.periods.iter().find(|(own, _)| *own == hour.of_day()).map(|(_, meter)| *meter).unwrap_or_default();
+    let mean = SizeSample { bytes: counted.byte_hours, other: counted.other_byte_hours, ..SizeSample::default() };
+    // A clock that is behind catalog time may be the wrong one, so it replaces no count.
+    let may_count = mean == SizeSample::default() || hour >= Hour::of(WallTime(now.catalog.0));
+    let is_corrected = |previous: SizeSample| hour == Hour::of(now.wall) && Hour::of(previous.time) > hour && may_count;
     let previous = match hours.sample {
-        Some(previous) if previous.time > sample.time => return,
+        Some(previous) if previous.time > sample.time && !is_corrected(previous) => return,
         Some(previous) if Hour::of(previous.time) == hour => previous,
-        _ => SizeSample::default(),
+        _ => mean,
     };
     hours.sample = Some(*sample);
     let remaining = Hour::MILLISECONDS - (sample.time.0 - hour.start().0);
@@ -170,4 +178,37 @@ pub(super) fn exchange_demand(transaction: &mut Transaction<'_>, request: &Excha
     }
     transaction.put(DEMANDS, own, [number_value(now.0), request.demand.clone()].concat().into());
     Ok(others)
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_types::records::ByClass;
+
+    use super::*;
+
+    /// Takes samples of `[true minute, the clock's minute, bytes]`, and returns the byte-hours of each hour.
+    fn billed(samples: &[[u64; 3]]) -> Vec<(u8, u64)> {
+        let mut hours = MeterRecord::default();
+        let mut day = MeterRecord::default();
+        for [minute, shown, bytes] in samples {
+            let now = Now { catalog: CatalogTime(minute * 60_000), wall: WallTime(shown * 60_000) };
+            let sample = SizeSample { time: now.wall, bytes: ByClass([*bytes, 0, 0, 0, 0, 0, 0, 0]), ..SizeSample::default() };
+            add_size(&mut hours, &mut day, &sample, now);
+        }
+        let billed: Vec<_> = hours.periods.iter().map(|(hour, meter)| (*hour, meter.byte_hours.0[0])).collect();
+        assert_eq!(day.period(0).byte_hours.0[0], billed.iter().map(|(_, bytes)| bytes).sum::<u64>());
+        billed
+    }
+
+    #[test]
+    fn each_hour_is_billed_once_after_a_clock_was_ahead() {
+        let samples = [[0, 0, 100], [10, 180, 100], [30, 30, 200], [60, 60, 200], [120, 120, 300], [180, 180, 400]];
+        assert_eq!(billed(&samples), [(0, 150), (1, 200), (2, 300), (3, 400)]);
+    }
+
+    #[test]
+    fn a_clock_that_is_behind_changes_no_billed_hour() {
+        let samples = [[0, 0, 100], [60, 60, 200], [70, 10, 900], [90, 90, 400]];
+        assert_eq!(billed(&samples), [(0, 100), (1, 300)]);
+    }
 }

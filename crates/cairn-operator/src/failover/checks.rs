@@ -97,7 +97,7 @@ pub(super) fn pod_to_repair<'a>(
     let is_clone = request.repair == Repair::Clone;
     let are_others_ready = others.len() >= 2 && others.into_iter().all(is_ready);
     let age_s = now.as_second().unsigned_abs().abs_diff(request.requested_s);
-    let is_too_soon = last.is_some_and(|last| now.as_second() - last.as_second() < CLONE_INTERVAL_S);
+    let is_too_soon = last.is_some_and(|last| (now.as_second() - last.as_second()).abs() < CLONE_INTERVAL_S);
     check(&[
         (age_s > REQUEST_AGE_MAX_S, "the request is old, or the clocks differ"),
         (!is_same_primary || request.pod == request.primary, "the primary has changed"),

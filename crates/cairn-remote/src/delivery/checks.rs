@@ -75,13 +75,15 @@ impl Checks {
             if template.remotes.stored_bucket(queue.bucket).await?.is_none_or(|(_, is_in_trash)| is_in_trash) {
                 continue;
             }
-            let since_last = now.since(checks.verified.map_or(template.since, |verified| verified.time)).as_secs();
+            // A verification by a clock that was ahead has an unknown age, so the next one is due.
+            let dated = checks.verified.filter(|verified| !verified.time.is_ahead_of(now));
+            let since_last = now.since(dated.map_or(template.since, |verified| verified.time)).as_secs();
             rejected += queue.state.failed + checks.set_aside;
             locks_unknown += u64::from(checks.verified.and_then(|verified| verified.coverage?.locks).is_none());
             if let Some(verified) = checks.verified {
                 (differences, age) = (differences + verified.differences, age.max(since_last));
             }
-            let late = checks.verify_every.and_then(|every| since_last.checked_sub(checks.verified.map_or(0, |_| every)));
+            let late = checks.verify_every.and_then(|every| since_last.checked_sub(dated.map_or(0, |_| every)));
             overdue = overdue.max(late.unwrap_or(0));
             for (task, is_due) in
                 [(Task::Sample, checks.sample.is_some()), (Task::Verify, late.is_some() && !queue.state.needs_comparison())]

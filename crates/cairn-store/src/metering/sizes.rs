@@ -161,7 +161,8 @@ fn changes(saved: &mut Saved, sizes: &[BucketSize], offline: &[usize], now: Wall
     let mut samples = Vec::new();
     saved.retain(|_, (_, sample)| (sample.bytes, sample.other) != Default::default());
     for (bucket, sample) in saved.values_mut().filter(|(_, sample)| Hour::of(sample.time) != Hour::of(now)) {
-        sample.time = Hour::of(now).start();
+        // If the clock has gone back, the start of the hour has its count already.
+        sample.time = if sample.time > now { now } else { Hour::of(now).start() };
         samples.push((bucket.clone(), *sample));
     }
     let known = saved.iter().filter(|(id, _)| !offline.contains(&id.database()));
@@ -169,7 +170,9 @@ fn changes(saved: &mut Saved, sizes: &[BucketSize], offline: &[usize], now: Wall
     current.extend(sizes.iter().map(|size| (size.bucket.id, (size.bucket.clone(), (size.bytes, size.other)))));
     for (id, (bucket, (bytes, other))) in current {
         if saved.get(&id).map(|(_, sample)| (sample.bytes, sample.other)).unwrap_or_default() != (bytes, other) {
-            let changed = (bucket, SizeSample { time: now, bytes, other });
+            // The catalog ignores a sample that is older than another of its hour.
+            let time = saved.get(&id).map_or(now, |(_, last)| last.time.max(now));
+            let changed = (bucket, SizeSample { time, bytes, other });
             samples.push(changed.clone());
             saved.insert(id, changed);
         }
@@ -204,5 +207,8 @@ mod tests {
         assert_eq!(sample(121, None, &[0]), [(120, 7)], "its database is offline");
         assert_eq!(sample(122, None, &[]), [(122, 0)], "it was deleted");
         assert_eq!(sample(181, None, &[]), []);
+        assert_eq!(sample(400, Some(1), &[]), [(400, 1)], "the clock is ahead");
+        assert_eq!(sample(200, Some(1), &[]), [(200, 1)], "it was corrected");
+        assert_eq!(sample(190, Some(2), &[]), [(200, 2)], "it went back within the hour");
     }
 }
