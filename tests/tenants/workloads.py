@@ -260,12 +260,14 @@ S3_ADDING: dict[str, Callable[[Scene], Call]] = {
 # These have no handler and store nothing, so they share a bucket.
 S3_STUBS: dict[str, Callable[[Scene], Call]] = {
     "PutBucketAbac": lambda s: Call(body=xml("AbacStatus", Status="Disabled")),
+    "PutBucketAccelerateConfiguration": lambda s: Call(body=xml("AccelerateConfiguration", Status="Enabled"), status=501),
     "PutBucketRequestPayment": lambda s: Call(body=xml("RequestPaymentConfiguration", Payer="BucketOwner")),
     **stubs(
         200,
         """GetBucketAbac GetBucketAccelerateConfiguration GetBucketAnalyticsConfiguration GetBucketInventoryConfiguration
         GetBucketIntelligentTieringConfiguration GetBucketMetricsConfiguration GetBucketRequestPayment""",
     ),
+    **stubs(204, "DeleteBucketMetadataConfiguration DeleteBucketMetadataTableConfiguration"),
     **stubs(
         404,
         """DeleteBucketAnalyticsConfiguration DeleteBucketIntelligentTieringConfiguration DeleteBucketInventoryConfiguration
@@ -273,9 +275,9 @@ S3_STUBS: dict[str, Callable[[Scene], Call]] = {
     ),
     **stubs(
         501,
-        """PutBucketAccelerateConfiguration PutBucketAnalyticsConfiguration UpdateObjectEncryption PutBucketMetricsConfiguration
+        """PutBucketAnalyticsConfiguration UpdateObjectEncryption PutBucketMetricsConfiguration
         PutBucketIntelligentTieringConfiguration PutBucketInventoryConfiguration CreateBucketMetadataConfiguration
-        DeleteBucketMetadataConfiguration CreateBucketMetadataTableConfiguration DeleteBucketMetadataTableConfiguration
+        CreateBucketMetadataTableConfiguration
         ListenNotification GetObjectAnnotation PutObjectAnnotation DeleteObjectAnnotation CreateSession RenameObject GetPart
         GetObjectTorrent AppendObject SelectObjectContent""",
     ),
@@ -330,6 +332,7 @@ S3: dict[str, Callable[[Scene], Call]] = {
     "DeleteObject missing": lambda s: Call(s.versioned().name()),
     "DeleteObject version": lambda s: Call(s.versioned().put(s.put()), query={"versionId": s.last.headers["x-amz-version-id"]}),
     "GetObjectAttributes": lambda s: Call(s.put(), headers={"x-amz-object-attributes": "ETag,ObjectSize"}),
+    "ListObjectAnnotations": lambda s: Call(s.put()),
     "GetObjectTagging": lambda s: Call(s.put()),
     "PutObjectTagging fewer": lambda s: Call(s.put(), xml("Tagging", xml("TagSet", xml("Tag", Key="k", Value="v")))),
     "DeleteObjectTagging": lambda s: Call(s.put()),

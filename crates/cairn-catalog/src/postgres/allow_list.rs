@@ -10,10 +10,10 @@
 //! New SQL reads columns or declines, and never parses an encoded record; see `schema.rs`.
 
 use cairn_types::records::{
-    AclRecord, BlobContent, BucketRecord, BucketTagsRecord, CorsRecord, EncryptionRecord, ImportRecord, Layout, LifecycleRecord,
-    LockConfiguration, LoggingRecord, MetadataQuotaRecord, ObjectEncryptionRecord, OfBucket, OfVersion, OwnershipRecord,
-    PolicyRecord, PublicPrefixesRecord, Quota, RateLimitRecord, Registered, ReplicaRecord, TrashRecord, UploadHeadersRecord,
-    UsageRecord, WebsiteRecord,
+    AccelerationRecord, AclRecord, BlobContent, BucketRecord, BucketTagsRecord, CorsRecord, EncryptionRecord, ImportRecord,
+    Layout, LifecycleRecord, LockConfiguration, LoggingRecord, MetadataQuotaRecord, MfaDeleteRecord, ObjectEncryptionRecord,
+    OfBucket, OfVersion, OwnershipRecord, PolicyRecord, PublicPrefixesRecord, Quota, RateLimitRecord, Registered, ReplicaRecord,
+    TrashRecord, UploadHeadersRecord, UsageRecord, WebsiteRecord,
 };
 
 use super::columns::VersionColumns;
@@ -36,6 +36,8 @@ pub(super) const BUCKET_KINDS: &[u8] = &[
     <MetadataQuotaRecord as Registered<OfBucket>>::KIND.number,
     <TrashRecord as Registered<OfBucket>>::KIND.number,
     <LoggingRecord as Registered<OfBucket>>::KIND.number,
+    <MfaDeleteRecord as Registered<OfBucket>>::KIND.number,
+    <AccelerationRecord as Registered<OfBucket>>::KIND.number,
     subscribers::NOTIFICATIONS,
     subscribers::REPLICATION,
 ];

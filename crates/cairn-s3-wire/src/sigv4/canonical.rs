@@ -136,6 +136,10 @@ fn write_query(out: &mut Vec<u8>, request: Signable<'_>) {
 }
 
 fn write_header_values(out: &mut Vec<u8>, headers: &HeaderMap, name: &str, variant: Variant) {
+    // A proxy such as nginx answers this header itself and removes it. It has only one value, which grants nothing.
+    if name == "expect" && !headers.contains_key(name) {
+        out.extend_from_slice(b"100-continue");
+    }
     for (index, value) in headers.get_all(name).iter().enumerate() {
         if index > 0 {
             out.push(b',');

@@ -126,7 +126,7 @@ impl Mismatch<'_> {
             return Some("a proxy has changed the signed header Accept-Encoding".to_owned());
         }
         let mut signed = self.signed_headers.split(';').filter(|name| HeaderName::try_from(*name).is_ok());
-        let missing = signed.find(|name| !self.request.headers.contains_key(*name))?;
+        let missing = signed.find(|name| *name != "expect" && !self.request.headers.contains_key(*name))?;
         Some(format!("the signed header {missing} is missing: the client did not send it, or a proxy has removed it"))
     }
 }

@@ -134,7 +134,7 @@ pub fn parse_retention(document: &[u8]) -> S3Result<Option<Retention>> {
     if root.children.is_empty() {
         return Ok(None);
     }
-    if root.child("EventHold").is_some() || root.child("EventHoldDuration").is_some() {
+    if root.child("EventHold").is_some_and(|hold| hold.word() != "OFF") || root.child("EventHoldDuration").is_some() {
         return Err(S3Error::not_implemented("EventHold", &feature::EVENT_HOLDS));
     }
     let mode = root.child_text("Mode").and_then(RetentionMode::parse).ok_or_else(reader::malformed)?;

@@ -12,7 +12,7 @@ use super::get_object::Wants;
 use super::list_objects::Version;
 use super::route::Condition::{Header, Parameter, ParameterIs, Subresource};
 use super::route::{Condition, Resource, Route};
-use super::unconfigured::Unconfigured::{self, Absent, Empty, EmptyList, NoSuchId, SetDefault};
+use super::unconfigured::Unconfigured::{self, Absent, Deleted, EmptyList, NoSuchId, SetDefault};
 use super::unconfigured::{self, FixedSetting};
 use super::{
     S3Call, abort_multipart_upload, acl, bucket_access, bucket_cors, bucket_encryption, bucket_policy, bucket_versioning,
@@ -81,7 +81,7 @@ macro_rules! operations {
                 // Unboxed, the future of every request would have the size of the largest handler, and it is moved twice.
                 let result = match self {
                     $(Self::$name => Box::pin(async { $handler }).await,)*
-                    Self::Unconfigured(what) => unconfigured::run($bucket_call, what).await,
+                    Self::Unconfigured(what) => Box::pin(unconfigured::run($bucket_call, $bucket, what)).await,
                     Self::NotImplemented(name, feature) => Err(S3Error::not_implemented(name, feature)),
                     $(Self::$own)|* => Err(S3Error::new(&code::INTERNAL_ERROR)),
                 };
@@ -254,6 +254,8 @@ operations! {
         DeleteObject: DELETE Object [] DeleteObject / DeleteObjectVersion => delete_object::run(call, bucket, &mut info.deletions).await;
         GetObjectAttributes: GET Object [Subresource("attributes")] GetObject / GetObjectVersion
             => get_object_attributes::run(call, bucket).await;
+        ListObjectAnnotations: GET Object [Subresource("annotation")] GetObject / GetObjectVersion
+            => unconfigured::list_annotations(call, bucket).await;
 
         GetObjectTagging: GET Object [Subresource("tagging")] GetObjectTagging / GetObjectVersionTagging
             => tagging::get_object(call, bucket).await;
@@ -298,8 +300,8 @@ stubs! {
     GetBucketAbac: GET Bucket [Subresource("abac")] default(Unconfigured::Abac);
     PutBucketAbac: PUT Bucket [Subresource("abac")] default(SetDefault(FixedSetting::Abac));
 
-    GetBucketAccelerateConfiguration: GET Bucket [Subresource("accelerate")] default(Empty("AccelerateConfiguration"));
-    PutBucketAccelerateConfiguration: PUT Bucket [Subresource("accelerate")] unsupported(TRANSFER_ACCELERATION);
+    GetBucketAccelerateConfiguration: GET Bucket [Subresource("accelerate")] default(Unconfigured::Acceleration);
+    PutBucketAccelerateConfiguration: PUT Bucket [Subresource("accelerate")] default(SetDefault(FixedSetting::Acceleration));
 
     GetBucketAnalyticsConfiguration: GET Bucket [Subresource("analytics")]
         default(EmptyList("ListBucketAnalyticsConfigurationResult"));
@@ -320,11 +322,11 @@ stubs! {
     GetBucketMetadataConfiguration: GET Bucket [Subresource("metadataConfiguration")]
         default(Absent(&code::METADATA_CONFIGURATION_NOT_FOUND));
     CreateBucketMetadataConfiguration: POST Bucket [Subresource("metadataConfiguration")] unsupported(INVENTORY);
-    DeleteBucketMetadataConfiguration: DELETE Bucket [Subresource("metadataConfiguration")] unsupported(INVENTORY);
+    DeleteBucketMetadataConfiguration: DELETE Bucket [Subresource("metadataConfiguration")] default(Deleted);
     GetBucketMetadataTableConfiguration: GET Bucket [Subresource("metadataTable")]
         default(Absent(&code::METADATA_CONFIGURATION_NOT_FOUND));
     CreateBucketMetadataTableConfiguration: POST Bucket [Subresource("metadataTable")] unsupported(INVENTORY);
-    DeleteBucketMetadataTableConfiguration: DELETE Bucket [Subresource("metadataTable")] unsupported(INVENTORY);
+    DeleteBucketMetadataTableConfiguration: DELETE Bucket [Subresource("metadataTable")] default(Deleted);
 
     GetBucketMetricsConfiguration: GET Bucket [Subresource("metrics")] default(EmptyList("ListMetricsConfigurationsResult"));
     PutBucketMetricsConfiguration: PUT Bucket [Subresource("metrics")] unsupported(BUCKET_REPORTS);
@@ -335,7 +337,7 @@ stubs! {
     GetBucketRequestPayment: GET Bucket [Subresource("requestPayment")] default(Unconfigured::RequestPayment);
     PutBucketRequestPayment: PUT Bucket [Subresource("requestPayment")] default(SetDefault(FixedSetting::RequestPayment));
 
-    GetObjectAnnotation: GET Object [Subresource("annotation")] unsupported(ANNOTATIONS);
+    GetObjectAnnotation: GET Object [Subresource("annotation"), Parameter("annotationName")] unsupported(ANNOTATIONS);
     PutObjectAnnotation: PUT Object [Subresource("annotation")] unsupported(ANNOTATIONS);
     DeleteObjectAnnotation: DELETE Object [Subresource("annotation")] unsupported(ANNOTATIONS);
 

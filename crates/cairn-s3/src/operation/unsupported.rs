@@ -67,6 +67,9 @@ pub(super) fn reject(headers: &HeaderMap, operation: Operation) -> S3Result<()> 
         if operation == Operation::DeleteObject && matches!(name, IF_MATCH_SIZE | IF_MATCH_TIME) {
             continue;
         }
+        if name == "x-amz-object-lock-event-hold" && value == "OFF" {
+            continue;
+        }
         if let Some((_, feature)) = UNSUPPORTED_HEADERS.iter().find(|(prefix, _)| name.starts_with(prefix)) {
             return Err(S3Error::header_not_implemented(name, feature));
         }

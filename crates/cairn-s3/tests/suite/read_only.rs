@@ -106,6 +106,7 @@ fn request_of(operation: OperationLabel, upload: &str) -> Option<(AccessKind, S3
         O::CopyObject => (Write, copy(S3Request::new("PUT", "/locked/copy"))),
         O::DeleteObject => (Write, to_object("DELETE", "")),
         O::GetObjectAttributes => (Read, to_object("GET", "attributes").header("x-amz-object-attributes", "ETag")),
+        O::ListObjectAnnotations => (Read, to_object("GET", "annotation")),
         O::GetObjectTagging => (Read, to_object("GET", "tagging")),
         O::PutObjectTagging => (Write, to_object("PUT", "tagging").body(TAGS)),
         O::DeleteObjectTagging => (Write, to_object("DELETE", "tagging")),

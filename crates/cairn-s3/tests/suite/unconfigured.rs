@@ -145,3 +145,36 @@ async fn object_acl_grants_only_the_owner() {
     let none = of(object("PUT", "none"), "acl").header("x-amz-acl", "private");
     assert_eq!(fixture.outcome(&none).await, refused(404, "NoSuchKey"));
 }
+
+#[tokio::test]
+async fn a_feature_that_was_turned_off_reads_back_as_off() {
+    let fixture = Fixture::start().await;
+    let versioning = "<Status>Enabled</Status><MfaDelete>Disabled</MfaDelete><ExcludeFolders>false</ExcludeFolders>";
+    for (subresource, root, inside, element, off) in [
+        ("accelerate", "AccelerateConfiguration", "<Status>Suspended</Status>", "Status", "Suspended"),
+        ("versioning", "VersioningConfiguration", versioning, "MfaDelete", "Disabled"),
+    ] {
+        let put = |inside: &str| of(bucket("PUT"), subresource).body(format!("<{root}>{inside}</{root}>"));
+        let get = of(bucket("GET"), subresource);
+        assert_eq!(fixture.outcome(&put(&inside.replace(off, "Enabled"))).await, refused(501, "NotImplemented"));
+        assert_eq!(fixture.send(&get).await.element(element), None);
+        assert_eq!(fixture.send(&put(inside)).await.status, 200);
+        assert_eq!(fixture.send(&get).await.element(element).as_deref(), Some(off));
+    }
+    for subresource in ["metadataConfiguration", "metadataTable"] {
+        assert_eq!(fixture.send(&of(bucket("DELETE"), subresource)).await.status, 204);
+    }
+    assert_eq!(fixture.send(&object("PUT", "k").header("x-amz-object-lock-event-hold", "OFF").body("x")).await.status, 200);
+}
+
+#[tokio::test]
+async fn an_object_has_an_empty_list_of_annotations() {
+    let fixture = Fixture::start().await;
+    fixture.put("k", "x").await;
+    let list = |key| of(object("GET", key), "annotation");
+    assert_eq!(fixture.send(&list("k")).await.element("AnnotationCount").as_deref(), Some("0"));
+    assert_eq!(fixture.outcome(&list("none")).await, refused(404, "NoSuchKey"));
+    assert_eq!(fixture.outcome(&list("k").query("annotationName", "a")).await, refused(501, "NotImplemented"));
+    fixture.add_key("NOBODY", Vec::new()).await;
+    assert_eq!(fixture.client_of("NOBODY").send(&list("k")).await.unwrap().status, 403);
+}

@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 
 use super::access::{AclRecord, OwnershipRecord, PolicyRecord, PublicPrefixesRecord};
+use super::{AccelerationRecord, MfaDeleteRecord};
 use super::{BucketTagsRecord, CorsRecord, ReleasedNamesRecord, UploadHeadersRecord};
 use super::{DomainRecord, LoggingRecord, PublicBlockRecord, WebsiteRecord};
 use super::{EncryptionRecord, KeyRecord, MasterKeyRecord, ObjectEncryptionRecord, StoreEncryptionRecord};
@@ -36,7 +37,7 @@ macro_rules! register {
 }
 
 // The numbers are stored and never change. 255 is reserved for tests. A gateway ignores kinds that it does not know, so a kind
-// that is added after a release needs a new store format (U1).
+// that is added after a release needs a new store format (U1), unless it decides nothing (ADR 90).
 register! { OfBucket;
     1 => BucketTagsRecord, "bucket tagging", V1;
     2 => CorsRecord, "CORS", V1;
@@ -54,6 +55,8 @@ register! { OfBucket;
     14 => MetadataQuotaRecord, "a quota for metadata", V4;
     15 => TrashRecord, "the terms of the trash", V4;
     16 => LoggingRecord, "server access logging", V5;
+    30 => MfaDeleteRecord, "MFA delete", V5;
+    31 => AccelerationRecord, "Transfer Acceleration", V5;
 }
 
 register! { OfVersion;

@@ -6,6 +6,7 @@ mod blob;
 mod bucket_settings;
 mod changes;
 mod directory;
+mod disabled;
 mod encryption;
 mod entity;
 mod history;
@@ -44,6 +45,7 @@ pub use directory::{
     Access, AccountRecord, BucketRecord, Grant, GrantScope, InvalidTenantName, ObjectOwnership, PublicAccessBlock, Quota,
     TenantName, TenantRecord, TrashRecord, Trashed, UsageRecord, Versioning,
 };
+pub use disabled::{AccelerationRecord, MfaDeleteRecord};
 pub use encryption::{
     DefaultEncryption, ENCRYPTED_FRAME_DATA_LENGTH, ENCRYPTED_FRAME_TAG_LENGTH, EncryptionMode, EncryptionRecord, KeyRecord,
     KeyVersion, MasterKeyRecord, ObjectEncryptionRecord, Salt, StoreEncryptionRecord, encrypted_frame_count, encrypted_length,

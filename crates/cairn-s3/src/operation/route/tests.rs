@@ -50,7 +50,7 @@ fn compatibility_page_matches_the_operation_table() {
         "InvalidRequest",
     ];
     // These succeed only with the default configuration.
-    let in_part = ["PutBucketAbac", "PutBucketRequestPayment"];
+    let in_part = ["PutBucketAbac", "PutBucketAccelerateConfiguration", "PutBucketRequestPayment"];
     for name in documented {
         assert!([&rejected[..], &errors, &in_part].concat().contains(&name), "the page says that {name} is rejected");
     }
