@@ -66,7 +66,7 @@ pub struct LimitOptions {
     #[arg(id = "limits.idle_timeout", long = "idle-timeout", env = "CAIRN_IDLE_TIMEOUT")]
     #[arg(value_name = "DURATION", default_value = "90s", value_parser = duration_in(TIMEOUT), hide_short_help = true)]
     pub idle_timeout: Duration,
-    /// How long a client may stall while it sends a body or receives a response; 1ms to 1d
+    /// How long a client may stall while it sends a body. A download may stall five times as long; 1ms to 1d
     #[arg(id = "limits.body_timeout", long = "body-timeout", env = "CAIRN_BODY_TIMEOUT")]
     #[arg(value_name = "DURATION", default_value = "1m", value_parser = duration_in(TIMEOUT), hide_short_help = true)]
     pub body_timeout: Duration,

@@ -34,7 +34,7 @@ pub async fn serve(
 ) {
     let limits = &service.shared().config.limits;
     let phases = Phases::new(limits.header_timeout, limits.idle_timeout);
-    let slow_client = SlowClientTimer::new(limits.body_idle_timeout, limits.body_rate_min);
+    let slow_client = SlowClientTimer::of_reader(limits);
     let mut builder = http1::Builder::new();
     builder
         .timer(TokioTimer::new())

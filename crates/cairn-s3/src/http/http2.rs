@@ -38,7 +38,7 @@ use sending::{SendBudget, SendBuffer, StreamOutcome, UNSENT_BYTES_MAX, send_body
 use super::client::TlsVersion;
 use super::response::{S3Response, UnauthenticatedResponse};
 use super::service::S3Service;
-use super::slow_client::SlowClientTimer;
+use super::slow_client::{SlowClientTimer, reader_stall_max};
 use super::transport::{Connection, TimedStream, stopped};
 use crate::body::Inbound;
 use crate::config::Http2Limits;
@@ -63,7 +63,7 @@ pub async fn serve(
     mut stop: watch::Receiver<bool>,
 ) {
     let limits = &service.shared().config.limits;
-    let slow_client = || SlowClientTimer::new(limits.body_idle_timeout, limits.body_rate_min);
+    let slow_client = || SlowClientTimer::of_reader(limits);
     let stream = TimedStream::new(stream, None, slow_client(), service.clone());
     let mut builder = h2::server::Builder::new();
     builder
@@ -94,7 +94,7 @@ pub async fn serve(
     };
     let mut reset_budget = ResetBudget::new(limits.http2.resets_max);
     let mut requests: BoundedTasks<StreamOutcome> = BoundedTasks::new();
-    let budget = SendBudget::new();
+    let mut budget = SendBudget::new();
     let streams_max = usize::try_from(limits.http2.streams_max).unwrap_or(usize::MAX);
     // The header timeout applies to the first request.
     let mut idle_timer = Box::pin(tokio::time::sleep(limits.header_timeout));
@@ -138,6 +138,10 @@ pub async fn serve(
             () = idle_timer.as_mut(), if is_idle => {
                 if is_closing {
                     return;
+                }
+                if budget.is_draining() {
+                    idle_timer.as_mut().reset(Instant::now() + reader_stall_max(limits));
+                    continue;
                 }
                 connection.graceful_shutdown();
                 is_closing = true;

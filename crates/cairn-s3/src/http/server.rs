@@ -167,6 +167,7 @@ async fn serve_accepted(
         return;
     }
     let _ = stream.set_nodelay(true);
+    super::slow_client::limit_unsent_bytes(&stream);
     let Some(handshake) = handshake else {
         return http1::serve(stream, peer, None, service, stop).await;
     };

@@ -3,18 +3,47 @@
 //! A client has a time budget that shrinks while the gateway waits for it. Each byte that it sends or reads refunds the time that
 //! the byte would take at the minimum rate. A client that keeps that rate never times out, and one that drips single bytes times
 //! out about as soon as a silent one. Time in which the gateway itself is busy does not count.
+//!
+//! The gateway sees a reader's progress only when the buffers between them have room again, which is about every 128 KiB. A reader
+//! may therefore save up more time than it starts with.
 
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep};
+
+use crate::Limits;
+
+/// The largest budget of a reader, in body timeouts. With the defaults, it covers 150 KiB at the minimum rate.
+const READER_TIMEOUTS_MAX: u32 = 5;
+/// The bytes that the smallest buffers take, whether or not the client reads. They save up no time.
+const BUFFERED_BYTES_MIN: usize = 64 << 10;
+
+/// Limits the data that the kernel accepts and cannot send yet. Data in flight does not count, so distant clients keep their speed.
+///
+/// By default, Linux accepts 4 MiB and reports room only after a third of that has left. The limit also saves that memory.
+pub fn limit_unsent_bytes(stream: &TcpStream) {
+    #[cfg(target_os = "linux")]
+    let _ = socket2::SockRef::from(stream).set_tcp_notsent_lowat(64 << 10);
+    #[cfg(not(target_os = "linux"))]
+    let _ = stream;
+}
+
+/// The longest time for which a reader may show no progress.
+pub fn reader_stall_max(limits: &Limits) -> Duration {
+    limits.body_idle_timeout.saturating_mul(READER_TIMEOUTS_MAX)
+}
 
 /// The remaining time budget of one client in one direction.
 #[derive(Debug)]
 pub struct SlowClientTimer {
     full: Duration,
+    /// Replaces `full` once more than [`BUFFERED_BYTES_MIN`] have moved.
+    saved_max: Duration,
+    bytes_moved: usize,
     left: Duration,
     bytes_per_second_min: u64,
     waiting_since: Option<Instant>,
@@ -25,7 +54,13 @@ impl SlowClientTimer {
     /// Allows a stall of `full`, and requires a sustained rate of `bytes_per_second_min`. A rate of 0 accepts any progress.
     #[must_use]
     pub fn new(full: Duration, bytes_per_second_min: u64) -> Self {
-        Self { full, left: full, bytes_per_second_min, waiting_since: None, timer: None }
+        Self { full, saved_max: full, bytes_moved: 0, left: full, bytes_per_second_min, waiting_since: None, timer: None }
+    }
+
+    /// The timer of a client that reads responses.
+    #[must_use]
+    pub fn of_reader(limits: &Limits) -> Self {
+        Self { saved_max: reader_stall_max(limits), ..Self::new(limits.body_idle_timeout, limits.body_rate_min) }
     }
 
     /// Records that the client has sent or read `bytes` bytes.
@@ -35,6 +70,10 @@ impl SlowClientTimer {
         }
         if bytes == 0 {
             return;
+        }
+        self.bytes_moved = self.bytes_moved.saturating_add(bytes);
+        if self.bytes_moved > BUFFERED_BYTES_MIN {
+            self.full = self.saved_max;
         }
         let earned = match (bytes as u64).saturating_mul(1_000_000).checked_div(self.bytes_per_second_min) {
             Some(microseconds) => Duration::from_micros(microseconds),
@@ -93,6 +132,21 @@ mod tests {
             None,
             "without a rate, silence alone counts"
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reader_has_the_time_to_empty_its_buffers() {
+        const STEP: usize = 128 << 10;
+        let after = |bytes| {
+            let mut reader = SlowClientTimer::of_reader(&Limits::default());
+            reader.moved(bytes);
+            reader
+        };
+        let seconds = Duration::from_secs;
+        assert_eq!(times_out_after(after(STEP), STEP, seconds(256)).await, None, "512 bytes a second");
+        assert_eq!(times_out_after(after(65_535), 0, seconds(1000)).await, Some(60), "it has not opened its window");
+        assert_eq!(times_out_after(after(1 << 30), 0, seconds(1000)).await, Some(300), "it has stopped");
+        assert!(times_out_after(after(STEP), STEP / 2, seconds(256)).await.is_some(), "half the minimum rate");
     }
 
     #[tokio::test(start_paused = true)]

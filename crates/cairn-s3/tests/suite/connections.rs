@@ -550,3 +550,38 @@ async fn one_of_many_racing_writers_wins() {
         assert_eq!(outcomes.iter().filter(|status| **status == 412).count(), 15);
     }
 }
+
+#[tokio::test]
+async fn a_proxy_may_consume_a_signed_expect_header_and_no_other() {
+    let fixture = Fixture::start().await;
+    for (name, status) in [("expect", 200), ("cache-control", 403)] {
+        let signed = fixture.client.signed(&object("PUT", "k").header(name, "100-continue").body("x"));
+        let forwarded = String::from_utf8_lossy(&signed).replace(&format!("{name}: 100-continue\r\n"), "");
+        assert!(forwarded.contains(&format!("{name};")) && !forwarded.contains("100-continue"), "{forwarded}");
+        let mut proxy = Raw::connect(&fixture).await;
+        proxy.write(forwarded.as_bytes()).await;
+        assert_eq!(proxy.response().await.status, status, "{name}");
+    }
+}
+
+/// The kernel's default send buffer would hide this client's progress for about 14 s at a time.
+#[tokio::test]
+async fn a_steady_slow_reader_gets_the_whole_object() {
+    const LENGTH: usize = 6 << 20;
+    const PIECE: usize = 8 << 10;
+    const SLOW_PIECES: usize = 120;
+    let limits = Limits { body_idle_timeout: Duration::from_secs(2), ..Limits::default() };
+    let fixture = Fixture::with(Config { limits, ..Config::default() }).await;
+    fixture.put("large", vec![7; LENGTH]).await;
+    let mut reader = Raw::connect(&fixture).await;
+    reader.write(&fixture.client.signed(&object("GET", "large"))).await;
+    assert_eq!(read_response(&mut reader.0, true).await.unwrap().status, 200);
+    let mut body = vec![0; LENGTH];
+    for piece in body.chunks_mut(PIECE).take(SLOW_PIECES) {
+        reader.0.read_exact(piece).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    reader.0.read_exact(&mut body[SLOW_PIECES * PIECE..]).await.unwrap();
+    assert!(body == vec![7; LENGTH]);
+    assert_eq!(timeouts(&fixture, "reader"), 0);
+}

@@ -76,12 +76,24 @@ impl Buf for SendBuffer {
 pub struct SendBudget {
     in_flight: Arc<Semaphore>,
     buffered: Arc<Semaphore>,
+    /// The unsent bytes at the last call of [`SendBudget::is_draining`].
+    last_unsent: usize,
 }
 
 impl SendBudget {
     /// Creates the budgets for a new connection.
     pub fn new() -> Self {
-        Self { in_flight: Arc::new(Semaphore::new(UNSENT_BYTES_MAX)), buffered: Arc::new(Semaphore::new(BUFFERED_BYTES_MAX)) }
+        Self {
+            in_flight: Arc::new(Semaphore::new(UNSENT_BYTES_MAX)),
+            buffered: Arc::new(Semaphore::new(BUFFERED_BYTES_MAX)),
+            last_unsent: 0,
+        }
+    }
+
+    /// Whether the client of a connection without requests has been reading the end of a response since the last call.
+    pub fn is_draining(&mut self) -> bool {
+        let unsent = UNSENT_BYTES_MAX - self.in_flight.available_permits();
+        std::mem::replace(&mut self.last_unsent, unsent) != unsent
     }
 
     /// Returns the size of the next write. It shrinks as the budget fills up.
