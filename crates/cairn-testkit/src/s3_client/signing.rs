@@ -198,7 +198,7 @@ pub(super) fn signed(client: &S3Client, request: &S3Request) -> Vec<u8> {
     }
     let payload =
         headers.iter().find(|(name, _)| name == "x-amz-content-sha256").map(|(_, value)| value.clone()).unwrap_or_default();
-    let unsigned = ["content-length", "expect", "transfer-encoding", "connection"];
+    let unsigned = ["content-length", "transfer-encoding", "connection"];
     let to_sign: Vec<_> = headers.iter().filter(|(name, _)| !unsigned.contains(&name.as_str())).cloned().collect();
     let (seed, names) = seed_signature(&signing_time, request, &request.query, &to_sign, &payload);
     let body = encode_body(&signing_time, request, &seed);
