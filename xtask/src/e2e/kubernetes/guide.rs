@@ -8,7 +8,15 @@ use super::{configuration, status};
 use crate::pages::Kind;
 
 /// The suites with three nodes run these blocks.
-const NEED_PODS: [&str; 3] = ["prepare CloudNativePG", "upgrade PostgreSQL", "drain a node"];
+const NEED_PODS: &[&str] = &[
+    "prepare CloudNativePG",
+    "create the functions",
+    "upgrade PostgreSQL",
+    "drain a node",
+    "replace a standby",
+    "start a fenced standby",
+    "promote the holder",
+];
 
 /// Runs the shell blocks of the Kubernetes pages verbatim.
 pub fn scenario(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
