@@ -224,6 +224,7 @@ class Budgets(Changing):
         self.expect("GetObjectAttributes", 2, Key=parts["Key"], ObjectAttributes=["ObjectParts", "ETag"], MaxParts=1000)
         self.expect("GetObjectAcl", 1, Key="twice")
         self.expect("GetObjectTagging", 1, Key="twice")
+        self.expect("ListObjectAnnotations", 1, Key="twice")
         copy = 4 if commit == 2 else 6
         self.expect("CopyObject", copy, self.new_key, CopySource=f"{bucket}/part")
         self.expect("CopyObject of 20 parts", copy + 2, lambda: self.new_key() | {"CopySource": f"{bucket}/{unread()['Key']}"})
