@@ -8,6 +8,7 @@ use std::sync::Arc;
 use axum::extract::{FromRequestParts, RawPathParams, Request};
 use bytes::Bytes;
 use cairn_admin_api::{Endpoint, FailureCode, Inputs, Operation, encode};
+use cairn_store::api::Author;
 use cairn_store::directory::Directory;
 use http::Method;
 use serde::de::DeserializeOwned;
@@ -27,9 +28,17 @@ const EMPTY_SEGMENT: &str = "\0";
 pub struct RequestContext {
     pub admin: Arc<Admin>,
     pub caller: Caller,
+    /// The caller, as the store needs them for a change.
+    pub author: Author,
 }
 
 impl RequestContext {
+    fn new(admin: Arc<Admin>, caller: Caller, operation: &Operation) -> ApiResult<Self> {
+        let confined_by = if caller.is_confined() { Some(admin.database()?.metering.clone()) } else { None };
+        let author = Author::administrator(operation.name, confined_by, caller.name(), caller.address());
+        Ok(Self { admin, caller, author })
+    }
+
     /// The first database, or `Unavailable` while the store is being opened.
     pub fn database(&self) -> ApiResult<&Database> {
         self.admin.database()
@@ -93,12 +102,15 @@ pub async fn authorize(request: Request, operation: &Operation) -> ApiResult<(Re
     let body =
         cairn_config::file::decode(&body).map_err(|cause| ApiError::invalid(format!("invalid request body: it {cause}")))?;
     if authority == Authority::Store {
-        return Ok((RequestContext { admin, caller }, Authorized::new(operation, &path, query, body)));
+        return Ok((RequestContext::new(admin, caller, operation)?, Authorized::new(operation, &path, query, body)));
     }
     let mut inputs = Inputs { path, query, body: parse_body(&body)? };
     authority.confine(operation, &mut inputs).inspect_err(log)?;
     standing::check(&admin, &caller, authority.tenant().unwrap_or_default(), operation).await.inspect_err(log)?;
-    Ok((RequestContext { admin, caller }, Authorized::new(operation, &inputs.path, inputs.query, inputs.body.to_string().into())))
+    Ok((
+        RequestContext::new(admin, caller, operation)?,
+        Authorized::new(operation, &inputs.path, inputs.query, inputs.body.to_string().into()),
+    ))
 }
 
 fn parse_body<T: DeserializeOwned>(text: &str) -> ApiResult<T> {

@@ -15,8 +15,6 @@ use axum::body::{Body, HttpBody};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use cairn_admin_api::{Endpoint, FailureCode, Inputs, Method, Operation};
-use cairn_store::history::{Author, by_author};
-use cairn_store::metering::within_limits;
 use futures::future::BoxFuture;
 use http::header::{ALLOW, SERVER};
 use http::{HeaderValue, Request, StatusCode, Uri};
@@ -139,13 +137,11 @@ async fn serve(operation: Operation, prepare: &Prepare, request: Request<Body>) 
         return Err(ApiError::new(FailureCode::Forbidden, message));
     }
     let Some(action) = operation.action else { return Ok(work.await?.response) };
-    let is_confined = caller.is_confined();
-    let author = Author::administrator(operation.name, is_confined, caller.name(), caller.address());
     let entry = Entry::new(&operation, action, caller, inputs);
     let mutation = async move {
         let database = admin.database()?;
         let mutation_guard = if operation.is_concurrent { None } else { Some(database.directory.lock().await) };
-        let outcome = within_limits(is_confined.then(|| database.metering.clone()), by_author(Some(author), work)).await;
+        let outcome = work.await;
         entry.log(outcome.as_ref().map(|done| done.access_key_id.clone()));
         drop(mutation_guard);
         if operation.removes_bucket {

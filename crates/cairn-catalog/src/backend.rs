@@ -22,8 +22,8 @@ pub trait Backend: Send + Sync + 'static {
     /// The limits that it enforces.
     fn limits(&self) -> &Limits;
 
-    /// Evaluates a command, and returns once its writes are durable and visible.
-    fn submit(&self, command: Command) -> CatalogFuture<'_, Outcome>;
+    /// Evaluates a command, and returns once its writes are durable and visible. Its events name `requester`.
+    fn submit(&self, command: Command, requester: SharedRequester) -> CatalogFuture<'_, Outcome>;
 
     /// Evaluates a query on a state that includes every acknowledged command (R1).
     fn query(&self, query: Query) -> CatalogFuture<'_, QueryResult>;
@@ -97,23 +97,16 @@ pub struct BackendCatalog<Machine> {
 macro_rules! commands {
     ($($method:ident = $variant:ident ( $name:ident : $input:ty ) -> $output:ty;)*) => {
         $(fn $method(&self, $name: $input) -> CatalogFuture<'_, $output> {
-            fn submit<'a>(
-                machine: &'a dyn Backend,
-                writes: &Arc<RwLock<()>>,
-                queue: &'a CommitQueue,
-                $name: $input,
-            ) -> CatalogFuture<'a, $output> {
-                let command = Command::$variant($name);
-                let submitted = admit(writes, &command).map(|admitted| (admitted, enqueue(machine, queue, command)));
+            fn submit(catalog: &dyn Catalog, $name: $input) -> CatalogFuture<'_, $output> {
+                let outcome = catalog.submit(Command::$variant($name), None);
                 Box::pin(async move {
-                    let (_admitted, outcome) = submitted?;
                     match outcome.await? {
                         Outcome::$variant(output) => Ok(output),
                         _ => Err(wrong_variant(stringify!($method))),
                     }
                 })
             }
-            submit(&self.machine, &self.writes, &self.queue, $name)
+            submit(self, $name)
         })*
     };
 }
@@ -137,8 +130,18 @@ macro_rules! queries {
     };
 }
 
-fn enqueue<'a>(machine: &'a dyn Backend, queue: &'a CommitQueue, command: Command) -> CatalogFuture<'a, Outcome> {
-    queue.run(move || machine.submit(command))
+fn enqueue<'a>(
+    machine: &'a dyn Backend,
+    writes: &Arc<RwLock<()>>,
+    queue: &'a CommitQueue,
+    command: Command,
+    submitter: Option<&'a Submitter>,
+) -> CatalogFuture<'a, Outcome> {
+    let requester = submitter.and_then(|submitter| submitter.requester.clone());
+    match admit(writes, &command) {
+        Ok(admitted) => queue.run(submitter, admitted, move || machine.submit(command, requester)),
+        Err(error) => Box::pin(std::future::ready(Err(error))),
+    }
 }
 
 /// Rejects a command during a write freeze. Sessions, leases and notes are exempt.
@@ -160,7 +163,7 @@ fn admit(writes: &Arc<RwLock<()>>, command: &Command) -> CatalogResult<Option<Ow
 }
 
 /// The state machine always responds with the variant of the request's name, so this reports a bug.
-fn wrong_variant(method: &str) -> CatalogError {
+pub(crate) fn wrong_variant(method: &str) -> CatalogError {
     CatalogError::Corrupt(format!("the response to {method} has the wrong type"))
 }
 
@@ -183,6 +186,10 @@ impl<Machine: Backend> BackendCatalog<Machine> {
 impl<Machine: Backend> Catalog for BackendCatalog<Machine> {
     fn limits(&self) -> &Limits {
         self.machine.limits()
+    }
+
+    fn submit<'a>(&'a self, command: Command, submitter: Option<&'a Submitter>) -> CatalogFuture<'a, Outcome> {
+        enqueue(&self.machine, &self.writes, &self.queue, command, submitter)
     }
 
     fn is_shared(&self) -> bool {
@@ -419,7 +426,7 @@ impl<Machine: Backend> MaintenanceCatalog for BackendCatalog<Machine> {
             if self.machine.fence().await?.oldest_allowed < format {
                 return Err(CatalogError::Unavailable("the catalog lost the fence against older gateways".to_owned()));
             }
-            self.machine.submit(command).await.map(drop)
+            self.machine.submit(command, None).await.map(drop)
         })
     }
 

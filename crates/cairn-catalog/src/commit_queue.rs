@@ -8,6 +8,7 @@
 //!   responds, and an outage restarts every wait. A failover therefore rejects nothing.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_metrics::Histogram;
@@ -152,14 +153,17 @@ impl CommitQueue {
         Self { state: Mutex::new(state), queue_times: Histogram::of_times(), commit_times: Histogram::of_times() }
     }
 
-    /// Starts a commit when it is its turn, which is at once unless it is that of an S3 client.
+    /// Starts a commit when it is its turn, which is at once unless it is that of an S3 client. Holds `guard` until the end.
     pub(crate) fn run<'a, T: Send + 'a>(
         &'a self,
+        submitter: Option<&'a Submitter>,
+        guard: impl Send + 'a,
         start: impl FnOnce() -> CatalogFuture<'a, T> + Send + 'a,
     ) -> CatalogFuture<'a, T> {
-        let Some(submitter) = Submitter::current() else {
+        let Some(submitter) = submitter else {
             let commit = start();
             return Box::pin(async move {
+                let _guard = guard;
                 let result = commit.await;
                 if has_responded(&result) {
                     self.state.lock().reject_overdue(Instant::now());
@@ -168,12 +172,13 @@ impl CommitQueue {
             });
         };
         Box::pin(async move {
+            let _guard = guard;
             let _slot = self.wait_for_slot(submitter).await?;
-            Submitter::update(|submitter| submitter.sent += 1);
+            submitter.sent.fetch_add(1, Ordering::Relaxed);
             let started = Instant::now();
             let result = start().await;
             if !matches!(result, Ok(_) | Err(CatalogError::OutcomeUnknown(_))) {
-                Submitter::update(|submitter| submitter.sent -= 1);
+                submitter.sent.fetch_sub(1, Ordering::Relaxed);
             }
             self.commit_times.observe_time(started.elapsed());
             if has_responded(&result) {
@@ -185,9 +190,8 @@ impl CommitQueue {
         })
     }
 
-    async fn wait_for_slot(&self, submitter: Submitter) -> CatalogResult<Ticket<'_>> {
-        // A request that has made one of its changes makes the others too.
-        let line = LineId { party: submitter.party, wait_max: submitter.wait_max.filter(|_| !submitter.may_have_committed()) };
+    async fn wait_for_slot(&self, submitter: &Submitter) -> CatalogResult<Ticket<'_>> {
+        let line = LineId { party: submitter.party, wait_max: submitter.wait_max() };
         let ((sender, turn), since) = (oneshot::channel(), Instant::now());
         let mut ticket = Ticket { queue: self, line, turn, has_slot: false };
         {
@@ -198,7 +202,7 @@ impl CommitQueue {
         ticket.has_slot = (&mut ticket.turn).await.is_ok();
         self.queue_times.observe_time(since.elapsed());
         if !ticket.has_slot {
-            Submitter::update(|submitter| submitter.was_rejected = true);
+            submitter.was_rejected.store(true, Ordering::Relaxed);
             return Err(CatalogError::Overloaded);
         }
         Ok(ticket)

@@ -23,6 +23,7 @@
 mod api;
 mod backend;
 mod commit_queue;
+mod commits;
 pub mod embedded;
 mod error;
 mod limits;
@@ -38,6 +39,7 @@ use futures::future::BoxFuture;
 
 pub use api::*;
 pub use backend::{Backend, BackendCatalog};
+pub use commits::Commits;
 pub use error::CatalogError;
 pub use limits::Limits;
 pub use memory::{InMemoryCatalog, MemoryMachine};
@@ -91,6 +93,9 @@ pub trait Catalog:
 {
     /// The limits that this catalog enforces.
     fn limits(&self) -> &Limits;
+
+    /// Commits any command. With a submitter, it first waits for its party's turn (M8). [`Commits`] has typed methods.
+    fn submit<'a>(&'a self, command: state::Command, submitter: Option<&'a Submitter>) -> CatalogFuture<'a, state::Outcome>;
 
     /// Whether other processes may write to this catalog. If so, L10 does not hold, and a session that is open at start-up may be
     /// theirs.

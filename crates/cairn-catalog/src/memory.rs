@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use crate::embedded::keyvalue::model::Model;
 use crate::embedded::keyvalue::{KeyValue, Position, Snapshot};
 use crate::state::{Command, Outcome, Overlay, Query, QueryResult, StateReader, Transaction, Write, run_query, sequence};
-use crate::{Backend, BackendCatalog, CatalogFuture, CatalogResult, Fence, Limits};
+use crate::{Backend, BackendCatalog, CatalogFuture, CatalogResult, Fence, Limits, SharedRequester};
 
 /// A catalog in memory, without a log, for tests. Nothing survives the process.
 pub type InMemoryCatalog = BackendCatalog<MemoryMachine>;
@@ -78,9 +78,16 @@ impl MemoryState {
         Ok(())
     }
 
-    fn submit(&mut self, limits: &Limits, now: Now, lag: usize, command: Command) -> CatalogResult<Outcome> {
+    fn submit(
+        &mut self,
+        limits: &Limits,
+        now: Now,
+        lag: usize,
+        command: Command,
+        requester: SharedRequester,
+    ) -> CatalogResult<Outcome> {
         let snapshot = self.store.snapshot();
-        let sequenced = sequence(&snapshot, &self.overlay, limits, now, command, crate::requester());
+        let sequenced = sequence(&snapshot, &self.overlay, limits, now, command, requester);
         drop(snapshot);
         if !sequenced.writes.is_empty() {
             self.last_batch += 1;
@@ -97,8 +104,8 @@ impl Backend for MemoryMachine {
         &self.limits
     }
 
-    fn submit(&self, command: Command) -> CatalogFuture<'_, Outcome> {
-        Box::pin(async move { self.state.lock().submit(&self.limits, self.now(), self.lag, command) })
+    fn submit(&self, command: Command, requester: SharedRequester) -> CatalogFuture<'_, Outcome> {
+        Box::pin(async move { self.state.lock().submit(&self.limits, self.now(), self.lag, command, requester) })
     }
 
     fn fence(&self) -> CatalogFuture<'_, Fence> {

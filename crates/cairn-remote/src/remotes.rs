@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_disk::Environment;
-use cairn_store::api::{ChangeStoreSetting, ObjectStore, Page, SettingCondition, StoreError, StoreResult, StoreSettings as _};
+use cairn_store::api::{
+    Author, ChangeStoreSetting, ObjectStore, Page, SettingCondition, StoreError, StoreResult, StoreSettings as _,
+};
 use cairn_store::encryption::{DataKey, EncryptionMode, NewKey, WrappingKey};
 use cairn_store::metering::Metering;
 use cairn_store::{Databases, Store};
@@ -116,8 +118,8 @@ impl Remotes {
     }
 
     /// Checks a remote and stores it.
-    pub async fn add(&self, name: &str, definition: Definition, replaces: bool) -> RemoteResult<Added> {
-        self.put(name, definition, replaces, true).await
+    pub async fn add(&self, author: &Author, name: &str, definition: Definition, replaces: bool) -> RemoteResult<Added> {
+        self.put(author, name, definition, replaces, true).await
     }
 
     /// The record of a remote, if it exists.
@@ -134,12 +136,19 @@ impl Remotes {
     }
 
     /// Replaces a definition. A change of only the grants or the limit also works while the remote is down.
-    pub async fn change(&self, name: &str, old: &Definition, new: Definition) -> RemoteResult<Added> {
+    pub async fn change(&self, author: &Author, name: &str, old: &Definition, new: Definition) -> RemoteResult<Added> {
         let connects = (&old.service, &old.ca, &old.secret) != (&new.service, &new.ca, &new.secret);
-        self.put(name, new, true, connects).await
+        self.put(author, name, new, true, connects).await
     }
 
-    async fn put(&self, name: &str, definition: Definition, replaces: bool, connects: bool) -> RemoteResult<Added> {
+    async fn put(
+        &self,
+        author: &Author,
+        name: &str,
+        definition: Definition,
+        replaces: bool,
+        connects: bool,
+    ) -> RemoteResult<Added> {
         let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
         if !name.starts_with(|first: char| first.is_ascii_alphanumeric())
             || name.len() > NAME_LENGTH_MAX
@@ -174,14 +183,14 @@ impl Remotes {
         if omits_tags {
             change.kind = Kind { name: "a remote without tags", since: StoreFormat::V4, ..change.kind };
         }
-        match self.objects.change_store_setting(ChangeStoreSetting { name: name.to_owned(), change, condition }).await {
+        match self.objects.change_store_setting(author, ChangeStoreSetting { name: name.to_owned(), change, condition }).await {
             Err(StoreError::PreconditionFailed) => return Err(exists()),
             stored => stored?,
         }
         if old.as_ref().is_some_and(|old| old.service.address() != record.service.address() || (old.omits_tags && !omits_tags)) {
             // The new address may be another server, which lacks the replicas (N8).
             self.objects.wait_for_cache_expiry().await;
-            self.restart_all(name).await?;
+            self.restart_all(author, name).await?;
         }
         let warnings = match old {
             Some(old) => self.lost_grants(name, &old, &record).await?,
@@ -203,9 +212,9 @@ impl Remotes {
         }
     }
 
-    pub(crate) async fn delete(&self, name: &str) -> RemoteResult<()> {
+    pub(crate) async fn delete(&self, author: &Author, name: &str) -> RemoteResult<()> {
         self.clients.lock().remove(name);
-        Ok(self.objects.delete_setting::<RemoteRecord>(name, SettingCondition::None).await?)
+        Ok(self.objects.delete_setting::<RemoteRecord>(author, name, SettingCondition::None).await?)
     }
 
     pub(crate) async fn stored(&self, name: &str) -> RemoteResult<Bytes> {

@@ -15,6 +15,7 @@
 //! - **The store computes no digests** except its own frame checksums. ETags and checksums come from the body or the request.
 //! - **Futures may be dropped at any time.** A dropped request commits completely or not at all, and leaves at most orphaned
 //!   chunks for the garbage collector.
+//! - **Every change has an [`Author`].** A wrapper passes on the one that it was given.
 //! - **The caller authorizes requests**; the store does not. The inputs of that decision ([`AccessKey`], [`Bucket`]) are never
 //!   staler than rule R3 allows.
 //!
@@ -45,7 +46,7 @@ pub use cairn_catalog::{
     ListVersions, ListedObject, ListedRow, ListedVersion, ObjectPage, Page, SettingCondition, SourceVersion, UploadName,
     UploadPage, UploadPosition, UploadState, VersionPage, VersionPosition, Written,
 };
-pub use cairn_catalog::{Party, Submitter, on_behalf_of, requester};
+pub use cairn_catalog::{Party, Submitter};
 pub use cairn_types::WriteCondition;
 pub use cairn_types::records::{
     Access, BucketConfig, BucketConfigChange, BucketTagsRecord, CorsMethod, CorsRecord, CorsRule, DefaultRetention, Event, Grant,
@@ -53,6 +54,7 @@ pub use cairn_types::records::{
     Retention, RetentionMode, RetentionPeriod, StorageClass, Tags, UploadAttributes, VersionChange, Versioning,
 };
 
+pub use crate::author::Author;
 pub use alias::alias_bucket_id;
 pub use body::{BodyFailed, Digests, ObjectBody, ObjectBodyExt};
 pub use buckets::{Bucket, CreateBucket};
@@ -79,7 +81,7 @@ pub trait ObjectStore: Send + Sync + 'static {
     fn store_setting<'a>(&'a self, kind: Kind, name: &'a str) -> BoxFuture<'a, StoreResult<Option<Bytes>>>;
 
     /// Sets or deletes a store setting. Errors: [`StoreError::PreconditionFailed`], [`StoreError::UpgradeRequired`].
-    fn change_store_setting(&self, request: ChangeStoreSetting) -> BoxFuture<'_, StoreResult<()>>;
+    fn change_store_setting<'a>(&'a self, author: &'a Author, request: ChangeStoreSetting) -> BoxFuture<'a, StoreResult<()>>;
 
     /// Returns the display name of an account of this tenant; `None` if the tenant has no such account. It is not cached.
     fn account_name(&self, tenant: TenantId, account: AccountId) -> BoxFuture<'_, StoreResult<Option<String>>>;
@@ -93,11 +95,11 @@ pub trait ObjectStore: Send + Sync + 'static {
     fn bucket_by_id(&self, bucket: BucketId) -> BoxFuture<'_, StoreResult<Option<Arc<Bucket>>>>;
 
     /// Creates a bucket. Errors: [`StoreError::BucketExists`].
-    fn create_bucket(&self, request: CreateBucket) -> BoxFuture<'_, StoreResult<Arc<Bucket>>>;
+    fn create_bucket<'a>(&'a self, author: &'a Author, request: CreateBucket) -> BoxFuture<'a, StoreResult<Arc<Bucket>>>;
 
     /// Deletes a bucket that has no versions and no delete markers. Open uploads are aborted, as on AWS. Errors:
     /// [`StoreError::NoSuchBucket`], [`StoreError::BucketNotEmpty`].
-    fn delete_bucket(&self, bucket: BucketId) -> BoxFuture<'_, StoreResult<()>>;
+    fn delete_bucket<'a>(&'a self, author: &'a Author, bucket: BucketId) -> BoxFuture<'a, StoreResult<()>>;
 
     /// Waits until every gateway's cache has dropped the buckets that were just deleted. Call it before acknowledging a deletion.
     /// Otherwise the client could recreate the bucket while another gateway still sends its requests to the old one.
@@ -111,37 +113,67 @@ pub trait ObjectStore: Send + Sync + 'static {
     fn bucket_config(&self, bucket: BucketId) -> BoxFuture<'_, StoreResult<BucketConfig>>;
 
     /// Changes one of a bucket's settings. The next five methods are shorthands, and list the errors.
-    fn configure_bucket(&self, bucket: BucketId, setting: BucketSetting) -> BoxFuture<'_, StoreResult<()>>;
+    fn configure_bucket<'a>(
+        &'a self,
+        author: &'a Author,
+        bucket: BucketId,
+        setting: BucketSetting,
+    ) -> BoxFuture<'a, StoreResult<()>>;
 
     /// Sets or deletes one kind of a bucket's configuration. Errors: [`StoreError::NoSuchBucket`],
     /// [`StoreError::UpgradeRequired`], [`StoreError::PreconditionFailed`].
-    fn change_bucket_config(&self, bucket: BucketId, change: BucketConfigChange) -> BoxFuture<'_, StoreResult<()>> {
-        self.configure_bucket(bucket, BucketSetting::Config(change))
+    fn change_bucket_config<'a>(
+        &'a self,
+        author: &'a Author,
+        bucket: BucketId,
+        change: BucketConfigChange,
+    ) -> BoxFuture<'a, StoreResult<()>> {
+        self.configure_bucket(author, bucket, BucketSetting::Config(change))
     }
 
     /// Sets a bucket's Block Public Access settings; `None` deletes them. Errors: [`StoreError::NoSuchBucket`].
-    fn set_public_access_block(&self, bucket: BucketId, block: Option<PublicAccessBlock>) -> BoxFuture<'_, StoreResult<()>> {
-        self.configure_bucket(bucket, BucketSetting::PublicAccessBlock(block))
+    fn set_public_access_block<'a>(
+        &'a self,
+        author: &'a Author,
+        bucket: BucketId,
+        block: Option<PublicAccessBlock>,
+    ) -> BoxFuture<'a, StoreResult<()>> {
+        self.configure_bucket(author, bucket, BucketSetting::PublicAccessBlock(block))
     }
 
     /// Sets a bucket's Object Ownership. Errors: [`StoreError::NoSuchBucket`].
-    fn set_object_ownership(&self, bucket: BucketId, ownership: ObjectOwnership) -> BoxFuture<'_, StoreResult<()>> {
-        self.configure_bucket(bucket, BucketSetting::ObjectOwnership(ownership))
+    fn set_object_ownership<'a>(
+        &'a self,
+        author: &'a Author,
+        bucket: BucketId,
+        ownership: ObjectOwnership,
+    ) -> BoxFuture<'a, StoreResult<()>> {
+        self.configure_bucket(author, bucket, BucketSetting::ObjectOwnership(ownership))
     }
 
     /// Enables Object Lock permanently, or changes its default retention. Errors: [`StoreError::NoSuchBucket`],
     /// [`StoreError::BucketState`] (versioning is not enabled).
-    fn set_object_lock(&self, bucket: BucketId, lock: LockConfiguration) -> BoxFuture<'_, StoreResult<()>> {
-        self.configure_bucket(bucket, BucketSetting::ObjectLock(lock))
+    fn set_object_lock<'a>(
+        &'a self,
+        author: &'a Author,
+        bucket: BucketId,
+        lock: LockConfiguration,
+    ) -> BoxFuture<'a, StoreResult<()>> {
+        self.configure_bucket(author, bucket, BucketSetting::ObjectLock(lock))
     }
 
     /// Sets a bucket's quota. Existing data stays. Errors: [`StoreError::NoSuchBucket`].
-    fn set_quota(&self, bucket: BucketId, quota: Quota) -> BoxFuture<'_, StoreResult<()>> {
-        self.configure_bucket(bucket, BucketSetting::Quota(quota))
+    fn set_quota<'a>(&'a self, author: &'a Author, bucket: BucketId, quota: Quota) -> BoxFuture<'a, StoreResult<()>> {
+        self.configure_bucket(author, bucket, BucketSetting::Quota(quota))
     }
 
     /// Enables or suspends versioning. Errors: [`StoreError::NoSuchBucket`], [`StoreError::BucketState`] (it has Object Lock).
-    fn set_versioning(&self, bucket: BucketId, versioning: Versioning) -> BoxFuture<'_, StoreResult<()>>;
+    fn set_versioning<'a>(
+        &'a self,
+        author: &'a Author,
+        bucket: BucketId,
+        versioning: Versioning,
+    ) -> BoxFuture<'a, StoreResult<()>>;
 
     // -- objects ----------------------------------------------------------------------------------------------------------------
 
@@ -151,7 +183,12 @@ pub trait ObjectStore: Send + Sync + 'static {
     /// Reads and verifies the whole body, then commits a version. Errors: [`StoreError::NoSuchBucket`],
     /// [`StoreError::PreconditionFailed`], [`StoreError::NoSuchKey`] (see [`WriteCondition`]), [`StoreError::Body`],
     /// [`StoreError::OutOfSpace`], [`StoreError::QuotaExceeded`], [`StoreError::ObjectLock`].
-    fn put_object<'a>(&'a self, request: PutObject, body: &'a mut dyn ObjectBody) -> BoxFuture<'a, StoreResult<Written>>;
+    fn put_object<'a>(
+        &'a self,
+        author: &'a Author,
+        request: PutObject,
+        body: &'a mut dyn ObjectBody,
+    ) -> BoxFuture<'a, StoreResult<Written>>;
 
     /// Opens a version for reading. Errors: [`StoreError::NoSuchBucket`], [`StoreError::NoSuchKey`],
     /// [`StoreError::NoSuchVersion`], [`StoreError::IsDeleteMarker`], [`StoreError::NoSuchPart`].
@@ -165,24 +202,25 @@ pub trait ObjectStore: Send + Sync + 'static {
 
     /// Changes a version's tags, Object Lock or extended attributes. Errors: those of [`ObjectStore::get_object`], and
     /// [`StoreError::ObjectLock`].
-    fn change_object(&self, request: ChangeVersion) -> BoxFuture<'_, StoreResult<Changed>>;
+    fn change_object<'a>(&'a self, author: &'a Author, request: ChangeVersion) -> BoxFuture<'a, StoreResult<Changed>>;
 
     /// Deletes a version permanently or adds a delete marker, as S3 prescribes for the bucket's versioning state. A missing key
     /// or version is an error only with a condition. Errors: [`StoreError::NoSuchBucket`], [`StoreError::PreconditionFailed`],
     /// [`StoreError::NoSuchKey`] (with a condition), [`StoreError::ObjectLock`] (with a version id).
-    fn delete_object(&self, request: DeleteVersion) -> BoxFuture<'_, StoreResult<Deleted>>;
+    fn delete_object<'a>(&'a self, author: &'a Author, request: DeleteVersion) -> BoxFuture<'a, StoreResult<Deleted>>;
 
     /// Deletes up to 1,000 objects and returns one result for each, in order. Each may fail independently. After an outer error,
     /// the outcome of all of them is unknown.
-    fn delete_objects(
-        &self,
+    fn delete_objects<'a>(
+        &'a self,
+        author: &'a Author,
         bucket: BucketId,
         targets: Vec<DeleteTarget>,
-    ) -> BoxFuture<'_, StoreResult<Vec<StoreResult<Deleted>>>>;
+    ) -> BoxFuture<'a, StoreResult<Vec<StoreResult<Deleted>>>>;
 
     /// Writes a version that shares another version's data (rule B5). Errors: those of [`ObjectStore::put_object`], and
     /// [`StoreError::SourceChanged`], after which the caller reads the source again.
-    fn copy_object(&self, request: CopyObject) -> BoxFuture<'_, StoreResult<Written>>;
+    fn copy_object<'a>(&'a self, author: &'a Author, request: CopyObject) -> BoxFuture<'a, StoreResult<Written>>;
 
     /// Lists current versions in the byte order of their keys, without keys whose newest version is a delete marker. Errors:
     /// [`StoreError::NoSuchBucket`].
@@ -195,7 +233,7 @@ pub trait ObjectStore: Send + Sync + 'static {
     // -- multipart uploads ------------------------------------------------------------------------------------------------------
 
     /// Starts an upload. Errors: [`StoreError::NoSuchBucket`].
-    fn create_upload(&self, request: CreateUpload) -> BoxFuture<'_, StoreResult<UploadId>>;
+    fn create_upload<'a>(&'a self, author: &'a Author, request: CreateUpload) -> BoxFuture<'a, StoreResult<UploadId>>;
 
     /// Returns an open upload. Errors: [`StoreError::NoSuchUpload`].
     fn upload(&self, upload: UploadName) -> BoxFuture<'_, StoreResult<FoundUpload>>;
@@ -203,13 +241,14 @@ pub trait ObjectStore: Send + Sync + 'static {
     /// Writes or replaces a part. Errors: [`StoreError::NoSuchUpload`], [`StoreError::Body`], [`StoreError::OutOfSpace`].
     fn upload_part<'a>(
         &'a self,
+        author: &'a Author,
         request: UploadPart,
         body: &'a mut dyn ObjectBody,
     ) -> BoxFuture<'a, StoreResult<FoundUploadPart>>;
 
     /// Writes or replaces a part that shares a range of a version's data (rule B5). The caller supplies the digests of the range.
     /// Errors: [`StoreError::NoSuchUpload`], [`StoreError::SourceChanged`].
-    fn copy_part(&self, request: CopyPart) -> BoxFuture<'_, StoreResult<FoundUploadPart>>;
+    fn copy_part<'a>(&'a self, author: &'a Author, request: CopyPart) -> BoxFuture<'a, StoreResult<FoundUploadPart>>;
 
     /// Lists an upload's parts by part number. Errors: [`StoreError::NoSuchUpload`].
     fn list_parts(&self, request: ListParts) -> BoxFuture<'_, StoreResult<Page<FoundUploadPart>>>;
@@ -221,10 +260,10 @@ pub trait ObjectStore: Send + Sync + 'static {
     /// Turns the listed parts into a version, releases the other parts and closes the upload. Errors: those of
     /// [`ObjectStore::put_object`], [`StoreError::NoSuchUpload`], and [`StoreError::PartsChanged`] if a part has another
     /// sequence number.
-    fn complete_upload(&self, request: CompleteUpload) -> BoxFuture<'_, StoreResult<Written>>;
+    fn complete_upload<'a>(&'a self, author: &'a Author, request: CompleteUpload) -> BoxFuture<'a, StoreResult<Written>>;
 
     /// Closes an upload and releases its parts. Errors: [`StoreError::NoSuchUpload`].
-    fn abort_upload(&self, upload: UploadName) -> BoxFuture<'_, StoreResult<()>>;
+    fn abort_upload<'a>(&'a self, author: &'a Author, upload: UploadName) -> BoxFuture<'a, StoreResult<()>>;
 
     /// Lists open uploads: keys in byte order, the uploads of each key in the order in which they started. Errors:
     /// [`StoreError::NoSuchBucket`].

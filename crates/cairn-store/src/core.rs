@@ -11,13 +11,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cairn_catalog::notes::NoteAccess;
-use cairn_catalog::{Catalog, CatalogError, CatalogFuture, CatalogResult};
+use cairn_catalog::{Catalog, CatalogError, CatalogFuture, CatalogResult, Commits};
 use cairn_disk::Random;
 use cairn_replica::{Replicator, WriterSession};
 use cairn_types::{Backoff, SessionId, ZoneIndex};
 use tokio::time::Instant;
 
-use crate::api::{StoreError, StoreResult};
+use crate::api::{Author, StoreError, StoreResult};
 use crate::config::StoreConfig;
 use crate::error::store_error;
 use crate::requests::waits::{Wait, during};
@@ -110,7 +110,16 @@ impl Core {
         NoteAccess(&*self.catalog, self.config.catalog_deadline)
     }
 
-    /// Runs a command with retries.
+    /// Runs an author's command with retries.
+    pub(crate) async fn change_by<'a, T>(
+        &'a self,
+        author: &'a Author,
+        mut change: impl FnMut(Commits<'a>) -> CatalogFuture<'a, T>,
+    ) -> StoreResult<T> {
+        self.change(|catalog| change(author.commits(catalog))).await
+    }
+
+    /// Runs a command of the store's own bookkeeping with retries.
     pub(crate) async fn change<'a, T>(&'a self, change: impl FnMut(&'a dyn Catalog) -> CatalogFuture<'a, T>) -> StoreResult<T> {
         self.with_retries(change).await.map_err(store_error)
     }

@@ -23,10 +23,11 @@ use cairn_types::WallTime;
 use parking_lot::Mutex;
 
 pub use self::query::{Change, Coverage, Gap, HistoryPage, HistoryQuery, Selection};
+pub use self::recording::REWIND;
 pub(crate) use self::recording::Recording;
-pub use self::recording::{Author, REWIND, STORE_ADMINISTRATOR, by_author};
 pub use self::rows::Position;
 pub use self::saving::ENTRIES_LOST;
+pub use crate::author::STORE_ADMINISTRATOR;
 use crate::core::Core;
 use crate::databases::Databases;
 

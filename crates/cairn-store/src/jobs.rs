@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::api::StoreResult;
+use crate::api::{Author, StoreResult};
 use crate::core::Core;
 pub use crate::objects::lifecycle::counters as lifecycle;
 use crate::objects::{reaper, trash};
@@ -193,7 +193,7 @@ impl Jobs {
 
     /// Pauses or resumes a job on all gateways, and returns whether that changed anything. The caller checks that the job exists
     /// and can be paused.
-    pub async fn set_paused(&self, name: &str, is_paused: bool) -> StoreResult<bool> {
+    pub async fn set_paused(&self, author: &Author, name: &str, is_paused: bool) -> StoreResult<bool> {
         if self.refresh().await.map_err(crate::error::store_error)?.contains(name) == is_paused {
             return Ok(false);
         }
@@ -203,7 +203,7 @@ impl Jobs {
             KindChange::delete::<PausedJobRecord>()
         };
         let request = ChangeStoreSetting { name: name.to_owned(), change, condition: SettingCondition::None };
-        self.core.change(|catalog| catalog.change_store_setting(request.clone())).await?;
+        self.core.change_by(author, |catalog| catalog.change_store_setting(request.clone())).await?;
         // If this fails, the next poll applies the change.
         let _ = self.refresh().await;
         Ok(true)

@@ -21,6 +21,7 @@
 
 pub mod api;
 pub mod audit;
+mod author;
 pub mod backup;
 pub mod config;
 mod core;

@@ -26,8 +26,8 @@ use cairn_types::{BucketId, StoreFormat, TenantId, WallTime};
 use parking_lot::Mutex;
 
 pub use self::history::{BucketHistory, HistoryQuery, PeriodUsage, Step};
-pub(crate) use self::limits::{LimitedBody, Room, task_metering};
-pub use self::limits::{row_bytes, within_limits};
+pub use self::limits::row_bytes;
+pub(crate) use self::limits::{LimitedBody, Room};
 pub use self::quota::{Addition, REFUSAL_AGE_MAX, SizeLimit};
 pub use self::sizes::BucketSize;
 pub use self::throttle::{Pacer, Starved, Throttle};

@@ -25,19 +25,20 @@ use futures::future::BoxFuture;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::api::{
-    AccessKey, Bucket, BucketConfig, BucketSetting, ChangeStoreSetting, ChangeVersion, Changed, CompleteUpload, CopyObject,
-    CopyPart, CreateBucket, CreateUpload, CredentialService, DeleteTarget, DeleteVersion, Deleted, FoundParts, FoundUpload,
-    FoundUploadPart, GetObject, Kind, ListBuckets, ListObjects, ListParts, ListScope, ListUploads, ListVersions, ObjectBody,
-    ObjectHead, ObjectPage, ObjectParts, ObjectStore, OpenObject, Page, PutObject, StoreError, StoreResult, Tags, UploadName,
-    UploadPage, UploadPart, UploadState, VersionPage, Versioning, Written,
+    AccessKey, Author, Bucket, BucketConfig, BucketSetting, ChangeStoreSetting, ChangeVersion, Changed, CompleteUpload,
+    CopyObject, CopyPart, CreateBucket, CreateUpload, CredentialService, DeleteTarget, DeleteVersion, Deleted, FoundParts,
+    FoundUpload, FoundUploadPart, GetObject, Kind, ListBuckets, ListObjects, ListParts, ListScope, ListUploads, ListVersions,
+    ObjectBody, ObjectHead, ObjectPage, ObjectParts, ObjectStore, OpenObject, Page, PutObject, StoreError, StoreResult, Tags,
+    UploadName, UploadPage, UploadPart, UploadState, VersionPage, Versioning, Written,
 };
 use crate::databases::Databases;
 use crate::encryption::KeyService;
-use crate::history::by_author;
 use crate::store::Store;
 
 /// The page size for bucket records.
 const ROWS_PAGE: u32 = 1000;
+/// Completes what a gateway left between the two commits of a bucket.
+const RECONCILIATION: &Author = &Author::job("Reconciliation", "reconciliation");
 
 /// Routes each request to the shard of its bucket.
 pub struct ShardedStore {
@@ -81,7 +82,7 @@ impl ShardedStore {
         candidates.get(shard_of(request.tenant, request.name.as_str(), candidates.len())).copied().unwrap_or_default()
     }
 
-    async fn create(&self, request: CreateBucket) -> StoreResult<Arc<Bucket>> {
+    async fn create(&self, author: &Author, request: CreateBucket) -> StoreResult<Arc<Bucket>> {
         let first = self.databases.first();
         // Bypasses the cache, whose entry may be for a deleted bucket.
         let (tenant, name) = (request.tenant, request.name.clone());
@@ -94,16 +95,16 @@ impl ShardedStore {
         }
         let database = self.choose(&request);
         if database == 0 {
-            return first.create_bucket(request).await;
+            return first.create_bucket(author, request).await;
         }
         let shard = self.databases.get(database)?;
-        let body = shard.create_part(&request, BucketPart::Body(database)).await?;
-        match first.create_part(&request, BucketPart::Name(body.id)).await {
+        let body = shard.create_part(author, &request, BucketPart::Body(database)).await?;
+        match first.create_part(author, &request, BucketPart::Name(body.id)).await {
             Ok(name_entry) => Ok(Arc::new(Bucket { owner_name: name_entry.owner_name.clone(), ..Bucket::clone(&body) })),
             // The name may have been committed.
             Err(error @ StoreError::OutcomeUnknown(_)) => Err(error),
             Err(error) => {
-                if let Err(error) = by_author(None, shard.delete_bucket(body.id)).await {
+                if let Err(error) = shard.delete_bucket(&author.as_step(), body.id).await {
                     tracing::debug!(%error, "cannot delete an empty bucket without a name; leaving it");
                 }
                 Err(error)
@@ -128,12 +129,12 @@ impl ShardedStore {
                     .to_owned(),
             ));
         }
-        delete_name(Arc::clone(self.databases.first()), id).await?;
+        delete_name(RECONCILIATION.clone(), Arc::clone(self.databases.first()), id).await?;
         Ok(true)
     }
 
-    async fn delete(&self, id: BucketId) -> StoreResult<()> {
-        self.of(id)?.delete_bucket(id).await?;
+    async fn delete(&self, author: &Author, id: BucketId) -> StoreResult<()> {
+        self.of(id)?.delete_bucket(author, id).await?;
         if id.database() == 0 {
             return Ok(());
         }
@@ -141,7 +142,7 @@ impl ShardedStore {
         // gone.
         let unknown =
             |why: &str| StoreError::OutcomeUnknown(format!("the bucket was deleted, but its name may still be taken: {why}"));
-        match cairn_jobs::spawn_bounded(delete_name(Arc::clone(self.databases.first()), id)).await {
+        match cairn_jobs::spawn_bounded(delete_name(author.as_step(), Arc::clone(self.databases.first()), id)).await {
             Ok(deleted) => deleted.map_err(|error| unknown(&error.to_string())),
             Err(_) => Err(unknown("the task was aborted")),
         }
@@ -217,7 +218,7 @@ impl ShardedStore {
         let BucketRecord { tenant, name, owner, object_ownership, .. } = record.clone();
         let request =
             CreateBucket { tenant, name, owner, tags: Tags::default(), config: Vec::new(), object_ownership, lock: None };
-        match first.create_part(&request, BucketPart::Name(id)).await {
+        match first.create_part(RECONCILIATION, &request, BucketPart::Name(id)).await {
             Ok(_) => reconciled.restored += 1,
             Err(error @ (StoreError::Busy(_) | StoreError::Unavailable(_) | StoreError::OutcomeUnknown(_))) => return Err(error),
             Err(_) if has_name().await? => {}
@@ -241,8 +242,8 @@ async fn has_unreviewed_loss(store: &Store) -> StoreResult<bool> {
     Ok(store.core.query(|catalog| catalog.generations()).await?.has_unreviewed_loss())
 }
 
-async fn delete_name(first: Arc<Store>, id: BucketId) -> StoreResult<()> {
-    match first.delete_bucket(id).await {
+async fn delete_name(author: Author, first: Arc<Store>, id: BucketId) -> StoreResult<()> {
+    match first.delete_bucket(&author, id).await {
         Ok(()) | Err(StoreError::NoSuchBucket) => Ok(()),
         Err(error) => Err(error),
     }
@@ -268,11 +269,11 @@ pub(crate) async fn buckets_of(store: &Store) -> StoreResult<BTreeMap<BucketId, 
 }
 
 macro_rules! forward {
-    ($($method:ident($request:ident: $type:ty) by $bucket:expr => $result:ty;)*) => {
+    ($($method:ident($($name:ident: $type:ty),*) by $bucket:expr => $result:ty;)*) => {
         $(
-            fn $method(&self, $request: $type) -> BoxFuture<'_, StoreResult<$result>> {
+            fn $method<'a>(&'a self, $($name: $type),*) -> BoxFuture<'a, StoreResult<$result>> {
                 match self.of($bucket) {
-                    Ok(store) => store.$method($request),
+                    Ok(store) => store.$method($($name),*),
                     Err(error) => Box::pin(std::future::ready(Err(error))),
                 }
             }
@@ -293,8 +294,8 @@ impl ObjectStore for ShardedStore {
         self.databases.first().store_setting(kind, name)
     }
 
-    fn change_store_setting(&self, request: ChangeStoreSetting) -> BoxFuture<'_, StoreResult<()>> {
-        self.databases.first().change_store_setting(request)
+    fn change_store_setting<'a>(&'a self, author: &'a Author, request: ChangeStoreSetting) -> BoxFuture<'a, StoreResult<()>> {
+        self.databases.first().change_store_setting(author, request)
     }
 
     fn bucket_by_id(&self, bucket: BucketId) -> BoxFuture<'_, StoreResult<Option<Arc<Bucket>>>> {
@@ -309,12 +310,12 @@ impl ObjectStore for ShardedStore {
         Box::pin(async move { self.body_of(self.databases.first().bucket(tenant, name).await?).await })
     }
 
-    fn create_bucket(&self, request: CreateBucket) -> BoxFuture<'_, StoreResult<Arc<Bucket>>> {
-        Box::pin(self.create(request))
+    fn create_bucket<'a>(&'a self, author: &'a Author, request: CreateBucket) -> BoxFuture<'a, StoreResult<Arc<Bucket>>> {
+        Box::pin(self.create(author, request))
     }
 
-    fn delete_bucket(&self, bucket: BucketId) -> BoxFuture<'_, StoreResult<()>> {
-        Box::pin(self.delete(bucket))
+    fn delete_bucket<'a>(&'a self, author: &'a Author, bucket: BucketId) -> BoxFuture<'a, StoreResult<()>> {
+        Box::pin(self.delete(author, bucket))
     }
 
     fn wait_for_cache_expiry(&self) -> BoxFuture<'_, ()> {
@@ -330,64 +331,83 @@ impl ObjectStore for ShardedStore {
         head_object(request: GetObject) by request.bucket => ObjectHead;
         get_object(request: GetObject) by request.bucket => OpenObject;
         object_parts(request: ObjectParts) by request.bucket => FoundParts;
-        change_object(request: ChangeVersion) by request.bucket => Changed;
-        delete_object(request: DeleteVersion) by request.bucket => Deleted;
+        change_object(author: &'a Author, request: ChangeVersion) by request.bucket => Changed;
+        delete_object(author: &'a Author, request: DeleteVersion) by request.bucket => Deleted;
         list_objects(request: ListObjects) by request.scope.bucket => ObjectPage;
         list_versions(request: ListVersions) by request.scope.bucket => VersionPage;
-        create_upload(request: CreateUpload) by request.bucket => UploadId;
+        create_upload(author: &'a Author, request: CreateUpload) by request.bucket => UploadId;
         upload(upload: UploadName) by upload.bucket => FoundUpload;
         list_parts(request: ListParts) by request.upload.bucket => Page<FoundUploadPart>;
         upload_for_completion(upload: UploadName) by upload.bucket => UploadState;
-        complete_upload(request: CompleteUpload) by request.upload.bucket => Written;
-        abort_upload(upload: UploadName) by upload.bucket => ();
+        complete_upload(author: &'a Author, request: CompleteUpload) by request.upload.bucket => Written;
+        abort_upload(author: &'a Author, upload: UploadName) by upload.bucket => ();
         list_uploads(request: ListUploads) by request.scope.bucket => UploadPage;
     }
 
-    fn configure_bucket(&self, bucket: BucketId, setting: BucketSetting) -> BoxFuture<'_, StoreResult<()>> {
-        Box::pin(async move { self.of(bucket)?.configure_bucket(bucket, setting).await })
+    fn configure_bucket<'a>(
+        &'a self,
+        author: &'a Author,
+        bucket: BucketId,
+        setting: BucketSetting,
+    ) -> BoxFuture<'a, StoreResult<()>> {
+        Box::pin(async move { self.of(bucket)?.configure_bucket(author, bucket, setting).await })
     }
 
-    fn set_versioning(&self, bucket: BucketId, versioning: Versioning) -> BoxFuture<'_, StoreResult<()>> {
-        Box::pin(async move { self.of(bucket)?.set_versioning(bucket, versioning).await })
+    fn set_versioning<'a>(
+        &'a self,
+        author: &'a Author,
+        bucket: BucketId,
+        versioning: Versioning,
+    ) -> BoxFuture<'a, StoreResult<()>> {
+        Box::pin(async move { self.of(bucket)?.set_versioning(author, bucket, versioning).await })
     }
 
     fn key_service(&self) -> &dyn KeyService {
         self.databases.first().key_service()
     }
 
-    fn put_object<'a>(&'a self, request: PutObject, body: &'a mut dyn ObjectBody) -> BoxFuture<'a, StoreResult<Written>> {
+    fn put_object<'a>(
+        &'a self,
+        author: &'a Author,
+        request: PutObject,
+        body: &'a mut dyn ObjectBody,
+    ) -> BoxFuture<'a, StoreResult<Written>> {
         match self.of(request.bucket) {
-            Ok(store) => store.put_object(request, body),
+            Ok(store) => store.put_object(author, request, body),
             Err(error) => Box::pin(std::future::ready(Err(error))),
         }
     }
 
-    fn delete_objects(
-        &self,
+    fn delete_objects<'a>(
+        &'a self,
+        author: &'a Author,
         bucket: BucketId,
         targets: Vec<DeleteTarget>,
-    ) -> BoxFuture<'_, StoreResult<Vec<StoreResult<Deleted>>>> {
-        Box::pin(async move { self.of(bucket)?.delete_objects(bucket, targets).await })
+    ) -> BoxFuture<'a, StoreResult<Vec<StoreResult<Deleted>>>> {
+        Box::pin(async move { self.of(bucket)?.delete_objects(author, bucket, targets).await })
     }
 
-    fn copy_object(&self, request: CopyObject) -> BoxFuture<'_, StoreResult<Written>> {
+    fn copy_object<'a>(&'a self, author: &'a Author, request: CopyObject) -> BoxFuture<'a, StoreResult<Written>> {
         // Across databases the data is copied, because a blob and all its references must be in one database (B6).
-        Box::pin(async move { self.of(request.bucket)?.copy(self.of(request.source.bucket)?, request).await })
+        Box::pin(async move { self.of(request.bucket)?.copy(author, self.of(request.source.bucket)?, request).await })
     }
 
     fn upload_part<'a>(
         &'a self,
+        author: &'a Author,
         request: UploadPart,
         body: &'a mut dyn ObjectBody,
     ) -> BoxFuture<'a, StoreResult<FoundUploadPart>> {
         match self.of(request.upload.bucket) {
-            Ok(store) => store.upload_part(request, body),
+            Ok(store) => store.upload_part(author, request, body),
             Err(error) => Box::pin(std::future::ready(Err(error))),
         }
     }
 
-    fn copy_part(&self, request: CopyPart) -> BoxFuture<'_, StoreResult<FoundUploadPart>> {
-        Box::pin(async move { self.of(request.upload.bucket)?.put_part_copy(self.of(request.source.bucket)?, request).await })
+    fn copy_part<'a>(&'a self, author: &'a Author, request: CopyPart) -> BoxFuture<'a, StoreResult<FoundUploadPart>> {
+        Box::pin(
+            async move { self.of(request.upload.bucket)?.put_part_copy(author, self.of(request.source.bucket)?, request).await },
+        )
     }
 }
 

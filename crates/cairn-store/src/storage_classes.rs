@@ -19,7 +19,7 @@ use cairn_types::records::{KindChange, Layout, OfStore, Registered, StorageClass
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::api::{StoreError, StoreResult};
+use crate::api::{Author, StoreError, StoreResult};
 use crate::core::Core;
 use crate::store::Store;
 pub(crate) use scan::job;
@@ -187,10 +187,10 @@ impl Store {
     }
 
     /// Sets the layout of a class. Call it on the first database's store.
-    pub async fn set_class_layout(&self, class: StorageClass, record: StorageClassRecord) -> StoreResult<()> {
+    pub async fn set_class_layout(&self, author: &Author, class: StorageClass, record: StorageClassRecord) -> StoreResult<()> {
         let (name, change) = (class.name().to_owned(), KindChange::put(&record));
         let request = ChangeStoreSetting { name, change, condition: SettingCondition::None };
-        self.core.change(|catalog| catalog.change_store_setting(request.clone())).await
+        self.core.change_by(author, |catalog| catalog.change_store_setting(request.clone())).await
     }
 
     /// The result of this database's last scan, and its age. `None` until the first scan has finished.

@@ -16,7 +16,7 @@ use cairn_zone::Zone;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
-use crate::api::{BucketConfigChange, StoreResult};
+use crate::api::{Author, BucketConfigChange, StoreResult};
 use crate::audit::Audits;
 use crate::config::StoreConfig;
 use crate::core::Core;
@@ -230,10 +230,11 @@ impl Store {
     /// Changes something that [`SettingsCache`] holds. The next request through this store sees it, whatever the result.
     pub(crate) async fn change_settings<'a, T>(
         &'a self,
-        change: impl FnMut(&'a dyn Catalog) -> CatalogFuture<'a, T>,
+        author: &'a Author,
+        change: impl FnMut(cairn_catalog::Commits<'a>) -> CatalogFuture<'a, T>,
     ) -> StoreResult<T> {
         let invalidate = InvalidateOnDrop(&self.settings);
-        let result = self.core.change(change).await;
+        let result = self.core.change_by(author, change).await;
         drop(invalidate);
         result
     }

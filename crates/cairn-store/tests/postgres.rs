@@ -16,7 +16,7 @@ use cairn_catalog::postgres::{PostgresCatalog, PostgresMachine, PostgresSettings
 use cairn_catalog::{Catalog, Limits, RetireIncarnation};
 use cairn_disk::Environment;
 use cairn_store::administration::Credentials;
-use cairn_store::api::{Bucket, CreateBucket, ObjectOwnership, ObjectStore, StoreError};
+use cairn_store::api::{Author, Bucket, CreateBucket, ObjectOwnership, ObjectStore, StoreError};
 use cairn_store::api::{SettingCondition, StoreSettings};
 use cairn_store::migration::StoreMigration;
 use cairn_store::secrets::{KeyRing, MasterKey};
@@ -89,7 +89,10 @@ async fn create_bucket(first: &Store, router: &dyn ObjectStore) -> Arc<Bucket> {
     let owner = first.ensure_root(&"default".parse().unwrap(), "root", &root).await.unwrap();
     let (tenant, name, object_ownership) = (TenantId::DEFAULT, "bucket".parse().unwrap(), ObjectOwnership::default());
     router
-        .create_bucket(CreateBucket { tenant, name, owner, tags: Vec::new(), config: Vec::new(), object_ownership, lock: None })
+        .create_bucket(
+            Author::TEST,
+            CreateBucket { tenant, name, owner, tags: Vec::new(), config: Vec::new(), object_ownership, lock: None },
+        )
         .await
         .unwrap()
 }
@@ -128,14 +131,14 @@ async fn survives_restarts_and_migration_in_both_directions() {
 
     let running = migrate_to(old, &postgres("kind_first")).await;
     running.store.finalize_if_new().await.unwrap();
-    let refused = running.store.change_bucket_config(bucket.id, put_motto("early")).await.unwrap_err();
+    let refused = running.store.change_bucket_config(Author::TEST, bucket.id, put_motto("early")).await.unwrap_err();
     assert!(matches!(refused, StoreError::UpgradeRequired(_)), "{refused:?}");
     assert!(refused.to_string().contains("cairn admin upgrade finalize"), "{refused}");
     running.store.raise_format(StoreFormat::CURRENT).await.unwrap();
     assert_eq!(motto(&*running.store).await, None);
-    running.store.change_bucket_config(bucket.id, put_motto("onwards")).await.unwrap();
+    running.store.change_bucket_config(Author::TEST, bucket.id, put_motto("onwards")).await.unwrap();
     let setting = Motto("of the store".to_owned());
-    running.store.put_setting("name", &setting, SettingCondition::Absent).await.unwrap();
+    running.store.put_setting(Author::TEST, "name", &setting, SettingCondition::Absent).await.unwrap();
     assert_eq!(motto(&*running.store).await.as_deref(), Some("onwards"));
 
     let mut running = running;
@@ -165,7 +168,7 @@ async fn survives_a_restart_in_an_additional_database() {
             if is_new {
                 let bucket = create_bucket(&first.store, &*router).await;
                 assert_eq!((bucket.id.database(), motto(&*router).await), (1, None));
-                router.change_bucket_config(bucket.id, put_motto("sharded")).await.unwrap();
+                router.change_bucket_config(Author::TEST, bucket.id, put_motto("sharded")).await.unwrap();
             }
             assert_eq!(motto(&*router).await.as_deref(), Some("sharded"));
             let listed = router.list_buckets(cairn_store::api::ListBuckets {

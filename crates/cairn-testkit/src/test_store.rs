@@ -7,6 +7,7 @@ use cairn_catalog::prelude::*;
 use cairn_catalog::{CreateAccount, InMemoryCatalog, Limits, RetireIncarnation};
 use cairn_disk::{Clock, Random};
 use cairn_store::administration::{Credentials, NewAccessKey};
+use cairn_store::api::Author;
 use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_store::{Store, StoreConfig, StoreParts};
 use cairn_types::records::{Access, Grant, GrantScope, KeyDetails};
@@ -55,7 +56,10 @@ impl TestStore {
         let started = Self::empty(clock, random, config).await;
         let Self { store, catalog } = &started;
         store.raise_format(format).await.expect("cannot set the format");
-        store.create_tenant("default".parse().expect("invalid tenant name"), None).await.expect("cannot create the tenant");
+        store
+            .create_tenant(Author::TEST, "default".parse().expect("invalid tenant name"), None)
+            .await
+            .expect("cannot create the tenant");
         add_account(catalog, ACCOUNT, "tester").await;
         add_key(store, ROOT, ACCOUNT, vec![FULL_ACCESS], KeyDetails::default()).await;
         started
@@ -80,5 +84,5 @@ pub async fn add_account(catalog: &InMemoryCatalog, id: AccountId, name: &str) {
 pub async fn add_key(store: &Store, id: &str, account: AccountId, grants: Vec<Grant>, details: KeyDetails) {
     let key = NewAccessKey { account, grants, expires: None, description: String::new(), details };
     let credentials = Credentials::existing(id, SECRET).expect("invalid access key id");
-    store.import_access_key(key, &credentials).await.expect("cannot create the key");
+    store.import_access_key(Author::TEST, key, &credentials).await.expect("cannot create the key");
 }

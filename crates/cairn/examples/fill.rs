@@ -16,7 +16,7 @@ use cairn_catalog::{CloseSilentSessions, NewContent, OpenSession, PutVersion, Ve
 use cairn_disk::Environment;
 use cairn_engines::embedded::{EngineSettings, Engines};
 use cairn_store::administration::Credentials;
-use cairn_store::api::{CreateBucket, ObjectOwnership, ObjectStore, Versioning};
+use cairn_store::api::{Author, CreateBucket, ObjectOwnership, ObjectStore, Versioning};
 use cairn_store::{Store, StoreConfig, StoreParts};
 use cairn_types::records::StorageClass;
 use cairn_types::{BucketId, ETag, ObjectKey, ObjectMetadata, TenantId};
@@ -154,10 +154,10 @@ async fn bucket(environment: &Environment, engines: &Engines, command: &CommandL
             object_ownership: ObjectOwnership::default(),
             lock: None,
         };
-        store.create_bucket(request).await.map_err(to_message)?
+        store.create_bucket(Author::TEST, request).await.map_err(to_message)?
     };
     if command.versions > 1 {
-        store.set_versioning(bucket.id, Versioning::Enabled).await.map_err(to_message)?;
+        store.set_versioning(Author::TEST, bucket.id, Versioning::Enabled).await.map_err(to_message)?;
     }
     store.stop(Duration::from_secs(10)).await;
     // The store has closed its session. Close those of earlier runs too.

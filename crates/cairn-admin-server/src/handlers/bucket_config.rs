@@ -3,7 +3,7 @@
 use cairn_admin_api::{BucketConfigDocument, FailureCode, endpoints};
 use cairn_s3::error::S3Error;
 use cairn_s3::operation::{ConfigDocument, with_logging_target};
-use cairn_store::api::{Bucket, BucketConfig, BucketConfigChange, ObjectOwnership, StoreError};
+use cairn_store::api::{Author, Bucket, BucketConfig, BucketConfigChange, ObjectOwnership, StoreError};
 use cairn_types::records::{LifecycleRecord, LoggingRecord, OwnershipRecord, PolicyRecord};
 
 use super::buckets::find_with_settings;
@@ -23,11 +23,11 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         })
         .on(async |context, endpoints::SetBucketConfig(name, kind, query, body)| {
             check_kind(&context.caller, &kind)?;
-            set(context.database()?, query.tenant.as_deref(), &name, &kind, Some(&body.document)).await
+            set(&context.author, context.database()?, query.tenant.as_deref(), &name, &kind, Some(&body.document)).await
         })
         .on(async |context, endpoints::DeleteBucketConfig(name, kind, query)| {
             check_kind(&context.caller, &kind)?;
-            set(context.database()?, query.tenant.as_deref(), &name, &kind, None).await
+            set(&context.author, context.database()?, query.tenant.as_deref(), &name, &kind, None).await
         })
 }
 
@@ -75,6 +75,7 @@ async fn bind(database: &Database, bucket: &Bucket, change: BucketConfigChange) 
 
 /// Replaces a configuration, or without a document deletes it.
 pub async fn set(
+    author: &Author,
     database: &Database,
     tenant: Option<&str>,
     name: &str,
@@ -90,10 +91,10 @@ pub async fn set(
         None => (kind.delete)(),
     };
     let change = if sets_only_rules { with_minimum_size_of(&bucket, change) } else { change };
-    database.objects.change_bucket_config(bucket.id, change.clone()).await?;
+    database.objects.change_bucket_config(author, bucket.id, change.clone()).await?;
     if change == BucketConfigChange::delete::<OwnershipRecord>() {
         // Without that record, the S3 API reports this setting, which must not claim that ACLs are enabled.
-        database.objects.set_object_ownership(bucket.id, ObjectOwnership::BucketOwnerEnforced).await?;
+        database.objects.set_object_ownership(author, bucket.id, ObjectOwnership::BucketOwnerEnforced).await?;
     }
     bucket.config.apply(change);
     view(kind, &bucket)

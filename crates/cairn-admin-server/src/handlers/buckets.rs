@@ -3,9 +3,10 @@
 use cairn_catalog::ScanVersions;
 use cairn_s3::auth::authorizer;
 use cairn_store::administration as administered;
-use cairn_store::api::{self as stored, CreateBucket, ListBuckets, ObjectOwnership, StoreError, StoreSettings as _, Tags};
+use cairn_store::api::{
+    self as stored, Author, CreateBucket, ListBuckets, ObjectOwnership, StoreError, StoreSettings as _, Tags,
+};
 pub use cairn_store::directory::find_bucket;
-use cairn_store::metering::within_limits;
 use cairn_types::BucketName;
 use cairn_types::records::{LegalHold, MetadataQuotaRecord, OwnershipRecord, UsageRecord, VersionRow, WebsiteRecord};
 
@@ -28,18 +29,20 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             list(context.database()?, tenant.as_deref(), after.as_deref(), limit.0).await
         })
         .on(async |context, endpoints::GetBucket(name, query)| show(context.database()?, query.tenant.as_deref(), &name).await)
-        .on(async |context, endpoints::CreateBucket(body)| create(context.database()?, body).await)
+        .on(async |context, endpoints::CreateBucket(body)| create(&context.author, context.database()?, body).await)
         .on(async |context, endpoints::SetVersioning(name, query, body)| {
-            set_versioning(context.database()?, query.tenant.as_deref(), &name, body).await
+            set_versioning(&context.author, context.database()?, query.tenant.as_deref(), &name, body).await
         })
         .on(async |context, endpoints::SetQuota(name, query, body)| {
-            set_quota(context.database()?, query.tenant.as_deref(), &name, body).await
+            set_quota(&context.author, context.database()?, query.tenant.as_deref(), &name, body).await
         })
         .on(async |context, endpoints::SetObjectLock(name, query, body)| {
-            set_object_lock(context.database()?, query.tenant.as_deref(), &name, body).await
+            set_object_lock(&context.author, context.database()?, query.tenant.as_deref(), &name, body).await
         })
         .on(async |context, endpoints::ListLocks(name, query)| locks(context.database()?, &name, query).await)
-        .on(async |context, endpoints::DeleteBucket(name, query)| delete(context.database()?, &name, &query).await)
+        .on(async |context, endpoints::DeleteBucket(name, query)| {
+            delete(&context.author, context.database()?, &name, &query).await
+        })
 }
 
 /// Finds a bucket with its settings, which [`find_bucket`] lacks for a bucket in an additional database.
@@ -102,7 +105,7 @@ pub async fn check_names_are_known(database: &Database) -> ApiResult<()> {
     Ok(())
 }
 
-pub async fn create(database: &Database, request: NewBucket) -> ApiResult<Bucket> {
+pub async fn create(author: &Author, database: &Database, request: NewBucket) -> ApiResult<Bucket> {
     check_names_are_known(database).await?;
     let tenant = find_tenant(&database.store, request.tenant.as_deref()).await?;
     database.directory.check_not_being_deleted(tenant.id).await?;
@@ -123,9 +126,9 @@ pub async fn create(database: &Database, request: NewBucket) -> ApiResult<Bucket
     let ownership =
         Some(database.default_object_ownership).filter(|ownership| *ownership != ObjectOwnership::BucketOwnerEnforced);
     let config = ownership.map(|ownership| stored::BucketConfigChange::put(&OwnershipRecord { ownership })).into_iter().collect();
-    let made = match database.objects.create_bucket(CreateBucket { config, ..request.clone() }).await {
+    let made = match database.objects.create_bucket(author, CreateBucket { config, ..request.clone() }).await {
         // As in the S3 API, ACLs stay disabled until the upgrade is finalized.
-        Err(StoreError::UpgradeRequired(_)) => database.objects.create_bucket(request).await,
+        Err(StoreError::UpgradeRequired(_)) => database.objects.create_bucket(author, request).await,
         outcome => outcome,
     };
     let made = made.map_err(|error| match error {
@@ -144,25 +147,43 @@ pub async fn create(database: &Database, request: NewBucket) -> ApiResult<Bucket
     view(database, &tenant, &made).await?.ok_or_else(|| ApiError::from(StoreError::NoSuchBucket))
 }
 
-pub async fn set_versioning(database: &Database, tenant: Option<&str>, name: &str, request: SetVersioning) -> ApiResult<Bucket> {
+pub async fn set_versioning(
+    author: &Author,
+    database: &Database,
+    tenant: Option<&str>,
+    name: &str,
+    request: SetVersioning,
+) -> ApiResult<Bucket> {
     let found = find_bucket(&database.store, &find_tenant(&database.store, tenant).await?, name).await?;
     let versioning = if request.enabled { stored::Versioning::Enabled } else { stored::Versioning::Suspended };
-    database.objects.set_versioning(found.id, versioning).await?;
+    database.objects.set_versioning(author, found.id, versioning).await?;
     get(database, tenant, name).await
 }
 
-pub async fn set_quota(database: &Database, tenant: Option<&str>, name: &str, request: Quota) -> ApiResult<Bucket> {
+pub async fn set_quota(
+    author: &Author,
+    database: &Database,
+    tenant: Option<&str>,
+    name: &str,
+    request: Quota,
+) -> ApiResult<Bucket> {
     let found = find_bucket(&database.store, &find_tenant(&database.store, tenant).await?, name).await?;
     let Quota { objects, bytes } = request;
     if bytes.is_some() && has_format_4(&database.store).await? {
         let change = stored::BucketConfigChange::put(&MetadataQuotaRecord { counts_metadata: true });
-        database.objects.change_bucket_config(found.id, change).await?;
+        database.objects.change_bucket_config(author, found.id, change).await?;
     }
-    database.objects.set_quota(found.id, stored::Quota { objects, bytes }).await?;
+    database.objects.set_quota(author, found.id, stored::Quota { objects, bytes }).await?;
     get(database, tenant, name).await
 }
 
-pub async fn set_object_lock(database: &Database, tenant: Option<&str>, name: &str, request: ObjectLock) -> ApiResult<Bucket> {
+pub async fn set_object_lock(
+    author: &Author,
+    database: &Database,
+    tenant: Option<&str>,
+    name: &str,
+    request: ObjectLock,
+) -> ApiResult<Bucket> {
     let found = find_bucket(&database.store, &find_tenant(&database.store, tenant).await?, name).await?;
     let default_retention = request.default_retention.map(|DefaultRetention { mode, days }| {
         if !(1..=stored::RetentionPeriod::DAYS_MAX).contains(&days) {
@@ -177,7 +198,7 @@ pub async fn set_object_lock(database: &Database, tenant: Option<&str>, name: &s
     });
     let lock = stored::LockConfiguration { default_retention: default_retention.transpose()? };
     // The operator sets it for tenants, and the tenant's writes would fail under a longer default (M5).
-    within_limits(Some(database.metering.clone()), database.objects.set_object_lock(found.id, lock)).await?;
+    database.objects.set_object_lock(&author.within_limits(&database.metering), found.id, lock).await?;
     get(database, tenant, name).await
 }
 
@@ -219,9 +240,9 @@ pub async fn find_for_removal(database: &Database, name: &str, removal: &BucketR
     }
 }
 
-pub async fn delete(database: &Database, name: &str, removal: &BucketRemoval) -> ApiResult<Empty> {
+pub async fn delete(author: &Author, database: &Database, name: &str, removal: &BucketRemoval) -> ApiResult<Empty> {
     let found = find_for_removal(database, name, removal).await?;
-    match database.objects.delete_bucket(found.id).await {
+    match database.objects.delete_bucket(author, found.id).await {
         Err(StoreError::BucketNotEmpty) => {
             let message = "the bucket has objects, versions or delete markers; delete those first. Nothing was changed.";
             Err(ApiError::new(FailureCode::InUse, message))

@@ -8,7 +8,7 @@ use cairn_admin_api::{
 };
 use cairn_catalog::SetAsideChange;
 use cairn_remote::{QueueStatus, Resolution, Selection};
-use cairn_store::api::{Bucket, StoreError};
+use cairn_store::api::{Author, Bucket, StoreError};
 use cairn_types::records::{Purpose, QueueRecord};
 use cairn_types::{ObjectKey, WallTime};
 
@@ -49,7 +49,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::SendReceived(name, query)| {
             let database = context.database()?;
             let bucket = find(database, query.tenant.as_deref(), &name).await?;
-            Box::pin(database.imports.remotes().send_received(&bucket)).await?;
+            Box::pin(database.imports.remotes().send_received(&context.author, &bucket)).await?;
             Ok(Empty {})
         })
         .on(async |context, endpoints::ScheduleVerification(name, query, body)| {
@@ -77,7 +77,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::RewindBucket(name, query, body)| {
             let database = context.database()?;
             let bucket = find(database, query.tenant.as_deref(), &name).await?;
-            Box::pin(rewind(database, &bucket, body)).await
+            Box::pin(rewind(&context.author, database, &bucket, body)).await
         })
 }
 
@@ -189,13 +189,13 @@ async fn resolve(
     Ok(ResolvedEvents { events: Box::pin(database.imports.remotes().resolve_events(selection, resolution)).await? })
 }
 
-async fn rewind(database: &Database, bucket: &Bucket, request: RewindBucket) -> ApiResult<Rewind> {
+async fn rewind(author: &Author, database: &Database, bucket: &Bucket, request: RewindBucket) -> ApiResult<Rewind> {
     let (RewindBucket { to, prefix, apply, after, restart }, now) = (request, wall_time());
     let to = cairn_config::value::past_time(&to, Duration::from_millis(now.0));
     let to = WallTime(to.map_err(|error| ApiError::invalid(format!("the time is invalid: {error}")))?.as_millis() as u64);
     let store = database.stores.get(bucket.id.database())?;
     let step = if apply {
-        store.rewind(bucket, (to, &prefix), restart, after, now).await
+        store.rewind(author, bucket, (to, &prefix), restart, after, now).await
     } else {
         store.preview_rewind(bucket, (to, &prefix), restart, after, now).await
     };

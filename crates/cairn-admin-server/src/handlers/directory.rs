@@ -18,24 +18,24 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             with_state(context.database()?, find_tenant(&context.database()?.store, Some(&name)).await?).await
         })
         .on(async |context, endpoints::CreateTenant(NewTenant { name, uid })| {
-            Ok(tenant(context.directory()?.create_tenant(&name, uid).await?, None))
+            Ok(tenant(context.directory()?.create_tenant(&context.author, &name, uid).await?, None))
         })
         .on(async |context, endpoints::AdoptTenant(name, body)| {
-            with_state(context.database()?, context.directory()?.adopt_tenant(&name, body.uid).await?).await
+            with_state(context.database()?, context.directory()?.adopt_tenant(&context.author, &name, body.uid).await?).await
         })
         .on(async |context, endpoints::SetTenantQuota(name, body)| {
-            with_state(context.database()?, context.directory()?.limit_buckets(&name, body.buckets).await?).await
+            with_state(context.database()?, context.directory()?.limit_buckets(&context.author, &name, body.buckets).await?).await
         })
         .on(async |context, endpoints::DeleteTenant(name)| {
-            Ok(context.directory()?.delete_tenant(&name).await.map(|()| Empty {})?)
+            Ok(context.directory()?.delete_tenant(&context.author, &name).await.map(|()| Empty {})?)
         })
         .on(async |context, endpoints::ListAccounts(query)| list_accounts(context.database()?, &query).await)
         .on(async |context, endpoints::CreateAccount(body)| {
-            let (made, tenant) = context.directory()?.create_account(body.tenant.as_deref(), &body.name).await?;
+            let (made, tenant) = context.directory()?.create_account(&context.author, body.tenant.as_deref(), &body.name).await?;
             Ok(account(made, tenant.name.to_string()))
         })
         .on(async |context, endpoints::DeleteAccount(id)| {
-            Ok(context.directory()?.delete_account(&id).await.map(|()| Empty {})?)
+            Ok(context.directory()?.delete_account(&context.author, &id).await.map(|()| Empty {})?)
         })
 }
 

@@ -2,7 +2,7 @@
 
 use cairn_admin_api::{Domain, Empty, FailureCode, List, NewDomain, endpoints};
 use cairn_s3::http::target::custom_domain_name;
-use cairn_store::api::{SettingCondition, StoreError, StoreSettings as _, alias_bucket_id};
+use cairn_store::api::{Author, SettingCondition, StoreError, StoreSettings as _, alias_bucket_id};
 use cairn_types::records::DomainRecord;
 
 use super::buckets::find_with_settings;
@@ -14,8 +14,8 @@ use crate::router::Routes;
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(async |context, endpoints::ListDomains(query)| list(context.database()?, query.after, query.limit.0).await)
-        .on(async |context, endpoints::AddDomain(body)| add(context.database()?, body).await)
-        .on(async |context, endpoints::RemoveDomain(domain)| remove(context.database()?, &domain).await)
+        .on(async |context, endpoints::AddDomain(body)| add(&context.author, context.database()?, body).await)
+        .on(async |context, endpoints::RemoveDomain(domain)| remove(&context.author, context.database()?, &domain).await)
 }
 
 pub async fn list(database: &Database, after: Option<String>, limit: u32) -> ApiResult<List<Domain>> {
@@ -29,7 +29,7 @@ pub async fn list(database: &Database, after: Option<String>, limit: u32) -> Api
 }
 
 /// Adding the same domain again succeeds.
-pub async fn add(database: &Database, request: NewDomain) -> ApiResult<Domain> {
+pub async fn add(author: &Author, database: &Database, request: NewDomain) -> ApiResult<Domain> {
     let name = parse_name(&request.domain)?;
     if database.endpoints.is_own(&name) {
         return Err(ApiError::invalid(format!(
@@ -39,7 +39,7 @@ pub async fn add(database: &Database, request: NewDomain) -> ApiResult<Domain> {
     let tenant = find_tenant(&database.store, request.tenant.as_deref()).await?;
     let alias = find_with_settings(database, &tenant, &request.bucket).await?.alias();
     let record = DomainRecord { alias, is_website: request.website };
-    match database.store.put_setting(&name, &record, SettingCondition::Absent).await {
+    match database.store.put_setting(author, &name, &record, SettingCondition::Absent).await {
         Err(StoreError::PreconditionFailed) if database.store.setting::<DomainRecord>(&name).await?.as_ref() == Some(&record) => {
         }
         Err(StoreError::PreconditionFailed) => {
@@ -52,14 +52,14 @@ pub async fn add(database: &Database, request: NewDomain) -> ApiResult<Domain> {
     view(database, name, record).await
 }
 
-pub async fn remove(database: &Database, domain: &str) -> ApiResult<Empty> {
+pub async fn remove(author: &Author, database: &Database, domain: &str) -> ApiResult<Empty> {
     let name = parse_name(domain)?;
     // The cache may not know yet of a domain that another gateway has added.
     let stored = database.store.list_settings::<DomainRecord>(&name, None, 1).await;
     if stored.is_ok_and(|page| page.entries.iter().all(|(found, _)| *found != name)) {
         return Err(ApiError::not_found(format!("there is no custom domain {name}; see `cairn admin domain list`")));
     }
-    database.store.delete_setting::<DomainRecord>(&name, SettingCondition::None).await?;
+    database.store.delete_setting::<DomainRecord>(author, &name, SettingCondition::None).await?;
     Ok(Empty {})
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use cairn_admin_api::{Amount, DrainServer, DrainedServer, endpoints};
+use cairn_store::api::Author;
 use cairn_store::storage_classes::DISKS_NEEDED;
 use cairn_types::ZoneIndex;
 use cairn_types::records::{Layout, StorageClass, StorageClassRecord};
@@ -16,7 +17,7 @@ use crate::router::Routes;
 use crate::{Admin, Database};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
-    routes.on(async |context, endpoints::DrainServer(name, body)| drain(&context.admin, &name, body).await)
+    routes.on(async |context, endpoints::DrainServer(name, body)| drain(&context.author, &context.admin, &name, body).await)
 }
 
 fn failed(error: ZoneError) -> ApiError {
@@ -27,7 +28,7 @@ fn failed(error: ZoneError) -> ApiError {
 }
 
 /// Drains the server in all databases. A request that fails part of the way can be repeated.
-pub async fn drain(admin: &Arc<Admin>, name: &str, request: DrainServer) -> ApiResult<DrainedServer> {
+pub async fn drain(author: &Author, admin: &Arc<Admin>, name: &str, request: DrainServer) -> ApiResult<DrainedServer> {
     let server = request.server.trim().trim_start_matches("http://").trim_start_matches("https://").trim_end_matches('/');
     let first = admin.database()?;
     let (zone, mut clusters) = (find(admin, first, name)?.0, Vec::new());
@@ -58,7 +59,7 @@ pub async fn drain(admin: &Arc<Admin>, name: &str, request: DrainServer) -> ApiR
     }
     let is_accepted = request.accept_shared_disks && plans.iter().any(|(_, plan)| plan.servers_left < DISKS_NEEDED);
     if is_accepted {
-        response.accepting_classes = accept_in_classes(first, request.dry_run).await?;
+        response.accepting_classes = accept_in_classes(author, first, request.dry_run).await?;
     }
     for ((database, plan), (_, cluster)) in plans.iter().zip(&clusters).filter(|_| !request.dry_run) {
         if is_accepted {
@@ -119,12 +120,12 @@ fn objections(name: &str, request: &DrainServer, found: &DrainedServer) -> Optio
 }
 
 /// Lets the erasure-coded classes accept shared disks, so that `zone wait` does too. Returns those that did not yet.
-async fn accept_in_classes(database: &Database, is_dry_run: bool) -> ApiResult<Vec<String>> {
+async fn accept_in_classes(author: &Author, database: &Database, is_dry_run: bool) -> ApiResult<Vec<String>> {
     let (layouts, mut changed) = (database.store.class_layouts().await?, Vec::new());
     let strict = StorageClassRecord { layout: Layout::ErasureCoded, accepts_shared_disks: false };
     for class in StorageClass::ALL.into_iter().filter(|class| layouts.get(*class) == strict) {
         if !is_dry_run {
-            database.store.set_class_layout(class, StorageClassRecord { accepts_shared_disks: true, ..strict }).await?;
+            database.store.set_class_layout(author, class, StorageClassRecord { accepts_shared_disks: true, ..strict }).await?;
         }
         changed.push(class.name().to_owned());
     }

@@ -6,7 +6,7 @@ use cairn_admin_api::{EncryptionStatus, FailureCode, InTenant, KmsKey, MasterKey
 use cairn_engines::clustered::record_master_key;
 use cairn_engines::master_key::WRAPPED_SINCE;
 use cairn_store::administration::Tenant;
-use cairn_store::api::StoreSettings;
+use cairn_store::api::{Author, StoreSettings};
 use cairn_store::encryption::{NamedKey, StoreEncryptionRecord};
 
 use super::directory::{find_tenant, iso8601, list, wall_time};
@@ -19,14 +19,14 @@ pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(async |context, endpoints::GetEncryption()| status(&context.admin).await)
         .on(async |context, endpoints::SetEncryption(body)| {
-            context.database()?.store.encrypt_new_objects(body.encrypt_new_objects).await?;
+            context.database()?.store.encrypt_new_objects(&context.author, body.encrypt_new_objects).await?;
             status(&context.admin).await
         })
-        .on(async |context, endpoints::RotateMasterKey(_)| rotate(&context.admin).await)
+        .on(async |context, endpoints::RotateMasterKey(_)| rotate(&context.author, &context.admin).await)
         .on(async |context, endpoints::RewrapMasterKeys(body)| vault::rewrap(&context.admin, body).await)
         .on(async |context, endpoints::ConfirmMasterKeyBackup(_)| {
             vault::verify(&context.admin).await?;
-            context.database()?.store.confirm_master_key_backup().await?;
+            context.database()?.store.confirm_master_key_backup(&context.author).await?;
             status(&context.admin).await
         })
         .on(async |context, endpoints::DestroyMasterKey(id)| destroy(&context.admin, &id).await)
@@ -39,15 +39,19 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::CreateKmsKey(body)| {
             let store = &context.database()?.store;
             let tenant = find_tenant(store, body.tenant.as_deref()).await?;
-            Ok(kms_key(store.create_named_key(tenant.id, &body.name, wall_time()).await?, &tenant))
+            Ok(kms_key(store.create_named_key(&context.author, tenant.id, &body.name, wall_time()).await?, &tenant))
         })
         .on(async |context, endpoints::RotateKmsKey(name, query, _)| {
             let store = &context.database()?.store;
             let tenant = find_tenant(store, query.tenant.as_deref()).await?;
-            Ok(kms_key(store.rotate_named_key(tenant.id, &name, wall_time()).await?, &tenant))
+            Ok(kms_key(store.rotate_named_key(&context.author, tenant.id, &name, wall_time()).await?, &tenant))
         })
-        .on(async |context, endpoints::DisableKmsKey(name, query, _)| enable(context.database()?, &name, query, false).await)
-        .on(async |context, endpoints::EnableKmsKey(name, query, _)| enable(context.database()?, &name, query, true).await)
+        .on(async |context, endpoints::DisableKmsKey(name, query, _)| {
+            enable(&context.author, context.database()?, &name, query, false).await
+        })
+        .on(async |context, endpoints::EnableKmsKey(name, query, _)| {
+            enable(&context.author, context.database()?, &name, query, true).await
+        })
 }
 
 fn kms_key(key: NamedKey, tenant: &Tenant) -> KmsKey {
@@ -62,10 +66,10 @@ fn kms_key(key: NamedKey, tenant: &Tenant) -> KmsKey {
     }
 }
 
-async fn enable(database: &Database, name: &str, query: InTenant, enabled: bool) -> ApiResult<KmsKey> {
+async fn enable(author: &Author, database: &Database, name: &str, query: InTenant, enabled: bool) -> ApiResult<KmsKey> {
     let store = &database.store;
     let tenant = find_tenant(store, query.tenant.as_deref()).await?;
-    Ok(kms_key(store.enable_named_key(tenant.id, name, enabled).await?, &tenant))
+    Ok(kms_key(store.enable_named_key(author, tenant.id, name, enabled).await?, &tenant))
 }
 
 async fn status(admin: &Admin) -> ApiResult<EncryptionStatus> {
@@ -103,7 +107,7 @@ async fn status(admin: &Admin) -> ApiResult<EncryptionStatus> {
     })
 }
 
-async fn rotate(admin: &Admin) -> ApiResult<EncryptionStatus> {
+async fn rotate(author: &Author, admin: &Admin) -> ApiResult<EncryptionStatus> {
     // The store must not move to a key that no gateway can start with.
     vault::verify(admin).await?;
     let first_database = admin.database()?;
@@ -153,7 +157,7 @@ async fn rotate(admin: &Admin) -> ApiResult<EncryptionStatus> {
             record_master_key(&*database.catalog, to).await.map_err(|error| incomplete(ApiError::unavailable(error.0)))?;
         }
     }
-    store.rotate_master_key(to).await.map_err(|error| incomplete(error.into()))?;
+    store.rotate_master_key(author, to).await.map_err(|error| incomplete(error.into()))?;
     status(admin).await
 }
 

@@ -6,6 +6,7 @@ use cairn_admin_api::{self as api, BucketFilter, Empty, EntityChange, EntityRemo
 use cairn_policy::{Policy, PolicyKind, exported_policy};
 use cairn_store::Store;
 use cairn_store::administration::AdministrationError;
+use cairn_store::api::Author;
 use cairn_store::entities::{Edit, Entities, Entity, Refusal};
 use cairn_types::records::{EntityKind, EntityRecord};
 
@@ -18,7 +19,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(async |context, endpoints::ListEntities(kind, query)| list(&context.database()?.store, parse(&kind)?, query).await)
         .on(async |context, endpoints::CreateEntity(kind, query, body)| {
-            create(context.database()?, parse(&kind)?, query, body).await
+            create(&context.author, context.database()?, parse(&kind)?, query, body).await
         })
         .on(async |context, endpoints::GetEntity(kind, name, query)| {
             let entities = of_tenant(&context.database()?.store, query.tenant.as_deref()).await?;
@@ -26,10 +27,15 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         })
         .on(async |context, endpoints::ChangeEntity(kind, name, query, body)| {
             let entities = of_tenant(&context.database()?.store, query.tenant.as_deref()).await?;
-            detailed(context.database()?, entities, entities.edit(parse(&kind)?, &name, &edits(body), wall_time()).await?).await
+            detailed(
+                context.database()?,
+                entities,
+                entities.edit(&context.author, parse(&kind)?, &name, &edits(body), wall_time()).await?,
+            )
+            .await
         })
         .on(async |context, endpoints::DeleteEntity(kind, name, query)| {
-            delete(&context.database()?.store, parse(&kind)?, &name, query).await
+            delete(&context.author, &context.database()?.store, parse(&kind)?, &name, query).await
         })
 }
 
@@ -127,22 +133,33 @@ async fn list(store: &Store, kind: EntityKind, filter: BucketFilter) -> ApiResul
     Ok(List { items: views(entities, found, false).await?, next })
 }
 
-async fn create(database: &Database, kind: EntityKind, query: InTenant, change: EntityChange) -> ApiResult<api::Entity> {
+async fn create(
+    author: &Author,
+    database: &Database,
+    kind: EntityKind,
+    query: InTenant,
+    change: EntityChange,
+) -> ApiResult<api::Entity> {
     let store = &*database.store;
     let tenant = find_tenant(store, query.tenant.as_deref()).await?;
     let (entities, account) = (store.entities_of(tenant.id), default_account(store, &tenant).await?.id);
-    detailed(database, entities, entities.create(EntityRecord::new(kind, "", account, wall_time()), &edits(change)).await?).await
+    detailed(
+        database,
+        entities,
+        entities.create(author, EntityRecord::new(kind, "", account, wall_time()), &edits(change)).await?,
+    )
+    .await
 }
 
-async fn delete(store: &Store, kind: EntityKind, name: &str, query: EntityRemoval) -> ApiResult<Empty> {
+async fn delete(author: &Author, store: &Store, kind: EntityKind, name: &str, query: EntityRemoval) -> ApiResult<Empty> {
     let with_keys = query.with_keys.as_deref().map_or(Ok(false), str::parse);
     let with_keys = with_keys.map_err(|_| ApiError::invalid("withKeys must be true or false"))?;
     let entities = of_tenant(store, query.tenant.as_deref()).await?;
     let found = entities.find(kind, name).await?;
     if with_keys {
-        entities.delete_keys(found.id).await?;
+        entities.delete_keys(author, found.id).await?;
     }
-    match entities.replace(&found, None).await {
+    match entities.replace(author, &found, None).await {
         Err(AdministrationError::Refused(Refusal::InUse, why)) => {
             let advice = match kind {
                 EntityKind::User => "`--with-keys` revokes them.".to_owned(),

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cairn_admin_api::{FailureCode, IdentityImport, IdentitySource, NewIdentityImport, endpoints};
 use cairn_policy::foreign::{self, ForeignExport};
 use cairn_store::administration::{AccessKeyInfo, Credentials, Tenant};
+use cairn_store::api::Author;
 use cairn_store::entities::Entity;
 use cairn_types::records::EntityKind;
 
@@ -31,7 +32,7 @@ fn entity_name(kind: EntityKind, name: &str) -> EntityName {
 }
 
 pub(crate) fn routes(routes: Routes) -> Routes {
-    routes.on(async |context, endpoints::ImportIdentities(body)| import(context.database()?, body).await)
+    routes.on(async |context, endpoints::ImportIdentities(body)| import(&context.author, context.database()?, body).await)
 }
 
 /// One import, and the tenant as it was when the import started.
@@ -49,7 +50,7 @@ struct Import<'a> {
     shared_keys: BTreeSet<String>,
 }
 
-async fn import(database: &Database, request: NewIdentityImport) -> ApiResult<IdentityImport> {
+async fn import(author: &Author, database: &Database, request: NewIdentityImport) -> ApiResult<IdentityImport> {
     let NewIdentityImport { export, tenant, root_user, dry_run, sync, source } = request;
     let tenant = find_tenant(&database.store, tenant.as_deref()).await?;
     let product = if matches!(export, IdentitySource::Minio(_)) { "MinIO" } else { "SeaweedFS" };
@@ -67,7 +68,7 @@ async fn import(database: &Database, request: NewIdentityImport) -> ApiResult<Id
     let mut entities = import.plan_entities(&export);
     let mut keys = import.plan_keys(export.identities, &entities).await?;
     if !dry_run {
-        import.apply(&mut entities, &mut keys).await?;
+        import.apply(author, &mut entities, &mut keys).await?;
     }
     Ok(IdentityImport {
         tenant: import.tenant.name.to_string(),

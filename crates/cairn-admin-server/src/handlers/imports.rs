@@ -2,7 +2,7 @@
 
 use cairn_admin_api::{FailureCode, Import, NewImport, PlanPage, endpoints};
 use cairn_remote::{Destination, RemoteError, StartOptions};
-use cairn_store::api::StoreError;
+use cairn_store::api::{Author, StoreError};
 use cairn_types::BucketId;
 
 use super::buckets::{check_names_are_known, parse_new_name};
@@ -24,21 +24,23 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             let after = query.after.as_deref().map(parse_id).transpose()?;
             Ok(context.database()?.imports.list(after, query.limit.0).await?)
         })
-        .on(async |context, endpoints::StartImport(body)| Box::pin(start(context.database()?, body)).await)
+        .on(async |context, endpoints::StartImport(body)| Box::pin(start(&context.author, context.database()?, body)).await)
         .on(async |context, endpoints::ListImportedKeys(id, query)| {
             let (imports, id) = (&context.database()?.imports, parse_id(&id)?);
             imports.status(id).await?;
             Ok(imports.reported_keys(id, query.after, query.limit.0).await?)
         })
         .on(async |context, endpoints::RequestImportPass(id)| {
-            Ok(Box::pin(context.database()?.imports.request_pass(parse_id(&id)?)).await?)
+            Ok(Box::pin(context.database()?.imports.request_pass(&context.author, parse_id(&id)?)).await?)
         })
-        .on(async |context, endpoints::SwitchImport(id)| Ok(Box::pin(context.database()?.imports.switch(parse_id(&id)?)).await?))
+        .on(async |context, endpoints::SwitchImport(id)| {
+            Ok(Box::pin(context.database()?.imports.switch(&context.author, parse_id(&id)?)).await?)
+        })
         .on(async |context, endpoints::ForceImportSwitch(id)| {
-            Ok(Box::pin(context.database()?.imports.force_switch(parse_id(&id)?)).await?)
+            Ok(Box::pin(context.database()?.imports.force_switch(&context.author, parse_id(&id)?)).await?)
         })
         .on(async |context, endpoints::ConfirmImportSource(id)| {
-            Ok(Box::pin(context.database()?.imports.confirm_source(parse_id(&id)?)).await?)
+            Ok(Box::pin(context.database()?.imports.confirm_source(&context.author, parse_id(&id)?)).await?)
         })
         .on(async |context, endpoints::AcceptImportFinding(id, body)| {
             Ok(Box::pin(context.database()?.imports.accept(parse_id(&id)?, body.key.as_deref())).await?)
@@ -50,7 +52,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             Ok(Box::pin(context.database()?.imports.accept_left_out(&name, &body.bucket)).await?)
         })
         .on(async |context, endpoints::CancelImport(id, body)| {
-            Ok(Box::pin(context.database()?.imports.cancel(parse_id(&id)?, body)).await?)
+            Ok(Box::pin(context.database()?.imports.cancel(&context.author, parse_id(&id)?, body)).await?)
         })
 }
 
@@ -63,11 +65,11 @@ async fn destination(database: &Database, remote: String, bucket: &str, tenant: 
     Ok(Destination { remote, name, tenant: tenant.id, owner: default_account(&database.store, &tenant).await?.id })
 }
 
-async fn start(database: &Database, request: NewImport) -> ApiResult<Import> {
+async fn start(author: &Author, database: &Database, request: NewImport) -> ApiResult<Import> {
     check_names_are_known(database).await?;
     let to = destination(database, request.remote, &request.bucket, request.tenant.as_deref()).await?;
     let options = StartOptions { bytes_per_second: request.bytes_per_second, ignores_etags: request.ignore_etags };
-    Ok(database.imports.start_import(&to, options).await?)
+    Ok(database.imports.start_import(author, &to, options).await?)
 }
 
 impl From<RemoteError> for ApiError {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use cairn_admin_api::{Job, JobChange, JobState, List, endpoints};
+use cairn_store::api::Author;
 use cairn_store::jobs::{self, ListedJob};
 
 use crate::error::{ApiError, ApiResult};
@@ -12,8 +13,8 @@ use crate::{Admin, Database};
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(async |context, endpoints::GetJobs()| list(&context.admin).await)
-        .on(async |context, endpoints::PauseJob(name)| set_paused(context.database()?, &name, true).await)
-        .on(async |context, endpoints::ResumeJob(name)| set_paused(context.database()?, &name, false).await)
+        .on(async |context, endpoints::PauseJob(name)| set_paused(&context.author, context.database()?, &name, true).await)
+        .on(async |context, endpoints::ResumeJob(name)| set_paused(&context.author, context.database()?, &name, false).await)
 }
 
 pub(super) async fn list(admin: &Admin) -> ApiResult<List<Job>> {
@@ -55,7 +56,7 @@ fn view(admin: &Admin, database: usize, ListedJob { status, holder, is_standby }
 }
 
 /// Each catalog database has its own setting. After an error, repeating the request changes the remaining ones.
-async fn set_paused(first: &Database, name: &str, paused: bool) -> ApiResult<JobChange> {
+async fn set_paused(author: &Author, first: &Database, name: &str, paused: bool) -> ApiResult<JobChange> {
     let (name, statuses) = (name.trim().to_ascii_lowercase().replace('_', "-"), first.store.jobs().statuses());
     let pausable: BTreeSet<&str> = statuses.iter().filter(|job| job.is_pausable).map(|job| job.name.as_str()).collect();
     if !pausable.contains(name.as_str()) {
@@ -68,7 +69,7 @@ async fn set_paused(first: &Database, name: &str, paused: bool) -> ApiResult<Job
     }
     let mut changed = false;
     for store in first.databases().map(|database| database.store.clone()).collect::<Vec<_>>() {
-        changed |= store.jobs().set_paused(&name, paused).await?;
+        changed |= store.jobs().set_paused(author, &name, paused).await?;
     }
     Ok(JobChange { name, paused, changed })
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cairn_store::administration::{AccessKeyInfo, Credentials};
+use cairn_store::api::Author;
 use cairn_store::directory::{self, KeyName, KeyRequest, NamedGrant, NamedScope};
 use cairn_types::records::{self, KeyDetails, KeyScopeRecord};
 use cairn_types::{BucketId, Now};
@@ -90,24 +91,28 @@ impl Names {
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(async |context, endpoints::ListKeys(query)| list(context.database()?, query, &context.caller).await)
-        .on(async |context, endpoints::CreateKey(body)| create(context.database()?, body, &context.caller).await)
+        .on(async |context, endpoints::CreateKey(body)| create(&context.author, context.database()?, body, &context.caller).await)
         .on(async |context, endpoints::ExpireKey(id, query, body)| {
             let (database, lifetime) = (context.database()?, Duration::from_secs(body.seconds));
-            let key = database.directory.expire_key(name(&id, &query), lifetime, &context.caller.actor()).await?;
+            let key =
+                database.directory.expire_key(&context.author, name(&id, &query), lifetime, &context.caller.actor()).await?;
             Names::default().key(database, key).await
         })
         .on(async |context, endpoints::NarrowKey(id, query, body)| {
             let (database, grants) = (context.database()?, named_grants(body.grants)?);
-            let key = database.directory.narrow_key(name(&id, &query), &grants, &context.caller.actor()).await?;
+            let key = database.directory.narrow_key(&context.author, name(&id, &query), &grants, &context.caller.actor()).await?;
             Names::default().key(database, key).await
         })
         .on(async |context, endpoints::SetKeyState(id, query, body)| {
             let database = context.database()?;
-            let key = database.directory.set_key_state(name(&id, &query), body.enabled, &context.caller.actor()).await?;
+            let key = database
+                .directory
+                .set_key_state(&context.author, name(&id, &query), body.enabled, &context.caller.actor())
+                .await?;
             Names::default().key(database, key).await
         })
         .on(async |context, endpoints::RevokeKey(id, query)| {
-            context.directory()?.revoke_key(name(&id, &query), &context.caller.actor()).await?;
+            context.directory()?.revoke_key(&context.author, name(&id, &query), &context.caller.actor()).await?;
             Ok(Empty {})
         })
 }
@@ -123,7 +128,7 @@ async fn list(database: &Database, filter: KeyFilter, caller: &Caller) -> ApiRes
     Ok(List { items: Names::default().keys(database, page.keys).await?, next: page.next })
 }
 
-async fn create(database: &Database, request: NewKey, caller: &Caller) -> ApiResult<CreatedKey> {
+async fn create(author: &Author, database: &Database, request: NewKey, caller: &Caller) -> ApiResult<CreatedKey> {
     let NewKey { grants, user, manage_users, own_buckets, scope, expires, tenant, account, description, credentials } = request;
     let is_new = credentials.is_none();
     let request = KeyRequest {
@@ -138,7 +143,7 @@ async fn create(database: &Database, request: NewKey, caller: &Caller) -> ApiRes
         description: description.unwrap_or_default(),
         credentials: credentials.as_ref().map(existing).transpose()?,
     };
-    let created = database.directory.create_key(request, &caller.actor()).await?;
+    let created = database.directory.create_key(author, request, &caller.actor()).await?;
     let secret_access_key = is_new.then(|| Secret(String::from_utf8_lossy(created.credentials.secret.expose()).into_owned()));
     Ok(CreatedKey { key: Names::of_new(&created).key(database, created.key).await?, secret_access_key })
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cairn_admin_api::{self as api, NewTermination, RateLimit, TenantLimits, TenantState, endpoints};
 use cairn_store::administration::Tenant;
-use cairn_store::api::{BucketConfigChange, StoreError};
+use cairn_store::api::{Author, BucketConfigChange, StoreError};
 use cairn_store::directory::TerminationOrder;
 use cairn_types::records::{RateLimitRecord, Suspension, Termination};
 
@@ -23,27 +23,27 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         })
         .on(async |context, endpoints::SetTenantLimits(name, body)| {
             let (rate, (database, tenant)) = (record(body)?, find(&context, &name).await?);
-            database.directory.limit_rate(&tenant, rate).await?;
+            database.directory.limit_rate(&context.author, &tenant, rate).await?;
             of_tenant(database, &tenant).await
         })
         .on(async |context, endpoints::SetTenantSizeQuota(name, body)| {
             let (database, tenant) = find(&context, &name).await?;
-            database.directory.limit_size(&tenant, body.bytes).await?;
+            database.directory.limit_size(&context.author, &tenant, body.bytes).await?;
             of_tenant(database, &tenant).await
         })
         .on(async |context, endpoints::SetTenantRetention(name, body)| {
             let (database, tenant) = find(&context, &name).await?;
-            database.directory.limit_retention(&tenant, body.days).await?;
+            database.directory.limit_retention(&context.author, &tenant, body.days).await?;
             of_tenant(database, &tenant).await
         })
         .on(async |context, endpoints::TerminateTenant(name, body)| {
             let (order, (database, tenant)) = (order(body)?, find(&context, &name).await?);
-            database.directory.terminate(&tenant, order).await?;
+            database.directory.terminate(&context.author, &tenant, order).await?;
             of_tenant(database, &tenant).await
         })
         .on(async |context, endpoints::SetTenantState(name, body)| {
             let (database, tenant) = find(&context, &name).await?;
-            database.directory.suspend(&tenant, suspension(body.state)).await?;
+            database.directory.suspend(&context.author, &tenant, suspension(body.state)).await?;
             of_tenant(database, &tenant).await
         })
         .on(async |context, endpoints::GetBucketLimits(name, query)| {
@@ -53,7 +53,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             Ok(view(bucket.config.get::<RateLimitRecord>().map_err(StoreError::from)?.copied().unwrap_or_default()))
         })
         .on(async |context, endpoints::SetBucketLimits(name, query, body)| {
-            set_for_bucket(context.database()?, query.tenant.as_deref(), &name, body).await
+            set_for_bucket(&context.author, context.database()?, query.tenant.as_deref(), &name, body).await
         })
 }
 
@@ -119,11 +119,17 @@ fn order(request: NewTermination) -> ApiResult<TerminationOrder> {
     Ok(TerminationOrder { grace, keeps_date: request.grace_seconds.is_none(), lifts_locks: request.lift_locks, suspension })
 }
 
-async fn set_for_bucket(database: &Database, tenant: Option<&str>, name: &str, request: RateLimit) -> ApiResult<RateLimit> {
+async fn set_for_bucket(
+    author: &Author,
+    database: &Database,
+    tenant: Option<&str>,
+    name: &str,
+    request: RateLimit,
+) -> ApiResult<RateLimit> {
     let rate = record(request)?;
     let bucket = find_with_settings(database, &find_tenant(&database.store, tenant).await?, name).await?;
     let is_removed = rate == RateLimitRecord::default();
     let change = if is_removed { BucketConfigChange::delete::<RateLimitRecord>() } else { BucketConfigChange::put(&rate) };
-    database.objects.change_bucket_config(bucket.id, change).await?;
+    database.objects.change_bucket_config(author, bucket.id, change).await?;
     Ok(request)
 }

@@ -13,7 +13,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(async |context, endpoints::ListPeople(query)| list(context.database()?, query).await).on(
         async |context, endpoints::RemovePerson(id, query)| {
             let (database, mut names) = (context.database()?, Names::default());
-            let removed = database.directory.remove_person(&id, query.tenant.as_deref(), &context.caller.actor()).await?;
+            let removed =
+                database.directory.remove_person(&context.author, &id, query.tenant.as_deref(), &context.caller.actor()).await?;
             Ok(RemovedPerson {
                 id: removed.id,
                 revoked: removed.revoked,

@@ -2,7 +2,7 @@
 
 use cairn_admin_api::{BlockLevel, PublicAccessBlock, PublicAccessBlocks, PublicPrefixes, endpoints};
 use cairn_store::administration::Tenant;
-use cairn_store::api::{self as stored, Bucket, BucketConfigChange, SettingCondition, StoreError, StoreSettings as _};
+use cairn_store::api::{self as stored, Author, Bucket, BucketConfigChange, SettingCondition, StoreError, StoreSettings as _};
 use cairn_types::records::{PublicBlockRecord, PublicPrefixesRecord};
 use cairn_types::{ObjectKey, TenantId};
 
@@ -22,13 +22,15 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         })
         .on(async |context, endpoints::SetPublicPrefixes(name, query, body)| {
             let (tenant, prefixes) = (query.tenant.as_deref(), body.prefixes);
-            set_prefixes(context.database()?, tenant, &name, prefixes).await
+            set_prefixes(&context.author, context.database()?, tenant, &name, prefixes).await
         })
         .on(async |context, endpoints::DeletePublicPrefixes(name, query)| {
-            set_prefixes(context.database()?, query.tenant.as_deref(), &name, Vec::new()).await
+            set_prefixes(&context.author, context.database()?, query.tenant.as_deref(), &name, Vec::new()).await
         })
         .on(async |context, endpoints::GetPublicAccessBlock(query)| blocks(context.database()?, &query).await)
-        .on(async |context, endpoints::SetPublicAccessBlock(query, body)| set_block(context.database()?, &query, body).await)
+        .on(async |context, endpoints::SetPublicAccessBlock(query, body)| {
+            set_block(&context.author, context.database()?, &query, body).await
+        })
 }
 
 pub async fn prefixes(database: &Database, tenant: Option<&str>, name: &str) -> ApiResult<PublicPrefixes> {
@@ -39,6 +41,7 @@ pub async fn prefixes(database: &Database, tenant: Option<&str>, name: &str) -> 
 
 /// Replaces the public prefixes. An empty list deletes them.
 pub async fn set_prefixes(
+    author: &Author,
     database: &Database,
     tenant: Option<&str>,
     name: &str,
@@ -59,7 +62,7 @@ pub async fn set_prefixes(
     } else {
         BucketConfigChange::put(&PublicPrefixesRecord { prefixes: prefixes.clone() })
     };
-    database.objects.change_bucket_config(bucket.id, change).await?;
+    database.objects.change_bucket_config(author, bucket.id, change).await?;
     Ok(PublicPrefixes { prefixes })
 }
 
@@ -99,17 +102,22 @@ pub async fn blocks(database: &Database, level: &BlockLevel) -> ApiResult<Public
     blocks_of(database, tenant.as_ref(), bucket.as_ref()).await
 }
 
-pub async fn set_block(database: &Database, level: &BlockLevel, block: PublicAccessBlock) -> ApiResult<PublicAccessBlocks> {
+pub async fn set_block(
+    author: &Author,
+    database: &Database,
+    level: &BlockLevel,
+    block: PublicAccessBlock,
+) -> ApiResult<PublicAccessBlocks> {
     let PublicAccessBlock { block_public_acls, ignore_public_acls, block_public_policy, restrict_public_buckets } = block;
     let block = stored::PublicAccessBlock { block_public_acls, ignore_public_acls, block_public_policy, restrict_public_buckets };
     let (tenant, bucket) = find_level(database, level).await?;
     let name = PublicBlockRecord::name(tenant.map(|tenant| tenant.id));
     match bucket {
-        Some(bucket) => database.objects.set_public_access_block(bucket.id, Some(block)).await?,
+        Some(bucket) => database.objects.set_public_access_block(author, bucket.id, Some(block)).await?,
         None if block == stored::PublicAccessBlock::NONE => {
-            database.store.delete_setting::<PublicBlockRecord>(&name, SettingCondition::None).await?;
+            database.store.delete_setting::<PublicBlockRecord>(author, &name, SettingCondition::None).await?;
         }
-        None => database.store.put_setting(&name, &PublicBlockRecord { block }, SettingCondition::None).await?,
+        None => database.store.put_setting(author, &name, &PublicBlockRecord { block }, SettingCondition::None).await?,
     }
     blocks(database, level).await
 }

@@ -4,6 +4,7 @@ use cairn_admin_api::{
     AddedRemote, KafkaTopic, List, NewRemote, Remote, RemoteChange, RemoteGrant, RemovedRemote, Secret, endpoints,
 };
 use cairn_remote::{Added, Definition, VIRTUAL_HOST};
+use cairn_store::api::Author;
 use cairn_types::records::{self, RemoteRecord, RemoteService};
 use cairn_types::{BucketName, TenantId};
 
@@ -30,14 +31,16 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             }
             Ok(List { items, next })
         })
-        .on(async |context, endpoints::AddRemote(body)| Box::pin(add(context.database()?, body)).await)
+        .on(async |context, endpoints::AddRemote(body)| Box::pin(add(&context.author, context.database()?, body)).await)
         .on(async |context, endpoints::RemoveRemote(name)| {
-            Ok(RemovedRemote { discarded: context.database()?.imports.remove_remote(&name).await? })
+            Ok(RemovedRemote { discarded: context.database()?.imports.remove_remote(&context.author, &name).await? })
         })
-        .on(async |context, endpoints::ChangeRemote(name, body)| Box::pin(change(context.database()?, name, body)).await)
+        .on(async |context, endpoints::ChangeRemote(name, body)| {
+            Box::pin(change(&context.author, context.database()?, name, body)).await
+        })
 }
 
-async fn add(database: &Database, request: NewRemote) -> ApiResult<AddedRemote> {
+async fn add(author: &Author, database: &Database, request: NewRemote) -> ApiResult<AddedRemote> {
     let NewRemote {
         name,
         s3,
@@ -105,12 +108,13 @@ async fn add(database: &Database, request: NewRemote) -> ApiResult<AddedRemote> 
         allow.retain(|grant| grant.tenant.is_some());
     }
     let grants = grants(database, allow, is_s3).await?;
-    let added =
-        remotes.add(&name, Definition { service, ca, secret, grants, backlog_max, omits_tags: omit_tags }, replace).await?;
+    let added = remotes
+        .add(author, &name, Definition { service, ca, secret, grants, backlog_max, omits_tags: omit_tags }, replace)
+        .await?;
     Ok(AddedRemote { secret: generated, ..added_view(database, name, added).await? })
 }
 
-async fn change(database: &Database, name: String, mut request: RemoteChange) -> ApiResult<AddedRemote> {
+async fn change(author: &Author, database: &Database, name: String, mut request: RemoteChange) -> ApiResult<AddedRemote> {
     if request == RemoteChange::default() {
         return Err(ApiError::invalid("name something to change; see `cairn admin remote set --help`"));
     }
@@ -161,7 +165,7 @@ async fn change(database: &Database, name: String, mut request: RemoteChange) ->
     if new.grants.len() > GRANTS_MAX {
         return Err(too_many_grants());
     }
-    let added = database.imports.remotes().change(&name, &old, new).await?;
+    let added = database.imports.remotes().change(author, &name, &old, new).await?;
     added_view(database, name, added).await
 }
 

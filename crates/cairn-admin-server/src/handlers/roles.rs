@@ -2,6 +2,7 @@
 
 use cairn_admin_api::{Empty, FailureCode, Key, List, NewRole, Role, RoleFilter, endpoints, role_arn};
 use cairn_store::administration::AccessKeyInfo;
+use cairn_store::api::Author;
 use cairn_store::directory::{KeyFilter, KeyRequest};
 use cairn_types::records::RoleRecord;
 
@@ -13,9 +14,9 @@ use crate::{Admin, Database};
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(async |context, endpoints::ListRoles(query)| list(context.database()?, query).await)
-        .on(async |context, endpoints::CreateRole(body)| create(&context.admin, body, &context.caller).await)
+        .on(async |context, endpoints::CreateRole(body)| create(&context.author, &context.admin, body, &context.caller).await)
         .on(async |context, endpoints::DeleteRole(name, query)| {
-            Ok(context.directory()?.delete_role(query.tenant.as_deref(), &name).await.map(|()| Empty {})?)
+            Ok(context.directory()?.delete_role(&context.author, query.tenant.as_deref(), &name).await.map(|()| Empty {})?)
         })
 }
 
@@ -53,14 +54,14 @@ async fn list(database: &Database, filter: RoleFilter) -> ApiResult<List<Role>> 
     Ok(List { items, next: page.next })
 }
 
-async fn create(admin: &Admin, request: NewRole, caller: &crate::caller::Caller) -> ApiResult<Role> {
+async fn create(author: &Author, admin: &Admin, request: NewRole, caller: &crate::caller::Caller) -> ApiResult<Role> {
     let database = admin.database()?;
     let NewRole { name, tenant, account, description, issuer, subjects, claims, grants, scope } = request;
     let issuer = configured_issuer(admin.oidc_issuers.get().map_or(&[], Vec::as_slice), issuer.as_deref())?;
     let role = RoleRecord { name, issuer, subjects, claims: claims.into_iter().collect() };
     let (grants, scope, description) = (keys::named_grants(grants)?, keys::stored_scope(scope), description.unwrap_or_default());
     let request = KeyRequest { tenant, account, grants, scope, description, ..KeyRequest::default() };
-    let created = database.directory.create_role(role, request, &caller.actor()).await?;
+    let created = database.directory.create_role(author, role, request, &caller.actor()).await?;
     let role = view(database, &mut Names::of_new(&created), created.key).await?;
     role.ok_or_else(|| ApiError::new(FailureCode::Internal, "the new key is not a role"))
 }

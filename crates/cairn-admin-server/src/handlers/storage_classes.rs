@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use cairn_admin_api::{self as api, ClassLayout, List, SetStorageClass, StorageClassChange, endpoints};
+use cairn_store::api::Author;
 use cairn_store::storage_classes::DISKS_NEEDED;
 use cairn_types::records::{Layout, StorageClass, StorageClassRecord};
 
@@ -16,7 +17,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(async |context, endpoints::GetStorageClasses()| list(&context.admin).await)
-        .on(async |context, endpoints::SetStorageClass(name, body)| set(&context.admin, &name, body).await)
+        .on(async |context, endpoints::SetStorageClass(name, body)| set(&context.author, &context.admin, &name, body).await)
 }
 
 async fn list(admin: &Admin) -> ApiResult<List<api::StorageClass>> {
@@ -50,7 +51,7 @@ async fn list(admin: &Admin) -> ApiResult<List<api::StorageClass>> {
     Ok(List { items: StorageClass::ALL.into_iter().enumerate().map(view).collect(), next: None })
 }
 
-async fn set(admin: &Admin, name: &str, request: SetStorageClass) -> ApiResult<StorageClassChange> {
+async fn set(author: &Author, admin: &Admin, name: &str, request: SetStorageClass) -> ApiResult<StorageClassChange> {
     let (class, store) = (StorageClass::parse_typed(name).map_err(ApiError::not_found)?, &admin.database()?.store);
     let is_coded = request.layout == ClassLayout::ErasureCoded;
     if request.accept_shared_disks && !is_coded {
@@ -71,7 +72,7 @@ async fn set(admin: &Admin, name: &str, request: SetStorageClass) -> ApiResult<S
     let layout = if is_coded { Layout::ErasureCoded } else { Layout::ThreeCopies };
     let record = StorageClassRecord { layout, accepts_shared_disks: request.accept_shared_disks };
     let changed = store.class_layouts().await?.get(class) != record;
-    store.set_class_layout(class, record).await?;
+    store.set_class_layout(author, class, record).await?;
     let zones_with_too_few_disks = small.into_iter().map(|(name, _)| name.to_string()).collect();
     Ok(StorageClassChange { name: class.name().to_owned(), changed, zones_with_too_few_disks })
 }

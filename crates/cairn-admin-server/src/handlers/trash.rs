@@ -1,7 +1,7 @@
 //! The trash: deleted buckets that can be restored with their contents.
 
 use cairn_store::administration::{AdministrationError, TrashedBucket as Found};
-use cairn_store::api::{LockRefusal, StoreError};
+use cairn_store::api::{Author, LockRefusal, StoreError};
 use cairn_store::directory::{DeletedBy, trash_id};
 use cairn_types::TenantId;
 
@@ -16,16 +16,19 @@ use cairn_admin_api::{BucketRemoval, Empty, FailureCode, List, TenantFilter, Tra
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(async |context, endpoints::TrashBucket(name, query, _)| {
-            put(context.database()?, &name, &query, &context.caller).await
+            put(&context.author, context.database()?, &name, &query, &context.caller).await
         })
         .on(async |context, endpoints::ListTrash(query)| list(context.database()?, query).await)
         .on(async |context, endpoints::RestoreBucket(id, query, body)| {
             let (database, name) = (context.database()?, body.name.as_deref().map(buckets::parse_new_name).transpose()?);
-            let restored = database.directory.restore_bucket(&id, query.tenant.as_deref(), name, &context.caller.actor()).await?;
+            let restored = database
+                .directory
+                .restore_bucket(&context.author, &id, query.tenant.as_deref(), name, &context.caller.actor())
+                .await?;
             buckets::get(database, Some(&tenant_name(database, restored.tenant).await?), restored.name.as_str()).await
         })
         .on(async |context, endpoints::PurgeTrashedBucket(id, _)| {
-            Ok(context.directory()?.purge_bucket(&id).await.map(|()| Empty {})?)
+            Ok(context.directory()?.purge_bucket(&context.author, &id).await.map(|()| Empty {})?)
         })
 }
 
@@ -39,7 +42,13 @@ async fn list(database: &Database, filter: TenantFilter) -> ApiResult<List<Trash
     Ok(List { items, next })
 }
 
-async fn put(database: &Database, name: &str, removal: &BucketRemoval, caller: &Caller) -> ApiResult<TrashedBucket> {
+async fn put(
+    author: &Author,
+    database: &Database,
+    name: &str,
+    removal: &BucketRemoval,
+    caller: &Caller,
+) -> ApiResult<TrashedBucket> {
     let by = if caller.is_confined() {
         DeletedBy::Tenant
     } else if removal.created.is_some() && !caller.is_in_console() {
@@ -48,7 +57,7 @@ async fn put(database: &Database, name: &str, removal: &BucketRemoval, caller: &
     } else {
         DeletedBy::StoreAdministrator
     };
-    match database.directory.trash_bucket(&find_for_removal(database, name, removal).await?, by).await {
+    match database.directory.trash_bucket(author, &find_for_removal(database, name, removal).await?, by).await {
         Err(AdministrationError::Store(StoreError::ObjectLock(refusal))) => {
             Err(ApiError::new(FailureCode::Retained, retained(name, refusal)))
         }

@@ -1,12 +1,16 @@
-//! Carries the S3 client whose request a task serves to the commit queue, and the fate of its commits back.
+//! The S3 request that a commit serves. The commit queue orders commits by it (M8), and the commit's events name it.
 //!
-//! Jobs and administrators have no client, so their commits never wait in that queue.
+//! Jobs and administrators have no submitter, so their commits never wait in that queue.
 
-use std::cell::Cell;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use cairn_types::TenantId;
-use futures::FutureExt as _;
+use cairn_types::records::Requester;
+
+/// `None` for the work of a job or an administrator.
+pub type SharedRequester = Option<Arc<Requester>>;
 
 /// On whose behalf a request runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,59 +23,50 @@ pub enum Party {
     Anonymous(TenantId),
 }
 
-/// One request, as the commit queue sees it.
-#[derive(Debug, Clone, Copy)]
+/// One request, and what became of its commits. [`crate::Commits`] submits them.
+#[derive(Debug)]
 pub struct Submitter {
     pub(crate) party: Party,
-    /// `None` if the queue must not reject the request.
-    pub(crate) wait_max: Option<Duration>,
+    pub(crate) requester: SharedRequester,
+    wait_max: Duration,
+    is_exempt: AtomicBool,
     /// The commits that have reached the backend, and are not known to have failed.
-    pub(crate) sent: u32,
-    pub(crate) was_rejected: bool,
-}
-
-tokio::task_local! {
-    static SUBMITTER: Cell<Submitter>;
+    pub(crate) sent: AtomicU32,
+    pub(crate) was_rejected: AtomicBool,
 }
 
 impl Submitter {
-    /// Runs a request whose first commit may be queued for `wait_max`.
-    pub fn run<F: Future>(wait_max: Duration, request: F) -> impl Future<Output = (F::Output, Self)> {
-        let submitter = Self { party: Party::Unverified, wait_max: Some(wait_max), sent: 0, was_rejected: false };
-        SUBMITTER.scope(Cell::new(submitter), request.map(|output| (output, SUBMITTER.with(Cell::get))))
+    /// A request whose first commit may be queued for `wait_max`.
+    #[must_use]
+    pub fn new(party: Party, wait_max: Duration, requester: SharedRequester) -> Self {
+        Self { party, requester, wait_max, is_exempt: false.into(), sent: 0.into(), was_rejected: false.into() }
     }
 
-    /// Sets the party of the running request.
-    pub fn join(party: Party) {
-        Self::update(|submitter| submitter.party = party);
+    /// The request as events name it.
+    #[must_use]
+    pub fn requester(&self) -> Option<&Requester> {
+        self.requester.as_deref()
     }
 
-    /// Lets the running request wait for its turn however long that takes, because a retry would cost too much.
-    pub fn exempt() {
-        Self::update(|submitter| submitter.wait_max = None);
+    /// Lets the request wait for its turn however long that takes, because a retry would cost too much.
+    pub fn exempt(&self) {
+        self.is_exempt.store(true, Ordering::Relaxed);
     }
 
     /// Whether the request may have changed the catalog.
     #[must_use]
     pub fn may_have_committed(&self) -> bool {
-        self.sent > 0
+        self.sent.load(Ordering::Relaxed) > 0
     }
 
     /// Whether the queue has rejected a commit of the request.
     #[must_use]
     pub fn was_rejected(&self) -> bool {
-        self.was_rejected
+        self.was_rejected.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn current() -> Option<Self> {
-        SUBMITTER.try_with(Cell::get).ok()
-    }
-
-    pub(crate) fn update(change: impl FnOnce(&mut Self)) {
-        let _ = SUBMITTER.try_with(|cell| {
-            let mut submitter = cell.get();
-            change(&mut submitter);
-            cell.set(submitter);
-        });
+    /// `None` if the queue must not reject the request. A request that has made one of its changes makes the others too.
+    pub(crate) fn wait_max(&self) -> Option<Duration> {
+        (!self.is_exempt.load(Ordering::Relaxed) && !self.may_have_committed()).then_some(self.wait_max)
     }
 }

@@ -20,7 +20,7 @@ struct World {
 /// What became of a request.
 struct Ended {
     result: CatalogResult<()>,
-    submitter: Submitter,
+    submitter: Arc<Submitter>,
     took: Duration,
 }
 
@@ -29,8 +29,8 @@ impl World {
         Arc::new(Self { queue: CommitQueue::new(running_max), started: AtomicUsize::new(0) })
     }
 
-    fn commit(&self, takes: Duration, result: CatalogResult<()>) -> CatalogFuture<'_, ()> {
-        self.queue.run(move || {
+    fn commit<'a>(&'a self, by: Option<&'a Submitter>, takes: Duration, result: CatalogResult<()>) -> CatalogFuture<'a, ()> {
+        self.queue.run(by, (), move || {
             self.started.fetch_add(1, Ordering::Relaxed);
             Box::pin(async move {
                 sleep(takes).await;
@@ -41,7 +41,7 @@ impl World {
 
     /// Starts requests of a tenant that make one commit each.
     fn requests(self: &Arc<Self>, tenant: u64, count: usize, takes: Duration) -> Vec<JoinHandle<Ended>> {
-        let start = |world: Arc<Self>| request(tenant, async move { world.commit(takes, Ok(())).await });
+        let start = |world: Arc<Self>| request(tenant, move |by| async move { world.commit(Some(&by), takes, Ok(())).await });
         std::iter::repeat_n(self.clone(), count).map(start).collect()
     }
 
@@ -52,14 +52,14 @@ impl World {
     }
 }
 
-fn request(tenant: u64, work: impl Future<Output = CatalogResult<()>> + Send + 'static) -> JoinHandle<Ended> {
+fn request<Work>(tenant: u64, work: impl FnOnce(Arc<Submitter>) -> Work + Send + 'static) -> JoinHandle<Ended>
+where
+    Work: Future<Output = CatalogResult<()>> + Send,
+{
     tokio::spawn(async move {
         let began = Instant::now();
-        let work = async {
-            Submitter::join(Party::Tenant(TenantId(tenant)));
-            work.await
-        };
-        let (result, submitter) = Submitter::run(WAIT_MAX, work).await;
+        let submitter = Arc::new(Submitter::new(Party::Tenant(TenantId(tenant)), WAIT_MAX, None));
+        let result = work(submitter.clone()).await;
         Ended { result, submitter, took: began.elapsed() }
     })
 }
@@ -93,7 +93,7 @@ async fn another_tenant_gets_the_spare_slot_and_the_next_and_a_job_needs_none() 
     sleep(FAST / 2).await;
     assert_eq!(world.load().waiting, BTreeMap::from([(TenantId(1), 196)]));
     let (polite, began) = (world.requests(2, 2, FAST), Instant::now());
-    world.commit(FAST, Ok(())).await.unwrap();
+    world.commit(None, FAST, Ok(())).await.unwrap();
     assert_eq!(began.elapsed(), FAST);
     let polite: Vec<_> = ended(polite).await.into_iter().map(|ended| (ended.result, ended.took)).collect();
     assert_eq!(polite, [(Ok(()), FAST), (Ok(()), FAST / 2 + FAST)]);
@@ -116,7 +116,7 @@ async fn an_outage_rejects_nothing() {
     all.extend(world.requests(1, 30, FAST));
     for _ in 0..10 {
         sleep(Duration::from_secs(1)).await;
-        assert!(world.commit(FAST, Err(CatalogError::Unavailable(String::new()))).await.is_err());
+        assert!(world.commit(None, FAST, Err(CatalogError::Unavailable(String::new()))).await.is_err());
     }
     assert!(ended(all).await.iter().all(|ended| ended.result.is_ok()));
 }
@@ -132,13 +132,13 @@ async fn a_request_that_may_have_committed_or_is_exempt_is_not_rejected() {
         let world = World::new(1);
         let two_commits = |world: Arc<World>| {
             let first = first.clone();
-            request(1, async move {
-                drop(world.commit(Duration::ZERO, first).await);
+            request(1, move |by| async move {
+                drop(world.commit(Some(&by), Duration::ZERO, first).await);
                 sleep(FAST).await;
                 if is_exempt {
-                    Submitter::exempt();
+                    by.exempt();
                 }
-                world.commit(FAST, Ok(())).await
+                world.commit(Some(&by), FAST, Ok(())).await
             })
         };
         let all = ended(std::iter::repeat_n(world, 50).map(two_commits).collect()).await;

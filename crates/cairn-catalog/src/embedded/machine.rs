@@ -181,7 +181,7 @@ impl LogMachine {
                     let incarnation = machine.log.incarnation(zone);
                     let retirement =
                         Command::RetireIncarnation(RetireIncarnation { zone, incarnation, spares_last_copies: false });
-                    match machine.send(retirement).await {
+                    match machine.send(retirement, None).await {
                         // The zone's supervisor has just started a newer incarnation, which the same batch recorded in the state.
                         Err(CatalogError::Refused(_)) if machine.log.incarnation(zone) > incarnation => {}
                         result => {
@@ -206,11 +206,11 @@ impl LogMachine {
         &self.has_free_space
     }
 
-    async fn send(&self, command: Command) -> CatalogResult<Outcome> {
+    async fn send(&self, command: Command, requester: SharedRequester) -> CatalogResult<Outcome> {
         if command.adds_data() && !self.has_free_space.load(Ordering::Relaxed) {
             return Err(CatalogError::OutOfSpace("the remaining space on the zones' disks is reserved for deletions".to_owned()));
         }
-        match tokio::time::timeout(self.wait_max, self.log.submit(LogRequest::Change(command, crate::requester()))).await {
+        match tokio::time::timeout(self.wait_max, self.log.submit(LogRequest::Change(command, requester))).await {
             Ok(Ok(result)) => result,
             Ok(Err(Unavailable::Refused(reason))) => Err(CatalogError::Unavailable(reason)),
             Ok(Err(Unavailable::Unknown(reason))) => Err(CatalogError::OutcomeUnknown(reason)),
@@ -345,13 +345,13 @@ impl Backend for LogMachine {
         &self.limits
     }
 
-    fn submit(&self, command: Command) -> CatalogFuture<'_, Outcome> {
+    fn submit(&self, command: Command, requester: SharedRequester) -> CatalogFuture<'_, Outcome> {
         Box::pin(async move {
             if matches!(command, Command::RetireIncarnation(_)) {
                 // The log's marks and the state must agree, and only the log changes both together.
                 return Err(CatalogError::Refused("only the log can retire a zone's incarnation".to_owned()));
             }
-            self.send(command).await
+            self.send(command, requester).await
         })
     }
 
@@ -368,7 +368,7 @@ impl Backend for LogMachine {
 
     fn settled(&self) -> CatalogFuture<'_, ()> {
         // Commands are evaluated in order, and each returns only when it and all earlier ones are durable.
-        Box::pin(async move { self.send(Command::HeartbeatSession(SessionId(0))).await.map(drop) })
+        Box::pin(async move { self.send(Command::HeartbeatSession(SessionId(0)), None).await.map(drop) })
     }
 
     fn query(&self, query: Query) -> CatalogFuture<'_, QueryResult> {

@@ -125,7 +125,8 @@ impl FastPath<'_> {
             let Some(call) = self.call(command) else { break };
             let mut connection = self.pool.take_for_commit(caller, until).await?;
             let (lane, number) = (connection.lane, connection.next_number());
-            let failure = match self.pool.under_lease(&connection, self.execute(&connection, command, call, number)).await {
+            let failure = match self.pool.under_lease(&connection, self.execute(&connection, command, caller, call, number)).await
+            {
                 Ok(Ok(row)) => {
                     if row.as_ref().is_some_and(|row| row.get::<_, i16>(0) == COMMITTED) {
                         self.pool.monitor().acknowledged(lane, number, CommitKind::of(command));
@@ -166,6 +167,7 @@ impl FastPath<'_> {
         &self,
         connection: &PooledConnection,
         command: &Command,
+        caller: &Caller,
         call: FunctionCall,
         number: i64,
     ) -> Result<Option<Row>, Failure> {
@@ -204,8 +206,8 @@ impl FastPath<'_> {
             let (event, etag) = version.map(|(event, etag)| (event as i32, etag)).unzip();
             all.extend(parameters![bucket_key, key.as_bytes().to_vec(), event, [encode(&key), encode(&etag)].concat()]);
             let mut rest = placeholders(all.len() - 3, all.len());
-            if let Some(requester) = crate::requester() {
-                all.extend(parameters![encode(&Some(Requester::clone(&requester)))]);
+            if let Some(requester) = &caller.requester {
+                all.extend(parameters![encode(&Some(Requester::clone(requester)))]);
                 rest = format!("{rest} || coalesce((SELECT ${}::bytea FROM meta WHERE {HAS_FORMAT_4}), '')", all.len());
             }
             text = format!("{text}, LATERAL log_change(r.status, r.sequence, r.wall_ms, r.kept, r.length, {rest})");

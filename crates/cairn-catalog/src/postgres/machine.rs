@@ -30,7 +30,7 @@ use crate::state::reader::{Overlay, Table, Write};
 use crate::state::{Command, Outcome, Query, QueryResult, sequence, tables};
 use crate::{
     Backend, CatalogError, CatalogFuture, CatalogLoad, CatalogResult, CloseSilentSessions, ConfirmedSettings, Fence, Generations,
-    Limits, SessionView,
+    Limits, SessionView, SharedRequester,
 };
 
 /// The maximum number of attempts of a command under contention.
@@ -226,16 +226,17 @@ impl Backend for PostgresMachine {
         self.inner.pool.monitor().confirmed_settings()
     }
 
-    fn submit(&self, command: Command) -> CatalogFuture<'_, Outcome> {
+    fn submit(&self, command: Command, requester: SharedRequester) -> CatalogFuture<'_, Outcome> {
         // Runs in its own task, so that a started transaction finishes even if the caller stops waiting. One that has not started
         // by then is dropped.
-        let (caller, response) = oneshot::channel();
+        let (sender, response) = oneshot::channel();
+        let caller = Caller { response: sender, requester };
         let (inner, running) = (self.inner.clone(), self.inner.running.clone());
-        cairn_jobs::spawn_bounded(crate::on_behalf_of(crate::requester(), async move {
+        cairn_jobs::spawn_bounded(async move {
             let result = inner.run(command, &caller).await;
             drop(running);
-            let _ = caller.send(result);
-        }));
+            let _ = caller.response.send(result);
+        });
         Box::pin(async {
             response.await.unwrap_or_else(|_| Err(CatalogError::OutcomeUnknown("the commit was aborted".to_owned())))
         })
@@ -341,7 +342,7 @@ impl Inner {
         let number = connection.next_number();
         // The result if the transaction commits. It is set as soon as a COMMIT may have been sent.
         let mut committing = None;
-        let transact = Box::pin(self.transact(&connection, command, locks, number, &mut committing));
+        let transact = Box::pin(self.transact(&connection, command, caller, locks, number, &mut committing));
         let transacted = self.pool.under_lease(&connection, transact).await;
         // The server may have been replaced, so neither its acknowledgement nor its reads can be trusted.
         let transacted = transacted.unwrap_or_else(|reason| {
@@ -378,6 +379,7 @@ impl Inner {
         &self,
         connection: &PooledConnection,
         command: &Command,
+        caller: &Caller,
         locks: &Locks,
         number: i64,
         committing: &mut Option<Outcome>,
@@ -399,7 +401,7 @@ impl Inner {
         }
         cache.store(tables::META, Bytes::from_static(tables::META_TIME), Some(tables::number_value(now.catalog.0)));
         for _ in 0..EVALUATIONS_MAX {
-            let sequenced = sequence(&cache, &Overlay::default(), &self.limits, now, command.clone(), crate::requester());
+            let sequenced = sequence(&cache, &Overlay::default(), &self.limits, now, command.clone(), caller.requester.clone());
             if cache.is_missing() {
                 fetch_missing(connection, &mut cache, Purpose::Write).await?;
                 continue;

@@ -49,7 +49,10 @@ pub(super) enum Access {
 }
 
 /// Receives a command's result, and is closed once the caller has stopped waiting.
-pub(super) type Caller = oneshot::Sender<CatalogResult<Outcome>>;
+pub(super) struct Caller {
+    pub response: oneshot::Sender<CatalogResult<Outcome>>,
+    pub requester: crate::SharedRequester,
+}
 
 /// What became of a commit whose response was lost.
 pub(super) enum Resolution {
@@ -216,7 +219,7 @@ impl Pool {
     /// and may already have sent a newer write, which a late attempt must not overwrite.
     pub(super) async fn take_for_commit(&self, caller: &Caller, until: Instant) -> CatalogResult<PooledConnection> {
         let connection = self.take(Access::Write, until).await?;
-        if caller.is_closed() {
+        if caller.response.is_closed() {
             self.release(connection);
             return Err(CatalogError::Unavailable("the caller has stopped waiting".to_owned()));
         }

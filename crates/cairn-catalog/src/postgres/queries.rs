@@ -17,7 +17,7 @@ use super::reads;
 use super::row_cache::RowCache;
 use super::rows::{BEGIN_SNAPSHOT, EVALUATIONS_MAX, Fetches, Purpose, fetch_missing, send};
 use crate::state::{Query, QueryResult, run_query};
-use crate::{CatalogError, CatalogResult, GetVersion, Limits, Submitter};
+use crate::{CatalogError, CatalogResult, GetVersion, Limits};
 
 /// The maximum number of attempts of a query whose connection fails.
 const ATTEMPTS_MAX: u32 = 16;
@@ -34,7 +34,9 @@ pub(super) struct Queries {
     pub lookups: Lookups,
     early_reads: EarlyReads,
     /// Keeps a flood of listings out of the pool's queue, where heartbeats and administrators wait. Lookups share connections.
-    client_permits: Arc<Semaphore>,
+    object_permits: Arc<Semaphore>,
+    /// The same for a flood of unknown keys or buckets. Administrators read these too, and must not wait behind listings.
+    directory_permits: Arc<Semaphore>,
 }
 
 pub(super) fn aborted<T>() -> CatalogResult<T> {
@@ -43,8 +45,45 @@ pub(super) fn aborted<T>() -> CatalogResult<T> {
 
 impl Queries {
     pub(super) fn new(pool: Arc<Pool>, limits: Limits) -> Arc<Self> {
-        let client_permits = Arc::new(Semaphore::new(pool.settings().client_connections_max()));
-        Arc::new(Self { pool, limits, lookups: Lookups::default(), early_reads: EarlyReads::default(), client_permits })
+        let count = pool.settings().client_connections_max();
+        let permits = || Arc::new(Semaphore::new(count));
+        Arc::new(Self {
+            pool,
+            limits,
+            lookups: Lookups::default(),
+            early_reads: EarlyReads::default(),
+            object_permits: permits(),
+            directory_permits: permits(),
+        })
+    }
+
+    /// The limit on a kind of query that S3 clients can cause at any rate. None of them waits for a primary, so no permit is held
+    /// while the standbys could serve another query.
+    fn permits_for(&self, query: &Query) -> Option<&Arc<Semaphore>> {
+        match query {
+            Query::GetVersion(_)
+            | Query::ListObjects(_)
+            | Query::ListVersions(_)
+            | Query::ScanVersions(_)
+            | Query::HistoryStart(_)
+            | Query::ManifestParts(_)
+            | Query::Upload(_)
+            | Query::UploadForCompletion(_)
+            | Query::ListParts(_)
+            | Query::ListUploads(_)
+            | Query::ImportedKeys(_)
+            | Query::ListImportedKeys(_) => Some(&self.object_permits),
+            Query::AccessKey(_)
+            | Query::ListAccessKeys(_)
+            | Query::Account(_)
+            | Query::Entities(_)
+            | Query::Tenant(_)
+            | Query::Bucket(_)
+            | Query::BucketByName(_)
+            | Query::ListBuckets(_)
+            | Query::StoreSetting(_) => Some(&self.directory_permits),
+            _ => None,
+        }
     }
 
     pub(super) async fn run(self: &Arc<Self>, query: Query) -> CatalogResult<QueryResult> {
@@ -67,9 +106,10 @@ impl Queries {
             statements = |queries, connection, query| Box::pin(queries.state_machine(connection, query));
         }
         let (queries, access) = (self.clone(), reads::access_for(&query));
-        // A query that waits for a primary must not keep out those that the standbys can serve.
-        let is_limited = access == Access::Read && Submitter::current().is_some();
-        let permit = if is_limited { self.client_permits.clone().acquire_owned().await.ok() } else { None };
+        let permit = match self.permits_for(&query) {
+            Some(permits) => Arc::clone(permits).acquire_owned().await.ok(),
+            None => None,
+        };
         let task = async move {
             let _permit = permit;
             queries.with_retries(access, &query, statements).await?

@@ -83,7 +83,7 @@ impl Twins {
         let (observer, other) = (&self.observer, &self.reference.schema);
         let tick = format!("UPDATE clock SET catalog_ms = catalog_ms + 1; UPDATE {other}.clock SET catalog_ms = catalog_ms + 1");
         observer.batch_execute(&tick).await.unwrap();
-        let result = self.fast.catalog.machine().submit(command.clone()).await;
+        let result = self.fast.catalog.machine().submit(command.clone(), None).await;
         // Gives the reference the same numbers. put_version skips the first of its block unless an inline body needs it.
         let align = format!(
             "SELECT is_accepted, setval('{other}.numbers', last_value + (is_accepted AND $1
@@ -92,7 +92,7 @@ impl Twins {
         );
         let is_version = matches!(command, Command::PutVersion(_) | Command::CopyVersion(_));
         let is_accepted = observer.query_one(&align, &[&is_version]).await.unwrap().get(0);
-        let expected = self.reference.catalog.machine().submit(command.clone()).await;
+        let expected = self.reference.catalog.machine().submit(command.clone(), None).await;
         assert_eq!(format!("{result:?}"), format!("{expected:?}"), "{command:?}");
         let compare = format!(
             "SELECT string_agg(coalesce('fast path: ' || a.row, 'state machine: ' || b.row), E'\n'),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cairn_catalog::postgres::{ConnectionString, PostgresSettings};
 use cairn_catalog::prelude::*;
-use cairn_catalog::{CatalogLoad, ListScope, ListVersions, Submitter, WriteCondition};
+use cairn_catalog::{CatalogLoad, Commits, ListScope, ListVersions, Party, Submitter, WriteCondition};
 use cairn_types::records::Versioning;
 use futures::future::{join, join_all};
 use tokio::net::UnixListener;
@@ -70,7 +70,11 @@ async fn blocked_commits_of_clients_leave_connections_for_reads_and_heartbeats()
     let (blocker, observer) = (server.connect().await, server.connect().await);
     blocker.batch_execute("BEGIN; LOCK reserve.current_versions IN EXCLUSIVE MODE").await.expect("a lock");
 
-    let flood = join_all((1..=40).map(|number| Submitter::run(lock_wait_max, async move { write(number).await })));
+    let as_client = async |number| {
+        let submitter = Submitter::new(Party::Unverified, lock_wait_max, None);
+        Commits::new(&*catalog, Some(&submitter)).put_version(put(bucket, session, "key", number, WriteCondition::None)).await
+    };
+    let flood = join_all((1..=40).map(as_client));
     let others = async {
         let blocked = "SELECT count(*) > 0 FROM pg_locks WHERE NOT granted AND relation = 'reserve.current_versions'::regclass";
         until_true(&observer, blocked).await;
@@ -78,7 +82,7 @@ async fn blocked_commits_of_clients_leave_connections_for_reads_and_heartbeats()
         assert_eq!(catalog.heartbeat_session(session).await, Ok(true));
         blocker.batch_execute("ROLLBACK").await.expect("no lock");
     };
-    assert!(join(flood, others).await.0.iter().all(|(written, _)| written.is_ok()));
+    assert!(join(flood, others).await.0.iter().all(Result::is_ok));
 }
 
 /// P2, P4: the responses are discarded, and each commit is resolved. New connections would keep a slow server slow.

@@ -14,6 +14,7 @@ use cairn_admin_api::Access;
 use cairn_admin_server::console::stored_access;
 use cairn_metrics::Counter;
 use cairn_s3::sts::{Claims, Issuer, IssuerConfig};
+use cairn_store::api::Author;
 use cairn_store::directory::SignOn;
 use cairn_types::AUDIT_LOG;
 use http::StatusCode;
@@ -147,7 +148,7 @@ impl SingleSignOn {
         let role = |(tenant, access): &(String, Access)| (tenant.clone(), stored_access(*access));
         let (roles, chosen) = (tenants.iter().map(role).collect::<Vec<_>>(), membership.as_ref().map(role));
         let sign_on = SignOn { id_in: &id_in, is_store_administrator, roles: &roles, membership: chosen.as_ref() };
-        let (id, removed) = visit.database()?.directory.record_sign_on(sign_on).await?;
+        let (id, removed) = visit.database()?.directory.record_sign_on(&Author::job("SignOn", "single sign-on"), sign_on).await?;
         if membership.is_none() && !is_store_administrator {
             let omits_groups = claims.omits_groups();
             tracing::warn!(target: AUDIT_LOG, from, name, subject, omits_groups, "console: sign-in refused: the roles file gives this person no role");

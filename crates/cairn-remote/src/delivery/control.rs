@@ -5,7 +5,7 @@ use std::time::Duration;
 use cairn_admin_api::{QueuePosition, Verification};
 use cairn_catalog::{ListSetAside, QueueUpdate, ScanVersions, SetAsideChange, UpdateQueue};
 use cairn_s3_wire::text::date;
-use cairn_store::api::{Bucket, BucketConfigChange, Page, StoreError};
+use cairn_store::api::{Author, Bucket, BucketConfigChange, Page, StoreError};
 use cairn_types::records::{
     Candidate, Purpose, QueueRecord, RemoteRecord, ReplicaRecord, ReplicationRecord, ReplicationStatus, VersionRow,
 };
@@ -162,12 +162,12 @@ impl Remotes {
     }
 
     /// Makes every version pending that is replicated to this remote (N8).
-    pub(crate) async fn restart_all(&self, remote: &str) -> RemoteResult<()> {
+    pub(crate) async fn restart_all(&self, author: &Author, remote: &str) -> RemoteResult<()> {
         for (queue, record) in
             self.queues_of(remote).await?.into_iter().filter(|(_, queue)| queue.purpose == Purpose::Replication)
         {
             let restarted = match self.stored_bucket(record.bucket).await? {
-                Some((bucket, false)) => self.restart(&bucket).await?,
+                Some((bucket, false)) => self.restart(author, &bucket).await?,
                 _ => false,
             };
             if !restarted {
@@ -178,10 +178,10 @@ impl Remotes {
     }
 
     /// Starts a new epoch of a bucket's replication, with a comparison (N8). Returns `false` if its rules have changed meanwhile.
-    pub(super) async fn restart(&self, bucket: &Bucket) -> RemoteResult<bool> {
+    pub(super) async fn restart(&self, author: &Author, bucket: &Bucket) -> RemoteResult<bool> {
         let Some(rules) = bucket.config.get::<ReplicationRecord>()? else { return Ok(false) };
         let change = BucketConfigChange::put(&ReplicationRecord { restarted: ReplicationRecord::RESTART, ..rules.clone() });
-        match self.objects.change_bucket_config(bucket.id, change.if_unchanged(&bucket.config)).await {
+        match self.objects.change_bucket_config(author, bucket.id, change.if_unchanged(&bucket.config)).await {
             Err(StoreError::PreconditionFailed | StoreError::NoSuchBucket) => Ok(false),
             changed => Ok(changed.map(|()| true)?),
         }
@@ -214,7 +214,7 @@ impl Remotes {
     }
 
     /// Replicates the versions that a bucket has received so far (N12).
-    pub async fn send_received(&self, bucket: &Bucket) -> RemoteResult<()> {
+    pub async fn send_received(&self, author: &Author, bucket: &Bucket) -> RemoteResult<()> {
         let config = self.objects.bucket_config(bucket.id).await?;
         let rules: &ReplicationRecord = config.get()?.ok_or_else(|| not_replicated(bucket))?;
         if !rules.enabled().any(|rule| rule.existing_objects == Some(true)) {
@@ -224,7 +224,7 @@ impl Remotes {
             )));
         }
         let rules = ReplicationRecord { received_through: ReplicationRecord::THROUGH_NOW, ..rules.clone() };
-        match self.objects.change_bucket_config(bucket.id, BucketConfigChange::put(&rules).if_unchanged(&config)).await {
+        match self.objects.change_bucket_config(author, bucket.id, BucketConfigChange::put(&rules).if_unchanged(&config)).await {
             Err(StoreError::PreconditionFailed) => {
                 Err(RemoteError::Conflict("the replication configuration has just changed; run the command again".to_owned()))
             }

@@ -5,7 +5,8 @@ use std::time::Duration;
 use cairn_admin_api as api;
 use cairn_catalog::state::derived_sequence;
 use cairn_store::api::{
-    Bucket, BucketConfigChange, BucketSetting, CreateBucket, ObjectOwnership, StoreError, StoreSettings as _, Tags, Versioning,
+    Author, Bucket, BucketConfigChange, BucketSetting, CreateBucket, ObjectOwnership, StoreError, StoreSettings as _, Tags,
+    Versioning,
 };
 use cairn_store::encryption::DefaultEncryption;
 use cairn_types::records::{ImportPhase, ImportProgress, ImportRecord};
@@ -103,21 +104,21 @@ impl Imports {
     }
 
     /// Starts an import, or changes the options of a running one and requests another pass.
-    pub async fn start_import(&self, to: &Destination, options: StartOptions) -> RemoteResult<api::Import> {
+    pub async fn start_import(&self, author: &Author, to: &Destination, options: StartOptions) -> RemoteResult<api::Import> {
         let id = match self.existing(to).await? {
             Some(id) => id,
-            None => self.create(to).await?,
+            None => self.create(author, to).await?,
         };
         let phase = self.stored(id).await?.ok_or_else(no_import)?.1.phase;
-        self.change_record(id, phase, |record| {
+        self.change_record(author, id, phase, |record| {
             record.bytes_per_second = options.bytes_per_second.or(record.bytes_per_second).filter(|rate| *rate > 0);
             record.ignores_etags |= options.ignores_etags;
         })
         .await?;
-        self.request_pass(id).await
+        self.request_pass(author, id).await
     }
 
-    async fn create(&self, to: &Destination) -> RemoteResult<BucketId> {
+    async fn create(&self, author: &Author, to: &Destination) -> RemoteResult<BucketId> {
         let (source, configuration) = self.read_configuration(to).await?;
         let sample: Vec<_> = source.page("", None, None, PAGE).await?.entries.into_iter().filter_map(Entry::into_key).collect();
         let record = ImportRecord {
@@ -142,7 +143,7 @@ impl Imports {
             lock: None,
         };
         loop {
-            let id = self.objects.create_bucket(request.clone()).await?.id;
+            let id = self.objects.create_bucket(author, request.clone()).await?.id;
             let collides = |(key, versions): &(ObjectKey, Vec<SourceVersion>)| {
                 versions.iter().any(|version| derived_sequence(id, key.as_bytes(), version.id).is_some())
             };
@@ -150,14 +151,14 @@ impl Imports {
             if !sample.iter().any(collides) {
                 return Ok(id);
             }
-            self.objects.delete_bucket(id).await?;
+            self.objects.delete_bucket(author, id).await?;
             self.objects.wait_for_cache_expiry().await;
         }
     }
 
     /// Applies what has changed in the source's configuration, and keeps an administrator's changes to the rest. Returns the
     /// source's time.
-    async fn refresh(&self, id: BucketId) -> RemoteResult<Option<WallTime>> {
+    async fn refresh(&self, author: &Author, id: BucketId) -> RemoteResult<Option<WallTime>> {
         let import = self.running(id).await?;
         import.check_identity(Duration::ZERO).await?;
         let (bucket, record): (&Bucket, _) = (&import.bucket, &import.record);
@@ -165,10 +166,10 @@ impl Imports {
         let to = Destination { remote: record.remote.clone(), name, tenant: bucket.tenant, owner: bucket.owner };
         let (_, mut source) = self.read_configuration(&to).await?;
         if source.versioning != Versioning::Unversioned && source.versioning != bucket.versioning {
-            self.objects.set_versioning(bucket.id, source.versioning).await?;
+            self.objects.set_versioning(author, bucket.id, source.versioning).await?;
         }
         if let Some(lock) = source.lock.filter(|lock| Some(*lock) != bucket.lock) {
-            self.objects.configure_bucket(bucket.id, BucketSetting::ObjectLock(lock)).await?;
+            self.objects.configure_bucket(author, bucket.id, BucketSetting::ObjectLock(lock)).await?;
         }
         source.notes.extend(removed_lifecycle(bucket, record, &source.settings));
         let is_first = record.documents.iter().all(|(name, _)| name == SOURCE);
@@ -176,10 +177,10 @@ impl Imports {
         for (setting, document) in source.settings.into_iter().zip(&documents) {
             let is_absent = matches!(&setting.change, BucketSetting::Config(change) if change.value.is_none());
             if !(record.documents.contains(document) || (is_absent && is_first)) {
-                self.objects.configure_bucket(bucket.id, setting.change).await?;
+                self.objects.configure_bucket(author, bucket.id, setting.change).await?;
             }
         }
-        self.change_record(bucket.id, ImportPhase::Copying, |record| {
+        self.change_record(author, bucket.id, ImportPhase::Copying, |record| {
             record.documents.retain(|(name, _)| name == SOURCE);
             record.documents.extend(documents.iter().cloned().chain([(TRANSLATED.to_owned(), [0; 16])]));
             (record.notes, record.reads_acls) = (source.notes.clone(), source.reads_acls);
@@ -189,9 +190,9 @@ impl Imports {
     }
 
     /// Requests a pass that starts after this call. After the switch, it is a comparison with the source.
-    pub async fn request_pass(&self, id: BucketId) -> RemoteResult<api::Import> {
+    pub async fn request_pass(&self, author: &Author, id: BucketId) -> RemoteResult<api::Import> {
         if self.stored(id).await?.ok_or_else(no_import)?.1.phase == ImportPhase::Copying {
-            self.refresh(id).await?;
+            self.refresh(author, id).await?;
         }
         self.wake(id).await
     }
@@ -204,7 +205,7 @@ impl Imports {
     }
 
     /// Hands the bucket to its clients. Nothing may write to the source any more.
-    pub async fn switch(&self, id: BucketId) -> RemoteResult<api::Import> {
+    pub async fn switch(&self, author: &Author, id: BucketId) -> RemoteResult<api::Import> {
         let (bucket, record) = self.stored(id).await?.ok_or_else(no_import)?;
         match record.phase {
             ImportPhase::Copying => {
@@ -213,7 +214,7 @@ impl Imports {
                     return Err(RemoteError::Conflict(why.clone()));
                 }
                 let now = self
-                    .refresh(id)
+                    .refresh(author, id)
                     .await
                     .map_err(advise_force)?
                     .unwrap_or(WallTime(self.remotes.environment.clock.wall().as_millis() as u64));
@@ -222,7 +223,7 @@ impl Imports {
                     self.objects.wait_for_cache_expiry().await;
                 }
                 let switch = |record: &mut ImportRecord| (record.phase, record.switched) = (ImportPhase::Switched, Some(now));
-                self.change_record(id, ImportPhase::Copying, switch).await?;
+                self.change_record(author, id, ImportPhase::Copying, switch).await?;
                 self.wake(id).await
             }
             ImportPhase::Switched | ImportPhase::Complete => self.status(id).await,
@@ -230,8 +231,8 @@ impl Imports {
         }
     }
 
-    pub(crate) async fn advance(&self, id: BucketId, from: ImportPhase, to: ImportPhase) -> RemoteResult<()> {
-        self.change_record(id, from, |record| record.phase = to).await?;
+    pub(crate) async fn advance(&self, author: &Author, id: BucketId, from: ImportPhase, to: ImportPhase) -> RemoteResult<()> {
+        self.change_record(author, id, from, |record| record.phase = to).await?;
         // The request ends the job's backoff. The job may already have deleted the progress.
         let _ = self.wake(id).await;
         Ok(())
@@ -240,6 +241,7 @@ impl Imports {
     /// Changes an import's record while it is in this phase.
     pub(crate) async fn change_record(
         &self,
+        author: &Author,
         id: BucketId,
         phase: ImportPhase,
         change: impl Fn(&mut ImportRecord),
@@ -254,7 +256,11 @@ impl Imports {
             if record == before {
                 return Ok(());
             }
-            match self.objects.change_bucket_config(id, BucketConfigChange::put(&record).if_unchanged(&bucket.config)).await {
+            match self
+                .objects
+                .change_bucket_config(author, id, BucketConfigChange::put(&record).if_unchanged(&bucket.config))
+                .await
+            {
                 Err(StoreError::PreconditionFailed) => {}
                 changed => return Ok(changed?),
             }

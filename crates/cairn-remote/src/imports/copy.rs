@@ -9,7 +9,7 @@ use cairn_s3::checksum::multipart::{combine_checksums, combine_etags};
 use cairn_s3::operation::foreign;
 use cairn_store::StagedBody;
 use cairn_store::api::{
-    BodyFailed, CreateUpload, Digests, ListEntry, ListScope, ListUploads, ObjectBody, ObjectStore as _, UploadAttributes,
+    Author, BodyFailed, CreateUpload, Digests, ListEntry, ListScope, ListUploads, ObjectBody, ObjectStore as _, UploadAttributes,
     UploadName, UploadPart, UploadPosition,
 };
 use cairn_store::encryption::{DataKey, WrappingKey, record_of};
@@ -184,10 +184,14 @@ impl Import {
         }
         let attributes = UploadAttributes { metadata, tags: Vec::new(), storage_class, checksum: None, lock: None };
         let request = CreateUpload { bucket: self.bucket.id, key: key.clone(), initiator: IMPORTER, attributes };
-        let upload = UploadName { bucket: self.bucket.id, key: key.clone(), upload_id: self.store.create_upload(request).await? };
+        let upload = UploadName {
+            bucket: self.bucket.id,
+            key: key.clone(),
+            upload_id: self.store.create_upload(Author::IMPORT, request).await?,
+        };
         let copied = self.fill(&upload, id, described, first).await;
         if !matches!(copied, Ok(Some(_))) {
-            let _ = self.store.abort_upload(upload).await;
+            let _ = self.store.abort_upload(Author::IMPORT, upload).await;
         }
         copied
     }
@@ -215,8 +219,10 @@ impl Import {
             let mut body = self.body(response, range.end.saturating_sub(range.start), described);
             let request = UploadPart { upload: upload.clone(), part_number };
             let stored = match data_key().await? {
-                Some(key) => self.store.upload_part(request, &mut key.encrypt_part(&mut *body, part_number)?).await,
-                None => self.store.upload_part(request, &mut *body).await,
+                Some(key) => {
+                    self.store.upload_part(Author::IMPORT, request, &mut key.encrypt_part(&mut *body, part_number)?).await
+                }
+                None => self.store.upload_part(Author::IMPORT, request, &mut *body).await,
             };
             body.conclude(stored).map(|(stored, computed)| (range, stored, computed))
         });
@@ -255,12 +261,15 @@ impl Import {
         Copied { attributes, data, .. }: Copied,
     ) -> RemoteResult<Option<ImportedKeyRecord>> {
         match data {
-            Data::Whole(staged) => Ok(self.store.import_body(change, (id, last_modified, attributes), staged).await?),
+            Data::Whole(staged) => {
+                Ok(self.store.import_body(Author::IMPORT, change, (id, last_modified, attributes), staged).await?)
+            }
             Data::Parts(upload, parts) => {
                 let object = Some((ImportedContent::Parts(upload.upload_id, parts), attributes));
-                let committed = self.store.import_key(change, Some(ImportedVersion { id, last_modified, object })).await;
+                let committed =
+                    self.store.import_key(Author::IMPORT, change, Some(ImportedVersion { id, last_modified, object })).await;
                 if committed.is_err() {
-                    let _ = self.store.abort_upload(upload).await;
+                    let _ = self.store.abort_upload(Author::IMPORT, upload).await;
                 }
                 Ok(committed?)
             }
@@ -278,7 +287,7 @@ pub async fn abort_uploads(store: &cairn_store::Store, bucket: cairn_types::Buck
             let ListEntry::Item(upload) = entry else { continue };
             after = Some(UploadPosition::Upload(upload.name.key.clone(), upload.name.upload_id));
             if upload.initiator == IMPORTER {
-                match store.abort_upload(upload.name).await {
+                match store.abort_upload(Author::IMPORT, upload.name).await {
                     Ok(()) | Err(cairn_store::api::StoreError::NoSuchUpload) => {}
                     Err(error) => return Err(error.into()),
                 }

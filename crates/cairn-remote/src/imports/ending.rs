@@ -5,7 +5,7 @@ use std::time::Duration;
 use cairn_admin_api as api;
 use cairn_s3_wire::text::date;
 use cairn_store::administration::AdministrationError;
-use cairn_store::api::StoreError;
+use cairn_store::api::{Author, StoreError};
 use cairn_types::BucketId;
 use cairn_types::records::ImportPhase;
 
@@ -38,11 +38,11 @@ impl Imports {
     }
 
     /// Like [`Self::switch`]. If the source is lost, it hands over the copy as it is, and its notes say what that lacks.
-    pub async fn force_switch(&self, id: BucketId) -> RemoteResult<api::Import> {
+    pub async fn force_switch(&self, author: &Author, id: BucketId) -> RemoteResult<api::Import> {
         let (bucket, record) = self.stored(id).await?.ok_or_else(no_import)?;
         let needs_source = matches!(record.phase, ImportPhase::Copying | ImportPhase::Switched);
         let fault = if needs_source { self.source_fault(id).await? } else { None };
-        let Some(fault) = fault else { return self.switch(id).await };
+        let Some(fault) = fault else { return self.switch(author, id).await };
         let status = self.status(id).await?;
         let mut notes = vec![format!("The source is lost: {fault}")];
         notes.push(match self.note(id).await?.copied_at {
@@ -60,17 +60,24 @@ impl Imports {
         if bucket.lock.is_some() {
             notes.push("Versions that were copied before the switch have no retention and no legal hold".to_owned());
         }
-        self.advance(id, record.phase, ImportPhase::Closed).await?;
+        self.advance(author, id, record.phase, ImportPhase::Closed).await?;
         self.objects.wait_for_cache_expiry().await;
         Ok(api::Import { phase: api::ImportPhase::Closed, notes, error: None, blocked: false, ..status })
     }
 
     /// Ends an import. Before the switch that removes the bucket. After it, `force` gives up the keys that are not settled.
-    pub async fn cancel(&self, id: BucketId, api::CancelImport { force, purge }: api::CancelImport) -> RemoteResult<api::Import> {
+    pub async fn cancel(
+        &self,
+        author: &Author,
+        id: BucketId,
+        api::CancelImport { force, purge }: api::CancelImport,
+    ) -> RemoteResult<api::Import> {
         let (bucket, record) = self.stored(id).await?.ok_or_else(no_import)?;
         let status = self.status(id).await?;
         let (to, phase, trashed) = match record.phase {
-            ImportPhase::Copying if !purge && self.trash(id).await? => (ImportPhase::Closed, api::ImportPhase::Cancelled, true),
+            ImportPhase::Copying if !purge && self.trash(author, id).await? => {
+                (ImportPhase::Closed, api::ImportPhase::Cancelled, true)
+            }
             ImportPhase::Copying | ImportPhase::Cancelled => (ImportPhase::Cancelled, api::ImportPhase::Cancelled, false),
             _ if purge => {
                 let advice = "cancel without --purge, and use `cairn admin bucket delete`";
@@ -85,7 +92,7 @@ impl Imports {
             }
             _ => (ImportPhase::Closed, api::ImportPhase::Closed, false),
         };
-        self.advance(id, record.phase, to).await?;
+        self.advance(author, id, record.phase, to).await?;
         if trashed {
             self.objects.wait_for_cache_expiry().await;
         }
@@ -93,8 +100,8 @@ impl Imports {
     }
 
     /// Moves the copy to the trash. Returns `false` if the trash cannot take it, and the source still has the bucket.
-    async fn trash(&self, id: BucketId) -> RemoteResult<bool> {
-        match self.store(0)?.trash_bucket(id).await {
+    async fn trash(&self, author: &Author, id: BucketId) -> RemoteResult<bool> {
+        match self.store(0)?.trash_bucket(author, id).await {
             Ok(_) => Ok(true),
             Err(AdministrationError::Store(StoreError::BucketState(why))) => match self.source_fault(id).await? {
                 None => Ok(false),

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use cairn_admin_api as api;
 use cairn_s3_wire::text::date;
+use cairn_store::api::Author;
 use cairn_types::BucketId;
 use cairn_types::records::{ImportProgress, ImportRecord, ImportSurvey};
 use xxhash_rust::xxh3::xxh3_128;
@@ -109,11 +110,11 @@ impl Import {
 
 impl Imports {
     /// Takes what the remote leads to now as the source.
-    pub(super) async fn adopt_source(&self, import: &Import) -> RemoteResult<()> {
+    pub(super) async fn adopt_source(&self, author: &Author, import: &Import) -> RemoteResult<()> {
         import.check_not_itself(Duration::ZERO).await?;
         import.source.page("", None, None, 1).await?;
         let identity = import.source.identity(Duration::ZERO).await?;
-        self.change_record(import.bucket.id, import.record.phase, |record| {
+        self.change_record(author, import.bucket.id, import.record.phase, |record| {
             record.documents.retain(|(name, _)| name != SOURCE);
             record.documents.push((SOURCE.to_owned(), identity));
         })
@@ -121,13 +122,13 @@ impl Imports {
     }
 
     /// Lets a stopped import continue with the source as it is now.
-    pub async fn confirm_source(&self, id: BucketId) -> RemoteResult<api::Import> {
+    pub async fn confirm_source(&self, author: &Author, id: BucketId) -> RemoteResult<api::Import> {
         let import = self.running(id).await?;
-        self.adopt_source(&import).await?;
+        self.adopt_source(author, &import).await?;
         let survey = import.survey(ImportSurvey::default()).await?;
         import.store.change_import(id, |progress| (progress.survey, progress.running) = (survey.clone(), None)).await?;
         // Gateways serve clients with the record in their cache.
         self.objects.wait_for_cache_expiry().await;
-        self.request_pass(id).await
+        self.request_pass(author, id).await
     }
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cairn_catalog::ListImportedKeys;
-use cairn_store::api::{DeleteTarget, ListEntry, ListScope, ListVersions, StoreError, WriteCondition};
+use cairn_store::api::{Author, DeleteTarget, ListEntry, ListScope, ListVersions, StoreError, WriteCondition};
 use cairn_store::jobs::{Context, Job, RateLimiter, Registration, Round};
 use cairn_types::records::{ImportCounts, ImportPass, ImportPhase, ImportProgress, ImportRecord, ImportSurvey};
 use cairn_types::{Backoff, BucketId, ObjectKey, TenantId};
@@ -208,7 +208,7 @@ impl Importer {
     ) -> RemoteResult<bool> {
         let id = import.bucket.id;
         if recorded_source(&import.record).is_none() {
-            return imports.adopt_source(&import).await.map(|()| true);
+            return imports.adopt_source(Author::IMPORT, &import).await.map(|()| true);
         }
         import.check_identity(Duration::ZERO).await?;
         if pass.position.is_none() {
@@ -262,7 +262,9 @@ impl Importer {
             // Until the next commit, the status must not take the previous pass for the answer.
             import.store.change_import(id, |progress| progress.finished.iter_mut().for_each(|last| last.request = 0)).await?;
             copy::abort_uploads(&import.store, id).await?;
-            imports.change_record(id, ImportPhase::Switched, |record| record.phase = ImportPhase::Complete).await?;
+            imports
+                .change_record(Author::IMPORT, id, ImportPhase::Switched, |record| record.phase = ImportPhase::Complete)
+                .await?;
         }
         let save = |progress: &mut ImportProgress| {
             (progress.error, progress.running) = (None, Some(pass.clone()));
@@ -377,14 +379,14 @@ async fn delete_copy(imports: &Imports, bucket: BucketId) -> RemoteResult<()> {
     let page = imports.objects.list_versions(ListVersions { scope, after: None }).await?;
     if page.entries.is_empty() {
         copy::abort_uploads(imports.store(bucket.database())?, bucket).await?;
-        return Ok(imports.objects.delete_bucket(bucket).await?);
+        return Ok(imports.objects.delete_bucket(Author::IMPORT, bucket).await?);
     }
     let targets = page.entries.into_iter().filter_map(|entry| {
         let ListEntry::Item(version) = entry else { return None };
         let version_id = Some(version.row.version_id());
         Some(DeleteTarget { key: version.key, version_id, condition: WriteCondition::None, bypasses_governance: false })
     });
-    let results = imports.objects.delete_objects(bucket, targets.collect()).await?;
+    let results = imports.objects.delete_objects(Author::IMPORT, bucket, targets.collect()).await?;
     Ok(stream::iter(results).try_for_each(|_| std::future::ready(Ok(()))).await?)
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cairn_catalog::{IMPORT_STEPS_MAX, ImportedVersion, KeyImport, VersionAttributes};
 use cairn_store::api::{
-    ListEntry, ListScope, ListVersions, ListedRow, ObjectStore as _, StoreError, VersionPosition, Versioning,
+    Author, ListEntry, ListScope, ListVersions, ListedRow, ObjectStore as _, StoreError, VersionPosition, Versioning,
 };
 use cairn_types::records::{ImportCounts, ImportPhase, ImportedKeyRecord};
 use cairn_types::{BucketId, ObjectKey, VersionId, WallTime};
@@ -77,7 +77,7 @@ impl Steps<'_> {
     /// Commits what has been collected, and then a delete marker in the place of this version.
     async fn commit(&mut self, marker: Option<&SourceVersion>) -> RemoteResult<()> {
         let marker = marker.map(|marker| ImportedVersion { id: marker.id, last_modified: marker.last_modified, object: None });
-        *self.stored = self.import.store.import_key(self.next(), marker).await?;
+        *self.stored = self.import.store.import_key(Author::IMPORT, self.next(), marker).await?;
         Ok(())
     }
 

@@ -28,7 +28,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cairn_store::Store;
-use cairn_store::api::{Bucket, ObjectStore, StoreResult};
+use cairn_store::api::{Author, Bucket, ObjectStore, StoreResult};
 use cairn_types::BucketId;
 use cairn_types::records::{ImportPhase, ImportRecord};
 use parking_lot::Mutex;
@@ -76,7 +76,7 @@ impl Imports {
 
     /// Removes a remote, and closes its complete imports. It fails while an import or a bucket needs the remote.
     /// Describes the events that the removal discards.
-    pub async fn remove_remote(&self, name: &str) -> RemoteResult<Vec<String>> {
+    pub async fn remove_remote(&self, author: &Author, name: &str) -> RemoteResult<Vec<String>> {
         self.remotes.stored(name).await?;
         self.remotes.check_unused(name).await?;
         let mut complete = Vec::new();
@@ -94,9 +94,9 @@ impl Imports {
             }
         }
         for id in complete {
-            self.advance(id, ImportPhase::Complete, ImportPhase::Closed).await?;
+            self.advance(author, id, ImportPhase::Complete, ImportPhase::Closed).await?;
         }
-        self.remotes.delete(name).await?;
+        self.remotes.delete(author, name).await?;
         self.remotes.abandon_queues(name).await
     }
 

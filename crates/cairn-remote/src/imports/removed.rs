@@ -7,8 +7,8 @@ use cairn_admin_api as api;
 use cairn_catalog::state::derived_sequence;
 use cairn_s3_wire::text::date;
 use cairn_store::api::{
-    Bucket, BucketConfigChange, CreateBucket, DeleteTarget, DeleteVersion, GetObject, ListedRow, ObjectHead, ObjectOwnership,
-    ObjectStore as _, StoreError, StoreResult, Tags, Versioning, WriteCondition,
+    Author, Bucket, BucketConfigChange, CreateBucket, DeleteTarget, DeleteVersion, GetObject, ListedRow, ObjectHead,
+    ObjectOwnership, ObjectStore as _, StoreError, StoreResult, Tags, Versioning, WriteCondition,
 };
 use cairn_store::restoring_copy;
 use cairn_store::sharding::ShardedStore;
@@ -83,10 +83,10 @@ impl Keeper<'_> {
             copy.metadata.user.retain(|(name, _)| name != ORIGIN);
             copy.metadata.user.push((ORIGIN.into(), origin));
             copy.metadata.user.sort();
-            store.copy_object(copy).await?.sequence
+            store.copy_object(Author::IMPORT, copy).await?.sequence
         } else {
             let target = DeleteTarget { key, version_id: None, condition, bypasses_governance: false };
-            let marker = store.delete_object(DeleteVersion { bucket: self.bucket, target }).await?.version_id;
+            let marker = store.delete_object(Author::IMPORT, DeleteVersion { bucket: self.bucket, target }).await?.version_id;
             marker.and_then(|id| derived_sequence(self.bucket, self.key.as_bytes(), id)).unwrap_or_default()
         };
         self.condition = WriteCondition::Newest(sequence);
@@ -140,7 +140,7 @@ impl Import {
         } else {
             // Only within one catalog database does a copy share the data, and need no encryption key (B6).
             let database = ShardedStore::new(self.remotes.databases.clone(), vec![self.bucket.id.database()]);
-            let created = database.create_bucket(self.creation_request(name.clone())).await;
+            let created = database.create_bucket(Author::IMPORT, self.creation_request(name.clone())).await;
             // The import of another key may have created it first.
             match (find(&self.remotes, &self.bucket).await?, created) {
                 (Some(found), _) => found,
@@ -154,7 +154,7 @@ impl Import {
             return Err(stopped("the tenant has another bucket of that name; delete it"));
         }
         if found.versioning != Versioning::Enabled {
-            self.objects.set_versioning(found.id, Versioning::Enabled).await?;
+            self.objects.set_versioning(Author::IMPORT, found.id, Versioning::Enabled).await?;
         }
         Ok(found.id)
     }

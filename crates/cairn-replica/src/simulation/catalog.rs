@@ -14,7 +14,7 @@ use cairn_catalog::state::{Command, Outcome, Query, QueryResult, Table};
 use cairn_catalog::{
     Backend, BackendCatalog, BucketPart, CatalogError, CatalogFuture, CatalogResult, CopyVersion, CreateAccount, CreateBucket,
     CreateTenant, DeleteTarget, DeleteVersion, Fence, FoundContent, GetVersion, ImportRows, ImportedRow, InMemoryCatalog, Limits,
-    NewBlob, NewContent, PutVersion, RetireIncarnation, SessionView, SourceVersion, WriteCondition, ZoneView,
+    NewBlob, NewContent, PutVersion, RetireIncarnation, SessionView, SharedRequester, SourceVersion, WriteCondition, ZoneView,
 };
 use cairn_testkit::catalog_conformance::attributes;
 use cairn_testkit::sim_environment::SimClock;
@@ -329,7 +329,7 @@ impl Backend for Connection {
         self.catalog.conditions.lock().is_shared
     }
 
-    fn submit(&self, command: Command) -> CatalogFuture<'_, Outcome> {
+    fn submit(&self, command: Command, requester: SharedRequester) -> CatalogFuture<'_, Outcome> {
         Box::pin(async move {
             let is_move = matches!(command, Command::MoveLocators(_));
             if is_move || matches!(command, Command::AddLocators(_)) {
@@ -339,7 +339,8 @@ impl Backend for Connection {
             if lost == Some(Lost::Request) {
                 return Err(Lost::Request.into());
             }
-            let response = self.link.through(self.catalog.round_trip(self.catalog.state.machine().submit(command))).await;
+            let response =
+                self.link.through(self.catalog.round_trip(self.catalog.state.machine().submit(command, requester))).await;
             lost.map_or(response, |lost| Err(lost.into()))
         })
     }

@@ -23,11 +23,11 @@ mod turnstile;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use cairn_store::api::Author;
 pub use cairn_store::api::Party;
-use cairn_store::api::Submitter;
 use cairn_store::requests::waits::{Wait, during};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -96,6 +96,8 @@ pub struct Admission {
 pub struct RequestPermit {
     admission: Arc<Admission>,
     claim: Mutex<Claim>,
+    /// Set by the first change, so that a read does not pay for it.
+    author: OnceLock<Author>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -366,7 +368,17 @@ impl Admission {
 
 impl RequestPermit {
     fn new(admission: &Arc<Admission>, requester: Requester, bytes: u64) -> Self {
-        Self { admission: admission.clone(), claim: Mutex::new(Claim { requester, bytes: Some(bytes) }) }
+        Self { admission: admission.clone(), claim: Mutex::new(Claim { requester, bytes: Some(bytes) }), author: OnceLock::new() }
+    }
+
+    /// `None` if the request has not tried to change anything.
+    pub(crate) fn author(&self) -> Option<&Author> {
+        self.author.get()
+    }
+
+    /// All changes of a request share one author, whose commits take turns with those of other parties.
+    pub(crate) fn author_or_init(&self, create: impl FnOnce(Party) -> Author) -> &Author {
+        self.author.get_or_init(|| create(self.claim.lock().requester.party))
     }
 
     /// Returns the request's source.
@@ -382,7 +394,6 @@ impl RequestPermit {
         if requester.party != Party::Unverified {
             return Ok(());
         }
-        Submitter::join(party);
         if !self.transfer(Requester { party, is_write, ..requester }) {
             Box::pin(self.queue_again(bytes.unwrap_or(0))).await?;
         }

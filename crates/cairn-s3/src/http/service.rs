@@ -268,8 +268,8 @@ impl Shared {
     ) -> (Option<RequestPermit>, S3Result<S3Response>) {
         match self.admit(parts, info.client.address, !inbound.is_at_end()).await {
             Ok(permit) => {
-                let outcome =
-                    self.with_commit_queue(parts, self.handle(parts, inbound, &permit, info, cors_bucket, request_id)).await;
+                let outcome = self.handle(parts, inbound, &permit, info, cors_bucket, request_id).await;
+                let outcome = outcome.map_err(|error| self.check_slow_down(&permit, error));
                 permit.wait_for_turn().await;
                 (Some(permit), self.charge_late(parts, info, outcome).await)
             }

@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use cairn_digest::DigestThreads;
 use cairn_disk::Clock;
-use cairn_store::api::{ObjectStore, Submitter};
+use cairn_store::api::{Author, ObjectStore};
 use cairn_store::metering::Metering;
 use cairn_types::TenantId;
-use futures::FutureExt as _;
 use http::request::Parts;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -63,22 +62,15 @@ impl Shared {
         permit.assign(party, !parts.method.is_safe()).await.map_err(|refused| self.slow_down(refused))
     }
 
-    /// Runs a request whose commits take turns with those of other parties. `SlowDown` means that nothing changed (M8).
-    pub(super) fn with_commit_queue<T>(
-        &self,
-        parts: &Parts,
-        request: impl Future<Output = S3Result<T>>,
-    ) -> impl Future<Output = S3Result<T>> {
-        Submitter::run(self.config.limits.request_wait_max, request).map(move |(outcome, submitter)| match outcome {
-            Err(error) if *error.code() != code::SLOW_DOWN => Err(error),
-            Err(error) if submitter.may_have_committed() && !parts.method.is_safe() => {
-                Err(S3Error::new(&code::SERVICE_UNAVAILABLE).detail(error.log_detail().unwrap_or_default().to_owned()))
-            }
-            Err(error) if submitter.was_rejected() => {
-                Err(self.slow_down(Refused).detail(error.log_detail().unwrap_or_default().to_owned()))
-            }
-            outcome => outcome,
-        })
+    /// Makes `SlowDown` mean that nothing changed (M8), and counts the requests that the commit queue has rejected.
+    pub(super) fn check_slow_down(&self, permit: &RequestPermit, error: S3Error) -> S3Error {
+        let submitter = permit.author().and_then(Author::submitter).filter(|_| *error.code() == code::SLOW_DOWN);
+        let replacement = match submitter {
+            Some(submitter) if submitter.may_have_committed() => S3Error::new(&code::SERVICE_UNAVAILABLE),
+            Some(submitter) if submitter.was_rejected() => self.slow_down(Refused),
+            _ => return error,
+        };
+        replacement.detail(error.log_detail().unwrap_or_default().to_owned())
     }
 
     /// Refuses a request that the tenant's suspension covers (M4).

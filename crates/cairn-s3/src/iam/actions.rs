@@ -1,5 +1,6 @@
 //! The actions on users, groups and managed policies. One handler serves an action for each kind that has it.
 
+use cairn_store::api::Author;
 use cairn_store::entities::{Edit, Entity, Refusal};
 use cairn_types::records::EntityKind::{self, Group, Policy, User};
 use cairn_types::records::{EntityId, EntityRecord, PolicyDocument};
@@ -25,12 +26,12 @@ fn position(entity: &Entity) -> String {
 }
 
 impl Call<'_> {
-    pub(super) async fn execute(&mut self, action: &str) -> S3Result<Content> {
+    pub(super) async fn execute(&mut self, author: &Author, action: &str) -> S3Result<Content> {
         let kind = [User, Group].into_iter().find(|kind| action.contains(xml::element(*kind))).unwrap_or(Policy);
         let parameters = &mut self.parameters;
         let edits = match action {
-            "CreateUser" | "CreateGroup" | "CreatePolicy" => return self.create(kind).await,
-            "DeleteUser" | "DeleteGroup" | "DeletePolicy" => return self.delete(kind).await,
+            "CreateUser" | "CreateGroup" | "CreatePolicy" => return self.create(author, kind).await,
+            "DeleteUser" | "DeleteGroup" | "DeletePolicy" => return self.delete(author, kind).await,
             "GetUser" if self.key.user.is_none() && parameters.finish().is_ok() => return Ok(Content::root_user(self.key)),
             "GetUser" => return self.named_user().await.map(Content::entity),
             "GetPolicy" => return self.subject(kind).await.map(Content::entity),
@@ -42,10 +43,10 @@ impl Call<'_> {
             "ListUserPolicies" | "ListGroupPolicies" | "ListPolicyVersions" => return self.list_documents(kind).await,
             "GetUserPolicy" | "GetGroupPolicy" | "GetPolicyVersion" => return self.get_document(kind).await,
             "ListUserTags" | "ListPolicyTags" => return self.list_tags(kind).await,
-            "CreateAccessKey" => return self.create_key().await,
+            "CreateAccessKey" => return self.create_key(author).await,
             "ListAccessKeys" => return self.list_keys().await,
-            "UpdateAccessKey" => return self.update_key().await,
-            "DeleteAccessKey" => return self.delete_key().await,
+            "UpdateAccessKey" => return self.update_key(author).await,
+            "DeleteAccessKey" => return self.delete_key(author).await,
             "GetAccessKeyLastUsed" => return self.last_use().await,
             "GetLoginProfile" | "DeleteLoginProfile" => {
                 return Err(Refusal::Missing.because("No user has a login profile.").into());
@@ -74,7 +75,7 @@ impl Call<'_> {
         };
         let name = if kind == Policy { self.policy().await?.record.name } else { self.parameters.name(kind)?.to_owned() };
         self.parameters.finish()?;
-        let added = self.entities.edit(kind, &name, &edits, self.now).await?.record.documents.pop();
+        let added = self.entities.edit(author, kind, &name, &edits, self.now).await?.record.documents.pop();
         Ok(match added.filter(|_| action == "CreatePolicyVersion") {
             Some(added) => Content::of(move |writer| xml::within(writer, "PolicyVersion", |writer| xml::version(writer, &added))),
             None => Content::empty(),
@@ -102,7 +103,7 @@ impl Call<'_> {
         self.parameters.finish().map(|()| found)
     }
 
-    async fn create(&mut self, kind: EntityKind) -> S3Result<Content> {
+    async fn create(&mut self, author: &Author, kind: EntityKind) -> S3Result<Content> {
         let mut record = EntityRecord::new(kind, self.parameters.name(kind)?, self.key.account, self.now);
         let mut edits = vec![Edit::Move(self.parameters.optional("Path")?.unwrap_or("/").into())];
         if kind != Group {
@@ -113,11 +114,11 @@ impl Call<'_> {
             edits.push(Edit::AddVersion(self.parameters.owned("PolicyDocument")?, true));
         }
         self.parameters.finish()?;
-        Ok(Content::entity(self.entities.create(record, &edits).await?))
+        Ok(Content::entity(self.entities.create(author, record, &edits).await?))
     }
 
     /// As on AWS, nothing is deleted or detached with the entity.
-    async fn delete(&mut self, kind: EntityKind) -> S3Result<Content> {
+    async fn delete(&mut self, author: &Author, kind: EntityKind) -> S3Result<Content> {
         let found = self.subject(kind).await?;
         let EntityRecord { name, links, documents, .. } = &found.record;
         let remaining = match kind {
@@ -128,7 +129,7 @@ impl Call<'_> {
         if let Some(remaining) = remaining {
             return Err(Refusal::InUse.because(format!("The {kind} {name} has {remaining} them first.")).into());
         }
-        self.entities.replace(&found, None).await?;
+        self.entities.replace(author, &found, None).await?;
         Ok(Content::empty())
     }
 

@@ -1,6 +1,7 @@
 //! The actions on a user's access keys. They never reach a key without a user.
 
 use cairn_store::administration::AccessKeyInfo;
+use cairn_store::api::Author;
 use cairn_store::entities::{Entity, missing_key};
 use cairn_types::WallTime;
 use cairn_types::records::EntityKind;
@@ -43,9 +44,9 @@ impl Call<'_> {
         if user.is_none() || user == key.details.origin.user() { Ok(key) } else { Err(missing_key(id).into()) }
     }
 
-    pub(super) async fn create_key(&mut self) -> S3Result<Content> {
+    pub(super) async fn create_key(&mut self, author: &Author) -> S3Result<Content> {
         let user = self.named_user().await?;
-        let (key, credentials) = self.entities.create_key(&user, format!("key {}", self.key.access_key_id)).await?;
+        let (key, credentials) = self.entities.create_key(author, &user, format!("key {}", self.key.access_key_id)).await?;
         let content = Content::of(move |writer| {
             xml::within(writer, "AccessKey", |writer| {
                 write_key(writer, &key);
@@ -62,17 +63,17 @@ impl Call<'_> {
         Ok(Items::page(keys, paging, |key| key.access_key_id.clone()).content("AccessKeyMetadata", write_key))
     }
 
-    pub(super) async fn update_key(&mut self) -> S3Result<Content> {
+    pub(super) async fn update_key(&mut self, author: &Author) -> S3Result<Content> {
         let status = self.parameters.choice("Status", &["Active", "Inactive"])?;
         let is_active = status.ok_or_else(|| invalid("The request must have the parameter Status."))? == "Active";
         let key = self.named_key().await?;
-        self.entities.set_key_state(&key, is_active, self.key.user.is_some()).await?;
+        self.entities.set_key_state(author, &key, is_active, self.key.user.is_some()).await?;
         Ok(Content::empty())
     }
 
-    pub(super) async fn delete_key(&mut self) -> S3Result<Content> {
+    pub(super) async fn delete_key(&mut self, author: &Author) -> S3Result<Content> {
         let key = self.named_key().await?;
-        self.entities.delete_key(&key).await?;
+        self.entities.delete_key(author, &key).await?;
         Ok(Content::empty())
     }
 

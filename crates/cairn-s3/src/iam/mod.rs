@@ -9,9 +9,8 @@ mod xml;
 
 use cairn_policy::{Decision, OwnKeyAction, Parameter, PlainContext, decide_own_keys};
 use cairn_store::administration::AdministrationError;
-use cairn_store::api::{AccessKey, GrantScope, ObjectStore};
+use cairn_store::api::{AccessKey, Author, GrantScope, ObjectStore, Submitter};
 use cairn_store::entities::{Entities, Refusal};
-use cairn_store::metering::within_limits;
 use cairn_types::{AUDIT_LOG, WallTime};
 
 use self::parameters::Parameters;
@@ -74,7 +73,11 @@ pub(crate) async fn run(incoming: &mut Incoming<'_>, key: &AccessKey, form: &Que
             Err(error) if *error.code() == code::THROTTLING && is_working(&*incoming.shared.store, key, revoked).await? => {}
             admitted => admitted?,
         }
-        within_limits(incoming.shared.metering.get().cloned(), call.execute(action)).await
+        let author = incoming.permit.author_or_init(|party| {
+            let submitter = Submitter::new(party, incoming.shared.config.limits.request_wait_max, None);
+            Author::client("IAM", incoming.info.key.clone(), submitter, incoming.shared.metering.get().cloned())
+        });
+        call.execute(author, action).await
     };
     let outcome = outcome.await;
     if is_change {

@@ -13,6 +13,6 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Respon
         return Err(crate::error::S3Error::header_not_implemented("x-amz-if-match-initiated-time", &feature::OTHER_CONDITIONS));
     }
     let upload = UploadName { bucket: bucket.id, key: call.key()?.clone(), upload_id: call.upload_id()? };
-    call.store().abort_upload(upload).await?;
+    call.store().abort_upload(call.author(), upload).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }

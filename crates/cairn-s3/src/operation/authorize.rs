@@ -305,7 +305,7 @@ impl S3Call<'_> {
                     change,
                     expected: None,
                 };
-                let changed = self.store().change_object(request).await;
+                let changed = self.store().change_object(self.author(), request).await;
                 if let Err(error) = &changed {
                     self.check_lookup(bucket, Err(error))?;
                 }
@@ -332,7 +332,7 @@ impl S3Call<'_> {
                 Some(ExpectedVersion { sequence: head.sequence, tags: head.tags, attributes: head.metadata.attributes });
             match self
                 .store()
-                .change_object(ChangeVersion { bucket: bucket.id, key: key.clone(), version_id, change, expected })
+                .change_object(self.author(), ChangeVersion { bucket: bucket.id, key: key.clone(), version_id, change, expected })
                 .await
             {
                 Err(error) if error == StoreError::SourceChanged || is_missing(&error) => {}

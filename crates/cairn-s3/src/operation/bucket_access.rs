@@ -3,7 +3,7 @@
 //! Only an [`OwnershipRecord`] enables ACLs. The setting in the bucket's own record is all that store format 1 has: it is stored
 //! and returned until the upgrade is finalized and the ownership is set again, and it has no effect.
 
-use cairn_store::api::{Bucket, BucketConfigChange, ObjectOwnership, ObjectStore, PublicAccessBlock, StoreError};
+use cairn_store::api::{Author, Bucket, BucketConfigChange, ObjectOwnership, ObjectStore, PublicAccessBlock, StoreError};
 use cairn_types::records::{AclRecord, Grantee, OwnershipRecord};
 use http::StatusCode;
 
@@ -39,12 +39,12 @@ pub(super) fn get_block(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Respon
 pub(super) async fn put_block(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let document = call.document(call.limits().xml_bytes_max).await?;
     let block = parse_public_access_block(&document)?;
-    call.store().set_public_access_block(bucket.id, Some(block)).await?;
+    call.store().set_public_access_block(call.author(), bucket.id, Some(block)).await?;
     Ok(response::empty(StatusCode::OK))
 }
 
 pub(super) async fn delete_block(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
-    call.store().set_public_access_block(bucket.id, None).await?;
+    call.store().set_public_access_block(call.author(), bucket.id, None).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
@@ -103,12 +103,12 @@ pub(super) async fn get_controls(call: &S3Call<'_>, bucket: &Bucket) -> S3Result
 
 pub(super) async fn put_controls(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let document = call.document(call.limits().xml_bytes_max).await?;
-    set_ownership(call.store(), bucket, parse_ownership_controls(&document)?).await?;
+    set_ownership(call.author(), call.store(), bucket, parse_ownership_controls(&document)?).await?;
     Ok(response::empty(StatusCode::OK))
 }
 
 pub(super) async fn delete_controls(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
-    delete_ownership(call.store(), bucket).await?;
+    delete_ownership(call.author(), call.store(), bucket).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
@@ -138,7 +138,12 @@ pub fn parse_ownership_controls(document: &[u8]) -> S3Result<ObjectOwnership> {
 }
 
 /// Sets a bucket's Object Ownership. As on AWS, ACLs cannot be disabled while the bucket's ACL grants access to others.
-pub async fn set_ownership(store: &dyn ObjectStore, bucket: &Bucket, ownership: ObjectOwnership) -> S3Result<()> {
+pub async fn set_ownership(
+    author: &Author,
+    store: &dyn ObjectStore,
+    bucket: &Bucket,
+    ownership: ObjectOwnership,
+) -> S3Result<()> {
     if ownership == ObjectOwnership::BucketOwnerEnforced {
         let config = store.bucket_config(bucket.id).await?;
         // An unreadable ACL is no obstacle, because disabling ACLs only removes access.
@@ -147,8 +152,8 @@ pub async fn set_ownership(store: &dyn ObjectStore, bucket: &Bucket, ownership: 
             return Err(S3Error::new(&code::INVALID_BUCKET_ACL_WITH_OBJECT_OWNERSHIP));
         }
     }
-    match store.change_bucket_config(bucket.id, BucketConfigChange::put(&OwnershipRecord { ownership })).await {
-        Err(StoreError::UpgradeRequired(_)) => Ok(store.set_object_ownership(bucket.id, ownership).await?),
+    match store.change_bucket_config(author, bucket.id, BucketConfigChange::put(&OwnershipRecord { ownership })).await {
+        Err(StoreError::UpgradeRequired(_)) => Ok(store.set_object_ownership(author, bucket.id, ownership).await?),
         outcome => Ok(outcome?),
     }
 }
@@ -156,15 +161,15 @@ pub async fn set_ownership(store: &dyn ObjectStore, bucket: &Bucket, ownership: 
 /// Deletes a bucket's ownership controls and its ACL, which disables ACLs.
 ///
 /// AWS enables ACLs instead. That would make old public object ACLs effective again when a tool removes its configuration.
-pub async fn delete_ownership(store: &dyn ObjectStore, bucket: &Bucket) -> S3Result<()> {
+pub async fn delete_ownership(author: &Author, store: &dyn ObjectStore, bucket: &Bucket) -> S3Result<()> {
     // In this order, the reported setting is the one in effect after each commit.
-    store.set_object_ownership(bucket.id, ObjectOwnership::Undefined).await?;
+    store.set_object_ownership(author, bucket.id, ObjectOwnership::Undefined).await?;
     let config = store.bucket_config(bucket.id).await?;
     if config.get::<AclRecord>() != Ok(None) {
-        store.change_bucket_config(bucket.id, BucketConfigChange::delete::<AclRecord>()).await?;
+        store.change_bucket_config(author, bucket.id, BucketConfigChange::delete::<AclRecord>()).await?;
     }
     if config.get::<OwnershipRecord>() != Ok(None) {
-        store.change_bucket_config(bucket.id, BucketConfigChange::delete::<OwnershipRecord>()).await?;
+        store.change_bucket_config(author, bucket.id, BucketConfigChange::delete::<OwnershipRecord>()).await?;
     }
     Ok(())
 }

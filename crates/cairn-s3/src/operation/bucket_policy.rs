@@ -47,7 +47,7 @@ pub(super) async fn put(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Re
         policy = call.store().credentials().entities(bucket.tenant).bind(policy, &replaced, keeps_binding).await?;
     }
     let warning = policy.source_ip_warning().filter(|_| call.shared.config.sees_only_proxies);
-    call.store().change_bucket_config(bucket.id, policy.bucket_change(text)).await?;
+    call.store().change_bucket_config(call.author(), bucket.id, policy.bucket_change(text)).await?;
     if let Some(warning) = warning {
         // The response has no place for it.
         tracing::warn!(bucket = bucket.name.as_str(), warning, "a new bucket policy may admit every client or none");
@@ -56,7 +56,7 @@ pub(super) async fn put(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Re
 }
 
 pub(super) async fn delete(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
-    call.store().change_bucket_config(bucket.id, BucketConfigChange::delete::<PolicyRecord>()).await?;
+    call.store().change_bucket_config(call.author(), bucket.id, BucketConfigChange::delete::<PolicyRecord>()).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 

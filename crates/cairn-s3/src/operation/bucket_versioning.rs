@@ -27,7 +27,7 @@ pub(super) fn get(bucket: &Bucket) -> S3Response {
 pub(super) async fn put(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let document = call.document(call.limits().xml_bytes_max).await?;
     let VersioningConfiguration { versioning, disables_mfa_delete } = parse_versioning(&document)?;
-    call.store().set_versioning(bucket.id, versioning).await?;
+    call.store().set_versioning(call.author(), bucket.id, versioning).await?;
     if disables_mfa_delete {
         unconfigured::record_disabled(call, bucket, &MfaDeleteRecord { is_enabled: false }).await?;
     }

@@ -71,7 +71,7 @@ pub(super) async fn run(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Re
             digests,
             condition: condition.clone(),
         };
-        match call.store().complete_upload(request).await {
+        match call.store().complete_upload(call.author(), request).await {
             Ok(written) => {
                 let written = Written { checksum, ..written };
                 let response = build_response(call, bucket, &written, &encryption);

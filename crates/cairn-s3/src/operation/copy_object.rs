@@ -128,7 +128,7 @@ async fn share(
         request.metadata.attributes.apply(AttributeChange::put(&record));
         request.checksum = checksum.map(|checksum| key.seal_checksum(checksum)).transpose()?;
     }
-    Ok(Written { checksum, ..call.store().copy_object(request).await? })
+    Ok(Written { checksum, ..call.store().copy_object(call.author(), request).await? })
 }
 
 /// Reads the source and writes it as a new body.
@@ -148,7 +148,7 @@ async fn rewrite(
     let is_retried = is_in_place && condition == WriteCondition::None;
     let condition = if is_in_place { condition.and(WriteCondition::Matches(vec![head.etag])) } else { condition };
     let request = PutObject { event: cairn_store::api::Event::Copy, bucket, key, metadata, tags, condition, lock, storage_class };
-    encryption.put_object(call.store(), request, &mut *body).await.map_err(|error| match body.cause(error) {
+    encryption.put_object(call.author(), call.store(), request, &mut *body).await.map_err(|error| match body.cause(error) {
         StoreError::PreconditionFailed | StoreError::NoSuchKey if is_retried => StoreError::SourceChanged,
         other => other,
     })

@@ -70,10 +70,10 @@ pub(super) async fn run(call: &mut S3Call<'_>, info: &mut RequestInfo) -> S3Resu
     }
     let object_ownership = ownership.unwrap_or_default();
     let request = CreateBucket { tenant: call.tenant(), name, owner, tags, config, object_ownership, lock };
-    let created = match call.store().create_bucket(request.clone()).await {
+    let created = match call.store().create_bucket(call.author(), request.clone()).await {
         // Until the upgrade is finalized, the ownership is stored as store format 1 has it, and ACLs stay disabled.
         Err(StoreError::UpgradeRequired(_)) if acl.is_none() => {
-            call.store().create_bucket(CreateBucket { config: Vec::new(), ..request }).await
+            call.store().create_bucket(call.author(), CreateBucket { config: Vec::new(), ..request }).await
         }
         outcome => outcome,
     };

@@ -42,8 +42,10 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Respon
     };
     let encryption = Encryption::of_write(call, bucket).await?;
     encryption.new_key(call.store(), &mut attributes.metadata).await?;
-    let upload_id =
-        call.store().create_upload(CreateUpload { bucket: bucket.id, key: key.clone(), initiator, attributes }).await?;
+    let upload_id = call
+        .store()
+        .create_upload(call.author(), CreateUpload { bucket: bucket.id, key: key.clone(), initiator, attributes })
+        .await?;
     let mut writer = XmlWriter::new(256 + key.as_bytes().len());
     writer.open_root("InitiateMultipartUploadResult");
     writer.text("Bucket", bucket.name.as_str());

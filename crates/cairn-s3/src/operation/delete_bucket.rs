@@ -8,7 +8,7 @@ use crate::error::{S3Error, S3Result, code};
 use crate::http::response::{self, S3Response};
 
 pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
-    let deleted = call.store().delete_bucket(bucket.id).await;
+    let deleted = call.store().delete_bucket(call.author(), bucket.id).await;
     if matches!(deleted, Ok(()) | Err(StoreError::NoSuchBucket)) {
         call.store().wait_for_cache_expiry().await;
     }

@@ -28,7 +28,8 @@ pub(super) async fn target(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<Delet
 pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, deletions: &mut Vec<Deletion>) -> S3Result<S3Response> {
     let target = target(call, bucket).await?;
     deletions.push(Deletion { key: target.key.to_string(), version_id: target.version_id, outcome: DeletionOutcome::Unknown });
-    let deleted = call.store().delete_object(DeleteVersion { bucket: bucket.id, target }).await.map_err(S3Error::from);
+    let deleted =
+        call.store().delete_object(call.author(), DeleteVersion { bucket: bucket.id, target }).await.map_err(S3Error::from);
     if let Some(deletion) = deletions.last_mut() {
         deletion.outcome = outcome_of(&deleted);
     }

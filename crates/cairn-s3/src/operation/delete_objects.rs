@@ -72,7 +72,7 @@ pub(super) async fn run(call: &mut S3Call<'_>, bucket: &Bucket, deletions: &mut 
         version_id: version_id.as_deref().and_then(VersionId::parse_any),
         outcome: refused.as_ref().map_or(DeletionOutcome::Unknown, |error| DeletionOutcome::Failed(error.code().name)),
     }));
-    let mut outcomes = call.store().delete_objects(bucket.id, allowed).await?.into_iter();
+    let mut outcomes = call.store().delete_objects(call.author(), bucket.id, allowed).await?.into_iter();
     let mut writer = XmlWriter::new(256 + names.len() * 96);
     writer.open_root("DeleteResult");
     for ((key, version_id, refused), deletion) in names.iter().zip(deletions) {

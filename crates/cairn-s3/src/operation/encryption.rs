@@ -5,8 +5,8 @@
 use std::borrow::Cow;
 
 use cairn_store::api::{
-    Bucket, FoundUpload, FoundUploadPart, ObjectBody, ObjectContent, ObjectHead, ObjectStore, PutObject, StoreError, StoreResult,
-    StoreSettings, UploadPart, Written,
+    Author, Bucket, FoundUpload, FoundUploadPart, ObjectBody, ObjectContent, ObjectHead, ObjectStore, PutObject, StoreError,
+    StoreResult, StoreSettings, UploadPart, Written,
 };
 use cairn_store::encryption::{
     CustomerKey, DataKey, DefaultEncryption, EncryptionMode, EncryptionRecord, KeyRefusal, NewKey, ObjectEncryptionRecord,
@@ -192,12 +192,15 @@ pub(super) async fn default_mode(store: &dyn ObjectStore, bucket: &Bucket) -> St
 
 /// Writes an object for which no client has chosen an encryption.
 pub(crate) async fn put_with_default_encryption(
+    author: &Author,
     store: &dyn ObjectStore,
     bucket: &Bucket,
     request: PutObject,
     body: &mut dyn ObjectBody,
 ) -> StoreResult<Written> {
-    Encryption { mode: default_mode(store, bucket).await?, ..Encryption::default() }.put_object(store, request, body).await
+    Encryption { mode: default_mode(store, bucket).await?, ..Encryption::default() }
+        .put_object(author, store, request, body)
+        .await
 }
 
 /// Resolves what a request or a bucket has chosen. Without a choice, the store's setting applies.
@@ -405,13 +408,16 @@ impl Encryption {
     /// Writes an object. The result has the checksum of the plaintext.
     pub(super) async fn put_object(
         &self,
+        author: &Author,
         store: &dyn ObjectStore,
         mut request: PutObject,
         body: &mut dyn ObjectBody,
     ) -> StoreResult<Written> {
-        let Some(key) = self.new_key(store, &mut request.metadata).await? else { return store.put_object(request, body).await };
+        let Some(key) = self.new_key(store, &mut request.metadata).await? else {
+            return store.put_object(author, request, body).await;
+        };
         let mut body = Box::new(key.encrypt(body)?);
-        let written = store.put_object(request, &mut *body).await?;
+        let written = store.put_object(author, request, &mut *body).await?;
         Ok(Written { checksum: body.checksum(), ..written })
     }
 
@@ -454,14 +460,15 @@ impl Encryption {
 
 /// Writes a part under its upload's key. The result has the checksum of the plaintext.
 pub(super) async fn put_part(
+    author: &Author,
     store: &dyn ObjectStore,
     key: Option<DataKey>,
     request: UploadPart,
     body: &mut dyn ObjectBody,
 ) -> StoreResult<FoundUploadPart> {
-    let Some(key) = key else { return store.upload_part(request, body).await };
+    let Some(key) = key else { return store.upload_part(author, request, body).await };
     let mut body = Box::new(key.encrypt_part(body, request.part_number)?);
-    let part = store.upload_part(request, &mut *body).await?;
+    let part = store.upload_part(author, request, &mut *body).await?;
     Ok(FoundUploadPart { checksum: body.checksum(), ..part })
 }
 

@@ -109,6 +109,7 @@ impl Shared {
             query: &query,
             authenticated: Authenticated { key: access_key, payload, chunk_signer: None },
             client,
+            request_id: None,
             authorization,
             bucket_name,
             key,

@@ -67,9 +67,8 @@ mod website;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use cairn_store::api::{AccessKey, Bucket, ObjectStore, StoreError, on_behalf_of};
-use cairn_store::history::{Author, REWIND, by_author};
-use cairn_store::metering::within_limits;
+use cairn_store::api::{AccessKey, Author, Bucket, ObjectStore, StoreError, Submitter};
+use cairn_store::history::REWIND;
 use cairn_types::records::Requester;
 use cairn_types::{ChecksumAlgorithm, ObjectKey, TenantId, UploadId, VersionId};
 use http::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
@@ -116,6 +115,7 @@ use crate::http::endpoint::Endpoint;
 use crate::http::headers::FindHeader as _;
 use crate::http::origin;
 use crate::http::query::Query;
+use crate::http::request_id::RequestId;
 use crate::http::response::S3Response;
 use crate::http::shared::Shared;
 use crate::http::target::Target;
@@ -153,6 +153,8 @@ struct S3Call<'a> {
     authenticated: Authenticated,
     /// The client's address and transport.
     client: Client,
+    /// `None` if the request is only explained.
+    request_id: Option<RequestId>,
     authorization: Authorization,
     /// The bucket name as the client sent it. Empty for `ListBuckets`.
     bucket_name: &'a str,
@@ -179,6 +181,7 @@ pub async fn run(incoming: Incoming<'_>) -> S3Result<S3Response> {
         query,
         authenticated,
         client: info.client,
+        request_id: info.request_id,
         authorization: Authorization::new(operation),
         bucket_name,
         key: target.key,
@@ -191,38 +194,36 @@ pub async fn run(incoming: Incoming<'_>) -> S3Result<S3Response> {
         ));
     }
     let change = audit_log::BucketChange::begin(&call, operation);
-    // A form's access key is not known yet, and `post_object` adds it.
-    let requester = info.request_id.filter(|_| !parts.method.is_safe()).map(|id| {
-        Arc::new(Requester {
-            request_id: id.as_str().to_owned(),
-            host_id: shared.request_ids.host_id().to_str().unwrap_or_default().to_owned(),
-            address: info.client.address.map(|address| address.to_string()),
-            access_key_id: call.access_key().map(|key| key.access_key_id.to_string()),
-        })
-    });
-    let metering = shared.metering.get().filter(|_| !parts.method.is_safe()).cloned();
-    let author = call.author(operation, info);
-    let work = on_behalf_of(requester, operation.dispatch(&mut call, info, cors_bucket));
-    let outcome = within_limits(metering, by_author(author, work)).await;
+    let outcome = operation.dispatch(&mut call, info, cors_bucket).await;
     if let Some(change) = change {
         change.finish(&outcome);
     }
     outcome
 }
 
-impl S3Call<'_> {
+impl<'a> S3Call<'a> {
     /// Returns the store. While the access decision is pending, a handler must use the functions of [`authorize`] instead.
     fn store(&self) -> &dyn ObjectStore {
         debug_assert!(!self.authorization.is_pending(), "the handler uses the store before the request is allowed");
         &*self.shared.store
     }
 
-    /// The client as the bucket history names it, if the request can delete keys or change a bucket.
-    fn author(&self, operation: Operation, info: &RequestInfo) -> Option<Author> {
-        let of_bucket = self.key.is_none() && !self.parts.method.is_safe() && operation != Operation::PostObject;
-        (of_bucket || operation == Operation::DeleteObject).then(|| {
-            let name = if self.parts.extensions.get::<Rewinding>().is_some() { REWIND } else { info.label().name() };
-            Author::client(name, self.access_key(), self.client.address, info.request_id.as_ref().map_or("", |id| id.as_str()))
+    /// The author of the request's changes. Call it only once the request is allowed, when its key and its party are known.
+    fn author(&self) -> &'a Author {
+        self.permit.author_or_init(|party| {
+            let is_rewind = self.parts.extensions.get::<Rewinding>().is_some();
+            let operation = if is_rewind { REWIND } else { OperationLabel::from(self.authorization.operation).name() };
+            let key = self.authenticated.key.clone();
+            let requester = self.request_id.map(|id| {
+                Arc::new(Requester {
+                    request_id: id.as_str().to_owned(),
+                    host_id: self.shared.request_ids.host_id().to_str().unwrap_or_default().to_owned(),
+                    address: self.client.address.map(|address| address.to_string()),
+                    access_key_id: key.as_ref().map(|key| key.access_key_id.to_string()),
+                })
+            });
+            let submitter = Submitter::new(party, self.limits().request_wait_max, requester);
+            Author::client(operation, key, submitter, self.shared.metering.get().cloned())
         })
     }
 

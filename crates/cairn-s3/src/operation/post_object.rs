@@ -7,8 +7,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-use cairn_store::api::{Bucket, PutObject, Written, on_behalf_of, requester};
-use cairn_types::records::Requester;
+use cairn_store::api::{Bucket, PutObject, Written};
 use cairn_types::{ChecksumAlgorithm, ObjectKey};
 use http::header::{CONTENT_TYPE, HeaderName, LOCATION};
 use http::{HeaderMap, HeaderValue, StatusCode};
@@ -193,6 +192,7 @@ async fn upload(
         query: call.query,
         authenticated: Authenticated { key: access_key, payload: PayloadMode::Unsigned, chunk_signer: None },
         client: call.client,
+        request_id: call.request_id,
         authorization,
         bucket_name: call.bucket_name,
         key: Some(key.clone()),
@@ -249,10 +249,9 @@ async fn upload(
     };
     let encryption = Encryption::of_write(&call, &bucket).await?;
     let location = location(&call, &key);
+    let author = call.author();
     let mut body = VerifiedBody::new(call.inbound, expectations).with_digest_threads(shared.digests.as_ref());
-    let access_key_id = info.key.as_ref().map(|key| key.access_key_id.to_string());
-    let signer = requester().map(|unsigned| Arc::new(Requester { access_key_id, ..Requester::clone(&unsigned) }));
-    let outcome = on_behalf_of(signer, encryption.put_object(&*shared.store, request, &mut body)).await;
+    let outcome = encryption.put_object(author, &*shared.store, request, &mut body).await;
     let written = outcome.map_err(|error| body_or_store_error(&mut body, error))?;
     let mut response = build_response(&form, &bucket, &key, &written, &location);
     encryption.set_headers(response.headers_mut());

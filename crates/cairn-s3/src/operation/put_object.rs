@@ -33,8 +33,9 @@ pub(super) async fn run(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Re
     let declared = DeclaredDigests::parse(call.headers)?;
     let encryption = Encryption::of_write(call, bucket).await?;
     let shared = call.shared;
+    let author = call.author();
     let mut body = call.object_body(declared, Some(DEFAULT_CHECKSUM))?;
-    let outcome = encryption.put_object(&*shared.store, request, &mut body).await;
+    let outcome = encryption.put_object(author, &*shared.store, request, &mut body).await;
     let written = outcome.map_err(|error| body_or_store_error(&mut body, error))?;
     let mut response = response::empty(StatusCode::OK);
     object_headers::set_written(response.headers_mut(), &written);

@@ -75,7 +75,7 @@ async fn change(call: &S3Call<'_>, bucket: &Bucket, added: &Tags, removed: &[&st
         tags.retain(|(key, _)| !removed.contains(&key.as_str()) && added.iter().all(|(new, _)| new != key));
         tags.extend_from_slice(added);
         let change = tagging::bucket_change(tagging::checked(tags, TagTarget::Bucket)?).if_unchanged(&config);
-        match call.store().change_bucket_config(bucket.id, change).await {
+        match call.store().change_bucket_config(call.author(), bucket.id, change).await {
             Ok(()) => return Ok(response::empty(StatusCode::NO_CONTENT)),
             Err(StoreError::PreconditionFailed) => {}
             Err(error) => return Err(error.into()),

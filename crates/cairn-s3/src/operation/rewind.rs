@@ -30,7 +30,7 @@ pub(super) async fn restore(call: &S3Call<'_>, bucket: &Bucket, condition: Write
         source.check_inherited_tags(call, bucket, &head)?;
     }
     acl::check_restored(call, bucket, &head.metadata).await?;
-    match call.store().copy_object(restoring_copy(bucket.id, key.clone(), head, condition)).await {
+    match call.store().copy_object(call.author(), restoring_copy(bucket.id, key.clone(), head, condition)).await {
         Err(StoreError::SourceChanged) => Err(StoreError::NoSuchVersion.into()),
         copied => Ok(copied.map(|_| response::empty(StatusCode::OK))?),
     }

@@ -39,11 +39,13 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, recorded: &mut Optio
             if !encryption.is_plaintext() || !head.encryption.is_plaintext() {
                 let mut body = source.body(call, &head, range, algorithm).await?;
                 let request = UploadPart { upload: upload_name.clone(), part_number };
-                return encryption::put_part(call.store(), key, request, &mut *body).await.map_err(|error| body.cause(error));
+                return encryption::put_part(call.author(), call.store(), key, request, &mut *body)
+                    .await
+                    .map_err(|error| body.cause(error));
             }
             let digests = digests(call, &source, &head, range.clone(), algorithm).await?;
             let request = CopyPart { upload: upload_name.clone(), part_number, source: source.version(&head), range, digests };
-            call.store().copy_part(request).await
+            call.store().copy_part(call.author(), request).await
         });
         match outcome.await {
             Ok(part) => return Ok(build_response(&head, &part, upload.attributes.checksum.is_some(), &encryption)),

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use cairn_disk::Environment;
 use cairn_jobs::{Context, Counter, Job, Registration, Round};
 use cairn_store::Store;
-use cairn_store::api::{Bucket, Event, ObjectStore, PutObject, StorageClass, StoreError, StoreResult, WriteCondition};
-use cairn_store::metering::{Metering, RequestKind, within_limits};
+use cairn_store::api::{Author, Bucket, Event, ObjectStore, PutObject, StorageClass, StoreError, StoreResult, WriteCondition};
+use cairn_store::metering::{Metering, RequestKind};
 use cairn_types::records::LogKeyFormat;
 use cairn_types::{BucketId, ChecksumAlgorithm, ObjectMetadata};
 use futures::StreamExt as _;
@@ -189,8 +189,8 @@ impl ServerLogs {
             idle_timeout: REFUSED_AGE_MAX,
         };
         let mut body = VerifiedBody::new(&mut inbound, expectations);
-        let put = put_with_default_encryption(&**objects, &target, request, &mut body);
-        match within_limits(Some(Arc::clone(metering)), put).await {
+        let author = Author::LOG_DELIVERY.within_limits(metering);
+        match put_with_default_encryption(&author, &**objects, &target, request, &mut body).await {
             // No client can guess the key, so an earlier attempt has written it.
             Ok(_) | Err(StoreError::PreconditionFailed) => metering.meter(&target).count_request(RequestKind::Write, length),
             Err(error) => return Err(error),

@@ -1,7 +1,7 @@
 //! Clients and requests for the tests of access control, and the tests that concern no single mechanism.
 
 use cairn_s3::Config;
-use cairn_store::api::{Access, Grant, GrantScope, ObjectOwnership, ObjectStore as _, PublicAccessBlock};
+use cairn_store::api::{Access, Author, Grant, GrantScope, ObjectOwnership, ObjectStore as _, PublicAccessBlock};
 use cairn_testkit::s3_client::{Checksum, S3Request, TestResponse};
 use cairn_testkit::test_store::{self, ACCOUNT};
 use cairn_types::records::KeyDetails;
@@ -72,7 +72,7 @@ impl Fixture {
     }
 
     pub(crate) async fn set_block(&self, block: PublicAccessBlock) {
-        self.store.set_public_access_block(self.bucket("bucket").await.id, Some(block)).await.unwrap();
+        self.store.set_public_access_block(Author::TEST, self.bucket("bucket").await.id, Some(block)).await.unwrap();
     }
 }
 

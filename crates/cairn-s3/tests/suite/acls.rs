@@ -1,7 +1,7 @@
 //! ACLs and Object Ownership.
 
 use cairn_s3::Config;
-use cairn_store::api::{ObjectOwnership, PublicAccessBlock, SettingCondition, StoreSettings as _};
+use cairn_store::api::{Author, ObjectOwnership, PublicAccessBlock, SettingCondition, StoreSettings as _};
 use cairn_testkit::s3_client::{S3Request, read_head};
 use cairn_types::TenantId;
 use cairn_types::records::PublicBlockRecord;
@@ -265,7 +265,7 @@ async fn block_of_the_tenant_or_the_service_applies_to_acls() {
         let fixture = with_acls().await;
         fixture.expect(&[(ROOT, put("k", "public-read"), 200), (ANONYMOUS, object("GET", "k"), 200)]).await;
         let record = PublicBlockRecord { block: PublicAccessBlock::ALL };
-        fixture.store.put_setting(&PublicBlockRecord::name(tenant), &record, SettingCondition::None).await.unwrap();
+        fixture.store.put_setting(Author::TEST, &PublicBlockRecord::name(tenant), &record, SettingCondition::None).await.unwrap();
         fixture
             .expect(&[
                 (ANONYMOUS, object("GET", "k"), 403),

@@ -9,7 +9,7 @@ use cairn_catalog::InMemoryCatalog;
 use cairn_disk::Environment;
 use cairn_s3::{Config, Handshake, HandshakeResult, Limits, Protocol, S3Service, Server};
 use cairn_store::Store;
-use cairn_store::api::{Bucket, Grant, ObjectStore as _};
+use cairn_store::api::{Author, Bucket, Grant, ObjectStore as _};
 use cairn_testkit::s3_client::{S3Client, S3Request, TestResponse, http2, path};
 use cairn_testkit::test_store::{self, ACCOUNT, SECRET, TestStore};
 use cairn_types::records::KeyDetails;
@@ -120,8 +120,8 @@ impl Fixture {
 
     /// Creates a second tenant with one account.
     pub async fn add_tenant(&self) -> (TenantId, AccountId) {
-        let tenant = self.store.create_tenant("other".parse().unwrap(), None).await.unwrap().id;
-        (tenant, self.store.create_account(tenant, "foreign").await.unwrap().id)
+        let tenant = self.store.create_tenant(Author::TEST, "other".parse().unwrap(), None).await.unwrap().id;
+        (tenant, self.store.create_account(Author::TEST, tenant, "foreign").await.unwrap().id)
     }
 
     /// Returns a client that signs with another access key.

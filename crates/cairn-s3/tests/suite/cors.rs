@@ -1,7 +1,7 @@
 //! CORS: storing rules, preflights and response headers.
 
 use crate::common::{Fixture, bucket, object, refused};
-use cairn_store::api::{BucketConfigChange, CorsRecord, ObjectStore as _};
+use cairn_store::api::{Author, BucketConfigChange, CorsRecord, ObjectStore as _};
 use cairn_testkit::s3_client::{S3Request, TestResponse};
 use cairn_testkit::test_store::FULL_ACCESS;
 
@@ -154,6 +154,6 @@ async fn presigned_preflight_uses_the_tenant_of_its_access_key() {
     assert_eq!(fixture.preflight(&presigned, &[origin, put]).await.status, 200);
     // In the anonymous tenant, the same name is a different bucket or none.
     assert_eq!(fixture.preflight("/theirs/k", &[origin, put]).await.status, 403);
-    fixture.store.change_bucket_config(made.id, BucketConfigChange::delete::<CorsRecord>()).await.unwrap();
+    fixture.store.change_bucket_config(Author::TEST, made.id, BucketConfigChange::delete::<CorsRecord>()).await.unwrap();
     assert_eq!(fixture.preflight(&presigned, &[origin, put]).await.status, 403);
 }

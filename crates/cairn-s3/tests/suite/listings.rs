@@ -1,7 +1,7 @@
 //! Buckets, listings, versions and multi-delete over HTTP.
 
 use crate::common::{Fixture, bucket, object, refused};
-use cairn_store::api::{Access, Grant, GrantScope};
+use cairn_store::api::{Access, Author, Grant, GrantScope};
 use cairn_testkit::s3_client::{Checksum, S3Request, TestResponse};
 
 fn prefixes(response: &TestResponse) -> Vec<String> {
@@ -100,7 +100,7 @@ async fn bucket_key_lists_and_accesses_only_its_bucket() {
         .header("x-amz-checksum-crc32", Checksum::Crc32.value(document.as_bytes()));
     assert_eq!(outcome("READER", delete).await, denied);
     assert_eq!(fixture.get("k").await.text(), "v");
-    fixture.store.revoke_access_key("READER").await.unwrap();
+    fixture.store.revoke_access_key(Author::TEST, "READER").await.unwrap();
     assert_eq!(outcome("READER", object("GET", "k")).await, refused(403, "InvalidAccessKeyId"));
     // A later bucket with the same name is a different bucket.
     for key in ["k", "copy"] {

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use cairn_s3::Config;
-use cairn_store::api::{Bucket, BucketConfigChange, ObjectStore as _, PublicAccessBlock, SettingCondition, StoreSettings as _};
+use cairn_store::api::{
+    Author, Bucket, BucketConfigChange, ObjectStore as _, PublicAccessBlock, SettingCondition, StoreSettings as _,
+};
 use cairn_testkit::s3_client::{S3Client, S3Request, TestResponse, path};
 use cairn_testkit::test_store::FULL_ACCESS;
 use cairn_types::TenantId;
@@ -30,7 +32,7 @@ impl Fixture {
 
     pub(crate) async fn publish(&self, bucket: &Bucket, prefix: &str) {
         let change = BucketConfigChange::put(&PublicPrefixesRecord { prefixes: vec![prefix.to_owned()] });
-        self.store.change_bucket_config(bucket.id, change).await.unwrap();
+        self.store.change_bucket_config(Author::TEST, bucket.id, change).await.unwrap();
     }
 
     /// Creates a bucket named `bucket` in another tenant, with the public object `img/a` and the private object `secret`.
@@ -147,7 +149,7 @@ async fn a_custom_domain_serves_its_bucket_and_shadows_no_domain_of_the_service(
     let (owner, theirs) = fixture.tenants_bucket().await;
     let record = DomainRecord { alias: theirs.alias(), is_website: false };
     for name in ["cdn.example", "s3.test", "bucket.s3.test"] {
-        fixture.store.put_setting(name, &record, SettingCondition::None).await.unwrap();
+        fixture.store.put_setting(Author::TEST, name, &record, SettingCondition::None).await.unwrap();
     }
     assert_eq!(fixture.visit("CDN.example:8080", &get("/img/a")).await.text(), "theirs");
     for (host, target) in
@@ -166,10 +168,10 @@ async fn a_block_covers_its_tenant_or_the_whole_service() {
     fixture.publish(&*fixture.bucket("bucket").await, "").await;
     for (level, expected) in [(Some(theirs.tenant), [200, 403]), (Some(TenantId::DEFAULT), [403, 200]), (None, [403, 403])] {
         let (name, record) = (PublicBlockRecord::name(level), PublicBlockRecord { block: PublicAccessBlock::ALL });
-        fixture.store.put_setting(&name, &record, SettingCondition::None).await.unwrap();
+        fixture.store.put_setting(Author::TEST, &name, &record, SettingCondition::None).await.unwrap();
         let status = async |name: &str| fixture.visit("s3.test", &get(path(name, "img/a"))).await.status;
         assert_eq!([status("bucket").await, status(&theirs.alias()).await], expected, "{level:?}");
-        fixture.store.delete_setting::<PublicBlockRecord>(&name, SettingCondition::None).await.unwrap();
+        fixture.store.delete_setting::<PublicBlockRecord>(Author::TEST, &name, SettingCondition::None).await.unwrap();
     }
 }
 

@@ -1,6 +1,6 @@
 //! The limit on the headers that are stored with a version or an upload.
 
-use cairn_store::api::{CopyObject, GetObject, ObjectStore as _, SourceVersion, StorageClass, WriteCondition};
+use cairn_store::api::{Author, CopyObject, GetObject, ObjectStore as _, SourceVersion, StorageClass, WriteCondition};
 use cairn_types::ObjectMetadata;
 
 use crate::access::copy;
@@ -49,7 +49,7 @@ async fn a_version_beyond_the_limit_is_read_and_copied() {
         lock: None,
         storage_class: StorageClass::default(),
     };
-    fixture.store.copy_object(old).await.unwrap();
+    fixture.store.copy_object(Author::TEST, old).await.unwrap();
     fixture.expect(&[(ROOT, copy("bucket/old", "new"), 200)]).await;
     assert_eq!(fixture.get("new").await.header("content-disposition"), Some(long.as_str()));
 }

@@ -1,6 +1,6 @@
 //! The website configuration and the website endpoint.
 
-use cairn_store::api::{SettingCondition, StoreSettings as _};
+use cairn_store::api::{Author, SettingCondition, StoreSettings as _};
 use cairn_testkit::s3_client::{S3Request, TestResponse};
 use cairn_types::records::DomainRecord;
 
@@ -76,7 +76,7 @@ async fn serves_index_documents_directories_and_error_pages() {
 
     let alias = fixture.bucket("bucket").await.alias();
     let domain = DomainRecord { alias: alias.clone(), is_website: true };
-    fixture.store.put_setting("www.example", &domain, SettingCondition::None).await.unwrap();
+    fixture.store.put_setting(Author::TEST, "www.example", &domain, SettingCondition::None).await.unwrap();
     for host in [format!("{alias}.web.test"), "www.example".to_owned()] {
         assert_eq!(fixture.visit(&host, &get("/")).await.text(), "this is index.html", "{host}");
     }

@@ -5,6 +5,7 @@ use cairn_types::TenantId;
 use cairn_types::records::{KindChange, OfStore, PublicBlockRecord, Registered};
 
 use super::{ObjectStore, PublicAccessBlock, StoreResult};
+use crate::api::Author;
 
 /// Typed methods for the store settings of any [`ObjectStore`].
 pub trait StoreSettings: ObjectStore {
@@ -14,22 +15,30 @@ pub trait StoreSettings: ObjectStore {
     }
 
     /// Sets a setting. After [`super::StoreError::PreconditionFailed`], the next read returns the current record.
-    fn put_setting<T: Registered<OfStore>>(
-        &self,
+    fn put_setting<'a, T: Registered<OfStore>>(
+        &'a self,
+        author: &'a Author,
         name: &str,
         record: &T,
         condition: SettingCondition,
     ) -> impl Future<Output = StoreResult<()>> + Send {
-        self.change_store_setting(ChangeStoreSetting { name: name.to_owned(), change: KindChange::put(record), condition })
+        self.change_store_setting(
+            author,
+            ChangeStoreSetting { name: name.to_owned(), change: KindChange::put(record), condition },
+        )
     }
 
     /// Deletes a setting. Without a condition, a missing one is not an error.
-    fn delete_setting<T: Registered<OfStore>>(
-        &self,
+    fn delete_setting<'a, T: Registered<OfStore>>(
+        &'a self,
+        author: &'a Author,
         name: &str,
         condition: SettingCondition,
     ) -> impl Future<Output = StoreResult<()>> + Send {
-        self.change_store_setting(ChangeStoreSetting { name: name.to_owned(), change: KindChange::delete::<T>(), condition })
+        self.change_store_setting(
+            author,
+            ChangeStoreSetting { name: name.to_owned(), change: KindChange::delete::<T>(), condition },
+        )
     }
 
     /// The Block Public Access flags that the service or the tenant sets for all of the tenant's buckets.

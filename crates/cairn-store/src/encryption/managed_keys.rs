@@ -17,7 +17,7 @@ use super::data_key::random;
 use super::key_cache::OpenKey;
 use super::{DataKey, EncryptionMode, KEY_LENGTH, KeyRefusal, KeyService, ObjectEncryptionRecord, WrappedKey};
 use crate::administration::{AdministrationError, AdministrationResult};
-use crate::api::{Page, SettingCondition, StoreError, StoreResult, StoreSettings};
+use crate::api::{Author, Page, SettingCondition, StoreError, StoreResult, StoreSettings};
 use crate::secrets::{KeyRing, SecretError};
 use crate::store::Store;
 
@@ -113,6 +113,7 @@ impl Store {
     /// Replaces a setting by compare-and-swap, and starts over if another gateway changed it meanwhile.
     pub(super) async fn update_setting<T: Registered<OfStore> + PartialEq + Clone>(
         &self,
+        author: &Author,
         name: &str,
         change: impl Fn(Option<T>) -> AdministrationResult<T>,
     ) -> AdministrationResult<T> {
@@ -124,7 +125,7 @@ impl Store {
                 return Ok(after);
             }
             let condition = before.map_or(SettingCondition::Absent, |before| SettingCondition::Equals(before.encode()));
-            match self.put_setting(name, &after, condition).await {
+            match self.put_setting(author, name, &after, condition).await {
                 Err(StoreError::PreconditionFailed) if retries.pause().await => {}
                 result => return Ok(result.map(|()| after)?),
             }
@@ -151,7 +152,7 @@ impl Store {
             return Ok(());
         }
         let record = KeyRecord { enabled: true, versions: vec![self.new_store_key_version().await?] };
-        match self.put_setting(STORE_KEY, &record, SettingCondition::Absent).await {
+        match self.put_setting(Author::SETUP, STORE_KEY, &record, SettingCondition::Absent).await {
             Ok(()) => tracing::warn!("created the store's encryption key; losing the master key now loses encrypted objects"),
             // Another gateway has created it.
             Err(StoreError::PreconditionFailed) => {}
@@ -198,14 +199,20 @@ impl Store {
     }
 
     /// Creates a named key. Errors: [`AdministrationError::Invalid`], [`AdministrationError::Exists`].
-    pub async fn create_named_key(&self, tenant: TenantId, name: &str, now: WallTime) -> AdministrationResult<NamedKey> {
+    pub async fn create_named_key(
+        &self,
+        author: &Author,
+        tenant: TenantId,
+        name: &str,
+        now: WallTime,
+    ) -> AdministrationResult<NamedKey> {
         if !is_key_name(name) {
             let rule = "a key's name must have 1 to 128 characters of A-Z, a-z, 0-9, '-', '_' and '.'";
             return Err(AdministrationError::Invalid(rule.to_owned()));
         }
         let (_guard, setting) = (self.changing_secrets.lock().await, setting_name(tenant, name));
         let record = KeyRecord { enabled: true, versions: vec![self.new_version(&setting, now).await?] };
-        match self.put_setting(&setting, &record, SettingCondition::Absent).await {
+        match self.put_setting(author, &setting, &record, SettingCondition::Absent).await {
             Err(StoreError::PreconditionFailed) => Err(AdministrationError::Exists("KMS key")),
             result => Ok(result.map(|()| NamedKey::new(name, &record))?),
         }
@@ -213,10 +220,16 @@ impl Store {
 
     /// Adds a version, which wraps the data keys of new objects. Errors: [`AdministrationError::NotFound`],
     /// [`AdministrationError::Invalid`] at [`KEY_VERSIONS_MAX`].
-    pub async fn rotate_named_key(&self, tenant: TenantId, name: &str, now: WallTime) -> AdministrationResult<NamedKey> {
+    pub async fn rotate_named_key(
+        &self,
+        author: &Author,
+        tenant: TenantId,
+        name: &str,
+        now: WallTime,
+    ) -> AdministrationResult<NamedKey> {
         let _guard = self.changing_secrets.lock().await;
         let version = self.new_version(&setting_name(tenant, name), now).await?;
-        self.change_named_key(tenant, name, |record| {
+        self.change_named_key(author, tenant, name, |record| {
             if record.versions.len() >= KEY_VERSIONS_MAX {
                 let full = format!("the key has {KEY_VERSIONS_MAX} versions, which is the limit; create another key");
                 return Err(AdministrationError::Invalid(full));
@@ -228,8 +241,14 @@ impl Store {
     }
 
     /// Enables or disables a named key on all gateways within a second (R3). Errors: [`AdministrationError::NotFound`].
-    pub async fn enable_named_key(&self, tenant: TenantId, name: &str, enabled: bool) -> AdministrationResult<NamedKey> {
-        self.change_named_key(tenant, name, |record| {
+    pub async fn enable_named_key(
+        &self,
+        author: &Author,
+        tenant: TenantId,
+        name: &str,
+        enabled: bool,
+    ) -> AdministrationResult<NamedKey> {
+        self.change_named_key(author, tenant, name, |record| {
             record.enabled = enabled;
             Ok(())
         })
@@ -238,6 +257,7 @@ impl Store {
 
     async fn change_named_key(
         &self,
+        author: &Author,
         tenant: TenantId,
         name: &str,
         change: impl Fn(&mut KeyRecord) -> AdministrationResult<()>,
@@ -249,7 +269,7 @@ impl Store {
             let mut record = found.ok_or(AdministrationError::NotFound("KMS key"))?;
             change(&mut record).map(|()| record)
         };
-        Ok(NamedKey::new(name, &self.update_setting(&setting_name(tenant, name), change).await?))
+        Ok(NamedKey::new(name, &self.update_setting(author, &setting_name(tenant, name), change).await?))
     }
 
     /// Lists a tenant's named keys by name.

@@ -11,7 +11,7 @@ use cairn_types::records::{AccessKeyRecord, KeyRecord, MasterKeyRecord, OfStore,
 
 use super::managed_keys::{KEY_VERSIONS_MAX, STORE_KEY, rewrap, unusable};
 use crate::administration::{AdministrationError, AdministrationResult};
-use crate::api::{Kind, SettingCondition, StoreError, StoreResult, StoreSettings};
+use crate::api::{Author, Kind, SettingCondition, StoreError, StoreResult, StoreSettings};
 use crate::migration::MigrationError;
 use crate::secrets::{KeyRing, MasterKey, MasterKeyId, SecretError, master_key_of};
 use crate::store::Store;
@@ -210,11 +210,11 @@ impl Store {
     }
 
     /// Makes a key of the ring current and rewraps every record under it. It can be repeated after an error or a crash.
-    pub async fn rotate_master_key(&self, to: MasterKeyId) -> AdministrationResult<()> {
+    pub async fn rotate_master_key(&self, author: &Author, to: MasterKeyId) -> AdministrationResult<()> {
         let guard = self.changing_secrets.lock().await;
         let from = self.sealing_ring().await?.current().id();
         let ring = self.settings.key_ring().with_current(to)?;
-        self.update_setting("", |found: Option<MasterKeyRecord>| {
+        self.update_setting(author, "", |found: Option<MasterKeyRecord>| {
             let mut record = found.unwrap_or(MasterKeyRecord { current: from.0, is_backed_up: false, retired: Vec::new() });
             if record.current != to.0 {
                 record.retired.push(record.current);
@@ -228,7 +228,7 @@ impl Store {
         loop {
             let page = self.list_settings::<KeyRecord>("", after, PAGE).await?;
             for (name, _) in &page.entries {
-                self.rewrap_key(name, &ring).await?;
+                self.rewrap_key(author, name, &ring).await?;
             }
             after = page.entries.last().filter(|_| page.is_truncated).map(|(name, _)| name.clone());
             if after.is_none() {
@@ -240,7 +240,7 @@ impl Store {
     }
 
     /// The store key also gets a version, so that new objects do not depend on anything that the retired key encrypted.
-    async fn rewrap_key(&self, name: &str, ring: &KeyRing) -> AdministrationResult<()> {
+    async fn rewrap_key(&self, author: &Author, name: &str, ring: &KeyRing) -> AdministrationResult<()> {
         let added = if name == STORE_KEY { Some(self.new_store_key_version().await?) } else { None };
         let change = |found: Option<KeyRecord>| {
             let before = found.ok_or(AdministrationError::NotFound("KMS key"))?;
@@ -250,25 +250,25 @@ impl Store {
             }
             Ok(after)
         };
-        self.update_setting(name, change).await.map(drop)
+        self.update_setting(author, name, change).await.map(drop)
     }
 
     /// Records that an administrator has backed up the current master key.
-    pub async fn confirm_master_key_backup(&self) -> AdministrationResult<()> {
+    pub async fn confirm_master_key_backup(&self, author: &Author) -> AdministrationResult<()> {
         let current = self.master_key_id().0;
         let change = |found: Option<MasterKeyRecord>| {
             let record = found.unwrap_or(MasterKeyRecord { current, is_backed_up: false, retired: Vec::new() });
             Ok(MasterKeyRecord { is_backed_up: true, ..record })
         };
-        self.update_setting("", change).await.map(drop)
+        self.update_setting(author, "", change).await.map(drop)
     }
 
     /// Sets whether writes that have no other encryption get SSE-S3.
-    pub async fn encrypt_new_objects(&self, encrypts_new_objects: bool) -> StoreResult<()> {
+    pub async fn encrypt_new_objects(&self, author: &Author, encrypts_new_objects: bool) -> StoreResult<()> {
         if encrypts_new_objects {
             self.ensure_store_key().await?;
         }
-        self.put_setting("", &StoreEncryptionRecord { encrypts_new_objects }, SettingCondition::None).await
+        self.put_setting(author, "", &StoreEncryptionRecord { encrypts_new_objects }, SettingCondition::None).await
     }
 }
 

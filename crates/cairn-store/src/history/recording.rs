@@ -1,101 +1,39 @@
 //! Collects the entries of the history where the store commits, whichever API or job asks (H2).
 //!
-//! The author belongs to the task. A recording begins before the commit and ends when it is dropped. A client that disconnects
-//! during its commit therefore still leaves an entry.
+//! A recording begins before the commit and ends when it is dropped. A client that disconnects during its commit therefore still
+//! leaves an entry.
 
-use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
 use cairn_types::records::{Caller, Effect, HistoryEntry};
 use cairn_types::{BucketId, BucketName, TenantId, WallTime};
-use parking_lot::Mutex;
 
 use super::History;
 use super::saving::Source;
-use crate::api::{AccessKey, Bucket, DeleteTarget, Deleted, StoreError, StoreResult};
+use crate::api::{Bucket, DeleteTarget, Deleted, StoreError, StoreResult};
+use crate::author::{ANONYMOUS, Author};
 use crate::requests::{Deletion, DeletionOutcome, Origin, RequestRecord};
 use crate::store::Store;
 
 /// The operation of a rewind, in the admin API and in the console.
 pub const REWIND: &str = "RewindBucket";
-/// The name of every store administrator. A tenant must not see the rest of such a caller.
-pub const STORE_ADMINISTRATOR: &str = "store administrator";
-const ANONYMOUS: &str = "anonymous";
-
-tokio::task_local! {
-    static AUTHOR: Option<Arc<Author>>;
-}
-
-/// Attributes the changes of `work` to an author. Without one, only its deletions are recorded.
-pub fn by_author<F: Future>(author: Option<Author>, work: F) -> impl Future<Output = F::Output> {
-    AUTHOR.scope(author.map(Arc::new), work)
-}
-
-fn task_author() -> Option<Arc<Author>> {
-    AUTHOR.try_with(Clone::clone).ok().flatten()
-}
-
-/// Who makes the changes of one operation.
-#[derive(Debug, Default)]
-pub struct Author {
-    operation: &'static str,
-    caller: Caller,
-    /// The tenant of the caller's access key.
-    tenant: Option<TenantId>,
-    request_id: String,
-    /// The bucket whose change was recorded last. An operation can need several commits, and gets one entry.
-    changed: Mutex<Option<BucketName>>,
-}
 
 impl Author {
-    /// The client of an S3 request.
-    #[must_use]
-    pub fn client(operation: &'static str, key: Option<&AccessKey>, address: Option<IpAddr>, request_id: &str) -> Self {
-        let name = key.map(|key| match (&key.role, &key.user) {
-            (Some(role), _) => format!("role {}", role.name),
-            (None, Some(user)) => format!("user {}", user.name),
-            (None, None) => format!("account {}", key.account_name),
-        });
-        let caller = Caller {
-            name: name.unwrap_or_else(|| ANONYMOUS.to_owned()),
-            access_key_id: key.map(|key| key.access_key_id.to_string()),
-            session: key.and_then(|key| Some(key.session.as_ref()?.name.clone())).filter(|name| !name.is_empty()),
-            address: address.map(|address| address.to_string()),
-        };
-        Self { operation, caller, tenant: key.map(|key| key.tenant), request_id: request_id.to_owned(), ..Self::default() }
-    }
-
-    /// A caller of the admin API, with their name in the audit log.
-    #[must_use]
-    pub fn administrator(operation: &'static str, is_confined: bool, name: String, address: Option<IpAddr>) -> Self {
-        let caller = Caller {
-            name: if is_confined { "tenant administrator" } else { STORE_ADMINISTRATOR }.to_owned(),
-            access_key_id: None,
-            session: Some(name),
-            address: address.map(|address| address.to_string()),
-        };
-        Self { operation, caller, ..Self::default() }
-    }
-
-    fn job(operation: &'static str, name: &str) -> Arc<Self> {
-        Arc::new(Self { operation, caller: Caller { name: name.to_owned(), ..Caller::default() }, ..Self::default() })
-    }
-
     fn source(&self, tenant: TenantId, bucket: &BucketName, is_settings: bool) -> Source {
-        let caller = match self.tenant {
+        let caller = match self.tenant() {
             // The key of another tenant is anonymous here (A2).
             Some(own) if own != tenant => {
-                Caller { name: ANONYMOUS.to_owned(), address: self.caller.address.clone(), ..Caller::default() }
+                Caller { name: ANONYMOUS.to_owned(), address: self.caller().address, ..Caller::default() }
             }
-            _ => self.caller.clone(),
+            _ => self.caller(),
         };
-        Source { tenant, bucket: bucket.clone(), operation: self.operation, caller, is_settings }
+        Source { tenant, bucket: bucket.clone(), operation: self.operation(), caller, is_settings }
     }
 
     /// The origin of deletions for which no S3 request has a record.
     fn origin(&self) -> Option<Origin> {
-        match self.operation {
-            REWIND if self.request_id.is_empty() => Some(Origin::Rewind),
+        match self.operation() {
+            REWIND if self.request_id().is_empty() => Some(Origin::Rewind),
             name => (name == Origin::Lifecycle.name()).then_some(Origin::Lifecycle),
         }
     }
@@ -109,14 +47,14 @@ impl Author {
             DeletionOutcome::Done(_) if deletion.version_id.is_some() => (Effect::MarkerRemoved, deletion.version_id),
             DeletionOutcome::Done(deleted) => (Effect::MarkerAdded, deleted.version_id),
         };
-        Some(HistoryEntry { time, request_id: self.request_id.clone(), key: deletion.key.clone(), version_id, effect })
+        Some(HistoryEntry { time, request_id: self.request_id().to_owned(), key: deletion.key.clone(), version_id, effect })
     }
 }
 
 /// The deletions of one commit. Their outcome is unknown until the commit returns.
 pub(crate) struct Recording {
     history: Arc<History>,
-    author: Arc<Author>,
+    author: Author,
     bucket: Arc<Bucket>,
     pub(crate) deletions: Vec<Deletion>,
 }
@@ -124,7 +62,7 @@ pub(crate) struct Recording {
 impl Recording {
     /// Begins to record a commit of lifecycle rules.
     pub(crate) fn of_lifecycle(history: Arc<History>, bucket: Arc<Bucket>, deletions: Vec<Deletion>) -> Self {
-        Self { history, author: Author::job(Origin::Lifecycle.name(), "lifecycle rule"), bucket, deletions }
+        Self { history, author: Author::LIFECYCLE.clone(), bucket, deletions }
     }
 
     /// Ends with the result of each deletion, or of the whole commit.
@@ -152,7 +90,7 @@ impl Drop for Recording {
         }
         history.add(author.source(bucket.tenant, &bucket.name, false), entries);
         if let Some(origin) = author.origin() {
-            let Caller { name, session, .. } = &author.caller;
+            let Caller { name, session, .. } = author.caller();
             let administrator = session.as_ref().map(|credential| format!("{name} ({credential})"));
             let record = RequestRecord::of_store(origin, time, Arc::clone(bucket), std::mem::take(deletions));
             history.core.config.views.publish(&Arc::new(RequestRecord { administrator, ..record }));
@@ -163,7 +101,7 @@ impl Drop for Recording {
 /// A running change of a bucket.
 struct BucketChange<'a> {
     history: Arc<History>,
-    author: Arc<Author>,
+    author: &'a Author,
     tenant: TenantId,
     name: &'a BucketName,
     /// `None` if nothing has changed.
@@ -174,9 +112,9 @@ impl Drop for BucketChange<'_> {
     fn drop(&mut self) {
         let Self { history, author, tenant, name, effect } = self;
         if let Some(effect) = *effect
-            && author.changed.lock().replace((*name).clone()).as_ref() != Some(*name)
+            && author.note_change(name)
         {
-            let request_id = author.request_id.clone();
+            let request_id = author.request_id().to_owned();
             let entry = HistoryEntry { time: history.now(), request_id, key: String::new(), version_id: None, effect };
             history.add(author.source(*tenant, name, true), vec![entry]);
         }
@@ -191,6 +129,7 @@ impl Store {
     /// Runs and records a commit that deletes these targets. `results` gives the result of each.
     pub(crate) async fn record_deletions<T>(
         &self,
+        author: &Author,
         (bucket, targets): (BucketId, &[DeleteTarget]),
         commit: impl Future<Output = StoreResult<T>>,
         results: fn(&T) -> Vec<StoreResult<Deleted>>,
@@ -204,7 +143,7 @@ impl Store {
             version_id: *version_id,
             outcome: DeletionOutcome::Unknown,
         };
-        let author = task_author().unwrap_or_else(|| Author::job("Import", "import"));
+        let author = author.clone();
         let recording = Recording { history, author, bucket, deletions: targets.iter().map(unknown).collect() };
         let outcome = commit.await;
         recording.end(outcome.as_ref().map(results).as_deref().map_err(|error| *error));
@@ -212,22 +151,28 @@ impl Store {
     }
 
     /// Runs and records a change of the bucket with this ID.
-    pub(crate) async fn record_change<T>(&self, id: BucketId, change: impl Future<Output = StoreResult<T>>) -> StoreResult<T> {
-        if self.history().is_none() || task_author().is_none() {
+    pub(crate) async fn record_change<T>(
+        &self,
+        author: &Author,
+        id: BucketId,
+        change: impl Future<Output = StoreResult<T>>,
+    ) -> StoreResult<T> {
+        if self.history().is_none() || !author.records_settings() {
             return change.await;
         }
         let Some(bucket) = self.settings.bucket_by_id(&self.core, id).await? else { return change.await };
-        self.record_named((bucket.tenant, &bucket.name), change, StoreError::is_outcome_unknown).await
+        self.record_named(author, (bucket.tenant, &bucket.name), change, StoreError::is_outcome_unknown).await
     }
 
     /// Runs and records a change of the bucket with this name. `is_unknown` says whether it may have happened despite an error.
     pub(crate) async fn record_named<T, E>(
         &self,
+        author: &Author,
         (tenant, name): (TenantId, &BucketName),
         change: impl Future<Output = Result<T, E>>,
         is_unknown: fn(&E) -> bool,
     ) -> Result<T, E> {
-        let (Some(history), Some(author)) = (self.history(), task_author()) else { return change.await };
+        let Some(history) = self.history().filter(|_| author.records_settings()) else { return change.await };
         let _running = Arc::clone(&history.changes).read_owned().await;
         let mut recording = BucketChange { history, author, tenant, name, effect: Some(Effect::Unknown) };
         let outcome = change.await;

@@ -22,7 +22,7 @@ pub use cairn_catalog::KeysOf;
 
 use super::local_changes::Subject;
 pub use super::temporary::{ROLE_ID_PREFIX, role_id};
-use crate::api::{Bucket, SecretAccessKey, StoreError, StoreResult};
+use crate::api::{Author, Bucket, SecretAccessKey, StoreError, StoreResult};
 use crate::error::store_error;
 use crate::secrets::{KeyRing, MasterKeyId, SecretError};
 use crate::store::{InvalidateOnDrop, Store};
@@ -303,45 +303,57 @@ fn own_account_id(tenant: &Tenant, name: &str) -> AccountId {
 impl Store {
     async fn administer<'a, T>(
         &'a self,
-        change: impl FnMut(&'a dyn catalog::Catalog) -> catalog::CatalogFuture<'a, T>,
+        author: &'a Author,
+        mut change: impl FnMut(catalog::Commits<'a>) -> catalog::CatalogFuture<'a, T>,
     ) -> AdministrationResult<T> {
         let _invalidate = InvalidateOnDrop(&self.settings);
-        Ok(self.core.with_retries(change).await?)
+        Ok(self.core.with_retries(|catalog| change(author.commits(catalog))).await?)
     }
 
     async fn change_key<'a, T>(
         &'a self,
+        author: &'a Author,
         id: &str,
-        change: impl FnMut(&'a dyn catalog::Catalog) -> catalog::CatalogFuture<'a, T>,
+        mut change: impl FnMut(catalog::Commits<'a>) -> catalog::CatalogFuture<'a, T>,
     ) -> AdministrationResult<T> {
         let _changing = self.settings.changing(Subject::Key(id));
-        Ok(self.core.with_retries(change).await?)
+        Ok(self.core.with_retries(|catalog| change(author.commits(catalog))).await?)
     }
 
     // -- tenants ----------------------------------------------------------------------------------------------------------------
 
     /// Creates a tenant. A store's first tenant is its default. Errors: [`AdministrationError::Exists`].
-    pub async fn create_tenant(&self, name: TenantName, uid: Option<String>) -> AdministrationResult<Tenant> {
+    pub async fn create_tenant(&self, author: &Author, name: TenantName, uid: Option<String>) -> AdministrationResult<Tenant> {
         let request = catalog::CreateTenant { name, uid };
-        self.administer(|catalog| catalog.create_tenant(request.clone())).await.map(tenant)
+        self.administer(author, |catalog| catalog.create_tenant(request.clone())).await.map(tenant)
     }
 
     /// Binds a tenant, with everything it owns, to another external identity. Errors: [`AdministrationError::NotFound`].
-    pub(super) async fn adopt_tenant(&self, tenant_id: TenantId, uid: Option<String>) -> AdministrationResult<Tenant> {
+    pub(super) async fn adopt_tenant(
+        &self,
+        author: &Author,
+        tenant_id: TenantId,
+        uid: Option<String>,
+    ) -> AdministrationResult<Tenant> {
         let request = catalog::AdoptTenant { tenant: tenant_id, uid };
-        self.administer(|catalog| catalog.adopt_tenant(request.clone())).await.map(tenant)
+        self.administer(author, |catalog| catalog.adopt_tenant(request.clone())).await.map(tenant)
     }
 
     /// Sets a tenant's bucket limit. Existing buckets stay. Errors: [`AdministrationError::NotFound`].
-    pub(super) async fn limit_tenant(&self, tenant_id: TenantId, buckets_max: Option<u64>) -> AdministrationResult<Tenant> {
+    pub(super) async fn limit_tenant(
+        &self,
+        author: &Author,
+        tenant_id: TenantId,
+        buckets_max: Option<u64>,
+    ) -> AdministrationResult<Tenant> {
         let request = catalog::LimitTenant { tenant: tenant_id, buckets_max };
-        self.administer(|catalog| catalog.limit_tenant(request.clone())).await.map(tenant)
+        self.administer(author, |catalog| catalog.limit_tenant(request.clone())).await.map(tenant)
     }
 
     /// Deletes a tenant that has no accounts and no buckets. Errors: [`AdministrationError::NotFound`],
     /// [`AdministrationError::InUse`].
-    pub async fn delete_tenant(&self, tenant: TenantId) -> AdministrationResult<()> {
-        self.administer(|catalog| catalog.delete_tenant(tenant)).await
+    pub async fn delete_tenant(&self, author: &Author, tenant: TenantId) -> AdministrationResult<()> {
+        self.administer(author, |catalog| catalog.delete_tenant(tenant)).await
     }
 
     /// Returns a tenant by name.
@@ -366,7 +378,7 @@ impl Store {
 
     /// Creates an account with a random id. Errors: [`AdministrationError::NotFound`] (the tenant),
     /// [`AdministrationError::Invalid`] (the name is the number of an account).
-    pub async fn create_account(&self, tenant: TenantId, name: &str) -> AdministrationResult<Account> {
+    pub async fn create_account(&self, author: &Author, tenant: TenantId, name: &str) -> AdministrationResult<Account> {
         if let Some(number) = AccountNumber::parse(name)
             && self.account_by_number(number).await?.is_some()
         {
@@ -377,18 +389,19 @@ impl Store {
         while self.is_number_taken(id).await? {
             self.core.random.fill(&mut id.0);
         }
-        self.create_account_with_id(id, tenant, name).await
+        self.create_account_with_id(author, id, tenant, name).await
     }
 
     /// Creates an account without comparing its number with those of all others, so `id` must be random (ADR 55).
     pub(super) async fn create_account_with_id(
         &self,
+        author: &Author,
         id: AccountId,
         tenant: TenantId,
         name: &str,
     ) -> AdministrationResult<Account> {
         let request = catalog::CreateAccount { id, tenant, name: name.to_owned() };
-        self.administer(|catalog| catalog.create_account(request.clone())).await.map(account)
+        self.administer(author, |catalog| catalog.create_account(request.clone())).await.map(account)
     }
 
     /// Whether another account has the number of `id`, as its number or as its name. A policy would match both (ADR 37).
@@ -426,10 +439,10 @@ impl Store {
     pub async fn ensure_own_account(&self, tenant: &Tenant, name: &str) -> AdministrationResult<Account> {
         let id = own_account_id(tenant, name);
         if self.is_number_taken(id).await? {
-            return self.find_or_create_account(tenant.id, name).await;
+            return self.find_or_create_account(Author::SETUP, tenant.id, name).await;
         }
         let request = catalog::CreateAccount { id, tenant: tenant.id, name: name.to_owned() };
-        match self.administer(|catalog| catalog.create_account(request.clone())).await {
+        match self.administer(Author::SETUP, |catalog| catalog.create_account(request.clone())).await {
             Err(AdministrationError::Exists(what)) => self.account(id).await?.ok_or(AdministrationError::Exists(what)),
             outcome => outcome.map(account),
         }
@@ -437,8 +450,8 @@ impl Store {
 
     /// Deletes an account that has no keys and no buckets. Errors: [`AdministrationError::NotFound`],
     /// [`AdministrationError::InUse`].
-    pub async fn delete_account(&self, account: AccountId) -> AdministrationResult<()> {
-        self.administer(|catalog| catalog.delete_account(account)).await
+    pub async fn delete_account(&self, author: &Author, account: AccountId) -> AdministrationResult<()> {
+        self.administer(author, |catalog| catalog.delete_account(account)).await
     }
 
     /// Returns an account by id.
@@ -457,20 +470,30 @@ impl Store {
 
     /// Creates a key and returns its new credentials, which cannot be retrieved later. Errors: [`AdministrationError::NotFound`]
     /// (the account).
-    pub async fn create_access_key(&self, key: NewAccessKey) -> AdministrationResult<Credentials> {
+    pub async fn create_access_key(&self, author: &Author, key: NewAccessKey) -> AdministrationResult<Credentials> {
         let credentials = Credentials::generate(&*self.core.random);
-        self.import_access_key(key, &credentials).await?;
+        self.import_access_key(author, key, &credentials).await?;
         Ok(credentials)
     }
 
     /// Creates a key from existing credentials. Errors: [`AdministrationError::NotFound`] (the account),
     /// [`AdministrationError::Exists`].
-    pub async fn import_access_key(&self, key: NewAccessKey, credentials: &Credentials) -> AdministrationResult<AccessKeyInfo> {
+    pub async fn import_access_key(
+        &self,
+        author: &Author,
+        key: NewAccessKey,
+        credentials: &Credentials,
+    ) -> AdministrationResult<AccessKeyInfo> {
         let _guard = self.changing_secrets.lock().await;
-        self.add_access_key(key, credentials).await
+        self.add_access_key(author, key, credentials).await
     }
 
-    async fn add_access_key(&self, key: NewAccessKey, credentials: &Credentials) -> AdministrationResult<AccessKeyInfo> {
+    async fn add_access_key(
+        &self,
+        author: &Author,
+        key: NewAccessKey,
+        credentials: &Credentials,
+    ) -> AdministrationResult<AccessKeyInfo> {
         let NewAccessKey { account, grants, expires, description, mut details } = key;
         if let Some(policy) = key_scope(&details.scope).map_err(AdministrationError::Invalid)?.policy {
             let kind = policy.stored_kind();
@@ -482,7 +505,9 @@ impl Store {
         let sealed_secret = self.seal(credentials).await?;
         let access_key_id = credentials.access_key_id.clone();
         let request = catalog::CreateAccessKey { access_key_id, account, sealed_secret, grants, expires, description, details };
-        self.change_key(&request.access_key_id, |catalog| catalog.create_access_key(request.clone())).await.map(access_key)
+        self.change_key(author, &request.access_key_id, |catalog| catalog.create_access_key(request.clone()))
+            .await
+            .map(access_key)
     }
 
     async fn seal(&self, credentials: &Credentials) -> AdministrationResult<bytes::Bytes> {
@@ -491,26 +516,39 @@ impl Store {
     }
 
     /// Changes a key's permissions, state or expiry. Errors: [`AdministrationError::NotFound`].
-    pub async fn update_access_key(&self, access_key_id: &str, change: AccessKeyChange) -> AdministrationResult<AccessKeyInfo> {
+    pub async fn update_access_key(
+        &self,
+        author: &Author,
+        access_key_id: &str,
+        change: AccessKeyChange,
+    ) -> AdministrationResult<AccessKeyInfo> {
         let AccessKeyChange { grants, enabled, expires, expires_wall } = change;
         let request =
             catalog::UpdateAccessKey { grants, enabled, expires, expires_wall, ..catalog::UpdateAccessKey::of(access_key_id) };
-        self.change_key(&request.access_key_id, |catalog| catalog.update_access_key(request.clone())).await.map(access_key)
+        self.change_key(author, &request.access_key_id, |catalog| catalog.update_access_key(request.clone()))
+            .await
+            .map(access_key)
     }
 
     /// Enables or disables a key. Errors: [`AdministrationError::NotFound`], [`AdministrationError::DisabledByAdministrator`].
-    pub(super) async fn set_key_state(&self, id: &str, enabled: bool, is_by_owner: bool) -> AdministrationResult<AccessKeyInfo> {
+    pub(super) async fn set_key_state(
+        &self,
+        author: &Author,
+        id: &str,
+        enabled: bool,
+        is_by_owner: bool,
+    ) -> AdministrationResult<AccessKeyInfo> {
         let request = catalog::UpdateAccessKey { enabled: Some(enabled), is_by_owner, ..catalog::UpdateAccessKey::of(id) };
-        match self.change_key(&request.access_key_id, |catalog| catalog.update_access_key(request.clone())).await {
+        match self.change_key(author, &request.access_key_id, |catalog| catalog.update_access_key(request.clone())).await {
             Err(AdministrationError::Store(StoreError::PreconditionFailed)) => Err(AdministrationError::DisabledByAdministrator),
             outcome => outcome.map(access_key),
         }
     }
 
     /// Revokes a key on all gateways within a second (R3). Errors: [`AdministrationError::NotFound`].
-    pub async fn revoke_access_key(&self, access_key_id: &str) -> AdministrationResult<()> {
+    pub async fn revoke_access_key(&self, author: &Author, access_key_id: &str) -> AdministrationResult<()> {
         let name = catalog::AccessKeyName { access_key_id: access_key_id.to_owned() };
-        self.change_key(access_key_id, |catalog| catalog.delete_access_key(name.clone())).await
+        self.change_key(author, access_key_id, |catalog| catalog.delete_access_key(name.clone())).await
     }
 
     /// Returns a key without its secret.
@@ -577,17 +615,17 @@ impl Store {
     ) -> AdministrationResult<AccountId> {
         let _guard = self.changing_secrets.lock().await;
         if self.tenant(TenantId::DEFAULT).await?.is_none() {
-            match self.create_tenant(tenant.clone(), None).await {
+            match self.create_tenant(Author::SETUP, tenant.clone(), None).await {
                 Ok(_) | Err(AdministrationError::Exists(_)) => {}
                 Err(error) => return Err(error),
             }
         }
         let found = self.stored_key(&credentials.access_key_id).await?;
         let Some(found) = found else {
-            let owner = self.find_or_create_account(TenantId::DEFAULT, account).await?.id;
+            let owner = self.find_or_create_account(Author::SETUP, TenantId::DEFAULT, account).await?.id;
             let (description, details) = ("root".to_owned(), KeyDetails::default());
             let key = NewAccessKey { account: owner, grants: vec![ROOT_GRANT], expires: None, description, details };
-            self.add_access_key(key, credentials).await?;
+            self.add_access_key(Author::SETUP, key, credentials).await?;
             return Ok(owner);
         };
         if !found.record.grants.contains(&ROOT_GRANT) {
@@ -609,7 +647,7 @@ impl Store {
                 sealed_secret: Some(self.seal(credentials).await?),
                 ..catalog::UpdateAccessKey::of(&found.access_key_id)
             };
-            self.change_key(&request.access_key_id, |catalog| catalog.update_access_key(request.clone())).await?;
+            self.change_key(Author::SETUP, &request.access_key_id, |catalog| catalog.update_access_key(request.clone())).await?;
         }
         Ok(found.record.account)
     }
@@ -650,10 +688,10 @@ impl Store {
     }
 
     /// Returns a tenant's account of this name, and creates it if there is none.
-    async fn find_or_create_account(&self, tenant: TenantId, name: &str) -> AdministrationResult<Account> {
+    async fn find_or_create_account(&self, author: &Author, tenant: TenantId, name: &str) -> AdministrationResult<Account> {
         match self.find_account(|found| found.tenant == tenant && found.name == name).await? {
             Some(found) => Ok(found),
-            None => self.create_account(tenant, name).await,
+            None => self.create_account(author, tenant, name).await,
         }
     }
 
@@ -704,7 +742,7 @@ impl Store {
         let secret = keys.open(&found.record.sealed_secret, access_key_id)?;
         let sealed_secret = Some(keys.seal(&secret, access_key_id, &*self.core.random)?);
         let request = catalog::UpdateAccessKey { sealed_secret, ..catalog::UpdateAccessKey::of(access_key_id) };
-        match self.change_key(&request.access_key_id, |catalog| catalog.update_access_key(request.clone())).await {
+        match self.change_key(Author::SETUP, &request.access_key_id, |catalog| catalog.update_access_key(request.clone())).await {
             // Revoked meanwhile.
             Ok(_) | Err(AdministrationError::NotFound(_)) => Ok(ControlFlow::Continue(())),
             Err(error) => Err(error),
@@ -721,16 +759,21 @@ impl Store {
 
     /// Moves a bucket to the trash with its contents. Errors: [`AdministrationError::NotFound`], and [`StoreError::ObjectLock`]
     /// while a version may be locked.
-    pub async fn trash_bucket(&self, bucket: BucketId) -> AdministrationResult<TrashedBucket> {
-        let found = self.administer(|catalog| catalog.trash_bucket(bucket)).await?;
+    pub async fn trash_bucket(&self, author: &Author, bucket: BucketId) -> AdministrationResult<TrashedBucket> {
+        let found = self.administer(author, |catalog| catalog.trash_bucket(bucket)).await?;
         trashed(found).ok_or(AdministrationError::NotFound("bucket"))
     }
 
     /// Restores a bucket from the trash, under its former name or a new one. Errors: [`AdministrationError::NotFound`],
     /// [`StoreError::BucketExists`].
-    pub async fn restore_bucket(&self, bucket: BucketId, name: Option<BucketName>) -> AdministrationResult<Bucket> {
+    pub async fn restore_bucket(
+        &self,
+        author: &Author,
+        bucket: BucketId,
+        name: Option<BucketName>,
+    ) -> AdministrationResult<Bucket> {
         let request = catalog::RestoreBucket { bucket, name };
-        let found = self.administer(|catalog| catalog.restore_bucket(request.clone())).await?;
+        let found = self.administer(author, |catalog| catalog.restore_bucket(request.clone())).await?;
         Ok(found.into())
     }
 
@@ -740,8 +783,8 @@ impl Store {
     }
 
     /// Ends a bucket's time in the trash, so that its contents are deleted. Errors: [`AdministrationError::NotFound`].
-    pub(super) async fn expire_trashed_bucket(&self, bucket: BucketId) -> AdministrationResult<()> {
-        self.administer(|catalog| catalog.mark_bucket_for_purge(bucket)).await
+    pub(super) async fn expire_trashed_bucket(&self, author: &Author, bucket: BucketId) -> AdministrationResult<()> {
+        self.administer(author, |catalog| catalog.mark_bucket_for_purge(bucket)).await
     }
 
     /// Lists the restorable buckets in the trash. `after` is the previous entry's name in the trash.

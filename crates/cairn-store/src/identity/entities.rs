@@ -7,7 +7,7 @@ use cairn_types::{TenantId, WallTime};
 use super::administration::{AccessKeyInfo, AdministrationError, AdministrationResult, Credentials, NewAccessKey};
 pub use super::edits::{Edit, check_limits};
 use super::local_changes::Subject;
-use crate::api::{AccessKey, Page};
+use crate::api::{AccessKey, Author, Page};
 use crate::store::Store;
 pub use cairn_catalog::{FoundEntity as Entity, USER_KEYS_MAX};
 
@@ -113,20 +113,27 @@ impl Entities<'_> {
     }
 
     /// Creates an entity from a record and edits of it, in one commit.
-    pub async fn create(&self, mut record: EntityRecord, edits: &[Edit]) -> AdministrationResult<Entity> {
+    pub async fn create(&self, author: &Author, mut record: EntityRecord, edits: &[Edit]) -> AdministrationResult<Entity> {
         let now = record.created;
         self.apply(&mut record, edits, now).await?;
-        let id = self.commit(None, Some(&record)).await?.ok_or_else(|| changing(record.kind, &record.name))?;
+        let id = self.commit(author, None, Some(&record)).await?.ok_or_else(|| changing(record.kind, &record.name))?;
         Ok(Entity { id, record, incoming_links: 0, names: UserNamesRecord::default() })
     }
 
     /// Applies all edits to an entity in one commit, or none.
-    pub async fn edit(&self, kind: EntityKind, name: &str, edits: &[Edit], now: WallTime) -> AdministrationResult<Entity> {
+    pub async fn edit(
+        &self,
+        author: &Author,
+        kind: EntityKind,
+        name: &str,
+        edits: &[Edit],
+        now: WallTime,
+    ) -> AdministrationResult<Entity> {
         for _ in 0..ATTEMPTS_MAX {
             let old = self.find(kind, name).await?;
             let mut record = old.record.clone();
             self.apply(&mut record, edits, now).await?;
-            if record == old.record || self.commit(Some(&old), Some(&record)).await?.is_some() {
+            if record == old.record || self.commit(author, Some(&old), Some(&record)).await?.is_some() {
                 return Ok(Entity { record, ..old });
             }
         }
@@ -134,22 +141,27 @@ impl Entities<'_> {
     }
 
     /// Replaces an entity, or with `None` deletes it, if it is still as it was read.
-    pub async fn replace(&self, old: &Entity, new: Option<&EntityRecord>) -> AdministrationResult<()> {
-        self.commit(Some(old), new).await?.map(drop).ok_or_else(|| changing(old.record.kind, &old.record.name))
+    pub async fn replace(&self, author: &Author, old: &Entity, new: Option<&EntityRecord>) -> AdministrationResult<()> {
+        self.commit(author, Some(old), new).await?.map(drop).ok_or_else(|| changing(old.record.kind, &old.record.name))
     }
 
     /// Returns `None` if the entity or the target of a link has changed.
-    async fn commit(&self, old: Option<&Entity>, new: Option<&EntityRecord>) -> AdministrationResult<Option<EntityId>> {
+    async fn commit(
+        &self,
+        author: &Author,
+        old: Option<&Entity>,
+        new: Option<&EntityRecord>,
+    ) -> AdministrationResult<Option<EntityId>> {
         let Some(EntityRecord { kind, name, .. }) = new.or(old.map(|old| &old.record)) else { return Ok(None) };
         if old.is_some_and(|old| old.id.is_built_in()) {
             return Err(Refusal::Invalid.because(format!("The policy {name} is built in, and cannot be changed.")));
         }
-        self.admit(old, new).await?;
+        self.admit(author, old, new).await?;
         new.map(check_limits).transpose()?;
         self.check_new_documents(old, new).await?;
         let request = ChangeEntity { tenant: self.tenant, old: old.map(|old| (old.id, old.record.clone())), new: new.cloned() };
         let _changing = self.store.settings.changing(Subject::Tenant(self.tenant));
-        Err(match self.store.core.with_retries(|catalog| catalog.change_entity(request.clone())).await {
+        Err(match self.store.core.with_retries(|catalog| author.commits(catalog).change_entity(request.clone())).await {
             Ok(id) => return Ok(Some(id)),
             Err(CatalogError::PreconditionFailed) => return Ok(None),
             Err(CatalogError::Exists("access key")) => {
@@ -181,8 +193,13 @@ impl Entities<'_> {
     }
 
     /// Creates a key that has all permissions of a user.
-    pub async fn create_key(&self, user: &Entity, creator: String) -> AdministrationResult<(AccessKeyInfo, Credentials)> {
-        self.admit_key(true).await?;
+    pub async fn create_key(
+        &self,
+        author: &Author,
+        user: &Entity,
+        creator: String,
+    ) -> AdministrationResult<(AccessKeyInfo, Credentials)> {
+        self.admit_key(author, true).await?;
         if user.incoming_links >= USER_KEYS_MAX {
             return Err(Refusal::Limit.because(format!("A user can have {USER_KEYS_MAX} access keys.")));
         }
@@ -190,7 +207,7 @@ impl Entities<'_> {
         let (account, details) = (user.record.account, KeyDetails { origin, ..KeyDetails::default() });
         let key = NewAccessKey { account, grants: Vec::new(), expires: None, description: String::new(), details };
         let credentials = Credentials::generate(&*self.store.core.random);
-        Ok((self.store.import_access_key(key, &credentials).await?, credentials))
+        Ok((self.store.import_access_key(author, key, &credentials).await?, credentials))
     }
 
     /// Returns a key that signs nothing, and for which every decision is that for a key of this user, while it is enabled.
@@ -210,25 +227,26 @@ impl Entities<'_> {
     /// Enables or disables a key of this tenant.
     pub async fn set_key_state(
         &self,
+        author: &Author,
         key: &AccessKeyInfo,
         enabled: bool,
         is_by_owner: bool,
     ) -> AdministrationResult<AccessKeyInfo> {
-        self.admit_key(enabled).await?;
-        self.store.set_key_state(&key.access_key_id, enabled, is_by_owner).await
+        self.admit_key(author, enabled).await?;
+        self.store.set_key_state(author, &key.access_key_id, enabled, is_by_owner).await
     }
 
     /// Deletes all keys of a user.
-    pub async fn delete_keys(&self, user: EntityId) -> AdministrationResult<()> {
+    pub async fn delete_keys(&self, author: &Author, user: EntityId) -> AdministrationResult<()> {
         for key in self.keys(user).await? {
-            self.delete_key(&key).await?;
+            self.delete_key(author, &key).await?;
         }
         Ok(())
     }
 
     /// Deletes a key that [`Self::key`] has returned.
-    pub async fn delete_key(&self, key: &AccessKeyInfo) -> AdministrationResult<()> {
-        self.store.revoke_access_key(&key.access_key_id).await
+    pub async fn delete_key(&self, author: &Author, key: &AccessKeyInfo) -> AdministrationResult<()> {
+        self.store.revoke_access_key(author, &key.access_key_id).await
     }
 }
 

@@ -1,7 +1,7 @@
 //! What a suspended tenant can still do (M4, ADR 63).
 //!
 //! An API refuses every change of a read-only tenant, apart from those that may take access away. The store then compares the
-//! old state with the new one, if the task runs [within the tenant's limits](crate::metering::within_limits).
+//! old state with the new one, if the [`Author`] is bound by the tenant's limits.
 
 use std::collections::BTreeSet;
 
@@ -16,10 +16,10 @@ use cairn_types::{BucketId, TenantId};
 use super::administration::AdministrationResult;
 use super::entities::{Entities, Entity};
 use crate::api::{
-    Bucket, BucketConfig, BucketConfigChange, BucketSetting, ChangeVersion, GetObject, ObjectStore as _, PublicAccessBlock,
-    StoreError, StoreResult, VersionChange,
+    Author, Bucket, BucketConfig, BucketConfigChange, BucketSetting, ChangeVersion, GetObject, ObjectStore as _,
+    PublicAccessBlock, StoreError, StoreResult, VersionChange,
 };
-use crate::metering::{Metering, task_metering};
+use crate::metering::Metering;
 use crate::store::Store;
 
 /// Whether a request with this action can be one that only takes access away.
@@ -50,29 +50,34 @@ impl Metering {
     }
 }
 
-/// The tenant's suspension, unless the task is exempt.
-async fn suspension(tenant: TenantId) -> StoreResult<Option<Suspension>> {
-    let Some(metering) = task_metering() else { return Ok(None) };
+/// The tenant's suspension, unless the author is exempt.
+async fn suspension(author: &Author, tenant: TenantId) -> StoreResult<Option<Suspension>> {
+    let Some(metering) = author.metering() else { return Ok(None) };
     Ok(metering.tenant_limits(tenant).await?.suspension)
 }
 
 impl Store {
-    async fn suspension_of_bucket(&self, bucket: BucketId) -> StoreResult<Option<Suspension>> {
-        if task_metering().is_none() {
+    async fn suspension_of_bucket(&self, author: &Author, bucket: BucketId) -> StoreResult<Option<Suspension>> {
+        if author.metering().is_none() {
             return Ok(None);
         }
         match self.settings.bucket_by_id(&self.core, bucket).await? {
-            Some(bucket) => suspension(bucket.tenant).await,
+            Some(bucket) => suspension(author, bucket.tenant).await,
             None => Ok(None),
         }
     }
 
     /// Admits a change of a bucket's settings, and returns the one to commit.
-    pub(crate) async fn admit_setting(&self, id: BucketId, mut setting: BucketSetting) -> StoreResult<BucketSetting> {
+    pub(crate) async fn admit_setting(
+        &self,
+        author: &Author,
+        id: BucketId,
+        mut setting: BucketSetting,
+    ) -> StoreResult<BucketSetting> {
         // The operator sets Object Lock within a tenant's limits, and no suspension stops the operator.
         let suspension =
-            if matches!(setting, BucketSetting::ObjectLock(_)) { None } else { self.suspension_of_bucket(id).await? };
-        let Some(metering) = task_metering().filter(|_| suspension.is_some()) else { return Ok(setting) };
+            if matches!(setting, BucketSetting::ObjectLock(_)) { None } else { self.suspension_of_bucket(author, id).await? };
+        let Some(metering) = author.metering().filter(|_| suspension.is_some()) else { return Ok(setting) };
         let bucket = Bucket::from(self.core.query(|catalog| catalog.bucket(id)).await?.ok_or(StoreError::NoSuchBucket)?);
         let block = bucket.public_access_block.unwrap_or(PublicAccessBlock::NONE);
         let reduces = match &mut setting {
@@ -93,8 +98,8 @@ impl Store {
     }
 
     /// Admits a change of a version.
-    pub(crate) async fn check_version_change(&self, request: &ChangeVersion) -> StoreResult<()> {
-        let suspension = self.suspension_of_bucket(request.bucket).await?;
+    pub(crate) async fn check_version_change(&self, author: &Author, request: &ChangeVersion) -> StoreResult<()> {
+        let suspension = self.suspension_of_bucket(author, request.bucket).await?;
         let reduces = match &request.change {
             VersionChange::Attribute(change)
                 if suspension.is_some() && change.kind == <AclRecord as Registered<OfVersion>>::KIND =>
@@ -168,13 +173,18 @@ fn acl_reduces(old: Option<&AclRecord>, new: Option<&AclRecord>) -> bool {
 
 impl Entities<'_> {
     /// Admits a change of a key.
-    pub(super) async fn admit_key(&self, gives_access: bool) -> StoreResult<()> {
-        check(suspension(self.tenant).await?, gives_access)
+    pub(super) async fn admit_key(&self, author: &Author, gives_access: bool) -> StoreResult<()> {
+        check(suspension(author, self.tenant).await?, gives_access)
     }
 
     /// Admits the creation, the change or the deletion of an entity.
-    pub(super) async fn admit(&self, old: Option<&Entity>, new: Option<&EntityRecord>) -> AdministrationResult<()> {
-        let suspension = suspension(self.tenant).await?;
+    pub(super) async fn admit(
+        &self,
+        author: &Author,
+        old: Option<&Entity>,
+        new: Option<&EntityRecord>,
+    ) -> AdministrationResult<()> {
+        let suspension = suspension(author, self.tenant).await?;
         let reduces = match (old, new) {
             (Some(old), Some(new)) if suspension.is_some() => self.reduces(old, new).await?,
             // The catalog deletes no entity that a key or another entity refers to.

@@ -1,7 +1,6 @@
 //! Applies a tenant's size quotas and its longest retention where the store writes, whichever feature asks for the write (M5).
 //!
-//! The limits belong to the task. The S3, IAM and admin APIs set them around a tenant's whole request. Jobs and the
-//! commands of store administrators run without them.
+//! The [`Author`] says whether they apply. Jobs and store administrators are exempt.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -14,28 +13,15 @@ use cairn_types::{BucketId, ObjectKey, ObjectMetadata};
 use super::Metering;
 use super::quota::{Addition, Reservation, SizeLimit};
 use crate::api::{
-    BodyFailed, Bucket, ChangeVersion, DeleteTarget, Digests, GetObject, LockConfiguration, LockRefusal, ObjectBody, ObjectLock,
-    ObjectStore as _, Retention, StoreError, StoreResult, Tags, UploadName, VersionChange, Versioning, WriteCondition,
+    Author, BodyFailed, Bucket, ChangeVersion, DeleteTarget, Digests, GetObject, LockConfiguration, LockRefusal, ObjectBody,
+    ObjectLock, ObjectStore as _, Retention, StoreError, StoreResult, Tags, UploadName, VersionChange, Versioning,
+    WriteCondition,
 };
 use crate::encryption::BodyEncryption;
 use crate::store::Store;
 
 /// How far a client's clock may be ahead when it computes a retain-until date. Signatures allow as much.
 const CLOCK_SKEW_MAX: Duration = Duration::from_mins(15);
-
-tokio::task_local! {
-    static METERING: Option<Arc<Metering>>;
-}
-
-/// Makes the writes of `work` obey the limits of their buckets' tenants. With `None`, they are exempt.
-pub fn within_limits<F: Future>(metering: Option<Arc<Metering>>, work: F) -> impl Future<Output = F::Output> {
-    METERING.scope(metering, work)
-}
-
-/// Returns `None` if the task is exempt from limits.
-pub(crate) fn task_metering() -> Option<Arc<Metering>> {
-    METERING.try_with(Clone::clone).ok().flatten()
-}
 
 /// What a new version or upload adds besides its data.
 #[must_use]
@@ -81,32 +67,33 @@ impl Metering {
 }
 
 impl Store {
-    /// Returns `None` if the task is exempt or the bucket has no limit. The commit reports a missing bucket.
-    pub(crate) async fn limits(&self, bucket: BucketId) -> StoreResult<Option<Limits>> {
-        let Some(metering) = task_metering() else { return Ok(None) };
+    /// Returns `None` if the author is exempt or the bucket has no limit. The commit reports a missing bucket.
+    pub(crate) async fn limits(&self, author: &Author, bucket: BucketId) -> StoreResult<Option<Limits>> {
+        let Some(metering) = author.metering() else { return Ok(None) };
         let Some(bucket) = self.settings.bucket_by_id(&self.core, bucket).await? else { return Ok(None) };
         let tenant = metering.tenant_limits(bucket.tenant).await?;
         let has_any = tenant.size.is_some() || tenant.retention_days_max.is_some() || bucket.quota.bytes.is_some();
-        Ok(has_any.then_some(Limits { metering, bucket, tenant }))
+        Ok(has_any.then(|| Limits { metering: Arc::clone(metering), bucket, tenant }))
     }
 
     /// Admits a version or an upload.
     pub(crate) async fn admit_version(
         &self,
+        author: &Author,
         bucket: BucketId,
         data: Option<u64>,
         (key, metadata, tags): (&ObjectKey, &ObjectMetadata, &Tags),
         lock: Option<ObjectLock>,
     ) -> StoreResult<Room> {
-        let Some(limits) = self.limits(bucket).await? else { return Ok(Room::default()) };
+        let Some(limits) = self.limits(author, bucket).await? else { return Ok(Room::default()) };
         limits.check_lock(lock)?;
         limits.room(Addition { data, metadata: row_bytes(key, metadata, tags) }).await
     }
 
     /// Checks a version's own lock again before its commit, because a body can take long to arrive.
-    pub(crate) async fn check_lock(&self, bucket: BucketId, lock: Option<ObjectLock>) -> StoreResult<()> {
+    pub(crate) async fn check_lock(&self, author: &Author, bucket: BucketId, lock: Option<ObjectLock>) -> StoreResult<()> {
         if lock.is_some()
-            && let Some(limits) = self.limits(bucket).await?
+            && let Some(limits) = self.limits(author, bucket).await?
         {
             limits.check_lock(lock)?;
         }
@@ -114,9 +101,9 @@ impl Store {
     }
 
     /// Checks the lock of an upload, which may have started before its tenant got a longest retention.
-    pub(crate) async fn check_upload(&self, upload: &UploadName) -> StoreResult<()> {
+    pub(crate) async fn check_upload(&self, author: &Author, upload: &UploadName) -> StoreResult<()> {
         let is_capped = |limits: &Limits| limits.tenant.retention_days_max.is_some() && limits.bucket.lock.is_some();
-        let Some(limits) = self.limits(upload.bucket).await?.filter(is_capped) else { return Ok(()) };
+        let Some(limits) = self.limits(author, upload.bucket).await?.filter(is_capped) else { return Ok(()) };
         match self.upload(upload.clone()).await {
             // The commit reports that, or repeats the result of an earlier completion.
             Err(StoreError::NoSuchUpload) => Ok(()),
@@ -125,15 +112,15 @@ impl Store {
     }
 
     /// Admits a part of an upload.
-    pub(crate) async fn admit_part(&self, upload: &UploadName, data: u64) -> StoreResult<Room> {
-        self.check_upload(upload).await?;
-        let Some(limits) = self.limits(upload.bucket).await? else { return Ok(Room::default()) };
+    pub(crate) async fn admit_part(&self, author: &Author, upload: &UploadName, data: u64) -> StoreResult<Room> {
+        self.check_upload(author, upload).await?;
+        let Some(limits) = self.limits(author, upload.bucket).await? else { return Ok(Room::default()) };
         limits.room(Addition { data: Some(data), metadata: Size::ROW_BYTES }).await
     }
 
     /// Admits a change of a version. One that adds nothing passes even a full quota, because it may take access away.
-    pub(crate) async fn admit_change(&self, request: &ChangeVersion) -> StoreResult<Room> {
-        let Some(limits) = self.limits(request.bucket).await? else { return Ok(Room::default()) };
+    pub(crate) async fn admit_change(&self, author: &Author, request: &ChangeVersion) -> StoreResult<Room> {
+        let Some(limits) = self.limits(author, request.bucket).await? else { return Ok(Room::default()) };
         if let VersionChange::Retention { retention: Some(retention), .. } = request.change {
             limits.check_retention(retention)?;
         }
@@ -162,8 +149,13 @@ impl Store {
 
     /// Admits the delete markers that these deletions may add. Without room, only an existing object gets one, which bounds
     /// their number. Returns the positions of the deletions that [`StoreError::NoSuchKey`] then only leaves without effect.
-    pub(crate) async fn admit_markers(&self, bucket: BucketId, targets: &mut [DeleteTarget]) -> StoreResult<(Room, Vec<usize>)> {
-        let limits = self.limits(bucket).await?.filter(|limits| limits.bucket.versioning != Versioning::Unversioned);
+    pub(crate) async fn admit_markers(
+        &self,
+        author: &Author,
+        bucket: BucketId,
+        targets: &mut [DeleteTarget],
+    ) -> StoreResult<(Room, Vec<usize>)> {
+        let limits = self.limits(author, bucket).await?.filter(|limits| limits.bucket.versioning != Versioning::Unversioned);
         let markers: Vec<_> = targets.iter_mut().enumerate().filter(|(_, target)| target.version_id.is_none()).collect();
         let Some(limits) = limits.filter(|_| !markers.is_empty()) else { return Ok(Default::default()) };
         let metadata = markers.iter().map(|(_, target)| Size::ROW_BYTES + target.key.as_bytes().len() as u64).sum();

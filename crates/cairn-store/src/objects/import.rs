@@ -8,7 +8,7 @@ use cairn_types::records::{ImportProgress, ImportedKeyRecord};
 use cairn_types::{BucketId, ObjectKey, VersionId, WallTime};
 
 use super::write::{StoredBody, with_encryption};
-use crate::api::{Digests, ObjectBody, Page, StoreError, StoreResult};
+use crate::api::{Author, Digests, ObjectBody, Page, StoreError, StoreResult};
 use crate::encryption::BodyEncryption;
 use crate::error::store_error;
 use crate::store::Store;
@@ -30,12 +30,13 @@ impl Store {
     /// Like [`Store::import_key`], for a version that has a staged body and its digests.
     pub async fn import_body(
         &self,
+        author: &Author,
         change: KeyImport,
         (id, last_modified, attributes): (VersionId, WallTime, VersionAttributes),
         StagedBody { stored, digests, encryption }: StagedBody,
     ) -> StoreResult<Option<ImportedKeyRecord>> {
         let attributes = VersionAttributes { etag: digests.etag, checksum: digests.checksum, ..attributes };
-        let committed = self.core.commit_body(stored, |catalog, session, content| {
+        let committed = self.core.commit_body(author, stored, |catalog, session, content| {
             let object = Some((ImportedContent::Whole(with_encryption(content, encryption)), attributes.clone()));
             let append = Some(ImportedVersion { id, last_modified, object });
             catalog.import_key(ImportKey { session, change: change.clone(), append })
@@ -44,9 +45,14 @@ impl Store {
     }
 
     /// See [`cairn_catalog::ImportCatalog::import_key`].
-    pub async fn import_key(&self, change: KeyImport, append: Option<ImportedVersion>) -> StoreResult<Option<ImportedKeyRecord>> {
+    pub async fn import_key(
+        &self,
+        author: &Author,
+        change: KeyImport,
+        append: Option<ImportedVersion>,
+    ) -> StoreResult<Option<ImportedKeyRecord>> {
         let request = |session| ImportKey { session, change: change.clone(), append: append.clone() };
-        self.core.commit(|catalog, session| catalog.import_key(request(session))).await.map_err(store_error)
+        self.core.commit(|catalog, session| author.commits(catalog).import_key(request(session))).await.map_err(store_error)
     }
 
     /// See [`cairn_catalog::ImportCatalog::imported_keys`].

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_catalog as catalog;
-use cairn_catalog::{BucketPart, Catalog, CatalogError, CatalogFuture, FoundVersion, VersionAttributes};
+use cairn_catalog::{BucketPart, CatalogError, CatalogFuture, Commits, FoundVersion, VersionAttributes};
 use cairn_types::records::{Body, Event};
 use cairn_types::{AccountId, BucketId, ObjectKey, TenantId, UploadId};
 use futures::future::BoxFuture;
@@ -24,11 +24,11 @@ use tokio::time::Instant;
 
 use self::write::StoredBody;
 use crate::api::{
-    AccessKey, Bucket, BucketConfig, BucketSetting, ChangeStoreSetting, ChangeVersion, Changed, CompleteUpload, CopyObject,
-    CopyPart, CreateBucket, CreateUpload, CredentialService, DeleteTarget, DeleteVersion, Deleted, Digests, FoundParts,
-    FoundUpload, FoundUploadPart, GetObject, Kind, ListBuckets, ListObjects, ListParts, ListUploads, ListVersions, ObjectBody,
-    ObjectHead, ObjectPage, ObjectPart, ObjectParts, ObjectStore, OpenObject, Page, PutObject, SourceVersion, StoreError,
-    StoreResult, UploadName, UploadPage, UploadPart, UploadState, VersionPage, Versioning, Written,
+    AccessKey, Author, Bucket, BucketConfig, BucketSetting, ChangeStoreSetting, ChangeVersion, Changed, CompleteUpload,
+    CopyObject, CopyPart, CreateBucket, CreateUpload, CredentialService, DeleteTarget, DeleteVersion, Deleted, Digests,
+    FoundParts, FoundUpload, FoundUploadPart, GetObject, Kind, ListBuckets, ListObjects, ListParts, ListUploads, ListVersions,
+    ObjectBody, ObjectHead, ObjectPage, ObjectPart, ObjectParts, ObjectStore, OpenObject, Page, PutObject, SourceVersion,
+    StoreError, StoreResult, UploadName, UploadPage, UploadPart, UploadState, VersionPage, Versioning, Written,
 };
 use crate::encryption::KeyService;
 use crate::error::store_error;
@@ -57,15 +57,16 @@ impl Store {
         body.end(stored)
     }
 
-    async fn put(&self, request: PutObject, body: &mut dyn ObjectBody) -> StoreResult<Written> {
+    async fn put(&self, author: &Author, request: PutObject, body: &mut dyn ObjectBody) -> StoreResult<Written> {
         let PutObject { event, bucket, key, metadata, tags, condition, lock, storage_class } = request;
-        let room = self.admit_version(bucket, Some(LimitedBody::known_length(body)), (&key, &metadata, &tags), lock).await?;
+        let room =
+            self.admit_version(author, bucket, Some(LimitedBody::known_length(body)), (&key, &metadata, &tags), lock).await?;
         let ((stored, digests), _room) = self.take_body(body, room).await?;
-        self.check_lock(bucket, lock).await?;
+        self.check_lock(author, bucket, lock).await?;
         let encryption = body.encryption();
         let attributes =
             VersionAttributes { etag: digests.etag, checksum: digests.checksum, metadata, tags, storage_class, lock };
-        let written = self.core.commit_body(stored, |catalog, session, content| {
+        let written = self.core.commit_body(author, stored, |catalog, session, content| {
             catalog.put_version(catalog::PutVersion {
                 event,
                 session,
@@ -117,13 +118,13 @@ impl Store {
     }
 
     /// Copies a version from `from`. Within one database the data is shared; across databases it is copied.
-    pub(crate) async fn copy(&self, from: &Self, request: CopyObject) -> StoreResult<Written> {
+    pub(crate) async fn copy(&self, author: &Author, from: &Self, request: CopyObject) -> StoreResult<Written> {
         let CopyObject { source, etag, length, bucket, key, metadata, tags, checksum, condition, lock, storage_class } = request;
-        let _room = self.admit_version(bucket, Some(length), (&key, &metadata, &tags), lock).await?.written();
+        let _room = self.admit_version(author, bucket, Some(length), (&key, &metadata, &tags), lock).await?.written();
         let attributes = VersionAttributes { etag, checksum, metadata, tags, storage_class, lock };
         let by_reference = || {
             self.core.commit(|catalog, session| {
-                catalog.copy_version(catalog::CopyVersion {
+                author.commits(catalog).copy_version(catalog::CopyVersion {
                     session,
                     source: source.clone(),
                     bucket,
@@ -137,7 +138,7 @@ impl Store {
         let written = match copied {
             Err(CatalogError::SourceTooScattered) => {
                 let stored = self.copy_bytes(from, &source, None).await?;
-                let written = self.core.commit_body(stored, |catalog, session, content| {
+                let written = self.core.commit_body(author, stored, |catalog, session, content| {
                     catalog.put_version(catalog::PutVersion {
                         event: Event::Copy,
                         session,
@@ -172,12 +173,12 @@ impl Store {
         })
     }
 
-    async fn put_part(&self, request: UploadPart, body: &mut dyn ObjectBody) -> StoreResult<FoundUploadPart> {
+    async fn put_part(&self, author: &Author, request: UploadPart, body: &mut dyn ObjectBody) -> StoreResult<FoundUploadPart> {
         let UploadPart { upload, part_number } = request;
-        let room = self.admit_part(&upload, LimitedBody::known_length(body)).await?;
+        let room = self.admit_part(author, &upload, LimitedBody::known_length(body)).await?;
         let ((stored, digests), _room) = self.take_body(body, room).await?;
         let encryption = body.encryption();
-        let part = self.core.commit_body(stored, |catalog, session, content| {
+        let part = self.core.commit_body(author, stored, |catalog, session, content| {
             catalog.put_part(catalog::PutPart {
                 session,
                 upload: upload.clone(),
@@ -191,12 +192,12 @@ impl Store {
     }
 
     /// Like [`Store::copy`], for a part.
-    pub(crate) async fn put_part_copy(&self, from: &Self, request: CopyPart) -> StoreResult<FoundUploadPart> {
+    pub(crate) async fn put_part_copy(&self, author: &Author, from: &Self, request: CopyPart) -> StoreResult<FoundUploadPart> {
         let CopyPart { upload, part_number, source, range, digests } = request;
-        let _room = self.admit_part(&upload, range.end.saturating_sub(range.start)).await?.written();
+        let _room = self.admit_part(author, &upload, range.end.saturating_sub(range.start)).await?.written();
         let by_reference = || {
             self.core.commit(|catalog, session| {
-                catalog.copy_part(catalog::CopyPart {
+                author.commits(catalog).copy_part(catalog::CopyPart {
                     session,
                     upload: upload.clone(),
                     part_number,
@@ -211,7 +212,7 @@ impl Store {
         let part = match copied {
             Err(CatalogError::SourceTooScattered) => {
                 let stored = self.copy_bytes(from, &source, Some(range)).await?;
-                let part = self.core.commit_body(stored, |catalog, session, content| {
+                let part = self.core.commit_body(author, stored, |catalog, session, content| {
                     catalog.put_part(catalog::PutPart {
                         session,
                         upload: upload.clone(),
@@ -228,8 +229,8 @@ impl Store {
         part.map_err(store_error)
     }
 
-    async fn complete(&self, request: CompleteUpload) -> StoreResult<Written> {
-        self.check_upload(&request.upload).await?;
+    async fn complete(&self, author: &Author, request: CompleteUpload) -> StoreResult<Written> {
+        self.check_upload(author, &request.upload).await?;
         let request = catalog::CompleteUpload {
             upload: request.upload,
             parts: request
@@ -246,7 +247,7 @@ impl Store {
         };
         let mut retries = self.core.retry_budget();
         loop {
-            match self.core.change(|catalog| catalog.complete_upload(request.clone())).await {
+            match self.core.change_by(author, |catalog| catalog.complete_upload(request.clone())).await {
                 // A completion is idempotent, so it is safe to retry.
                 Err(StoreError::OutcomeUnknown(_)) if retries.pause().await => {}
                 result => return result,
@@ -276,17 +277,22 @@ impl Store {
     }
 
     /// Creates a bucket, or runs one of the two commits that create it in an additional database.
-    pub(crate) async fn create_part(&self, request: &CreateBucket, part: BucketPart) -> StoreResult<Arc<Bucket>> {
+    pub(crate) async fn create_part(
+        &self,
+        author: &Author,
+        request: &CreateBucket,
+        part: BucketPart,
+    ) -> StoreResult<Arc<Bucket>> {
         let CreateBucket { tenant, name, owner, tags, config, object_ownership, lock } = request.clone();
         // Object Lock requires versioning.
         let versioning = if lock.is_some() { Versioning::Enabled } else { Versioning::Unversioned };
         let request = catalog::CreateBucket { tenant, name, owner, versioning, tags, config, object_ownership, lock, part };
         let _changing = self.settings.changing(Subject::Tenant(tenant));
-        let commit = self.core.change(|catalog| catalog.create_bucket(request.clone()));
+        let commit = self.core.change_by(author, |catalog| catalog.create_bucket(request.clone()));
         // A bucket exists once it has its name.
         let created = match part {
             BucketPart::Body(_) => commit.await,
-            _ => self.record_named((tenant, &request.name), commit, StoreError::is_outcome_unknown).await,
+            _ => self.record_named(author, (tenant, &request.name), commit, StoreError::is_outcome_unknown).await,
         };
         created.map(|found| Arc::new(found.into()))
     }
@@ -294,40 +300,46 @@ impl Store {
     /// Commits a change of a bucket, and records it in the history. This gateway's next request sees it (R3).
     async fn change_bucket<'a, T>(
         &'a self,
+        author: &'a Author,
         bucket: BucketId,
-        change: impl FnMut(&'a dyn Catalog) -> CatalogFuture<'a, T>,
+        change: impl FnMut(Commits<'a>) -> CatalogFuture<'a, T>,
     ) -> StoreResult<T> {
         let commit = async {
             let _changing = self.settings.changing(Subject::Bucket(bucket));
-            self.core.change(change).await
+            self.core.change_by(author, change).await
         };
-        self.record_change(bucket, commit).await
+        self.record_change(author, bucket, commit).await
     }
 
-    async fn delete_one(&self, mut request: DeleteVersion) -> StoreResult<Deleted> {
-        let (_room, unmarked) = self.admit_markers(request.bucket, std::slice::from_mut(&mut request.target)).await?;
-        let commit = self.core.change(|catalog| catalog.delete_version(request.clone()));
+    async fn delete_one(&self, author: &Author, mut request: DeleteVersion) -> StoreResult<Deleted> {
+        let (_room, unmarked) = self.admit_markers(author, request.bucket, std::slice::from_mut(&mut request.target)).await?;
+        let commit = self.core.change_by(author, |catalog| catalog.delete_version(request.clone()));
         let targets = (request.bucket, std::slice::from_ref(&request.target));
-        match self.record_deletions(targets, commit, |deleted| vec![Ok(deleted.clone())]).await {
+        match self.record_deletions(author, targets, commit, |deleted| vec![Ok(deleted.clone())]).await {
             Err(StoreError::NoSuchKey) if !unmarked.is_empty() => Ok(NOT_MARKED),
             deleted => deleted,
         }
     }
 
-    async fn delete_some(&self, bucket: BucketId, mut targets: Vec<DeleteTarget>) -> StoreResult<Vec<StoreResult<Deleted>>> {
-        let (_room, unmarked) = self.admit_markers(bucket, &mut targets).await?;
+    async fn delete_some(
+        &self,
+        author: &Author,
+        bucket: BucketId,
+        mut targets: Vec<DeleteTarget>,
+    ) -> StoreResult<Vec<StoreResult<Deleted>>> {
+        let (_room, unmarked) = self.admit_markers(author, bucket, &mut targets).await?;
         let at_once = self.core.catalog.limits().delete_count_max.max(1);
         let mut results = Vec::with_capacity(targets.len());
         for targets in targets.chunks(at_once) {
             let request = catalog::DeleteVersions { bucket, targets: targets.to_vec() };
             let commit = async {
-                let deleted = self.core.change(|catalog| catalog.delete_versions(request.clone())).await?;
+                let deleted = self.core.change_by(author, |catalog| catalog.delete_versions(request.clone())).await?;
                 if deleted.len() != targets.len() {
                     return Err(StoreError::OutcomeUnknown("the catalog returned the wrong number of results".to_owned()));
                 }
                 Ok(deleted.into_iter().map(|result| result.map_err(store_error)).collect::<Vec<_>>())
             };
-            results.extend(self.record_deletions((bucket, targets), commit, Clone::clone).await?);
+            results.extend(self.record_deletions(author, (bucket, targets), commit, Clone::clone).await?);
         }
         for position in unmarked {
             if results[position] == Err(StoreError::NoSuchKey) {
@@ -351,8 +363,8 @@ impl ObjectStore for Store {
         Box::pin(self.settings.store_setting(&self.core, kind, name))
     }
 
-    fn change_store_setting(&self, request: ChangeStoreSetting) -> BoxFuture<'_, StoreResult<()>> {
-        Box::pin(self.change_settings(move |catalog| catalog.change_store_setting(request.clone())))
+    fn change_store_setting<'a>(&'a self, author: &'a Author, request: ChangeStoreSetting) -> BoxFuture<'a, StoreResult<()>> {
+        Box::pin(self.change_settings(author, move |catalog| catalog.change_store_setting(request.clone())))
     }
 
     fn bucket_by_id(&self, bucket: BucketId) -> BoxFuture<'_, StoreResult<Option<Arc<Bucket>>>> {
@@ -370,14 +382,14 @@ impl ObjectStore for Store {
         Box::pin(self.settings.bucket(&self.core, tenant, name))
     }
 
-    fn create_bucket(&self, request: CreateBucket) -> BoxFuture<'_, StoreResult<Arc<Bucket>>> {
-        Box::pin(async move { self.create_part(&request, BucketPart::Whole).await })
+    fn create_bucket<'a>(&'a self, author: &'a Author, request: CreateBucket) -> BoxFuture<'a, StoreResult<Arc<Bucket>>> {
+        Box::pin(async move { self.create_part(author, &request, BucketPart::Whole).await })
     }
 
-    fn delete_bucket(&self, bucket: BucketId) -> BoxFuture<'_, StoreResult<()>> {
+    fn delete_bucket<'a>(&'a self, author: &'a Author, bucket: BucketId) -> BoxFuture<'a, StoreResult<()>> {
         Box::pin(async move {
             let request = catalog::DeleteBucket { bucket, abort_uploads: true };
-            self.change_bucket(bucket, |catalog| catalog.delete_bucket(request)).await
+            self.change_bucket(author, bucket, |catalog| catalog.delete_bucket(request)).await
         })
     }
 
@@ -402,27 +414,37 @@ impl ObjectStore for Store {
         )
     }
 
-    fn configure_bucket(&self, bucket: BucketId, setting: BucketSetting) -> BoxFuture<'_, StoreResult<()>> {
+    fn configure_bucket<'a>(
+        &'a self,
+        author: &'a Author,
+        bucket: BucketId,
+        setting: BucketSetting,
+    ) -> BoxFuture<'a, StoreResult<()>> {
         Box::pin(async move {
-            let setting = self.admit_setting(bucket, setting).await?;
+            let setting = self.admit_setting(author, bucket, setting).await?;
             if let (BucketSetting::Config(change), Some(validator)) = (&setting, self.config_validator.get()) {
                 let stopping = || StoreError::Unavailable("the gateway is stopping".to_owned());
                 validator.upgrade().ok_or_else(stopping)?.validate(bucket, change).await?;
             }
             if let BucketSetting::ObjectLock(lock) = setting
-                && let Some(limits) = self.limits(bucket).await?
+                && let Some(limits) = self.limits(author, bucket).await?
             {
                 limits.check_default_retention(lock)?;
             }
             let request = catalog::ConfigureBucket { bucket, setting };
-            self.change_bucket(bucket, |catalog| catalog.configure_bucket(request.clone())).await.map(drop)
+            self.change_bucket(author, bucket, |catalog| catalog.configure_bucket(request.clone())).await.map(drop)
         })
     }
 
-    fn set_versioning(&self, bucket: BucketId, versioning: Versioning) -> BoxFuture<'_, StoreResult<()>> {
+    fn set_versioning<'a>(
+        &'a self,
+        author: &'a Author,
+        bucket: BucketId,
+        versioning: Versioning,
+    ) -> BoxFuture<'a, StoreResult<()>> {
         Box::pin(async move {
             let request = catalog::SetVersioning { bucket, versioning };
-            self.change_bucket(bucket, |catalog| catalog.set_versioning(request)).await.map(drop)
+            self.change_bucket(author, bucket, |catalog| catalog.set_versioning(request)).await.map(drop)
         })
     }
 
@@ -430,8 +452,13 @@ impl ObjectStore for Store {
         self
     }
 
-    fn put_object<'a>(&'a self, request: PutObject, body: &'a mut dyn ObjectBody) -> BoxFuture<'a, StoreResult<Written>> {
-        Box::pin(self.put(request, body))
+    fn put_object<'a>(
+        &'a self,
+        author: &'a Author,
+        request: PutObject,
+        body: &'a mut dyn ObjectBody,
+    ) -> BoxFuture<'a, StoreResult<Written>> {
+        Box::pin(self.put(author, request, body))
     }
 
     fn get_object(&self, request: GetObject) -> BoxFuture<'_, StoreResult<OpenObject>> {
@@ -447,28 +474,29 @@ impl ObjectStore for Store {
         Box::pin(self.parts(request))
     }
 
-    fn change_object(&self, request: ChangeVersion) -> BoxFuture<'_, StoreResult<Changed>> {
+    fn change_object<'a>(&'a self, author: &'a Author, request: ChangeVersion) -> BoxFuture<'a, StoreResult<Changed>> {
         Box::pin(async move {
-            self.check_version_change(&request).await?;
-            let _room = self.admit_change(&request).await?;
-            self.core.change(|catalog| catalog.change_version(request.clone())).await
+            self.check_version_change(author, &request).await?;
+            let _room = self.admit_change(author, &request).await?;
+            self.core.change_by(author, |catalog| catalog.change_version(request.clone())).await
         })
     }
 
-    fn delete_object(&self, request: DeleteVersion) -> BoxFuture<'_, StoreResult<Deleted>> {
-        Box::pin(self.delete_one(request))
+    fn delete_object<'a>(&'a self, author: &'a Author, request: DeleteVersion) -> BoxFuture<'a, StoreResult<Deleted>> {
+        Box::pin(self.delete_one(author, request))
     }
 
-    fn delete_objects(
-        &self,
+    fn delete_objects<'a>(
+        &'a self,
+        author: &'a Author,
         bucket: BucketId,
         targets: Vec<DeleteTarget>,
-    ) -> BoxFuture<'_, StoreResult<Vec<StoreResult<Deleted>>>> {
-        Box::pin(self.delete_some(bucket, targets))
+    ) -> BoxFuture<'a, StoreResult<Vec<StoreResult<Deleted>>>> {
+        Box::pin(self.delete_some(author, bucket, targets))
     }
 
-    fn copy_object(&self, request: CopyObject) -> BoxFuture<'_, StoreResult<Written>> {
-        Box::pin(self.copy(self, request))
+    fn copy_object<'a>(&'a self, author: &'a Author, request: CopyObject) -> BoxFuture<'a, StoreResult<Written>> {
+        Box::pin(self.copy(author, self, request))
     }
 
     fn list_objects(&self, request: ListObjects) -> BoxFuture<'_, StoreResult<ObjectPage>> {
@@ -479,14 +507,14 @@ impl ObjectStore for Store {
         Box::pin(self.core.query(move |catalog| catalog.list_versions(request.clone())))
     }
 
-    fn create_upload(&self, request: CreateUpload) -> BoxFuture<'_, StoreResult<UploadId>> {
+    fn create_upload<'a>(&'a self, author: &'a Author, request: CreateUpload) -> BoxFuture<'a, StoreResult<UploadId>> {
         Box::pin(async move {
             let CreateUpload { bucket, key, initiator, attributes } = request;
             let row = (&key, &attributes.metadata, &attributes.tags);
-            let _room = self.admit_version(bucket, None, row, attributes.lock).await?.written();
+            let _room = self.admit_version(author, bucket, None, row, attributes.lock).await?.written();
             let nonce = self.core.random.next_u64().to_be_bytes();
             let request = catalog::CreateUpload { bucket, key, initiator, nonce, attributes };
-            self.core.change(|catalog| catalog.create_upload(request.clone())).await
+            self.core.change_by(author, |catalog| catalog.create_upload(request.clone())).await
         })
     }
 
@@ -496,14 +524,15 @@ impl ObjectStore for Store {
 
     fn upload_part<'a>(
         &'a self,
+        author: &'a Author,
         request: UploadPart,
         body: &'a mut dyn ObjectBody,
     ) -> BoxFuture<'a, StoreResult<FoundUploadPart>> {
-        Box::pin(self.put_part(request, body))
+        Box::pin(self.put_part(author, request, body))
     }
 
-    fn copy_part(&self, request: CopyPart) -> BoxFuture<'_, StoreResult<FoundUploadPart>> {
-        Box::pin(self.put_part_copy(self, request))
+    fn copy_part<'a>(&'a self, author: &'a Author, request: CopyPart) -> BoxFuture<'a, StoreResult<FoundUploadPart>> {
+        Box::pin(self.put_part_copy(author, self, request))
     }
 
     fn list_parts(&self, request: ListParts) -> BoxFuture<'_, StoreResult<Page<FoundUploadPart>>> {
@@ -514,12 +543,12 @@ impl ObjectStore for Store {
         Box::pin(self.core.query(move |catalog| catalog.upload_for_completion(upload.clone())))
     }
 
-    fn complete_upload(&self, request: CompleteUpload) -> BoxFuture<'_, StoreResult<Written>> {
-        Box::pin(self.complete(request))
+    fn complete_upload<'a>(&'a self, author: &'a Author, request: CompleteUpload) -> BoxFuture<'a, StoreResult<Written>> {
+        Box::pin(self.complete(author, request))
     }
 
-    fn abort_upload(&self, upload: UploadName) -> BoxFuture<'_, StoreResult<()>> {
-        Box::pin(self.core.change(move |catalog| catalog.abort_upload(upload.clone())))
+    fn abort_upload<'a>(&'a self, author: &'a Author, upload: UploadName) -> BoxFuture<'a, StoreResult<()>> {
+        Box::pin(self.core.change_by(author, move |catalog| catalog.abort_upload(upload.clone())))
     }
 
     fn list_uploads(&self, request: ListUploads) -> BoxFuture<'_, StoreResult<UploadPage>> {

@@ -12,8 +12,8 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 
 use crate::api::{
-    Bucket, CopyObject, DeleteTarget, DeleteVersion, ObjectHead, ObjectStore as _, SourceVersion, StoreError, StoreResult,
-    Versioning,
+    Author, Bucket, CopyObject, DeleteTarget, DeleteVersion, ObjectHead, ObjectStore as _, SourceVersion, StoreError,
+    StoreResult, Versioning,
 };
 use crate::store::Store;
 
@@ -167,6 +167,7 @@ impl Store {
     /// has replaced the rewind that this caller has taken to `position`.
     pub async fn rewind(
         &self,
+        author: &Author,
         bucket: &Bucket,
         scope: (WallTime, &str),
         restarts: bool,
@@ -175,7 +176,7 @@ impl Store {
     ) -> StoreResult<Rewind> {
         let (revision, unfinished) = self.unfinished_rewind(bucket, scope).await?;
         let rewind = match unfinished.filter(|_| !restarts) {
-            Some(rewind) => self.rewind_page(bucket, rewind, now, true).await?,
+            Some(rewind) => self.rewind_page(bucket, rewind, now, Some(author)).await?,
             None if position.is_some() && !restarts => return Err(StoreError::PreconditionFailed),
             // The start is stored before anything changes, so that a resumed rewind knows which writes are newer.
             None => self.begin_rewind(bucket, scope.0, scope.1, now).await?,
@@ -200,7 +201,7 @@ impl Store {
             Some(Rewind { started, sequence, .. }) => Rewind { started, sequence, ..new },
             None => new,
         };
-        self.rewind_page(bucket, rewind, now, false).await
+        self.rewind_page(bucket, rewind, now, None).await
     }
 
     /// Plans the next page of keys. It advances the rewind's position, and adds its warnings.
@@ -246,9 +247,15 @@ impl Store {
         Ok(page.entries.into_iter().filter_map(|entry| plan_key(entry, started)).collect())
     }
 
-    async fn rewind_page(&self, bucket: &Bucket, mut rewind: Rewind, now: WallTime, applies: bool) -> StoreResult<Rewind> {
+    async fn rewind_page(
+        &self,
+        bucket: &Bucket,
+        mut rewind: Rewind,
+        now: WallTime,
+        applier: Option<&Author>,
+    ) -> StoreResult<Rewind> {
         let steps = self.plan_rewind(bucket, &mut rewind, now).await?;
-        let keys: Vec<_> = steps.into_iter().map(|step| self.rewind_key(bucket.id, step, applies)).collect();
+        let keys: Vec<_> = steps.into_iter().map(|step| self.rewind_key(bucket.id, step, applier)).collect();
         let outcomes: Vec<Outcome> = stream::iter(keys).buffer_unordered(KEYS_AT_ONCE).try_collect().await?;
         for outcome in outcomes {
             *match outcome {
@@ -262,19 +269,20 @@ impl Store {
         Ok(rewind)
     }
 
-    async fn rewind_key(&self, bucket: BucketId, step: RewindStep, applies: bool) -> StoreResult<Outcome> {
+    /// Without an author to apply it, the step is only previewed.
+    async fn rewind_key(&self, bucket: BucketId, step: RewindStep, applier: Option<&Author>) -> StoreResult<Outcome> {
         let (key, condition) = (step.key, WriteCondition::Newest(step.newest));
-        let changed = match step.action {
-            RewindAction::Keep => Ok(Outcome::Unchanged),
-            RewindAction::Skip => Ok(Outcome::Skipped),
-            RewindAction::Hide if !applies => Ok(Outcome::Removed),
-            RewindAction::Restore(_) if !applies => Ok(Outcome::Restored),
-            RewindAction::Hide => {
+        let changed = match (step.action, applier) {
+            (RewindAction::Keep, _) => Ok(Outcome::Unchanged),
+            (RewindAction::Skip, _) => Ok(Outcome::Skipped),
+            (RewindAction::Hide, None) => Ok(Outcome::Removed),
+            (RewindAction::Restore(_), None) => Ok(Outcome::Restored),
+            (RewindAction::Hide, Some(author)) => {
                 let target = DeleteTarget { key, version_id: None, condition, bypasses_governance: false };
-                self.delete_object(DeleteVersion { bucket, target }).await.map(|_| Outcome::Removed)
+                self.delete_object(author, DeleteVersion { bucket, target }).await.map(|_| Outcome::Removed)
             }
-            RewindAction::Restore(version) => {
-                self.copy_object(restoring_copy(bucket, key, *version, condition)).await.map(|_| Outcome::Restored)
+            (RewindAction::Restore(version), Some(author)) => {
+                self.copy_object(author, restoring_copy(bucket, key, *version, condition)).await.map(|_| Outcome::Restored)
             }
         };
         match changed {

@@ -10,12 +10,12 @@ use std::collections::VecDeque;
 use std::pin::pin;
 
 use bytes::{Bytes, BytesMut};
-use cairn_catalog::{Catalog, CatalogError, CatalogFuture, CatalogResult, NewBlob, NewContent, Submitter};
+use cairn_catalog::{CatalogError, CatalogFuture, CatalogResult, Commits, NewBlob, NewContent};
 use cairn_replica::{BlobWriter, FinishedWrite};
 use cairn_types::SessionId;
 use futures::stream::{BoxStream, StreamExt};
 
-use crate::api::{Digests, ObjectBody, ObjectBodyExt, StoreError, StoreResult};
+use crate::api::{Author, Digests, ObjectBody, ObjectBodyExt, StoreError, StoreResult};
 use crate::core::Core;
 use crate::encryption::BodyEncryption;
 use crate::error::write_error;
@@ -162,12 +162,13 @@ impl Core {
     /// Commits a stored body.
     pub(crate) async fn commit_body<'a, T>(
         &'a self,
+        author: &'a Author,
         body: StoredBody,
-        commit: impl Fn(&'a dyn Catalog, SessionId, NewContent) -> CatalogFuture<'a, T>,
+        commit: impl Fn(Commits<'a>, SessionId, NewContent) -> CatalogFuture<'a, T>,
     ) -> CatalogResult<T> {
         match body {
             StoredBody::Inline(bytes) => {
-                self.commit(|catalog, session| commit(catalog, session, NewContent::Inline(bytes.clone()))).await
+                self.commit(|catalog, session| commit(author.commits(catalog), session, NewContent::Inline(bytes.clone()))).await
             }
             StoredBody::Blobs(stored) => {
                 // The commit uses the session that the chunks were written under, which `stored` holds (S1, S2).
@@ -175,10 +176,13 @@ impl Core {
                 let blobs: Vec<NewBlob> =
                     stored.contents().iter().map(|(id, content)| NewBlob { id: *id, content: content.clone() }).collect();
                 let chunks = blobs.iter().flat_map(|blob| &blob.content.chunks);
-                if chunks.map(|chunk| u64::from(chunk.data_length)).sum::<u64>() >= EXEMPT_BYTES {
-                    Submitter::exempt();
+                if chunks.map(|chunk| u64::from(chunk.data_length)).sum::<u64>() >= EXEMPT_BYTES
+                    && let Some(submitter) = author.submitter()
+                {
+                    submitter.exempt();
                 }
-                let result = self.with_retries(|catalog| commit(catalog, session, NewContent::Blobs(blobs.clone()))).await;
+                let result =
+                    self.with_retries(|catalog| commit(author.commits(catalog), session, NewContent::Blobs(blobs.clone()))).await;
                 match &result {
                     Ok(_) => stored.committed(),
                     // Dropped and not discarded, because the commit may reference the chunks.

@@ -76,7 +76,7 @@ pub enum Origin {
 impl Origin {
     /// Its name in logs and traces.
     #[must_use]
-    pub fn name(self) -> &'static str {
+    pub const fn name(self) -> &'static str {
         match self {
             Self::Client => "Client",
             Self::Lifecycle => "Lifecycle",

@@ -8,7 +8,7 @@ use crate::common::{KIB, MIB, World, read, sample};
 use cairn_catalog::OpenSession;
 use cairn_catalog::prelude::*;
 use cairn_catalog::state::Command;
-use cairn_store::api::{ObjectStore, StoreError};
+use cairn_store::api::{Author, ObjectStore, StoreError};
 use cairn_types::TenantId;
 use tokio::time::Instant;
 
@@ -159,7 +159,7 @@ async fn a_confirmation_in_flight_does_not_hide_a_change() {
     let store = world.store.clone();
     let early = tokio::spawn(async move { store.access_key("root").await });
     tokio::time::sleep(Duration::from_millis(10)).await;
-    world.store.revoke_access_key("root").await.unwrap();
+    world.store.revoke_access_key(Author::TEST, "root").await.unwrap();
     let _ = early.await.unwrap();
     assert!(world.store.access_key("root").await.unwrap().is_none(), "its own revocation is seen by the next request");
 }

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::common::{Body, End, KIB, MIB, World, new_bucket, quick, read, sample};
-use cairn_store::api::{ObjectStore, StoreError, WriteCondition};
+use cairn_store::api::{Author, ObjectStore, StoreError, WriteCondition};
 use cairn_store::jobs::repair::COPIES_REPAIRED;
 use cairn_testkit::faulty_zone::{Fault, Operation, Rule};
 use cairn_types::TenantId;
@@ -166,7 +166,7 @@ async fn requests_dropped_at_any_moment_leave_nothing() {
         let name = format!("{after_ms}");
         let bytes = sample(2 * MIB + 100, after_ms);
         let mut body = Body::new(&bytes).delay(Duration::from_millis(1));
-        let put = world.store.put_object(world.put_request(&name), &mut body);
+        let put = world.store.put_object(Author::TEST, world.put_request(&name), &mut body);
         let ended = tokio::time::timeout(Duration::from_millis(after_ms), put).await;
         match world.get(&name).await {
             Ok(back) => {
@@ -200,7 +200,7 @@ async fn what_a_dead_process_left_is_collected() {
     let unfinished = {
         let (store, request) = (world.store.clone(), world.put_request("unfinished"));
         tokio::spawn(async move {
-            store.put_object(request, &mut Body::new(&sample(40 * MIB, 2)).delay(Duration::from_millis(1))).await
+            store.put_object(Author::TEST, request, &mut Body::new(&sample(40 * MIB, 2)).delay(Duration::from_millis(1))).await
         })
     };
     tokio::time::sleep(Duration::from_millis(700)).await;
@@ -259,7 +259,7 @@ async fn sessions_are_replaced_from_time_to_time() {
     let first = world.store.status().session.unwrap();
     let mut body = Body::new(&sample(MIB, 1)).delay(Duration::from_secs(100));
     // A slow client keeps its session until it finishes, even if the session is replaced meanwhile (S1).
-    world.store.put_object(world.put_request("slow"), &mut body).await.unwrap();
+    world.store.put_object(Author::TEST, world.put_request("slow"), &mut body).await.unwrap();
     assert!(world.store.status().session.unwrap() > first);
     assert!(world.get("slow").await.unwrap() == sample(MIB, 1));
     tokio::time::sleep(Duration::from_secs(10)).await;
@@ -293,7 +293,7 @@ async fn lost_responses_and_refused_commits_together_leave_nothing() {
             request.condition = WriteCondition::Absent;
         }
         let end = if round % 5 == 0 { End::Wrong } else { End::Good };
-        let _ = world.store.put_object(request, &mut Body::new(&sample(MIB + round, round as u64)).ends(end)).await;
+        let _ = world.store.put_object(Author::TEST, request, &mut Body::new(&sample(MIB + round, round as u64)).ends(end)).await;
     }
     for zone in &world.zones {
         zone.heal();
@@ -351,12 +351,12 @@ async fn every_gateway_sees_a_recreated_bucket_as_the_new_one() {
     for is_trashed in [false, true] {
         let old = other.bucket(TenantId::DEFAULT, "bucket").await.unwrap().unwrap().id;
         if is_trashed {
-            world.store.trash_bucket(old).await.unwrap();
+            world.store.trash_bucket(Author::TEST, old).await.unwrap();
         } else {
-            world.store.delete_bucket(old).await.unwrap();
+            world.store.delete_bucket(Author::TEST, old).await.unwrap();
         }
         world.store.wait_for_cache_expiry().await;
-        let new = world.store.create_bucket(new_bucket("bucket", world.account)).await.unwrap().id;
+        let new = world.store.create_bucket(Author::TEST, new_bucket("bucket", world.account)).await.unwrap().id;
         assert_eq!(other.bucket(TenantId::DEFAULT, "bucket").await.unwrap().unwrap().id, new, "trashed: {is_trashed}");
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use cairn_catalog::prelude::*;
 use cairn_store::Store;
+use cairn_store::api::Author;
 use cairn_store::jobs::{Job, JobState, ListedJob, Registration, Round};
 use cairn_types::StoreFormat;
 use tokio::time::sleep;
@@ -73,15 +74,15 @@ async fn a_pause_reaches_another_gateway() {
     world.faults.is_shared.store(true, Ordering::SeqCst);
     let (rounds, other) = (start_counting(&world.store, false), world.another_gateway());
     sleep(Duration::from_secs(10)).await;
-    assert!(other.jobs().set_paused("counting", true).await.unwrap());
-    assert!(!world.store.jobs().set_paused("scrub", false).await.unwrap(), "it was not paused");
-    assert!(other.jobs().set_paused("scrub", true).await.unwrap());
+    assert!(other.jobs().set_paused(Author::TEST, "counting", true).await.unwrap());
+    assert!(!world.store.jobs().set_paused(Author::TEST, "scrub", false).await.unwrap(), "it was not paused");
+    assert!(other.jobs().set_paused(Author::TEST, "scrub", true).await.unwrap());
     sleep(Duration::from_secs(3)).await;
     let before = rounds();
     sleep(Duration::from_mins(1)).await;
     assert!(before > 0 && rounds() == before);
     assert_eq!(listed(&world.store, "scrub").await.status.state, JobState::Paused);
-    assert!(other.jobs().set_paused("counting", false).await.unwrap());
+    assert!(other.jobs().set_paused(Author::TEST, "counting", false).await.unwrap());
     sleep(Duration::from_secs(5)).await;
     assert!(rounds() > before);
 }
@@ -90,7 +91,7 @@ async fn a_pause_reaches_another_gateway() {
 async fn a_paused_job_runs_no_round_after_a_restart_and_the_heartbeat_ignores_a_pause() {
     let mut world = world().await;
     for name in ["counting", "heartbeat"] {
-        assert!(world.store.jobs().set_paused(name, true).await.unwrap());
+        assert!(world.store.jobs().set_paused(Author::TEST, name, true).await.unwrap());
     }
     world.restart();
     let rounds = start_counting(&world.store, false);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cairn_catalog::prelude::*;
 use cairn_catalog::state::Command;
-use cairn_store::api::{BucketConfigChange, ObjectStore, PutObject};
+use cairn_store::api::{Author, BucketConfigChange, ObjectStore, PutObject};
 use cairn_store::jobs::lifecycle::{BUCKETS, DELETED, EXAMINED, FAILURES, LAG_SECONDS};
 use cairn_store::{LifecycleConfig, StoreConfig};
 use cairn_types::records::{LifecycleCursor, LifecycleRecord, LifecycleRule, Schedule};
@@ -34,7 +34,7 @@ async fn with_objects(count: u64, lifecycle: LifecycleConfig) -> World {
 }
 
 async fn set_rules(world: &World, rules: &LifecycleRecord) {
-    world.store.change_bucket_config(world.bucket.id, BucketConfigChange::put(rules)).await.unwrap();
+    world.store.change_bucket_config(Author::TEST, world.bucket.id, BucketConfigChange::put(rules)).await.unwrap();
 }
 
 async fn objects(world: &World) -> u64 {
@@ -118,19 +118,19 @@ async fn one_gateway_does_the_work() {
 async fn bucket_in_the_trash_keeps_its_objects_and_causes_no_lag() {
     let world = with_objects(2, LifecycleConfig::default()).await;
     set_rules(&world, &expire_after(1)).await;
-    world.store.trash_bucket(world.bucket.id).await.unwrap();
+    world.store.trash_bucket(Author::TEST, world.bucket.id).await.unwrap();
     world.clock.jump_wall(3 * DAY_SECONDS);
     sleep(Duration::from_mins(1)).await;
     let activity = world.store.jobs().counts();
     assert_eq!((objects(&world).await, activity[LAG_SECONDS], activity[FAILURES]), (2, 0, 0));
-    world.store.restore_bucket(world.bucket.id, None).await.unwrap();
+    world.store.restore_bucket(Author::TEST, world.bucket.id, None).await.unwrap();
     sleep(Duration::from_mins(1)).await;
     assert_eq!(objects(&world).await, 0);
 }
 
 async fn bucket_with_rules(world: &World, name: &str) -> BucketId {
-    let bucket = world.store.create_bucket(new_bucket(name, world.account)).await.unwrap().id;
-    world.store.change_bucket_config(bucket, BucketConfigChange::put(&expire_after(1))).await.unwrap();
+    let bucket = world.store.create_bucket(Author::TEST, new_bucket(name, world.account)).await.unwrap().id;
+    world.store.change_bucket_config(Author::TEST, bucket, BucketConfigChange::put(&expire_after(1))).await.unwrap();
     bucket
 }
 
@@ -159,7 +159,7 @@ async fn after_a_restart_the_bucket_that_waited_longest_goes_first() {
     set_rules(&world, &expire_after(1)).await;
     let bucket = bucket_with_rules(&world, "second").await;
     let request = PutObject { bucket, ..world.put_request("key") };
-    world.store.put_object(request, &mut Body::new(&sample(10, 1))).await.unwrap();
+    world.store.put_object(Author::TEST, request, &mut Body::new(&sample(10, 1))).await.unwrap();
     world.clock.jump_wall(3 * DAY_SECONDS);
     // No gateway runs for long enough to finish the first bucket's turn.
     for _ in 0..3 {

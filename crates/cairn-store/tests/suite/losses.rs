@@ -8,7 +8,7 @@ use cairn_catalog::prelude::*;
 use cairn_catalog::state::tables::INLINE;
 use cairn_catalog::{ImportRows, ImportedRow, ListRows};
 use cairn_store::Store;
-use cairn_store::api::{CopyPart, Digests, ObjectStore};
+use cairn_store::api::{Author, CopyPart, Digests, ObjectStore};
 use cairn_store::losses::{Amount, Condition, Cursor, Figures, Holder, KnownLoss};
 use cairn_types::{SessionId, StoreFormat};
 use tokio::time::sleep;
@@ -59,7 +59,8 @@ async fn with_excerpt(format: StoreFormat) -> World {
     world.put("z", &bytes).await.unwrap();
     let (upload, source) = (world.begin("excerpt").await, world.source("z").await.unwrap());
     let digests = Digests { etag: md5(&bytes[..100]), checksum: None };
-    let part = world.store.copy_part(CopyPart { upload: upload.clone(), part_number: 1, source, range: 0..100, digests });
+    let part =
+        world.store.copy_part(Author::TEST, CopyPart { upload: upload.clone(), part_number: 1, source, range: 0..100, digests });
     world.complete(&upload, &[part.await.unwrap()]).await.unwrap();
     lose_last_chunk(&world, &[0, 1, 2]).await;
     world.get("z").await.unwrap_err();
@@ -168,7 +169,7 @@ async fn b15_a_lost_inline_body_is_listed_until_it_is_accepted_or_deleted() {
 async fn b15_found_corruption_outlives_its_gateway() {
     let mut world = world(StoreFormat::CURRENT).await;
     for job in ["repair", "scrub"] {
-        world.store.jobs().set_paused(job, true).await.unwrap();
+        world.store.jobs().set_paused(Author::TEST, job, true).await.unwrap();
     }
     world.put("key", &sample(20 * KIB, 1)).await.unwrap();
     lose_last_chunk(&world, &[0, 1]).await;
@@ -181,7 +182,7 @@ async fn b15_found_corruption_outlives_its_gateway() {
     // Repair cannot check a copy while its zone is offline, and must not forget it.
     sleep(Duration::from_mins(1)).await;
     world.zones[0].go_offline("a test");
-    world.store.jobs().set_paused("repair", false).await.unwrap();
+    world.store.jobs().set_paused(Author::TEST, "repair", false).await.unwrap();
     sleep(Duration::from_mins(1)).await;
     world.zones[0].go_online();
     world.settled(Duration::from_mins(2)).await;

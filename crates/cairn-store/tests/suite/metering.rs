@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cairn_catalog::prelude::*;
 use cairn_disk::Clock as _;
-use cairn_store::api::{ObjectStore as _, PutObject};
+use cairn_store::api::{Author, ObjectStore as _, PutObject};
 use cairn_store::metering::{HistoryQuery, Metering, Step};
 use cairn_types::records::{Hour, StorageClass};
 use cairn_types::{StoreFormat, WallTime};
@@ -24,11 +24,11 @@ async fn an_hour_has_the_size_of_each_storage_class_once() {
     let gateways = [world.store.clone(), world.another_gateway()]
         .map(|store| Metering::start(&cairn_store::Databases::new(&store, []), world.clock.clone()));
     for (name, archived) in [("three", 3), ("none", 0), ("one", 1)] {
-        let bucket = world.store.create_bucket(new_bucket(name, world.account)).await.unwrap().id;
+        let bucket = world.store.create_bucket(Author::TEST, new_bucket(name, world.account)).await.unwrap().id;
         for number in 0..=archived {
             let storage_class = if number == 0 { StorageClass::Standard } else { StorageClass::Glacier };
             let request = PutObject { bucket, storage_class, ..world.put_request(&number.to_string()) };
-            world.store.put_object(request, &mut Body::new(&sample(100, number))).await.unwrap();
+            world.store.put_object(Author::TEST, request, &mut Body::new(&sample(100, number))).await.unwrap();
         }
     }
     sleep(Duration::from_mins(2)).await;

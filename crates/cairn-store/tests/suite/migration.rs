@@ -11,7 +11,7 @@ use cairn_catalog::prelude::*;
 use cairn_catalog::state::Command;
 use cairn_catalog::{CatalogError, InMemoryCatalog, OpenSession};
 use cairn_store::administration::{Credentials, NewAccessKey};
-use cairn_store::api::StoreError;
+use cairn_store::api::{Author, StoreError};
 use cairn_store::encryption::EncryptionMode;
 use cairn_store::migration::{MigrationPhase, MigrationState, StoreMigration, moved};
 use cairn_store::secrets::{KeyRing, MasterKey};
@@ -90,7 +90,7 @@ async fn everything_is_migrated_under_load_and_the_source_stays_frozen() {
     fill(&world).await;
     world.store.raise_format(cairn_types::StoreFormat::CURRENT).await.unwrap();
     world.put_encrypted("encrypted", EncryptionMode::Store, Body::new(&sample(MIB, 6))).await.unwrap();
-    world.store.confirm_master_key_backup().await.unwrap();
+    world.store.confirm_master_key_backup(Author::TEST).await.unwrap();
     let open_upload = world.begin("open").await;
     let part = world.part(&open_upload, 1, &sample(MIB, 5)).await.unwrap();
     let other = Other::new(&world).await;
@@ -182,7 +182,7 @@ async fn a_key_keeps_its_scope_through_a_new_master_key_and_a_migration() {
         description: String::new(),
         details: details.clone(),
     };
-    let id = world.store.create_access_key(key).await.unwrap().access_key_id;
+    let id = world.store.create_access_key(Author::TEST, key).await.unwrap().access_key_id;
     let [old, new] = [1, 2].map(|seed| MasterKey::generate(&SimRandom::new(seed)));
     world.store.set_keys(KeyRing::with_former(new, vec![old]));
     assert_eq!(world.store.reseal_access_keys().await.unwrap().resealed, 2);

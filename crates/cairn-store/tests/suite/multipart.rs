@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::common::{KIB, MIB, World, md5, read, sample};
 use cairn_store::api::{
-    CopyPart, Digests, ListParts, ListUploads, ObjectStore, StoreError, UploadState, Versioning, WriteCondition,
+    Author, CopyPart, Digests, ListParts, ListUploads, ObjectStore, StoreError, UploadState, Versioning, WriteCondition,
 };
 
 #[tokio::test(start_paused = true)]
@@ -55,8 +55,8 @@ async fn replaced_left_out_and_aborted_parts_leave_the_zones() {
     world.part(&other, 7, &sample(9 * MIB, 4)).await.unwrap();
     let uploads = ListUploads { scope: world.scope("", None, 10), after: None };
     assert_eq!(world.store.list_uploads(uploads.clone()).await.unwrap().entries.len(), 1);
-    world.store.abort_upload(other.clone()).await.unwrap();
-    assert_eq!(world.store.abort_upload(other.clone()).await.unwrap_err(), StoreError::NoSuchUpload);
+    world.store.abort_upload(Author::TEST, other.clone()).await.unwrap();
+    assert_eq!(world.store.abort_upload(Author::TEST, other.clone()).await.unwrap_err(), StoreError::NoSuchUpload);
     assert!(world.store.list_uploads(uploads).await.unwrap().entries.is_empty());
     let late = world.part(&other, 8, &sample(MIB, 5)).await.unwrap_err();
     assert_eq!(late, StoreError::NoSuchUpload);
@@ -125,7 +125,7 @@ async fn a_source_with_too_many_extents_is_copied_by_value() {
         let digests = Digests { etag: md5(&bytes[range.clone()]), checksum: None };
         let range = range.start as u64..range.end as u64;
         let request = CopyPart { upload: target.clone(), part_number, source: source.clone(), range, digests };
-        copied.push(world.store.copy_part(request).await.unwrap());
+        copied.push(world.store.copy_part(Author::TEST, request).await.unwrap());
     }
     world.complete(&target, &copied).await.unwrap();
     let expected = [&bytes[10_000..290_000], &bytes[5..20], &bytes[..]].concat();
@@ -146,7 +146,7 @@ async fn small_extents_are_shared_only_while_they_are_cheap() {
         let digests = Digests { etag: md5(b""), checksum: None };
         let request =
             CopyPart { upload: upload.clone(), part_number: 1, source, range: 0..(parts.len() * length) as u64, digests };
-        world.complete(&upload, &[world.store.copy_part(request).await.unwrap()]).await.unwrap();
+        world.complete(&upload, &[world.store.copy_part(Author::TEST, request).await.unwrap()]).await.unwrap();
         assert!(world.get("target").await.unwrap() == piece.repeat(parts.len()));
         assert_eq!(world.referenced().await.is_empty(), is_shared, "{count} of {length} bytes");
     }
@@ -236,7 +236,7 @@ async fn a_long_read_ends_when_its_version_is_deleted() {
 #[tokio::test(start_paused = true)]
 async fn completion_makes_a_version_and_obeys_conditions() {
     let world = World::new().await;
-    world.store.set_versioning(world.bucket.id, Versioning::Enabled).await.unwrap();
+    world.store.set_versioning(Author::TEST, world.bucket.id, Versioning::Enabled).await.unwrap();
     let first = world.put("key", &sample(10, 1)).await.unwrap();
     let upload = world.begin("key").await;
     let part = world.part(&upload, 1, &sample(MIB, 2)).await.unwrap();
@@ -246,9 +246,9 @@ async fn completion_makes_a_version_and_obeys_conditions() {
         digests: Digests { etag: md5(b""), checksum: None },
         condition: WriteCondition::Absent,
     };
-    assert_eq!(world.store.complete_upload(request.clone()).await.unwrap_err(), StoreError::PreconditionFailed);
+    assert_eq!(world.store.complete_upload(Author::TEST, request.clone()).await.unwrap_err(), StoreError::PreconditionFailed);
     request.condition = WriteCondition::Matches(vec![first.etag]);
-    let written = world.store.complete_upload(request).await.unwrap();
+    let written = world.store.complete_upload(Author::TEST, request).await.unwrap();
     assert_ne!(written.version_id, first.version_id);
     let mut old = world.get_request("key");
     old.version_id = Some(first.version_id);

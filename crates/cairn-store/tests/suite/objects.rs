@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::common::{Body, End, KIB, MIB, World, md5, quick, read, sample};
-use cairn_store::api::{ListVersions, ObjectStore, StoreError, Versioning, WriteCondition};
+use cairn_store::api::{Author, ListVersions, ObjectStore, StoreError, Versioning, WriteCondition};
 use cairn_testkit::faulty_zone::{Fault, Operation, Rule};
 use cairn_types::VersionId;
 
@@ -52,7 +52,7 @@ async fn a_body_may_be_shorter_than_its_upper_bound() {
         for more in [0, 1, 300, 64 * KIB] {
             let bytes = sample(length, seed);
             let mut body = Body::new(&bytes).at_most((length + more) as u64);
-            world.store.put_object(world.put_request("open"), &mut body).await.unwrap();
+            world.store.put_object(Author::TEST, world.put_request("open"), &mut body).await.unwrap();
             let head = world.store.head_object(world.get_request("open")).await.unwrap();
             assert_eq!((head.length, head.etag), (length as u64, md5(&bytes)));
             assert!(world.get("open").await.unwrap() == bytes, "a body of {length} bytes was read back changed");
@@ -60,11 +60,12 @@ async fn a_body_may_be_shorter_than_its_upper_bound() {
     }
     // A body that is too long or truncated is not stored.
     let bytes = sample(MIB, 9);
-    let refused = world.store.put_object(world.put_request("longer"), &mut Body::new(&bytes).at_most(MIB as u64 - 1)).await;
+    let refused =
+        world.store.put_object(Author::TEST, world.put_request("longer"), &mut Body::new(&bytes).at_most(MIB as u64 - 1)).await;
     assert!(matches!(refused, Err(StoreError::Internal(_))));
     for length in [100, MIB] {
         let mut cut = Body::new(&sample(length, 9)).at_most(2 * MIB as u64).ends(End::Cut);
-        let refused = world.store.put_object(world.put_request("cut"), &mut cut).await;
+        let refused = world.store.put_object(Author::TEST, world.put_request("cut"), &mut cut).await;
         assert!(matches!(refused, Err(StoreError::Body(_))));
         assert_eq!(world.get("cut").await.unwrap_err(), StoreError::NoSuchKey);
     }
@@ -93,7 +94,7 @@ async fn a_body_that_fails_changes_nothing_and_leaves_nothing() {
     for length in [1, 10 * KIB, 3 * MIB, 20 * MIB] {
         for end in [End::Cut, End::Wrong] {
             let mut body = Body::new(&sample(length, 2)).ends(end);
-            let failed = world.store.put_object(world.put_request("key"), &mut body).await.unwrap_err();
+            let failed = world.store.put_object(Author::TEST, world.put_request("key"), &mut body).await.unwrap_err();
             assert_eq!(failed, StoreError::Body(cairn_store::api::BodyFailed));
         }
     }
@@ -113,16 +114,16 @@ async fn a_refused_condition_leaves_nothing() {
     for length in [10, 3 * MIB] {
         let mut request = world.put_request("key");
         request.condition = WriteCondition::Absent;
-        let refused = world.store.put_object(request, &mut Body::new(&sample(length, 2))).await.unwrap_err();
+        let refused = world.store.put_object(Author::TEST, request, &mut Body::new(&sample(length, 2))).await.unwrap_err();
         assert_eq!(refused, StoreError::PreconditionFailed);
         let mut request = world.put_request("no key");
         request.condition = WriteCondition::Matches(vec![md5(b"")]);
-        let refused = world.store.put_object(request, &mut Body::new(&sample(length, 2))).await.unwrap_err();
+        let refused = world.store.put_object(Author::TEST, request, &mut Body::new(&sample(length, 2))).await.unwrap_err();
         assert_eq!(refused, StoreError::NoSuchKey);
     }
     let mut request = world.put_request("key");
     request.condition = WriteCondition::Matches(vec![md5(&sample(10, 1))]);
-    world.store.put_object(request, &mut Body::new(&sample(3 * MIB, 3))).await.unwrap();
+    world.store.put_object(Author::TEST, request, &mut Body::new(&sample(3 * MIB, 3))).await.unwrap();
     assert!(world.get("key").await.unwrap() == sample(3 * MIB, 3));
     world.settled(Duration::from_secs(5)).await;
 }
@@ -130,7 +131,7 @@ async fn a_refused_condition_leaves_nothing() {
 #[tokio::test(start_paused = true)]
 async fn versions_are_kept_hidden_and_removed() {
     let world = World::new().await;
-    world.store.set_versioning(world.bucket.id, Versioning::Enabled).await.unwrap();
+    world.store.set_versioning(Author::TEST, world.bucket.id, Versioning::Enabled).await.unwrap();
     let first = world.put("key", &sample(MIB, 1)).await.unwrap();
     let second = world.put("key", &sample(100, 2)).await.unwrap();
     assert_eq!(second.versioning, Versioning::Enabled);
@@ -158,7 +159,7 @@ async fn one_of_many_racing_writers_wins() {
             // Inline and chunked bodies race each other.
             let bytes = sample(if writer % 2 == 0 { 1_000 } else { 20 * KIB }, writer);
             let store = &world.store;
-            async move { (store.put_object(request, &mut Body::new(&bytes)).await, bytes) }
+            async move { (store.put_object(Author::TEST, request, &mut Body::new(&bytes)).await, bytes) }
         });
         let responses = futures::future::join_all(puts).await;
         let winners: Vec<_> = responses.iter().filter(|(response, _)| response.is_ok()).collect();
@@ -183,7 +184,7 @@ async fn memory_of_bodies_stays_within_its_bound() {
         tokio::spawn(async move {
             // Some clients are slow, and must not hold up the others.
             let slow = if writer % 8 == 0 { Duration::from_millis(50) } else { Duration::ZERO };
-            store.put_object(request, &mut Body::new(&sample(3 * MIB, writer)).delay(slow)).await
+            store.put_object(Author::TEST, request, &mut Body::new(&sample(3 * MIB, writer)).delay(slow)).await
         })
     });
     let puts: Vec<_> = puts.collect();
@@ -212,7 +213,7 @@ async fn clients_that_stall_do_not_hold_the_memory_of_others() {
             let (store, request) = (world.store.clone(), world.put_request(&format!("stalled {writer}")));
             // One piece a minute, and the first does not fill a chunk.
             let body = Body::new(&sample(MIB, writer)).pieces(249 * KIB).delay(Duration::from_secs(60));
-            tokio::spawn(async move { store.put_object(request, &mut { body }).await })
+            tokio::spawn(async move { store.put_object(Author::TEST, request, &mut { body }).await })
         })
         .collect();
     tokio::time::sleep(Duration::from_secs(61)).await;

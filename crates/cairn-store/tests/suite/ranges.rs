@@ -2,7 +2,7 @@
 
 use crate::common::{KIB, MIB, World, md5, read, sample};
 use bytes::Bytes;
-use cairn_store::api::{CopyPart, Digests, ObjectStore};
+use cairn_store::api::{Author, CopyPart, Digests, ObjectStore};
 use cairn_testkit::sim_environment::simulate;
 use proptest::prelude::*;
 
@@ -80,7 +80,7 @@ async fn copy_cuts(world: &World, name: &str, bytes: &Bytes, cuts: &[(f64, f64)]
         all.extend_from_slice(&bytes[range.clone()]);
         let range = range.start as u64..range.end as u64;
         let request = CopyPart { upload: upload.clone(), part_number, source: source.clone(), range, digests };
-        parts.push(world.store.copy_part(request).await.unwrap());
+        parts.push(world.store.copy_part(Author::TEST, request).await.unwrap());
     }
     world.complete(&upload, &parts).await.unwrap();
     // The data outlives its source while a copy references it (B5).

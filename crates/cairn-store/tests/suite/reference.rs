@@ -9,10 +9,10 @@ use crate::common::{Body, KIB, World, key, md5, read, sample};
 use bytes::Bytes;
 use cairn_catalog::CatalogError;
 use cairn_store::api::{
-    ChangeVersion, Changed, CompleteUpload, CopyObject, CopyPart, DeleteTarget, Digests, FoundUploadPart, GetObject, ListEntry,
-    ListObjects, ListParts, ListPosition, ListScope, ListUploads, ListVersions, ListedObject, ListedRow, ObjectPart, ObjectParts,
-    ObjectStore, OpenObject, Page, PutObject, StorageClass, StoreError, StoreResult, Tags, UploadName, UploadPosition,
-    VersionChange, VersionPosition, Versioning, WriteCondition, Written,
+    Author, ChangeVersion, Changed, CompleteUpload, CopyObject, CopyPart, DeleteTarget, Digests, FoundUploadPart, GetObject,
+    ListEntry, ListObjects, ListParts, ListPosition, ListScope, ListUploads, ListVersions, ListedObject, ListedRow, ObjectPart,
+    ObjectParts, ObjectStore, OpenObject, Page, PutObject, StorageClass, StoreError, StoreResult, Tags, UploadName,
+    UploadPosition, VersionChange, VersionPosition, Versioning, WriteCondition, Written,
 };
 use cairn_testkit::catalog_conformance::reference::{Content, Line, Object, ReferenceBucket, Upload, Version};
 use cairn_testkit::sim_environment::simulate;
@@ -186,7 +186,7 @@ impl Run {
                 let storage_class = StorageClass::ALL[length % 8];
                 let request =
                     PutObject { metadata, tags: tags.clone(), condition, storage_class, ..self.world.put_request(name) };
-                let (written, ()) = both(store.put_object(request, &mut Body::new(&bytes)).await, expected)?;
+                let (written, ()) = both(store.put_object(Author::TEST, request, &mut Body::new(&bytes)).await, expected)?;
                 let object = Object { etag: md5(&bytes), content: Content::of_bytes(&bytes), content_type, completion: None };
                 self.record_version(name, &written, object, Details { tags, parts: Vec::new() });
             }
@@ -196,19 +196,20 @@ impl Run {
                 let (source, (version, object)) = both(self.world.source(NAMES[from]).await, self.find(NAMES[from], None))?;
                 let details = Details { tags: tags(from % 2), ..self.details[&version.order].clone() };
                 let request = CopyObject { tags: details.tags.clone(), ..self.world.copy_request(source, NAMES[to]).await };
-                let written = store.copy_object(request).await.unwrap();
+                let written = store.copy_object(Author::TEST, request).await.unwrap();
                 self.record_version(NAMES[to], &written, Object { content_type: None, ..object }, details);
             }
             Step::Tag { name, version, count } => {
                 let (name, version_id, change) = (NAMES[name], self.version(version), VersionChange::Tags(tags(count)));
                 let request = ChangeVersion { bucket, key: key(name), version_id, change, expected: None };
-                let (changed, (version, _)) = both(store.change_object(request).await, self.find(name, version_id))?;
+                let (changed, (version, _)) =
+                    both(store.change_object(Author::TEST, request).await, self.find(name, version_id))?;
                 assert_eq!(changed, Changed { version_id: version.id, versioning: self.model.versioning });
                 self.details.get_mut(&version.order).unwrap().tags = tags(count);
             }
             Step::Versioning(enabled) => {
                 self.model.versioning = if enabled { Versioning::Enabled } else { Versioning::Suspended };
-                store.set_versioning(bucket, self.model.versioning).await.unwrap();
+                store.set_versioning(Author::TEST, bucket, self.model.versioning).await.unwrap();
             }
             Step::Begin { name } => {
                 let upload = self.world.begin_with(NAMES[name], ObjectMetadata::default(), tags(name % 3)).await;
@@ -227,13 +228,13 @@ impl Run {
                 let (range, etag) = (one.min(other)..one.max(other), md5(&one.to_be_bytes()));
                 let digests = Digests { etag, checksum: None };
                 let request = CopyPart { upload, part_number: number, source, range: range.clone(), digests };
-                let (part, open) = both(store.copy_part(request).await, open)?;
+                let (part, open) = both(store.copy_part(Author::TEST, request).await, open)?;
                 self.record_part(open, number, &part, etag, object.content.range(range));
             }
             Step::Complete { upload, keep } => self.complete(upload, keep).await?,
             Step::Abort { upload } => {
                 let (upload, open) = self.upload(upload)?;
-                let ((), open) = both(store.abort_upload(upload).await, open)?;
+                let ((), open) = both(store.abort_upload(Author::TEST, upload).await, open)?;
                 self.model.uploads.remove(open);
             }
             Step::List { prefix, delimiter, limit } => {
@@ -283,7 +284,7 @@ impl Run {
         let condition = if matches!(condition, Condition::Absent) { Condition::None } else { condition };
         let (condition, expected) = self.condition(name, condition);
         let target = DeleteTarget { key: key(name), version_id, condition, bypasses_governance: false };
-        let result = self.world.store.delete_objects(self.world.bucket.id, vec![target]).await.unwrap().remove(0);
+        let result = self.world.store.delete_objects(Author::TEST, self.world.bucket.id, vec![target]).await.unwrap().remove(0);
         let (deleted, ()) = both(result, expected)?;
         if let Some(id) = version_id {
             let was_marker = self.model.delete_version(name, id).is_some_and(|version| version.object.is_none());
@@ -303,7 +304,7 @@ impl Run {
         let etag = ETag { part_count: NonZero::new(parts.len() as u32)?.get(), ..md5(b"parts") };
         let digests = Digests { etag, checksum: None };
         let request = CompleteUpload { upload, parts: parts.clone(), digests, condition: WriteCondition::None };
-        let (written, open) = both(self.world.store.complete_upload(request).await, open)?;
+        let (written, open) = both(self.world.store.complete_upload(Author::TEST, request).await, open)?;
         let upload = self.model.uploads.remove(open);
         // The store would accept the same completion again, which the model does not know.
         self.sequences.retain(|(id, _), _| *id != upload.id);

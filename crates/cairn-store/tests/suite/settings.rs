@@ -9,7 +9,7 @@ use cairn_catalog::prelude::*;
 use cairn_catalog::{AccessKeyName, ChangeStoreSetting, DeleteBucket, UpdateAccessKey};
 use cairn_store::StoreConfig;
 use cairn_store::administration::{AccessKeyChange, AdministrationError, Credentials, NewAccessKey, Resealed};
-use cairn_store::api::{ListBuckets, ObjectStore, StoreError};
+use cairn_store::api::{Author, ListBuckets, ObjectStore, StoreError};
 use cairn_store::api::{SettingCondition, StoreSettings};
 use cairn_store::secrets::{KeyRing, MasterKey, SecretError};
 use cairn_testkit::catalog_conformance::upgrade::{Motto, put_motto};
@@ -32,25 +32,25 @@ fn key_of(world: &World) -> NewAccessKey {
 async fn keys_have_their_grants_until_they_are_revoked() {
     let world = World::new().await;
     let store = &world.store;
-    let made = store.create_access_key(key_of(&world)).await.unwrap();
+    let made = store.create_access_key(Author::TEST, key_of(&world)).await.unwrap();
     assert_eq!((made.access_key_id.len(), made.secret.expose().len()), (20, 40));
     let key = store.access_key(&made.access_key_id).await.unwrap().unwrap();
     assert_eq!(key.secret.expose(), made.secret.expose());
     assert_eq!((key.tenant, key.account, &*key.account_name), (TenantId::DEFAULT, world.account, "root"));
     assert_eq!((key.grants[0].scope, key.grants[0].access), (GrantScope::Bucket(world.bucket.id), Access::Write));
     assert!(store.access_key("another").await.unwrap().is_none());
-    let again = store.import_access_key(key_of(&world), &made).await.unwrap_err();
+    let again = store.import_access_key(Author::TEST, key_of(&world), &made).await.unwrap_err();
     assert_eq!(again, AdministrationError::Exists("access key"));
 
     let off = AccessKeyChange { enabled: Some(false), ..AccessKeyChange::default() };
-    store.update_access_key(&made.access_key_id, off).await.unwrap();
+    store.update_access_key(Author::TEST, &made.access_key_id, off).await.unwrap();
     assert!(store.access_key(&made.access_key_id).await.unwrap().is_none());
     let on = AccessKeyChange { enabled: Some(true), ..AccessKeyChange::default() };
-    store.update_access_key(&made.access_key_id, on).await.unwrap();
+    store.update_access_key(Author::TEST, &made.access_key_id, on).await.unwrap();
     assert!(store.access_key(&made.access_key_id).await.unwrap().is_some());
-    store.revoke_access_key(&made.access_key_id).await.unwrap();
+    store.revoke_access_key(Author::TEST, &made.access_key_id).await.unwrap();
     assert!(store.access_key(&made.access_key_id).await.unwrap().is_none());
-    let again = store.revoke_access_key(&made.access_key_id).await.unwrap_err();
+    let again = store.revoke_access_key(Author::TEST, &made.access_key_id).await.unwrap_err();
     assert_eq!(again, AdministrationError::NotFound("access key"));
 }
 
@@ -60,7 +60,7 @@ async fn an_expiring_key_expires_in_memory_too() {
     let mut key = key_of(&world);
     let now = world.catalog.time().await.unwrap();
     key.expires = Some(now.after(Duration::from_secs(10)));
-    let made = world.store.create_access_key(key).await.unwrap();
+    let made = world.store.create_access_key(Author::TEST, key).await.unwrap();
     for _ in 0..98 {
         assert!(world.store.access_key(&made.access_key_id).await.unwrap().is_some());
         tokio::time::sleep(Duration::from_millis(101)).await;
@@ -72,7 +72,7 @@ async fn an_expiring_key_expires_in_memory_too() {
 #[tokio::test(start_paused = true)]
 async fn a_change_by_another_gateway_is_seen_within_a_second() {
     let world = World::new().await;
-    let made = world.store.create_access_key(key_of(&world)).await.unwrap();
+    let made = world.store.create_access_key(Author::TEST, key_of(&world)).await.unwrap();
     let seen = |name: &'static str| world.store.bucket(TenantId::DEFAULT, name);
     assert!(world.store.access_key(&made.access_key_id).await.unwrap().is_some());
     assert!(seen("bucket").await.unwrap().is_some());
@@ -107,18 +107,18 @@ async fn store_settings_and_buckets_by_id_are_at_most_a_second_stale() {
     assert_eq!(store.bucket_by_id(world.bucket.id).await.unwrap(), None);
 
     elsewhere("second").await;
-    let lost = store.put_setting("a", &Motto("third".to_owned()), SettingCondition::Absent).await;
+    let lost = store.put_setting(Author::TEST, "a", &Motto("third".to_owned()), SettingCondition::Absent).await;
     assert_eq!((lost, motto().await.as_deref()), (Err(StoreError::PreconditionFailed), Some("second")));
     let listed = store.list_settings::<Motto>("", None, 10).await.unwrap().entries;
     assert_eq!(listed, [("a".to_owned(), Motto("second".to_owned()))]);
-    store.delete_setting::<Motto>("a", SettingCondition::None).await.unwrap();
+    store.delete_setting::<Motto>(Author::TEST, "a", SettingCondition::None).await.unwrap();
     assert_eq!(motto().await, None);
 }
 
 #[tokio::test(start_paused = true)]
 async fn buckets_are_made_listed_and_removed() {
     let world = World::new().await;
-    let make = |name: &str| world.store.create_bucket(new_bucket(name, world.account));
+    let make = |name: &str| world.store.create_bucket(Author::TEST, new_bucket(name, world.account));
     let made = make("another").await.unwrap();
     assert_eq!(make("another").await.unwrap_err(), StoreError::BucketExists { owner: world.account });
     assert_eq!(world.store.bucket(TenantId::DEFAULT, "another").await.unwrap(), Some(Arc::clone(&made)));
@@ -127,11 +127,11 @@ async fn buckets_are_made_listed_and_removed() {
     let names: Vec<_> =
         world.store.list_buckets(request).await.unwrap().entries.iter().map(|bucket| bucket.name.to_string()).collect();
     assert_eq!(names, ["another", "bucket"]);
-    world.store.delete_bucket(made.id).await.unwrap();
+    world.store.delete_bucket(Author::TEST, made.id).await.unwrap();
     assert_eq!(world.store.bucket(TenantId::DEFAULT, "another").await.unwrap(), None);
-    assert_eq!(world.store.delete_bucket(made.id).await.unwrap_err(), StoreError::NoSuchBucket);
+    assert_eq!(world.store.delete_bucket(Author::TEST, made.id).await.unwrap_err(), StoreError::NoSuchBucket);
     world.put("key", &crate::common::sample(1, 1)).await.unwrap();
-    assert_eq!(world.store.delete_bucket(world.bucket.id).await.unwrap_err(), StoreError::BucketNotEmpty);
+    assert_eq!(world.store.delete_bucket(Author::TEST, world.bucket.id).await.unwrap_err(), StoreError::BucketNotEmpty);
     // A reused name belongs to a different bucket.
     assert_ne!(make("another").await.unwrap().id, made.id);
 }
@@ -153,7 +153,7 @@ async fn the_root_key_matches_the_configured_one() {
     world.store.ensure_root(&name, "root", &root).await.unwrap();
     assert!(world.store.access_key("root").await.unwrap().is_some());
 
-    let made = world.store.create_access_key(key_of(&world)).await.unwrap();
+    let made = world.store.create_access_key(Author::TEST, key_of(&world)).await.unwrap();
     let taken = Credentials::existing(&made.access_key_id, "another secret").unwrap();
     assert!(matches!(world.store.ensure_root(&name, "root", &taken).await, Err(AdministrationError::Invalid(_))));
     assert!(Credentials::existing("", "another secret").is_err());
@@ -166,7 +166,7 @@ async fn secrets_are_encrypted_and_re_encrypted_under_a_new_master_key() {
     let world = World::new().await;
     let mut made = Vec::new();
     for _ in 0..300 {
-        made.push(world.store.create_access_key(key_of(&world)).await.unwrap());
+        made.push(world.store.create_access_key(Author::TEST, key_of(&world)).await.unwrap());
     }
     let raw = |id: &str| {
         let name = AccessKeyName { access_key_id: id.to_owned() };
@@ -200,13 +200,13 @@ async fn secrets_are_encrypted_and_re_encrypted_under_a_new_master_key() {
 async fn tenants_and_accounts_are_administered() {
     let world = World::new().await;
     let store = &world.store;
-    let tenant = store.create_tenant("team-a".parse().unwrap(), Some("uid".to_owned())).await.unwrap();
+    let tenant = store.create_tenant(Author::TEST, "team-a".parse().unwrap(), Some("uid".to_owned())).await.unwrap();
     assert_ne!(tenant.id, TenantId::DEFAULT);
-    let again = store.create_tenant("team-a".parse().unwrap(), None).await.unwrap_err();
+    let again = store.create_tenant(Author::TEST, "team-a".parse().unwrap(), None).await.unwrap_err();
     assert_eq!(again, AdministrationError::Exists("tenant"));
     assert_eq!(store.tenant_by_name("team-a").await.unwrap().unwrap(), tenant);
-    let account = store.create_account(tenant.id, "alice").await.unwrap();
-    assert_eq!(store.delete_tenant(tenant.id).await.unwrap_err(), AdministrationError::InUse("tenant"));
+    let account = store.create_account(Author::TEST, tenant.id, "alice").await.unwrap();
+    assert_eq!(store.delete_tenant(Author::TEST, tenant.id).await.unwrap_err(), AdministrationError::InUse("tenant"));
     let key = NewAccessKey {
         account: account.id,
         grants: Vec::new(),
@@ -214,14 +214,14 @@ async fn tenants_and_accounts_are_administered() {
         description: String::new(),
         details: KeyDetails::default(),
     };
-    let made = store.create_access_key(key).await.unwrap();
+    let made = store.create_access_key(Author::TEST, key).await.unwrap();
     assert_eq!(store.access_key(&made.access_key_id).await.unwrap().unwrap().tenant, tenant.id);
     let listed = store.list_access_keys(Some(account.id).into(), None, 10).await.unwrap();
     assert_eq!(listed.entries.len(), 1);
-    assert_eq!(store.delete_account(account.id).await.unwrap_err(), AdministrationError::InUse("account"));
-    store.revoke_access_key(&made.access_key_id).await.unwrap();
-    store.delete_account(account.id).await.unwrap();
-    store.delete_tenant(tenant.id).await.unwrap();
+    assert_eq!(store.delete_account(Author::TEST, account.id).await.unwrap_err(), AdministrationError::InUse("account"));
+    store.revoke_access_key(Author::TEST, &made.access_key_id).await.unwrap();
+    store.delete_account(Author::TEST, account.id).await.unwrap();
+    store.delete_tenant(Author::TEST, tenant.id).await.unwrap();
     assert_eq!(store.list_tenants(None, 10).await.unwrap().entries.len(), 1);
     assert_eq!(store.usage(world.bucket.id).await.unwrap().objects, 0);
 }
@@ -244,7 +244,7 @@ async fn queued_requests_fail_within_one_timeout_while_the_catalog_is_offline() 
 async fn each_page_of_keys_has_its_own_deadline_at_startup() {
     let world = World::with(StoreConfig { request_timeout: Duration::from_millis(250), ..quick() }, limits()).await;
     for _ in 0..600 {
-        world.store.create_access_key(key_of(&world)).await.unwrap();
+        world.store.create_access_key(Author::TEST, key_of(&world)).await.unwrap();
     }
     world.faults.on_queries(Fault::Late);
     let keys = world.store.select_master_key().await.unwrap();
@@ -257,12 +257,12 @@ async fn a_tenants_keys_are_listed_without_those_of_other_tenants() {
     let store = &world.store;
     let mut tenants = Vec::new();
     for name in ["one", "other"] {
-        let (tenant, mut ids) = (store.create_tenant(name.parse().unwrap(), None).await.unwrap().id, Vec::new());
+        let (tenant, mut ids) = (store.create_tenant(Author::TEST, name.parse().unwrap(), None).await.unwrap().id, Vec::new());
         for name in ["first", "second", "third"] {
-            let account = store.create_account(tenant, name).await.unwrap().id;
+            let account = store.create_account(Author::TEST, tenant, name).await.unwrap().id;
             for _ in 0..4 {
                 let key = NewAccessKey { account, grants: Vec::new(), ..key_of(&world) };
-                ids.push(store.create_access_key(key).await.unwrap().access_key_id.clone());
+                ids.push(store.create_access_key(Author::TEST, key).await.unwrap().access_key_id.clone());
             }
         }
         ids.sort();
@@ -280,7 +280,7 @@ async fn a_tenants_keys_are_listed_without_those_of_other_tenants() {
         }
     }
     for number in 0..30 {
-        store.create_account(tenants[0].0, &format!("account-{number}")).await.unwrap();
+        store.create_account(Author::TEST, tenants[0].0, &format!("account-{number}")).await.unwrap();
     }
     assert!(store.list_tenant_keys(tenants[0].0, None, 1).await.unwrap().is_none());
 }

@@ -8,9 +8,9 @@ use cairn_catalog::InMemoryCatalog;
 use cairn_catalog::prelude::*;
 use cairn_catalog::state::Command;
 use cairn_store::api::{
-    Bucket, CopyObject, CopyPart, CreateBucket, CreateUpload, DeleteTarget, DeleteVersion, Digests, GetObject, ListBuckets,
-    ObjectOwnership, ObjectStore, PutObject, SourceVersion, StorageClass, StoreError, StoreResult, UploadAttributes, UploadName,
-    Versioning, WriteCondition,
+    Author, Bucket, CopyObject, CopyPart, CreateBucket, CreateUpload, DeleteTarget, DeleteVersion, Digests, GetObject,
+    ListBuckets, ObjectOwnership, ObjectStore, PutObject, SourceVersion, StorageClass, StoreError, StoreResult, UploadAttributes,
+    UploadName, Versioning, WriteCondition,
 };
 use cairn_store::sharding::{Reconciled, ShardedStore};
 use cairn_store::{Store, StoreConfig};
@@ -54,7 +54,7 @@ impl Two {
             object_ownership: ObjectOwnership::ObjectWriter,
             lock: None,
         };
-        self.router.create_bucket(request).await
+        self.router.create_bucket(Author::TEST, request).await
     }
 
     async fn find(&self, name: &str) -> Option<Arc<Bucket>> {
@@ -70,7 +70,7 @@ impl Two {
 
     async fn put(&self, bucket: &Bucket, name: &str, bytes: &Bytes) -> StoreResult<()> {
         let request = PutObject { bucket: bucket.id, ..self.first.put_request(name) };
-        self.router.put_object(request, &mut Body::new(bytes)).await.map(|_| ())
+        self.router.put_object(Author::TEST, request, &mut Body::new(bytes)).await.map(|_| ())
     }
 
     async fn get(&self, bucket: &Bucket, name: &str) -> StoreResult<Bytes> {
@@ -98,7 +98,7 @@ async fn a_bucket_of_another_database_is_like_any_other() {
     assert_eq!(two.router.bucket_config(made.id).await.unwrap().get(), Ok(Some(&tags)));
     assert_eq!(two.create("far").await, Err(StoreError::BucketExists { owner: two.first.account }));
     // The next request sees a changed setting.
-    two.router.set_versioning(made.id, Versioning::Enabled).await.unwrap();
+    two.router.set_versioning(Author::TEST, made.id, Versioning::Enabled).await.unwrap();
     assert_eq!(two.find("far").await.unwrap().versioning, Versioning::Enabled);
 
     let bytes = sample(3 * MIB, 1);
@@ -106,13 +106,13 @@ async fn a_bucket_of_another_database_is_like_any_other() {
     assert_eq!(two.get(&made, "a").await.unwrap(), bytes);
     assert_eq!(two.second.usage(made.id).await.unwrap().objects, 1);
     assert!(two.first.referenced().await.is_empty(), "the first database has none of the bucket's blobs");
-    assert_eq!(two.router.delete_bucket(made.id).await, Err(StoreError::BucketNotEmpty));
+    assert_eq!(two.router.delete_bucket(Author::TEST, made.id).await, Err(StoreError::BucketNotEmpty));
     assert_eq!(two.find("far").await.unwrap().id, made.id);
     let version = two.source(&made, "a").await.version_id;
     let target =
         DeleteTarget { key: key("a"), version_id: Some(version), condition: WriteCondition::None, bypasses_governance: false };
-    two.router.delete_object(DeleteVersion { bucket: made.id, target }).await.unwrap();
-    two.router.delete_bucket(made.id).await.unwrap();
+    two.router.delete_object(Author::TEST, DeleteVersion { bucket: made.id, target }).await.unwrap();
+    two.router.delete_bucket(Author::TEST, made.id).await.unwrap();
     assert_eq!((two.find("far").await, two.listed().await), (None, vec!["bucket".to_owned()]));
     assert_eq!(two.put(&made, "b", &bytes).await, Err(StoreError::NoSuchBucket));
     assert_ne!(two.create("far").await.unwrap().id, made.id);
@@ -132,13 +132,13 @@ async fn copies_between_databases_copy_the_bytes() {
             etag: md5(&bytes),
             ..two.first.copy_request(two.source(from, "source").await, "copy").await
         };
-        assert_eq!(two.router.copy_object(request).await.unwrap().etag, md5(&bytes));
+        assert_eq!(two.router.copy_object(Author::TEST, request).await.unwrap().etag, md5(&bytes));
         assert_eq!(two.get(to, "copy").await.unwrap(), bytes);
 
         let (metadata, storage_class) = (ObjectMetadata::default(), StorageClass::Standard);
         let attributes = UploadAttributes { metadata, tags: Vec::new(), checksum: None, lock: None, storage_class };
         let request = CreateUpload { bucket: to.id, key: key("parts"), initiator: two.first.account, attributes };
-        let upload_id = two.router.create_upload(request).await.unwrap();
+        let upload_id = two.router.create_upload(Author::TEST, request).await.unwrap();
         let range = 5..u64::try_from(MIB).unwrap();
         let part = CopyPart {
             upload: UploadName { bucket: to.id, key: key("parts"), upload_id },
@@ -147,7 +147,7 @@ async fn copies_between_databases_copy_the_bytes() {
             range: range.clone(),
             digests: Digests { etag: md5(b"x"), checksum: None },
         };
-        assert_eq!(two.router.copy_part(part).await.unwrap().length, range.end - range.start);
+        assert_eq!(two.router.copy_part(Author::TEST, part).await.unwrap().length, range.end - range.start);
     }
 }
 
@@ -186,7 +186,7 @@ async fn a_name_whose_bucket_was_removed_is_free() {
     let remove_by_half = async |name: &str| {
         let far = two.create(name).await.unwrap();
         two.first.faults.on_commands(Fault::UnknownUndone, u32::MAX, is_removal);
-        assert!(matches!(two.router.delete_bucket(far.id).await, Err(StoreError::OutcomeUnknown(_))));
+        assert!(matches!(two.router.delete_bucket(Author::TEST, far.id).await, Err(StoreError::OutcomeUnknown(_))));
         two.first.faults.heal();
         far.id
     };
@@ -218,7 +218,7 @@ async fn names_that_the_first_database_has_lost_are_restored() {
     two.put(&taken, "a", &bytes).await.unwrap();
     for bucket in [&full, &taken, &empty] {
         // Simulates a restore from an older backup.
-        two.first.store.delete_bucket(bucket.id).await.unwrap();
+        two.first.store.delete_bucket(Author::TEST, bucket.id).await.unwrap();
     }
     let other = two.create("taken").await.unwrap();
     assert_eq!(two.router.reconcile().await.unwrap(), Reconciled { freed: 0, restored: 1, unrestorable: 1 });
@@ -254,6 +254,6 @@ async fn a_gateway_reports_a_missing_database() {
     let far = two.create("far").await.unwrap();
     let older = ShardedStore::new(cairn_store::Databases::new(&two.first.store, []), vec![0]);
     assert!(matches!(older.bucket(TenantId::DEFAULT, "far").await, Err(StoreError::Unavailable(_))));
-    assert!(matches!(older.delete_bucket(far.id).await, Err(StoreError::Unavailable(_))));
+    assert!(matches!(older.delete_bucket(Author::TEST, far.id).await, Err(StoreError::Unavailable(_))));
     assert_eq!(older.bucket(TenantId::DEFAULT, "bucket").await.unwrap().unwrap().id, two.first.bucket.id);
 }

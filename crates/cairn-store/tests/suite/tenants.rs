@@ -9,13 +9,13 @@ use cairn_disk::Clock as _;
 use cairn_store::Databases;
 use cairn_store::administration::{AdministrationError, Tenant};
 use cairn_store::api::{
-    Access, BucketConfigChange, BucketTagsRecord, CreateBucket, CreateUpload, LockConfiguration, LockRefusal, ObjectLock,
+    Access, Author, BucketConfigChange, BucketTagsRecord, CreateBucket, CreateUpload, LockConfiguration, LockRefusal, ObjectLock,
     ObjectStore as _, PublicAccessBlock, PutObject, Retention, RetentionMode, SettingCondition, StoreError, StoreSettings as _,
     UploadAttributes, UploadName,
 };
 use cairn_store::directory::{Actor, Directory, KeyRequest, NamedGrant, NamedScope, Reach, default_account};
 use cairn_store::entities::{Edit, Entity, Refusal};
-use cairn_store::metering::{Metering, within_limits};
+use cairn_store::metering::Metering;
 use cairn_testkit::catalog_conformance::upgrade::Motto;
 use cairn_types::records::{EntityKind, EntityRecord, PolicyRecord, Suspension};
 use cairn_types::{AccountId, BucketId, StoreFormat, TenantId, WallTime};
@@ -28,6 +28,8 @@ struct Provider {
     world: World,
     metering: Arc<Metering>,
     directory: Arc<Directory>,
+    /// An author whom the limits of `acme` bind.
+    client: Author,
     acme: Tenant,
     account: AccountId,
     bucket: BucketId,
@@ -40,20 +42,16 @@ impl Provider {
         let databases = Databases::new(&world.store, []);
         let metering = Metering::start(&databases, world.clock.clone());
         let directory = Directory::new(&databases, world.store.clone(), metering.clone(), world.clock.clone());
-        let acme = directory.create_tenant("acme", None).await.unwrap();
+        let acme = directory.create_tenant(Author::TEST, "acme", None).await.unwrap();
         let account = default_account(&world.store, &acme).await.unwrap().id;
         let request = CreateBucket { tenant: acme.id, lock: Some(LockConfiguration::default()), ..new_bucket("data", account) };
-        let bucket = world.store.create_bucket(request).await.unwrap().id;
-        Self { world, metering, directory, acme, account, bucket }
-    }
-
-    async fn as_tenant<T>(&self, work: impl Future<Output = T>) -> T {
-        within_limits(Some(self.metering.clone()), Box::pin(work)).await
+        let bucket = world.store.create_bucket(Author::TEST, request).await.unwrap().id;
+        Self { client: Author::TEST.within_limits(&metering), world, metering, directory, acme, account, bucket }
     }
 
     async fn create(&self, kind: EntityKind, name: &str, edits: &[Edit]) -> Entity {
         let record = EntityRecord::new(kind, name, self.account, WallTime(0));
-        self.world.store.entities_of(self.acme.id).create(record, edits).await.unwrap()
+        self.world.store.entities_of(self.acme.id).create(Author::TEST, record, edits).await.unwrap()
     }
 }
 
@@ -63,20 +61,22 @@ async fn a_tenants_changes_do_not_make_each_request_of_another_read_the_catalog(
     let provider = Provider::new().await;
     let (world, user) = (&provider.world, provider.create(EntityKind::User, "ann", &[]).await);
     let (store, entities) = (&world.store, world.store.entities_of(provider.acme.id));
-    let (own, _) = entities.create_key(&user, "a test".to_owned()).await.unwrap();
+    let (own, _) = entities.create_key(Author::TEST, &user, "a test".to_owned()).await.unwrap();
     for kind in ["user", "key", "bucket", "setting of the store"] {
         let mut reads = 0;
         for number in 0..500 {
             let (text, is_even) = (number.to_string(), number % 2 == 0);
             let tags = vec![("number".to_owned(), text.clone())];
             match kind {
-                "user" => drop(entities.edit(EntityKind::User, "ann", &[Edit::Tag(tags.clone())], WallTime(0)).await.unwrap()),
-                "key" => drop(entities.set_key_state(&own, !is_even, false).await.unwrap()),
+                "user" => drop(
+                    entities.edit(Author::TEST, EntityKind::User, "ann", &[Edit::Tag(tags.clone())], WallTime(0)).await.unwrap(),
+                ),
+                "key" => drop(entities.set_key_state(Author::TEST, &own, !is_even, false).await.unwrap()),
                 "bucket" => {
                     let change = BucketConfigChange::put(&BucketTagsRecord { tags: tags.clone() });
-                    store.change_bucket_config(provider.bucket, change).await.unwrap();
+                    store.change_bucket_config(Author::TEST, provider.bucket, change).await.unwrap();
                 }
-                _ => store.put_setting("a", &Motto(text), SettingCondition::None).await.unwrap(),
+                _ => store.put_setting(Author::TEST, "a", &Motto(text), SettingCondition::None).await.unwrap(),
             }
             let before = world.faults.settings_reads.load(Ordering::SeqCst);
             assert!(store.access_key("root").await.unwrap().is_some());
@@ -116,12 +116,12 @@ async fn a_read_only_tenant_can_only_take_access_away_from_users() {
     provider.create(Group, "writers", &[inline("write", "Allow", "PutObject")]).await;
     let user =
         provider.create(User, "ann", &[link(Group, "guarded"), link(Group, "writers"), inline("read", "Allow", "Get*")]).await;
-    let (key, _) = entities.create_key(&user, "a test".to_owned()).await.unwrap();
-    provider.directory.suspend(&provider.acme, Some(Suspension::ReadOnly)).await.unwrap();
+    let (key, _) = entities.create_key(Author::TEST, &user, "a test".to_owned()).await.unwrap();
+    provider.directory.suspend(Author::TEST, &provider.acme, Some(Suspension::ReadOnly)).await.unwrap();
 
     let refusal = AdministrationError::Store(StoreError::Suspended(Suspension::ReadOnly));
     let edit = async |kind, name: &str, edit: Edit, is_allowed: bool| {
-        let error = provider.as_tenant(entities.edit(kind, name, std::slice::from_ref(&edit), WallTime(0))).await.err();
+        let error = entities.edit(&provider.client, kind, name, std::slice::from_ref(&edit), WallTime(0)).await.err();
         assert_eq!(error, (!is_allowed).then(|| refusal.clone()), "{name}: {edit:?}");
     };
     edit(User, "ann", link(Policy, "AmazonS3FullAccess"), false).await;
@@ -136,15 +136,15 @@ async fn a_read_only_tenant_can_only_take_access_away_from_users() {
     edit(User, "ann", link(Group, "writers"), false).await;
     edit(User, "ann", inline("stop", "Deny", "Get*"), true).await;
     edit(User, "ann", Edit::DeleteDocument("stop".to_owned()), false).await;
-    assert_eq!(provider.as_tenant(entities.create_key(&user, String::new())).await.err(), Some(refusal.clone()));
-    provider.as_tenant(entities.set_key_state(&key, false, false)).await.unwrap();
-    assert_eq!(provider.as_tenant(entities.set_key_state(&key, true, false)).await.err(), Some(refusal.clone()));
+    assert_eq!(entities.create_key(&provider.client, &user, String::new()).await.err(), Some(refusal.clone()));
+    entities.set_key_state(&provider.client, &key, false, false).await.unwrap();
+    assert_eq!(entities.set_key_state(&provider.client, &key, true, false).await.err(), Some(refusal.clone()));
     // Without a working key, a Deny protects nothing.
     edit(User, "ann", unlink(Group, "guarded"), true).await;
     edit(User, "ann", Edit::Enable(false), true).await;
     edit(User, "ann", Edit::Enable(true), false).await;
-    provider.as_tenant(entities.delete_key(&key)).await.unwrap();
-    provider.as_tenant(entities.replace(&entities.find(User, "ann").await.unwrap(), None)).await.unwrap();
+    entities.delete_key(&provider.client, &key).await.unwrap();
+    entities.replace(&provider.client, &entities.find(User, "ann").await.unwrap(), None).await.unwrap();
     // A store administrator is exempt.
     provider.create(User, "bob", &[]).await;
 }
@@ -156,19 +156,23 @@ async fn a_read_only_tenant_cannot_lift_a_block_by_removing_a_statement() {
     let (store, bucket) = (&provider.world.store, provider.bucket);
     let public = r#"{"Effect":"Allow","Principal":"*","Action":"s3:GetObject","Resource":"arn:aws:s3:::data/*"}"#;
     let local = public.replace('}', r#","Condition":{"IpAddress":{"aws:SourceIp":"192.0.2.0/24"}}}"#);
-    let put = |statements: &str| {
+    let put = |author, statements: &str| {
         let text = format!(r#"{{"Statement":[{statements}]}}"#);
-        store.change_bucket_config(bucket, cairn_policy::Policy::parse_bucket_policy(&text, "data").unwrap().bucket_change(&text))
+        store.change_bucket_config(
+            author,
+            bucket,
+            cairn_policy::Policy::parse_bucket_policy(&text, "data").unwrap().bucket_change(&text),
+        )
     };
     let refused = Err(StoreError::Suspended(Suspension::ReadOnly));
-    provider.directory.suspend(&provider.acme, Some(Suspension::ReadOnly)).await.unwrap();
+    provider.directory.suspend(Author::TEST, &provider.acme, Some(Suspension::ReadOnly)).await.unwrap();
     for (block, expected) in [(PublicAccessBlock::NONE, Ok(())), (PublicAccessBlock::ALL, refused.clone())] {
-        put(&format!("{public},{local}")).await.unwrap();
-        provider.as_tenant(store.set_public_access_block(bucket, Some(block))).await.unwrap();
-        assert_eq!(provider.as_tenant(put(&local)).await, expected);
+        put(Author::TEST, &format!("{public},{local}")).await.unwrap();
+        store.set_public_access_block(&provider.client, bucket, Some(block)).await.unwrap();
+        assert_eq!(put(&provider.client, &local).await, expected);
     }
-    assert_eq!(provider.as_tenant(store.set_public_access_block(bucket, None)).await, refused);
-    provider.as_tenant(store.change_bucket_config(bucket, BucketConfigChange::delete::<PolicyRecord>())).await.unwrap();
+    assert_eq!(store.set_public_access_block(&provider.client, bucket, None).await, refused);
+    store.change_bucket_config(&provider.client, bucket, BucketConfigChange::delete::<PolicyRecord>()).await.unwrap();
 }
 
 /// M4, A7: the policy keeps its binding, in which the tenant's name has had no meaning so far.
@@ -187,8 +191,8 @@ async fn a_read_only_tenant_can_add_a_deny_for_the_whole_tenant() {
         let text = format!(r#"{{"Statement":[{statements}]}}"#);
         let policy = cairn_policy::Policy::parse_bucket_policy(&text, "data").unwrap();
         let policy = entities.bind(policy, &store.bucket_config(bucket).await.unwrap(), false).await.unwrap();
-        provider.as_tenant(store.change_bucket_config(bucket, policy.bucket_change(&text))).await.unwrap();
-        provider.directory.suspend(&provider.acme, Some(Suspension::ReadOnly)).await.unwrap();
+        store.change_bucket_config(&provider.client, bucket, policy.bucket_change(&text)).await.unwrap();
+        provider.directory.suspend(Author::TEST, &provider.acme, Some(Suspension::ReadOnly)).await.unwrap();
     }
     let unmatched = entities.principal_warnings(&store.bucket_config(bucket).await.unwrap()).await.unwrap();
     assert_eq!(unmatched, Vec::<String>::new());
@@ -208,23 +212,23 @@ async fn a_write_that_started_before_a_retention_cap_obeys_it() {
     for (days, expected) in [(30, None), (31, Some(too_long.clone()))] {
         let attributes = UploadAttributes { lock: lock(days), ..UploadAttributes::default() };
         let request = CreateUpload { bucket, key: key("archive"), initiator: provider.account, attributes };
-        let upload_id = provider.as_tenant(world.store.create_upload(request)).await.unwrap();
+        let upload_id = world.store.create_upload(&provider.client, request).await.unwrap();
         let upload = UploadName { bucket, key: key("archive"), upload_id };
         uploads.push((world.part(&upload, 1, &data).await.unwrap(), upload, expected));
     }
     let mut slow = Body::new(&data).delay(Duration::from_secs(2));
     let put =
-        provider.as_tenant(world.store.put_object(PutObject { bucket, lock: lock(31), ..world.put_request("slow") }, &mut slow));
+        world.store.put_object(&provider.client, PutObject { bucket, lock: lock(31), ..world.put_request("slow") }, &mut slow);
     let (written, ()) = tokio::join!(put, async {
         sleep(Duration::from_secs(1)).await;
-        provider.directory.limit_retention(&provider.acme, Some(30)).await.unwrap();
+        provider.directory.limit_retention(Author::TEST, &provider.acme, Some(30)).await.unwrap();
     });
     assert_eq!(written.err(), Some(too_long));
     for (part, upload, expected) in uploads {
-        assert_eq!(provider.as_tenant(world.part(&upload, 2, &data)).await.err(), expected);
+        assert_eq!(world.part_by(&provider.client, &upload, 2, &data).await.err(), expected);
         // A client may repeat a completion.
         for _ in 0..2 {
-            assert_eq!(provider.as_tenant(world.complete(&upload, std::slice::from_ref(&part))).await.err(), expected);
+            assert_eq!(world.complete_by(&provider.client, &upload, std::slice::from_ref(&part)).await.err(), expected);
         }
     }
 }
@@ -236,11 +240,15 @@ async fn the_keys_of_users_do_not_count_towards_those_of_their_account() {
     let create = async |reach| {
         let grants = vec![NamedGrant { scope: NamedScope::Tenant, access: Access::Read }];
         let request = KeyRequest { tenant: Some("acme".to_owned()), grants, ..KeyRequest::default() };
-        provider.directory.create_key(request, &Actor { name: "a test".to_owned(), person: None, reach }).await.map(drop)
+        provider
+            .directory
+            .create_key(Author::TEST, request, &Actor { name: "a test".to_owned(), person: None, reach })
+            .await
+            .map(drop)
     };
     let user = provider.create(EntityKind::User, "ann", &[]).await;
     for _ in 0..1000 {
-        entities.create_key(&user, "a test".to_owned()).await.unwrap();
+        entities.create_key(Author::TEST, &user, "a test".to_owned()).await.unwrap();
     }
     for _ in 0..999 {
         create(Reach::Store).await.unwrap();

@@ -9,7 +9,7 @@ use cairn_catalog::Limits;
 use cairn_catalog::prelude::*;
 use cairn_catalog::state::Command;
 use cairn_store::administration::AdministrationError;
-use cairn_store::api::{ChangeVersion, CreateBucket, ObjectStore, PutObject, StoreError};
+use cairn_store::api::{Author, ChangeVersion, CreateBucket, ObjectStore, PutObject, StoreError};
 use cairn_types::records::{LockConfiguration, LockRefusal, Retention, RetentionMode, VersionChange};
 use cairn_types::{BucketId, TenantId, WallTime};
 use parking_lot::Mutex;
@@ -19,12 +19,12 @@ const DAY: Duration = Duration::from_hours(24);
 
 async fn make_bucket(world: &World, name: &str, lock: Option<LockConfiguration>) -> BucketId {
     let request = CreateBucket { lock, ..new_bucket(name, world.account) };
-    world.store.create_bucket(request).await.unwrap().id
+    world.store.create_bucket(Author::TEST, request).await.unwrap().id
 }
 
 async fn put(world: &World, bucket: BucketId, name: &str) {
     let request = PutObject { bucket, ..world.put_request(name) };
-    world.store.put_object(request, &mut Body::new(&sample(10, 1))).await.unwrap();
+    world.store.put_object(Author::TEST, request, &mut Body::new(&sample(10, 1))).await.unwrap();
 }
 
 /// Locks an existing version for this long.
@@ -32,7 +32,11 @@ async fn retain(world: &World, bucket: BucketId, name: &str, duration: Duration)
     let until = WallTime(world.catalog.time().await.unwrap().0).after(duration);
     let retention = Some(Retention { mode: RetentionMode::Compliance, until });
     let change = VersionChange::Retention { retention, bypasses_governance: false };
-    world.store.change_object(ChangeVersion { bucket, key: key(name), version_id: None, change, expected: None }).await.unwrap();
+    world
+        .store
+        .change_object(Author::TEST, ChangeVersion { bucket, key: key(name), version_id: None, change, expected: None })
+        .await
+        .unwrap();
 }
 
 /// Advances catalog time, which follows the wall clock here, and lets the store check its trash.
@@ -52,17 +56,17 @@ async fn a_bucket_is_restorable_only_until_it_expires() {
     world.put("large", &bytes).await.unwrap();
     world.put("small", &sample(10, 2)).await.unwrap();
     world.settled(Duration::from_secs(60)).await;
-    world.store.trash_bucket(bucket).await.unwrap();
+    world.store.trash_bucket(Author::TEST, bucket).await.unwrap();
     assert_eq!(world.store.bucket(TenantId::DEFAULT, "bucket").await.unwrap(), None);
     pass(&world, 6 * DAY + 23 * HOUR).await;
-    world.store.restore_bucket(bucket, None).await.unwrap();
+    world.store.restore_bucket(Author::TEST, bucket, None).await.unwrap();
     assert!(world.get("large").await.unwrap() == bytes);
     assert_eq!(world.get("small").await.unwrap(), sample(10, 2));
 
-    world.store.trash_bucket(bucket).await.unwrap();
+    world.store.trash_bucket(Author::TEST, bucket).await.unwrap();
     pass(&world, 7 * DAY).await;
     assert!(!exists(&world, bucket).await, "the bucket has expired");
-    let late = world.store.restore_bucket(bucket, None).await.unwrap_err();
+    let late = world.store.restore_bucket(Author::TEST, bucket, None).await.unwrap_err();
     assert_eq!(late, AdministrationError::NotFound("bucket"));
     world.settled(HOUR).await;
     assert!(world.stored(0).await.is_empty(), "its objects are still stored");
@@ -78,18 +82,18 @@ async fn a_locked_version_keeps_its_bucket_in_the_trash_after_expiry() {
         put(&world, bucket, "other").await;
     }
     retain(&world, refused, "retained", 30 * DAY).await;
-    match world.store.trash_bucket(refused).await {
+    match world.store.trash_bucket(Author::TEST, refused).await {
         Err(AdministrationError::Store(StoreError::ObjectLock(LockRefusal::Locked { until: Some(_) }))) => {}
         other => panic!("retained, not {other:?}"),
     }
     // Locked by a request that had resolved the bucket before it was deleted.
-    world.store.trash_bucket(caught).await.unwrap();
+    world.store.trash_bucket(Author::TEST, caught).await.unwrap();
     retain(&world, caught, "retained", 30 * DAY).await;
 
     pass(&world, 7 * DAY).await;
     assert_eq!(world.store.usage(refused).await.unwrap().objects, 2);
     assert_eq!(world.store.usage(caught).await.unwrap().objects, 1, "only the locked version stays");
-    let late = world.store.restore_bucket(caught, None).await.unwrap_err();
+    let late = world.store.restore_bucket(Author::TEST, caught, None).await.unwrap_err();
     assert_eq!(late, AdministrationError::NotFound("bucket"));
     pass(&world, 23 * DAY).await;
     assert!(!exists(&world, caught).await, "the retention has ended");
@@ -102,7 +106,7 @@ async fn a_bucket_that_cannot_be_purged_does_not_block_others() {
     for name in ["one", "two", "three"] {
         let bucket = make_bucket(&world, name, None).await;
         put(&world, bucket, "key").await;
-        world.store.trash_bucket(bucket).await.unwrap();
+        world.store.trash_bucket(Author::TEST, bucket).await.unwrap();
     }
     // In the order in which they are purged.
     let trash = world.store.trash(None, 10).await.unwrap().entries;
@@ -122,7 +126,7 @@ async fn expired_buckets_do_not_hide_restorable_ones() {
     let world = World::new().await;
     let buckets = [make_bucket(&world, "one", None).await, make_bucket(&world, "other", None).await];
     for bucket in buckets {
-        world.store.trash_bucket(bucket).await.unwrap();
+        world.store.trash_bucket(Author::TEST, bucket).await.unwrap();
     }
     let both = world.store.trash(None, 2).await.unwrap().entries;
     world.catalog.mark_bucket_for_purge(both[0].id).await.unwrap();
@@ -138,7 +142,7 @@ async fn a_large_bucket_takes_turns_with_the_others() {
         for number in 0..60 {
             put(&world, bucket, &number.to_string()).await;
         }
-        world.store.trash_bucket(bucket).await.unwrap();
+        world.store.trash_bucket(Author::TEST, bucket).await.unwrap();
         buckets.push(bucket);
     }
     let deletes = Arc::new(Mutex::new(Vec::new()));

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use cairn_catalog::{
-    BucketSetting, CatalogError, Change, ConfigureBucket, ListChanges, ListSetAside, QueuePage, QueueUpdate, UpdateQueue,
-    on_behalf_of,
+    BucketSetting, CatalogError, Change, Commits, ConfigureBucket, ListChanges, ListSetAside, Party, QueuePage, QueueUpdate,
+    Submitter, UpdateQueue,
 };
 use cairn_types::records::{KindChange, NotificationRecord, NotificationRule, Requester, Versioning};
 use cairn_types::{StoreFormat, WallTime};
@@ -56,7 +56,11 @@ impl<'a> Queue<'a> {
 pub async fn name_their_requester_from_format_4_on(world: &World<'_>) {
     let queue = Queue::subscribe(world).await;
     let requester = Requester { request_id: "R".into(), host_id: "H".into(), address: Some("::1".into()), access_key_id: None };
-    let put = async |name| on_behalf_of(Some(Arc::new(requester.clone())), world.put(name, 1, "data")).await;
+    let submitter = Submitter::new(Party::Unverified, std::time::Duration::from_mins(1), Some(Arc::new(requester.clone())));
+    let put = async |name| {
+        let request = world.put_request(name, 1, cairn_catalog::NewContent::Inline("data".into()));
+        Commits::new(&*world.catalog, Some(&submitter)).put_version(request).await.unwrap()
+    };
     put("old").await;
     world.catalog.raise_format(StoreFormat::V4).await.unwrap();
     put("new").await;

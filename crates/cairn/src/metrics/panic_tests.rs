@@ -11,12 +11,12 @@ use std::time::Duration;
 use cairn_catalog::postgres::{PostgresCatalog, PostgresMachine, migrate};
 use cairn_catalog::prelude::*;
 use cairn_catalog::state::{Command, Outcome, Query, QueryResult};
-use cairn_catalog::{Backend, BackendCatalog, CatalogFuture, CreateTenant, Fence, InMemoryCatalog, Limits};
+use cairn_catalog::{Backend, BackendCatalog, CatalogFuture, CreateTenant, Fence, InMemoryCatalog, Limits, SharedRequester};
 use cairn_disk::{Clock, Environment, SystemClock};
 use cairn_jobs::{JobState, JobStatus, RunEnd};
 use cairn_metrics::Exposition;
 use cairn_remote::{Remotes, TcpNetwork};
-use cairn_store::api::{BucketConfigChange, CreateBucket, ObjectOwnership, ObjectStore as _};
+use cairn_store::api::{Author, BucketConfigChange, CreateBucket, ObjectOwnership, ObjectStore as _};
 use cairn_store::audit::AuditOptions;
 use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_store::{Databases, Store, StoreConfig, StoreParts};
@@ -71,8 +71,8 @@ impl Backend for BuggyCatalog {
         Backend::limits(self.0.machine())
     }
 
-    fn submit(&self, command: Command) -> CatalogFuture<'_, Outcome> {
-        self.0.machine().submit(command)
+    fn submit(&self, command: Command, requester: SharedRequester) -> CatalogFuture<'_, Outcome> {
+        self.0.machine().submit(command, requester)
     }
 
     fn query(&self, query: Query) -> CatalogFuture<'_, QueryResult> {
@@ -96,7 +96,7 @@ async fn close_a_queue(store: &Store) {
     let (tenant, name, object_ownership) = (TenantId::DEFAULT, "bucket".parse().unwrap(), ObjectOwnership::default());
     let bucket =
         CreateBucket { tenant, name, owner: ACCOUNT, tags: Vec::new(), config: Vec::new(), object_ownership, lock: None };
-    let bucket = store.create_bucket(bucket).await.unwrap().id;
+    let bucket = store.create_bucket(Author::TEST, bucket).await.unwrap().id;
     let rule = NotificationRule {
         id: "all".to_owned(),
         element: 0,
@@ -106,8 +106,11 @@ async fn close_a_queue(store: &Store) {
         prefix: None,
         suffix: None,
     };
-    store.change_bucket_config(bucket, BucketConfigChange::put(&NotificationRecord { rules: vec![rule] })).await.unwrap();
-    store.change_bucket_config(bucket, BucketConfigChange::delete::<NotificationRecord>()).await.unwrap();
+    store
+        .change_bucket_config(Author::TEST, bucket, BucketConfigChange::put(&NotificationRecord { rules: vec![rule] }))
+        .await
+        .unwrap();
+    store.change_bucket_config(Author::TEST, bucket, BucketConfigChange::delete::<NotificationRecord>()).await.unwrap();
 }
 
 /// A store with that bucket, and the bug in these queries.

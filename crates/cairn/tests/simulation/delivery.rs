@@ -14,7 +14,7 @@ use cairn_remote::{Definition, Network, Remotes, Resolution, Selection, Transpor
 use cairn_s3_wire::client::{ListingKind, ListingPage, Request};
 use cairn_s3_wire::xml::{self, leaf, node};
 use cairn_store::Databases;
-use cairn_store::api::{Bucket, ObjectStore as _};
+use cairn_store::api::{Author, Bucket, ObjectStore as _};
 use cairn_testkit::sim_disk::SimDisk;
 use cairn_testkit::sim_environment::{SimClock, environment, simulate};
 use cairn_testkit::test_store::TestStore;
@@ -281,8 +281,8 @@ async fn run(seed: u64) {
         grants: vec![RemoteGrant { tenant: None, bucket: None }],
         ..definition()
     };
-    eventually(seed, "adding the remote", async || remotes.add("far", definition(), false).await).await;
-    eventually(seed, "adding the webhook", async || remotes.add("hook", webhook(), false).await).await;
+    eventually(seed, "adding the remote", async || remotes.add(Author::TEST, "far", definition(), false).await).await;
+    eventually(seed, "adding the webhook", async || remotes.add(Author::TEST, "hook", webhook(), false).await).await;
     eventually(seed, "configuring replication", async || near.call(replicate_to("replica")).await).await;
     let rule = [leaf("Queue", "arn:aws:sqs:::hook"), leaf("Event", "s3:ObjectCreated:*"), leaf("Event", "s3:ObjectRemoved:*")];
     let rules = node("NotificationConfiguration", [node("QueueConfiguration", rule)]);

@@ -15,7 +15,7 @@ use cairn_remote::{Destination, Imports, Network, Remotes, StartOptions, Transpo
 use cairn_s3_wire::client::{ListingKind, ListingPage, Request};
 use cairn_s3_wire::text::percent::decode_query;
 use cairn_s3_wire::xml::{self, leaf, node};
-use cairn_store::api::ObjectStore as _;
+use cairn_store::api::{Author, ObjectStore as _};
 use cairn_store::{Databases, Store};
 use cairn_testkit::sim_disk::SimDisk;
 use cairn_testkit::sim_environment::{SimClock, environment, simulate};
@@ -138,20 +138,20 @@ impl World {
         let (source, store) = (Source { real, other, faults: Arc::default() }, start().await);
         let remotes = Remotes::new(store.clone(), Databases::new(&store, []), &environment, Arc::new(source.clone()));
         let imports = Imports::start(remotes.clone());
-        store.jobs().set_paused("import", false).await.unwrap();
+        store.jobs().set_paused(Author::TEST, "import", false).await.unwrap();
         let (copy, client) = (Endpoint::new(store.clone(), &environment), Endpoint::new(imports.serving(), &environment));
         if is_versioned {
             source.real.create_versioned(BUCKET).await;
         } else {
             source.real.call(Request::bucket(Method::PUT, BUCKET)).await.unwrap();
         }
-        remotes.add("far", definition(), false).await.unwrap();
+        remotes.add(Author::TEST, "far", definition(), false).await.unwrap();
         Self { environment, source, store, imports, copy, client }
     }
 
     async fn start_import(&self, bytes_per_second: Option<u64>) -> BucketId {
         let to = Destination { remote: "far".into(), name: BUCKET.parse().unwrap(), tenant: TenantId::DEFAULT, owner: ACCOUNT };
-        self.imports.start_import(&to, StartOptions { bytes_per_second, ignores_etags: false }).await.unwrap();
+        self.imports.start_import(Author::TEST, &to, StartOptions { bytes_per_second, ignores_etags: false }).await.unwrap();
         self.store.bucket(TenantId::DEFAULT, BUCKET).await.unwrap().unwrap().id
     }
 }
@@ -194,7 +194,7 @@ async fn watch(seed: u64, copy: &Endpoint, source: &Endpoint) {
 
 /// Requests a pass, and returns the state after it, as `import wait` does.
 async fn wait(seed: u64, imports: &Imports, id: BucketId) -> api::Import {
-    eventually(seed, "requesting a pass", async || imports.request_pass(id).await).await;
+    eventually(seed, "requesting a pass", async || imports.request_pass(Author::TEST, id).await).await;
     let status = async || {
         let status = imports.status(id).await.unwrap();
         if status.up_to_date { Ok(status) } else { Err(status) }
@@ -206,7 +206,7 @@ async fn wait(seed: u64, imports: &Imports, id: BucketId) -> api::Import {
 async fn replace_source(seed: u64, source: &Source, imports: &Imports, id: BucketId) {
     source.faults.lock().is_replaced = true;
     let is_stopped = async || {
-        let refusal = imports.request_pass(id).await.err().map(|error| error.to_string());
+        let refusal = imports.request_pass(Author::TEST, id).await.err().map(|error| error.to_string());
         tokio::time::sleep(Duration::from_secs(10)).await;
         let error = refusal.or(imports.status(id).await.unwrap().error).unwrap_or_default();
         error.contains("another server").then_some(()).ok_or(error)
@@ -243,7 +243,7 @@ async fn run(seed: u64) {
         assert!(!wait(seed, imports, id).await.source_can_be_turned_off, "seed {seed}: complete before the switch");
         write_randomly(real, 4).await;
         source.faults.lock().omissions = omissions;
-        eventually(seed, "the switch", async || imports.switch(id).await).await;
+        eventually(seed, "the switch", async || imports.switch(Author::TEST, id).await).await;
         let is_served = chance() && client.call(Request::object(Method::GET, BUCKET, HIDDEN)).await.is_ok();
         if chance() {
             replace_source(seed, source, imports, id).await;
@@ -322,7 +322,7 @@ fn a_stale_listing_is_accepted_only_if_a_get_confirms_the_versions() {
         let id = world.start_import(None).await;
         for is_switched in [false, true] {
             if is_switched {
-                world.imports.switch(id).await.unwrap();
+                world.imports.switch(Author::TEST, id).await.unwrap();
             }
             let status = wait(0, &world.imports, id).await;
             assert_eq!((status.last_pass.unwrap().failed_keys, status.source_can_be_turned_off), (2, false), "{status:?}");

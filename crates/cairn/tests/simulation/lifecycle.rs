@@ -15,7 +15,7 @@ use cairn_catalog::embedded::log::rules::{Rule, disable_rule};
 use cairn_catalog::state::{Command, Outcome, Query, QueryResult};
 use cairn_catalog::{
     Backend, BackendCatalog, BucketSetting, Catalog, CatalogFuture, CatalogResult, ChangeVersion, ConfigureBucket, CreateUpload,
-    DeleteTarget, DeleteVersion, Fence, Limits, NewContent, PutVersion, SetVersioning, WriteCondition,
+    DeleteTarget, DeleteVersion, Fence, Limits, NewContent, PutVersion, SetVersioning, SharedRequester, WriteCondition,
 };
 use cairn_disk::Clock;
 use cairn_engines::embedded::Engines;
@@ -102,11 +102,11 @@ impl Backend for Observed {
         self.engines.catalog.machine().query(query)
     }
 
-    fn submit(&self, command: Command) -> CatalogFuture<'_, Outcome> {
+    fn submit(&self, command: Command, requester: SharedRequester) -> CatalogFuture<'_, Outcome> {
         let machine = self.engines.catalog.machine();
         let bucket = match &command {
             Command::ApplyLifecycle(request) if !request.scan.targets.is_empty() => request.bucket,
-            _ => return machine.submit(command),
+            _ => return machine.submit(command, requester),
         };
         Box::pin(async move {
             let delay = self.observer.lock().await.random.random_range(Duration::ZERO..DAY * 3);
@@ -114,7 +114,7 @@ impl Backend for Observed {
             let mut observer = self.observer.lock().await;
             self.settle(&mut observer).await?;
             observer.unchecked = Some((bucket, Snapshot::read(self.catalog(), bucket).await?));
-            let outcome = machine.submit(command).await;
+            let outcome = machine.submit(command, requester).await;
             if let Ok(Outcome::ApplyLifecycle(applied)) = &outcome {
                 observer.counts += applied.counts;
             }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use cairn_engines::embedded::{EngineSettings, Engines};
 use cairn_s3_wire::client::{ListingKind, ListingPage, Request};
 use cairn_s3_wire::xml;
+use cairn_store::api::Author;
 use cairn_store::{Store, StoreConfig, StoreParts};
 use cairn_testkit::sim_disk::{Operation, SimDisk};
 use cairn_testkit::sim_engine::SimEngine;
@@ -46,8 +47,8 @@ async fn run(seed: u64) {
     engines.serve(&store);
     let s3 = Endpoint::new(store.clone(), &environment);
     for (name, key) in [("default", NOISY), ("polite", POLITE)] {
-        let tenant = store.create_tenant(name.parse().unwrap(), None).await.unwrap();
-        let account = store.create_account(tenant.id, name).await.unwrap();
+        let tenant = store.create_tenant(Author::TEST, name.parse().unwrap(), None).await.unwrap();
+        let account = store.create_account(Author::TEST, tenant.id, name).await.unwrap();
         add_key(&store, key, account.id, vec![FULL_ACCESS], KeyDetails::default()).await;
         s3.call_as(key, Request::bucket(Method::PUT, "data")).await.unwrap();
     }

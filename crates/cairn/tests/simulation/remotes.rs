@@ -14,7 +14,7 @@ use cairn_s3::{Config, S3Service};
 use cairn_s3_wire::client::{ErrorResponse, ListingKind, ListingPage, Request, Signer};
 use cairn_s3_wire::xml::{self, leaf, node};
 use cairn_store::Databases;
-use cairn_store::api::ObjectStore;
+use cairn_store::api::{Author, ObjectStore};
 use cairn_testkit::sim_disk::SimDisk;
 use cairn_testkit::sim_environment::{SimClock, environment, simulate};
 use cairn_testkit::test_store::{ACCOUNT, ROOT, SECRET, TestStore};
@@ -168,19 +168,19 @@ async fn run(seed: u64) {
     let remotes = Remotes::new(store.clone(), Databases::new(&store, []), &environment, Arc::new(far.clone()));
     let imports = Imports::start(remotes.clone());
     // The import job waits until the store has read which jobs are paused, and this store does not poll.
-    store.jobs().set_paused("import", false).await.unwrap();
+    store.jobs().set_paused(Author::TEST, "import", false).await.unwrap();
     remotes.start_delivery(REGION);
     let near = Endpoint::new(imports.serving(), &environment);
-    eventually(seed, "adding the remote", async || remotes.add("far", definition(), false).await).await;
+    eventually(seed, "adding the remote", async || remotes.add(Author::TEST, "far", definition(), false).await).await;
 
     far.create_versioned("photos").await;
     far.write_randomly("photos").await;
     let to = Destination { remote: "far".into(), name: "photos".parse().unwrap(), tenant: TenantId::DEFAULT, owner: ACCOUNT };
     let options = StartOptions { bytes_per_second: None, ignores_etags: false };
-    eventually(seed, "starting the import", async || imports.start_import(&to, options).await).await;
+    eventually(seed, "starting the import", async || imports.start_import(Author::TEST, &to, options).await).await;
     let id: BucketId = store.bucket(TenantId::DEFAULT, "photos").await.unwrap().unwrap().id;
     far.write_randomly("photos").await;
-    eventually(seed, "the switch", async || imports.switch(id).await).await;
+    eventually(seed, "the switch", async || imports.switch(Author::TEST, id).await).await;
     let is_imported = async || {
         let status = imports.status(id).await.unwrap();
         status.source_can_be_turned_off.then_some(()).ok_or(status)

@@ -14,10 +14,10 @@ use std::time::Duration;
 
 use cairn_catalog::embedded::log::rules::{Rule, disable_rule};
 use cairn_catalog::state::{Command, Outcome, Query, QueryResult};
-use cairn_catalog::{Backend, BackendCatalog, Catalog, CatalogFuture, Fence, Generations, Limits, ListBlobs};
+use cairn_catalog::{Backend, BackendCatalog, Catalog, CatalogFuture, Fence, Generations, Limits, ListBlobs, SharedRequester};
 use cairn_disk::Clock as _;
 use cairn_engines::embedded::Engines;
-use cairn_store::api::RetentionMode;
+use cairn_store::api::{Author, RetentionMode};
 use cairn_store::directory::{Directory, Gateway, TerminationOrder};
 use cairn_store::metering::Metering;
 use cairn_store::{Databases, Store, StoreParts};
@@ -98,7 +98,7 @@ impl Backend for Faulty {
         self.engines.catalog.machine().query(query)
     }
 
-    fn submit(&self, command: Command) -> CatalogFuture<'_, Outcome> {
+    fn submit(&self, command: Command, requester: SharedRequester) -> CatalogFuture<'_, Outcome> {
         Box::pin(async move {
             if let Some(name) = beginning(&command) {
                 self.faults.lock().beginning = Some(name);
@@ -119,7 +119,7 @@ impl Backend for Faulty {
                     self.disk.crash_after(faults.random.random_range(1..20));
                 }
             }
-            self.engines.catalog.machine().submit(command).await
+            self.engines.catalog.machine().submit(command, requester).await
         })
     }
 }
@@ -260,7 +260,7 @@ impl World {
         let keeps_date = self.customers[index].order.is_some() && self.random.random_bool(0.3);
         let (lifts_locks, before) = (keeps_date || self.random.random_bool(0.3), process.now().await?);
         let request = TerminationOrder { grace, keeps_date, lifts_locks, suspension: Suspension::Full };
-        let outcome = process.directory.terminate(&self.customers[index].belongings.tenant, request).await;
+        let outcome = process.directory.terminate(Author::TEST, &self.customers[index].belongings.tenant, request).await;
         let (given, due) =
             (process.now().await?.catalog, Now { catalog: before.catalog.after(grace), wall: before.wall.after(grace) });
         let order = match self.customers[index].order {
@@ -271,7 +271,7 @@ impl World {
     }
 
     async fn resume(&mut self, process: &mut Process, index: usize) -> Checked {
-        let outcome = process.directory.suspend(&self.customers[index].belongings.tenant, None).await;
+        let outcome = process.directory.suspend(Author::TEST, &self.customers[index].belongings.tenant, None).await;
         self.conclude(process, index, outcome.is_ok(), None).await
     }
 

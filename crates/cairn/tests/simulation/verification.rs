@@ -19,7 +19,7 @@ use cairn_remote::{Network, RemoteError, Remotes, Transport};
 use cairn_s3_wire::client::{ListingKind, Request, header};
 use cairn_s3_wire::xml::{self, leaf, node};
 use cairn_store::Databases;
-use cairn_store::api::{Bucket, ObjectStore as _, StoreError};
+use cairn_store::api::{Author, Bucket, ObjectStore as _, StoreError};
 use cairn_testkit::sim_disk::SimDisk;
 use cairn_testkit::sim_environment::{SimClock, environment, simulate};
 use cairn_testkit::test_store::TestStore;
@@ -404,7 +404,7 @@ async fn run(seed: u64) {
         near.call(request.header("x-amz-replication-status", "REPLICA").body(vec![7; size as usize].into())).await.unwrap();
     }
     remotes.start_delivery(REGION);
-    eventually(seed, "adding the remote", async || remotes.add("far", definition(), false).await).await;
+    eventually(seed, "adding the remote", async || remotes.add(Author::TEST, "far", definition(), false).await).await;
     eventually(seed, "configuring replication", async || near.call(replicate_to("replica")).await).await;
     let bucket = store.bucket(TenantId::DEFAULT, "photos").await.unwrap().unwrap();
     let trial = Trial { seed, near, far, remotes, bucket, written: tokio::sync::Mutex::default(), earlier: Mutex::default() };
@@ -431,11 +431,11 @@ async fn run(seed: u64) {
 
     // N12
     if format == StoreFormat::V4 {
-        let refused = trial.remotes.send_received(&trial.bucket).await;
+        let refused = trial.remotes.send_received(Author::TEST, &trial.bucket).await;
         assert!(matches!(refused, Err(RemoteError::Store(StoreError::UpgradeRequired(_)))), "seed {seed}: U1: {refused:?}");
         store.raise_format(StoreFormat::V5).await.unwrap();
     }
-    trial.remotes.send_received(&trial.bucket).await.unwrap();
+    trial.remotes.send_received(Author::TEST, &trial.bucket).await.unwrap();
     let (report, earlier) = trial.run_wait().await;
     assert_eq!((report.versions, report.checked.received), (earlier.len() as u64 + RECEIVED, 0), "seed {seed}: received");
     let replicated: BTreeSet<u64> = versions(&trial.far.store, "replica").await.iter().map(|replica| replica.size).collect();

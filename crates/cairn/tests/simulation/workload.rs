@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_store::Store;
 use cairn_store::api::{
-    CopyObject, DeleteTarget, DeleteVersion, FoundUploadPart, GetObject, ListEntry, ListObjects, ListParts, ListPosition,
+    Author, CopyObject, DeleteTarget, DeleteVersion, FoundUploadPart, GetObject, ListEntry, ListObjects, ListParts, ListPosition,
     ListScope, ListVersions, ListedRow, ObjectContent, ObjectHead, ObjectStore, PutObject, SourceVersion, StorageClass,
     StoreError, StoreResult, UploadState as Found, WriteCondition,
 };
@@ -502,7 +502,7 @@ impl Client {
         };
         self.begin(object_name, number, content, body.etag, condition);
         let store = self.handle.store.clone();
-        let reply = self.change(store.put_object(request, &mut body)).await;
+        let reply = self.change(store.put_object(Author::TEST, request, &mut body)).await;
         self.end(object_name, number, condition, reply);
     }
 
@@ -529,7 +529,7 @@ impl Client {
         };
         self.begin(object_name, number, content, head.etag, condition);
         let store = self.handle.store.clone();
-        let reply = self.change(store.copy_object(request)).await;
+        let reply = self.change(store.copy_object(Author::TEST, request)).await;
         self.end(object_name, number, condition, reply);
     }
 
@@ -549,7 +549,7 @@ impl Client {
             DeleteTarget { key: key(object_name), version_id: None, condition: WriteCondition::None, bypasses_governance: false };
         let request = DeleteVersion { bucket: self.handle.bucket(object_name), target };
         let store = self.handle.store.clone();
-        let reply = self.change(store.delete_object(request)).await;
+        let reply = self.change(store.delete_object(Author::TEST, request)).await;
         let mut history = self.handle.history.lock();
         match reply {
             Reply::TestResponse(deleted) => {
@@ -579,7 +579,9 @@ impl Client {
             bypasses_governance: false,
         };
         let store = self.handle.store.clone();
-        let reply = self.change(store.delete_object(DeleteVersion { bucket: self.handle.bucket(object_name), target })).await;
+        let reply = self
+            .change(store.delete_object(Author::TEST, DeleteVersion { bucket: self.handle.bucket(object_name), target }))
+            .await;
         let mut history = self.handle.history.lock();
         match reply {
             Reply::TestResponse(_) => {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use cairn_disk::{Clock, Environment};
 use cairn_engines::embedded::Engines;
 use cairn_store::administration::Credentials;
-use cairn_store::api::{CreateBucket, ObjectOwnership, ObjectStore, StoreError, Versioning};
+use cairn_store::api::{Author, CreateBucket, ObjectOwnership, ObjectStore, StoreError, Versioning};
 use cairn_store::{Store, StoreParts};
 use cairn_testkit::sim_disk::{FaultId, IsIgnored, Operation, SimDisk};
 use cairn_testkit::sim_engine::SimEngine;
@@ -447,19 +447,22 @@ pub async fn set_up(store: &Arc<Store>) -> Result<(AccountId, BucketId, BucketId
         } else {
             let name = name.parse().map_err(|_| StoreError::Internal("a name".to_owned()))?;
             store
-                .create_bucket(CreateBucket {
-                    tenant: TenantId::DEFAULT,
-                    name,
-                    owner: account,
-                    tags: Vec::new(),
-                    config: Vec::new(),
-                    object_ownership: ObjectOwnership::default(),
-                    lock: None,
-                })
+                .create_bucket(
+                    Author::TEST,
+                    CreateBucket {
+                        tenant: TenantId::DEFAULT,
+                        name,
+                        owner: account,
+                        tags: Vec::new(),
+                        config: Vec::new(),
+                        object_ownership: ObjectOwnership::default(),
+                        lock: None,
+                    },
+                )
                 .await?
         };
         if name == "versioned" && bucket.versioning != Versioning::Enabled {
-            store.set_versioning(bucket.id, Versioning::Enabled).await?;
+            store.set_versioning(Author::TEST, bucket.id, Versioning::Enabled).await?;
         }
         buckets.push(bucket.id);
     }

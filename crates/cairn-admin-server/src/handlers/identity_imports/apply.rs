@@ -6,6 +6,7 @@ use std::time::Duration;
 use cairn_admin_api::IdentityOutcome::{Conflict, Created, Removed, Updated};
 use cairn_policy::foreign::ForeignEntity;
 use cairn_store::administration::{AdministrationError, NewAccessKey};
+use cairn_store::api::Author;
 use cairn_store::directory::{Actor, KeyName, Reach};
 use cairn_store::entities::{Edit, Entities, Refusal};
 use cairn_types::AUDIT_LOG;
@@ -23,15 +24,15 @@ impl Import<'_> {
         self.database.store.entities_of(self.tenant.id)
     }
 
-    pub(super) async fn apply(&self, entities: &mut EntityPlans, keys: &mut [KeyPlan]) -> ApiResult<()> {
+    pub(super) async fn apply(&self, author: &Author, entities: &mut EntityPlans, keys: &mut [KeyPlan]) -> ApiResult<()> {
         let has_user =
             |plan: &KeyPlan| plan.report.access_key_id.as_ref().and_then(|id| self.keys.get(id)?.user.as_ref()).is_some();
         for plan in keys.iter_mut().filter(|plan| plan.creates.is_none() || has_user(plan)) {
-            self.withdraw(plan).await?;
+            self.withdraw(author, plan).await?;
         }
         let paused = self.users_to_pause(entities);
         for (kind, name) in &paused {
-            self.entities().edit(*kind, name, &[Edit::Enable(false)], wall_time()).await?;
+            self.entities().edit(author, *kind, name, &[Edit::Enable(false)], wall_time()).await?;
         }
         for (name, EntityPlan { report, wanted }) in entities.iter() {
             let Some(wanted) = wanted.as_ref().filter(|_| matches!(report.outcome, Created | Updated) || paused.contains(name))
@@ -43,15 +44,15 @@ impl Import<'_> {
             let count =
                 keys[start..].iter().take_while(|plan| name.0 == EntityKind::User && plan.report.user == wanted.name).count();
             for plan in &mut keys[start..start + count] {
-                self.withdraw(plan).await?;
+                self.withdraw(author, plan).await?;
             }
-            self.write(wanted, report.outcome == Created).await?;
+            self.write(author, wanted, report.outcome == Created).await?;
             for plan in &mut keys[start..start + count] {
-                self.provide(plan).await?;
+                self.provide(author, plan).await?;
             }
         }
         for ((kind, name), plan) in entities.iter_mut().rev().filter(|(_, plan)| plan.report.outcome == Removed) {
-            match self.entities().replace(&self.entities().find(*kind, name).await?, None).await {
+            match self.entities().replace(author, &self.entities().find(*kind, name).await?, None).await {
                 Err(AdministrationError::Refused(Refusal::InUse, why)) => {
                     plan.report.outcome = Conflict;
                     plan.report.notes.push(if *kind == EntityKind::User { format!("It is now disabled. {why}") } else { why });
@@ -61,8 +62,8 @@ impl Import<'_> {
         }
         // A key without a user can have the name of one that was just removed.
         for plan in keys {
-            self.withdraw(plan).await?;
-            self.provide(plan).await?;
+            self.withdraw(author, plan).await?;
+            self.provide(author, plan).await?;
         }
         Ok(())
     }
@@ -90,7 +91,7 @@ impl Import<'_> {
             .collect()
     }
 
-    async fn write(&self, wanted: &ForeignEntity, is_new: bool) -> ApiResult<()> {
+    async fn write(&self, author: &Author, wanted: &ForeignEntity, is_new: bool) -> ApiResult<()> {
         let (entities, now, ForeignEntity { kind, name, .. }) = (self.entities(), wall_time(), wanted);
         let mut links = Vec::new();
         for (kind, name) in &wanted.links {
@@ -109,36 +110,36 @@ impl Import<'_> {
         };
         if is_new {
             let account = default_account(&self.database.store, &self.tenant).await?.id;
-            entities.create(updated(EntityRecord::new(*kind, name, account, now)), &versions).await?;
+            entities.create(author, updated(EntityRecord::new(*kind, name, account, now)), &versions).await?;
         } else if *kind == EntityKind::Policy {
-            entities.edit(*kind, name, &[versions, vec![Edit::Rename(name.clone())]].concat(), now).await?;
+            entities.edit(author, *kind, name, &[versions, vec![Edit::Rename(name.clone())]].concat(), now).await?;
         } else {
             let old = entities.find(*kind, name).await?;
-            entities.replace(&old, Some(&updated(old.record.clone()))).await?;
+            entities.replace(author, &old, Some(&updated(old.record.clone()))).await?;
         }
         self.log(kind.noun(), name, "imported");
         Ok(())
     }
 
     /// Does the part of a key's plan that takes access away, once.
-    async fn withdraw(&self, plan: &mut KeyPlan) -> ApiResult<()> {
+    async fn withdraw(&self, author: &Author, plan: &mut KeyPlan) -> ApiResult<()> {
         let id = plan.report.access_key_id.as_deref().unwrap_or_default();
         if std::mem::take(&mut plan.revokes) {
-            self.database.directory.ensure_revoked(id).await?;
+            self.database.directory.ensure_revoked(author, id).await?;
             self.log("key", id, "removed");
         }
         if plan.enables.take_if(|enables| !*enables).is_some() {
-            self.set_key_state(id, false).await?;
+            self.set_key_state(author, id, false).await?;
             self.log("key", id, "disabled");
         }
         Ok(())
     }
 
     /// Does the part of a key's plan that gives access, once.
-    async fn provide(&self, plan: &mut KeyPlan) -> ApiResult<()> {
+    async fn provide(&self, author: &Author, plan: &mut KeyPlan) -> ApiResult<()> {
         let (store, id) = (&self.database.store, plan.report.access_key_id.clone().unwrap_or_default());
         if plan.enables.take().is_some() {
-            self.set_key_state(&id, true).await?;
+            self.set_key_state(author, &id, true).await?;
             self.log("key", &id, "enabled");
         }
         let Some(wanted) = plan.creates.take() else { return Ok(()) };
@@ -161,7 +162,7 @@ impl Import<'_> {
         let user: String = plan.report.user.chars().filter(|character| !character.is_control()).take(200).collect();
         let description = format!("Imported from {}: {user}", self.product);
         let new = NewAccessKey { account, grants: wanted.grants(), expires, description, details };
-        match self.database.directory.import_key(new, &wanted.credentials).await {
+        match self.database.directory.import_key(author, new, &wanted.credentials).await {
             Err(AdministrationError::Exists(_)) => plan.conclude(Conflict, "A key with this ID exists since the import started."),
             Err(AdministrationError::Invalid(why)) => plan.conclude(Conflict, format!("Cairn cannot store it: {why}.")),
             outcome => {
@@ -172,10 +173,10 @@ impl Import<'_> {
         Ok(())
     }
 
-    async fn set_key_state(&self, id: &str, enabled: bool) -> ApiResult<()> {
+    async fn set_key_state(&self, author: &Author, id: &str, enabled: bool) -> ApiResult<()> {
         let actor = Actor { name: CREATOR.to_owned(), person: None, reach: Reach::Store };
         let name = KeyName { id, tenant: None, account: None };
-        Ok(self.database.directory.set_key_state(name, enabled, &actor).await.map(drop)?)
+        Ok(self.database.directory.set_key_state(author, name, enabled, &actor).await.map(drop)?)
     }
 
     /// The request's own event has the caller, but cannot name what changed.

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use cairn_disk::zone_directory::{IDENTITY_FORMAT, Identity, ZoneDirectory, ZoneState};
 use cairn_store::administration::Credentials;
 use cairn_store::api::{
-    BodyFailed, CreateBucket, DeleteTarget, Digests, ObjectBody, ObjectOwnership, ObjectStore, PutObject, StorageClass,
+    Author, BodyFailed, CreateBucket, DeleteTarget, Digests, ObjectBody, ObjectOwnership, ObjectStore, PutObject, StorageClass,
     StoreError, StoreResult, WriteCondition, Written,
 };
 use cairn_store::secrets::{KeyRing, MasterKey};
@@ -156,7 +156,7 @@ impl Running {
             object_ownership: ObjectOwnership::default(),
             lock: None,
         };
-        let bucket = store.create_bucket(request).await.unwrap().id;
+        let bucket = store.create_bucket(Author::TEST, request).await.unwrap().id;
         Self { disk, engines, store, bucket }
     }
 
@@ -175,7 +175,7 @@ impl Running {
             lock: None,
             storage_class: StorageClass::Standard,
         };
-        self.store.put_object(request, &mut Body(Bytes::from(vec![7; 100_000]))).await
+        self.store.put_object(Author::TEST, request, &mut Body(Bytes::from(vec![7; 100_000]))).await
     }
 
     /// Waits until gland votes in this incarnation.
@@ -224,7 +224,7 @@ fn a_nearly_full_disk_accepts_only_deletions() {
             condition: WriteCondition::None,
             bypasses_governance: false,
         };
-        let deleted = running.store.delete_objects(running.bucket, vec![target]).await.unwrap();
+        let deleted = running.store.delete_objects(Author::TEST, running.bucket, vec![target]).await.unwrap();
         assert!(deleted.iter().all(Result::is_ok), "{deleted:?}");
         running.disk.set_capacity(&path(1), None);
         tokio::time::sleep(Duration::from_secs(3)).await;
@@ -270,7 +270,7 @@ fn b14_retired_contents_stay_until_the_current_copies_have_passed_a_read() {
         simulate(async {
             let running = Running::start().await;
             running.store.raise_format(cairn_types::StoreFormat::CURRENT).await.unwrap();
-            running.store.jobs().set_paused("scrub", true).await.unwrap();
+            running.store.jobs().set_paused(Author::TEST, "scrub", true).await.unwrap();
             running.put("object").await;
             tokio::time::sleep(CHECK_INTERVAL).await;
             let mut files = running.disk.backup(&path(2)).into_iter();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cairn_admin_api::{Difference, DifferenceKind};
 use cairn_catalog::QueueUpdate;
-use cairn_store::api::{ChangeVersion, ExpectedVersion, ObjectStore as _, VersionChange};
+use cairn_store::api::{Author, ChangeVersion, ExpectedVersion, ObjectStore as _, VersionChange};
 use cairn_types::ObjectKey;
 use cairn_types::records::ReplicaRecord;
 use futures::future::join_all;
@@ -212,7 +212,7 @@ impl<'a> Reader<'a> {
         match self
             .replication
             .store
-            .change_object(ChangeVersion { bucket, key, version_id: Some(row.id), change, expected })
+            .change_object(Author::REPLICATION, ChangeVersion { bucket, key, version_id: Some(row.id), change, expected })
             .await
         {
             Err(error) if is_gone(&error) => Ok(false),

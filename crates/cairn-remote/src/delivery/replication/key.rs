@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use cairn_catalog::{Change, QueueUpdate};
-use cairn_store::api::{ChangeVersion, ObjectHead, ObjectStore as _, StoreError, VersionChange};
+use cairn_store::api::{Author, ChangeVersion, ObjectHead, ObjectStore as _, StoreError, VersionChange};
 use cairn_types::records::{
     AttributeChange, ChangeRecord, ChangedVersion, Event, ReplicaRecord, ReplicaSample, ReplicationStatus,
 };
@@ -397,7 +397,7 @@ impl<'a> Attempt<'a> {
         // Versioning stays enabled, so no other version can take this ID.
         let request = ChangeVersion { bucket, key, version_id: Some(id), change, expected: None };
         loop {
-            match self.replication.store.change_object(request.clone()).await {
+            match self.replication.store.change_object(Author::REPLICATION, request.clone()).await {
                 // A store that was migrated accepts no writes, and must not upload this version again and again.
                 Err(StoreError::Busy(_) | StoreError::Unavailable(_) | StoreError::OutcomeUnknown(_)) => {
                     tokio::time::sleep(COMMIT_RETRY_DELAY).await;

@@ -30,7 +30,7 @@ use std::time::Duration;
 
 use cairn_catalog::QueueUpdate;
 use cairn_store::Store;
-use cairn_store::api::{Bucket, GetObject, ObjectContent, ObjectHead, ObjectStore as _, StoreError};
+use cairn_store::api::{Author, Bucket, GetObject, ObjectContent, ObjectHead, ObjectStore as _, StoreError};
 use cairn_store::encryption::{DataKey, EncryptionMode, WrappingKey};
 use cairn_types::records::{ObjectEncryptionRecord, QueueState, RemoteService, ReplicaSample, ReplicationRecord};
 use cairn_types::{BucketId, ObjectKey, UploadId, VersionId};
@@ -260,7 +260,7 @@ impl<'a> Sender<'a> {
             Ok(None) if replication.head(&key, version_id).await?.is_some() => {
                 let (name, key) = (replication.bucket.name.as_str(), key.as_str());
                 tracing::warn!(bucket = name, key, "the destination has lost a replica; comparing all versions");
-                if self.worker.remotes.restart(&replication.bucket).await? {
+                if self.worker.remotes.restart(Author::REPLICATION, &replication.bucket).await? {
                     return Err(RemoteError::Busy("the destination has lost a replica, so all versions are compared".to_owned()));
                 }
                 return Err(changed());

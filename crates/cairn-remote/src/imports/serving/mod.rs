@@ -195,13 +195,18 @@ impl ImportingStore {
         self.settle(source.bucket, &source.key, until).await.map(drop)
     }
 
-    async fn delete_settled(&self, bucket: BucketId, targets: Vec<DeleteTarget>) -> StoreResult<Vec<StoreResult<Deleted>>> {
+    async fn delete_settled(
+        &self,
+        author: &Author,
+        bucket: BucketId,
+        targets: Vec<DeleteTarget>,
+    ) -> StoreResult<Vec<StoreResult<Deleted>>> {
         let until = Instant::now() + WAIT_MAX;
         let admissions: Vec<_> = targets.iter().map(|target| self.admit(bucket, &target.key, until)).collect();
         let admissions: Vec<_> = stream::iter(admissions).buffered(DELETES_AT_ONCE).collect().await;
         // SDKs retry a failed request, but not a failed entry.
         admissions.into_iter().collect::<StoreResult<()>>()?;
-        self.objects().delete_objects(bucket, targets).await
+        self.objects().delete_objects(author, bucket, targets).await
     }
 
     /// Lists the uploads of clients, without those through which objects are being copied.
@@ -222,7 +227,7 @@ impl ImportingStore {
 /// Implements methods that an import does not affect.
 macro_rules! forward {
     ($($method:ident($($name:ident: $type:ty),*) -> $result:ty;)*) => {
-        $(fn $method(&self, $($name: $type),*) -> BoxFuture<'_, $result> {
+        $(fn $method<'a>(&'a self, $($name: $type),*) -> BoxFuture<'a, $result> {
             self.objects().$method($($name),*)
         })*
     };
@@ -231,13 +236,13 @@ macro_rules! forward {
 /// Implements methods that change one key.
 macro_rules! change {
     ($($method:ident($request:ident: $type:ty) of $key:expr => $result:ty;)*) => {
-        $(fn $method(&self, $request: $type) -> BoxFuture<'_, StoreResult<$result>> {
+        $(fn $method<'a>(&'a self, author: &'a Author, $request: $type) -> BoxFuture<'a, StoreResult<$result>> {
             if !self.is_importing($request.bucket) {
-                return self.objects().$method($request);
+                return self.objects().$method(author, $request);
             }
             Box::pin(async move {
                 self.admit($request.bucket, $key, Instant::now() + WAIT_MAX).await?;
-                self.objects().$method($request).await
+                self.objects().$method(author, $request).await
             })
         })*
     };
@@ -246,19 +251,19 @@ macro_rules! change {
 impl ObjectStore for ImportingStore {
     // An upload's key was settled when the upload was created.
     forward! {
-        change_store_setting(request: ChangeStoreSetting) -> StoreResult<()>;
+        change_store_setting(author: &'a Author, request: ChangeStoreSetting) -> StoreResult<()>;
         account_name(tenant: TenantId, account: AccountId) -> StoreResult<Option<String>>;
-        create_bucket(request: CreateBucket) -> StoreResult<Arc<Bucket>>;
+        create_bucket(author: &'a Author, request: CreateBucket) -> StoreResult<Arc<Bucket>>;
         wait_for_cache_expiry() -> ();
         list_buckets(request: ListBuckets) -> StoreResult<Page<Arc<Bucket>>>;
         bucket_config(bucket: BucketId) -> StoreResult<BucketConfig>;
-        configure_bucket(bucket: BucketId, setting: BucketSetting) -> StoreResult<()>;
-        set_versioning(bucket: BucketId, versioning: Versioning) -> StoreResult<()>;
+        configure_bucket(author: &'a Author, bucket: BucketId, setting: BucketSetting) -> StoreResult<()>;
+        set_versioning(author: &'a Author, bucket: BucketId, versioning: Versioning) -> StoreResult<()>;
         upload(upload: UploadName) -> StoreResult<FoundUpload>;
         list_parts(request: ListParts) -> StoreResult<Page<FoundUploadPart>>;
         upload_for_completion(upload: UploadName) -> StoreResult<UploadState>;
-        complete_upload(request: CompleteUpload) -> StoreResult<Written>;
-        abort_upload(upload: UploadName) -> StoreResult<()>;
+        complete_upload(author: &'a Author, request: CompleteUpload) -> StoreResult<Written>;
+        abort_upload(author: &'a Author, upload: UploadName) -> StoreResult<()>;
     }
 
     change! {
@@ -291,65 +296,72 @@ impl ObjectStore for ImportingStore {
         Box::pin(self.objects().bucket_by_id(bucket).map(|found| self.note(found)))
     }
 
-    fn delete_bucket(&self, bucket: BucketId) -> BoxFuture<'_, StoreResult<()>> {
+    fn delete_bucket<'a>(&'a self, author: &'a Author, bucket: BucketId) -> BoxFuture<'a, StoreResult<()>> {
         Box::pin(async move {
             // The admin API finds a bucket in the catalog, so the id may be new here.
             match self.imports.stored(bucket).await? {
                 Some((_, record)) if record.phase.is_active() => Err(StoreError::BucketState(
                     "The bucket is being imported. Wait for the import, or end it with `cairn admin import stop`",
                 )),
-                _ => self.objects().delete_bucket(bucket).await,
+                _ => self.objects().delete_bucket(author, bucket).await,
             }
         })
     }
 
-    fn put_object<'a>(&'a self, request: PutObject, body: &'a mut dyn ObjectBody) -> BoxFuture<'a, StoreResult<Written>> {
+    fn put_object<'a>(
+        &'a self,
+        author: &'a Author,
+        request: PutObject,
+        body: &'a mut dyn ObjectBody,
+    ) -> BoxFuture<'a, StoreResult<Written>> {
         if !self.is_importing(request.bucket) {
-            return self.objects().put_object(request, body);
+            return self.objects().put_object(author, request, body);
         }
         Box::pin(async move {
             self.admit(request.bucket, &request.key, Instant::now() + WAIT_MAX).await?;
-            self.objects().put_object(request, body).await
+            self.objects().put_object(author, request, body).await
         })
     }
 
     fn upload_part<'a>(
         &'a self,
+        author: &'a Author,
         request: UploadPart,
         body: &'a mut dyn ObjectBody,
     ) -> BoxFuture<'a, StoreResult<FoundUploadPart>> {
-        self.objects().upload_part(request, body)
+        self.objects().upload_part(author, request, body)
     }
 
-    fn delete_objects(
-        &self,
+    fn delete_objects<'a>(
+        &'a self,
+        author: &'a Author,
         bucket: BucketId,
         targets: Vec<DeleteTarget>,
-    ) -> BoxFuture<'_, StoreResult<Vec<StoreResult<Deleted>>>> {
+    ) -> BoxFuture<'a, StoreResult<Vec<StoreResult<Deleted>>>> {
         if self.is_importing(bucket) {
-            Box::pin(self.delete_settled(bucket, targets))
+            Box::pin(self.delete_settled(author, bucket, targets))
         } else {
-            self.objects().delete_objects(bucket, targets)
+            self.objects().delete_objects(author, bucket, targets)
         }
     }
 
-    fn copy_object(&self, request: CopyObject) -> BoxFuture<'_, StoreResult<Written>> {
+    fn copy_object<'a>(&'a self, author: &'a Author, request: CopyObject) -> BoxFuture<'a, StoreResult<Written>> {
         if !self.is_importing(request.bucket) && !self.is_importing(request.source.bucket) {
-            return self.objects().copy_object(request);
+            return self.objects().copy_object(author, request);
         }
         Box::pin(async move {
             self.admit_copy(&request.source, request.bucket, &request.key).await?;
-            self.objects().copy_object(request).await
+            self.objects().copy_object(author, request).await
         })
     }
 
-    fn copy_part(&self, request: CopyPart) -> BoxFuture<'_, StoreResult<FoundUploadPart>> {
+    fn copy_part<'a>(&'a self, author: &'a Author, request: CopyPart) -> BoxFuture<'a, StoreResult<FoundUploadPart>> {
         if !self.is_importing(request.source.bucket) {
-            return self.objects().copy_part(request);
+            return self.objects().copy_part(author, request);
         }
         Box::pin(async move {
             self.admit_copy(&request.source, request.upload.bucket, &request.upload.key).await?;
-            self.objects().copy_part(request).await
+            self.objects().copy_part(author, request).await
         })
     }
 

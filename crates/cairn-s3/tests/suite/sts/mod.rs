@@ -9,7 +9,7 @@ use std::time::Duration;
 use cairn_catalog::prelude::*;
 use cairn_disk::{Clock as _, Environment};
 use cairn_store::administration::{AccessKeyChange, AdministrationError, Credentials};
-use cairn_store::api::StoreError;
+use cairn_store::api::{Author, StoreError};
 use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_testkit::s3_client::S3Request;
 use cairn_types::records::{KeyDetails, KeyScopeRecord};
@@ -83,14 +83,14 @@ async fn a_session_ends_with_its_parent() {
     let session = Signer::issued(&world.assume(&parent, &[]).await);
     for (enabled, expected) in [(false, "InvalidToken"), (true, "")] {
         let change = AccessKeyChange { enabled: Some(enabled), ..AccessKeyChange::default() };
-        world.store.update_access_key(&parent.id, change).await.unwrap();
+        world.store.update_access_key(Author::TEST, &parent.id, change).await.unwrap();
         assert_eq!(world.read(&session).await, expected);
     }
-    world.store.revoke_access_key(&parent.id).await.unwrap();
+    world.store.revoke_access_key(Author::TEST, &parent.id).await.unwrap();
     assert_eq!(world.read(&session).await, "InvalidToken");
     world.catalog_clock.advance(1);
     let again = Credentials::existing(&parent.id, &parent.secret).unwrap();
-    world.store.import_access_key(world.new_key(KeyDetails::default()), &again).await.unwrap();
+    world.store.import_access_key(Author::TEST, world.new_key(KeyDetails::default()), &again).await.unwrap();
     assert_eq!([world.read(&parent).await, world.read(&session).await], ["", "InvalidToken"]);
 
     let of_root = Signer::issued(&world.assume(&world.root, &[]).await);
@@ -174,7 +174,7 @@ async fn scopes_and_sessions_wait_for_the_upgrade() {
     let world = World::before_finalizing(&[]).await;
     let no_delete = scoped(KeyScopeRecord { no_delete: true, ..KeyScopeRecord::default() });
     for details in [no_delete, expiring(&world, 10), KeyDetails { own_buckets: true, ..KeyDetails::default() }] {
-        let refused = world.store.create_access_key(world.new_key(details)).await.unwrap_err();
+        let refused = world.store.create_access_key(Author::TEST, world.new_key(details)).await.unwrap_err();
         assert!(matches!(refused, AdministrationError::Store(StoreError::UpgradeRequired(_))), "{refused}");
     }
     let refused = world.assume(&world.root, &[]).await;
@@ -240,8 +240,8 @@ async fn stored_policies_with_new_names_wait_for_the_upgrade() {
     for (format, status) in [(StoreFormat::V2, 501), (StoreFormat::V3, 204)] {
         world.store.raise_format(format).await.unwrap();
         assert_eq!(world.s3(&world.root, put("/bucket").query("policy", "").body(conditional.to_string())).await.status, status);
-        assert_eq!(world.store.create_access_key(key(with_kms.to_string())).await.is_ok(), status == 204);
-        let padded = world.store.create_access_key(key(format!("{READ_A:30000}"))).await.unwrap();
+        assert_eq!(world.store.create_access_key(Author::TEST, key(with_kms.to_string())).await.is_ok(), status == 204);
+        let padded = world.store.create_access_key(Author::TEST, key(format!("{READ_A:30000}"))).await.unwrap();
         let stored = world.store.access_key_info(&padded.access_key_id).await.unwrap().unwrap();
         assert_eq!(stored.details.scope.policy.as_deref(), Some(READ_A));
     }
@@ -269,9 +269,9 @@ async fn catalogs_vend_credentials_for_one_table() {
 #[tokio::test]
 async fn a_new_account_never_gets_a_number_that_is_in_use() {
     let world = World::new(&[]).await;
-    let tenant = world.store.create_tenant("shop".parse().unwrap(), None).await.unwrap();
+    let tenant = world.store.create_tenant(Author::TEST, "shop".parse().unwrap(), None).await.unwrap();
     let derived = world.store.ensure_own_account(&tenant, "own").await.unwrap().id;
-    world.store.delete_account(derived).await.unwrap();
+    world.store.delete_account(Author::TEST, derived).await.unwrap();
     let mut twin = AccountId([0; 32]);
     twin.0[24..].copy_from_slice(&derived.number().to_string().parse::<u64>().unwrap().to_be_bytes());
     assert_eq!(twin.number(), derived.number());
@@ -280,12 +280,12 @@ async fn a_new_account_never_gets_a_number_that_is_in_use() {
         let own = world.store.ensure_own_account(&tenant, "own").await.unwrap();
         assert_ne!(own.id.number(), derived.number());
         assert_eq!(world.store.ensure_own_account(&tenant, "own").await.unwrap(), own);
-        let created = world.store.create_account(TenantId::DEFAULT, &own.id.number().to_string()).await;
+        let created = world.store.create_account(Author::TEST, TenantId::DEFAULT, &own.id.number().to_string()).await;
         assert!(matches!(created, Err(AdministrationError::Invalid(_))), "{created:?}");
-        world.store.delete_account(own.id).await.unwrap();
-        world.store.delete_account(id).await.unwrap();
+        world.store.delete_account(Author::TEST, own.id).await.unwrap();
+        world.store.delete_account(Author::TEST, id).await.unwrap();
     }
-    world.store.create_account(tenant.id, "111122223333").await.unwrap();
+    world.store.create_account(Author::TEST, tenant.id, "111122223333").await.unwrap();
 }
 
 #[tokio::test]

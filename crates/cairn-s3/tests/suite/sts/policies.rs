@@ -1,6 +1,6 @@
 //! The principals of bucket policies, and their conditions on temporary credentials and on KMS keys.
 
-use cairn_store::api::ObjectStore as _;
+use cairn_store::api::{Author, ObjectStore as _};
 use cairn_store::entities::Edit;
 use cairn_testkit::s3_client::S3Request;
 use cairn_types::records::{EntityKind, EntityRecord, KeyDetails, PolicyRecord};
@@ -47,11 +47,11 @@ async fn finalizing_binds_the_stored_policies() {
     let (entities, now) = (world.store.entities_of(TenantId::DEFAULT), WallTime(1));
     let account = world.new_key(KeyDetails::default()).account;
     let create = async |name: &str| {
-        let user = entities.create(EntityRecord::new(EntityKind::User, name, account, now), &[]).await.unwrap();
-        Signer::of(&entities.create_key(&user, "test".to_owned()).await.unwrap().1)
+        let user = entities.create(Author::TEST, EntityRecord::new(EntityKind::User, name, account, now), &[]).await.unwrap();
+        Signer::of(&entities.create_key(Author::TEST, &user, "test".to_owned()).await.unwrap().1)
     };
     let rename = async |old: &str, new: &str| {
-        entities.edit(EntityKind::User, old, &[Edit::Rename(new.to_owned())], now).await.unwrap();
+        entities.edit(Author::TEST, EntityKind::User, old, &[Edit::Rename(new.to_owned())], now).await.unwrap();
     };
     let new_action = json!({"Statement": {"Effect": "Allow", "Action": "s3:GetDataAccess", "Resource": "*"}});
     let put_new_action = [Edit::PutInline("own".to_owned(), new_action.to_string())];
@@ -63,10 +63,10 @@ async fn finalizing_binds_the_stored_policies() {
     let (early, cy) = (create("ann").await, create("cy").await);
     rename("ann", "early").await;
     let ann = create("ann").await;
-    assert!(entities.edit(EntityKind::User, "ann", &put_new_action, now).await.is_err());
+    assert!(entities.edit(Author::TEST, EntityKind::User, "ann", &put_new_action, now).await.is_err());
 
     world.store.raise_format(StoreFormat::V5).await.unwrap();
-    entities.edit(EntityKind::User, "ann", &put_new_action, now).await.unwrap();
+    entities.edit(Author::TEST, EntityKind::User, "ann", &put_new_action, now).await.unwrap();
     rename("ann", "anna").await;
     let late = create("ann").await;
     let reads = async || [world.read(&early).await, world.read(&ann).await, world.read(&late).await, world.read(&cy).await];
@@ -94,7 +94,7 @@ async fn a_policy_sees_the_kms_key_that_encrypts_the_object() {
     let world = World::new(&[]).await;
     world.store.ensure_store_key().await.unwrap();
     for name in ["app", "other"] {
-        world.store.create_named_key(TenantId::DEFAULT, name, WallTime(1)).await.unwrap();
+        world.store.create_named_key(Author::TEST, TenantId::DEFAULT, name, WallTime(1)).await.unwrap();
     }
     let status = async |request: S3Request| world.s3(&world.root, request).await.status;
     let set_default = async |id: &str| {

@@ -2,7 +2,7 @@
 
 use cairn_disk::Clock as _;
 use cairn_s3::sts::{Issuer, IssuerConfig};
-use cairn_store::api::ObjectStore as _;
+use cairn_store::api::{Author, ObjectStore as _};
 use serde_json::{Value, json};
 
 use super::world::{MockIssuer, ROLE, SUBJECT, Signer, TokenSigner, World, base64url, hmac_sha256, signing_input};
@@ -39,7 +39,7 @@ async fn a_token_opens_its_role_until_the_role_is_deleted() {
     }
     assert_eq!(world.assume(&world.root, &[("RoleArn", ROLE)]).await.code(), "AccessDenied");
 
-    world.store.revoke_access_key(&stored.id).await.unwrap();
+    world.store.revoke_access_key(Author::TEST, &stored.id).await.unwrap();
     assert_eq!(world.assume_with_token(ROLE, &token).await.code(), "AccessDenied");
     world.role(&issuer.url, &[]).await;
     assert_eq!(world.read(&session).await, "InvalidToken", "a new role of that name does not revive the session");

@@ -12,6 +12,7 @@ use cairn_disk::{Clock, Environment};
 use cairn_s3::sts::{Issuer, IssuerConfig};
 use cairn_s3::{Config, S3Service, Server};
 use cairn_store::administration::{Credentials, NewAccessKey, role_id};
+use cairn_store::api::Author;
 use cairn_store::{Store, StoreConfig};
 use cairn_testkit::s3_client::{S3Client, S3Request, TestResponse, encode};
 use cairn_testkit::test_store::TestStore;
@@ -214,7 +215,7 @@ impl World {
     }
 
     pub async fn key(&self, details: KeyDetails) -> Signer {
-        Signer::of(&self.store.create_access_key(self.new_key(details)).await.unwrap())
+        Signer::of(&self.store.create_access_key(Author::TEST, self.new_key(details)).await.unwrap())
     }
 
     /// Creates [`ROLE`], and returns the credentials of the key that stores it.
@@ -224,7 +225,7 @@ impl World {
         let credentials =
             Credentials { access_key_id: role_id("default", "web"), ..Credentials::generate(&*Environment::real().random) };
         self.store
-            .import_access_key(self.new_key(KeyDetails { role: Some(role), ..KeyDetails::default() }), &credentials)
+            .import_access_key(Author::TEST, self.new_key(KeyDetails { role: Some(role), ..KeyDetails::default() }), &credentials)
             .await
             .unwrap();
         Signer::of(&credentials)

@@ -4,6 +4,7 @@ use cairn_types::{AccountId, AccountNumber, TenantId};
 
 use super::{Directory, PAGE, check_line, find_tenant, selected_tenant};
 use crate::administration::{Account, AdministrationError, AdministrationResult, Tenant};
+use crate::api::Author;
 use crate::entities::Refusal;
 use crate::store::Store;
 
@@ -88,7 +89,12 @@ impl Directory {
     }
 
     /// Creates an account, and returns it with its tenant.
-    pub async fn create_account(&self, tenant: Option<&str>, name: &str) -> AdministrationResult<(Account, Tenant)> {
+    pub async fn create_account(
+        &self,
+        author: &Author,
+        tenant: Option<&str>,
+        name: &str,
+    ) -> AdministrationResult<(Account, Tenant)> {
         check_line("an account's name", name, NAME_LENGTH_MAX)?;
         if name.is_empty() || AccountId::parse(name).is_some() {
             return Err(Refusal::Invalid.because("an account's name must not be empty or have the form of an account ID"));
@@ -97,11 +103,11 @@ impl Directory {
         if !accounts_by_name(&self.store, tenant.id, name).await?.is_empty() {
             return Err(Refusal::Exists.because(format!("the tenant {} already has an account {name:?}", tenant.name)));
         }
-        Ok((self.store.create_account(tenant.id, name).await?, tenant))
+        Ok((self.store.create_account(author, tenant.id, name).await?, tenant))
     }
 
     /// Deletes the account with this canonical ID or number.
-    pub async fn delete_account(&self, id: &str) -> AdministrationResult<()> {
+    pub async fn delete_account(&self, author: &Author, id: &str) -> AdministrationResult<()> {
         let parsed = match (AccountId::parse(id), AccountNumber::parse(id)) {
             (Some(id), _) => id,
             (_, Some(number)) => self.store.account_by_number(number).await?.ok_or(AdministrationError::NotFound("account"))?.id,
@@ -111,7 +117,7 @@ impl Directory {
                 );
             }
         };
-        match self.store.delete_account(parsed).await {
+        match self.store.delete_account(author, parsed).await {
             Err(AdministrationError::InUse(_)) => {
                 Err(Refusal::InUse.because("the account has keys, buckets or users; delete those first. Nothing was changed."))
             }

@@ -10,7 +10,7 @@ use super::{Actor, Directory, NamedGrant, PAGE, Reach, find_account, find_bucket
 use crate::administration::{
     AccessKeyChange, AccessKeyInfo, AdministrationError, AdministrationResult, KeysOf, ROLE_ID_PREFIX, role_id,
 };
-use crate::api::Page;
+use crate::api::{Author, Page};
 use crate::entities::Refusal;
 use crate::store::Store;
 
@@ -162,6 +162,7 @@ impl Directory {
     /// Replaces a key's grants with some that allow no more.
     pub async fn narrow_key(
         &self,
+        author: &Author,
         name: KeyName<'_>,
         grants: &[NamedGrant],
         actor: &Actor,
@@ -185,11 +186,17 @@ impl Directory {
         if !grants.iter().all(|new| found.grants.iter().any(|old| covers(old, new))) {
             return Err(Refusal::Invalid.because("a key cannot gain access; create a new key for that. Nothing was changed."));
         }
-        self.update_key(name.id, AccessKeyChange { grants: Some(grants), ..AccessKeyChange::default() }).await
+        self.update_key(author, name.id, AccessKeyChange { grants: Some(grants), ..AccessKeyChange::default() }).await
     }
 
     /// Makes a key expire after `lifetime`. An earlier expiry stays in effect.
-    pub async fn expire_key(&self, name: KeyName<'_>, lifetime: Duration, actor: &Actor) -> AdministrationResult<AccessKeyInfo> {
+    pub async fn expire_key(
+        &self,
+        author: &Author,
+        name: KeyName<'_>,
+        lifetime: Duration,
+        actor: &Actor,
+    ) -> AdministrationResult<AccessKeyInfo> {
         let found = self.find_key(name, actor).await?;
         if lifetime.as_secs() > EXPIRY_SECONDS_MAX {
             return Err(Refusal::Invalid.because(format!("seconds must be at most {EXPIRY_SECONDS_MAX} (one year)")));
@@ -205,38 +212,44 @@ impl Directory {
             expires_wall: has_wall.then_some(Some(wall)),
             ..AccessKeyChange::default()
         };
-        self.update_key(name.id, change).await
+        self.update_key(author, name.id, change).await
     }
 
     /// Enables or disables a key. A member cannot enable one that an administrator has disabled (A6).
-    pub async fn set_key_state(&self, name: KeyName<'_>, enabled: bool, actor: &Actor) -> AdministrationResult<AccessKeyInfo> {
+    pub async fn set_key_state(
+        &self,
+        author: &Author,
+        name: KeyName<'_>,
+        enabled: bool,
+        actor: &Actor,
+    ) -> AdministrationResult<AccessKeyInfo> {
         let found = self.find_key(name, actor).await?;
-        self.store.entities_of(found.tenant).set_key_state(&found, enabled, actor.reach == Reach::OwnKeys).await
+        self.store.entities_of(found.tenant).set_key_state(author, &found, enabled, actor.reach == Reach::OwnKeys).await
     }
 
     /// Revokes a key. If the name has no owner, it can be the ID of a role too.
-    pub async fn revoke_key(&self, name: KeyName<'_>, actor: &Actor) -> AdministrationResult<()> {
+    pub async fn revoke_key(&self, author: &Author, name: KeyName<'_>, actor: &Actor) -> AdministrationResult<()> {
         if name.tenant.is_some() || name.account.is_some() {
             self.find_key(name, actor).await?;
         }
-        match self.store.revoke_access_key(name.id).await {
+        match self.store.revoke_access_key(author, name.id).await {
             Err(AdministrationError::NotFound(_)) => Err(no_such_key(name.id)),
             outcome => outcome,
         }
     }
 
     /// Revokes a key that may be gone already.
-    pub async fn ensure_revoked(&self, id: &str) -> AdministrationResult<()> {
-        match self.store.revoke_access_key(id).await {
+    pub async fn ensure_revoked(&self, author: &Author, id: &str) -> AdministrationResult<()> {
+        match self.store.revoke_access_key(author, id).await {
             Err(AdministrationError::NotFound(_)) => Ok(()),
             outcome => outcome,
         }
     }
 
     /// Deletes a role, which ends its temporary credentials.
-    pub async fn delete_role(&self, tenant: Option<&str>, name: &str) -> AdministrationResult<()> {
+    pub async fn delete_role(&self, author: &Author, tenant: Option<&str>, name: &str) -> AdministrationResult<()> {
         let tenant = find_tenant(&self.store, tenant).await?.name;
-        match self.store.revoke_access_key(&role_id(tenant.as_str(), name)).await {
+        match self.store.revoke_access_key(author, &role_id(tenant.as_str(), name)).await {
             Err(AdministrationError::NotFound(_)) => Err(Refusal::Missing
                 .because(format!("there is no role {name:?} in the tenant {tenant}; see `cairn admin role list`"))),
             outcome => outcome,
@@ -276,8 +289,8 @@ impl Directory {
         found.filter(|key| is_owned(key) && !is_hidden(key) && is_visible(key, actor)).ok_or_else(|| no_such_key(name.id))
     }
 
-    async fn update_key(&self, id: &str, change: AccessKeyChange) -> AdministrationResult<AccessKeyInfo> {
-        match self.store.update_access_key(id, change).await {
+    async fn update_key(&self, author: &Author, id: &str, change: AccessKeyChange) -> AdministrationResult<AccessKeyInfo> {
+        match self.store.update_access_key(author, id, change).await {
             Err(AdministrationError::NotFound(_)) => Err(no_such_key(id)),
             outcome => outcome,
         }

@@ -11,7 +11,7 @@ use cairn_types::records::{RateLimitRecord, Suspension, TenantLimitsRecord, Term
 use super::tenants::check_not_default;
 use super::{Directory, has_format_4};
 use crate::administration::{AdministrationError, AdministrationResult, Tenant};
-use crate::api::{RetentionPeriod, SettingCondition, StoreError, StoreResult, StoreSettings as _};
+use crate::api::{Author, RetentionPeriod, SettingCondition, StoreError, StoreResult, StoreSettings as _};
 use crate::entities::Refusal;
 
 /// How often a change is tried while other gateways change the same tenant's limits.
@@ -36,18 +36,23 @@ fn being_deleted() -> AdministrationError {
 
 impl Directory {
     /// Replaces a tenant's rate limits.
-    pub async fn limit_rate(&self, tenant: &Tenant, rate: RateLimitRecord) -> AdministrationResult<()> {
-        self.change_limits(tenant.id, |limits| Ok(TenantLimitsRecord { rate, ..limits })).await
+    pub async fn limit_rate(&self, author: &Author, tenant: &Tenant, rate: RateLimitRecord) -> AdministrationResult<()> {
+        self.change_limits(author, tenant.id, |limits| Ok(TenantLimitsRecord { rate, ..limits })).await
     }
 
     /// Sets or removes a tenant's size quota.
-    pub async fn limit_size(&self, tenant: &Tenant, size: Option<u64>) -> AdministrationResult<()> {
+    pub async fn limit_size(&self, author: &Author, tenant: &Tenant, size: Option<u64>) -> AdministrationResult<()> {
         let counts_metadata = size.is_some() && has_format_4(&self.store).await?;
-        self.change_limits(tenant.id, |limits| Ok(TenantLimitsRecord { size, counts_metadata, ..limits })).await
+        self.change_limits(author, tenant.id, |limits| Ok(TenantLimitsRecord { size, counts_metadata, ..limits })).await
     }
 
     /// Sets or removes the longest retention that a tenant may set.
-    pub async fn limit_retention(&self, tenant: &Tenant, retention_days_max: Option<u32>) -> AdministrationResult<()> {
+    pub async fn limit_retention(
+        &self,
+        author: &Author,
+        tenant: &Tenant,
+        retention_days_max: Option<u32>,
+    ) -> AdministrationResult<()> {
         if let Some(days_max) = retention_days_max {
             if days_max > RetentionPeriod::DAYS_MAX {
                 return Err(Refusal::Invalid.because(format!("the limit must be at most {} days", RetentionPeriod::DAYS_MAX)));
@@ -64,11 +69,11 @@ impl Directory {
                 }
             }
         }
-        self.change_limits(tenant.id, |limits| Ok(TenantLimitsRecord { retention_days_max, ..limits })).await
+        self.change_limits(author, tenant.id, |limits| Ok(TenantLimitsRecord { retention_days_max, ..limits })).await
     }
 
     /// Suspends a tenant. `None` resumes it, and undoes a termination whose deletion has not begun.
-    pub async fn suspend(&self, tenant: &Tenant, suspension: Option<Suspension>) -> AdministrationResult<()> {
+    pub async fn suspend(&self, author: &Author, tenant: &Tenant, suspension: Option<Suspension>) -> AdministrationResult<()> {
         if suspension.is_some() {
             self.check_format_4("a tenant cannot be suspended").await?;
         }
@@ -78,15 +83,15 @@ impl Directory {
                 Ok(TenantLimitsRecord { suspension, termination: termination.filter(|_| suspension.is_some()), ..limits })
             }
         };
-        self.change_limits(tenant.id, change).await
+        self.change_limits(author, tenant.id, change).await
     }
 
     /// Suspends a tenant, and sets the date of its deletion.
-    pub async fn terminate(&self, tenant: &Tenant, order: TerminationOrder) -> AdministrationResult<()> {
+    pub async fn terminate(&self, author: &Author, tenant: &Tenant, order: TerminationOrder) -> AdministrationResult<()> {
         check_not_default(tenant)?;
         self.check_format_4("a tenant cannot be terminated").await?;
         // The gateway that deletes the tenant may have another token file.
-        self.retire_tokens(tenant).await?;
+        self.retire_tokens(author, tenant).await?;
         let now = self.now().await?;
         let change = |limits: TenantLimitsRecord| {
             let has_begun = limits.termination.is_some_and(|earlier| earlier.has_begun);
@@ -98,7 +103,7 @@ impl Directory {
             let termination = Some(Termination { ordered: now.catalog, due, lifts_locks: order.lifts_locks, has_begun });
             Ok(TenantLimitsRecord { suspension: Some(order.suspension), termination, ..limits })
         };
-        self.change_limits(tenant.id, change).await
+        self.change_limits(author, tenant.id, change).await
     }
 
     /// The limits of all tenants that have any. It reads the catalog, not the cache.
@@ -126,6 +131,7 @@ impl Directory {
     /// The condition keeps a stale cache from undoing what another gateway has just set.
     async fn change_limits(
         &self,
+        author: &Author,
         tenant: TenantId,
         change: impl Fn(TenantLimitsRecord) -> AdministrationResult<TenantLimitsRecord>,
     ) -> AdministrationResult<()> {
@@ -135,9 +141,9 @@ impl Directory {
             let changed = change(current.unwrap_or_default())?;
             let condition = current.map_or(SettingCondition::Absent, |current| SettingCondition::Equals(current.encode()));
             let outcome = if changed != TenantLimitsRecord::default() {
-                self.store.put_setting(&name, &changed, condition).await
+                self.store.put_setting(author, &name, &changed, condition).await
             } else if self.metering.is_supported().await? {
-                self.store.delete_setting::<TenantLimitsRecord>(&name, condition).await
+                self.store.delete_setting::<TenantLimitsRecord>(author, &name, condition).await
             } else {
                 Ok(())
             };

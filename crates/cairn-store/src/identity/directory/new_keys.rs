@@ -13,7 +13,7 @@ use super::{Actor, Directory, PAGE, check_line, default_account, find_account, f
 use crate::administration::{
     AccessKeyInfo, AdministrationError, AdministrationResult, Credentials, KeysOf, NewAccessKey, Tenant, key_scope, role_id,
 };
-use crate::api::StoreError;
+use crate::api::{Author, StoreError};
 use crate::entities::Refusal;
 use crate::store::Store;
 
@@ -99,7 +99,7 @@ pub(super) struct ResolvedGrants {
 
 impl Directory {
     /// Creates a key. An invalid request changes nothing, and does not create the default account either.
-    pub async fn create_key(&self, request: KeyRequest, actor: &Actor) -> AdministrationResult<CreatedKey> {
+    pub async fn create_key(&self, author: &Author, request: KeyRequest, actor: &Actor) -> AdministrationResult<CreatedKey> {
         let store = &self.store;
         check_kind(&request)?;
         check_description_and_scope(&request)?;
@@ -134,7 +134,7 @@ impl Directory {
         let details =
             KeyDetails { own_buckets, scope, expires_wall: expires.map(|ends| ends.wall), origin, ..KeyDetails::default() };
         let new = NewAccessKey { account, grants, expires: expires.map(|ends| ends.catalog), description, details };
-        let key = store.import_access_key(new, &credentials).await.map_err(|error| match error {
+        let key = store.import_access_key(author, new, &credentials).await.map_err(|error| match error {
             AdministrationError::Store(StoreError::OutcomeUnknown(why)) => Refusal::OutcomeUnknown.because(format!(
                 "The key {} may or may not have been created ({why}). Check `cairn admin key list`, and revoke it if it exists.",
                 credentials.access_key_id
@@ -145,7 +145,13 @@ impl Directory {
     }
 
     /// Creates a role. It takes the tenant, the account, the grants, the scope and the description from `request`.
-    pub async fn create_role(&self, role: RoleRecord, request: KeyRequest, actor: &Actor) -> AdministrationResult<CreatedKey> {
+    pub async fn create_role(
+        &self,
+        author: &Author,
+        role: RoleRecord,
+        request: KeyRequest,
+        actor: &Actor,
+    ) -> AdministrationResult<CreatedKey> {
         let (store, name) = (&self.store, role.name.clone());
         check_role_name(&name)?;
         check_identities(&role)?;
@@ -163,7 +169,7 @@ impl Directory {
         let credentials =
             Credentials { access_key_id: role_id(tenant.name.as_str(), &name), ..Credentials::generate(&*store.core.random) };
         let new = NewAccessKey { account, grants, expires: None, description, details };
-        let key = store.import_access_key(new, &credentials).await.map_err(|error| match error {
+        let key = store.import_access_key(author, new, &credentials).await.map_err(|error| match error {
             AdministrationError::Exists(_) => Refusal::Exists
                 .because(format!("the role {name} already exists; to change it, delete it first. Nothing was changed.")),
             other => other,
@@ -172,8 +178,13 @@ impl Directory {
     }
 
     /// Adds a key of another product, whose permissions an import has translated. Errors: [`AdministrationError::Exists`].
-    pub async fn import_key(&self, key: NewAccessKey, credentials: &Credentials) -> AdministrationResult<AccessKeyInfo> {
-        self.store.import_access_key(key, credentials).await
+    pub async fn import_key(
+        &self,
+        author: &Author,
+        key: NewAccessKey,
+        credentials: &Credentials,
+    ) -> AdministrationResult<AccessKeyInfo> {
+        self.store.import_access_key(author, key, credentials).await
     }
 
     /// Whether any tenant has a key with this ID.

@@ -10,7 +10,7 @@ use super::accounts::accounts_where;
 use super::keys::is_root;
 use super::{Actor, Directory, selected_tenant};
 use crate::administration::{AccessKeyInfo, AdministrationResult};
-use crate::api::{SettingCondition, StoreError, StoreSettings as _};
+use crate::api::{Author, SettingCondition, StoreError, StoreSettings as _};
 use crate::entities::Refusal;
 use crate::store::Store;
 
@@ -51,6 +51,7 @@ pub(super) async fn read(store: &Store, name: &str) -> AdministrationResult<Opti
 
 /// Replaces a record with what `change` makes of it, unless that is `None`. Returns the result of `change`.
 pub(super) async fn change(
+    author: &Author,
     store: &Store,
     name: &str,
     change: impl Fn(Option<PersonRecord>) -> Option<PersonRecord>,
@@ -59,7 +60,7 @@ pub(super) async fn change(
         let old = read(store, name).await?;
         let condition = old.as_ref().map_or(SettingCondition::Absent, |old| SettingCondition::Equals(old.encode()));
         let Some(new) = change(old) else { return Ok(None) };
-        match store.put_setting(name, &new, condition).await {
+        match store.put_setting(author, name, &new, condition).await {
             Err(StoreError::PreconditionFailed) => {}
             outcome => return Ok(outcome.map(|()| Some(new))?),
         }
@@ -127,7 +128,13 @@ impl Directory {
     }
 
     /// Removes the person with this ID or name. It can be repeated, after an interruption or to see the remaining keys again.
-    pub async fn remove_person(&self, wanted: &str, tenant: Option<&str>, actor: &Actor) -> AdministrationResult<RemovedPerson> {
+    pub async fn remove_person(
+        &self,
+        author: &Author,
+        wanted: &str,
+        tenant: Option<&str>,
+        actor: &Actor,
+    ) -> AdministrationResult<RemovedPerson> {
         let (store, now, is_confined) = (&self.store, self.wall_time(), actor.is_confined());
         let only = selected_tenant(store, tenant).await?.map(|tenant| tenant.id);
         self.record_older_people().await?;
@@ -139,7 +146,7 @@ impl Directory {
         for (name, _) in &own {
             let cleared =
                 |old| PersonRecord { access: None, is_store_administrator: false, removed: Some(now), last_sign_on: None, ..old };
-            change(store, name, |old| old.map(cleared)).await?;
+            change(author, store, name, |old| old.map(cleared)).await?;
         }
         let is_theirs = |id: Option<&str>| own.iter().any(|(_, record)| Some(record.id.as_str()) == id);
         let id = own.first().map(|(_, record)| record.id.clone()).unwrap_or_default();
@@ -154,7 +161,7 @@ impl Directory {
             if is_session && !key.enabled {
                 // It keeps the person from signing on.
             } else if is_session || is_theirs(origin.person()) {
-                self.ensure_revoked(&key.access_key_id).await?;
+                self.ensure_revoked(author, &key.access_key_id).await?;
                 removed.revoked.push(key.access_key_id);
             } else if is_theirs(origin.creator.as_deref()) || through_keys.contains(&origin.creator) {
                 removed.made_for_others.push(key);
@@ -178,16 +185,18 @@ impl Directory {
             let session_key = store.access_key_info(&account.name).await?.filter(|key| key.account == account.id);
             let access = session_key.and_then(|key| Some(key.grants.first()?.access));
             let record = PersonRecord { id: account.name, account: Some(account.id), access, ..PersonRecord::default() };
-            change(store, &PersonRecord::name(Some(account.tenant), &record.id), |old| old.is_none().then(|| record.clone()))
-                .await?;
+            change(Author::SETUP, store, &PersonRecord::name(Some(account.tenant), &record.id), |old| {
+                old.is_none().then(|| record.clone())
+            })
+            .await?;
         }
-        Ok(store.put_setting("", &PeopleRecordedRecord { time: self.wall_time() }, SettingCondition::None).await?)
+        Ok(store.put_setting(Author::SETUP, "", &PeopleRecordedRecord { time: self.wall_time() }, SettingCondition::None).await?)
     }
 
     /// Deletes the records of a tenant that was deleted.
-    pub(super) async fn forget_people(&self, tenant: TenantId) -> AdministrationResult<()> {
+    pub(super) async fn forget_people(&self, author: &Author, tenant: TenantId) -> AdministrationResult<()> {
         for (name, _) in records(&self.store, Some(tenant)).await? {
-            self.store.delete_setting::<PersonRecord>(&name, SettingCondition::None).await?;
+            self.store.delete_setting::<PersonRecord>(author, &name, SettingCondition::None).await?;
         }
         Ok(())
     }

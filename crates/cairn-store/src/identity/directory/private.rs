@@ -6,11 +6,11 @@ use cairn_types::records::{OwnershipRecord, PolicyRecord, PublicPrefixesRecord, 
 use serde_json::Value;
 
 use super::Directory;
-use crate::api::{BucketConfigChange, ObjectOwnership, PublicAccessBlock, StoreResult};
+use crate::api::{Author, BucketConfigChange, ObjectOwnership, PublicAccessBlock, StoreResult};
 
 impl Directory {
     /// Leaves nothing that admits an anonymous client. No step grants anything, so an interrupted call can be repeated.
-    pub async fn make_private(&self, bucket: BucketId) -> StoreResult<()> {
+    pub async fn make_private(&self, author: &Author, bucket: BucketId) -> StoreResult<()> {
         let config = self.objects.bucket_config(bucket).await?;
         // An unreadable record counts as public.
         let is_public =
@@ -19,7 +19,7 @@ impl Directory {
         let has_acls =
             !matches!(config.get(), Ok(None | Some(OwnershipRecord { ownership: ObjectOwnership::BucketOwnerEnforced })));
         if is_policy_public || has_acls {
-            self.objects.set_public_access_block(bucket, Some(PublicAccessBlock::ALL)).await?;
+            self.objects.set_public_access_block(author, bucket, Some(PublicAccessBlock::ALL)).await?;
         }
         let mut changes = Vec::new();
         if !matches!(config.get::<PublicPrefixesRecord>(), Ok(None)) {
@@ -34,7 +34,7 @@ impl Directory {
             changes.extend(without_allows_for_everyone(record));
         }
         for change in changes {
-            self.objects.change_bucket_config(bucket, change).await?;
+            self.objects.change_bucket_config(author, bucket, change).await?;
         }
         Ok(())
     }

@@ -9,6 +9,7 @@ use cairn_types::{AUDIT_LOG, AccountId, TenantId, WallTime};
 use super::accounts::accounts_where;
 use super::{Directory, find_tenant, has_format_4, people};
 use crate::administration::{AdministrationError, AdministrationResult, Credentials, NewAccessKey, Tenant};
+use crate::api::Author;
 use crate::entities::Refusal;
 use crate::store::Store;
 
@@ -40,10 +41,10 @@ async fn established_id(store: &Store, tenant: TenantId, id: String) -> Administ
 
 impl Directory {
     /// Records a sign-on, also one without a role. Returns the ID for the session, and when the person was last removed there.
-    pub async fn record_sign_on(&self, sign_on: SignOn<'_>) -> AdministrationResult<(String, Option<WallTime>)> {
+    pub async fn record_sign_on(&self, author: &Author, sign_on: SignOn<'_>) -> AdministrationResult<(String, Option<WallTime>)> {
         let store = &self.store;
         let is_recorded = has_format_4(store).await?;
-        let of_store = if is_recorded { self.record_roles(&sign_on).await? } else { None };
+        let of_store = if is_recorded { self.record_roles(author, &sign_on).await? } else { None };
         let Some((tenant, access)) = sign_on.membership else {
             return Ok(of_store.map_or_else(|| ((sign_on.id_in)(""), None), |record| (record.id, record.removed)));
         };
@@ -52,12 +53,12 @@ impl Directory {
             Some(record) => record,
             None => PersonRecord { id: established_id(store, tenant.id, id).await?, ..PersonRecord::default() },
         };
-        self.ensure_session_key(&tenant, &record, *access).await?;
+        self.ensure_session_key(author, &tenant, &record, *access).await?;
         Ok((record.id, record.removed))
     }
 
     /// Writes the person's role to their record for each tenant in which they have or had one. Returns that for the store.
-    async fn record_roles(&self, sign_on: &SignOn<'_>) -> AdministrationResult<Option<PersonRecord>> {
+    async fn record_roles(&self, author: &Author, sign_on: &SignOn<'_>) -> AdministrationResult<Option<PersonRecord>> {
         let (store, now, is_store_administrator) = (&self.store, self.wall_time(), sign_on.is_store_administrator);
         self.record_older_people().await?;
         let mut roles = Vec::new();
@@ -66,7 +67,7 @@ impl Directory {
         }
         let id = (sign_on.id_in)("");
         // This comes first, so that a later sign-on finds every tenant even if this one is interrupted.
-        let of_store = people::change(store, &PersonRecord::name(None, &id), |old| {
+        let of_store = people::change(author, store, &PersonRecord::name(None, &id), |old| {
             let is_known = old.is_some() || is_store_administrator || !roles.is_empty();
             let mut record = old.unwrap_or_else(|| PersonRecord { id: id.clone(), ..PersonRecord::default() });
             for (tenant, id, _) in &roles {
@@ -82,7 +83,7 @@ impl Directory {
             let mut account = AccountId([0; 32]);
             store.core.random.fill(&mut account.0);
             let new = PersonRecord { id: id.clone(), account: Some(account), ..PersonRecord::default() };
-            let record = people::change(store, &PersonRecord::name(Some(*tenant), id), |old| {
+            let record = people::change(author, store, &PersonRecord::name(Some(*tenant), id), |old| {
                 let record = old.or_else(|| access.map(|_| new.clone()))?;
                 let last_sign_on = if access.is_some() { Some(now) } else { record.last_sign_on };
                 Some(PersonRecord {
@@ -101,7 +102,7 @@ impl Directory {
                 .await?
                 .is_some_and(|key| key.tenant == *tenant && key.enabled && key.grants.iter().any(exceeds))
             {
-                self.ensure_revoked(&id).await?;
+                self.ensure_revoked(author, &id).await?;
             }
         }
         Ok(of_store)
@@ -109,7 +110,13 @@ impl Directory {
 
     /// Creates a person's account and session key if they are missing. A key with other access is replaced, which ends its
     /// sessions.
-    async fn ensure_session_key(&self, tenant: &Tenant, person: &PersonRecord, access: Access) -> AdministrationResult<()> {
+    async fn ensure_session_key(
+        &self,
+        author: &Author,
+        tenant: &Tenant,
+        person: &PersonRecord,
+        access: Access,
+    ) -> AdministrationResult<()> {
         let (store, grants, id) = (&self.store, session_grants(access), person.id.as_str());
         let existing = store.access_key_info(id).await?;
         if existing.as_ref().is_some_and(|key| !key.enabled) {
@@ -123,11 +130,11 @@ impl Directory {
         let _guard = self.lock().await;
         // Another sign-in of the same person can make each change first.
         if existing.is_some() {
-            self.ensure_revoked(id).await?;
+            self.ensure_revoked(author, id).await?;
         }
         let (account, origin) = match person.account {
             None => (store.ensure_own_account(tenant, id).await?.id, KeyOrigin::default()),
-            Some(account) => match store.create_account_with_id(account, tenant.id, id).await {
+            Some(account) => match store.create_account_with_id(author, account, tenant.id, id).await {
                 Ok(_) | Err(AdministrationError::Exists(_)) => {
                     let (creator, owner) = (Some(id.to_owned()), Some(KeyOwner::Person(id.to_owned())));
                     (account, KeyOrigin { creator, owner, ..KeyOrigin::default() })
@@ -139,7 +146,7 @@ impl Directory {
         let new =
             NewAccessKey { account, grants, expires: None, description, details: KeyDetails { origin, ..KeyDetails::default() } };
         let credentials = Credentials { access_key_id: id.to_owned(), ..Credentials::generate(&*store.core.random) };
-        match store.import_access_key(new, &credentials).await {
+        match store.import_access_key(author, new, &credentials).await {
             Ok(_) => {
                 let (tenant, action) = (tenant.name.as_str(), "create a person's session key");
                 tracing::info!(target: AUDIT_LOG, person = id, action, tenant, access_key_id = id, ?access, "administration: done");

@@ -9,7 +9,7 @@ use cairn_types::records::{EntityKind, RemoteGrant, RemoteRecord, TenantName};
 use super::accounts::accounts_where;
 use super::{Directory, PAGE, check_line};
 use crate::administration::{Account, AdministrationError, AdministrationResult, Tenant};
-use crate::api::{ListBuckets, Page, SettingCondition, StoreError, StoreSettings as _};
+use crate::api::{Author, ListBuckets, Page, SettingCondition, StoreError, StoreSettings as _};
 use crate::entities::Refusal;
 use crate::store::Store;
 
@@ -102,22 +102,22 @@ impl Directory {
     }
 
     /// Creates a tenant. `uid` identifies its owner, such as a Kubernetes namespace.
-    pub async fn create_tenant(&self, name: &str, uid: Option<String>) -> AdministrationResult<Tenant> {
+    pub async fn create_tenant(&self, author: &Author, name: &str, uid: Option<String>) -> AdministrationResult<Tenant> {
         let parsed = name.parse::<TenantName>().map_err(|error| Refusal::Invalid.because(error.to_string()))?;
         check_line("a tenant's uid", uid.as_deref().unwrap_or_default(), UID_LENGTH_MAX)?;
-        match self.store.create_tenant(parsed, uid).await {
+        match self.store.create_tenant(author, parsed, uid).await {
             Err(AdministrationError::Exists(_)) => Err(Refusal::Exists.because(format!("the tenant {name:?} already exists"))),
             outcome => outcome,
         }
     }
 
     /// Sets or removes the limit on the number of a tenant's buckets.
-    pub async fn limit_buckets(&self, name: &str, buckets_max: Option<u64>) -> AdministrationResult<Tenant> {
-        self.store.limit_tenant(find_tenant(&self.store, Some(name)).await?.id, buckets_max).await
+    pub async fn limit_buckets(&self, author: &Author, name: &str, buckets_max: Option<u64>) -> AdministrationResult<Tenant> {
+        self.store.limit_tenant(author, find_tenant(&self.store, Some(name)).await?.id, buckets_max).await
     }
 
     /// Transfers a tenant to another owner.
-    pub async fn adopt_tenant(&self, name: &str, uid: String) -> AdministrationResult<Tenant> {
+    pub async fn adopt_tenant(&self, author: &Author, name: &str, uid: String) -> AdministrationResult<Tenant> {
         let store = &self.store;
         check_line("a tenant's uid", &uid, UID_LENGTH_MAX)?;
         let found = find_tenant(store, Some(name)).await?;
@@ -147,15 +147,15 @@ impl Directory {
                 break;
             }
         }
-        store.adopt_tenant(found.id, Some(uid)).await
+        store.adopt_tenant(author, found.id, Some(uid)).await
     }
 
     /// Deletes a tenant that owns nothing but accounts. They go with it, because keys and buckets create them implicitly.
-    pub async fn delete_tenant(&self, name: &str) -> AdministrationResult<()> {
-        self.remove_tenant(&find_tenant(&self.store, Some(name)).await?).await
+    pub async fn delete_tenant(&self, author: &Author, name: &str) -> AdministrationResult<()> {
+        self.remove_tenant(author, &find_tenant(&self.store, Some(name)).await?).await
     }
 
-    pub(super) async fn remove_tenant(&self, found: &Tenant) -> AdministrationResult<()> {
+    pub(super) async fn remove_tenant(&self, author: &Author, found: &Tenant) -> AdministrationResult<()> {
         let (store, name) = (&self.store, found.name.as_str());
         check_not_default(found)?;
         let in_use = |what: &str| Refusal::InUse.because(format!("the tenant {name:?} {what}"));
@@ -164,25 +164,25 @@ impl Directory {
             return Err(in_use(&format!("still has {possession}. Nothing was changed.")));
         }
         // Afterwards, a crash would leave tokens for the next tenant of this name.
-        self.retire_tokens(found).await?;
+        self.retire_tokens(author, found).await?;
         let deletion = async {
             for account in &accounts {
-                store.delete_account(account.id).await?;
+                store.delete_account(author, account.id).await?;
             }
-            store.delete_tenant(found.id).await
+            store.delete_tenant(author, found.id).await
         };
         match deletion.await {
             Err(AdministrationError::InUse(_)) => {
                 Err(in_use("has a bucket that is being purged, or has just got a bucket or a key; try again later"))
             }
             Err(error) => Err(error),
-            Ok(()) => self.forget_tenant(found.id).await,
+            Ok(()) => self.forget_tenant(author, found.id).await,
         }
     }
 
     /// Deletes the people of a tenant that was deleted, and its grants on remotes.
-    pub(super) async fn forget_tenant(&self, tenant: TenantId) -> AdministrationResult<()> {
-        self.forget_people(tenant).await?;
+    pub(super) async fn forget_tenant(&self, author: &Author, tenant: TenantId) -> AdministrationResult<()> {
+        self.forget_people(author, tenant).await?;
         let is_own = |grant: &RemoteGrant| grant.tenant == Some(tenant);
         loop {
             let mut remotes = self.store.all_settings::<RemoteRecord>("").await?;
@@ -193,7 +193,7 @@ impl Directory {
             for (name, mut remote) in remotes {
                 let condition = SettingCondition::Equals(remote.encode());
                 remote.grants.retain(|grant| !is_own(grant));
-                match self.store.put_setting(&name, &remote, condition).await {
+                match self.store.put_setting(author, &name, &remote, condition).await {
                     Err(StoreError::PreconditionFailed) => {}
                     saved => saved?,
                 }

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use super::{Directory, PAGE};
 use crate::administration::{AdministrationResult, Tenant};
-use crate::api::{BucketConfigChange, SettingCondition, StoreError, StoreSettings as _, alias_bucket_id};
+use crate::api::{Author, BucketConfigChange, SettingCondition, StoreError, StoreSettings as _, alias_bucket_id};
 use crate::entities::Refusal;
 use crate::objects::purge::{Purged, VERSIONS_PURGED};
 
@@ -107,7 +107,8 @@ impl Deletion {
             let begun = TenantLimitsRecord { suspension: Some(Suspension::Full), termination, ..limits };
             // Either this or a resumption succeeds.
             let condition = if holds(Rule::M7Begin) { SettingCondition::Equals(limits.encode()) } else { SettingCondition::None };
-            return match directory.store.put_setting(&TenantLimitsRecord::name(id), &begun, condition).await {
+            return match directory.store.put_setting(Author::TERMINATION, &TenantLimitsRecord::name(id), &begun, condition).await
+            {
                 Ok(()) | Err(StoreError::PreconditionFailed) => Ok(true),
                 Err(error) => Err(error.into()),
             };
@@ -130,7 +131,11 @@ impl Deletion {
             if !holds(Rule::M7Last) {
                 directory
                     .store
-                    .delete_setting::<TenantLimitsRecord>(&TenantLimitsRecord::name(id), SettingCondition::None)
+                    .delete_setting::<TenantLimitsRecord>(
+                        Author::TERMINATION,
+                        &TenantLimitsRecord::name(id),
+                        SettingCondition::None,
+                    )
                     .await?;
             }
             delete_identities(directory, &tenant).await?;
@@ -152,7 +157,10 @@ async fn delete_buckets(
     positions.retain(|bucket, _| live.contains(bucket) || trashed.contains(bucket));
     for (name, domain) in directory.store.all_settings::<DomainRecord>("").await? {
         if alias_bucket_id(&domain.alias).is_some_and(|bucket| live.contains(&bucket) || trashed.contains(&bucket)) {
-            directory.store.delete_setting::<DomainRecord>(&name, SettingCondition::Equals(domain.encode())).await?;
+            directory
+                .store
+                .delete_setting::<DomainRecord>(Author::TERMINATION, &name, SettingCondition::Equals(domain.encode()))
+                .await?;
         }
     }
     for &bucket in live.iter().chain(&trashed) {
@@ -193,7 +201,7 @@ async fn expire_trash(directory: &Directory, tenant: TenantId) -> Administration
             .iter()
             .filter(|bucket| bucket.record.trashed.as_ref().is_some_and(|old| old.tenant == tenant || !holds(Rule::M7Trash)))
         {
-            directory.store.expire_trashed_bucket(bucket.id).await?;
+            directory.store.expire_trashed_bucket(Author::TERMINATION, bucket.id).await?;
             found.push(bucket.id);
         }
         after = page.entries.last().map(|last| last.record.name.to_string());
@@ -210,10 +218,16 @@ async fn disconnect(directory: &Directory, bucket: BucketId) -> AdministrationRe
         return Err(Refusal::Invalid.because("it is being imported; end that with `cairn admin import stop`"));
     }
     if !matches!(config.get::<NotificationRecord>(), Ok(None)) {
-        directory.objects.change_bucket_config(bucket, BucketConfigChange::delete::<NotificationRecord>()).await?;
+        directory
+            .objects
+            .change_bucket_config(Author::TERMINATION, bucket, BucketConfigChange::delete::<NotificationRecord>())
+            .await?;
     }
     if !matches!(config.get::<ReplicationRecord>(), Ok(None)) {
-        directory.objects.change_bucket_config(bucket, BucketConfigChange::delete::<ReplicationRecord>()).await?;
+        directory
+            .objects
+            .change_bucket_config(Author::TERMINATION, bucket, BucketConfigChange::delete::<ReplicationRecord>())
+            .await?;
     }
     Ok(())
 }
@@ -227,7 +241,7 @@ async fn delete_if_empty(directory: &Directory, bucket: BucketId, is_in_trash: b
             Err(error) => Err(error.into()),
         };
     }
-    match directory.objects.delete_bucket(bucket).await {
+    match directory.objects.delete_bucket(Author::TERMINATION, bucket).await {
         Ok(()) | Err(StoreError::NoSuchBucket) => Ok(true),
         Err(StoreError::BucketNotEmpty) => Ok(false),
         Err(error) => Err(error.into()),
@@ -237,15 +251,15 @@ async fn delete_if_empty(directory: &Directory, bucket: BucketId, is_in_trash: b
 /// Deletes the keys, roles, users, groups, policies and accounts, and then the tenant.
 async fn delete_identities(directory: &Directory, tenant: &Tenant) -> AdministrationResult<()> {
     for key in directory.all_keys(Some(tenant.id)).await? {
-        directory.ensure_revoked(&key.access_key_id).await?;
+        directory.ensure_revoked(Author::TERMINATION, &key.access_key_id).await?;
     }
     let entities = directory.store.entities_of(tenant.id);
     for kind in [EntityKind::User, EntityKind::Group, EntityKind::Policy] {
         for entity in entities.all(kind, None).await?.iter().filter(|entity| !entity.id.is_built_in()) {
-            entities.replace(entity, None).await?;
+            entities.replace(Author::TERMINATION, entity, None).await?;
         }
     }
-    directory.remove_tenant(tenant).await?;
+    directory.remove_tenant(Author::TERMINATION, tenant).await?;
     tracing::info!(
         target: cairn_types::AUDIT_LOG, job = NAME, action = "delete a terminated tenant", tenant = tenant.name.as_str(),
         "administration: done"
@@ -256,10 +270,14 @@ async fn delete_identities(directory: &Directory, tenant: &Tenant) -> Administra
 /// Deletes the settings of a tenant that is gone, so that no object needs its encryption keys.
 async fn delete_settings(directory: &Directory, tenant: TenantId) -> AdministrationResult<()> {
     let store = &directory.store;
-    directory.forget_tenant(tenant).await?;
+    directory.forget_tenant(Author::TERMINATION, tenant).await?;
     for (name, _) in store.all_settings::<KeyRecord>(&format!("{}/", tenant.0)).await? {
-        store.delete_setting::<KeyRecord>(&name, SettingCondition::None).await?;
+        store.delete_setting::<KeyRecord>(Author::TERMINATION, &name, SettingCondition::None).await?;
     }
-    store.delete_setting::<PublicBlockRecord>(&PublicBlockRecord::name(Some(tenant)), SettingCondition::None).await?;
-    Ok(store.delete_setting::<TenantLimitsRecord>(&TenantLimitsRecord::name(tenant), SettingCondition::None).await?)
+    store
+        .delete_setting::<PublicBlockRecord>(Author::TERMINATION, &PublicBlockRecord::name(Some(tenant)), SettingCondition::None)
+        .await?;
+    Ok(store
+        .delete_setting::<TenantLimitsRecord>(Author::TERMINATION, &TenantLimitsRecord::name(tenant), SettingCondition::None)
+        .await?)
 }

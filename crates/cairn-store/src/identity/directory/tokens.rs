@@ -6,7 +6,7 @@ use cairn_types::records::RetiredTokenRecord;
 
 use super::{Directory, has_format_4};
 use crate::administration::{AdministrationResult, Tenant};
-use crate::api::{SettingCondition, StoreError, StoreSettings as _};
+use crate::api::{Author, SettingCondition, StoreError, StoreSettings as _};
 use crate::entities::Refusal;
 
 fn setting_name(hash: [u8; 32]) -> String {
@@ -33,13 +33,13 @@ impl Directory {
     }
 
     /// Binds the tokens that this gateway accepts for the tenant's name to its ID.
-    pub(super) async fn retire_tokens(&self, tenant: &Tenant) -> AdministrationResult<()> {
+    pub(super) async fn retire_tokens(&self, author: &Author, tenant: &Tenant) -> AdministrationResult<()> {
         let gateway = self.gateway().ok_or_else(|| Refusal::Unavailable.because("the gateway is starting or stopping"))?;
         let (hashes, record) = (gateway.token_hashes(tenant.name.as_str()).await, RetiredTokenRecord { tenant: tenant.id });
         if !hashes.is_empty() && has_format_4(&self.store).await? {
             for hash in hashes {
                 // A token stays with the first tenant that it was retired for.
-                match self.store.put_setting(&setting_name(hash), &record, SettingCondition::Absent).await {
+                match self.store.put_setting(author, &setting_name(hash), &record, SettingCondition::Absent).await {
                     Err(StoreError::PreconditionFailed) => {}
                     saved => saved?,
                 }

@@ -8,9 +8,8 @@ use cairn_types::{BucketId, BucketName, TenantId};
 
 use super::{Actor, Directory, PAGE, selected_tenant};
 use crate::administration::{AdministrationError, AdministrationResult, Tenant, TrashedBucket};
-use crate::api::{Bucket, BucketConfigChange, Page, StoreError};
+use crate::api::{Author, Bucket, BucketConfigChange, Page, StoreError};
 use crate::entities::Refusal;
-use crate::history::by_author;
 use crate::metering::{Addition, SizeLimit};
 
 /// The number of a tenant's buckets in the trash at which only a store administrator can add more.
@@ -85,7 +84,7 @@ impl Directory {
     }
 
     /// Moves a bucket to the trash. Errors: [`StoreError::ObjectLock`] while a version may be locked.
-    pub async fn trash_bucket(&self, bucket: &Bucket, by: DeletedBy) -> AdministrationResult<TrashedBucket> {
+    pub async fn trash_bucket(&self, author: &Author, bucket: &Bucket, by: DeletedBy) -> AdministrationResult<TrashedBucket> {
         let is_withheld = match by {
             DeletedBy::Tenant => self.check_trash_size(bucket.tenant, bucket.id).await.map(|()| false)?,
             DeletedBy::Operator => self.store.tenant(bucket.tenant).await?.is_none_or(|tenant| tenant.uid.is_none()),
@@ -93,14 +92,16 @@ impl Directory {
         };
         // The terms come first, so that the tenant has no moment in which to restore it (M6).
         if is_withheld {
-            self.set_terms(bucket.id, TrashRecord { is_withheld, ..TrashRecord::default() }).await?;
+            self.set_terms(author, bucket.id, TrashRecord { is_withheld, ..TrashRecord::default() }).await?;
         }
-        let outcome =
-            self.store.record_named((bucket.tenant, &bucket.name), self.store.trash_bucket(bucket.id), is_unknown).await;
+        let outcome = self
+            .store
+            .record_named(author, (bucket.tenant, &bucket.name), self.store.trash_bucket(author, bucket.id), is_unknown)
+            .await;
         if is_withheld
             && matches!(outcome, Err(AdministrationError::Store(StoreError::ObjectLock(_) | StoreError::BucketState(_))))
         {
-            self.set_terms(bucket.id, bucket.config.get().ok().flatten().copied().unwrap_or_default()).await?;
+            self.set_terms(author, bucket.id, bucket.config.get().ok().flatten().copied().unwrap_or_default()).await?;
         }
         match outcome {
             Err(AdministrationError::Store(StoreError::BucketState(why))) => {
@@ -113,9 +114,13 @@ impl Directory {
     }
 
     /// Ends a bucket's time in the trash, so that its contents are deleted.
-    pub async fn purge_bucket(&self, id: &str) -> AdministrationResult<()> {
+    pub async fn purge_bucket(&self, author: &Author, id: &str) -> AdministrationResult<()> {
         let found = self.find_in_trash(id).await?;
-        match self.store.record_named((found.tenant, &found.name), self.store.expire_trashed_bucket(found.id), is_unknown).await {
+        match self
+            .store
+            .record_named(author, (found.tenant, &found.name), self.store.expire_trashed_bucket(author, found.id), is_unknown)
+            .await
+        {
             Err(AdministrationError::NotFound(_)) => Err(unknown(id)),
             outcome => outcome,
         }
@@ -124,6 +129,7 @@ impl Directory {
     /// Restores a bucket as a private one, under its former name or a new one. With `tenant`, that tenant's quotas apply.
     pub async fn restore_bucket(
         &self,
+        author: &Author,
         id: &str,
         tenant: Option<&str>,
         name: Option<BucketName>,
@@ -150,9 +156,14 @@ impl Directory {
             ));
         }
         // No request reaches a bucket in the trash, so it is private before it is reachable again (A3).
-        by_author(None, self.make_private(bucket)).await?;
+        self.make_private(&author.as_step(), bucket).await?;
         let new_name = name.clone().unwrap_or_else(|| trashed.name.clone());
-        let restored = self.store.record_named((trashed.tenant, &new_name), self.store.restore_bucket(bucket, name), is_unknown);
+        let restored = self.store.record_named(
+            author,
+            (trashed.tenant, &new_name),
+            self.store.restore_bucket(author, bucket, name),
+            is_unknown,
+        );
         let restored = restored.await.map_err(|error| match error {
             AdministrationError::NotFound("bucket") => unknown(id),
             AdministrationError::NotFound(_) => {
@@ -164,7 +175,7 @@ impl Directory {
             other => other,
         })?;
         if terms != trashed.terms {
-            self.set_terms(bucket, terms).await?;
+            self.set_terms(author, bucket, terms).await?;
         }
         Ok(restored)
     }
@@ -175,11 +186,11 @@ impl Directory {
     }
 
     /// Before format 4, a tenant's right to restore has no limits.
-    async fn set_terms(&self, bucket: BucketId, terms: TrashRecord) -> AdministrationResult<()> {
+    async fn set_terms(&self, author: &Author, bucket: BucketId, terms: TrashRecord) -> AdministrationResult<()> {
         let is_removed = terms == TrashRecord::default();
         let change = if is_removed { BucketConfigChange::delete::<TrashRecord>() } else { BucketConfigChange::put(&terms) };
         // The terms only prepare a change that may yet fail, so the history leaves them out.
-        match by_author(None, self.objects.change_bucket_config(bucket, change)).await {
+        match self.objects.change_bucket_config(&author.as_step(), bucket, change).await {
             Err(StoreError::UpgradeRequired(_)) => Ok(()),
             outcome => Ok(outcome.map(drop)?),
         }

@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use cairn_catalog::state::{Command, Outcome, Query, QueryResult};
-use cairn_catalog::{Backend, BackendCatalog, CatalogError, CatalogFuture, Generations, InMemoryCatalog, Limits};
+use cairn_catalog::{
+    Backend, BackendCatalog, CatalogError, CatalogFuture, Generations, InMemoryCatalog, Limits, SharedRequester,
+};
 use parking_lot::Mutex;
 
 /// An injected fault.
@@ -116,11 +118,11 @@ impl Backend for FaultyMachine {
         self.inner.machine().raise_fence(format)
     }
 
-    fn submit(&self, command: Command) -> CatalogFuture<'_, Outcome> {
+    fn submit(&self, command: Command, requester: SharedRequester) -> CatalogFuture<'_, Outcome> {
         Box::pin(async move {
             let fault = self.faults.of(&command);
             if matches!(fault, None | Some(Fault::UnknownDone | Fault::HangDone | Fault::Late)) {
-                let outcome = self.inner.machine().submit(command).await;
+                let outcome = self.inner.machine().submit(command, requester).await;
                 if fault == Some(Fault::Late) {
                     tokio::time::sleep(LATE).await;
                 }

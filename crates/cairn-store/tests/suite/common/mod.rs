@@ -13,7 +13,7 @@ use cairn_catalog::prelude::*;
 use cairn_catalog::{InMemoryCatalog, Limits, ListBlobs};
 use cairn_store::administration::Credentials;
 use cairn_store::api::{
-    BodyFailed, Bucket, CopyObject, CreateBucket, DeleteTarget, DeleteVersion, Digests, GetObject, ListScope, ObjectBody,
+    Author, BodyFailed, Bucket, CopyObject, CreateBucket, DeleteTarget, DeleteVersion, Digests, GetObject, ListScope, ObjectBody,
     ObjectContent, ObjectOwnership, ObjectStore, OpenObject, PutObject, SourceVersion, StorageClass, StoreError, StoreResult,
     WriteCondition, Written,
 };
@@ -86,7 +86,7 @@ impl World {
         let store = start(&catalog, &faults, &zones, &random, &config);
         let root = Credentials::existing("root", "a secret of root").unwrap();
         let account = store.ensure_root(&"default".parse().unwrap(), "root", &root).await.unwrap();
-        let bucket = store.create_bucket(new_bucket("bucket", account)).await.unwrap();
+        let bucket = store.create_bucket(Author::TEST, new_bucket("bucket", account)).await.unwrap();
         Self { store, catalog, faults, zones, random, clock, config, account, bucket }
     }
 
@@ -114,7 +114,7 @@ impl World {
     }
 
     pub async fn put(&self, name: &str, bytes: &Bytes) -> StoreResult<Written> {
-        self.store.put_object(self.put_request(name), &mut Body::new(bytes)).await
+        self.store.put_object(Author::TEST, self.put_request(name), &mut Body::new(bytes)).await
     }
 
     pub fn get_request(&self, name: &str) -> GetObject {
@@ -137,7 +137,7 @@ impl World {
 
     pub async fn delete(&self, name: &str, version_id: Option<VersionId>) {
         let target = DeleteTarget { key: key(name), version_id, condition: WriteCondition::None, bypasses_governance: false };
-        self.store.delete_object(DeleteVersion { bucket: self.bucket.id, target }).await.unwrap();
+        self.store.delete_object(Author::TEST, DeleteVersion { bucket: self.bucket.id, target }).await.unwrap();
     }
 
     pub async fn source(&self, name: &str) -> StoreResult<SourceVersion> {
@@ -165,7 +165,7 @@ impl World {
     }
 
     pub async fn copy(&self, source: SourceVersion, to: &str) -> StoreResult<Written> {
-        self.store.copy_object(self.copy_request(source, to).await).await
+        self.store.copy_object(Author::TEST, self.copy_request(source, to).await).await
     }
 
     /// All chunks in this zone.

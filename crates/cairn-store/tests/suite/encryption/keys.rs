@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cairn_catalog::state::Command;
 use cairn_store::administration::{AdministrationError, Credentials};
-use cairn_store::api::StoreError;
+use cairn_store::api::{Author, StoreError};
 use cairn_store::encryption::{EncryptionMode, KeyRefusal, NewKey, WrappingKey};
 use cairn_store::secrets::{KeyRing, MasterKey, SecretError};
 use cairn_testkit::sim_environment::SimRandom;
@@ -31,22 +31,25 @@ async fn a_named_key_keeps_its_versions_and_can_be_disabled_on_every_gateway() {
     let (store, other) = (&world.store, world.another_gateway());
     let missing = StoreError::Key(KeyRefusal::NotFound("app".to_owned()));
     assert_eq!(NewKey::generate(mode.clone(), WrappingKey::Managed(&*other)).await.unwrap_err(), missing);
-    store.create_named_key(TenantId::DEFAULT, "app", WallTime(1)).await.unwrap();
-    assert_eq!(store.create_named_key(TenantId::DEFAULT, "app", WallTime(1)).await, Err(AdministrationError::Exists("KMS key")));
+    store.create_named_key(Author::TEST, TenantId::DEFAULT, "app", WallTime(1)).await.unwrap();
+    assert_eq!(
+        store.create_named_key(Author::TEST, TenantId::DEFAULT, "app", WallTime(1)).await,
+        Err(AdministrationError::Exists("KMS key"))
+    );
     assert_eq!(world.new_key(kms(TenantId(5), "app")).await.unwrap_err(), missing, "another tenant");
 
     // No time passes, so the other gateway's cache lacks the key and then its second version.
     for (name, versions) in [("first", 2), ("second", 3)] {
         world.put_encrypted(name, mode.clone(), Body::new(&bytes)).await.unwrap();
         assert_eq!(world.decrypt(&other, name, None).await.unwrap(), bytes);
-        assert_eq!(store.rotate_named_key(TenantId::DEFAULT, "app", WallTime(1)).await.unwrap().versions, versions);
+        assert_eq!(store.rotate_named_key(Author::TEST, TenantId::DEFAULT, "app", WallTime(1)).await.unwrap().versions, versions);
     }
-    store.enable_named_key(TenantId::DEFAULT, "app", false).await.unwrap();
+    store.enable_named_key(Author::TEST, TenantId::DEFAULT, "app", false).await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
     let disabled = StoreError::Key(KeyRefusal::Disabled("app".to_owned()));
     assert_eq!(world.decrypt(&other, "first", None).await.unwrap_err(), disabled);
     assert_eq!(world.new_key(mode).await.unwrap_err(), disabled);
-    store.enable_named_key(TenantId::DEFAULT, "app", true).await.unwrap();
+    store.enable_named_key(Author::TEST, TenantId::DEFAULT, "app", true).await.unwrap();
     assert_eq!(world.get_encrypted("first").await.unwrap(), bytes);
 }
 
@@ -73,7 +76,7 @@ async fn a_rotation_can_stop_at_any_commit() {
         [Fault::UnknownUndone, Fault::UnknownDone].into_iter().flat_map(|fault| (0..4).map(move |at| (fault, at)))
     {
         let mut world = World::finalized().await;
-        world.store.create_named_key(TenantId::DEFAULT, "app", WallTime(1)).await.unwrap();
+        world.store.create_named_key(Author::TEST, TenantId::DEFAULT, "app", WallTime(1)).await.unwrap();
         world.put_encrypted("s3", EncryptionMode::Store, Body::new(&bytes)).await.unwrap();
         world.put_encrypted("kms", kms(TenantId::DEFAULT, "app"), Body::new(&bytes)).await.unwrap();
         world.store.set_keys(both.clone());
@@ -82,7 +85,7 @@ async fn a_rotation_can_stop_at_any_commit() {
             matches!(command, Command::ChangeStoreSetting(_) | Command::UpdateAccessKey(_))
                 && seen.fetch_add(1, Ordering::Relaxed) == commit
         });
-        assert!(world.store.rotate_master_key(new.id()).await.is_err(), "{fault:?} {commit}");
+        assert!(world.store.rotate_master_key(Author::TEST, new.id()).await.is_err(), "{fault:?} {commit}");
 
         for ring in [both.clone(), KeyRing::new(new.clone())] {
             world.restart();
@@ -91,7 +94,7 @@ async fn a_rotation_can_stop_at_any_commit() {
             assert_eq!(world.get_encrypted("s3").await.unwrap(), bytes);
             assert_eq!(world.get_encrypted("kms").await.unwrap(), bytes);
             assert!(world.store.is_root_key(&root).await.unwrap());
-            world.store.rotate_master_key(new.id()).await.unwrap();
+            world.store.rotate_master_key(Author::TEST, new.id()).await.unwrap();
             let keys = world.store.master_keys().await.unwrap();
             assert_eq!((keys.current, keys.retired, keys.in_use.len()), (new.id(), vec![old.id()], 1));
             assert_eq!(keys.in_use[&new.id()].key_versions, 3, "the store key has one new version");
@@ -110,9 +113,9 @@ async fn every_gateway_encrypts_with_the_master_key_that_the_catalog_names() {
     world.store.set_keys(KeyRing::with_former(new.clone(), vec![old.clone()]));
     assert_eq!(world.store.select_master_key().await.unwrap().current, old.id(), "the order of the keys is irrelevant");
     prepared.set_keys(KeyRing::with_former(old, vec![new.clone()]));
-    world.store.rotate_master_key(new.id()).await.unwrap();
-    prepared.create_named_key(TenantId::DEFAULT, "late", WallTime(1)).await.unwrap();
+    world.store.rotate_master_key(Author::TEST, new.id()).await.unwrap();
+    prepared.create_named_key(Author::TEST, TenantId::DEFAULT, "late", WallTime(1)).await.unwrap();
     assert_eq!(prepared.forget_master_key(new.id()).await, Err(AdministrationError::InUse("master key")));
-    assert!(unprepared.create_named_key(TenantId::DEFAULT, "lost", WallTime(1)).await.is_err());
+    assert!(unprepared.create_named_key(Author::TEST, TenantId::DEFAULT, "lost", WallTime(1)).await.is_err());
     assert_eq!(world.store.master_keys().await.unwrap().in_use.into_keys().collect::<Vec<_>>(), [new.id()]);
 }

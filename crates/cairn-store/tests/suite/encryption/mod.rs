@@ -11,7 +11,7 @@ use cairn_catalog::state::tables;
 use cairn_catalog::{Catalog, ListRows};
 use cairn_store::Store;
 use cairn_store::api::{
-    BodyFailed, Digests, FoundUploadPart, ObjectBody, ObjectBodyExt, ObjectContent, ObjectStore, PutObject, StoreError,
+    Author, BodyFailed, Digests, FoundUploadPart, ObjectBody, ObjectBodyExt, ObjectContent, ObjectStore, PutObject, StoreError,
     StoreResult, UploadName, UploadPart, Written,
 };
 use cairn_store::encryption::{
@@ -44,7 +44,7 @@ impl World {
     pub async fn put_encrypted(&self, name: &str, mode: EncryptionMode, mut body: Body) -> StoreResult<Written> {
         let (new_key, mut request) = (self.new_key(mode).await?, self.put_request(name));
         new_key.attach(&mut request.metadata);
-        self.store.put_object(request, &mut new_key.encrypt(&mut body)?).await
+        self.store.put_object(Author::TEST, request, &mut new_key.encrypt(&mut body)?).await
     }
 
     async fn decrypt(&self, store: &Store, name: &str, range: Option<Range<u64>>) -> StoreResult<Bytes> {
@@ -73,7 +73,7 @@ impl World {
     }
 
     async fn store_part(&self, upload: &UploadName, part_number: u32, mut part: Ciphertext) -> FoundUploadPart {
-        self.store.upload_part(UploadPart { upload: upload.clone(), part_number }, &mut part).await.unwrap()
+        self.store.upload_part(Author::TEST, UploadPart { upload: upload.clone(), part_number }, &mut part).await.unwrap()
     }
 }
 
@@ -177,7 +177,7 @@ async fn the_catalog_holds_no_plaintext_digest_or_customer_key() {
     let mut request = world.put_request("secret");
     new_key.attach(&mut request.metadata);
     let record = record_of(&request.metadata).unwrap().unwrap().clone();
-    world.store.put_object(request, &mut new_key.encrypt(&mut Body::new(&bytes)).unwrap()).await.unwrap();
+    world.store.put_object(Author::TEST, request, &mut new_key.encrypt(&mut Body::new(&bytes)).unwrap()).await.unwrap();
     world.put("control", &sample(4 * KIB, 2)).await.unwrap();
     let rows = rows(&*world.catalog).await;
     let is_stored = |needle: &[u8]| rows.iter().any(|row| row.windows(needle.len()).any(|window| window == needle));
@@ -227,10 +227,10 @@ async fn altered_swapped_and_truncated_frames_are_detected() {
         let (new_key, mut request) = (world.new_key(EncryptionMode::Store).await.unwrap(), world.put_request(name));
         new_key.attach(&mut request.metadata);
         let mut body = Ciphertext::of(&mut new_key.encrypt(&mut Body::new(&sample(length, 1))).unwrap()).await;
-        world.store.put_object(request.clone(), &mut body.clone()).await.unwrap();
+        world.store.put_object(Author::TEST, request.clone(), &mut body.clone()).await.unwrap();
         assert!(world.get_encrypted(name).await.is_ok(), "{name}");
         change(&mut body);
-        world.store.put_object(request, &mut body).await.unwrap();
+        world.store.put_object(Author::TEST, request, &mut body).await.unwrap();
         assert!(is_corrupt(&world.get_encrypted(name).await), "{name}");
     }
 }
@@ -261,7 +261,7 @@ async fn ciphertext_is_never_returned_or_shared_as_plaintext() {
     let upload = world.begin_encrypted("parts").await;
     assert!(world.part(&upload, 1, &sample(10, 1)).await.is_err(), "a plaintext part in an encrypted upload");
     let part = world.encrypt_part(&upload, 1, &sample(FRAME, 1)).await;
-    assert!(world.store.put_object(world.put_request("bare"), &mut part.clone()).await.is_err(), "no attribute");
+    assert!(world.store.put_object(Author::TEST, world.put_request("bare"), &mut part.clone()).await.is_err(), "no attribute");
     let part = world.store_part(&upload, 1, part).await;
     world.complete(&upload, &[part]).await.unwrap();
     for (name, length) in [("inline", 10), ("chunks", MIB)] {
@@ -271,7 +271,7 @@ async fn ciphertext_is_never_returned_or_shared_as_plaintext() {
         assert!(world.copy(world.source(name).await.unwrap(), "copy").await.is_err(), "{name}");
         let change = VersionChange::Attribute(KindChange::delete::<ObjectEncryptionRecord>());
         let request = ChangeVersion { expected: None, bucket: world.bucket.id, key: key(name), version_id: None, change };
-        world.store.change_object(request).await.unwrap();
+        world.store.change_object(Author::TEST, request).await.unwrap();
         assert!(is_corrupt(&world.get(name).await), "{name}");
     }
 }
@@ -285,7 +285,8 @@ async fn nothing_is_encrypted_before_the_upgrade_is_finalized() {
     let new_key = NewKey::generate(EncryptionMode::Customer, WrappingKey::Customer(&customer_key(1))).await.unwrap();
     let mut request: PutObject = world.put_request("early");
     new_key.attach(&mut request.metadata);
-    let refused = world.store.put_object(request, &mut new_key.encrypt(&mut Body::new(&sample(9, 1))).unwrap()).await;
+    let refused =
+        world.store.put_object(Author::TEST, request, &mut new_key.encrypt(&mut Body::new(&sample(9, 1))).unwrap()).await;
     assert!(matches!(refused, Err(StoreError::UpgradeRequired(_))), "{refused:?}");
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_s3_wire::client::Request;
 use cairn_s3_wire::text::date;
+use cairn_store::api::Author;
 use cairn_testkit::sim_environment::simulate;
 use cairn_types::BucketId;
 use http::Method;
@@ -112,11 +113,11 @@ async fn wait_after_the_switch(seed: u64, world: &World, id: BucketId, is_versio
     let World { source, store, imports, client, .. } = world;
     let real = &source.real;
     assert_eq!(wait(seed, imports, id).await.changing_keys, [""; 0], "seed {seed}");
-    store.jobs().set_paused("import", true).await.unwrap();
+    store.jobs().set_paused(Author::TEST, "import", true).await.unwrap();
     // An overwrite before the switch loses nothing.
     write(real, STATE, false).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
-    imports.switch(id).await.unwrap();
+    imports.switch(Author::TEST, id).await.unwrap();
     let mut lost = clean_up(real).await;
     let late = quiet_key(QUIET_KEYS);
     let is_overwritten = !is_versioned && real.random_below(2) == 0;
@@ -126,7 +127,7 @@ async fn wait_after_the_switch(seed: u64, world: &World, id: BucketId, is_versio
         write(real, &late, false).await;
     }
     *source.faults.lock() = Faults { is_lossy: true, ..Faults::default() };
-    store.jobs().set_paused("import", false).await.unwrap();
+    store.jobs().set_paused(Author::TEST, "import", false).await.unwrap();
 
     // The clients compete with the job and with each other for the keys that have lost versions.
     let contested: Vec<_> = lost.keys().filter(|key| **key != late).collect();

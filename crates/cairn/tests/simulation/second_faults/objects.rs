@@ -8,8 +8,8 @@ use bytes::Bytes;
 use cairn_erasure::{SHARDS, compute, shard_length, split};
 use cairn_store::Store;
 use cairn_store::api::{
-    CompleteUpload, CopyPart, CreateUpload, DeleteTarget, DeleteVersion, Digests, GetObject, ListParts, ObjectStore, PutObject,
-    SourceVersion, StorageClass, StoreResult, UploadAttributes, UploadName, UploadPart, WriteCondition,
+    Author, CompleteUpload, CopyPart, CreateUpload, DeleteTarget, DeleteVersion, Digests, GetObject, ListParts, ObjectStore,
+    PutObject, SourceVersion, StorageClass, StoreResult, UploadAttributes, UploadName, UploadPart, WriteCondition,
 };
 use cairn_types::{AccountId, BucketId, ETag, ObjectKey, ObjectMetadata};
 use futures::StreamExt;
@@ -162,7 +162,7 @@ impl Client {
             lock: None,
             storage_class: StorageClass::Standard,
         };
-        self.store.put_object(request, &mut body(bytes)).await.map(drop)
+        self.store.put_object(Author::TEST, request, &mut body(bytes)).await.map(drop)
     }
 
     async fn upload_parts(&self, number: usize, parts: &[Bytes]) -> StoreResult<UploadName> {
@@ -174,11 +174,13 @@ impl Client {
             lock: None,
             storage_class: StorageClass::Standard,
         };
-        let upload_id =
-            self.store.create_upload(CreateUpload { bucket, key: key.clone(), initiator: self.account, attributes }).await?;
+        let upload_id = self
+            .store
+            .create_upload(Author::TEST, CreateUpload { bucket, key: key.clone(), initiator: self.account, attributes })
+            .await?;
         let upload = UploadName { bucket, key, upload_id };
         for (part_number, bytes) in (1..).zip(parts) {
-            self.store.upload_part(UploadPart { upload: upload.clone(), part_number }, &mut body(bytes)).await?;
+            self.store.upload_part(Author::TEST, UploadPart { upload: upload.clone(), part_number }, &mut body(bytes)).await?;
         }
         Ok(upload)
     }
@@ -193,7 +195,7 @@ impl Client {
             range: EXCERPT_RANGE.start as u64..EXCERPT_RANGE.end as u64,
             digests: Digests { etag: body(&excerpt.parts[0]).etag, checksum: None },
         };
-        self.store.copy_part(request).await?;
+        self.store.copy_part(Author::TEST, request).await?;
         self.complete(upload, &excerpt.parts).await
     }
 
@@ -214,19 +216,22 @@ impl Client {
             digests: Digests { etag: ETag { digest: digests.finalize().into(), part_count: parts.len() as u32 }, checksum: None },
             condition: WriteCondition::None,
         };
-        self.store.complete_upload(request).await.map(drop)
+        self.store.complete_upload(Author::TEST, request).await.map(drop)
     }
 
     /// Deletes an object, or aborts its upload.
     pub async fn remove(&self, number: usize, object: &Object) -> Result<(), String> {
         let Some(upload) = object.upload.get() else { return self.delete(number).await };
-        self.store.abort_upload(upload.clone()).await.map_err(|error| format!("cannot abort upload {number}: {error}"))
+        self.store
+            .abort_upload(Author::TEST, upload.clone())
+            .await
+            .map_err(|error| format!("cannot abort upload {number}: {error}"))
     }
 
     pub async fn delete(&self, number: usize) -> Result<(), String> {
         let key = key(number);
         let target = DeleteTarget { key, version_id: None, condition: WriteCondition::None, bypasses_governance: false };
-        let deleted = self.store.delete_object(DeleteVersion { bucket: self.bucket, target }).await;
+        let deleted = self.store.delete_object(Author::TEST, DeleteVersion { bucket: self.bucket, target }).await;
         deleted.map(drop).map_err(|error| format!("cannot delete object {number}: {error}"))
     }
 

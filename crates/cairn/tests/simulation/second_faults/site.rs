@@ -12,6 +12,7 @@ use cairn_disk::Environment;
 use cairn_engines::embedded::{EngineSettings, Engines};
 use cairn_engines::master_key::{FileKey, FileKeys, load_with_file};
 use cairn_replica::redundancy::Verdict;
+use cairn_store::api::Author;
 use cairn_store::losses::Cursor;
 use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_store::{Store, StoreConfig, StoreParts};
@@ -152,7 +153,13 @@ impl Gateway {
     }
 
     pub async fn set_paused(&self, job: &str, is_paused: bool) -> Result<(), String> {
-        self.client.store.jobs().set_paused(job, is_paused).await.map(drop).map_err(|error| format!("job {job}: {error}"))
+        self.client
+            .store
+            .jobs()
+            .set_paused(Author::TEST, job, is_paused)
+            .await
+            .map(drop)
+            .map_err(|error| format!("job {job}: {error}"))
     }
 }
 

@@ -8,7 +8,7 @@ use cairn_catalog::{AccessKeyName, Catalog, CatalogError, ListBuckets, ListEntry
 use cairn_store::Store;
 use cairn_store::administration::Tenant;
 use cairn_store::api::{
-    Access, Bucket, CopyObject, CreateBucket, CreateUpload, Event, GetObject, LegalHold, LockConfiguration, ObjectLock,
+    Access, Author, Bucket, CopyObject, CreateBucket, CreateUpload, Event, GetObject, LegalHold, LockConfiguration, ObjectLock,
     ObjectOwnership, ObjectStore as _, PutObject, Retention, RetentionMode, SettingCondition, SourceVersion, StorageClass,
     StoreSettings as _, UploadAttributes, WriteCondition,
 };
@@ -65,7 +65,7 @@ async fn put(store: &Store, bucket: BucketId, name: &str, bytes: Bytes, lock: Op
         storage_class: StorageClass::Standard,
     };
     let mut body = Body { length: bytes.len() as u64, bytes, piece: INLINE_MAX, etag: ETag::of_bytes([0; 16]), fails: false };
-    Ok(store.put_object(request, &mut body).await.map(drop)?)
+    Ok(store.put_object(Author::TEST, request, &mut body).await.map(drop)?)
 }
 
 fn remote() -> RemoteRecord {
@@ -82,33 +82,35 @@ fn remote() -> RemoteRecord {
 
 impl Belongings {
     pub async fn create(store: &Store, directory: &Directory, name: &str) -> Checked<Self> {
-        let (tenant, now) = (directory.create_tenant(name, None).await?, directory.now().await?.wall);
+        let (tenant, now) = (directory.create_tenant(Author::TEST, name, None).await?, directory.now().await?.wall);
         let owner = default_account(store, &tenant).await?.id;
         let bucket = async |name: &str, lock| -> Checked<_> {
             let (tags, config, object_ownership) = (Vec::new(), Vec::new(), ObjectOwnership::default());
             let request = CreateBucket { tenant: tenant.id, name: name.parse()?, owner, tags, config, object_ownership, lock };
-            Ok(store.create_bucket(request).await?)
+            Ok(store.create_bucket(Author::TEST, request).await?)
         };
         let (data, old) = (bucket("data", Some(LockConfiguration::default())).await?, bucket("old", None).await?);
         put(store, data.id, PLAIN, content(name), None).await?;
         put(store, old.id, "old/file", Bytes::from_static(b"old"), None).await?;
-        directory.trash_bucket(&old, DeletedBy::Tenant).await?;
+        directory.trash_bucket(Author::TEST, &old, DeletedBy::Tenant).await?;
         let upload =
             CreateUpload { bucket: data.id, key: key("open"), initiator: owner, attributes: UploadAttributes::default() };
-        store.create_upload(upload).await?;
+        store.create_upload(Author::TEST, upload).await?;
 
         let entities = store.entities_of(tenant.id);
-        let user = entities.create(EntityRecord::new(EntityKind::User, "ann", owner, now), &[]).await?;
-        let access_key_id = entities.create_key(&user, String::new()).await?.0.access_key_id;
+        let user = entities.create(Author::TEST, EntityRecord::new(EntityKind::User, "ann", owner, now), &[]).await?;
+        let access_key_id = entities.create_key(Author::TEST, &user, String::new()).await?.0.access_key_id;
         let (id_in, role) = (|tenant: &str| format!("bob~{tenant:0>16}"), (name.to_owned(), Access::Read));
         let roles = std::slice::from_ref(&role);
-        directory.record_sign_on(SignOn { id_in: &id_in, is_store_administrator: false, roles, membership: Some(&role) }).await?;
-        store.create_named_key(tenant.id, "secret", now).await?;
+        directory
+            .record_sign_on(Author::TEST, SignOn { id_in: &id_in, is_store_administrator: false, roles, membership: Some(&role) })
+            .await?;
+        store.create_named_key(Author::TEST, tenant.id, "secret", now).await?;
         let domain = DomainRecord { alias: data.alias(), is_website: false };
-        store.put_setting(&format!("{name}.test"), &domain, SettingCondition::Absent).await?;
+        store.put_setting(Author::TEST, &format!("{name}.test"), &domain, SettingCondition::Absent).await?;
         let mut remote = store.setting("events").await?.unwrap_or_else(remote);
         remote.grants.push(RemoteGrant { tenant: Some(tenant.id), bucket: None });
-        store.put_setting("events", &remote, SettingCondition::None).await?;
+        store.put_setting(Author::TEST, "events", &remote, SettingCondition::None).await?;
         Ok(Self { tenant, data: Bucket::clone(&data), old: old.id, access_key_id, copied_from: String::new() })
     }
 
@@ -138,7 +140,7 @@ impl Belongings {
             storage_class: StorageClass::Standard,
         };
         self.copied_from = from.tenant.name.to_string();
-        Ok(store.copy_object(request).await.map(drop)?)
+        Ok(store.copy_object(Author::TEST, request).await.map(drop)?)
     }
 
     fn version(&self, name: &str) -> GetObject {

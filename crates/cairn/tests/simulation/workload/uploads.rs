@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use cairn_store::api::{
-    CompleteUpload, CopyPart, CreateUpload, Digests, FoundUploadPart, ObjectStore, StorageClass, StoreError, UploadAttributes,
-    UploadName, UploadPart,
+    Author, CompleteUpload, CopyPart, CreateUpload, Digests, FoundUploadPart, ObjectStore, StorageClass, StoreError,
+    UploadAttributes, UploadName, UploadPart,
 };
 use rand::Rng;
 
@@ -70,7 +70,7 @@ impl Client {
             },
         };
         let store = self.handle.store.clone();
-        let Reply::TestResponse(upload_id) = self.change(store.create_upload(request)).await else { return None };
+        let Reply::TestResponse(upload_id) = self.change(store.create_upload(Author::TEST, request)).await else { return None };
         let name = UploadName { bucket, key: key(object_name), upload_id };
         let mut history = self.handle.history.lock();
         let state = UploadState::Open;
@@ -128,7 +128,7 @@ impl Client {
         let mut body = self.body(&content);
         let upload = self.handle.history.lock().uploads[index].name.clone();
         let store = self.handle.store.clone();
-        let reply = self.change(store.upload_part(UploadPart { upload, part_number }, &mut body)).await;
+        let reply = self.change(store.upload_part(Author::TEST, UploadPart { upload, part_number }, &mut body)).await;
         self.end_part(index, part_number, number, &reply)
     }
 
@@ -153,7 +153,7 @@ impl Client {
             digests: Digests { etag: tag(number), checksum: None },
         };
         let store = self.handle.store.clone();
-        let reply = self.change(store.copy_part(request)).await;
+        let reply = self.change(store.copy_part(Author::TEST, request)).await;
         self.end_part(index, part_number, number, &reply)
     }
 
@@ -183,7 +183,7 @@ impl Client {
         // The state stays unknown if the process dies before it responds.
         self.handle.history.lock().uploads[index].state = UploadState::Unknown;
         let store = self.handle.store.clone();
-        let reply = self.change(store.complete_upload(request)).await;
+        let reply = self.change(store.complete_upload(Author::TEST, request)).await;
         if matches!(reply, Reply::Refused(_)) {
             self.handle.history.lock().uploads[index].state = UploadState::Open;
         }
@@ -198,7 +198,7 @@ impl Client {
             history.uploads[index].name.clone()
         };
         let store = self.handle.store.clone();
-        let state = match self.change(store.abort_upload(name)).await {
+        let state = match self.change(store.abort_upload(Author::TEST, name)).await {
             Reply::TestResponse(()) => UploadState::Aborted,
             Reply::Refused(_) => UploadState::Open,
             Reply::NoResponse => UploadState::Unknown,
