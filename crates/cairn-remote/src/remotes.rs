@@ -257,8 +257,12 @@ impl Remotes {
         }
         let record = RemoteRecord::decode(&stored)?;
         let client = self.new_client(&record.service, record.ca.as_deref(), &self.secret(name, &record).await?)?;
-        let remote =
-            Arc::new(Remote { record, client, requests: Semaphore::new(REQUESTS_AT_ONCE as usize), uploads: Uploads::default() });
+        let remote = Arc::new(Remote {
+            record,
+            client,
+            requests: Semaphore::new(REQUESTS_AT_ONCE as usize),
+            uploads: Uploads::new(self.databases.first().config().buffers.replication),
+        });
         self.clients.lock().insert(name.to_owned(), (stored, remote.clone()));
         Ok(remote)
     }

@@ -6,6 +6,7 @@
 pub mod budget;
 pub(crate) mod chunk_cache;
 pub(crate) mod copy;
+pub(crate) mod downloads;
 mod frames;
 pub(crate) mod large_reads;
 pub mod placement;

@@ -1,6 +1,6 @@
 //! The state that the writers, readers and background jobs of one gateway share.
 
-use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use tokio::sync::{Notify, mpsc};
 use crate::catalog_port::{Blob, BlobCatalog, Incarnations, PerZone, PortResult, Replica};
 use crate::data_path::budget::MemoryBudget;
 use crate::data_path::chunk_cache::ChunkCache;
+use crate::data_path::downloads::Downloads;
 use crate::data_path::large_reads::LargeReads;
 use crate::data_path::placement::PlacementConfig;
 use crate::data_path::progress::Straggler;
@@ -32,9 +33,12 @@ use crate::zones::Zones;
 pub struct ReplicatorConfig {
     /// The memory for all uploads together, in bytes.
     pub write_memory: usize,
-    /// The memory for all downloads together, in bytes. It determines the size of read pieces. Larger pieces, for zones that
-    /// prefer them and for decoding, have a second budget of this size.
+    /// The memory for all downloads together, in bytes. It determines the size of read pieces.
+    pub download_memory: usize,
+    /// Further memory for larger pieces, for zones that prefer them and for decoding.
     pub read_memory: usize,
+    /// An upper limit on the chunks that an evacuation, a migration or a restore holds in memory.
+    pub copies_at_once: usize,
     /// The size of the chunk cache in bytes, or 0 to disable it. The cache helps when zones are on other machines.
     pub chunk_cache_memory: usize,
     /// The maximum number of chunks per blob. A longer body becomes several blobs.
@@ -69,7 +73,9 @@ impl Default for ReplicatorConfig {
     fn default() -> Self {
         Self {
             write_memory: 192 * 1024 * 1024,
+            download_memory: 384 * 1024 * 1024,
             read_memory: 96 * 1024 * 1024,
+            copies_at_once: 16,
             chunk_cache_memory: 0,
             blob_chunks_max: 512,
             content_chunks_max: 40 * 1024,
@@ -162,7 +168,7 @@ pub struct Replicator {
     pub(crate) budget: Arc<MemoryBudget>,
     pub(crate) large_reads: LargeReads,
     pub(crate) chunk_cache: Option<ChunkCache>,
-    pub(crate) readers: AtomicUsize,
+    pub(crate) downloads: Downloads,
     /// A running count of piece reads.
     pub(crate) reads: AtomicU64,
     pub(crate) tasks: TaskGroup,
@@ -219,8 +225,8 @@ impl Replicator {
             budget: MemoryBudget::new(config.write_memory),
             large_reads: LargeReads::new(config.read_memory),
             chunk_cache: ChunkCache::new(config.chunk_cache_memory),
+            downloads: Downloads::new(config.download_memory),
             config,
-            readers: AtomicUsize::new(0),
             reads: AtomicU64::new(1),
             tasks: TaskGroup::new(),
             counters: Counters::default(),

@@ -72,6 +72,8 @@ pub struct Limits {
     ///
     /// Each body counts with its length, up to [`Limits::body_share_bytes`]. Requests that would exceed the limit are queued.
     pub body_bytes_max: u64,
+    /// Memory for responses that wait for their clients without a permit. Responses beyond it keep their request's permit.
+    pub buffered_responses_bytes_max: usize,
     /// The size of the request line and headers.
     pub header_bytes_max: usize,
     /// The number of headers in a request.
@@ -175,6 +177,7 @@ impl Default for Limits {
             requests_waiting_max: 1024,
             request_wait_max: Duration::from_secs(2),
             body_bytes_max: 384 * MEBIBYTE,
+            buffered_responses_bytes_max: 64 << 20,
             header_bytes_max: 64 << 10,
             header_count_max: 512,
             header_timeout: Duration::from_secs(30),

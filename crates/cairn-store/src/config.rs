@@ -78,6 +78,19 @@ pub struct StoreConfig {
     pub settings: SettingsConfig,
     /// The number of parts that one catalog query fetches while a multipart object is read.
     pub manifest_page: u32,
+    /// The memory of the services that run on the store.
+    pub buffers: BuffersConfig,
+}
+
+/// Limits on data that waits to be saved or sent, in bytes.
+#[derive(Debug, Clone, Copy)]
+pub struct BuffersConfig {
+    /// Unsaved entries of the bucket history. With this much, the catalog is failing, and new entries are lost.
+    pub history: usize,
+    /// Unwritten lines of the server access logs of all buckets.
+    pub server_logs: usize,
+    /// The bodies of large objects on their way to one remote. Small objects have as much again.
+    pub replication: usize,
 }
 
 /// The release of abandoned parts ([`cairn_catalog::ChunkCatalog::reap`]).
@@ -144,6 +157,7 @@ impl Default for StoreConfig {
             lifecycle: LifecycleConfig::default(),
             settings: SettingsConfig::default(),
             manifest_page: 16,
+            buffers: BuffersConfig { history: 64 << 20, server_logs: 128 << 20, replication: 192 << 20 },
         }
     }
 }

@@ -14,7 +14,7 @@ use cairn_admin_client::{Client, ClientResult, Progress, count, percent};
 use cairn_admin_server::{backup_contents, backup_objects};
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
 use cairn_disk::{Clock, Environment, RealDisk, SystemClock};
-use cairn_engines::embedded::{EngineSettings, Engines};
+use cairn_engines::embedded::Engines;
 use cairn_engines::master_key::{FileKeys, WRAPPED_SINCE};
 use cairn_store::backup::{Backup, Findings};
 use cairn_store::secrets::{KeyRing, MasterKey};
@@ -29,6 +29,7 @@ use crate::data_directory::last_store::BOOKKEEPING;
 use crate::data_directory::{DataDirectory, configured_locations, parse_zone};
 use crate::master_key::options::VaultOptions;
 use crate::master_key::{KeyFile, unwrap_once};
+use crate::memory::Budget;
 
 /// How long the restored store may take to close its session.
 const STOP_MAX: Duration = Duration::from_secs(10);
@@ -117,7 +118,7 @@ impl Report {
 /// Runs a command.
 pub fn run(options: BackupOptions) -> ExitCode {
     let output = if options.json { Output::Json } else { Output::Text };
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(failed);
+    let runtime = Budget::detect(None).start_runtime().map_err(failed);
     match runtime.and_then(|runtime| runtime.block_on(dispatch(options, output))) {
         Ok(status) => status,
         Err(failure) => output.failure(&failure),
@@ -289,7 +290,8 @@ async fn fill(
     let (first, others) = keys.split_first().ok_or_else(|| failed("the manifest names no master key"))?;
     let clock = ResumedClock { system: SystemClock::new(), start: Duration::from_millis(backup.manifest.catalog_time_ms) };
     let environment = Environment { clock: Arc::new(clock), ..Environment::real() };
-    let engines = Engines::open(&environment, zones, EngineSettings::default()).await.map_err(failed)?;
+    let budget = Budget::of_process();
+    let engines = Engines::open(&environment, zones, budget.engines(budget.key_value())).await.map_err(failed)?;
     let filled = async {
         Backup::begin_restore(&*engines.catalog).await.map_err(failed)?;
         data.record_store(Some((engines.log.store(), zones))).map_err(failed)?;
@@ -299,7 +301,7 @@ async fn fill(
             zones: engines.zones(),
             random: environment.random.clone(),
             keys: KeyRing::with_former(first.clone(), others.to_vec()),
-            config: StoreConfig { runs_jobs: false, gateway: "a restore".to_owned(), ..StoreConfig::default() },
+            config: StoreConfig { runs_jobs: false, gateway: "a restore".to_owned(), ..budget.store(StoreConfig::default()) },
         });
         let restored = backup.restore(&store, skips_damage, progress(output, backup, "Restoring the backup.")).await;
         store.stop(STOP_MAX).await;

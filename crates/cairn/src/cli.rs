@@ -242,17 +242,25 @@ pub struct ServeOptions {
     #[command(flatten)]
     pub vault: VaultOptions,
 
+    /// Memory budget, from which caches, buffers and thread limits are derived; 256MiB or more
+    ///
+    /// The default is the container's limit, or else the machine's memory. Sizes that are set explicitly keep their values.
+    #[arg(id = "memory", long = "memory", env = "CAIRN_MEMORY", value_name = "SIZE")]
+    #[arg(value_parser = size_in(16 * MIB..=u64::MAX), help_heading = CACHES, hide_short_help = true)]
+    pub memory: Option<u64>,
     /// Memory for cached chunks of large objects, up to 64GiB
     ///
-    /// In clustered mode the default is an eighth of the memory limit, between 256MiB and 4GiB. In embedded mode it is 0, because
+    /// In clustered mode the default is an eighth of the memory budget, up to 4GiB. In embedded mode it is 0, because
     /// the page cache holds the zones' files.
     #[arg(id = "chunks.cache_size", long = "chunk-cache-size", env = "CAIRN_CHUNK_CACHE_SIZE", value_name = "SIZE")]
     #[arg(value_parser = size_in(0..=64 * GIB), help_heading = CACHES, hide_short_help = true)]
     pub chunk_cache_size: Option<u64>,
     /// Memory for cached catalog rows and small objects, shared by all zones; 8MiB to 64GiB. Embedded mode only
+    ///
+    /// The default follows the memory budget, and is 384MiB at 4GiB.
     #[arg(id = "catalog.cache_size", long = "catalog-cache-size", env = "CAIRN_CATALOG_CACHE_SIZE", value_name = "SIZE")]
-    #[arg(default_value = "384MiB", value_parser = size_in(8 * MIB..=64 * GIB), help_heading = CACHES, hide_short_help = true)]
-    pub catalog_cache_size: u64,
+    #[arg(value_parser = size_in(8 * MIB..=64 * GIB), help_heading = CACHES, hide_short_help = true)]
+    pub catalog_cache_size: Option<u64>,
     /// A catalog read that makes no progress for this long is retried in another zone; 10ms to 1m. Embedded mode only
     #[arg(
         id = "catalog.read_timeout",
@@ -264,9 +272,11 @@ pub struct ServeOptions {
     #[arg(help_heading = CACHES, hide_short_help = true)]
     pub catalog_read_timeout: Duration,
     /// Maximum concurrent listings per zone, each of which occupies a thread; 1 to 32. Embedded mode only
+    ///
+    /// The default follows the memory budget, and is 16 from 4GiB.
     #[arg(id = "catalog.listings_max", long = "listings-max", env = "CAIRN_LISTINGS_MAX", value_name = "COUNT")]
-    #[arg(default_value_t = 16, value_parser = count_in(1..=32_usize), help_heading = CACHES, hide_short_help = true)]
-    pub listings_max: usize,
+    #[arg(value_parser = count_in(1..=32_usize), help_heading = CACHES, hide_short_help = true)]
+    pub listings_max: Option<usize>,
 
     /// How long a bucket that was deleted with its contents can be restored from the trash; up to 3650d
     #[arg(id = "trash.retention", long = "trash-retention", env = "CAIRN_TRASH_RETENTION", value_name = "DURATION")]

@@ -8,9 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_admin_server::Backend;
-use cairn_catalog::embedded::keyvalue::lsm_tree::{LsmTreeEngine, LsmTreeOptions};
+use cairn_catalog::embedded::keyvalue::lsm_tree::LsmTreeOptions;
 use cairn_catalog::embedded::log::replicated::{StartError, ZoneLocation};
-use cairn_catalog::embedded::machine::ReadSettings;
 use cairn_catalog::{Catalog, Limits};
 use cairn_disk::Environment;
 use cairn_engines::ServeError;
@@ -28,7 +27,8 @@ use cairn_zone::embedded::Settings as Segments;
 use crate::admin::choose;
 use crate::cli::ServeOptions;
 use crate::data_directory::{DataDirectory, last_store};
-use crate::{clustered_options, data_directory, memory};
+use crate::memory::Budget;
+use crate::{clustered_options, data_directory};
 
 /// The least free space for a new store on a disk: the deletion reserve, and the logs and first segments of three zones.
 pub(crate) const DISK_BYTES_MIN: u64 = embedded::DELETION_RESERVE_BYTES + (64 << 20);
@@ -54,26 +54,23 @@ pub enum Foundation {
 
 impl Foundation {
     /// Derives the settings from the options and the data directory.
-    pub fn of(data: &Path, options: &ServeOptions) -> Result<Self, ServeError> {
+    pub fn of(data: &Path, options: &ServeOptions, budget: Budget) -> Result<Self, ServeError> {
         let limits = Limits { garbage_grace: options.garbage_grace_period, ..Limits::default() };
         if let Some(settings) = clustered_options::settings(options, limits.clone())? {
             return Ok(Self::Clusters(Box::new(settings)));
         }
-        let reads = ReadSettings {
-            hangs_after: options.catalog_read_timeout,
-            scans_max: options.listings_max,
-            ..ReadSettings::default()
-        };
-        let (scrub_interval, usual) = (options.scrub_pause(), LsmTreeOptions::default());
+        let scrub_interval = options.scrub_pause();
+        let usual = budget.key_value();
         let rows = LsmTreeOptions {
-            cache_bytes: options.catalog_cache_size,
+            cache_bytes: options.catalog_cache_size.unwrap_or(usual.cache_bytes),
             scrub_after: usual.scrub_after.min(scrub_interval),
             scrub_interval,
             scrub_bytes_per_second: u32::try_from(options.scrub_catalog_rate).unwrap_or(u32::MAX),
             ..usual
         };
-        let key_value = Arc::new(LsmTreeEngine::new(rows));
-        let settings = EngineSettings { key_value, limits, reads, ..EngineSettings::default() };
+        let mut settings = EngineSettings { limits, ..budget.engines(rows) };
+        settings.reads.hangs_after = options.catalog_read_timeout;
+        settings.reads.scans_max = options.listings_max.unwrap_or(settings.reads.scans_max);
         Ok(Self::Directories(
             data_directory::configured_locations(data, &options.zones, &options.file_zones)?,
             Box::new(settings),
@@ -168,16 +165,20 @@ impl Engines {
     }
 
     /// The store's settings for this deployment mode.
-    pub fn store_config(&self) -> StoreConfig {
+    pub fn store_config(&self, budget: Budget) -> StoreConfig {
         match self {
             Self::Directories(engines, _) => {
-                let mut config = StoreConfig::default();
+                let mut config = budget.store(StoreConfig::default());
                 // A zone does not report the space that it keeps free.
                 let unreported = Segments::default().keep_free_bytes;
                 config.conversion.free_bytes_min = background_free_bytes_min(zones_on_one_disk(engines)) - unreported;
                 config
             }
-            Self::Clusters(engines, _) => clustered_store_config(engines.primary_wait),
+            Self::Clusters(engines, _) => {
+                let mut config = budget.store(clustered_store_config(engines.primary_wait));
+                config.replicator.chunk_cache_memory = budget.chunk_cache();
+                config
+            }
         }
     }
 
@@ -243,7 +244,6 @@ pub(crate) fn clustered_store_config(primary_wait: Duration) -> StoreConfig {
     let mut config = StoreConfig { request_timeout: primary_wait, ..StoreConfig::default() };
     config.session.silence_max = primary_wait;
     config.session_silence_max = SILENCE_MIN.max(primary_wait + SILENCE_MARGIN);
-    config.replicator.chunk_cache_memory = memory::for_chunks(memory::usable());
     // Each copy waits for several round trips between datacentres.
     config.repair.blobs_at_once = 16;
     config.conversion.free_bytes_min = CLUSTERED_CONVERSION_RESERVE_BYTES;

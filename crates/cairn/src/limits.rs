@@ -7,6 +7,8 @@ use cairn_config::value::{boolean, configured_rate_in, count_in, duration_in, si
 use cairn_s3::{Http2Limits, Limits};
 use clap::{ArgAction, Args};
 
+use crate::memory::Budget;
+
 const TIMEOUT: RangeInclusive<Duration> = Duration::from_millis(1)..=days(1);
 /// A window starts at 65,535 bytes (RFC 9113, section 6.9.2). No real link benefits from more than 64 MiB.
 const WINDOW: RangeInclusive<u64> = 65_535..=64 << 20;
@@ -16,9 +18,11 @@ const WINDOW: RangeInclusive<u64> = 65_535..=64 << 20;
 #[command(next_help_heading = "Request limits")]
 pub struct LimitOptions {
     /// Maximum open connections; 1 to 1000000. Further ones wait in the kernel's accept queue
+    ///
+    /// The default follows the memory budget, and is 8192 from 4GiB.
     #[arg(id = "limits.max_connections", long = "max-connections", env = "CAIRN_MAX_CONNECTIONS")]
-    #[arg(value_name = "COUNT", default_value = "8192", value_parser = count_in(1..=1_000_000_u32), hide_short_help = true)]
-    pub max_connections: u32,
+    #[arg(value_name = "COUNT", value_parser = count_in(1..=1_000_000_u32), hide_short_help = true)]
+    pub max_connections: Option<u32>,
     /// Maximum connections per client address (per /64 for IPv6). Further ones are closed
     ///
     /// 0 means no limit, which is the right value behind a proxy.
@@ -30,9 +34,11 @@ pub struct LimitOptions {
     #[arg(value_name = "COUNT", default_value = "0", value_parser = count_in(0..=u32::MAX as usize), hide_short_help = true)]
     pub max_connections_per_address: usize,
     /// Maximum concurrent requests over all connections; 1 to 1000000. Further ones are queued
+    ///
+    /// The default follows the memory budget, and is 2048 from 4GiB.
     #[arg(id = "limits.max_requests", long = "max-requests", env = "CAIRN_MAX_REQUESTS")]
-    #[arg(value_name = "COUNT", default_value = "2048", value_parser = count_in(1..=1_000_000_usize), hide_short_help = true)]
-    pub max_requests: usize,
+    #[arg(value_name = "COUNT", value_parser = count_in(1..=1_000_000_usize), hide_short_help = true)]
+    pub max_requests: Option<usize>,
     /// Maximum queued requests; up to 1000000. Further ones get SlowDown
     #[arg(id = "limits.max_waiting_requests", long = "max-waiting-requests", env = "CAIRN_MAX_WAITING_REQUESTS")]
     #[arg(value_name = "COUNT", default_value = "1024", value_parser = count_in(0..=1_000_000_usize), hide_short_help = true)]
@@ -45,9 +51,11 @@ pub struct LimitOptions {
     ///
     /// A body counts with its length up to the HTTP/2 stream window, and an XML document with its whole length. Further requests
     /// with a body are queued.
+    ///
+    /// The default follows the memory budget, and is 384MiB from 4GiB.
     #[arg(id = "limits.max_body_memory", long = "max-body-memory", env = "CAIRN_MAX_BODY_MEMORY")]
-    #[arg(value_name = "SIZE", default_value = "384MiB", value_parser = size_in(1 << 20..=u64::MAX), hide_short_help = true)]
-    pub max_body_memory: u64,
+    #[arg(value_name = "SIZE", value_parser = size_in(1 << 20..=u64::MAX), hide_short_help = true)]
+    pub max_body_memory: Option<u64>,
     /// Maximum size of the request line and headers; 8KiB to 1MiB
     ///
     /// Over HTTP/2 each header counts 32 bytes more (RFC 9113, section 6.5.2).
@@ -96,9 +104,11 @@ pub struct LimitOptions {
     ///
     /// A connection gets an 8 MiB window with its first large upload and keeps it until it closes. Without one, an upload is
     /// limited to one stream window per round trip.
+    ///
+    /// The default follows the memory budget, and is 128MiB at 4GiB.
     #[arg(id = "limits.http2_upload_memory", long = "http2-upload-memory", env = "CAIRN_HTTP2_UPLOAD_MEMORY")]
-    #[arg(value_name = "SIZE", default_value = "128MiB", value_parser = size, hide_short_help = true)]
-    pub http2_upload_memory: u64,
+    #[arg(value_name = "SIZE", value_parser = size, hide_short_help = true)]
+    pub http2_upload_memory: Option<u64>,
     /// Stream resets that an HTTP/2 client may send in a burst before its connection is closed
     ///
     /// A tenth of the budget is restored each second.
@@ -136,15 +146,21 @@ pub struct LimitOptions {
 }
 
 impl LimitOptions {
-    /// The S3 layer's limits. Those without an option keep their defaults.
-    pub fn limits(&self) -> Limits {
+    /// The length of the kernel's accept queue, where the connections wait that a small budget does not allow.
+    pub fn backlog(&self) -> u32 {
+        self.max_connections.unwrap_or_else(|| Limits::default().connections_max as u32)
+    }
+
+    /// The S3 layer's limits. Those that no option sets follow the budget.
+    pub fn limits(&self, budget: Budget) -> Limits {
+        let defaults = budget.s3_limits();
         Limits {
-            connections_max: self.max_connections as usize,
+            connections_max: self.max_connections.map_or(defaults.connections_max, |count| count as usize),
             connections_per_source_max: Some(self.max_connections_per_address).filter(|count| *count > 0),
-            requests_max: self.max_requests,
+            requests_max: self.max_requests.unwrap_or(defaults.requests_max),
             requests_waiting_max: self.max_waiting_requests,
             request_wait_max: self.max_request_wait,
-            body_bytes_max: self.max_body_memory,
+            body_bytes_max: self.max_body_memory.unwrap_or(defaults.body_bytes_max),
             header_bytes_max: self.max_header_bytes as usize,
             header_count_max: self.max_headers,
             header_timeout: self.header_timeout,
@@ -155,13 +171,13 @@ impl LimitOptions {
                 streams_max: self.http2_max_streams,
                 stream_window_bytes: self.http2_stream_window as u32,
                 connection_window_bytes: self.http2_connection_window.max(self.http2_stream_window) as u32,
-                wide_windows_bytes_max: self.http2_upload_memory,
+                wide_windows_bytes_max: self.http2_upload_memory.unwrap_or(defaults.http2.wide_windows_bytes_max),
                 resets_max: self.http2_max_resets,
                 untrusted_requests_max: self.http2_max_suspect_requests,
             },
-            digest_threads: Some(self.digest_threads).filter(|count| *count > 0),
+            digest_threads: Some(self.digest_threads).filter(|count| *count > 0).or(defaults.digest_threads),
             shutdown_timeout: self.shutdown_timeout,
-            ..Limits::default()
+            ..defaults
         }
     }
 }

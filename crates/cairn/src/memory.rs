@@ -1,65 +1,129 @@
-//! Detects the process's memory limit, from which cache sizes are derived.
+//! The memory budget of the process, from which the sizes of caches, buffers and thread pools follow (ADR 87).
 
-use std::path::Path;
+mod allocator;
+mod limit;
+mod shares;
 
-/// The default size of the chunk cache in clustered mode: an eighth of the usable memory, from 256 MiB to 4 GiB.
-pub fn for_chunks(usable: Option<u64>) -> usize {
-    let share = usable.map_or(0, |usable| usable / 8);
-    usize::try_from(share.clamp(256 << 20, 4 << 30)).unwrap_or(usize::MAX)
+use std::fmt;
+use std::num::NonZero;
+use std::sync::OnceLock;
+
+use tokio::runtime::{Builder, Runtime};
+
+use crate::cli::ServeOptions;
+
+const MIB: u64 = 1 << 20;
+/// The smallest supported budget. A smaller one gets the same sizes.
+const MINIMUM: u64 = 256 * MIB;
+/// The budget at which each component has its default size.
+const STANDARD: u64 = 4096 * MIB;
+
+static OF_PROCESS: OnceLock<Budget> = OnceLock::new();
+
+/// Where a budget comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Source {
+    Option,
+    Cgroup,
+    /// The machine's memory, which other programs may need too.
+    Machine,
+    Unknown,
 }
 
-/// The machine's memory in bytes, or a lower cgroup limit (a container's limit, systemd's `MemoryMax=`). `None` if neither is
-/// known.
-pub fn usable() -> Option<u64> {
-    let group = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let machine = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    of_groups(Path::new("/sys/fs/cgroup"), &group).into_iter().chain(of_machine(&machine)).min()
+/// The memory that the process plans with.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Budget {
+    bytes: u64,
+    source: Source,
+    /// The most that the kernel gives the process.
+    limit: Option<u64>,
 }
 
-/// The lowest limit of the process's cgroup and its ancestors. In cgroup v2, `memory.max` is a number or `max`.
-fn of_groups(root: &Path, membership: &str) -> Option<u64> {
-    let own = membership.lines().find_map(|line| line.strip_prefix("0::/"))?;
-    let limit = |group: &Path| std::fs::read_to_string(root.join(group).join("memory.max")).ok()?.trim().parse().ok();
-    Path::new(own).ancestors().filter_map(limit).min()
+impl Budget {
+    /// `configured` is the value of `--memory`.
+    pub fn detect(configured: Option<u64>) -> Self {
+        Self::new(configured, limit::cgroup(), limit::machine())
+    }
+
+    fn new(configured: Option<u64>, cgroup: Option<u64>, machine: Option<u64>) -> Self {
+        let limit = cgroup.into_iter().chain(machine).min();
+        match (configured, limit) {
+            (Some(bytes), _) => Self { bytes, source: Source::Option, limit },
+            (None, Some(bytes)) => Self { bytes, source: if limit == machine { Source::Machine } else { Source::Cgroup }, limit },
+            (None, None) => Self { bytes: STANDARD, source: Source::Unknown, limit },
+        }
+    }
+
+    /// The budget that [`Budget::start_runtime`] has adopted, or else the detected one.
+    pub fn of_process() -> Self {
+        *OF_PROCESS.get_or_init(|| Self::detect(None))
+    }
+
+    /// The budget of a migration's destination, which runs beside the source.
+    pub fn for_second_store(self) -> Self {
+        Self { bytes: (self.bytes / 4).min(STANDARD), ..self }
+    }
+
+    pub fn bytes(self) -> u64 {
+        self.bytes
+    }
+
+    /// Makes this the budget of the process, configures the allocator, and starts a runtime with as many threads as fit.
+    pub fn start_runtime(self) -> std::io::Result<Runtime> {
+        let _ = OF_PROCESS.set(self);
+        let wants_huge_pages = allocator::configure(self.bytes);
+        let mut builder = Builder::new_multi_thread();
+        if let Some(workers) = self.reduced_workers(cores()).filter(|_| std::env::var_os("TOKIO_WORKER_THREADS").is_none()) {
+            builder.worker_threads(workers);
+        }
+        let runtime = builder.max_blocking_threads(self.blocking_threads()).enable_all().build()?;
+        if wants_huge_pages {
+            let _entered = runtime.enter();
+            cairn_jobs::spawn_essential("huge pages", allocator::enable_huge_pages_when_large());
+        }
+        Ok(runtime)
+    }
+
+    /// The reasons why a gateway with these options may run out of memory.
+    pub fn warnings(self, options: &ServeOptions) -> Vec<String> {
+        let mut warnings = Vec::new();
+        if self.bytes < MINIMUM {
+            warnings.push(format!("the memory budget is {self}, below the minimum of {} MiB", MINIMUM / MIB));
+        }
+        if let Some(limit) = self.limit.filter(|limit| *limit < self.bytes) {
+            warnings.push(format!("the memory budget is {self}, but the process can get only {} MiB", limit / MIB));
+        }
+        let sizes = [
+            ("catalog.cache_size", options.catalog_cache_size.filter(|_| options.postgresql.connection.is_none())),
+            ("chunks.cache_size", options.chunk_cache_size),
+            ("limits.max_body_memory", options.limits.max_body_memory),
+            ("limits.http2_upload_memory", options.limits.http2_upload_memory),
+        ];
+        let total = sizes.iter().filter_map(|(_, size)| *size).fold(0, u64::saturating_add);
+        if total > self.bytes / 2 {
+            let names: Vec<_> = sizes.iter().filter(|(_, size)| size.is_some()).map(|(id, _)| options.sources.name(id)).collect();
+            let names = names.join(" and ");
+            warnings.push(format!("the memory budget is {self}, and {names} can take {} MiB, more than half", total / MIB));
+        }
+        warnings
+    }
 }
 
-fn of_machine(meminfo: &str) -> Option<u64> {
-    let kibibytes = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?.trim().strip_suffix(" kB")?;
-    kibibytes.parse::<u64>().ok()?.checked_mul(1024)
+impl fmt::Display for Budget {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let source = match self.source {
+            Source::Option => "--memory",
+            Source::Cgroup => "the cgroup's limit",
+            Source::Machine => "the machine's memory",
+            Source::Unknown => "assumed, because the limit is unknown",
+        };
+        write!(formatter, "{} MiB ({source})", self.bytes / MIB)
+    }
+}
+
+fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, NonZero::get)
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_lowest_cgroup_limit_applies() {
-        let root = tempfile::tempdir().unwrap();
-        let service = root.path().join("system.slice/cairn.service");
-        std::fs::create_dir_all(&service).unwrap();
-        let limited = |path: &Path, message: &str| std::fs::write(path.join("memory.max"), message).unwrap();
-        let found = || of_groups(root.path(), "4:memory:/elsewhere\n0::/system.slice/cairn.service\n");
-        assert_eq!(found(), None);
-        limited(&service, "max\n");
-        assert_eq!(found(), None);
-        limited(&root.path().join("system.slice"), "2147483648\n");
-        assert_eq!(found(), Some(2 << 30));
-        limited(&service, "1073741824\n");
-        assert_eq!(found(), Some(1 << 30));
-        // A container sees its own cgroup as the root.
-        limited(root.path(), "4096\n");
-        assert_eq!(of_groups(root.path(), "0::/\n"), Some(4096));
-    }
-
-    #[test]
-    fn chunks_have_an_eighth_within_bounds() {
-        let mebibytes = |usable: Option<u64>| for_chunks(usable.map(|mebibytes| mebibytes << 20)) >> 20;
-        assert_eq!([None, Some(512), Some(8_192), Some(1 << 20)].map(mebibytes), [256, 256, 1_024, 4_096]);
-    }
-
-    #[test]
-    fn total_memory_is_read_from_meminfo() {
-        assert_eq!(of_machine("MemFree: 1 kB\nMemTotal:       24684500 kB\n"), Some(24_684_500 * 1024));
-        assert!(usable().is_some_and(|bytes| bytes > 64 << 20));
-    }
-}
+mod tests;

@@ -33,6 +33,7 @@ use crate::encryption;
 use crate::foundation::{Engines, Foundation};
 use crate::listen::{bind, cannot_listen, listen};
 use crate::master_key;
+use crate::memory::Budget;
 use crate::metrics::Metrics;
 use crate::open_files;
 use crate::root_key::{self, RootKey};
@@ -43,7 +44,11 @@ const ROOT_KEY_WAIT_SECONDS: u32 = 30;
 
 /// Serves until SIGINT or SIGTERM.
 pub(crate) fn run(options: ServeOptions) -> Result<(), ServeError> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
+    let budget = Budget::detect(options.memory);
+    for warning in budget.warnings(&options) {
+        tracing::warn!("{warning}. The gateway may run out of memory under load; see docs/operations/memory.md");
+    }
+    let runtime = budget.start_runtime();
     let runtime = runtime.map_err(|error| ServeError(format!("cannot start the async runtime: {error}")))?;
     runtime.block_on(serve(options))
 }
@@ -55,7 +60,7 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     let oidc_issuers = options.oidc.issuers().map_err(ServeError)?;
     let key_file = master_key::configured(&options)?;
     let data = DataDirectory::open(&options.data, options.sources.name("data")).await?;
-    let foundation = Foundation::of(&data.path, &options)?;
+    let foundation = Foundation::of(&data.path, &options, Budget::of_process())?;
     let zones = foundation.zones();
     let preference = data_directory::preference(zones.each_ref().map(|(name, _)| name), options.own_zone.as_ref());
     let preference = preference.map_err(|error| ServeError(format!("{}: {error}", options.sources.name("own_zone"))))?;
@@ -70,7 +75,7 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
         _ => None,
     };
     let (admin_api, admin_certificates) = network::settings(&options)?.unzip();
-    let listener = listen(options.listen, options.limits.max_connections)
+    let listener = listen(options.listen, options.limits.backlog())
         .map_err(|error| cannot_listen(options.listen, options.sources.name("s3.listen"), &error))?;
     let proxy_port = proxy_port(&options)?;
     let endpoints = endpoints(&options, listener.local_addr().unwrap_or(options.listen), tls.is_some());
@@ -126,7 +131,8 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     let vault_check = master_key::monitor::start(&options.vault, engines.backend().file_keys, &admin, &store);
     admin.opened(Database { endpoints, default_object_ownership, ..services.admin_view(&environment, &engines) });
     let counted_buckets_max = options.monitoring.metrics_buckets;
-    let mut limits = Limits { object_bytes_max: options.max_object_size, counted_buckets_max, ..options.limits.limits() };
+    let mut limits =
+        Limits { object_bytes_max: options.max_object_size, counted_buckets_max, ..options.limits.limits(Budget::of_process()) };
     limits.connections_max = open_files::allowed_connections(open_files_max, limits.connections_max);
     let drain_max = limits.shutdown_timeout;
     let config = Config {
@@ -274,14 +280,14 @@ fn sees_only_proxies(options: &ServeOptions) -> bool {
 
 fn proxy_port(options: &ServeOptions) -> Result<Option<ProxyPort>, ServeError> {
     let Some(address) = options.proxy_protocol_listen else { return Ok(None) };
-    let listener = listen(address, options.limits.max_connections)
+    let listener = listen(address, options.limits.backlog())
         .map_err(|error| cannot_listen(address, options.sources.name("s3.proxy_protocol_listen"), &error))?;
     Ok(Some(ProxyPort { listener, from: options.proxy_protocol_from.clone() }))
 }
 
 /// The configuration of each catalog database's store. Together they use the memory that a single one would.
 fn store_config(engines: &Engines, preference: [ZoneIndex; ZONE_COUNT], options: &ServeOptions) -> StoreConfig {
-    let mut config = engines.store_config();
+    let mut config = engines.store_config(Budget::of_process());
     let databases = 1 + engines.additional().len();
     config.replicator.preference = preference;
     config.replicator.has_own_zone = options.own_zone.is_some();
@@ -304,6 +310,7 @@ fn store_config(engines: &Engines, preference: [ZoneIndex; ZONE_COUNT], options:
     config.replicator.chunk_cache_memory /= databases;
     config.replicator.write_memory /= databases;
     config.replicator.read_memory /= databases;
+    config.replicator.download_memory /= databases;
     if let Some(zone) = &options.own_zone {
         config.gateway = format!("gateway in {zone}");
     }

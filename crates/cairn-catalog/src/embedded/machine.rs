@@ -160,6 +160,7 @@ pub struct LogMachine {
     reads: ReadSettings,
     scans: ScanPool,
     points: PointReadPool,
+    background_points: PointReadPool,
     has_free_space: Arc<AtomicBool>,
 }
 
@@ -175,7 +176,17 @@ impl LogMachine {
         Box::pin(async move {
             let reads = reads.clamped();
             let (scans, points) = (ScanPool::new(executor.clone(), reads), PointReadPool::new(executor, reads));
-            let machine = Self { log, limits, wait_max, reads, scans, points, has_free_space: Arc::new(AtomicBool::new(true)) };
+            let background_points = points.for_background();
+            let machine = Self {
+                log,
+                limits,
+                wait_max,
+                reads,
+                scans,
+                points,
+                background_points,
+                has_free_space: Arc::new(AtomicBool::new(true)),
+            };
             for zone in ZoneIndex::ALL {
                 loop {
                     let incarnation = machine.log.incarnation(zone);

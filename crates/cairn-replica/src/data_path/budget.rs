@@ -18,17 +18,20 @@
 //! times it out.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::Instant;
 
-/// Memory shared by all uploads. Reads of whole chunks share another instance, and never wait for it.
+/// Memory shared by all uploads. Downloads have instances of their own.
 #[derive(Debug)]
 pub struct MemoryBudget {
     size: usize,
     free: Arc<Semaphore>,
     waiting: watch::Sender<usize>,
     uploads: AtomicUsize,
+    slow_uploads: AtomicUsize,
 }
 
 /// A part of the budget, released on drop.
@@ -55,14 +58,61 @@ impl MemoryPermit {
     }
 }
 
-/// Counts an upload as active until it is dropped.
+/// An upload is slow if it waits longer than [`PACE_TIME`] for this many bytes from its client.
+const PACE_BYTES: usize = 1 << 20;
+const PACE_TIME: Duration = Duration::from_secs(1);
+
+/// Counts an upload as active until it is dropped, and follows its client's pace.
 #[derive(Debug)]
 pub struct UploadGuard {
     budget: Arc<MemoryBudget>,
+    is_slow: AtomicBool,
+    received: usize,
+    /// When `received` must reach [`PACE_BYTES`].
+    due: Instant,
+}
+
+impl UploadGuard {
+    /// The number of uploads that this one divides the budget with. A fast upload does not count the slow ones, which send their
+    /// partial chunks when it needs their memory.
+    pub(super) fn competitors(&self) -> usize {
+        let ignored = if self.is_slow.load(Ordering::Relaxed) { 0 } else { self.budget.slow_uploads.load(Ordering::Relaxed) };
+        self.budget.uploads().saturating_sub(ignored)
+    }
+
+    /// Records bytes that the client delivered at `arrived`. The time since then was spent waiting for the store.
+    pub(super) fn received(&mut self, bytes: usize, arrived: Instant) {
+        self.received += bytes;
+        if self.received < PACE_BYTES {
+            self.due += arrived.elapsed();
+            return;
+        }
+        self.set_slow(arrived > self.due);
+        self.received = 0;
+        self.due = Instant::now() + PACE_TIME;
+    }
+
+    /// Marks the upload as slow once its client is late.
+    pub(super) async fn watch_client(&self) {
+        tokio::time::sleep_until(self.due).await;
+        self.set_slow(true);
+    }
+
+    fn set_slow(&self, is_slow: bool) {
+        if self.is_slow.swap(is_slow, Ordering::Relaxed) == is_slow {
+            return;
+        }
+        if is_slow {
+            self.budget.slow_uploads.fetch_add(1, Ordering::Relaxed);
+        } else {
+            self.budget.slow_uploads.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
 }
 
 impl Drop for UploadGuard {
     fn drop(&mut self) {
+        self.set_slow(false);
         self.budget.uploads.fetch_sub(1, Ordering::Relaxed);
     }
 }
@@ -85,6 +135,7 @@ impl MemoryBudget {
             free: Arc::new(Semaphore::new(size)),
             waiting: watch::Sender::new(0),
             uploads: AtomicUsize::new(0),
+            slow_uploads: AtomicUsize::new(0),
         })
     }
 
@@ -110,7 +161,7 @@ impl MemoryBudget {
     #[must_use]
     pub fn begin_upload(self: &Arc<Self>) -> UploadGuard {
         self.uploads.fetch_add(1, Ordering::Relaxed);
-        UploadGuard { budget: Arc::clone(self) }
+        UploadGuard { budget: Arc::clone(self), is_slow: AtomicBool::new(false), received: 0, due: Instant::now() + PACE_TIME }
     }
 
     /// Acquires bytes if they are free and no upload is waiting.
@@ -154,8 +205,6 @@ impl MemoryBudget {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[tokio::test]

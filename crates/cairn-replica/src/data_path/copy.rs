@@ -47,6 +47,28 @@ pub(crate) async fn read_stored(
     read_shaped(zones, zone, replica, blob.chunk_id(ordinal), shape).await
 }
 
+/// Like [`read_stored`], but keeps no data, so it holds only one step in memory.
+pub(crate) async fn verify_stored(
+    zones: &Zones,
+    zone: ZoneIndex,
+    replica: &Replica,
+    blob: &Blob,
+    ordinal: u32,
+    chunk: &ChunkRecord,
+) -> Result<(), CopyError> {
+    let shape = blob.shape(chunk).map_err(|error| CopyError::Record(error.to_string()))?;
+    for span in steps(shape) {
+        read_span(zones, zone, replica, blob.chunk_id(ordinal), shape, &span?).await?;
+    }
+    Ok(())
+}
+
+fn steps(shape: ChunkShape) -> impl Iterator<Item = Result<Span, CopyError>> {
+    (0..shape.data_length()).step_by(STEP as usize).map(move |start| {
+        shape.span(start..(start + STEP).min(shape.data_length())).map_err(|error| CopyError::Record(error.to_string()))
+    })
+}
+
 /// Like [`read_stored`], for a caller that has the chunk's layout but no record.
 pub(crate) async fn read_shaped(
     zones: &Zones,
@@ -56,12 +78,8 @@ pub(crate) async fn read_shaped(
     shape: ChunkShape,
 ) -> Result<Vec<Bytes>, CopyError> {
     let mut pieces = Vec::new();
-    let mut start = 0;
-    while start < shape.data_length() {
-        let end = (start + STEP).min(shape.data_length());
-        let span = shape.span(start..end).map_err(|error| CopyError::Record(error.to_string()))?;
-        pieces.extend(read_span(zones, zone, replica, id, shape, &span).await?.0);
-        start = end;
+    for span in steps(shape) {
+        pieces.extend(read_span(zones, zone, replica, id, shape, &span?).await?.0);
     }
     Ok(pieces)
 }

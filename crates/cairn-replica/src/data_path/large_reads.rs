@@ -1,4 +1,4 @@
-//! Limits the pieces that are larger than a reader's share of the memory for downloads.
+//! Limits the pieces that are larger than the usual 1 MiB.
 //!
 //! They save requests to zones on other machines, and let a chunk be decoded at once. A reader that finds no free memory here
 //! takes small pieces, so slow clients cannot block others.

@@ -8,8 +8,8 @@
 //!
 //! Frequently read frames come from the [`chunk_cache`](super::chunk_cache), which bypasses the zones and their circuit breakers.
 //!
-//! A reader holds the current piece and one piece of read-ahead. Pieces get smaller as the number of readers grows
-//! ([`sizing::read_data_length`]). If a zone prefers it, a piece grows up to a whole chunk instead
+//! A reader holds the current piece and one piece of read-ahead. The pieces of slow clients get smaller when memory is short
+//! ([`downloads`](super::downloads)). If a zone prefers it, a piece grows up to a whole chunk instead
 //! ([`large_reads`](super::large_reads)).
 
 use std::collections::VecDeque;
@@ -33,7 +33,7 @@ use crate::data_path::budget::MemoryPermit;
 use crate::data_path::copy::indicates_bad_copy;
 use crate::data_path::read_plan::{self, Candidate, ReadAttempt, ReadStep};
 use crate::data_path::shard_read::{ShardRead, slice};
-use crate::data_path::sizing;
+use crate::data_path::sizing::{self, Pace, PaceMeter};
 use crate::jobs::corruption_queue::CorruptionReport;
 use crate::replicator::{Counters, Replicator};
 use crate::zones::circuit_breaker::Admission;
@@ -77,7 +77,7 @@ pub struct ReadRequest {
 
 /// The read-ahead task, aborted on drop.
 struct ReadAhead {
-    task: OwnedTask<Result<Fetched, ReadError>>,
+    task: OwnedTask<Result<Prefetched, ReadError>>,
     permit: Option<MemoryPermit>,
 }
 
@@ -87,6 +87,17 @@ struct Fetched {
     changed: Option<Arc<Blob>>,
 }
 
+impl Fetched {
+    fn length(&self) -> u64 {
+        self.slices.iter().map(|slice| slice.len() as u64).sum()
+    }
+}
+
+struct Prefetched {
+    fetched: Fetched,
+    ready_at: Instant,
+}
+
 /// A range of one chunk.
 #[derive(Debug, Clone)]
 struct Piece {
@@ -94,18 +105,22 @@ struct Piece {
     data: Range<u64>,
 }
 
-/// Counts a reader as active until it is dropped.
-struct ReaderGuard(Arc<Replicator>);
-
-impl Drop for ReaderGuard {
-    fn drop(&mut self) {
-        self.0.readers.fetch_sub(1, Ordering::Relaxed);
+impl Piece {
+    fn length(&self) -> usize {
+        (self.data.end - self.data.start) as usize
     }
+}
+
+/// The end of a piece of at most `most` bytes of `data`. It is at a frame boundary, so that no frame is read twice.
+fn end_after(data: &Range<u64>, most: u64) -> u64 {
+    let end = data.start.saturating_add(most);
+    if end < data.end { end - end % FRAME_DATA_LENGTH as u64 } else { data.end }
 }
 
 /// Reads a range of a blob, in order.
 pub struct BlobReader {
-    guard: ReaderGuard,
+    replicator: Arc<Replicator>,
+    meter: PaceMeter,
     request: ReadRequest,
     /// The start of the next piece: the chunk's ordinal and the data offset in it.
     next: (u32, u64),
@@ -140,9 +155,9 @@ impl Replicator {
             offset -= length;
             ordinal += 1;
         }
-        self.readers.fetch_add(1, Ordering::Relaxed);
         Ok(BlobReader {
-            guard: ReaderGuard(Arc::clone(self)),
+            replicator: Arc::clone(self),
+            meter: PaceMeter::new(end - start),
             request,
             next: (ordinal, offset),
             unfetched: end - start,
@@ -168,13 +183,19 @@ impl BlobReader {
                 return None;
             }
             let fetched = if let Some(ahead) = self.ahead.as_mut() {
-                let fetched = (&mut ahead.task.0).await.unwrap_or(Err(ReadError::Unavailable));
+                let prefetched = (&mut ahead.task.0).await.unwrap_or(Err(ReadError::Unavailable));
                 self.permit = ahead.permit.take();
                 self.ahead = None;
-                fetched
-            } else if let Some((piece, permit)) = self.take_piece() {
-                self.permit = permit;
-                fetch(Arc::clone(&self.guard.0), self.request.clone(), piece, Arc::clone(&self.fresh)).await
+                prefetched.map(|Prefetched { fetched, ready_at }| {
+                    self.meter.took(fetched.length(), ready_at.elapsed());
+                    fetched
+                })
+            } else if let Some((piece, permit)) = self.plan_piece() {
+                if piece.length() > FRAME_DATA_LENGTH {
+                    self.read_ahead(piece, permit);
+                    continue;
+                }
+                fetch(Arc::clone(&self.replicator), self.request.clone(), piece, Arc::clone(&self.fresh)).await
             } else {
                 self.ended = true;
                 return None;
@@ -183,8 +204,9 @@ impl BlobReader {
                 Ok(fetched) => {
                     if let Some(permit) = self.permit.as_mut().filter(|_| self.request.blob.content.layout == Layout::ThreeCopies)
                     {
-                        permit.shrink_to(fetched.slices.iter().map(Bytes::len).sum());
+                        permit.shrink_to(fetched.length() as usize);
                     }
+                    self.advance(fetched.length());
                     self.ready.extend(fetched.slices);
                     // If copies were moved, read the next pieces from their new locators.
                     self.request.blob = fetched.changed.unwrap_or_else(|| Arc::clone(&self.request.blob));
@@ -197,36 +219,59 @@ impl BlobReader {
             if let Some(fresh) = self.fresh.lock().take() {
                 self.request.blob = fresh;
             }
-            if let Some((piece, permit)) = self.take_piece() {
-                let fetch = fetch(Arc::clone(&self.guard.0), self.request.clone(), piece, Arc::clone(&self.fresh));
-                self.ahead = Some(ReadAhead { task: OwnedTask(cairn_jobs::spawn_bounded(fetch)), permit });
+            if let Some((piece, permit)) = self.plan_piece() {
+                self.read_ahead(piece, permit);
             }
         }
     }
 
+    /// Fetches in a task, because the reader of a stalled client is not polled, and would keep its turn.
+    fn read_ahead(&mut self, piece: Piece, permit: Option<MemoryPermit>) {
+        let replicator = Arc::clone(&self.replicator);
+        let request = self.request.clone();
+        let fresh = Arc::clone(&self.fresh);
+        let pace = self.meter.pace;
+        let has_memory = permit.is_some() || piece.length() <= FRAME_DATA_LENGTH;
+        let task = cairn_jobs::spawn_bounded(async move {
+            let fetched = if has_memory {
+                fetch(replicator, request, piece, fresh).await?
+            } else {
+                fetch_in_turn(replicator, request, piece, fresh, pace).await?
+            };
+            Ok(Prefetched { fetched, ready_at: Instant::now() })
+        });
+        self.ahead = Some(ReadAhead { task: OwnedTask(task), permit });
+    }
+
+    fn chunk_length(&self, ordinal: u32) -> Option<u64> {
+        Some(self.request.blob.content.chunks.get(ordinal as usize)?.data_length.into())
+    }
+
+    fn advance(&mut self, length: u64) {
+        let (ordinal, start) = self.next;
+        let end = start + length;
+        self.next = if self.chunk_length(ordinal).is_some_and(|chunk| end < chunk) { (ordinal, end) } else { (ordinal + 1, 0) };
+        self.unfetched -= length;
+        self.fetched += length;
+    }
+
     /// Returns `None` at the end, and if the next chunk has to wait for the memory of the current one.
-    fn take_piece(&mut self) -> Option<(Piece, Option<MemoryPermit>)> {
+    fn plan_piece(&self) -> Option<(Piece, Option<MemoryPermit>)> {
         if self.unfetched == 0 {
             return None;
         }
         let (ordinal, start) = self.next;
-        let chunk_length = u64::from(self.request.blob.content.chunks.get(ordinal as usize)?.data_length);
-        let replicator = &self.guard.0;
-        let readers = replicator.readers.load(Ordering::Relaxed);
-        let most = sizing::read_data_length(replicator.config.read_memory, readers, self.fetched, self.unfetched);
+        let chunk_length = self.chunk_length(ordinal)?;
+        let replicator = &self.replicator;
         let furthest = (start + self.unfetched).min(chunk_length.max(start));
-        // End pieces at frame boundaries, so that no frame is read twice.
-        let end_after = |most: u64| {
-            let end = start.saturating_add(most);
-            if end < furthest { end - end % FRAME_DATA_LENGTH as u64 } else { furthest }
-        };
-        let (mut end, mut permit) = (end_after(most), None);
+        let mut end = end_after(&(start..furthest), sizing::read_data_length(self.fetched, self.unfetched));
+        let mut permit = None;
         if end < furthest {
             let is_coded = self.request.blob.content.layout == Layout::ErasureCoded;
             let size = self.read_size(ordinal, start == 0 && furthest == chunk_length);
             let large_end = match size {
                 ReadSize::Small => end,
-                ReadSize::Large => end_after(sizing::large_read_length(self.fetched)),
+                ReadSize::Large => end_after(&(start..furthest), sizing::large_read_length(self.fetched)),
                 ReadSize::Whole => furthest,
             };
             if large_end > end {
@@ -240,23 +285,58 @@ impl BlobReader {
                 }
             }
         }
-        let length = end - start;
-        self.next = if end >= chunk_length { (ordinal + 1, 0) } else { (ordinal, end) };
-        self.unfetched -= length;
-        self.fetched += length;
         Some((Piece { ordinal, data: start..end }, permit))
     }
 
     /// The best size of the pieces of a chunk. `covers_chunk` means that all of it is still to be read.
     fn read_size(&self, chunk: u32, covers_chunk: bool) -> ReadSize {
-        let (replicator, blob) = (&self.guard.0, &self.request.blob);
-        let preferred = if replicator.large_reads.is_paused() { ReadSize::Small } else { replicator.zones.read_size() };
+        let (replicator, blob) = (&self.replicator, &self.request.blob);
+        let is_slow = self.meter.pace == Pace::Slow || replicator.large_reads.is_paused();
+        let preferred = if is_slow { ReadSize::Small } else { replicator.zones.read_size() };
         if blob.content.layout == Layout::ThreeCopies {
             return if covers_chunk { preferred } else { preferred.min(ReadSize::Large) };
         }
         let needs_decoding = || ShardRead { replicator, blob, chunk, is_urgent: true }.needs_decoding();
         if covers_chunk && (preferred == ReadSize::Whole || needs_decoding()) { ReadSize::Whole } else { ReadSize::Small }
     }
+}
+
+/// Waits for a turn, and fetches as much of the piece as the memory for downloads allows.
+async fn fetch_in_turn(
+    replicator: Arc<Replicator>,
+    request: ReadRequest,
+    mut piece: Piece,
+    fresh: Fresh,
+    pace: Pace,
+) -> Result<Fetched, ReadError> {
+    let downloads = &replicator.downloads;
+    let is_cached = || {
+        let slices =
+            replicator.chunk_cache.iter().flat_map(|cache| cache.leading(request.blob.chunk_id(piece.ordinal), &piece.data));
+        slices.map(|slice| slice.len()).sum::<usize>() == piece.length()
+    };
+    let mut turn = downloads.turns.try_acquire(piece.length());
+    if turn.is_none() && !is_cached() {
+        turn = Some(downloads.turns.acquire(piece.length()).await);
+    }
+    let grant = downloads.grant(piece.length(), pace);
+    piece.data.end = end_after(&piece.data, grant.as_ref().map_or(FRAME_DATA_LENGTH, |grant| grant.bytes) as u64);
+    if let Some(turn) = &mut turn {
+        turn.shrink_to(piece.length());
+    }
+    // Reads of unreachable chunks must not hold up all others until their deadlines.
+    let turn_max = replicator.config.hedge.failover_after;
+    let mut fetching = std::pin::pin!(fetch(Arc::clone(&replicator), request, piece, fresh));
+    let in_time = tokio::time::timeout(turn_max, &mut fetching).await;
+    drop(turn);
+    let mut fetched = match in_time {
+        Ok(fetched) => fetched?,
+        Err(_) => fetching.await?,
+    };
+    if let Some(grant) = grant {
+        grant.attach(&mut fetched.slices);
+    }
+    Ok(fetched)
 }
 
 /// Fetches one piece from the cache or from any zone that has it.

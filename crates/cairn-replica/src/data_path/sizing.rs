@@ -36,19 +36,73 @@ pub fn least_data_length(remaining: Option<u64>, chunks_left: usize) -> usize {
     usize::try_from(share).unwrap_or(usize::MAX)
 }
 
-/// The most data bytes of a piece that needs no memory beyond its reader's share.
+/// The most data bytes of a piece, unless it has memory for a large one.
 pub const SMALL_READ_MAX: usize = 16 * FRAME_DATA_LENGTH;
+/// The data bytes of the first piece of a long read, and of a piece for which memory is short.
+const REDUCED_READ: usize = 4 * FRAME_DATA_LENGTH;
 
-/// The data bytes of a read's next piece. The first piece of a long read is small, for a short time to first byte. Other pieces
-/// are as large as the read budget allows. A reader holds up to three: the current one, the read-ahead and a hedged read.
+/// The data bytes that a read wants as its next piece. The first piece of a long read is small, for a short time to first byte.
 #[must_use]
-pub fn read_data_length(budget: usize, readers: usize, done: u64, remaining: u64) -> u64 {
-    const FIRST: usize = 4 * FRAME_DATA_LENGTH;
-    let fair = budget / (3 * readers.max(1));
+pub fn read_data_length(done: u64, remaining: u64) -> u64 {
     // SeaweedFS reads a needle of up to 1 MiB in full for every range.
-    let wanted = if done == 0 && remaining > SMALL_READ_MAX as u64 { FIRST } else { SMALL_READ_MAX };
-    let frames = (fair.min(wanted) / FRAME_DATA_LENGTH).max(1);
-    (frames * FRAME_DATA_LENGTH) as u64
+    (if done == 0 && remaining > SMALL_READ_MAX as u64 { REDUCED_READ } else { SMALL_READ_MAX }) as u64
+}
+
+/// How soon a client is expected to release the memory of a piece.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Pace {
+    /// It has recently left a piece waiting.
+    Slow,
+    /// All that it has taken may be in socket buffers.
+    Unknown,
+    /// It keeps up with the zones, or wants only one piece.
+    Fast,
+}
+
+/// Derives a client's pace from the time that fetched pieces wait for it.
+#[derive(Debug, Clone, Copy)]
+pub struct PaceMeter {
+    /// The current estimate.
+    pub pace: Pace,
+    /// The bytes taken since a piece last waited too long.
+    prompt_bytes: u64,
+}
+
+impl PaceMeter {
+    /// More than a socket's buffers hold for a client that reads nothing, with the defaults of Linux.
+    const PROOF_BYTES: u64 = 6 << 20;
+    const WAIT_PER_MIB_MAX: Duration = Duration::from_millis(250);
+
+    /// For a read of `length` bytes.
+    #[must_use]
+    pub fn new(length: u64) -> Self {
+        Self { pace: if length <= SMALL_READ_MAX as u64 { Pace::Fast } else { Pace::Unknown }, prompt_bytes: 0 }
+    }
+
+    /// Records that the client took a piece, which had been ready for `waited`.
+    pub fn took(&mut self, bytes: u64, waited: Duration) {
+        if waited > Self::WAIT_PER_MIB_MAX * bytes.div_ceil(1 << 20) as u32 {
+            *self = Self { pace: Pace::Slow, prompt_bytes: 0 };
+            return;
+        }
+        self.prompt_bytes += bytes;
+        if self.prompt_bytes >= Self::PROOF_BYTES {
+            self.pace = Pace::Fast;
+        }
+    }
+}
+
+/// How much of a wanted piece a reader gets while `used` bytes of the memory for downloads are taken. Slower clients stop at a
+/// lower level, so they cannot take the memory of faster ones. `None` means one frame, which counts as part of its request.
+#[must_use]
+pub fn granted_length(memory: usize, used: usize, wanted: usize, pace: Pace) -> Option<usize> {
+    let within = |bytes: usize, sixteenths: usize| (used + bytes <= memory / 16 * sixteenths).then_some(bytes);
+    let reduced = wanted.min(REDUCED_READ);
+    match pace {
+        Pace::Slow => within(wanted, 3).or(within(reduced, 4)),
+        Pace::Unknown => within(wanted, 6).or(within(reduced, 13)),
+        Pace::Fast => within(wanted, 16).or(within(reduced, 16)),
+    }
 }
 
 /// The data bytes of a read's next piece, if the zones prefer large pieces. It grows with what was read, so the client can
@@ -138,20 +192,31 @@ mod tests {
     }
 
     #[test]
-    fn reads_share_their_budget_in_whole_frames() {
-        for readers in 1..1_000 {
-            for done in [0, 1] {
-                let length = read_data_length(64 * MIB, readers, done, u64::MAX) as usize;
+    fn slower_readers_leave_memory_for_faster_ones() {
+        let mut used = 0;
+        for pace in [Pace::Slow, Pace::Unknown, Pace::Fast] {
+            assert_eq!(granted_length(24 * MIB, used, MIB, pace), Some(MIB), "{pace:?}");
+            while let Some(length) = granted_length(24 * MIB, used, MIB, pace) {
                 assert_eq!(length % FRAME_DATA_LENGTH, 0);
-                assert!(length >= FRAME_DATA_LENGTH);
-                assert!(length == FRAME_DATA_LENGTH || length * 3 * readers <= 64 * MIB);
+                used += length;
             }
         }
+        assert_eq!(used, 24 * MIB);
+    }
+
+    #[test]
+    fn a_client_is_slow_after_one_delay_and_fast_after_many_prompt_bytes() {
+        let mut meter = PaceMeter::new(u64::MAX);
+        let paces = [0, 0, 5, 0, 0].map(|seconds| {
+            meter.took(4 << 20, Duration::from_secs(seconds));
+            meter.pace
+        });
+        assert_eq!(paces, [Pace::Unknown, Pace::Fast, Pace::Slow, Pace::Slow, Pace::Fast]);
     }
 
     #[test]
     fn only_a_long_read_starts_with_a_small_piece() {
-        let first = |length: usize| read_data_length(64 * MIB, 1, 0, length as u64) as usize;
+        let first = |length: usize| read_data_length(0, length as u64) as usize;
         assert_eq!((first(MIB), first(MIB + 1)), (MIB, MIB / 4));
     }
 

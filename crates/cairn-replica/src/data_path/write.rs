@@ -143,6 +143,8 @@ pub struct BlobWriter {
 impl BlobWriter {
     /// Appends bytes. Waits while two chunks are in flight or memory is short, which applies backpressure to the client.
     pub async fn push(&mut self, mut data: Bytes) -> Result<(), WriteError> {
+        let arrived = tokio::time::Instant::now();
+        let length = data.len();
         while !data.is_empty() {
             self.check()?;
             let step = MEMORY_STEP.min(data.len());
@@ -172,13 +174,27 @@ impl BlobWriter {
             }
             filling.encoder.push(&mut part);
         }
+        if let Some(upload) = &mut self.upload {
+            upload.received(length, arrived);
+        }
         Ok(())
     }
 
     /// Completes when other uploads wait for memory and this writer holds a partial chunk that it may send. A caller that waits
     /// for the client should also wait for this, and then call [`BlobWriter::flush`]. Never completes while the chunk is below
-    /// its minimum size or there is none.
+    /// its minimum size or there is none. Meanwhile it notices a slow client.
     pub async fn wait_for_pressure(&self) {
+        if let Some(upload) = &self.upload {
+            tokio::select! {
+                biased;
+                () = self.pressure() => return,
+                () = upload.watch_client() => {}
+            }
+        }
+        self.pressure().await;
+    }
+
+    async fn pressure(&self) {
         if self.chunk.as_ref().is_none_or(|filling| filling.encoder.data_length() < filling.least) {
             std::future::pending::<()>().await;
         }
@@ -238,7 +254,8 @@ impl BlobWriter {
         let least = sizing::least_data_length(self.remaining, chunks_left).min(KIND.data_length_within(stored_max).max(1));
         let memory = self.replicator.budget.acquire(first.max(least)).await;
         let budget = &self.replicator.budget;
-        let length = sizing::chunk_data_length(KIND, budget.size(), budget.uploads(), self.remaining, stored_max).max(least);
+        let uploads = self.upload.as_ref().map_or(1, UploadGuard::competitors);
+        let length = sizing::chunk_data_length(KIND, budget.size(), uploads, self.remaining, stored_max).max(least);
         let chunks_max = self.replicator.config.blob_chunks_max.max(1);
         let blob = match self.blobs.last() {
             Some(blob) if blob.progress.lock().chunk_count() < chunks_max => Arc::clone(blob),

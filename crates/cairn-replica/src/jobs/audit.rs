@@ -33,8 +33,7 @@ use crate::replicator::Replicator;
 pub struct AuditConfig {
     /// The initial read rate limit in stored bytes, for all zones together.
     pub bytes_per_second: u64,
-    /// The number of objects and chunks that are checked concurrently, which hides the latency of remote zones. Each chunk is
-    /// held in memory.
+    /// The number of objects and chunks that are checked concurrently, which hides the latency of remote zones.
     pub at_once: usize,
     /// Blobs per catalog page.
     pub page: usize,
@@ -393,10 +392,10 @@ impl Audit {
             }
             let pause = self.limiter.lock().take(self.replicator.zones.now(), bytes);
             tokio::time::sleep(pause).await;
-            let read = copy::read_stored(&self.replicator.zones, zone, replica, blob, ordinal, chunk).await;
+            let read = copy::verify_stored(&self.replicator.zones, zone, replica, blob, ordinal, chunk).await;
             (*state, *stored_bytes) = match read {
-                Ok(_) if is_retired => (CopyState::Retired, 0),
-                Ok(_) => {
+                Ok(()) if is_retired => (CopyState::Retired, 0),
+                Ok(()) => {
                     verified.push((index, replica.clone()));
                     (CopyState::Good, bytes)
                 }

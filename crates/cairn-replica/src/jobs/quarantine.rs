@@ -277,10 +277,10 @@ impl Quarantine {
         if self.context.should_stop() {
             return Ok(false);
         }
-        match copy::read_stored(zones, zone, replica, blob, ordinal, chunk).await {
+        match copy::verify_stored(zones, zone, replica, blob, ordinal, chunk).await {
             // The volume has just returned. Its release would abandon this copy.
-            Ok(_) if tracker.task(volume) == Some(VolumeTask::Replace) => tracker.found(volume, ScanResult::Unread),
-            Ok(_) => self.context.advance(QUARANTINED_COPIES_GOOD, 1),
+            Ok(()) if tracker.task(volume) == Some(VolumeTask::Replace) => tracker.found(volume, ScanResult::Unread),
+            Ok(()) => self.context.advance(QUARANTINED_COPIES_GOOD, 1),
             Err(CopyError::Corrupt(_)) => {
                 let (incarnation, locator) = (replica.incarnation, replica.locator.clone());
                 let report = CorruptionReport { id: blob.chunk_id(ordinal), zone, incarnation, locator };

@@ -83,7 +83,7 @@ const CLAIM_BLOBS_MAX: usize = 4_096;
 const SIZE_AGE_MAX: Duration = Duration::from_secs(60);
 /// The rate that one read at a time is expected to reach, even with small chunks.
 const RATE_PER_READ: u64 = 8 << 20;
-/// The most concurrent reads. Each holds one chunk in memory.
+/// The most concurrent reads. Each holds up to 1 MiB in memory.
 const READS_MAX: usize = 32;
 
 /// The scrub job, which continues the saved scan.
@@ -332,8 +332,8 @@ impl Scrub {
         if self.context.should_stop() {
             return true;
         }
-        match copy::read_stored(zones, zone, replica, blob, ordinal, chunk).await {
-            Ok(_) => {
+        match copy::verify_stored(zones, zone, replica, blob, ordinal, chunk).await {
+            Ok(()) => {
                 self.context.advance(COPIES_GOOD, 1);
                 self.context.add(BYTES_SCRUBBED, bytes);
             }

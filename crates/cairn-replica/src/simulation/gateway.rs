@@ -103,6 +103,7 @@ pub(super) struct Gateway {
 pub(super) fn configuration() -> ReplicatorConfig {
     ReplicatorConfig {
         write_memory: 40_000,
+        download_memory: 1_000_000,
         read_memory: 1_000_000,
         blob_chunks_max: 4,
         placement: PlacementConfig { deadline: Duration::from_secs(8), ..PlacementConfig::default() },

@@ -1,4 +1,4 @@
-//! Tests of reads from zones that prefer large pieces or whole chunks.
+//! Tests of the sizes of pieces and chunks, with zones that prefer large pieces and beside other clients.
 
 use std::ops::Range;
 use std::sync::LazyLock;
@@ -9,6 +9,7 @@ use bytes::Bytes;
 use cairn_types::ZoneIndex;
 use cairn_types::frame::FRAME_DATA_LENGTH;
 use cairn_zone::ReadSize;
+use futures::FutureExt as _;
 use tokio::time::Instant;
 
 use super::checker::body;
@@ -23,11 +24,12 @@ const ALL: Range<usize> = 0..10 << 20;
 static BODY: LazyLock<Bytes> = LazyLock::new(|| body(1, ALL.end));
 /// Room for one chunk, and for the next with its hedged read.
 const MEMORY: usize = 160 * FRAME_DATA_LENGTH;
+const DOWNLOAD_MEMORY: usize = 24 << 20;
 
 async fn stored(read_size: ReadSize) -> Fixture {
     let zones = [1, 2, 3].map(|seed| SimZone::new(seed).with_chunk_bytes_max(4 << 20));
     zones[1].state.lock().read_size = read_size;
-    let config = ReplicatorConfig { read_memory: MEMORY, ..ReplicatorConfig::default() };
+    let config = ReplicatorConfig { read_memory: MEMORY, download_memory: DOWNLOAD_MEMORY, ..ReplicatorConfig::default() };
     let fixture = Fixture::with_zones(zones, ZonesConfig::default(), config).await;
     fixture.put(1, ALL.end).await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -116,4 +118,60 @@ async fn a_large_piece_that_misses_its_deadline_is_resumed_in_small_ones() {
     assert!(began.elapsed() < deadline * 2, "{:?}", began.elapsed());
     fixture.zones.iter().for_each(|zone| zone.state.lock().distance = Duration::ZERO);
     assert_eq!(pieces(&fixture, ALL).await, 13);
+}
+
+#[tokio::test(start_paused = true)]
+async fn paused_downloads_leave_a_fast_one_its_pieces() {
+    let fixture = stored(ReadSize::Small).await;
+    let mut paused = Vec::new();
+    for _ in 0..100 {
+        let mut reader = reader(&fixture, &ALL).await;
+        reader.next().await.unwrap().unwrap();
+        paused.push(reader);
+    }
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert!((DOWNLOAD_MEMORY / 2..DOWNLOAD_MEMORY).contains(&fixture.replicator.downloads.used()));
+    assert_eq!(pieces(&fixture, 0..1 << 20).await, 1);
+    let proof = pieces(&fixture, 1..7 << 20).await;
+    assert!(pieces(&fixture, 1..ALL.end).await <= proof + 3, "a client that has kept up gets whole pieces");
+    drop(paused);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(fixture.replicator.downloads.used(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_downloads_take_turns_with_whole_pieces_even_if_some_are_not_polled() {
+    let fixture = stored(ReadSize::Small).await;
+    fixture.zones.iter().for_each(|zone| zone.state.lock().distance = Duration::from_millis(10));
+    let mut readers = Vec::new();
+    for _ in 0..60 {
+        readers.push(reader(&fixture, &(0..1 << 20)).await);
+    }
+    let before = fixture.replicator.reads.load(Ordering::Relaxed);
+    let mut stalled = readers.split_off(50);
+    let mut unpolled: Vec<_> = stalled.iter_mut().map(|reader| Box::pin(reader.next())).collect();
+    assert!(unpolled.iter_mut().all(|next| next.now_or_never().is_none()));
+    for read in futures::future::join_all(readers.into_iter().map(read_to_end)).await {
+        assert!(read.unwrap() == BODY[..1 << 20]);
+    }
+    assert_eq!(fixture.replicator.reads.load(Ordering::Relaxed) - before, 60);
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_uploads_leave_a_fast_one_its_chunks() {
+    let fixture = stored(ReadSize::Small).await;
+    let mut others: Vec<_> = (0..100).map(|_| fixture.replicator.writer(Some(1 << 30)).unwrap()).collect();
+    let chunks = async |key| {
+        fixture.put(key, ALL.end).await.unwrap();
+        fixture.blobs(key).await[0].content.chunks.len()
+    };
+    assert!(chunks(2).await > 10, "new uploads share the memory");
+    for _ in 0..20 {
+        let trickles = others.iter_mut().map(async |writer| {
+            writer.push(BODY.slice(..1_000)).await.unwrap();
+            tokio::time::timeout(Duration::from_millis(100), writer.wait_for_pressure()).await.unwrap_err();
+        });
+        futures::future::join_all(trickles).await;
+    }
+    assert_eq!(chunks(3).await, 3);
 }

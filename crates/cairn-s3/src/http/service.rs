@@ -48,9 +48,6 @@ use crate::sts;
 #[derive(Clone)]
 pub struct S3Service(Arc<Shared>);
 
-/// The size of [`Shared::buffered_responses`]. Responses beyond it keep their request's permit.
-const BUFFERED_RESPONSES_BYTES_MAX: usize = 64 << 20;
-
 /// Unauthenticated POST Object uploads get this fraction (1/n) of the request limits.
 const UNAUTHENTICATED_FORMS_SHARE: usize = 8;
 
@@ -75,7 +72,7 @@ impl S3Service {
                 None
             }),
             wide_windows: Arc::new(Semaphore::new(config.limits.http2.wide_windows_max())),
-            buffered_responses: Arc::new(Semaphore::new(BUFFERED_RESPONSES_BYTES_MAX)),
+            buffered_responses: Arc::new(Semaphore::new(config.limits.buffered_responses_bytes_max)),
             unauthenticated_forms: Admission::new(AdmissionLimits {
                 running_max: (config.limits.requests_max / UNAUTHENTICATED_FORMS_SHARE).max(1),
                 bytes_max: 0,

@@ -12,11 +12,13 @@ use futures::future::BoxFuture;
 use crate::data_directory::DataDirectory;
 use crate::foundation::{Engines, Foundation};
 use crate::master_key::{self, KeyFile};
+use crate::memory::Budget;
 
 /// Reads the configuration file of a migration's destination store.
 pub fn load_destination(configuration: &Path) -> Result<Box<dyn Destination>, String> {
     let options = crate::config::of_file(configuration)?;
-    let foundation = Foundation::of(&options.data, &options).map_err(|error| error.0)?;
+    let budget = Budget::of_process().for_second_store();
+    let foundation = Foundation::of(&options.data, &options, budget).map_err(|error| error.0)?;
     let key_file = master_key::configured(&options).map_err(|error| error.0)?;
     if !options.file_databases.is_empty() {
         return Err(
@@ -70,7 +72,7 @@ impl DestinationEngines for OpenDestination {
         Box::pin(async move {
             let Self { environment, engines, .. } = self;
             let keys = engines.keys().await.map_err(|error| error.0)?;
-            let mut config = engines.store_config();
+            let mut config = engines.store_config(Budget::of_process().for_second_store());
             config.runs_jobs = false;
             // Copies are verified against what is stored, not against a cache.
             config.replicator.chunk_cache_memory = 0;

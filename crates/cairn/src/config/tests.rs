@@ -57,7 +57,8 @@ fn every_option_has_a_key_and_a_variable_named_after_its_flag() {
 
 #[test]
 fn the_default_limits_are_those_of_the_s3_layer() {
-    assert_eq!(format!("{:?}", serve("", &[], "").unwrap().limits.limits()), format!("{:?}", cairn_s3::Limits::default()));
+    let limits = serve("", &[], "").unwrap().limits.limits(crate::memory::Budget::detect(Some(4 << 30)));
+    assert_eq!(format!("{limits:?}"), format!("{:?}", cairn_s3::Limits::default()));
 }
 
 #[test]
@@ -77,7 +78,7 @@ fn the_example_in_the_reference_is_valid() {
     assert_eq!(options.file_zones[2].directory.as_deref(), Some(Path::new("/mnt/lucerne")));
     assert_eq!((options.listen.port(), options.own_zone.unwrap().as_str()), (9000, "geneva"));
     assert_eq!(options.domains, ["s3.example", "s3.internal.example"]);
-    assert!(options.limits.http2 && options.catalog_cache_size == 1 << 30);
+    assert!(options.limits.http2 && options.catalog_cache_size == Some(1 << 30));
 }
 
 #[test]
@@ -85,7 +86,7 @@ fn a_flag_overrides_a_variable_which_overrides_the_file() {
     let file = "[s3]\nregion = \"eu\"\nlisten = \"127.0.0.1:9001\"\n[limits]\nmax_requests = 1_000\nhttp2 = false\n";
     let options = serve("--region us", &[("CAIRN_REGION", "ap"), ("CAIRN_LISTEN", "127.0.0.1:9002")], file).unwrap();
     assert_eq!((options.region.as_str(), options.listen.port()), ("us", 9002));
-    assert_eq!((options.limits.max_requests, options.limits.http2, options.limits.max_headers), (1000, false, 512));
+    assert_eq!((options.limits.max_requests, options.limits.http2, options.limits.max_headers), (Some(1000), false, 512));
     assert!(serve("--listen :1", &[("CAIRN_LISTEN", "overridden")], "").is_ok());
     let doctor = command("doctor --json", &[("CAIRN_CONFIG", "FILE")], file).unwrap();
     assert!(matches!(doctor, Command::Doctor(doctor) if doctor.serve.region == "eu" && doctor.json));

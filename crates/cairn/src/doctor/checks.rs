@@ -23,6 +23,7 @@ use super::{certificate, clusters, disk, zone_files};
 use crate::cli::ServeOptions;
 use crate::data_directory::{self, last_store};
 use crate::foundation::{DISK_BYTES_MIN, Foundation};
+use crate::memory::Budget;
 use crate::tls::{Certificates, Files, Purpose};
 
 /// Below this much free space a zone refuses writes.
@@ -40,13 +41,23 @@ const NOW_MIN_SECONDS: u64 = 1_767_225_600;
 /// How far in the future a file's modification time may be.
 const FUTURE_SECONDS_MAX: u64 = 300;
 
+fn memory(budget: Budget, options: &ServeOptions) -> Finding {
+    let warnings = budget.warnings(options);
+    if warnings.is_empty() {
+        return Finding::good("memory", format!("the memory budget is {budget}"));
+    }
+    let remedy = "Give the gateway more memory, or lower the option (docs/operations/memory.md).";
+    Finding::warning("memory", warnings.join("; "), "The gateway may run out of memory under load.", remedy)
+}
+
 /// Runs all checks.
 pub async fn all(options: &ServeOptions) -> Vec<Finding> {
     let environment = Environment::real();
     let mut findings = Vec::new();
     let data = std::path::absolute(&options.data).unwrap_or_else(|_| options.data.clone());
     let mut stopped = None;
-    match Foundation::of(&data, options) {
+    let budget = Budget::detect(options.memory);
+    match Foundation::of(&data, options, budget) {
         Ok(Foundation::Clusters(settings)) => {
             findings.extend(clusters::all(&environment, &settings).await);
             findings.extend(super::versions::of_host());
@@ -90,6 +101,7 @@ pub async fn all(options: &ServeOptions) -> Vec<Finding> {
             "Fix the reported cause. docs/reference/configuration.md lists all settings.",
         )),
     }
+    findings.push(memory(budget, options));
     findings.extend(super::master_key::keys(&environment, options, stopped.as_ref()).await);
     if let Err(error) = options.oidc.issuers() {
         let remedy = "Fix the reported cause. docs/how-to/workload-identity.md describes the settings.";

@@ -555,6 +555,7 @@ fn data_path(text: &mut Exposition, first: &Database, stores: &[StoreStatus]) {
 }
 
 fn process(text: &mut Exposition, process: &Process) {
+    text.single(&MEMORY_BUDGET, crate::memory::Budget::of_process().bytes());
     text.single(&PROCESS_CPU, process.cpu_seconds());
     text.single(&PROCESS_RESIDENT, process.resident_bytes);
     text.single(&PROCESS_VIRTUAL, process.virtual_bytes);

@@ -268,6 +268,7 @@ families! {
     WRITE_MEMORY = "cairn_write_memory_bytes" Gauge ["state"] "The store's write buffer memory, by state: used or free.";
     UPLOADS_RUNNING = "cairn_uploads_running" Gauge [] "Uploads in progress.";
 
+    MEMORY_BUDGET = "cairn_memory_budget_bytes" Gauge [] "The memory from which the gateway derives its caches and buffers.";
     PROCESS_CPU = "process_cpu_seconds_total" Counter [] "User and system CPU time of the process.";
     PROCESS_RESIDENT = "process_resident_memory_bytes" Gauge [] "Resident memory size.";
     PROCESS_VIRTUAL = "process_virtual_memory_bytes" Gauge [] "Virtual memory size.";

@@ -65,7 +65,7 @@ impl LogMachine {
     async fn read_in(&self, zone: ZoneIndex, id: InlineId) -> Option<Result<Option<Bytes>, KeyValueError>> {
         let state = self.log.copies().state(zone)?;
         let own = Arc::clone(&state);
-        let mut reading = self.points.start(&state, Arc::default(), move || own.get(INLINE, &inline_key(id)));
+        let mut reading = self.background_points.start(&state, Arc::default(), move || own.get(INLINE, &inline_key(id)));
         let read = reading.wait(self.reads.hangs_after).await.ok()?.ok()?;
         if matches!(read, Err(KeyValueError::Corrupt { .. })) {
             self.log.copies().found_corruption(&state);

@@ -196,6 +196,15 @@ impl<T> ReadTask<T> {
 
     /// Runs the read, which may block, and then releases the permit. The read is skipped if the caller has already gone.
     pub(super) fn run(self, read: impl FnOnce() -> T, permit: OwnedSemaphorePermit) {
+        self.respond(read, Some(permit));
+    }
+
+    /// Keeps the permit until the response is sent. The caller often preempts this thread then, and would start another one.
+    pub(super) fn run_blocking(self, read: impl FnOnce() -> T, _permit: OwnedSemaphorePermit) {
+        self.respond(read, None);
+    }
+
+    fn respond(self, read: impl FnOnce() -> T, permit: Option<OwnedSemaphorePermit>) {
         if !self.reply.is_closed() {
             self.progress.started.get_or_init(|| (Instant::now(), CpuMonitor::of_this_thread()));
             let response = read();

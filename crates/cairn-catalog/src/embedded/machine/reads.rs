@@ -28,6 +28,8 @@ use crate::{CatalogError, CatalogResult};
 
 /// The maximum number of keys in a query that counts as a point read.
 const POINTS_MAX: usize = 4;
+/// The blocking threads of [`PointReadPool::for_background`] in one zone.
+const BACKGROUND_READS_MAX: usize = 4;
 
 /// Whether a query reads only a few rows by key.
 pub(super) fn is_point_read(query: &Query) -> bool {
@@ -170,6 +172,12 @@ impl PointReadPool {
         }
     }
 
+    /// A pool with few blocking threads, for jobs that read every row in every zone.
+    pub(super) fn for_background(&self) -> Self {
+        let permits = PermitsByStore::new(BACKGROUND_READS_MAX);
+        Self { executor: self.executor.clone(), settings: self.settings, threads: self.threads.clone(), permits }
+    }
+
     /// Starts a read of `state`. Dropping the result abandons a running read and cancels one that still waits for a permit.
     pub(super) fn start<T: Send + 'static>(
         &self,
@@ -182,7 +190,7 @@ impl PointReadPool {
         if self.threads.available_permits() == 0 {
             // All worker threads are in use, or there are none to spare (in a simulation).
             if let Ok(permit) = permits.free.clone().try_acquire_owned() {
-                executor.spawn_blocking(Box::pin(async move { task.run(read, permit) }));
+                executor.spawn_blocking(Box::pin(async move { task.run_blocking(read, permit) }));
                 return reading;
             }
         }
@@ -197,7 +205,7 @@ impl PointReadPool {
                 () = task.cancelled() => return,
             };
             if let Ok(permit) = permit {
-                executor.spawn_blocking(Box::pin(async move { task.run(read, permit) }));
+                executor.spawn_blocking(Box::pin(async move { task.run_blocking(read, permit) }));
             }
         });
         reading

@@ -29,13 +29,13 @@ const PART_BYTES_MIN: u64 = 5 << 20;
 const PART_BYTES_DEFAULT: u64 = 16 << 20;
 const PARTS_MAX: u64 = 10_000;
 const BYTES_PER_PERMIT: u64 = 4 << 20;
-/// The permits of a remote's large uploads.
-const LARGE_PERMITS: u32 = 48;
 /// How long a destination counts as another store than this one.
 const OTHER_STORE_FOR: Duration = Duration::from_secs(60);
 
 /// What the replication of all buckets to one remote shares.
 pub struct Uploads {
+    memory: usize,
+    small: Semaphore,
     large: Semaphore,
     /// `BUCKET/KEY` of the uploads to MinIO that are running.
     pub(super) names: Mutex<BTreeSet<String>>,
@@ -43,16 +43,27 @@ pub struct Uploads {
     other_store: Mutex<HashMap<u64, Instant>>,
 }
 
-impl Default for Uploads {
-    fn default() -> Self {
-        Self { large: Semaphore::new(LARGE_PERMITS as usize), names: Mutex::default(), other_store: Mutex::default() }
-    }
-}
-
 impl Uploads {
+    /// `memory` limits the bodies of small versions, and separately those of large ones. A body above it is sent alone.
+    pub fn new(memory: usize) -> Self {
+        let memory = memory.min(u32::MAX as usize);
+        Self {
+            memory,
+            small: Semaphore::new(memory),
+            large: Semaphore::new(memory),
+            names: Mutex::default(),
+            other_store: Mutex::default(),
+        }
+    }
+
     /// Waits until a large version may be sent.
     pub(super) async fn admit_large(&self, head: &ObjectHead) -> Option<SemaphorePermit<'_>> {
-        self.large.acquire_many(permits(part_length(head)).min(LARGE_PERMITS)).await.ok()
+        let bytes = u64::from(permits(part_length(head))) * BYTES_PER_PERMIT;
+        self.large.acquire_many(bytes.min(self.memory as u64) as u32).await.ok()
+    }
+
+    async fn admit_small(&self, head: &ObjectHead) -> Option<SemaphorePermit<'_>> {
+        self.small.acquire_many(head.length.min(self.memory as u64) as u32).await.ok()
     }
 
     pub(super) fn is_known_as_other(&self, queue: u64) -> bool {
@@ -155,6 +166,7 @@ impl Destination {
             request = with_encryption(request, rule);
         }
         let is_small = head.length <= SMALL_BYTES_MAX;
+        let _memory = if is_small { self.remote.uploads.admit_small(head).await } else { None };
         let _permits = self.remote.requests.acquire_many(if is_small { permits(part_length) } else { 0 }).await;
         let uploaded = if is_whole {
             Uploaded::of(&self.send_data(request, data.take(head.length).await?).await?.0, None)

@@ -81,7 +81,8 @@ impl Quarantine {
             (copy.volume, self.write_elsewhere(session, &copy, spread).await)
         };
         let (mut moves, mut bytes) = (Vec::new(), 0);
-        for (volume, written) in stream::iter(wanted).map(write).buffer_unordered(MOVES_AT_ONCE).collect::<Vec<_>>().await {
+        let at_once = MOVES_AT_ONCE.min(self.replicator.config.copies_at_once);
+        for (volume, written) in stream::iter(wanted).map(write).buffer_unordered(at_once).collect::<Vec<_>>().await {
             match written {
                 Ok((moved, length)) => {
                     moves.push(moved);

@@ -1,0 +1,104 @@
+//! Divides a budget. Each size rises linearly from its value at the minimum budget to the component's default at the standard
+//! one. `docs/operations/memory.md` lists the results.
+
+use std::sync::Arc;
+
+use cairn_catalog::embedded::keyvalue::lsm_tree::{LsmTreeEngine, LsmTreeOptions};
+use cairn_engines::embedded::EngineSettings;
+use cairn_s3::Limits;
+use cairn_store::StoreConfig;
+
+use super::{Budget, MIB, MINIMUM, STANDARD, Source, cores};
+
+/// No size grows beyond this budget. The memory for uploads must stay below 4 GiB.
+const LARGEST: u64 = 16 * STANDARD;
+
+impl Budget {
+    fn between(self, least: u64, standard: u64) -> u64 {
+        let above = (self.bytes.clamp(MINIMUM, STANDARD) - MINIMUM) / MIB;
+        least.min(standard) + standard.saturating_sub(least) * above / ((STANDARD - MINIMUM) / MIB)
+    }
+
+    /// Like [`Budget::between`], and in proportion to a larger budget that belongs to this process alone.
+    fn growing(self, least: u64, standard: u64) -> u64 {
+        let own = if self.source == Source::Machine { STANDARD } else { self.bytes.clamp(STANDARD, LARGEST) };
+        self.between(least, standard) * (own / MIB) / (STANDARD / MIB)
+    }
+
+    fn shrink(self, default: &mut usize, least: u64) {
+        *default = self.between(least, *default as u64) as usize;
+    }
+
+    fn scale(self, default: &mut usize, least: u64) {
+        *default = self.growing(least, *default as u64) as usize;
+    }
+
+    /// The runtime's worker threads, if the budget does not allow one for each core.
+    pub(super) fn reduced_workers(self, cores: usize) -> Option<usize> {
+        Some(self.between(4, 64) as usize).filter(|workers| self.bytes < STANDARD && *workers < cores)
+    }
+
+    /// More than the three zones can occupy, so that a hung disk starves no other.
+    pub(super) fn blocking_threads(self) -> usize {
+        self.between(160, 512) as usize
+    }
+
+    /// The chunk cache of a clustered store.
+    pub fn chunk_cache(self) -> usize {
+        (self.bytes.max(MINIMUM) / 8).min(4096 * MIB) as usize
+    }
+
+    /// The limits of the S3 endpoint.
+    pub fn s3_limits(self) -> Limits {
+        let mut limits = Limits::default();
+        self.shrink(&mut limits.connections_max, 1024);
+        self.shrink(&mut limits.requests_max, 384);
+        self.shrink(&mut limits.buffered_responses_bytes_max, 4 * MIB);
+        limits.body_bytes_max = self.between(32 * MIB, limits.body_bytes_max);
+        limits.http2.wide_windows_bytes_max = self.growing(8 * MIB, limits.http2.wide_windows_bytes_max);
+        limits.digest_threads = self.reduced_workers(cores()).map(|workers| workers / 4);
+        limits
+    }
+
+    /// The key-value stores of an embedded catalog. Memtables never grow, because the deletion reserve must hold them.
+    pub fn key_value(self) -> LsmTreeOptions {
+        let defaults = LsmTreeOptions::default();
+        LsmTreeOptions {
+            cache_bytes: self.growing(16 * MIB, 384 * MIB),
+            memtable_bytes: self.between(3 * MIB, defaults.memtable_bytes),
+            ..defaults
+        }
+    }
+
+    /// The engines of an embedded store.
+    pub fn engines(self, key_value: LsmTreeOptions) -> EngineSettings {
+        let mut settings = EngineSettings { key_value: Arc::new(LsmTreeEngine::new(key_value)), ..EngineSettings::default() };
+        let sequencer = &mut settings.log.sequencer;
+        sequencer.recent_bytes_max = self.between(4 * MIB, sequencer.recent_bytes_max);
+        sequencer.lag_bytes_max = self.between(16 * MIB, sequencer.lag_bytes_max);
+        self.shrink(&mut settings.log.supervisor.copy_rows, 250);
+        self.shrink(&mut settings.reads.scans_max, 4);
+        self.shrink(&mut settings.reads.blocking_reads_max, 4);
+        self.shrink(&mut settings.segments.blocking_max, 8);
+        self.shrink(&mut settings.segments.queue_bytes_max, 16 * MIB);
+        self.shrink(&mut settings.segments.header_cache_max, 4096);
+        settings
+    }
+
+    /// Fits the buffers and background jobs of a store, in either mode.
+    pub fn store(self, mut config: StoreConfig) -> StoreConfig {
+        self.scale(&mut config.replicator.write_memory, 32 * MIB);
+        self.scale(&mut config.zones.write_bytes_max, 32 * MIB);
+        self.scale(&mut config.zones.straggler_bytes_max, 16 * MIB);
+        self.scale(&mut config.replicator.download_memory, 24 * MIB);
+        // The least that decodes a whole chunk.
+        self.scale(&mut config.replicator.read_memory, 12 * MIB);
+        self.shrink(&mut config.repair.blobs_at_once, 2);
+        self.shrink(&mut config.conversion.blobs_at_once, 1);
+        self.shrink(&mut config.replicator.copies_at_once, 2);
+        self.shrink(&mut config.buffers.history, 8 * MIB);
+        self.shrink(&mut config.buffers.server_logs, 8 * MIB);
+        self.shrink(&mut config.buffers.replication, 16 * MIB);
+        config
+    }
+}
