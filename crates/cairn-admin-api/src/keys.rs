@@ -11,6 +11,9 @@ crate::endpoint::endpoints! {
     /// List access keys, ordered by ID, without their secrets.
     ListKeys query(KeyFilter) -> List<Key> = get("/v1/keys").fails(&[NotFound]).for_member(Selector::Query);
 
+    /// List the root keys that still work although this gateway is configured with another.
+    GetRootKeys -> RootKeys = get("/v1/root-keys");
+
     /// Create or import an access key. A generated secret is returned only in this response.
     CreateKey body(NewKey) -> CreatedKey
         = post("/v1/keys", "create a key").fails(&[NotFound, Exists, InUse]).for_member(Selector::Body);
@@ -39,6 +42,16 @@ crate::endpoint::endpoints! {
 
     /// Delete a role. Its temporary credentials stop working within a second.
     DeleteRole path(name: ROLE) query(InTenant) -> Empty = delete("/v1/roles/{name}", "delete a role").fails(&[NotFound]);
+}
+
+/// How the store's root keys differ from a gateway's configuration.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RootKeys {
+    /// The IDs of the root keys of earlier configurations that still work.
+    pub replaced: Vec<String>,
+    /// Whether the store rejects the root key that the gateway is configured with.
+    pub configured_key_is_invalid: bool,
 }
 
 /// The resources that a grant applies to.

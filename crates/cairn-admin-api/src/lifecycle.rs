@@ -107,4 +107,7 @@ pub struct LifecyclePreview {
     pub counts: LifecycleCounts,
     /// Where to continue. Absent at the end.
     pub next: Option<String>,
+    /// The rules that an earlier expiry overrides. Every response has all of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }

@@ -92,6 +92,9 @@ pub struct BucketConfigDocument {
     /// The XML document that the S3 API returns. Absent if the bucket has no such configuration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub document: Option<String>,
+    /// The lifecycle rules that an earlier expiry overrides, or the CORS origins that can never match.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// The four settings of S3 Block Public Access.

@@ -24,6 +24,7 @@ use self::endpoint::Endpoint;
 pub use self::progress::{Progress, percent};
 pub use self::render::catalog_time_notice;
 pub use self::render::next::step as zone_advice;
+pub use self::render::root_keys::warnings as root_key_warnings;
 pub use self::render::verdict::sentences as verdict_sentences;
 pub use self::render::{bytes, count, key_permissions, minute, number};
 use cairn_admin_api::socket::{Address, SOCKET_NAME};
@@ -179,11 +180,12 @@ impl Transport {
 
 fn unreachable(data: &Path, error: &io::Error) -> Failure {
     let shown = data.display();
-    let start = format!("Start it with: cairn serve --data {shown}");
+    let start = format!("Start it with: cairn serve{}", cairn_config::command::path_option("--data", data));
     let message = match error.kind() {
         io::ErrorKind::NotFound if !data.exists() => {
             format!(
-                "There is no data directory {shown}. Set its location with --data or --config, or create it with `cairn serve`."
+                "There is no data directory {shown}. Set its location with --data or --config, or create it with `cairn serve{}`.",
+                cairn_config::command::path_option("--data", data)
             )
         }
         io::ErrorKind::NotFound => format!("No gateway is running on {shown} (it has no {SOCKET_NAME}). {start}"),

@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 use std::process::ExitCode;
 
+use cairn_config::command::complete;
 use clap::ValueEnum;
 use serde::Serialize;
 
@@ -20,8 +21,13 @@ pub enum Output {
 }
 
 impl Output {
-    /// Prints a result.
+    /// Prints a result, and completes the commands that its text suggests.
     pub fn result(self, value: &impl Serialize, text: impl FnOnce() -> String) -> Result<(), Failure> {
+        self.verbatim(value, || if self == Self::Text { complete(&text()) } else { text() })
+    }
+
+    /// Prints a result whose text is a document.
+    pub fn verbatim(self, value: &impl Serialize, text: impl FnOnce() -> String) -> Result<(), Failure> {
         let printed = match self {
             Self::Text | Self::Csv => text(),
             Self::Json => {
@@ -50,19 +56,28 @@ impl Output {
     /// Prints a note to standard error, except in JSON format.
     pub fn remark(self, text: &str) {
         if self != Self::Json {
-            let _ = writeln!(io::stderr().lock(), "{text}");
+            let _ = writeln!(io::stderr().lock(), "{}", complete(text));
         }
     }
 
     /// Prints a warning to standard error, in every format.
     pub fn warning(self, text: &str) {
+        let text = complete(text);
         let line =
             if self == Self::Json { serde_json::json!({ "warning": text }).to_string() } else { format!("Warning: {text}") };
         let _ = writeln!(io::stderr().lock(), "{line}");
     }
 
+    /// Prints each warning of a response.
+    pub(crate) fn warnings(self, all: &[String]) {
+        for warning in all {
+            self.warning(&crate::render::printable(warning));
+        }
+    }
+
     /// Prints an error and returns the exit code for it.
     pub fn failure(self, failure: &Failure) -> ExitCode {
+        let failure = &Failure { message: complete(&failure.message), ..failure.clone() };
         let text = match self {
             Self::Text | Self::Csv => format!("cairn: {}", failure.message),
             Self::Json => serde_json::to_string(failure).unwrap_or_else(|_| failure.message.clone()),

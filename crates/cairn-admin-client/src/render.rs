@@ -2,6 +2,7 @@
 
 pub mod facts;
 pub mod next;
+pub mod root_keys;
 pub mod verdict;
 
 use std::fmt::Write;

@@ -148,6 +148,7 @@ pub struct Admin {
     /// The tokens of the network listener.
     tokens: OnceLock<network::TokenSource>,
     weak_points: OnceLock<WeakPointCheck>,
+    root_key: OnceLock<handlers::root_keys::Configured>,
     tracer: OnceLock<Arc<trace::Tracer>>,
     slow_count: parking_lot::Mutex<Option<handlers::impact::Count>>,
 }
@@ -170,6 +171,7 @@ impl Admin {
             console: OnceLock::new(),
             tokens: OnceLock::new(),
             weak_points: OnceLock::new(),
+            root_key: OnceLock::new(),
             tracer: OnceLock::new(),
         })
     }

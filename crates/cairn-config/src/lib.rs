@@ -3,6 +3,7 @@
 //! Flags, environment variables, the configuration file and admin commands share these parsers, so a spelling that works in one
 //! place works in all of them. [`manual`] describes the options to shells and to `man`.
 
+pub mod command;
 pub mod file;
 pub mod manual;
 pub mod suggest;

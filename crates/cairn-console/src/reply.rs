@@ -78,8 +78,9 @@ impl Problem {
     }
 
     /// The values of the error page, and the response to a form.
-    pub fn describe(self) -> impl Values {
-        values! { error: templates::sentence(&self.message), status: self.status.as_u16() }
+    pub fn describe_to(self, viewer: &minijinja::Value, tenant: Option<&str>) -> impl Values + use<> {
+        let error = templates::commands(viewer, tenant, &templates::sentence(&self.message));
+        values! { error, status: self.status.as_u16() }
     }
 
     pub fn internal(error: impl std::fmt::Display) -> Self {
@@ -129,6 +130,8 @@ pub fn without_options(message: &str) -> String {
         let removed = match (parenthesis, clause) {
             (Some((open, close)), _) => open..at + close + 1,
             (None, Some(start)) => start..end,
+            // Without its option, the command would be another one.
+            (None, None) if before.contains("`cairn ") => break,
             // The option is part of the cause, so its name stays as a word.
             (None, None) => at..at + 2,
         };
@@ -155,7 +158,7 @@ pub fn optional<T>(outcome: Outcome<T>) -> Outcome<Option<T>> {
 }
 
 /// Builds the response. `shared` holds the values that every page of the session has.
-pub fn respond(outcome: Outcome, shared: &minijinja::Value, is_page: bool) -> HttpResponse {
+pub fn respond(outcome: Outcome, shared: &minijinja::Value, tenant: Option<&str>, is_page: bool) -> HttpResponse {
     let html = |text: String| with_type("text/html; charset=utf-8", text);
     let response = outcome.and_then(|reply| {
         Ok(match reply {
@@ -168,7 +171,8 @@ pub fn respond(outcome: Outcome, shared: &minijinja::Value, is_page: bool) -> Ht
         })
     });
     response.unwrap_or_else(|problem| {
-        let (status, values) = (problem.status, problem.describe());
+        let status = problem.status;
+        let values = problem.describe_to(&shared.get_attr("viewer").unwrap_or_default(), tenant);
         let page = is_page.then(|| templates::render("error.html", &values.erased(), shared).ok()).flatten();
         let mut response = page.map_or_else(|| connections::json(status, &values), html);
         *response.status_mut() = status;
@@ -201,6 +205,7 @@ mod tests {
             ("it uses a (--domain or --public-url); choose another", "it uses a; choose another"),
             ("Too few. Add some, or repeat with --force. Nothing was changed", "Too few. Add some. Nothing was changed"),
             ("It is blocked. Run `cairn admin unblock --tenant a --bucket b`.", "It is blocked"),
+            ("run `cairn admin loss accept --apply` first", "run `cairn admin loss accept --apply` first"),
             ("it needs --region", "it needs region"),
             ("Cannot use \"a --b\" in photos--old", "Cannot use \"a --b\" in photos--old"),
         ] {

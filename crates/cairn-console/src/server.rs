@@ -91,7 +91,9 @@ impl Console {
         let mut visit = Visit { console: self, peer, tls_version, client, parts, fields: Fields::default() };
         let mut session = Session::default();
         let outcome = Box::pin(route(&mut visit, body, &mut session)).await;
-        let mut response = reply::respond(outcome, &shared_values(&visit, session).erased(), visit.is_get());
+        let in_path = visit.parts.uri.path().strip_prefix("/admin/buckets/").and_then(|rest| rest.split_once('/'));
+        let tenant = in_path.map(|(tenant, _)| tenant).or(visit.fields.typed("tenant"));
+        let mut response = reply::respond(outcome, &shared_values(&visit, session).erased(), tenant, visit.is_get());
         for (name, value) in HEADERS {
             response.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));
         }

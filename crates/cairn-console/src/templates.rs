@@ -4,7 +4,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::LazyLock;
 
 use http::header::CACHE_CONTROL;
-use minijinja::{AutoEscape, Environment, UndefinedBehavior, Value, context};
+use minijinja::{AutoEscape, Environment, State, UndefinedBehavior, Value, context};
 
 use crate::reply::{self, Outcome, Problem, Reply};
 
@@ -43,7 +43,12 @@ fn environment() -> Result<Environment<'static>, minijinja::Error> {
     environment.add_filter("counted", cairn_admin_client::count);
     environment.add_filter("minute", cairn_admin_client::minute);
     environment.add_filter("url", cairn_admin_api::encode);
-    environment.add_filter("sentence", sentence);
+    let viewer = |state: &State| state.lookup("viewer").unwrap_or_default();
+    environment
+        .add_filter("commands", move |state: &State, text: &str, tenant: Option<&str>| commands(&viewer(state), tenant, text));
+    environment.add_filter("sentence", move |state: &State, text: &str, tenant: Option<&str>| {
+        commands(&viewer(state), tenant, &sentence(text))
+    });
     environment.add_filter("duration", duration);
     environment.add_filter("administrator", administrator);
     let mut hasher = DefaultHasher::new();
@@ -79,6 +84,15 @@ pub fn sentence(text: &str) -> String {
     let text = crate::reply::without_options(text);
     let mut characters = text.trim().trim_end_matches('.').chars();
     format!("{}{}.", characters.next().unwrap_or(' ').to_uppercase(), characters.as_str())
+}
+
+/// Completes the commands in a text for the store's administrator. Other viewers must not learn the gateway's paths.
+pub fn commands(viewer: &Value, tenant: Option<&str>, text: &str) -> String {
+    if viewer.get_attr("role").is_ok_and(|role| role.as_str() == Some("store")) {
+        cairn_config::command::complete_for(tenant.unwrap_or("default"), text)
+    } else {
+        text.to_owned()
+    }
 }
 
 /// Rewrites an administrator's name in the audit log, such as `token console:uid 0`, for a page.

@@ -110,18 +110,19 @@ impl Target<'_> {
             website_url = self.operator.gateway.bucket(self.tenant, self.name).await?.and_then(|found| found.website_url);
         }
         let role_arns = roles::reconcile(self.operator, self.tenant, bucket, &mut failures).await;
+        let warnings = self.warnings(bucket, &mut failures).await;
         let is_stalled = |failure: &Failure| matches!(failure, Failure::Stalled { .. });
         failures.sort_by_key(|failure| !is_stalled(failure));
         let mut messages: Vec<String> = failures.iter().map(ToString::to_string).collect();
         messages.dedup();
-        let condition = match failures.first() {
-            Some(first) => ConditionUpdate::new(CONFIGURED, false, first.reason(), messages.join("; ")),
-            None if bucket.spec.website.is_some() && website_url.is_none() => {
-                let message = "the website has no URL: an administrator must set the chart's s3.websiteDomain or map a domain";
-                ConditionUpdate::new(CONFIGURED, true, "Applied", message)
-            }
-            None => ConditionUpdate::new(CONFIGURED, true, "Applied", ""),
-        };
+        if failures.is_empty() && bucket.spec.website.is_some() && website_url.is_none() {
+            let message = "the website has no URL: an administrator must set the chart's s3.websiteDomain or map a domain";
+            messages.push(message.to_owned());
+        }
+        messages.extend(warnings);
+        let message = cairn_config::command::complete_for(self.tenant, &messages.join("; "));
+        let reason = failures.first().map_or("Applied", Failure::reason);
+        let condition = ConditionUpdate::new(CONFIGURED, failures.is_empty(), reason, message);
         let report = Report {
             condition,
             is_stalled: failures.iter().any(is_stalled),
@@ -130,6 +131,20 @@ impl Target<'_> {
             role_arns,
         };
         Ok((report, failures.into_iter().find(Failure::is_request)))
+    }
+
+    /// Names the lifecycle rules and the CORS origins of the spec that have no effect.
+    async fn warnings(&self, bucket: &Bucket, failures: &mut Vec<Failure>) -> Vec<String> {
+        let mut all = Vec::new();
+        for field in [Field::Lifecycle, Field::Cors] {
+            if document::wanted(field, &bucket.spec).is_some() {
+                match self.operator.gateway.warnings(self.tenant, self.name, field).await {
+                    Ok(warnings) => all.extend(summary(field, &warnings)),
+                    Err(error) => failures.push(error.into()),
+                }
+            }
+        }
+        all
     }
 
     async fn set(&self, field: Field, wanted: &str, found: &BucketState, record: &mut Record<'_>) -> Result<(), Failure> {
@@ -197,6 +212,14 @@ impl Target<'_> {
     }
 }
 
+/// The first warnings about a field. Kubernetes limits a condition's message to 32 KiB.
+fn summary(field: Field, warnings: &[String]) -> Option<String> {
+    const SHOWN_MAX: usize = 5;
+    let mut shown: Vec<_> = warnings.iter().take(SHOWN_MAX).map(|warning| format!("{warning:.600}")).collect();
+    shown.extend((warnings.len() > SHOWN_MAX).then(|| format!("There are {} warnings in all.", warnings.len())));
+    (!shown.is_empty()).then(|| format!("spec.{}: {}", field.name(), shown.join(" ").trim_end_matches('.')))
+}
+
 /// Explains the blocks, with the commands that lift them.
 fn blocked(blocks: &[Block], tenant: &str, name: &BucketName) -> String {
     let command = |block: &Block| match block.level {
@@ -206,7 +229,7 @@ fn blocked(blocks: &[Block], tenant: &str, name: &BucketName) -> String {
     };
     let commands: Vec<String> = blocks.iter().map(command).collect();
     format!(
-        "spec.public: Block Public Access keeps this bucket private. An administrator lifts it with {}",
+        "spec.public: Block Public Access keeps this bucket private. An administrator lifts it in a gateway pod with {}",
         commands.join(" and ")
     )
 }
@@ -264,6 +287,13 @@ mod tests {
         assert!(is_ours(&pending(None), Some("ours")));
         assert!(is_ours(&confirmed("wanted", Some("ours")), Some("ours")));
         assert!(!is_ours(&confirmed("wanted", Some("ours")), None), "it is already gone");
+    }
+
+    #[test]
+    fn warnings_fit_into_a_condition() {
+        assert_eq!(summary(Field::Cors, &[]), None);
+        let text = summary(Field::Lifecycle, &vec!["é".repeat(9000); 1000]).unwrap();
+        assert!(text.starts_with("spec.lifecycle: é") && text.ends_with("1000 warnings in all") && text.len() < 16_000);
     }
 
     #[test]

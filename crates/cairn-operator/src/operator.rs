@@ -98,7 +98,9 @@ impl Operator {
         if self.gateway.is_upgraded().await? {
             return Ok(());
         }
-        let message = format!("{field}: an administrator must first upgrade all gateways and run `cairn admin upgrade finalize`");
+        let message = format!(
+            "{field}: an administrator must first upgrade all gateways and run `cairn admin upgrade finalize-format --apply`"
+        );
         Err(Failure::Stalled { reason: "UpgradeRequired", message })
     }
 }

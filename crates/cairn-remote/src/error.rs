@@ -36,9 +36,13 @@ pub enum RemoteError {
 
 fn advice(error: &StoreError) -> String {
     match error {
-        StoreError::QuotaExceeded => "the bucket's quota is exceeded; raise it with `cairn admin bucket set`".to_owned(),
+        StoreError::QuotaExceeded => {
+            "the bucket's quota is exceeded; raise it with `cairn admin bucket set BUCKET --size SIZE`".to_owned()
+        }
         StoreError::OutOfSpace => "the store is full; add space or delete data".to_owned(),
-        StoreError::Key(refusal) => format!("the bucket's default encryption fails, because {refusal}; see `cairn admin kms`"),
+        StoreError::Key(refusal) => {
+            format!("the bucket's default encryption fails, because {refusal}; see `cairn admin kms list`")
+        }
         other => other.to_string(),
     }
 }

@@ -157,9 +157,8 @@ impl Remotes {
             let rule = "letters, digits, '-', '_' and '.', and start with a letter or a digit";
             return Err(RemoteError::Invalid(format!("a remote's name must have at most {NAME_LENGTH_MAX} {rule}")));
         }
-        let exists = || {
-            RemoteError::Conflict(format!("the remote {name} exists; change it with `cairn admin remote set`, or pass --replace"))
-        };
+        let exists =
+            || RemoteError::Conflict(format!("the remote {name} exists; see `cairn admin remote set --help`, or pass --replace"));
         let Definition { service, ca, secret, grants, backlog_max, omits_tags } = definition;
         let old = self.record(name).await?;
         match &old {

@@ -388,7 +388,7 @@ fn key_error(refusal: &KeyRefusal) -> S3Error {
     match refusal {
         KeyRefusal::NotFound(name) => S3Error::with_message(
             &code::KMS_NOT_FOUND,
-            format!("Invalid keyId '{name}'. An administrator creates keys with `cairn admin kms create`."),
+            format!("Invalid keyId '{name}'. An administrator creates keys with `cairn admin kms create NAME`."),
         ),
         KeyRefusal::Disabled(name) => S3Error::with_message(&code::KMS_DISABLED, format!("The KMS key '{name}' is disabled.")),
         KeyRefusal::WrongCustomerKey => S3Error::with_message(

@@ -25,7 +25,7 @@ macro_rules! features {
 }
 
 features! {
-    ABAC = "attribute-based access control", "Create an access key for each bucket with `cairn admin key create --bucket`.";
+    ABAC = "attribute-based access control", "Create a key for each bucket with `cairn admin key create --bucket BUCKET`.";
     ACCOUNT_NAMESPACES = "account regional namespaces", "Omit the header. Each tenant has its own bucket names.";
     ANNOTATIONS = "object annotations", "Use object tags or user metadata.";
     APPEND = "appending to objects", "Upload the whole object again, or extend a copy of it with UploadPartCopy.";

@@ -13,6 +13,7 @@ pub mod frame;
 pub mod ids;
 pub mod lifecycle;
 pub mod object;
+mod origins;
 pub mod records;
 pub mod time;
 mod version_id;

@@ -2,6 +2,8 @@
 //!
 //! The scan, the commit that deletes, the preview and the response headers all decide here, so they cannot disagree.
 
+mod overrides;
+
 use std::time::Duration;
 
 use crate::records::{

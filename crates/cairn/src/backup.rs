@@ -187,7 +187,7 @@ async fn verify(directory: &Path, key_file: Option<&Path>, vault: &VaultOptions,
         return Ok(status);
     }
     Err(failed(format!(
-        "{} damaged. Move the listed blob files away and run `cairn backup create` again. If the store is lost, restore with \
+        "{} damaged. Move the listed blob files away and run the backup again. If the store is lost, restore with \
          --skip-damaged.",
         count(damaged, "file is", "files are")
     )))
@@ -218,10 +218,11 @@ async fn restore(
     let zones = configured_locations(&locked.path, &options.zones, file_zones).map_err(Failure::invalid)?;
     let findings = fill(&backup, (&locked, &zones), (&keys, &file), options.skip_damaged, output).await.map_err(|failure| {
         failed(format!(
-            "The restore failed: {}. Empty {} and the zones' directories before you try again. `cairn backup verify` lists \
+            "The restore failed: {}. Empty {} and the zones' directories before you try again. `cairn backup verify {}` lists \
              damaged files, and --skip-damaged restores the rest.",
             failure.message,
-            data.display()
+            data.display(),
+            cairn_config::command::quoted_path(&options.directory)
         ))
     })?;
     let lost = match (findings.damage.is_empty(), findings.lacking.is_empty()) {

@@ -6,6 +6,7 @@
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
+use cairn_config::command::quoted;
 use cairn_types::ZoneName;
 
 use crate::logging::LogFormat;
@@ -62,8 +63,7 @@ impl Banner<'_> {
         if let Some(metrics) = self.metrics {
             print(format!("Metrics are at http://{metrics}/metrics."));
         }
-        let data = quoted(&self.data.to_string_lossy());
-        print(format!("Manage it with `cairn admin --data {data}`, and check it with `cairn status`. Press Ctrl-C to stop."));
+        print("Manage it with `cairn admin`, and check it with `cairn status`. Press Ctrl-C to stop.".to_owned());
     }
 
     /// A client cannot connect to the unspecified address, so the URL has the loopback address in its place.
@@ -101,12 +101,4 @@ impl Banner<'_> {
              {aws} s3 ls s3://first\n"
         )
     }
-}
-
-/// Quotes `word` for a POSIX shell if it needs that.
-fn quoted(word: &str) -> String {
-    if word.chars().all(|c| c.is_ascii_alphanumeric() || "/._-:".contains(c)) {
-        return word.to_owned();
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
 }

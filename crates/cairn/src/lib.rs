@@ -45,7 +45,8 @@ use crate::logging::LogFormat;
 /// Runs the subcommand on the process's command line. `--version` shows `commit`.
 #[must_use]
 pub fn run(commit: &str) -> ExitCode {
-    let Invocation { cli, log_format, warnings } = Invocation::of_process();
+    let Invocation { cli, log_format, warnings, target } = Invocation::of_process();
+    target.install();
     log_format.install();
     for warning in warnings {
         tracing::warn!("{warning}");

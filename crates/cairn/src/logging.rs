@@ -64,6 +64,7 @@ impl LogFormat {
 
     /// A JSON line has the same fields as the log's other lines.
     fn line(self, level: &str, text_prefix: &str, message: &str) -> String {
+        let message = cairn_config::command::complete(message);
         if self == Self::Text {
             return format!("{text_prefix}{message}");
         }

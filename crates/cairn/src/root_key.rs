@@ -3,17 +3,22 @@
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
+use cairn_admin_server::Admin;
 use cairn_config::file::{Cause, FileError, read_text};
 use cairn_config::variable;
 use cairn_disk::Random;
 use cairn_engines::ServeError;
 use cairn_store::administration::Credentials;
 
+use crate::logging::LogFormat;
+
 const ID_VARIABLE: &str = "CAIRN_ROOT_ACCESS_KEY_ID";
 pub const SECRET_VARIABLE: &str = "CAIRN_ROOT_SECRET_ACCESS_KEY";
 const FILE_NAME: &str = "root-credentials";
 const FILE_BYTES_MAX: u64 = 1 << 20;
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The root key and its origin.
 pub struct RootKey {
@@ -59,6 +64,17 @@ pub fn make(data: &Path, random: &dyn Random) -> Result<RootKey, ServeError> {
     let credentials = Credentials::generate(random);
     write(&file, &credentials).map_err(|error| ServeError(format!("cannot save the root key in {}: {error}", file.display())))?;
     Ok(RootKey { credentials, file: Some(file), is_new: true })
+}
+
+/// Names each earlier root key that still works. A slow catalog delays the start only briefly.
+pub async fn warn_of_replaced(admin: &Admin, format: LogFormat) {
+    let warnings = match tokio::time::timeout(CHECK_TIMEOUT, Box::pin(admin.root_keys())).await {
+        Ok(Ok(keys)) => cairn_admin_client::root_key_warnings(&keys),
+        _ => vec!["It is unknown whether an earlier root key still works. `cairn status` checks again.".to_owned()],
+    };
+    for warning in warnings {
+        format.announce(&format!("WARNING: {warning}"));
+    }
 }
 
 pub(crate) fn parse(text: &str) -> Option<Credentials> {

@@ -81,6 +81,9 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     let endpoints = endpoints(&options, listener.local_addr().unwrap_or(options.listen), tls.is_some());
     let root = root_key::load(&data.path)?;
     let admin = Admin::new(zones.clone(), load_destination);
+    if let Some(root) = &root {
+        admin.set_root_key(root.credentials.clone());
+    }
     admin.set_weak_points(crate::doctor::redundancy::weak_points(&environment, &foundation));
     admin.set_oidc_issuers(oidc_issuers.iter().map(|issuer| issuer.name().to_owned()).collect());
     let certificates: Vec<_> = tls.iter().chain(&admin_certificates).cloned().collect();
@@ -192,6 +195,7 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     if lacks_key_backup {
         log_format.announce(encryption::BACKUP_WARNING);
     }
+    root_key::warn_of_replaced(&admin, log_format).await;
     banner.print(log_format);
     stop_signal.await;
     admin.stopping();
@@ -229,15 +233,15 @@ async fn check_migration_state(catalog: &dyn Catalog, is_forced: bool) -> Result
         // A migration that was cancelled in its final step may have left its marker behind.
         MigrationState::No | MigrationState::Ending => return migration::clear_migration_state(catalog).await.map_err(unknown),
         MigrationState::Restoring => {
-            "this store is the target of an unfinished `cairn backup restore`. Empty its directories, and restore it again."
+            "this store is the target of an unfinished restore of a backup. Empty its directories, and restore it again."
         }
         _ if is_forced => return migration::clear_migration_state(catalog).await.map_err(unknown),
         MigrationState::Migrated => {
-            "this store was migrated with `cairn admin migrate`. Start Cairn with the target's configuration. The old data is \
+            "this store was migrated to another store. Start Cairn with the target's configuration. The old data is \
              still here: `--serve-migrated` serves it, without anything that was written to the target since."
         }
         MigrationState::Filling => {
-            "this store is the target of an unfinished migration. Run `cairn admin migrate status` on the source. If it reports \
+            "this store is the target of an unfinished migration. Run `cairn admin migrate status --data SOURCE`. If it reports \
              the migration as complete, all data is here: start once with `--serve-migrated`."
         }
     };
@@ -353,7 +357,8 @@ async fn open_store(
         };
         if root.is_some() && !known {
             tracing::warn!(
-                "this gateway's root key is not valid for the store and is ignored; create one with `cairn admin key create --root`"
+                "this gateway's root key is not valid for the store and is ignored; create one with {}",
+                cairn_config::command::complete("`cairn admin key create --root`")
             );
         }
         return Ok((store, root.filter(|_| known)));

@@ -100,8 +100,10 @@ async fn follow(client: &Client, output: Output, mut backup: Backup) -> ClientRe
             Ok(_) => "another backup has started".to_owned(),
             Err(failure) => failure.message,
         };
-        let message =
-            format!("The backup may be incomplete; `cairn backup verify` shows what the directory holds. Cause: {reason}");
+        let directory = cairn_config::command::quoted(&backup.directory);
+        let message = format!(
+            "The backup may be incomplete; `cairn backup verify {directory}` shows what the directory holds. Cause: {reason}"
+        );
         return Err(Failure::new(FailureCode::OutcomeUnknown, message));
     }
     Ok(backup)
@@ -115,7 +117,7 @@ fn copied(backup: &Backup) -> String {
 pub fn describe(contents: &BackupContents) -> String {
     format!(
         "Store:        {}\nTaken:        {}\nContents:     {}, {} ({})\nMaster keys:  {} (not in the backup; a restore needs \
-         the file from `cairn admin master-key export`)\n",
+         the file from `cairn admin master-key export FILE`)\n",
         contents.store,
         contents.taken,
         count(contents.rows, "catalog row", "catalog rows"),
@@ -132,7 +134,7 @@ pub fn describe_lacking(contents: &BackupContents, listed: &[BackupObject]) -> S
     }
     let rest = match contents.lacking_objects.saturating_sub(listed.len() as u64) {
         0 => String::new(),
-        rest => format!("`cairn backup verify` also lists the other {rest}.\n"),
+        rest => format!("`cairn backup verify DIR` also lists the other {rest}.\n"),
     };
     let lost = count(contents.lacking_objects, "object", "objects");
     format!("\nThe backup LACKS the data of {lost} that the store had lost:\n{}{rest}", objects(listed))

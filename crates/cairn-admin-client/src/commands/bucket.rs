@@ -87,6 +87,7 @@ pub async fn run(client: &Client, output: Output, command: BucketCommand) -> Cli
             steps.record("the new bucket", client.call(endpoints::CreateBucket(request)).await)?;
             settings.apply(client, &bucket, documents, steps).await?;
             let made = client.call(bucket.request(endpoints::GetBucket)).await?;
+            output.warnings(&made.warnings);
             output.result(&made, || {
                 format!("Created the bucket {}. Next: cairn admin key create --bucket {}\n", made.name, bucket.words())
             })

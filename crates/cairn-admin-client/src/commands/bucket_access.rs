@@ -140,7 +140,10 @@ async fn set_prefixes(client: &Client, output: Output, bucket: &BucketArguments,
     }
     let level = BlockLevel { tenant: bucket.tenant.clone(), bucket: Some(bucket.name.clone()) };
     if client.call(endpoints::GetPublicAccessBlock(level)).await?.effective.restrict_public_buckets {
-        output.remark("Block Public Access overrides these prefixes; see `cairn admin public-access show`.");
+        output.remark(&format!(
+            "Block Public Access overrides these prefixes; see `cairn admin public-access show --bucket {}`.",
+            bucket.name
+        ));
     }
     let found = client.call(bucket.request(endpoints::GetBucket)).await?;
     let url = plain_url(&found, found.urls.path.as_deref()).unwrap_or_default();

@@ -129,7 +129,8 @@ pub async fn show_document(client: &Client, output: Output, bucket: &BucketArgum
 }
 
 pub fn print_document(output: Output, bucket: &BucketArguments, kind: &str, found: &BucketConfigDocument) -> ClientResult<()> {
-    output.result(found, || match &found.document {
+    output.warnings(&found.warnings);
+    output.verbatim(found, || match &found.document {
         Some(document) => format!("{document}\n"),
         None => format!("The bucket {} has no {kind} configuration.\n", bucket.name),
     })

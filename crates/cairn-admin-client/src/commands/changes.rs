@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use cairn_admin_api::{BucketFilter, EventSelection, Queue, RejectedChange, TenantFilter, endpoints};
+use cairn_config::command::complete_for;
 use clap::{ArgGroup, Args, Subcommand};
 
 use super::bucket_access::{BucketArguments, BucketSelection};
@@ -106,7 +107,7 @@ pub(super) fn problems(queues: &[Queue]) -> String {
     let mut text = String::new();
     for queue in queues {
         if let Some(error) = &queue.error {
-            let _ = writeln!(text, "\n{} to {}: {error}", queue.bucket, queue.remote);
+            let _ = writeln!(text, "\n{} to {}: {}", queue.bucket, queue.remote, complete_for(&queue.tenant, error));
         }
         if !queue.rejected.is_empty() {
             let _ = writeln!(text, "\n{} has rejected changes of {}:", queue.remote, queue.bucket);
@@ -122,8 +123,9 @@ fn status(queues: &[Queue]) -> String {
     let header = ["BUCKET", "TENANT", "REMOTE", "STATE", "PENDING", "LAG", "DROPPED", "SET ASIDE"];
     let cells = |queue: &Queue| [columns(queue), row([&number(queue.dropped), &number(queue.set_aside)])].concat();
     let mut text = table_of(queues, "No bucket sends events.\n", header, cells) + &problems(queues);
-    if queues.iter().any(|queue| queue.set_aside > 0) {
-        text += "\n`cairn admin notification failures BUCKET` lists all events that are set aside. `retry` or `discard` them.\n";
+    for Queue { tenant, bucket, .. } in queues.iter().filter(|queue| queue.set_aside > 0) {
+        let list = complete_for(tenant, &format!("`cairn admin notification failures {bucket}`"));
+        let _ = writeln!(text, "\n{list} lists all events that are set aside. `retry` or `discard` them.");
     }
     text
 }

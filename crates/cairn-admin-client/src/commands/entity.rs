@@ -402,7 +402,7 @@ pub async fn policy(client: &Client, output: Output, arguments: InOneTenant<Poli
                     format!("the policy has no version {wanted}; see `cairn admin policy show {}`", policy.name),
                 )
             })?;
-            return output.result(version, || format!("{}\n", version.text.as_deref().unwrap_or_default().trim_end()));
+            return output.verbatim(version, || format!("{}\n", version.text.as_deref().unwrap_or_default().trim_end()));
         }
         PolicyCommand::Delete { name } => Request::Delete(name, false),
     };

@@ -259,10 +259,14 @@ pub async fn run(client: &Client, output: Output, command: ImportCommand) -> Cli
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
             let line = |import: &Import| match import.phase {
-                _ if import.trashed => format!(
-                    "Cancelled the import of {0}, and moved the copy to the trash. `cairn admin trash restore {0}` brings it back.\n",
-                    import.bucket
-                ),
+                _ if import.trashed => {
+                    let undo = format!("`cairn admin trash restore {}`", import.bucket);
+                    let undo = cairn_config::command::complete_for(&import.tenant, &undo);
+                    format!(
+                        "Cancelled the import of {}, and moved the copy to the trash. {undo} brings it back.\n",
+                        import.bucket
+                    )
+                }
                 ImportPhase::Cancelled => format!("Cancelled the import of {}, and deleted the copy.\n", import.bucket),
                 _ => format!("Ended the import of {}. The bucket stays.\n", import.bucket),
             };

@@ -4,7 +4,9 @@ pub(crate) mod rules;
 
 use std::path::PathBuf;
 
-use cairn_admin_api::{LifecycleCounts, LifecyclePreview, LifecycleStatus, Page, PreviewLifecycle, endpoints};
+use cairn_admin_api::{
+    BucketConfigDocument, LifecycleCounts, LifecyclePreview, LifecycleStatus, Page, PreviewLifecycle, endpoints,
+};
 use clap::{Args, Subcommand};
 
 use self::rules::{Expiry, Rules};
@@ -14,7 +16,7 @@ use super::{bucket_show, read_document};
 use crate::arguments::{CHANGES, Confirmation, OrNone, changes, days, file, or_none};
 use crate::output::Output;
 use crate::render::facts::Facts;
-use crate::render::{bytes, count, minute, number, row, table};
+use crate::render::{bytes, count, minute, number, printable, row, table};
 use crate::{Client, ClientResult};
 
 /// The subcommands of `cairn admin lifecycle`.
@@ -22,7 +24,7 @@ use crate::{Client, ClientResult};
 pub enum LifecycleCommand {
     /// Expire a bucket's objects by age, or replace all its rules
     ///
-    /// --expire and --expire-noncurrent each maintain one rule for the prefix, and keep the other rules.
+    /// --expire and --expire-noncurrent replace that expiry in the rules for exactly this prefix, and keep the rest.
     Set(SetArguments),
     /// Show a bucket's rules, and how many objects and bytes they would delete now
     Show(BucketArguments),
@@ -75,11 +77,11 @@ pub async fn run(client: &Client, output: Output, command: LifecycleCommand) -> 
     match command {
         LifecycleCommand::Set(arguments) => set(client, output, arguments).await,
         LifecycleCommand::Show(bucket) => {
-            let document = bucket_show::document(client, &bucket, "lifecycle").await?.document;
+            let BucketConfigDocument { document, warnings } = bucket_show::document(client, &bucket, "lifecycle").await?;
             let counts = if document.is_some() { Some(examine(client, output, &bucket, None).await?.counts) } else { None };
-            output.result(&serde_json::json!({ "document": document, "counts": counts }), || {
+            output.result(&serde_json::json!({ "document": document, "counts": counts, "warnings": warnings }), || {
                 let effect = counts.map(|counts| format!("\n{}", preview(&bucket.name, &counts))).unwrap_or_default();
-                listed("Rules", document.as_deref()) + &effect
+                listed("Rules", document.as_deref()) + &warned(&warnings) + &effect
             })
         }
         LifecycleCommand::Status(selection) => {
@@ -90,7 +92,7 @@ pub async fn run(client: &Client, output: Output, command: LifecycleCommand) -> 
         }
         LifecycleCommand::Preview { bucket, file } => {
             let total = examine(client, output, &bucket, file.as_deref().map(read_document).transpose()?).await?;
-            output.result(&total, || preview(&bucket.name, &total.counts))
+            output.result(&total, || warned(&total.warnings) + &preview(&bucket.name, &total.counts))
         }
     }
 }
@@ -98,30 +100,42 @@ pub async fn run(client: &Client, output: Output, command: LifecycleCommand) -> 
 async fn set(client: &Client, output: Output, arguments: SetArguments) -> ClientResult<()> {
     let SetArguments { bucket, expire, expire_noncurrent, prefix, rules: file, confirmation } = arguments;
     let before = || bucket_show::document(client, &bucket, "lifecycle");
+    let mut replaced = None;
     let document = if let Some(OrNone(file)) = &file {
         file.as_deref().map(read_document).transpose()?
     } else {
         let mut rules = Rules::of(before().await?.document.as_deref());
+        let old = rules.clone();
         for (expiry, named) in [(Expiry::Current, expire), (Expiry::Noncurrent, expire_noncurrent)] {
             if let Some(OrNone(days)) = named {
                 rules.set(expiry, prefix.as_deref().unwrap_or_default(), days)?;
             }
         }
+        replaced = old.replaced_in(&rules);
         rules.document()
+    };
+    let changed = |label: &str, document: Option<&str>| {
+        Facts::default().optional("Replaces", replaced.as_ref()).add(label, Rules::of(document).describe()).text()
     };
     if confirmation.apply {
         let kind = if file.is_none() && document.is_some() { "lifecycle-rules" } else { "lifecycle" };
         let set = set_document(client, &bucket, kind, document).await?;
-        return output.result(&set, || listed("Rules in effect", set.document.as_deref()));
+        let label = if set.warnings.is_empty() { "Rules in effect" } else { "Stored rules" };
+        return output.result(&set, || changed(label, set.document.as_deref()) + &warned(&set.warnings));
     }
     let rules = match file {
         Some(_) => listed("Rules to be replaced", before().await?.document.as_deref()),
-        None => listed("Preview of the rules", document.as_deref()),
+        None => changed("Preview of the rules", document.as_deref()),
     };
     let total = if document.is_some() { examine(client, output, &bucket, document).await? } else { LifecyclePreview::default() };
     output.result(&total, || {
-        format!("{rules}\n{}To proceed, repeat the command with --apply.\n", preview(&bucket.name, &total.counts))
+        let warnings = warned(&total.warnings);
+        format!("{rules}{warnings}\n{}To proceed, repeat the command with --apply.\n", preview(&bucket.name, &total.counts))
     })
+}
+
+fn warned(warnings: &[String]) -> String {
+    warnings.iter().fold(String::new(), |text, warning| text + "Warning: " + &printable(warning) + "\n")
 }
 
 fn listed(label: &str, document: Option<&str>) -> String {
@@ -139,6 +153,7 @@ async fn examine(
     loop {
         let part = client.call(bucket.change(endpoints::PreviewLifecycle, request.clone())).await?;
         total.counts += part.counts;
+        total.warnings = part.warnings;
         request.after = part.next;
         if request.after.is_none() {
             return Ok(total);

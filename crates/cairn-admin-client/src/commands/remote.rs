@@ -226,7 +226,7 @@ fn added(done: &str, AddedRemote { remote, secret, problem, warnings }: &AddedRe
         );
     }
     for warning in warnings {
-        let _ = writeln!(text, "Warning: {warning}, so its changes wait. `cairn admin remote set {name}` can allow it again.");
+        let _ = writeln!(text, "Warning: {warning}, so its changes wait. See `cairn admin remote set --help` to allow it.");
     }
     text
 }

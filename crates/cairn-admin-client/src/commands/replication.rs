@@ -255,8 +255,9 @@ fn status(queues: &[Queue]) -> String {
             _ => Ok(()),
         };
     }
-    if queues.iter().any(|queue| queue.failed > 0) {
-        text += "\n`cairn admin replication failures BUCKET` lists the failed versions.\n";
+    for Queue { tenant, bucket, .. } in queues.iter().filter(|queue| queue.failed > 0) {
+        let advice = format!("\n`cairn admin replication failures {bucket}` lists the failed versions.\n");
+        text += &cairn_config::command::complete_for(tenant, &advice);
     }
     text
 }

@@ -38,7 +38,7 @@ pub(super) async fn run(client: &Client, output: Output, arguments: RewindArgume
     let RewindArguments { bucket, to, prefix, confirmation: Confirmation { apply, .. }, resume } = arguments;
     let mut request = RewindBucket { to, prefix: prefix.unwrap_or_default(), apply, after: None, restart: !resume };
     let prefix = Some(&request.prefix).filter(|prefix| !prefix.is_empty());
-    let option = prefix.map(|prefix| format!(" --prefix '{}'", prefix.replace('\'', r"'\''"))).unwrap_or_default();
+    let option = prefix.map(|prefix| cairn_config::command::option("--prefix", prefix)).unwrap_or_default();
     let command = |to: &str| format!("cairn admin bucket rewind {} --to {to}{option} --apply", bucket.words());
     let (mut total, mut progress) = (Rewind::default(), Progress::new(output));
     while !total.finished {

@@ -84,7 +84,7 @@ pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
         traffic: facts.fetched("Traffic", traffic, Traffic::text),
         upgrade: facts.fetched("Upgrade", upgrade, pending_upgrade),
         status,
-        attention,
+        attention: attention.iter().map(|finding| cairn_config::command::complete(finding)).collect(),
     };
     output.result(&report, || format!("{}\n{}", facts.text(), findings(&report.attention)))?;
     Ok(match &report.status {

@@ -85,7 +85,9 @@ pub async fn run(client: &Client, output: Output, command: TrashCommand) -> Clie
         TrashCommand::Restore(RestoreArguments { bucket, new_name: name }) => {
             let request = endpoints::RestoreBucket(bucket.id(client).await?, TrashOwner::default(), RestoreBucket { name });
             let bucket = client.call(request).await?;
-            output.remark("The restored bucket is private. `cairn admin bucket publish` makes it public.");
+            let note =
+                format!("The restored bucket is private. `cairn admin bucket publish {} --all` makes it public.", bucket.name);
+            output.remark(&cairn_config::command::complete_for(&bucket.tenant, &note));
             output.result(&bucket, || render::buckets(std::slice::from_ref(&bucket)))
         }
         TrashCommand::Purge { bucket, confirmation } if confirmation.apply => {

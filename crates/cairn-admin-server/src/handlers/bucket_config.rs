@@ -47,7 +47,7 @@ pub async fn get(database: &Database, tenant: Option<&str>, name: &str, kind: &s
     if kind.eq_ignore_ascii_case("policy") {
         let bucket = find_with_settings(database, &find_tenant(&database.store, tenant).await?, name).await?;
         let policy = bucket.config.get::<PolicyRecord>().map_err(StoreError::from)?;
-        return Ok(BucketConfigDocument { document: policy.map(|policy| policy.text.clone()) });
+        return Ok(BucketConfigDocument { document: policy.map(|policy| policy.text.clone()), warnings: Vec::new() });
     }
     let (kind, bucket) = find(database, tenant, name, kind).await?;
     let mut found = view(kind, &bucket)?;
@@ -121,7 +121,10 @@ fn view(kind: &ConfigDocument, bucket: &Bucket) -> ApiResult<BucketConfigDocumen
     let unreadable =
         |_| ApiError::new(FailureCode::Internal, format!("the stored {} configuration is unreadable; set it again", kind.name));
     let document = (kind.read)(bucket).map_err(unreadable)?;
-    Ok(BucketConfigDocument { document: document.map(|writer| String::from_utf8_lossy(&writer.finish()).into_owned()) })
+    Ok(BucketConfigDocument {
+        document: document.map(|writer| String::from_utf8_lossy(&writer.finish()).into_owned()),
+        warnings: kind.warnings(&bucket.config),
+    })
 }
 
 pub(super) fn rejected(kind: &str, error: &S3Error) -> ApiError {

@@ -83,13 +83,14 @@ pub async fn get(database: &Database, tenant: Option<&str>, name: &str) -> ApiRe
     view(database, &tenant, &found).await?.ok_or_else(|| ApiError::from(StoreError::NoSuchBucket))
 }
 
-/// Like [`get`], with the warnings about the bucket's policy.
+/// Like [`get`], with the warnings about the bucket's policy and rules.
 async fn show(database: &Database, tenant: Option<&str>, name: &str) -> ApiResult<Bucket> {
     let mut bucket = get(database, tenant, name).await?;
     if bucket.problem.is_none() {
         let tenant = find_tenant(&database.store, tenant).await?;
         let found = database.objects.bucket(tenant.id, name).await?.ok_or(StoreError::NoSuchBucket)?;
         bucket.warnings = database.policy_warnings(&found).await?;
+        bucket.warnings.extend(cairn_s3::operation::ConfigDocument::ALL.iter().flat_map(|kind| kind.warnings(&found.config)));
     }
     Ok(bucket)
 }
@@ -138,7 +139,8 @@ pub async fn create(author: &Author, database: &Database, request: NewBucket) ->
         StoreError::QuotaExceeded => ApiError::new(
             FailureCode::TooManyBuckets,
             format!(
-                "the tenant {} has reached its bucket quota. Nothing was changed. Raise it with `cairn admin tenant set`.",
+                "the tenant {0} has reached its bucket quota. Nothing was changed. Raise it with `cairn admin tenant set {0} \
+                 --buckets COUNT`.",
                 tenant.name
             ),
         ),

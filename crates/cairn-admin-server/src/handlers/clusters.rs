@@ -262,7 +262,7 @@ async fn check_outage(admin: &Admin, database: &Database, name: &str) -> ApiResu
         Phase::Serving => {
             return refused(&format!(
                 "zone {name} is online, so it cannot be replaced. If only some of its volumes are lost, use \
-                 `cairn admin zone abandon-volume`"
+                 `cairn admin zone abandon-volume ZONE VOLUME...`"
             ));
         }
         _ => {

@@ -81,7 +81,7 @@ impl From<RemoteError> for ApiError {
             RemoteError::Conflict(why) => Self::new(FailureCode::InUse, why),
             RemoteError::Store(StoreError::QuotaExceeded) => Self::new(
                 FailureCode::TooManyBuckets,
-                "the tenant has reached its bucket quota; raise it with `cairn admin tenant set`",
+                "the tenant has reached its bucket quota; raise it with `cairn admin tenant set TENANT --buckets COUNT`",
             ),
             RemoteError::Store(error) => error.into(),
         }

@@ -91,6 +91,7 @@ impl Names {
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(async |context, endpoints::ListKeys(query)| list(context.database()?, query, &context.caller).await)
+        .on(async |context, endpoints::GetRootKeys()| context.admin.root_keys().await)
         .on(async |context, endpoints::CreateKey(body)| create(&context.author, context.database()?, body, &context.caller).await)
         .on(async |context, endpoints::ExpireKey(id, query, body)| {
             let (database, lifetime) = (context.database()?, Duration::from_secs(body.seconds));

@@ -81,10 +81,11 @@ pub async fn preview(
     };
     let decode = |text: String| LifecycleCursor::decode(&base64::decode(text.as_bytes())?.into()).ok();
     let from = request.after.map(|text| decode(text).ok_or_else(invalid_position)).transpose()?.unwrap_or_default();
+    let warnings = rules.warnings();
     let wall = wall_time();
     let (found, next) =
         database.stores.get(bucket.database())?.preview_lifecycle(bucket, rules, wall, from, PREVIEW_TIME).await?;
-    Ok(LifecyclePreview { counts: counts(&found), next: next.map(|cursor| base64::encode(&cursor.encode())) })
+    Ok(LifecyclePreview { counts: counts(&found), next: next.map(|cursor| base64::encode(&cursor.encode())), warnings })
 }
 
 fn pass(pass: &records::LifecyclePass) -> LifecyclePass {

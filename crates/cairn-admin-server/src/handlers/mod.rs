@@ -30,6 +30,7 @@ pub mod private;
 pub mod public_access;
 pub mod remotes;
 pub mod roles;
+pub mod root_keys;
 pub mod space;
 pub mod storage_classes;
 pub mod trash;

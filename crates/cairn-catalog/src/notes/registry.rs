@@ -3,6 +3,8 @@
 //! Names and encodings are stored, and older gateways read them, so they never change. A row that is still a [`Kind`] holds JSON
 //! of a type in a higher crate. The module that owns that type completes the row with [`Kind::json`].
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 
 use super::Conflict::{FirstWins, Retry, Yield};
@@ -19,6 +21,8 @@ pub const MEMBERSHIP: Kind = Kind::new("part", 1, Refuse, FirstWins);
 pub const CLUSTER: Note<Bytes> = Kind::new("cluster ", 2, Refuse, Yield).bytes();
 /// The gateway that saves this empty note creates the root key.
 pub const ROOT_KEY: Note<Bytes> = Kind::new("root", 1, Refuse, FirstWins).bytes();
+/// The IDs of the root keys that gateways have been configured with.
+pub const CONFIGURED_ROOT_KEYS: Note<BTreeSet<String>> = Kind::new("root-keys-1", 1, Discard, Retry(32)).json();
 /// The store's role in a migration or a restore.
 pub const MIGRATION: Note<MigrationMark> =
     Kind::new("moving", 1, Refuse, Retry(usize::MAX)).encoded(MigrationMark::encode, |_, text| Ok(MigrationMark::decode(text)));

@@ -30,6 +30,7 @@ fn the_names_are_stable() {
         (MEMBERSHIP, "part"),
         (CLUSTER.kind, "cluster "),
         (ROOT_KEY.kind, "root"),
+        (CONFIGURED_ROOT_KEYS.kind, "root-keys-1"),
         (MIGRATION.kind, "moving"),
         (BACKUP_RUN.kind, "backup-"),
         (LOSSES.kind, "losses"),

@@ -36,8 +36,9 @@ pub async fn overview(administrator: &Administrator<'_>) -> Outcome<impl Values>
     let catalog = tokio::time::timeout(CATALOG_TIMEOUT, administrator.call(endpoints::GetCatalog()));
     let weak_points = tokio::time::timeout(CATALOG_TIMEOUT, (console.settings.weak_points)());
     let upgrade = tokio::time::timeout(CATALOG_TIMEOUT, administrator.call(endpoints::GetUpgrade()));
-    let (status, catalog, weak_points, upgrade) =
-        tokio::join!(administrator.call(endpoints::GetZones()), catalog, weak_points, upgrade);
+    let root_keys = tokio::time::timeout(CATALOG_TIMEOUT, administrator.call(endpoints::GetRootKeys()));
+    let (status, catalog, weak_points, upgrade, root_keys) =
+        tokio::join!(administrator.call(endpoints::GetZones()), catalog, weak_points, upgrade, root_keys);
     let (status, catalog) = (status?, catalog.ok().and_then(Result::ok));
     let databases: Vec<_> = catalog.iter().flat_map(|first| std::iter::once(first).chain(&first.further)).cloned().collect();
     let online = status.zones.iter().filter(|zone| zone.phase.is_online()).count();
@@ -51,6 +52,7 @@ pub async fn overview(administrator: &Administrator<'_>) -> Outcome<impl Values>
         verdict: verdict(&status, &databases), zones: status.zones.iter().map(describe).collect::<Vec<_>>(),
         clustered: administrator.visit.database()?.catalog.is_shared(),
         figures: status.verdict.as_ref().map(cairn_admin_client::verdict_sentences),
+        root_keys: root_keys.ok().and_then(Result::ok).as_ref().map(cairn_admin_client::root_key_warnings),
         time_notice: cairn_admin_client::catalog_time_notice(&status),
         upgrade: upgrade.ok().and_then(Result::ok), version: env!("CARGO_PKG_VERSION"),
         weak_points: weak_points.ok(), repairing: status.repair.is_at_work(), counted_max: COUNTED_MAX,

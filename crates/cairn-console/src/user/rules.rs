@@ -110,12 +110,18 @@ impl Rules {
         let names_remotes = matches!(self.subresource, "notification" | "replication") && bucket.offers(self.write, "");
         let choices = if names_remotes { choices::remotes(bucket, self.subresource == "replication").await } else { None };
         Ok(values! {
-            choices, settings: xml::to_value(&document),
+            warnings: self.warnings(&document), choices, settings: xml::to_value(&document),
             urls: found.map(|found| endpoints.urls(&found.alias(), true)),
             needs_alias: found.is_some_and(|found| found.tenant != cairn_types::TenantId::DEFAULT),
             may: values! { edit: bucket.offers(self.write, ""), preview: may_preview(bucket) },
             ..shown(&document, bucket.fields)?
         })
+    }
+
+    fn warnings(&self, document: &Element) -> Option<Vec<String>> {
+        let kind = cairn_s3::operation::ConfigDocument::ALL.iter().find(|kind| kind.name == self.subresource)?;
+        let imported = Imported::read(&self.schema, &document.to_indented()).ok()?;
+        Some(kind.warnings_of((kind.parse)(&imported).ok()?))
     }
 
     pub async fn change(&self, bucket: &InBucket<'_>, action: &str) -> Outcome {
@@ -220,6 +226,7 @@ fn may_preview(bucket: &InBucket<'_>) -> bool {
 pub struct Preview {
     counts: LifecycleCounts,
     partial: bool,
+    warnings: Vec<String>,
 }
 
 /// Counts what the rules would do now, with the edit `action` applied. Nothing is saved.
@@ -244,13 +251,15 @@ pub async fn preview_in_steps<F: Future<Output = Outcome<LifecyclePreview>>>(
     send: impl Fn(PreviewLifecycle) -> F,
 ) -> Outcome<Preview> {
     let (mut counts, mut after) = (LifecycleCounts::default(), None);
+    let mut warnings = Vec::new();
     for _ in 0..PREVIEW_STEPS_MAX {
         let step = send(PreviewLifecycle { configuration: Some(document.clone()), after }).await?;
         counts += step.counts;
+        warnings = step.warnings;
         after = step.next;
         if after.is_none() {
             break;
         }
     }
-    Ok(Preview { counts, partial: after.is_some() })
+    Ok(Preview { counts, partial: after.is_some(), warnings })
 }

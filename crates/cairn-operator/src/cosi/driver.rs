@@ -141,7 +141,8 @@ impl Driver {
         };
         tenant.ok_or_else(|| {
             Code::PermissionDenied.because(format!(
-                "the namespace that owns the bucket {id} no longer exists. A new one can take over with `cairn admin tenant adopt`"
+                "the namespace that owns the bucket {id} no longer exists. A new one can take over with `cairn admin tenant \
+                 adopt TENANT --uid UID`"
             ))
         })
     }

@@ -299,6 +299,12 @@ impl Gateway {
         })
     }
 
+    /// The gateway's warnings about a stored document.
+    pub(crate) async fn warnings(&self, tenant: &str, name: &BucketName, field: Field) -> GatewayResult<Vec<String>> {
+        let Some(kind) = config_kind(field) else { return Ok(Vec::new()) };
+        Ok(self.admin.call(endpoints::GetBucketConfig(name.to_string(), kind, in_tenant(tenant))).await?.warnings)
+    }
+
     /// Stores a document, and returns it as [`Self::configuration`] will. Errors: [`GatewayError::Invalid`].
     pub(crate) async fn set_configuration(
         &self,

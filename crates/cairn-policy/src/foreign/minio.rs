@@ -92,7 +92,7 @@ pub fn from_minio(files: &BTreeMap<&str, &str>, root_user: Option<&str>) -> Resu
     }
     if files.contains_key("stsuser_mappings.json") {
         for name in read::<IgnoredAny>(files, "stsuser_mappings.json")?.keys() {
-            let reason = "It signs in through LDAP or OpenID Connect and has no key. See `cairn admin role create`.";
+            let reason = "It signs in through LDAP or OpenID Connect and has no key. See `cairn admin role create --help`.";
             identities.push(ForeignIdentity::new(name, None, |_| Err(reason.to_owned())));
         }
     }

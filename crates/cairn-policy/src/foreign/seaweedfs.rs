@@ -81,7 +81,7 @@ pub fn from_seaweedfs(text: &str) -> Result<ForeignExport, InvalidExport> {
         let credentials = identity.credentials.as_deref().unwrap_or_default();
         if credentials.is_empty() {
             let reason = match identity.name.as_str() {
-                "anonymous" => "Anonymous access belongs to buckets in Cairn. See `cairn admin bucket publish`.",
+                "anonymous" => "Anonymous access belongs to buckets in Cairn. See `cairn admin bucket publish --help`.",
                 _ => "It has no access key.",
             };
             identities.push(ForeignIdentity::new(&identity.name, None, |_| Err(reason.to_owned())));
@@ -104,7 +104,9 @@ impl Configuration {
         let applies = |group: &Group| !group.disabled && !group.policy_names.is_empty() && group.members.contains(&identity.name);
         // SeaweedFS then ignores the identity's actions, which can allow more than its policies.
         if !identity.policy_names.is_empty() || self.groups.iter().any(applies) {
-            return Err("It has IAM policies, which are not translated. Use `cairn admin key import --policy`.".to_owned());
+            return Err(
+                "It has IAM policies, which are not translated. See --policy in `cairn admin key import --help`.".to_owned()
+            );
         }
         Ok(rules(identity.actions.as_deref().unwrap_or_default(), notes))
     }

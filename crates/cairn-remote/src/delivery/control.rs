@@ -138,7 +138,8 @@ impl Remotes {
             (queue.bucket_name, if queue.purpose == Purpose::Replication { "replication" } else { "notification" });
         let advice = if is_in_trash {
             format!(
-                "it is in the trash. Wait until it expires, or run `cairn admin trash restore` and delete its {kind} configuration"
+                "it is in the trash. Wait until it expires, or run `cairn admin trash restore {bucket}` and delete its {kind} \
+                 configuration"
             )
         } else {
             format!("see `cairn admin {kind} status`, and delete that configuration first")

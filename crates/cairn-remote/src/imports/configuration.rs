@@ -107,7 +107,7 @@ impl SourceBucket {
         all.differences = differences(software, !is_absent(&all.settings, "cors"));
         if block != PublicAccessBlock::NONE {
             let note = "Block Public Access is set for the tenant or the service, so public policies and ACLs are refused or have \
-                        no effect; see `cairn admin public-access`";
+                        no effect; see `cairn admin public-access show`";
             all.differences.push(note.to_owned());
         }
         for (name, what) in
@@ -160,8 +160,10 @@ impl SourceBucket {
         }
         if let Some(acl) = acl.as_mut().filter(|_| software == Software::Seaweedfs) {
             acl.grants.retain(|grant| !grant.grantee.is_public() || grant.permission == Permission::Read);
-            all.notes
-                .push("The public ACL allows only listings here; use `cairn admin bucket publish` for the objects".to_owned());
+            all.notes.push(
+                "The public ACL allows only listings here; use `cairn admin bucket publish BUCKET --all` for the objects"
+                    .to_owned(),
+            );
         }
         let enabled = (all.reads_acls || acl.is_some()).then_some(ObjectOwnership::BucketOwnerPreferred);
         let ownership = ownership.or(enabled).map(|ownership| BucketConfigChange::put(&OwnershipRecord { ownership }));
@@ -209,11 +211,20 @@ impl SourceBucket {
                 all.default_encryption =
                     change.value.as_ref().map(EncryptionRecord::decode).transpose()?.and_then(|record| record.default);
             }
+            all.notes.extend(
+                kind.warnings_of(change.clone())
+                    .iter()
+                    .take(WARNINGS_MAX)
+                    .map(|text| format!("{:.600}", text.trim_end_matches('.'))),
+            );
             all.add(kind.name, change);
         }
         Ok(())
     }
 }
+
+/// The warnings of one configuration that become notes, which the import's record stores.
+const WARNINGS_MAX: usize = 5;
 
 /// The period of a bucket's default retention.
 pub fn default_retention_days(lock: Option<LockConfiguration>) -> Option<u32> {

@@ -84,7 +84,11 @@ impl Imports {
             Some(record) if record.phase == ImportPhase::Cancelled => "is still being deleted; try again soon",
             Some(record) if record.remote == to.remote && record.phase != ImportPhase::Closed => return Ok(Some(entry.id)),
             Some(record) if record.remote == to.remote => {
-                "holds the copy of an import that has ended. To keep it as it is, run `cairn admin import accept` for it"
+                return Err(RemoteError::Conflict(format!(
+                    "the bucket {0} holds the copy of an import that has ended. To keep it as it is, run `cairn admin import \
+                     accept {1}/{0}`",
+                    to.name, to.remote
+                )));
             }
             _ => "exists here, and an import creates its own; delete it, or choose another --tenant",
         };
@@ -96,7 +100,8 @@ impl Imports {
         let block = self.objects.inherited_block(to.tenant).await?;
         let mut configuration = Box::pin(source.configuration(to.name.as_str(), to.owner, block)).await?;
         if let Some(DefaultEncryption::Kms(key)) = &configuration.default_encryption {
-            let key = key.as_ref().map(|key| format!(" It needs the KMS key {key}: see `cairn admin kms`")).unwrap_or_default();
+            let key =
+                key.as_ref().map(|key| format!(" It needs the KMS key {key}: see `cairn admin kms list`")).unwrap_or_default();
             configuration.notes.push(format!("The bucket uses SSE-KMS, so its objects get new ETags.{key}"));
         }
         configuration.notes.truncate(NOTES_MAX);

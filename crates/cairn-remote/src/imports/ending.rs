@@ -80,7 +80,10 @@ impl Imports {
             }
             ImportPhase::Copying | ImportPhase::Cancelled => (ImportPhase::Cancelled, api::ImportPhase::Cancelled, false),
             _ if purge => {
-                let advice = "cancel without --purge, and use `cairn admin bucket delete`";
+                let advice = format!(
+                    "cancel without --purge, and use `cairn admin bucket delete {} --tenant {}`",
+                    bucket.name, status.tenant
+                );
                 return Err(RemoteError::Conflict(format!("clients use the bucket {}; {advice}", bucket.name)));
             }
             ImportPhase::Switched if !force => {
@@ -107,7 +110,7 @@ impl Imports {
                 None => Ok(false),
                 Some(fault) => Err(RemoteError::Conflict(format!(
                     "the copy may be the only one, because the source fails ({fault}), and {why}. Keep it with `cairn admin \
-                     import switch --force`, or delete it with --purge"
+                     import switch REMOTE/BUCKET --force`, or delete it with --purge"
                 ))),
             },
             Err(AdministrationError::Store(error)) => Err(error.into()),

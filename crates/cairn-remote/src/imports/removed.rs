@@ -145,7 +145,9 @@ impl Import {
             match (find(&self.remotes, &self.bucket).await?, created) {
                 (Some(found), _) => found,
                 (None, Err(StoreError::QuotaExceeded)) => {
-                    return Err(stopped("the tenant has reached its bucket quota; raise it with `cairn admin tenant set`"));
+                    return Err(stopped(
+                        "the tenant has reached its bucket quota; raise it with `cairn admin tenant set TENANT --buckets COUNT`",
+                    ));
                 }
                 (None, created) => return Err(created.err().unwrap_or(StoreError::NoSuchBucket).into()),
             }

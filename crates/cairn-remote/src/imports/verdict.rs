@@ -88,13 +88,13 @@ impl ImportNote {
     /// Why a pass without findings still does not prove that the copy is complete.
     fn problem(&self, pass: &ImportPass) -> Option<String> {
         if self.checked_request != Some(pass.request) {
-            return Some("The last pass was not checked with a second listing; run `cairn admin import wait`".to_owned());
+            return Some("The last pass was not checked with a second listing; run `cairn admin import wait REMOTE`".to_owned());
         }
         let (counted, listed) = (self.source_count.filter(|_| self.source_count > self.accepted_count)?, pass.counts.versions);
         (counted > listed).then(|| {
             format!(
                 "The source counts {counted} objects, but lists only {listed}. Its count can lag behind deletions. If nothing is \
-                 missing, run `cairn admin import accept` for this bucket"
+                 missing, run `cairn admin import accept REMOTE/BUCKET`"
             )
         })
     }
@@ -153,7 +153,9 @@ impl Imports {
     pub async fn accept(&self, id: BucketId, key: Option<&str>) -> RemoteResult<api::Import> {
         let import = self.running(id).await?;
         if import.record.phase == ImportPhase::Copying {
-            return Err(RemoteError::Conflict("findings can be accepted only after `cairn admin import switch`".to_owned()));
+            return Err(RemoteError::Conflict(
+                "findings can be accepted only after `cairn admin import switch REMOTE`".to_owned(),
+            ));
         }
         let Some(key) = key else {
             if self.status(id).await?.problem.is_none() {

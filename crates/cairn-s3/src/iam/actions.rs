@@ -263,7 +263,8 @@ fn absent_or_unsupported(action: &str) -> S3Result<Content> {
     if let Some((_, list)) = ABSENT_CREDENTIALS.iter().find(|(name, _)| *name == action) {
         return Ok(Items::<()> { items: Vec::new(), marker: None }.content(list, |_, ()| {}));
     }
-    let advice = if action.contains("Role") || action.contains("Provider") { " For roles, use `cairn admin role`." } else { "" };
+    let advice =
+        if action.contains("Role") || action.contains("Provider") { " For roles, see `cairn admin role --help`." } else { "" };
     let message =
         format!("Cairn does not support the IAM action {action}. It has users, access keys, groups and policies.{advice}");
     Err(S3Error::with_message(&code::INVALID_ACTION, message))

@@ -113,7 +113,7 @@ fn parse_default(element: &Element) -> S3Result<DefaultEncryption> {
             Err(invalid_key("a KMSMasterKeyID is not applicable if the default sse algorithm is not aws:kms or aws:kms:dsse"))
         }
         (Some("aws:kms"), Some(key)) if key.len() > KEY_ID_LENGTH_MAX || key_name(key).is_err() => {
-            Err(invalid_key("KMSMasterKeyID must be the name, alias or ARN of a key from `cairn admin kms create`"))
+            Err(invalid_key("KMSMasterKeyID must be the name, alias or ARN of a key from `cairn admin kms create NAME`"))
         }
         (Some("aws:kms"), key) => Ok(DefaultEncryption::Kms(key.map(str::to_owned))),
         (Some("aws:kms:dsse"), _) => Err(S3Error::not_implemented("The algorithm aws:kms:dsse", &feature::OTHER_ENCRYPTION)),

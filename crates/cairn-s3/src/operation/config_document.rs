@@ -23,6 +23,26 @@ pub struct ConfigDocument {
 }
 
 impl ConfigDocument {
+    /// A sentence for each part of the configuration that S3 accepts, but that does not have the effect that its text suggests.
+    #[must_use]
+    pub fn warnings(&self, config: &cairn_store::api::BucketConfig) -> Vec<String> {
+        use cairn_types::records::{CorsRecord, LifecycleRecord};
+        let warnings = match self.name {
+            "cors" => config.get().ok().flatten().map(CorsRecord::warnings),
+            "lifecycle" => config.get().ok().flatten().map(LifecycleRecord::warnings),
+            _ => None,
+        };
+        warnings.unwrap_or_default()
+    }
+
+    /// The same for a change that is not stored.
+    #[must_use]
+    pub fn warnings_of(&self, change: BucketConfigChange) -> Vec<String> {
+        let mut config = cairn_store::api::BucketConfig::default();
+        config.apply(change);
+        self.warnings(&config)
+    }
+
     /// Validates a file for a bucket, and returns the change that stores it.
     pub fn import(&self, bucket: &Bucket, text: &str) -> S3Result<BucketConfigChange> {
         let mut imported = Imported::read(&self.schema, text)?;

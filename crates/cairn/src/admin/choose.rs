@@ -14,6 +14,7 @@ use cairn_catalog::embedded::log::divergence::History;
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
 use cairn_catalog::embedded::log::zone_log::LogSettings;
 use cairn_catalog::embedded::machine::CatalogMachine;
+use cairn_config::command::quoted;
 use cairn_disk::Environment;
 use cairn_engines::master_key::check_recoverable;
 use cairn_s3::text::date::iso8601;
@@ -94,12 +95,6 @@ pub fn advice(zones: &[ZoneLocation; ZONE_COUNT], histories: &[History]) -> Stri
     }
     text + "The command sets the other zones' contents aside and deletes nothing. Without --apply, it shows how much data \
             the choice abandons. If a zone has the wrong directory, put the right one back instead.\n"
-}
-
-/// One word for a POSIX shell.
-pub fn quoted(word: &str) -> String {
-    let is_plain = word.chars().all(|character| character.is_alphanumeric() || "/._-=:+,@".contains(character));
-    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }
 
 /// Lists the histories, or chooses one.

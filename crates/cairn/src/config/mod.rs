@@ -9,6 +9,7 @@ mod issuers;
 pub(crate) mod read;
 mod renamed;
 mod setting;
+mod target;
 pub(crate) mod values;
 mod variables;
 mod zones;
@@ -17,6 +18,7 @@ use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
+use cairn_config::command::Target;
 use clap::builder::{PathBufValueParser, TypedValueParser as _};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
@@ -47,6 +49,8 @@ pub struct Invocation {
     pub log_format: LogFormat,
     /// Messages about unknown variables and ambiguous units.
     pub warnings: Vec<String>,
+    /// The store and the tenant that the command selects.
+    pub target: Target,
 }
 
 impl Invocation {
@@ -59,7 +63,7 @@ impl Invocation {
         let mut resolver = Resolver::new(arguments, variables);
         let cli = resolver.parse(None);
         let log_format = resolver.log_format();
-        Self { cli, log_format, warnings: resolver.warnings }
+        Self { cli, log_format, warnings: resolver.warnings, target: resolver.target }
     }
 }
 
@@ -121,12 +125,20 @@ struct Resolver<'a> {
     /// `log.format` of the configuration file, which is known even if the file has an error elsewhere.
     file_log_format: Option<String>,
     sources: Sources,
+    target: Target,
     warnings: Vec<String>,
 }
 
 impl<'a> Resolver<'a> {
     fn new(arguments: &'a [OsString], variables: &'a Variables) -> Self {
-        Self { arguments, variables, file_log_format: None, sources: Sources::default(), warnings: Vec::new() }
+        Self {
+            arguments,
+            variables,
+            file_log_format: None,
+            sources: Sources::default(),
+            target: Target::default(),
+            warnings: Vec::new(),
+        }
     }
 
     /// Without `file`, reads the one that the arguments or the variables name.
@@ -144,6 +156,7 @@ impl<'a> Resolver<'a> {
         let matches =
             command.try_get_matches_from(self.arguments).map_err(|error| tips::improve(error, &declared, self.arguments))?;
         let mut cli = Cli::from_arg_matches(&matches)?;
+        self.target = target::of(&declared, &matches, &self.sources);
         match &mut cli.command {
             Command::Serve(options) | Command::Doctor(DoctorOptions { serve: options, .. }) => {
                 if !file.zones.is_empty() && !options.zones.is_empty() {

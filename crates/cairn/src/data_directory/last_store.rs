@@ -11,6 +11,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
+use cairn_config::command::quoted;
 use cairn_disk::Environment;
 use cairn_disk::zone_directory::{Inspection, ZoneState};
 use cairn_engines::ServeError;
@@ -21,7 +22,6 @@ use futures::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 
 use super::{DataDirectory, LOCK, inspect};
-use crate::admin::choose::quoted;
 
 const NEW_STORE: &str = "new-store";
 const LAST_STORE: &str = "last-store";

@@ -197,7 +197,7 @@ async fn zones(environment: &Environment, found: Vec<(&ZoneLocation, std::io::Re
                 "zone",
                 format!("Zone {name} ({path}) was a mount point, and its file system is not mounted."),
                 without,
-                "Mount its disk. If the zone no longer has a separate disk, run `cairn admin zone adopt-directory`.",
+                "Mount its disk. If the zone no longer has a separate disk, run `cairn admin zone adopt-directory ZONE`.",
             ),
             Ok(Inspection::Identity(identity)) => {
                 if !stores.contains(&identity.store) {
@@ -402,6 +402,17 @@ fn certificate_file(check: &'static str, chain: &Path, key: &Path, now: u64) -> 
     }
 }
 
+async fn root_keys(data: &Path) -> Vec<Finding> {
+    let warnings = match Client::of_data(data).call(endpoints::GetRootKeys()).await {
+        Ok(keys) => cairn_admin_client::root_key_warnings(&keys),
+        Err(failure) if failure.code == FailureCode::UnknownPath => Vec::new(),
+        Err(failure) => vec![format!("It is unknown whether an earlier root key still works: {}", failure.message)],
+    };
+    let means = "A client with an earlier root key has full access to the store.";
+    let remedy = "Move the clients to another key, and delete the earlier one (docs/how-to/keys-and-tenants.md).";
+    warnings.into_iter().map(|found| Finding::warning("rootKey", found, means, remedy)).collect()
+}
+
 /// Reports the status of the running gateway or, if none is running, whether one could start.
 async fn service(data: &Path, options: &ServeOptions) -> Vec<Finding> {
     let status = match Client::of_data(data).call(endpoints::GetZones()).await {
@@ -456,6 +467,9 @@ async fn service(data: &Path, options: &ServeOptions) -> Vec<Finding> {
     }
     findings.push(super::redundancy::data(&status));
     findings.extend(status.erasure_coding.as_ref().map(super::redundancy::erasure_coding));
+    if status.reason.is_none() {
+        findings.extend(root_keys(data).await);
+    }
     // An older gateway lacks this route, and a catalog that is unavailable is reported above.
     if status.reason.is_none()
         && let Ok(encryption) = Client::of_data(data).call(endpoints::GetEncryption()).await

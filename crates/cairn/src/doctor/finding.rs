@@ -23,13 +23,18 @@ pub struct Finding {
     /// The severity.
     pub level: Level,
     /// The observation.
+    #[serde(serialize_with = "completed")]
     pub found: String,
     /// The consequence. Empty if there is nothing to do.
-    #[serde(skip_serializing_if = "str::is_empty")]
+    #[serde(skip_serializing_if = "str::is_empty", serialize_with = "completed")]
     pub means: &'static str,
     /// The next step. Empty if there is nothing to do.
-    #[serde(rename = "do", skip_serializing_if = "str::is_empty")]
+    #[serde(rename = "do", skip_serializing_if = "str::is_empty", serialize_with = "completed")]
     pub remedy: &'static str,
+}
+
+fn completed<S: serde::Serializer>(text: &str, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&cairn_config::command::complete(text))
 }
 
 impl Finding {

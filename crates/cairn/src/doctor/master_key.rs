@@ -37,7 +37,7 @@ pub async fn keys(
                 error,
                 "Gateways cannot start. Running gateways keep serving.",
                 "Fix the reported cause before you restart a gateway. If Vault has lost the transit key, run `cairn admin \
-                 master-key rewrap` on a running gateway.",
+                 master-key rewrap FILE` on a running gateway.",
             )];
         }
     };

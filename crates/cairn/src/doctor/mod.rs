@@ -75,7 +75,7 @@ pub fn run(options: &DoctorOptions) -> ExitCode {
     let printed = if options.json {
         serde_json::to_string_pretty(&Report { level: worst, findings: &findings }).map(|text| text + "\n").unwrap_or_default()
     } else {
-        text(&findings)
+        cairn_config::command::complete(&text(&findings))
     };
     // A closed pipe (`| head`) is not a failure.
     let _ = std::io::stdout().lock().write_all(printed.as_bytes());

@@ -181,7 +181,7 @@ pub(super) fn erasure_coding(coding: &cairn_admin_api::ErasureCoding) -> Finding
         return Finding::good("erasureCoding", found);
     }
     let remedy = "Give each zone three volume servers with free space, and Cairn spreads the shards. Or replicate the class with \
-                  `cairn admin storage-class set`.";
+                  `cairn admin storage-class set CLASS --layout LAYOUT`.";
     let report = if coding.unaccepted_bytes > 0 { Finding::problem } else { Finding::warning };
     report("erasureCoding", found, "While a zone is lost, one more failed disk loses data.", remedy)
 }

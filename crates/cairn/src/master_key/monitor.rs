@@ -94,7 +94,8 @@ impl Monitor {
             (_, None) => tracing::info!("Vault unwraps the master keys again"),
             (_, Some((VaultState::Rejected, error))) => tracing::error!(
                 error,
-                "this gateway may hold the last copy of a master key; do not stop it, and run `cairn admin master-key rewrap`"
+                "this gateway may hold the last copy of a master key; do not stop it, and run {}",
+                cairn_config::command::complete("`cairn admin master-key rewrap FILE`")
             ),
             (_, Some((_, error))) => tracing::warn!(error, "Vault is unavailable; no gateway can start until it returns"),
         }

@@ -330,11 +330,12 @@ impl Report {
         }
         // What needs attention comes last, next to the verdict.
         for item in &self.items {
-            let Import { bucket, error, problem, .. } = &item.import;
-            text += &(item.findings() + &lines(bucket, error.iter().chain(problem).cloned()));
+            let Import { bucket, tenant, error, problem, .. } = &item.import;
+            let causes = error.iter().chain(problem).map(|cause| cairn_config::command::complete_for(tenant, cause));
+            text += &(item.findings() + &lines(bucket, causes));
         }
         text.extend(self.remotes.iter().filter_map(Coverage::omissions));
-        text + &warnings(&self.refusals) + &self.time() + self.verdict()
+        text + &warnings(&self.refusals) + &self.time() + &self.verdict()
     }
 
     /// The start of the oldest pass on which the verdict rests.
@@ -343,10 +344,22 @@ impl Report {
         let Some(oldest) = passes.map(|item| item.import.checked_at.as_deref()).min() else { return String::new() };
         let time = oldest.and_then(|time| time.get(..19)).map(|time| format!("{} UTC", time.replace('T', " ")));
         let time = time.as_deref().unwrap_or("an unknown time");
-        format!("Compared with the source as of {time}. Each `cairn admin import wait` compares again.\n")
+        format!("Compared with the source as of {time}. Each `cairn admin import wait {}` compares again.\n", self.source())
     }
 
-    fn verdict(&self) -> &'static str {
+    /// The argument that selects these imports.
+    fn source(&self) -> String {
+        match self.items.as_slice() {
+            [first, rest @ ..] if rest.iter().all(|item| item.import.remote == first.import.remote) => {
+                let Import { remote, bucket, .. } = &first.import;
+                let is_whole = self.remotes.iter().any(|coverage| coverage.is_whole);
+                if is_whole { remote.clone() } else { format!("{remote}/{bucket}") }
+            }
+            _ => "REMOTE".to_owned(),
+        }
+    }
+
+    fn verdict(&self) -> String {
         let is_copied = |item: &Reported| item.import.up_to_date && item.import.phase == ImportPhase::Copying;
         match self.items.as_slice() {
             [] => "",
@@ -355,9 +368,11 @@ impl Report {
             }
             _ if self.source_can_be_turned_off => "These buckets are complete. For them, the source can be turned off.\n",
             items if items.iter().all(is_copied) && self.problem().is_none() => {
-                "The copy has caught up. Stop all writes to the source, then run `cairn admin import switch`.\n"
+                let switch = format!("`cairn admin import switch {}`", self.source());
+                return format!("The copy has caught up. Stop all writes to the source, then run {switch}.\n");
             }
             _ => "Do not turn off the source yet.\n",
         }
+        .to_owned()
     }
 }

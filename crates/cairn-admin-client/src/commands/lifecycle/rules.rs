@@ -10,7 +10,18 @@ use crate::render::printable;
 /// `&` is last, because it is unescaped last.
 const ENTITIES: [(&str, &str); 5] = [("&lt;", "<"), ("&gt;", ">"), ("&quot;", "\""), ("&apos;", "'"), ("&amp;", "&")];
 
+/// The element of each action, and its verb.
+const ACTIONS: [(&str, &str); 5] = [
+    ("Expiration", "expire"),
+    ("Transition", "move"),
+    ("NoncurrentVersionExpiration", "delete noncurrent versions"),
+    ("NoncurrentVersionTransition", "move noncurrent versions"),
+    ("AbortIncompleteMultipartUpload", "abort uploads"),
+];
+const KEPT: &str = "NewerNoncurrentVersions";
+
 /// The contents of each `Rule` element.
+#[derive(Clone)]
 pub struct Rules(Vec<String>);
 
 /// Which versions a rule expires.
@@ -25,18 +36,37 @@ impl Rules {
         Self(elements(document.unwrap_or_default(), "Rule").into_iter().map(str::to_owned).collect())
     }
 
-    /// Adds, replaces or removes the rule that this command maintains for a prefix.
+    /// Sets or removes the expiry of a prefix. The earliest expiry wins, so it replaces that of every rule for exactly this
+    /// prefix. Those rules keep their other actions.
     pub fn set(&mut self, expiry: Expiry, prefix: &str, days: Option<u32>) -> ClientResult<()> {
         let (name, action, age) = match expiry {
             Expiry::Current => ("expire", "Expiration", "Days"),
             Expiry::Noncurrent => ("expire-noncurrent", "NoncurrentVersionExpiration", "NoncurrentDays"),
         };
-        let (id, before) = (format!("{name}({prefix})"), self.0.len());
-        self.0.retain(|rule| text(rule, "ID").as_ref() != Some(&id));
+        let id = format!("{name}({prefix})");
+        let mut is_replaced = false;
+        let mut kept_versions = None;
+        for rule in self.0.iter_mut().filter(|rule| selects_only(rule, prefix)) {
+            let is_active = text(rule, "Status").as_deref() == Some("Enabled") || text(rule, "ID").as_ref() == Some(&id);
+            let old = elements(rule, action).pop().filter(|old| is_active && text(old, "ExpiredObjectDeleteMarker").is_none());
+            if let Some(old) = old {
+                kept_versions = kept_versions.max(text(old, KEPT).and_then(|count| count.parse::<u32>().ok()));
+                *rule = rule.replace(&format!("<{action}>{old}</{action}>"), "");
+                is_replaced = true;
+            }
+        }
+        self.0.retain(|rule| ACTIONS.iter().any(|(element, _)| rule.contains(&format!("<{element}"))));
         if let Some(days) = days {
-            let (id, prefix, action) = (escape(&id), escape(prefix), format!("<{action}><{age}>{days}</{age}></{action}>"));
-            self.0.push(format!("<ID>{id}</ID><Filter><Prefix>{prefix}</Prefix></Filter><Status>Enabled</Status>{action}"));
-        } else if self.0.len() == before && before > 0 {
+            let mut id = id;
+            // An earlier rule of this command stays if it was given another filter or action.
+            while self.0.iter().any(|rule| text(rule, "ID").as_ref() == Some(&id)) {
+                id.push('+');
+            }
+            let kept = kept_versions.map(|count| format!("<{KEPT}>{count}</{KEPT}>")).unwrap_or_default();
+            let action = format!("<{action}><{age}>{days}</{age}>{kept}</{action}>");
+            let filter = format!("<Filter><Prefix>{}</Prefix></Filter>", escape(prefix));
+            self.0.push(format!("<ID>{}</ID>{filter}<Status>Enabled</Status>{action}", escape(&id)));
+        } else if !is_replaced && !self.0.is_empty() {
             // The administrator must not believe that the deletions have stopped.
             let message = format!(
                 "there is no rule {id}. Check --prefix, or replace all rules with --rules. They are:\n{}",
@@ -53,6 +83,12 @@ impl Rules {
         (!self.0.is_empty()).then(|| format!("<LifecycleConfiguration><Rule>{rules}</Rule></LifecycleConfiguration>"))
     }
 
+    /// The rules that an edit has changed or removed.
+    pub fn replaced_in(&self, edited: &Self) -> Option<String> {
+        let replaced = Self(self.0.iter().filter(|rule| !edited.0.contains(rule)).cloned().collect());
+        (!replaced.0.is_empty()).then(|| replaced.describe())
+    }
+
     /// One line for each rule.
     pub fn describe(&self) -> String {
         if self.0.is_empty() {
@@ -63,22 +99,21 @@ impl Rules {
     }
 }
 
+fn selects_only(rule: &str, prefix: &str) -> bool {
+    text(rule, "Prefix").unwrap_or_default() == prefix
+        && ["Tag", "ObjectSizeGreaterThan", "ObjectSizeLessThan"].iter().all(|name| elements(rule, name).is_empty())
+}
+
 fn describe(rule: &str) -> String {
     let mut parts = Vec::new();
-    for (element, verb) in [
-        ("Expiration", "expire"),
-        ("Transition", "move"),
-        ("NoncurrentVersionExpiration", "delete noncurrent versions"),
-        ("NoncurrentVersionTransition", "move noncurrent versions"),
-        ("AbortIncompleteMultipartUpload", "abort uploads"),
-    ] {
+    for (element, verb) in ACTIONS {
         for action in elements(rule, element) {
             let days = ["Days", "NoncurrentDays", "DaysAfterInitiation"].into_iter().find_map(|name| text(action, name));
             let words = [
                 Some(verb.to_owned()),
                 text(action, "ExpiredObjectDeleteMarker")
                     .map(|is_on| if is_on == "true" { "lone delete markers" } else { "no delete markers" }.to_owned()),
-                text(action, "NewerNoncurrentVersions").map(|kept| format!("beyond the newest {kept}")),
+                text(action, KEPT).map(|kept| format!("beyond the newest {kept}")),
                 text(action, "StorageClass").map(|class| format!("to {class}")),
                 days.map(|days| format!("after {days}d")),
                 text(action, "Date").map(|date| format!("from {date:.10}")),
@@ -119,5 +154,40 @@ pub fn fuzz(input: &str) {
         assert!(rules.set(Expiry::Current, input, Some(days)).is_ok());
         rules = Rules::of(rules.document().as_deref());
         assert!(rules.0.len() == 1 && text(&rules.0[0], "Prefix").as_deref() == Some(input));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const EXPIRE: &str = "<Expiration><Days>30</Days></Expiration>";
+
+    fn edited(id: &str, filter: &str, actions: &str, expiry: Expiry, days: Option<u32>) -> String {
+        let mut rules = Rules(vec![format!("<ID>{id}</ID><Filter>{filter}</Filter><Status>Enabled</Status>{actions}")]);
+        rules.set(expiry, "", days).unwrap();
+        rules.describe().replace(", in the whole bucket", "")
+    }
+
+    #[test]
+    fn an_expiry_replaces_only_that_of_the_same_objects() {
+        let own = "expire after 365d [ID expire()]";
+        let set = |id, filter, actions: &str| edited(id, filter, actions, Expiry::Current, Some(365));
+        assert_eq!(set("mc", "", EXPIRE), own);
+        assert_eq!(edited("mc", "", EXPIRE, Expiry::Current, None), "none");
+        let both =
+            format!("{EXPIRE}<NoncurrentVersionExpiration><NoncurrentDays>7</NoncurrentDays></NoncurrentVersionExpiration>");
+        assert_eq!(set("mc", "", &both), format!("delete noncurrent versions after 7d [ID mc]\n{own}"));
+        assert!(set("expire()", "", &both).ends_with("7d [ID expire()]\nexpire after 365d [ID expire()+]"));
+        for filter in ["<Prefix>a/</Prefix>", "<Tag><Key>a</Key></Tag>", "<ObjectSizeLessThan>9</ObjectSizeLessThan>"] {
+            assert!(set("mc", filter, EXPIRE).starts_with("expire after 30d"), "{filter}");
+        }
+    }
+
+    #[test]
+    fn the_number_of_versions_to_keep_stays() {
+        let action = format!("<NoncurrentVersionExpiration><{KEPT}>5</{KEPT}></NoncurrentVersionExpiration>");
+        let expected = "delete noncurrent versions beyond the newest 5 after 9d [ID expire-noncurrent()]";
+        assert_eq!(edited("mc", "", &action, Expiry::Noncurrent, Some(9)), expected);
     }
 }

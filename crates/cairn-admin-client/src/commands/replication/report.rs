@@ -13,7 +13,8 @@ use crate::render::{bytes, count, minute, number, row, table_of};
 const LISTED_MAX: usize = 100_000;
 /// The differences that a comparison repairs.
 pub(super) const REPAIRABLE: [DifferenceKind; 3] = [DifferenceKind::Missing, DifferenceKind::Different, DifferenceKind::Current];
-pub(super) const POLICY_ADVICE: &str = "Give the remote's key the policy that `cairn admin replication policy` prints.";
+pub(super) const POLICY_ADVICE: &str =
+    "Give the remote's key the policy that `cairn admin replication policy DESTINATION --kind KIND` prints.";
 
 /// The sums of the [`VerifiedPage`]s of a verification.
 #[derive(Debug, Default, Serialize)]

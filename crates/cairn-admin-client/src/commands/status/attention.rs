@@ -63,7 +63,8 @@ pub fn of_quotas(report: &UsageReport) -> impl Iterator<Item = String> {
         let percent =
             share(bucket.usage.total_bytes, bucket.quota.bytes).max(share(bucket.usage.objects, bucket.quota.objects))?;
         let name = name(&bucket.tenant, &bucket.name);
-        (percent >= NEARLY_FULL).then(|| format!("The bucket {name} uses {percent}% of its quota; see `cairn admin bucket set`."))
+        let finding = format!("The bucket {name} uses {percent}% of its quota; see `cairn admin bucket show {}`.", bucket.name);
+        (percent >= NEARLY_FULL).then(|| cairn_config::command::complete_for(&bucket.tenant, &finding))
     })
 }
 
@@ -86,14 +87,20 @@ pub fn of_overload(all: TraceCounts, totals: &[TraceTotal]) -> Option<String> {
 }
 
 pub async fn of_services(client: &Client) -> Vec<String> {
-    let (catalog, keys, backup, jobs, queues, imports) = tokio::join!(
+    let (catalog, keys, backup, jobs, queues, imports, root_keys) = tokio::join!(
         in_time(client.call(endpoints::GetCatalog())),
         in_time(client.call(endpoints::GetEncryption())),
         in_time(client.call(endpoints::GetBackup())),
         in_time(client.list(endpoints::GetJobs())),
         in_time(client.list(endpoints::ListQueues(TenantFilter::default()))),
         in_time(client.list(endpoints::ListImports(Page::default()))),
+        in_time(client.call(endpoints::GetRootKeys())),
     );
+    let root_keys = match root_keys {
+        // An older gateway lacks this route.
+        Err(failure) if failure.code == FailureCode::UnknownPath => Ok(Vec::new()),
+        response => response.map(|keys| crate::root_key_warnings(&keys)),
+    };
     let backup_problem = match backup {
         // No backup has run since the gateway started.
         Err(failure) if failure.code == FailureCode::NotFound => Ok(None),
@@ -102,6 +109,7 @@ pub async fn of_services(client: &Client) -> Vec<String> {
     [
         of("the catalog", catalog, |first| std::iter::once(&first).chain(&first.further).find_map(of_database)),
         of("the master key", keys, |status| of_master_keys(&status)),
+        of("the root keys", root_keys, std::convert::identity),
         of("the backup", backup_problem, |problem| {
             problem.map(|_| "The last backup failed; see `cairn backup status`.".to_owned())
         }),

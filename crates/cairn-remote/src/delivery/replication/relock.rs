@@ -30,7 +30,7 @@ struct Cursor {
 
 fn unknown() -> RemoteError {
     let why = "the locks at the destination are unknown, because it does not show them to the remote's key. Give that key the \
-               policy that `cairn admin replication policy` prints";
+               policy that `cairn admin replication policy DESTINATION --kind KIND` prints";
     RemoteError::Conflict(why.to_owned())
 }
 

@@ -36,7 +36,7 @@ const SETTLING_MAX: usize = 256;
 const DELETES_AT_ONCE: usize = 16;
 /// How long a client's request trusts an earlier check of the source's identity. A removal always checks again (I7).
 const IDENTITY_AGE_MAX: Duration = Duration::from_secs(5);
-const READ_ONLY: &str = "The bucket is being imported, and accepts writes only after `cairn admin import switch`.";
+const READ_ONLY: &str = "The bucket is being imported, and accepts writes only after `cairn admin import switch REMOTE`.";
 
 type Settling = Shared<BoxFuture<'static, StoreResult<()>>>;
 
@@ -301,7 +301,7 @@ impl ObjectStore for ImportingStore {
             // The admin API finds a bucket in the catalog, so the id may be new here.
             match self.imports.stored(bucket).await? {
                 Some((_, record)) if record.phase.is_active() => Err(StoreError::BucketState(
-                    "The bucket is being imported. Wait for the import, or end it with `cairn admin import stop`",
+                    "The bucket is being imported. Wait for the import, or end it with `cairn admin import stop REMOTE/BUCKET`",
                 )),
                 _ => self.objects().delete_bucket(author, bucket).await,
             }

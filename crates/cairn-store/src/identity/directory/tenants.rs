@@ -160,7 +160,7 @@ impl Directory {
         check_not_default(found)?;
         let in_use = |what: &str| Refusal::InUse.because(format!("the tenant {name:?} {what}"));
         let accounts = accounts_where(store, |account| account.tenant == found.id).await?;
-        if let Some(possession) = self.first_possession(found.id, &accounts).await? {
+        if let Some(possession) = self.first_possession(found, &accounts).await? {
             return Err(in_use(&format!("still has {possession}. Nothing was changed.")));
         }
         // Afterwards, a crash would leave tokens for the next tenant of this name.
@@ -202,7 +202,8 @@ impl Directory {
     }
 
     /// Describes something that keeps a tenant from being deleted, with the next step.
-    async fn first_possession(&self, tenant: TenantId, accounts: &[Account]) -> AdministrationResult<Option<String>> {
+    async fn first_possession(&self, found: &Tenant, accounts: &[Account]) -> AdministrationResult<Option<String>> {
+        let tenant = found.id;
         let request = ListBuckets { tenant, prefix: String::new(), after: None, limit: 1, with_owners: false };
         if let Some(bucket) = self.objects.list_buckets(request).await?.entries.first() {
             return Ok(Some(format!("the bucket {}; delete its buckets first", bucket.name)));
@@ -210,14 +211,19 @@ impl Directory {
         for account in accounts {
             if let Some(key) = self.store.list_access_keys(Some(account.id).into(), None, 1).await?.entries.first() {
                 return Ok(Some(match &key.details.role {
-                    Some(role) => format!("the role {}; delete its roles first, with `cairn admin role delete`", role.name),
+                    Some(role) => format!(
+                        "the role {0}; delete its roles first, with `cairn admin role delete {0} --tenant {1}`",
+                        role.name, found.name
+                    ),
                     None => format!("the key {}; revoke its keys first", key.access_key_id),
                 }));
             }
         }
         for kind in EntityKind::ALL.into_iter().rev() {
             if let Some(entity) = self.store.entities_of(tenant).list(kind, None, None, 1).await?.entries.first() {
-                return Ok(Some(format!("the {kind} {}; delete it first, with `cairn admin {kind} delete`", entity.record.name)));
+                let name = &entity.record.name;
+                let delete = format!("`cairn admin {kind} delete {name} --tenant {}`", found.name);
+                return Ok(Some(format!("the {kind} {name}; delete it first, with {delete}")));
             }
         }
         let trashed = self.trash_of(tenant).await?;

@@ -215,7 +215,7 @@ async fn expire_trash(directory: &Directory, tenant: TenantId) -> Administration
 async fn disconnect(directory: &Directory, bucket: BucketId) -> AdministrationResult<()> {
     let config = directory.objects.bucket_config(bucket).await?;
     if config.get::<ImportRecord>().map_err(StoreError::from)?.is_some_and(|import| import.phase.is_active()) {
-        return Err(Refusal::Invalid.because("it is being imported; end that with `cairn admin import stop`"));
+        return Err(Refusal::Invalid.because("it is being imported; end that with `cairn admin import stop REMOTE/BUCKET`"));
     }
     if !matches!(config.get::<NotificationRecord>(), Ok(None)) {
         directory

@@ -1,0 +1,204 @@
+//! Builds the commands that messages suggest, so that each acts on the reader's store and tenant.
+//!
+//! The author of a message cannot know how its reader reaches the store: the message may be stored, or cross the admin API. It
+//! therefore has only the command's own arguments, and the process that prints it adds the rest with [`complete`].
+//!
+//! A command stands between backticks, or it takes the rest of a line after a colon or an indentation.
+
+use std::fmt::Write as _;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+
+static TARGET: OnceLock<Target> = OnceLock::new();
+
+/// How a process has selected its store and its tenant. It holds no secret.
+#[derive(Debug, Clone, Default)]
+pub struct Target {
+    /// `--config`.
+    pub config: Option<PathBuf>,
+    /// `--data`.
+    pub data: Option<PathBuf>,
+    /// `--admin-endpoint` and the options that name its credential files, from [`option`]. They replace the two above.
+    pub remote: Option<String>,
+    /// `--tenant`.
+    pub tenant: Option<String>,
+    /// Whether `--tenant` can be added to these words to select a tenant.
+    pub takes_tenant: Option<fn(&[&str]) -> bool>,
+}
+
+/// Completes the commands in a message for the target of this process.
+pub fn complete(message: &str) -> String {
+    TARGET.get().map_or_else(|| message.to_owned(), |target| target.complete(message))
+}
+
+/// The same for a message about this tenant.
+pub fn complete_for(tenant: &str, message: &str) -> String {
+    let tenant = (tenant != "default").then(|| tenant.to_owned());
+    Target { tenant, ..TARGET.get().cloned().unwrap_or_default() }.complete(message)
+}
+
+impl Target {
+    /// Makes this the target of the process. Only the first call has an effect.
+    pub fn install(self) {
+        let _ = TARGET.set(self);
+    }
+
+    /// Adds the options that each command in a message lacks. A second call changes nothing.
+    pub fn complete(&self, message: &str) -> String {
+        const ELSEWHERE: &str = "` on the gateway's host";
+        let mut text = String::with_capacity(message.len());
+        for mut rest in message.split_inclusive('\n') {
+            while let Some(Found { words, end }) = find(rest) {
+                text += &rest[..end];
+                text += &self.options(&words);
+                rest = &rest[end..];
+                if self.remote.is_some()
+                    && matches!(words[1], "backup" | "doctor")
+                    && !rest.starts_with(ELSEWHERE)
+                    && let Some(after) = rest.strip_prefix('`')
+                {
+                    text += ELSEWHERE;
+                    rest = after;
+                }
+            }
+            text += rest;
+        }
+        text
+    }
+
+    fn options(&self, words: &[&str]) -> String {
+        let has = |name: &str| words.iter().any(|word| word.split('=').next() == Some(name));
+        let path = |name: &str, path: Option<&Path>| path.filter(|_| !has(name)).map(|path| path_option(name, path));
+        let local = [path("--config", self.config.as_deref()), path("--data", self.data.as_deref())];
+        let local: String = local.into_iter().flatten().collect();
+        let store = match (&words[1..], &self.remote) {
+            _ if has("--help") => return String::new(),
+            // A bare `cairn serve` is the name of the gateway.
+            (["serve", _, ..], None) => local,
+            _ if has("--data") || has("--config") || has("--admin-endpoint") => String::new(),
+            (["admin" | "status", ..], Some(remote)) => remote.clone(),
+            (["admin" | "status" | "backup" | "doctor", ..], None) => local,
+            _ => String::new(),
+        };
+        let tenant = self.tenant.as_ref().filter(|_| !has("--tenant") && self.takes_tenant.is_some_and(|takes| takes(words)));
+        tenant.map(|tenant| option("--tenant", tenant)).unwrap_or_default() + &store
+    }
+}
+
+/// A command in a line.
+pub struct Found<'a> {
+    /// At least two words, with their quotes.
+    pub words: Vec<&'a str>,
+    /// The offset after the last word.
+    pub end: usize,
+}
+
+/// Finds the first command in a line.
+pub fn find(line: &str) -> Option<Found<'_>> {
+    line.match_indices("cairn ").find_map(|(start, _)| {
+        let before = &line[..start];
+        let is_command = before.ends_with('`') || before.ends_with(": ") || before == "  ";
+        is_command.then(|| split(line, start)).filter(|found| found.words.len() > 1)
+    })
+}
+
+fn split(line: &str, start: usize) -> Found<'_> {
+    let mut found = Found { words: Vec::new(), end: start };
+    let mut word = start;
+    let mut is_quoted = false;
+    let mut is_escaped = false;
+    for (at, byte) in line.bytes().chain([b'\n']).enumerate().skip(start) {
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'\'' => is_quoted = !is_quoted,
+            _ if is_quoted => {}
+            b'\\' => is_escaped = true,
+            b' ' | b'`' | b'\n' => {
+                if word < at {
+                    found.words.push(&line[word..at]);
+                    found.end = at;
+                }
+                if byte != b' ' {
+                    break;
+                }
+                word = at + 1;
+            }
+            _ => {}
+        }
+    }
+    found
+}
+
+/// Quotes a word for a shell if it needs that. The result has no control character.
+pub fn quoted(word: &str) -> String {
+    if !word.is_empty() && word.chars().all(|c| c.is_alphanumeric() || "/._-=:+,@".contains(c)) {
+        return word.to_owned();
+    }
+    let mut text = "'".to_owned();
+    for character in word.chars() {
+        match character {
+            '\'' => text += r"'\''",
+            _ if character.is_control() => {
+                for byte in character.to_string().bytes() {
+                    let _ = write!(text, r"'$'\{byte:03o}''");
+                }
+            }
+            _ => text.push(character),
+        }
+    }
+    text + "'"
+}
+
+/// An option and its value, after a space.
+pub fn option(name: &str, value: &str) -> String {
+    format!(" {name}{}{}", if value.starts_with('-') { '=' } else { ' ' }, quoted(value))
+}
+
+/// The same for a path. A pipe cannot be read again, so it becomes a placeholder.
+pub fn path_option(name: &str, path: &Path) -> String {
+    let is_pipe = ["/dev/stdin", "/dev/fd", "/proc/self/fd"].iter().any(|pipe| path.starts_with(pipe));
+    format!(" {name} {}", if is_pipe { "FILE".to_owned() } else { quoted_path(path) })
+}
+
+/// A path that works in any working directory.
+pub fn quoted_path(path: &Path) -> String {
+    quoted(&std::path::absolute(path).as_deref().unwrap_or(path).to_string_lossy())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_command_gets_the_store_once() {
+        let target = Target { data: Some("/it's `here`".into()), ..Target::default() };
+        for pattern in [
+            "Run `cairn admin zone wait%` and `cairn status%`. It's safe.",
+            "Next: cairn admin key create --bucket a%\nThen:\n  cairn backup status%\n",
+            r"run: cairn admin bucket rewind a --prefix 'é'\''` --data `cairn status`' --apply%",
+            "`cairn serve` stops. See `cairn admin key --help`, `cairn admin migrate status --data SOURCE` and the cairn admin",
+        ] {
+            let expected = pattern.replace('%', r" --data '/it'\''s `here`'");
+            assert_eq!(target.complete(&pattern.replace('%', "")), expected);
+            assert_eq!(target.complete(&expected), expected);
+        }
+    }
+
+    #[test]
+    fn a_remote_store_is_never_given_a_local_directory() {
+        let remote = Some(option("--admin-endpoint", "https://[::1]:9") + &path_option("--token-file", Path::new("/dev/fd/63")));
+        let target = Target { data: Some("/local".into()), remote, ..Target::default() };
+        let expected =
+            "`cairn status --admin-endpoint 'https://[::1]:9' --token-file FILE`, `cairn doctor` on the gateway's host";
+        assert_eq!(target.complete("`cairn status`, `cairn doctor`"), expected);
+        assert_eq!(target.complete(expected), expected);
+    }
+
+    #[test]
+    fn a_shell_reads_a_quoted_word_back() {
+        for word in ["", "a b", "it's", "$HOME", "`true`", "*", "~", "a\nb\u{85}", r"a\", "é;#"] {
+            let output = std::process::Command::new("bash").args(["-c", &format!("printf %s. {} end", quoted(word))]).output();
+            assert_eq!(String::from_utf8(output.unwrap().stdout).unwrap(), format!("{word}.end."));
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Finds the root keys that a gateway's configuration has replaced, and that still work.
+//!
+//! Cairn does not revoke them itself, because clients may still use them. A further root key that an administrator has created
+//! is not reported, unless a gateway was once configured with it.
+
+use std::collections::BTreeSet;
+
+use cairn_catalog::notes;
+use cairn_types::records::GrantScope;
+
+use crate::Store;
+use crate::administration::{AccessKeyInfo, AdministrationResult, Credentials, KeysOf};
+
+/// The stored description of a root key that a gateway has registered. Up to release 0.5.0, it is the only mark of one.
+pub(super) const DESCRIPTION: &str = "root";
+
+fn is_root(key: &AccessKeyInfo) -> bool {
+    key.grants.iter().any(|grant| grant.scope == GrantScope::Store)
+}
+
+impl Store {
+    /// Records that a gateway is configured with this key, and returns the IDs of all root keys that one was configured with.
+    pub async fn configured_root_keys(&self, own: &Credentials) -> AdministrationResult<BTreeSet<String>> {
+        let (_, recorded) = self.core.query(|catalog| notes::CONFIGURED_ROOT_KEYS.load(catalog)).await?;
+        let mut all = recorded.unwrap_or_default();
+        if self.is_root_key(own).await? && all.insert(own.access_key_id.clone()) {
+            let add =
+                |ids: Option<BTreeSet<String>>| Some(ids.into_iter().flatten().chain([own.access_key_id.clone()]).collect());
+            let access = notes::NoteAccess(&*self.core.catalog, self.core.config.catalog_deadline);
+            if let Err(error) = notes::CONFIGURED_ROOT_KEYS.update(access, add).await {
+                tracing::warn!(%error, "cannot record the root key's ID; the next start tries again");
+            }
+        }
+        let mut after = None;
+        loop {
+            let page = self.list_access_keys(KeysOf::Store, after, 1000).await?;
+            after = page.entries.last().map(|last| last.access_key_id.clone());
+            let is_registered =
+                |key: &AccessKeyInfo| is_root(key) && key.details.origin.creator.is_none() && key.description == DESCRIPTION;
+            all.extend(page.entries.into_iter().filter(is_registered).map(|key| key.access_key_id));
+            if !page.is_truncated {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// Whether this is the ID of a root key that is enabled and has not expired.
+    pub async fn root_key_works(&self, id: &str, now: cairn_types::Now) -> AdministrationResult<bool> {
+        Ok(self.access_key_info(id).await?.is_some_and(|key| {
+            is_root(&key)
+                && key.enabled
+                && key.expires.is_none_or(|end| now.catalog < end)
+                && key.details.expires_wall.is_none_or(|end| now.wall < end)
+        }))
+    }
+}

@@ -1,0 +1,195 @@
+//! Finds the rules that promise to keep data which another rule deletes earlier.
+//!
+//! A shorter expiry for a part of a rule's objects is the usual way to write an exception, so it is not reported.
+
+use crate::records::{LifecycleFilter, LifecycleRecord, LifecycleRule, NoncurrentSchedule, Schedule};
+
+impl LifecycleFilter {
+    fn sizes(&self) -> std::ops::Range<u64> {
+        self.larger_than.map_or(0, |bound| bound.saturating_add(1))..self.smaller_than.unwrap_or(u64::MAX)
+    }
+
+    /// Whether it accepts every version that `other` accepts.
+    fn covers(&self, other: &Self) -> bool {
+        other.key_prefix().starts_with(self.key_prefix())
+            && self.sizes().start <= other.sizes().start
+            && self.sizes().end >= other.sizes().end
+            && self.tags.iter().all(|tag| other.tags.contains(tag))
+    }
+
+    fn overlaps(&self, other: &Self) -> bool {
+        (other.key_prefix().starts_with(self.key_prefix()) || self.key_prefix().starts_with(other.key_prefix()))
+            && self.sizes().start.max(other.sizes().start) < self.sizes().end.min(other.sizes().end)
+            && self.tags.iter().all(|(key, value)| other.tags.iter().all(|tag| tag.0 != *key || tag.1 == *value))
+    }
+}
+
+/// When an action is due.
+#[derive(Clone, Copy)]
+enum Due {
+    Current(Schedule),
+    Noncurrent(NoncurrentSchedule),
+    Upload(u32),
+}
+
+impl Due {
+    /// Whether it comes first for some versions.
+    fn can_precede(self, other: Self) -> bool {
+        match (self, other) {
+            (Self::Current(Schedule::Days(own)), Self::Current(Schedule::Days(other)))
+            | (Self::Upload(own), Self::Upload(other)) => own < other,
+            (Self::Current(Schedule::Date(own)), Self::Current(Schedule::Date(other))) => own < other,
+            (Self::Current(_), Self::Current(_)) => true,
+            (Self::Noncurrent(own), Self::Noncurrent(other)) => {
+                own.days < other.days || own.newer_versions < other.newer_versions
+            }
+            _ => false,
+        }
+    }
+
+    /// The rule's deletion of the same kind of data.
+    fn deletion_in(self, rule: &LifecycleRule) -> Option<Self> {
+        match self {
+            Self::Current(_) => rule.expiration.map(Self::Current),
+            Self::Noncurrent(_) => rule.noncurrent_expiration.map(Self::Noncurrent),
+            Self::Upload(_) => rule.abort_after_days.map(Self::Upload),
+        }
+    }
+
+    fn days(self) -> Option<u32> {
+        match self {
+            Self::Current(Schedule::Date(_)) => None,
+            Self::Current(Schedule::Days(days)) | Self::Noncurrent(NoncurrentSchedule { days, .. }) | Self::Upload(days) => {
+                Some(days)
+            }
+        }
+    }
+
+    fn when(self) -> String {
+        let age = match self.days() {
+            None => "from a fixed date on".to_owned(),
+            Some(1) => "after 1 day".to_owned(),
+            Some(days) => format!("after {days} days"),
+        };
+        match self {
+            Self::Noncurrent(NoncurrentSchedule { newer_versions: Some(kept), .. }) => format!("{age} beyond the newest {kept}"),
+            _ => age,
+        }
+    }
+}
+
+impl LifecycleRecord {
+    /// A sentence for each action that an earlier expiry of another rule overrides.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        let enabled = || self.rules.iter().filter(|rule| rule.is_enabled);
+        let mut warnings = Vec::new();
+        for rule in enabled() {
+            let is_exception = |other: &LifecycleFilter| rule.filter.covers(other) && !other.covers(&rule.filter);
+            let rivals = enabled().filter(|other| other.filter.overlaps(&rule.filter) && !is_exception(&other.filter));
+            let rivals: Vec<_> = rivals.filter(|other| !std::ptr::eq(*other, rule)).collect();
+            let expiries = [
+                rule.expiration.map(Due::Current),
+                rule.noncurrent_expiration.map(Due::Noncurrent),
+                rule.abort_after_days.map(Due::Upload),
+            ];
+            warnings.extend(expiries.into_iter().flatten().filter_map(|due| overridden(rule, due, false, &rivals)));
+            let transitions = rule.transitions.iter().map(|(schedule, _)| Due::Current(*schedule));
+            let mut transitions = transitions.chain(rule.noncurrent_transitions.iter().map(|(due, _)| Due::Noncurrent(*due)));
+            warnings.extend(transitions.find_map(|due| overridden(rule, due, true, &rivals)));
+        }
+        warnings
+    }
+}
+
+fn overridden(rule: &LifecycleRule, due: Due, is_transition: bool, rivals: &[&LifecycleRule]) -> Option<String> {
+    let is_total = |other: &LifecycleRule, deletion| other.filter.covers(&rule.filter) && !due.can_precede(deletion);
+    let deletions = rivals.iter().filter_map(|other| Some((*other, due.deletion_in(other)?)));
+    // A transition promises no lifetime, so it is reported only if it never happens.
+    let (other, deletion) = deletions
+        .filter(|&(other, deletion)| if is_transition { is_total(other, deletion) } else { deletion.can_precede(due) })
+        .min_by_key(|&(other, deletion)| (!is_total(other, deletion), deletion.days()))?;
+    let data = match due {
+        Due::Current(_) => "objects",
+        Due::Noncurrent(_) => "noncurrent versions",
+        Due::Upload(_) => "incomplete uploads",
+    };
+    let action = if is_transition { "transition" } else { "expiry" };
+    let effect = if is_total(other, deletion) {
+        format!("its {data} expire {}, so its own {action} {} has no effect", deletion.when(), due.when())
+    } else {
+        format!("{data} that match both rules expire {}, even before its own expiry {}", deletion.when(), due.when())
+    };
+    Some(format!("The lifecycle rule {} is overridden by the rule {}: {effect}.", name(rule), name(other)))
+}
+
+/// Clients generate IDs that say nothing, so the prefix is named too.
+fn name(rule: &LifecycleRule) -> String {
+    match rule.filter.prefix.as_deref().filter(|prefix| !rule.id.contains(prefix)) {
+        Some(prefix) => format!("{:?} (prefix {prefix:?})", rule.id),
+        None => format!("{:?}", rule.id),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::records::StorageClass;
+
+    fn rule(prefix: &str, days: u32) -> LifecycleRule {
+        let filter = LifecycleFilter { prefix: Some(prefix.to_owned()), ..LifecycleFilter::default() };
+        let expiration = Some(Schedule::Days(days));
+        LifecycleRule { id: format!("{days}d"), is_enabled: true, filter, expiration, ..LifecycleRule::default() }
+    }
+
+    fn warnings(rules: impl Into<Vec<LifecycleRule>>) -> String {
+        LifecycleRecord { rules: rules.into(), minimum_size_varies: false }.warnings().join("\n")
+    }
+
+    #[test]
+    fn a_wider_and_earlier_expiry_is_named() {
+        let expected = "The lifecycle rule \"365d\" (prefix \"a/\") is overridden by the rule \"30d\": its objects expire after \
+                        30 days, so its own expiry after 365 days has no effect.";
+        assert_eq!(warnings([rule("a/", 365), rule("", 30)]), expected);
+        assert!(warnings([rule("a/", 365), rule("a/", 90), rule("", 30)]).starts_with(expected));
+        for harmless in [rule("a/tmp/", 1), rule("b/", 1), rule("", 365), LifecycleRule { is_enabled: false, ..rule("", 1) }] {
+            assert_eq!(warnings([rule("a/", 365), harmless]), "");
+        }
+    }
+
+    #[test]
+    fn tags_and_sizes_decide_whether_rules_meet() {
+        let tagged = |value: &str, days| {
+            let mut rule = rule("", days);
+            rule.filter.tags = vec![("keep".to_owned(), value.to_owned())];
+            rule
+        };
+        assert!(warnings([tagged("yes", 365), rule("", 30)]).contains("no effect"));
+        assert!(warnings([tagged("yes", 365), rule("a/", 30)]).contains("match both rules"));
+        assert_eq!(warnings([tagged("yes", 365), tagged("no", 30)]), "");
+        for (smaller_than, meet) in [(11, false), (12, true)] {
+            let mut rules = [rule("", 365), rule("", 30)];
+            rules[0].filter.larger_than = Some(10);
+            rules[1].filter.smaller_than = Some(smaller_than);
+            assert_eq!(warnings(rules).contains("match both rules"), meet);
+        }
+    }
+
+    #[test]
+    fn every_kind_of_action_can_be_overridden() {
+        let bare = |prefix| LifecycleRule { expiration: None, ..rule(prefix, 0) };
+        let noncurrent = |prefix, newer_versions| LifecycleRule {
+            noncurrent_expiration: Some(NoncurrentSchedule { days: 7, newer_versions }),
+            ..bare(prefix)
+        };
+        assert!(warnings([noncurrent("a/", Some(5)), noncurrent("", None)]).contains("beyond the newest 5 has no effect"));
+        assert_eq!(warnings([noncurrent("a/", None), rule("", 1)]), "");
+        let abort = |prefix, days| LifecycleRule { abort_after_days: Some(days), ..bare(prefix) };
+        assert!(warnings([abort("a/", 7), abort("", 1)]).contains("incomplete uploads expire after 1 day,"));
+        let moved = |days| LifecycleRule { transitions: vec![(Schedule::Days(days), StorageClass::Glacier)], ..bare("a/") };
+        assert!(warnings([moved(30), rule("", 30)]).contains("transition after 30 days has no effect"));
+        assert_eq!(warnings([moved(29), rule("", 30)]), "");
+        let dated = LifecycleRule { expiration: Some(Schedule::Date(1)), ..bare("a/") };
+        assert!(warnings([dated, rule("", 30)]).contains("expire after 30 days"));
+    }
+}

@@ -1,0 +1,74 @@
+//! Finds the CORS origins that match no browser's `Origin` header, which is `scheme://host[:port]` or `null`.
+
+use std::collections::BTreeSet;
+
+use crate::records::CorsRecord;
+
+impl CorsRecord {
+    /// A sentence for each origin that can never match.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        let origins: BTreeSet<_> = self.rules.iter().flat_map(|rule| &rule.allowed_origins).collect();
+        let warning = |origin: &String| Some(format!("The CORS origin {origin:?} can never match. {}.", advice(origin)?));
+        origins.into_iter().filter_map(warning).collect()
+    }
+}
+
+fn advice(pattern: &str) -> Option<&'static str> {
+    const NO_SCHEME: &str = "Start it with its scheme, such as https://";
+    if pattern.contains([' ', ',', ';', '\t', '\n']) {
+        return Some("Give each origin its own entry, without spaces");
+    }
+    let (scheme, authority) = match pattern.split_once("://").or_else(|| pattern.split_once('*')) {
+        None if pattern == "null" => return None,
+        None => return Some(NO_SCHEME),
+        Some(parts) if pattern.contains("://") => parts,
+        // The wildcard must stand for the end of the scheme.
+        Some((start, end))
+            if start.chars().all(|c| c.is_ascii_lowercase() || c == '-') || start == "http:" || start == "https:" =>
+        {
+            ("*", if end.is_empty() { "*" } else { end.strip_prefix("//").unwrap_or(end) })
+        }
+        Some(_) => return Some(NO_SCHEME),
+    };
+    let port = authority.rsplit_once(':').map(|(_, port)| port).filter(|port| !port.contains([']', '*']));
+    let is_web = matches!(scheme, "http" | "https") || scheme.contains('*');
+    Some(if scheme.is_empty() {
+        NO_SCHEME
+    } else if authority.contains(['/', '?', '#']) {
+        "Browsers send no path, so end it after the host or the port, without a slash"
+    } else if !pattern.is_ascii() {
+        "Write its host name in the xn-- form"
+    } else if scheme.contains(char::is_uppercase) || (is_web && authority.contains(char::is_uppercase)) {
+        "Write it in lower case"
+    } else if matches!((scheme, port), ("http", Some("80")) | ("https", Some("443"))) {
+        "Browsers omit the default port, so remove it"
+    } else if (is_web && authority.is_empty())
+        || pattern.contains(['@', '"', '\'', '\\', '^', '|', '<', '>', '%'])
+        || port.is_some_and(|port| port.starts_with('0') || port.parse::<u16>().is_err())
+    {
+        "Write it as scheme://host or scheme://host:port"
+    } else {
+        return None;
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::advice;
+
+    #[test]
+    fn only_origins_that_no_browser_sends_get_advice() {
+        let possible = "* null *.a.example http* https://* *://a.example http*://a.example http://localhost:* *:3000 \
+                        http://[::1] http://[::1]:3000 http://a.example:443 capacitor://localhost file://";
+        for origin in possible.split(' ') {
+            assert_eq!(advice(origin), None, "{origin}");
+        }
+        let impossible = "http://localhost:3000/ https://a.example/* */ *.a.example/ a.example localhost:3000 localhost:* \
+                          www.*.example https://A.example HTTP://a https://a.example:443 http://a:80 http://a: http://a:70000 \
+                          https://bücher.example https://a,https://b https://user@a https:// 'https://a' https://a?b";
+        for origin in impossible.split(' ').chain([""]) {
+            assert!(advice(origin).is_some(), "{origin}");
+        }
+    }
+}

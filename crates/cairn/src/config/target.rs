@@ -1,0 +1,98 @@
+//! The options of this invocation that the commands in its messages must repeat.
+
+use std::path::PathBuf;
+use std::sync::LazyLock;
+
+use cairn_config::command::{Target, option, path_option};
+use clap::error::ErrorKind;
+use clap::{ArgAction, ArgMatches, Command, CommandFactory as _};
+
+use super::Sources;
+use crate::cli::Cli;
+
+/// A variable becomes a flag, because it may have been set for one command only.
+pub(super) fn of(root: &Command, matches: &ArgMatches, sources: &Sources) -> Target {
+    let mut target = Target { takes_tenant: Some(takes_tenant), ..Target::default() };
+    // The operator's commands are for a gateway pod, whose variables select the store.
+    let Some((name @ ("serve" | "doctor" | "status" | "admin" | "backup" | "master-key-file"), own)) = matches.subcommand()
+    else {
+        return target;
+    };
+    let path = |id: &str| own.try_get_one::<PathBuf>(id).ok().flatten().cloned();
+    let names_data = sources.is_set("data") && matches!(sources.name("data"), "--data" | "CAIRN_DATA");
+    // Such a command tolerates an unreadable file in the variable, but not in the flag.
+    let is_optional = names_data && matches!(name, "admin" | "status") && sources.name("config") == "CAIRN_CONFIG";
+    target.config = path("config").filter(|_| !is_optional);
+    // A gateway's messages are read in another shell, where the default may be another directory.
+    target.data = path("data").filter(|_| names_data || (name == "serve" && !sources.is_set("data")));
+    target.remote = own.try_get_one::<String>("admin_endpoint").ok().flatten().map(|url| {
+        let files = ["token_file", "ca_cert", "client_cert", "client_key"].into_iter();
+        let files = files.filter_map(|id| Some(path_option(&format!("--{}", id.replace('_', "-")), &path(id)?)));
+        option("--admin-endpoint", url) + &files.collect::<String>()
+    });
+    target.tenant = tenant(root, matches);
+    target
+}
+
+/// The repeatable `--tenant` of `remote create` and `remote set` selects nothing: it grants access.
+fn selects_tenant(command: &Command) -> bool {
+    command.get_arguments().any(|arg| arg.get_long() == Some("tenant") && matches!(arg.get_action(), ArgAction::Set))
+}
+
+fn tenant(command: &Command, matches: &ArgMatches) -> Option<String> {
+    if selects_tenant(command) {
+        return matches.try_get_one::<String>("tenant").ok().flatten().cloned();
+    }
+    let (name, matches) = matches.subcommand()?;
+    tenant(command.find_subcommand(name)?, matches)
+}
+
+fn takes_tenant(words: &[&str]) -> bool {
+    static ROOT: LazyLock<Command> = LazyLock::new(Cli::command);
+    let mut command = &*ROOT;
+    for (depth, word) in words.iter().enumerate().skip(1) {
+        let Some(subcommand) = command.find_subcommand(word) else { break };
+        command = subcommand;
+        if selects_tenant(command) {
+            let parsed = command.clone().try_get_matches_from(words[depth..].iter().chain(&["--tenant", "any"]));
+            return !parsed.is_err_and(|error| error.kind() == ErrorKind::ArgumentConflict);
+        }
+    }
+    false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Invocation, Variables};
+
+    fn completed(line: &str, variables: &[(&str, &str)], command: &str) -> String {
+        let arguments: Vec<_> = line.split(' ').map(Into::into).collect();
+        let variables = Variables::new(variables.iter().map(|&(name, value)| (name.into(), value.into())));
+        let text = Invocation::new(&arguments, &variables).target.complete(&format!("  cairn admin {command}"));
+        text.split_once(command).unwrap().1.to_owned()
+    }
+
+    #[test]
+    fn flags_and_variables_are_repeated_without_secrets() {
+        assert_eq!(completed("cairn status", &[], "job list"), "");
+        assert_eq!(completed("cairn admin key list --data /a", &[("CAIRN_DATA", "/b")], "job list"), " --data /a");
+        assert_eq!(completed("cairn status", &[("CAIRN_DATA", "/b"), ("CAIRN_CONFIG", "/missing")], "job list"), " --data /b");
+        assert!(completed("cairn serve", &[], "job list").contains("/cairn-data"));
+        let remote = [("CAIRN_ADMIN_ENDPOINT", "https://localhost:9"), ("CAIRN_ADMIN_TOKEN", "secret"), ("CAIRN_DATA", "/b")];
+        let expected = " --admin-endpoint https://localhost:9 --ca-cert /ca";
+        assert_eq!(completed("cairn status --ca-cert /ca", &remote, "job list"), expected);
+    }
+
+    #[test]
+    fn the_tenant_is_added_only_where_it_selects_one() {
+        for line in ["cairn admin bucket show a --tenant acme", "cairn admin user show a --tenant acme"] {
+            for command in ["kms list", "policy show a", "bucket publish a --all", "bucket set a --size SIZE"] {
+                assert_eq!(completed(line, &[], command), " --tenant acme", "{command}");
+            }
+            for command in ["zone status", "remote set a --s3 URL", "public-access unblock --all", "key list --tenant other"] {
+                assert_eq!(completed(line, &[], command), "", "{command}");
+            }
+        }
+        assert_eq!(completed("cairn admin remote set a --tenant acme", &[], "key list"), "");
+    }
+}
