@@ -16,7 +16,7 @@ crate::endpoint::endpoints! {
     GetWeakPoints -> WeakPoints = get("/v1/weak-points");
 }
 
-/// The notice of an embedded zone in whose catalog corruption was found.
+/// The notice of an embedded zone in whose catalog corruption was found. Released clients compare it, so it never changes.
 pub const CORRUPT_CATALOG_NOTICE: &str = "its copy of the catalog is corrupt";
 
 /// Some chunks of object data.

@@ -184,7 +184,8 @@ fn unreachable(data: &Path, error: &io::Error) -> Failure {
     let message = match error.kind() {
         io::ErrorKind::NotFound if !data.exists() => {
             format!(
-                "There is no data directory {shown}. Set its location with --data or --config, or create it with `cairn serve{}`.",
+                "There is no data directory {shown}. Set its location with --data or --config, or create it with \
+                 `cairn serve{}`.",
                 cairn_config::command::path_option("--data", data)
             )
         }

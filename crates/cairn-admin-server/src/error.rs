@@ -3,7 +3,7 @@
 use cairn_store::administration::AdministrationError;
 use cairn_store::api::{LockRefusal, StoreError};
 use cairn_store::entities::Refusal;
-use cairn_types::records::{EntityKind, Suspension};
+use cairn_types::records::Suspension;
 use http::StatusCode;
 
 use cairn_admin_api::FailureCode;
@@ -81,12 +81,10 @@ impl From<AdministrationError> for ApiError {
                     Refusal::Unavailable => FailureCode::Unavailable,
                     Refusal::OutcomeUnknown => FailureCode::OutcomeUnknown,
                 };
-                // The sentences about entities are those of the IAM API, which has no commands and no choice of tenant.
-                let missing = EntityKind::ALL.into_iter().find_map(|kind| {
-                    let name = why.strip_prefix(&format!("The {kind} with name "))?.strip_suffix(" cannot be found.")?;
-                    Some(format!("there is no {kind} {name:?}. Check the tenant, and see `cairn admin {kind} list`."))
-                });
-                Self::new(code, missing.unwrap_or(why))
+                Self::new(code, why)
+            }
+            AdministrationError::NoSuchEntity { kind, name } => {
+                Self::not_found(format!("there is no {kind} {name:?}. Check the tenant, and see `cairn admin {kind} list`."))
             }
             AdministrationError::DisabledByAdministrator => Self::new(FailureCode::Forbidden, error.to_string()),
             AdministrationError::Secret(error) => Self::new(FailureCode::Internal, error.to_string()),

@@ -128,6 +128,8 @@ pub type WeakPointCheck = Box<dyn Fn() -> BoxFuture<'static, Vec<String>> + Send
 pub struct Admin {
     /// Each zone's name and location, in index order.
     zone_locations: Vec<(ZoneName, String)>,
+    /// The addresses of each zone's SeaweedFS masters, in the same order.
+    masters: OnceLock<Vec<Vec<String>>>,
     database: OnceLock<Database>,
     /// The S3 service, which explains its access decisions. It holds this state for its health checks.
     s3: OnceLock<std::sync::Weak<cairn_s3::http::shared::Shared>>,
@@ -158,6 +160,7 @@ impl Admin {
     pub fn new(zone_locations: impl IntoIterator<Item = (ZoneName, String)>, load_destination: LoadDestination) -> Arc<Self> {
         Arc::new(Self {
             zone_locations: zone_locations.into_iter().collect(),
+            masters: OnceLock::new(),
             database: OnceLock::new(),
             s3: OnceLock::new(),
             stopping: AtomicBool::new(false),
@@ -179,6 +182,11 @@ impl Admin {
     /// Sets the S3 service whose decisions `access explain` reports. Only the first call has an effect.
     pub fn set_s3(&self, service: &cairn_s3::S3Service) {
         self.s3.get_or_init(|| service.downgrade());
+    }
+
+    /// Sets the addresses of each zone's masters. Only the first call has an effect.
+    pub fn set_masters(&self, masters: Vec<Vec<String>>) {
+        let _ = self.masters.set(masters);
     }
 
     /// Sets the check of the disks or the standbys. Only the first call has an effect.

@@ -173,7 +173,7 @@ fn zone(zone: &ZoneSettings) -> Result<ClusteredZone, ServeError> {
     cluster.keys = SigningKeys { write: key(write_key_file)?, read: key(read_key_file)? };
     cluster.grpc_tls = tls(grpc_tls).map_err(of_zone)?;
     cluster.http_tls = tls(https_tls).map_err(of_zone)?;
-    Ok(ClusteredZone { name: zone.name.clone(), masters: masters.join(", "), cluster })
+    Ok(ClusteredZone { name: zone.name.clone(), masters: masters.clone(), cluster })
 }
 
 fn tls(files: &TlsFiles) -> Result<Option<Tls>, String> {

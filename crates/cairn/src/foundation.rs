@@ -84,8 +84,16 @@ impl Foundation {
                 locations.each_ref().map(|location| (location.name.clone(), location.path.display().to_string()))
             }
             Self::Clusters(settings) => {
-                settings.zones.each_ref().map(|zone| (zone.name.clone(), format!("SeaweedFS at {}", zone.masters)))
+                settings.zones.each_ref().map(|zone| (zone.name.clone(), format!("SeaweedFS at {}", zone.masters.join(", "))))
             }
+        }
+    }
+
+    /// The addresses of each zone's SeaweedFS masters.
+    pub fn masters(&self) -> Vec<Vec<String>> {
+        match self {
+            Self::Directories(..) => Vec::new(),
+            Self::Clusters(settings) => settings.zones.iter().map(|zone| zone.masters.clone()).collect(),
         }
     }
 

@@ -84,6 +84,7 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     if let Some(root) = &root {
         admin.set_root_key(root.credentials.clone());
     }
+    admin.set_masters(foundation.masters());
     admin.set_weak_points(crate::doctor::redundancy::weak_points(&environment, &foundation));
     admin.set_oidc_issuers(oidc_issuers.iter().map(|issuer| issuer.name().to_owned()).collect());
     let certificates: Vec<_> = tls.iter().chain(&admin_certificates).cloned().collect();

@@ -28,6 +28,11 @@ pub fn steps(status: &StoreStatus) -> String {
 
 /// Continues the sentence "Zone NAME …".
 pub fn step(zone: &Zone, status: &StoreStatus) -> Option<String> {
+    step_with(zone, status, "shown above")
+}
+
+/// The same, where `shown` says where the reader finds the zone's error.
+pub fn step_with(zone: &Zone, status: &StoreStatus, shown: &str) -> Option<String> {
     let (path, online) = (&zone.path, status.zones.iter().filter(|zone| zone.phase.is_online()).count());
     let (state, figures) = (status.data_state(), status.verdict.and_then(|verdict| verdict.figures));
     let (wait, is_needed) = match state {
@@ -54,10 +59,10 @@ pub fn step(zone: &Zone, status: &StoreStatus) -> Option<String> {
             } else {
                 "If the disk is lost, mount an empty one there and Cairn rebuilds the zone."
             };
-            format!("is offline. Remount {path}, or fix the error shown above. Cairn retries every few seconds.\n{if_lost}")
+            format!("is offline. Remount {path}, or fix the error {shown}. Cairn retries every few seconds.\n{if_lost}")
         }
         ZonePhase::Refused { .. } => format!(
-            "is rejected: Cairn does not use or modify {path}, for the reason shown above.\n\
+            "is rejected: Cairn does not use or modify {path}, for the reason {shown}.\n\
              Mount the right disk there, or correct the path. Cairn checks again every few seconds."
         ),
         ZonePhase::Unreachable { .. } => {

@@ -23,8 +23,19 @@ const VALID_FOR: Duration = Duration::from_mins(10);
 /// What one catalog database would lose in a zone: these volumes, or all.
 pub type Loss<'a> = (&'a Database, Option<Vec<u32>>);
 
-/// What a count depends on: the zone, and for each database the volumes, and each zone's incarnation and faults.
-type Inputs = (ZoneIndex, Vec<(Option<Vec<u32>>, Vec<(u64, Option<u64>)>)>);
+/// What a count depends on.
+#[derive(Clone, PartialEq, Eq)]
+struct Inputs {
+    zone: ZoneIndex,
+    databases: Vec<DatabaseInputs>,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+struct DatabaseInputs {
+    volumes: Option<Vec<u32>>,
+    incarnations: Vec<u64>,
+    fault_signatures: Vec<Option<u64>>,
+}
 
 /// A count that has outlasted its request. A repeated request continues to wait for it.
 pub struct Count {
@@ -43,10 +54,12 @@ impl Drop for Count {
 impl Count {
     fn start(inputs: Inputs, stores: Vec<Arc<Store>>) -> Self {
         let (run, figures) = (Run::new("count of the affected data"), Arc::new(OnceLock::new()));
-        let ((zone, databases), result, mut stop) = (inputs.clone(), Arc::clone(&figures), run.stop_signal());
+        let Inputs { zone, databases } = inputs.clone();
+        let result = Arc::clone(&figures);
+        let mut stop = run.stop_signal();
         let count = async move {
             let mut sum = Figures::default();
-            for (store, (volumes, _)) in stores.iter().zip(databases) {
+            for (store, DatabaseInputs { volumes, .. }) in stores.iter().zip(databases) {
                 let figures = tokio::select! {
                     _ = stop.wait_for(|stop| *stop) => return Ok(RunEnd::Stopped),
                     figures = store.figures_without(zone, volumes.as_deref()) => figures.map_err(|error| error.to_string())?,
@@ -74,11 +87,12 @@ pub async fn refresh(first: &Database) -> ApiResult<()> {
 
 /// The figures of the data that has a copy in what is lost. `None` if the count needs more time.
 async fn count(admin: &Admin, zone: ZoneIndex, losses: &[Loss<'_>]) -> ApiResult<Option<Figures>> {
-    let inputs_of = |(database, volumes): &Loss<'_>| {
-        let faults = |zone: ZoneIndex| (database.backend.incarnation(zone), database.backend.slots[zone.get()].fault_signature());
-        (volumes.clone(), ZoneIndex::ALL.map(faults).to_vec())
+    let inputs_of = |(database, volumes): &Loss<'_>| DatabaseInputs {
+        volumes: volumes.clone(),
+        incarnations: ZoneIndex::ALL.map(|zone| database.backend.incarnation(zone)).to_vec(),
+        fault_signatures: database.backend.slots.iter().map(|slot| slot.fault_signature()).collect(),
     };
-    let inputs = (zone, losses.iter().map(inputs_of).collect());
+    let inputs = Inputs { zone, databases: losses.iter().map(inputs_of).collect() };
     let is_valid =
         |count: &Count| count.inputs == inputs && count.figures.get().is_none_or(|(ended, _)| ended.elapsed() < VALID_FOR);
     let earlier = admin.slow_count.lock().take().filter(is_valid);

@@ -24,13 +24,15 @@ async fn can_stop(admin: &Arc<Admin>, name: &str) -> ApiResult<StopVerdict> {
         return Err(ApiError::not_found(format!("there is no zone {name:?}; the zones are {}", names.join(", "))));
     };
     let mut reasons = of_data(&status, zone);
-    let masters: Vec<_> = status.zones.iter().map(|other| (other.name == zone.name, other.path.as_str())).collect();
+    let site = |(other, masters): (&Zone, &Vec<String>)| Site { stops: other.name == zone.name, masters: masters.clone() };
+    let sites: Vec<_> = status.zones.iter().zip(admin.masters.get().into_iter().flatten()).map(site).collect();
     for (number, database) in admin.database()?.databases().enumerate() {
         let Mode::Clusters { catalog, .. } = &database.backend.form else { continue };
         let catalog_name = if number == 0 { "the catalog".to_owned() } else { format!("catalog database {number}") };
         match tokio::time::timeout(CATALOG_TIMEOUT, catalog.machine().quorums()).await {
             Ok(Ok(quorums)) => reasons.extend(quorums.iter().filter_map(|quorum| {
-                let (Quorum { kind, needed, .. }, left) = (quorum, left_without(&masters, &quorum.working));
+                let Quorum { kind, needed, .. } = quorum;
+                let left = left_without(&sites, &quorum.working);
                 (left < *needed)
                     .then(|| format!("Only {left} of the {kind} of {catalog_name} would be left, and it needs {needed}."))
             })),
@@ -74,20 +76,27 @@ fn of_data(status: &StoreStatus, stopped: &Zone) -> Vec<String> {
     reasons
 }
 
-/// How many of these hosts would surely be left. `zones` says of each zone whether it stops, and lists its masters.
+/// Where a zone runs.
+struct Site {
+    stops: bool,
+    /// The configured `host:port` of each SeaweedFS master.
+    masters: Vec<String>,
+}
+
+/// How many of these hosts would surely be left.
 ///
 /// A host is in the zone whose master it also runs, if that is true of one zone only. Other hosts are taken to be in different
 /// zones, and one of them in the zone that stops unless a host is known to be there.
-fn left_without(zones: &[(bool, &str)], hosts: &[String]) -> usize {
-    let runs_master = |masters: &str, host: &str| {
-        let mut names = masters.split([',', ' ']).filter_map(|master| master.rsplit_once(':'));
+fn left_without(zones: &[Site], hosts: &[String]) -> usize {
+    let runs_master = |masters: &[String], host: &str| {
+        let mut names = masters.iter().filter_map(|master| master.rsplit_once(':'));
         names.any(|(name, _)| name.trim_matches(['[', ']']) == host.trim_matches(['[', ']']))
     };
     let (mut elsewhere, mut unknown, mut is_found) = (0, 0_usize, false);
     for host in hosts {
-        match zones.iter().filter(|(_, masters)| runs_master(masters, host)).collect::<Vec<_>>()[..] {
-            [(true, _)] => is_found = true,
-            [(false, _)] => elsewhere += 1,
+        match zones.iter().filter(|site| runs_master(&site.masters, host)).collect::<Vec<_>>()[..] {
+            [Site { stops: true, .. }] => is_found = true,
+            [Site { stops: false, .. }] => elsewhere += 1,
             _ => unknown += 1,
         }
     }
@@ -100,9 +109,9 @@ mod tests {
 
     #[test]
     fn a_server_of_an_unknown_zone_may_be_the_one_that_stops() {
-        let zones = [(true, "SeaweedFS at 10.0.1.1:9333"), (false, "10.0.2.1:9333, 10.0.2.2:9333"), (false, "[fd00::3]:9333")];
-        let left =
-            |zones: &[(bool, &str)], hosts: &str| left_without(zones, &hosts.split(' ').map(str::to_owned).collect::<Vec<_>>());
+        let site = |stops, masters: &str| Site { stops, masters: masters.split(", ").map(str::to_owned).collect() };
+        let zones = [site(true, "10.0.1.1:9333"), site(false, "10.0.2.1:9333, 10.0.2.2:9333"), site(false, "[fd00::3]:9333")];
+        let left = |zones: &[Site], hosts: &str| left_without(zones, &hosts.split(' ').map(str::to_owned).collect::<Vec<_>>());
         assert_eq!(left(&zones, "10.0.1.1 10.0.2.2 fd00::3"), 2);
         assert_eq!(left(&zones, "10.0.2.1 fd00::3"), 2);
         assert_eq!(left(&zones, "10.0.1.1 10.0.2.1"), 1);
@@ -110,6 +119,6 @@ mod tests {
         assert_eq!(left(&zones, "a b c"), 2);
         assert_eq!(left(&zones, "10.0.1.1 b c"), 2);
         assert_eq!(left(&zones, "a b"), 1);
-        assert_eq!(left(&[(true, "a:1"), (false, "b:2"), (false, "b:3")], "b b"), 1);
+        assert_eq!(left(&[site(true, "a:1"), site(false, "b:2"), site(false, "b:3")], "b b"), 1);
     }
 }

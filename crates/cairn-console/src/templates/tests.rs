@@ -52,7 +52,10 @@ fn templates_read_only_fields_that_their_values_have() {
     let mut pages = Pages::default();
     let shared =
         [pages.returned(|(visit, session)| server::shared_values(visit, session)), json!({ "properties": { "assets": {} } })];
-    let (error, sign_in) = (pages.returned(Problem::describe), pages.returned(server::sign_in_values));
+    let (error, sign_in) = (
+        pages.returned(|problem: Problem| problem.describe_to(&minijinja::Value::UNDEFINED, None)),
+        pages.returned(server::sign_in_values),
+    );
     for (template, values) in [("error.html", vec![error]), ("sign-in.html", vec![sign_in]), ("sso-callback.html", vec![])] {
         pages.add_schemas(template, values, json!({}));
     }
@@ -101,6 +104,10 @@ fn no_template_turns_escaping_off() {
     for (name, source) in TEMPLATES {
         assert!(!source.replace(' ', "").contains("|safe") && !source.contains("autoescape"), "{name}");
     }
-    let page = render("error.html", &Problem::invalid("<b a=\"'>").describe().erased(), &minijinja::context! {});
+    let page = render(
+        "error.html",
+        &Problem::invalid("<b a=\"'>").describe_to(&minijinja::Value::UNDEFINED, None).erased(),
+        &minijinja::context! {},
+    );
     assert!(page.unwrap().contains("&lt;b a=&quot;&#x27;&gt;"));
 }

@@ -236,6 +236,7 @@ async fn ensure_no_other_store(
     known: &[StoreId],
 ) -> Result<(), ServeError> {
     for ClusteredZone { name, masters, cluster } in zones {
+        let masters = masters.join(", ");
         let found = loop {
             match seaweedfs::stores(environment.clone(), cluster).await {
                 Ok(found) => break found,

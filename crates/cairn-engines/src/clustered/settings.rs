@@ -12,8 +12,8 @@ use cairn_zone::seaweedfs::{Cluster, Settings};
 pub struct ClusteredZone {
     /// The zone's name.
     pub name: ZoneName,
-    /// The masters as configured, for messages.
-    pub masters: String,
+    /// The masters as configured.
+    pub masters: Vec<String>,
     /// How to reach the cluster.
     pub cluster: Cluster,
 }

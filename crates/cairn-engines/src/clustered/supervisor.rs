@@ -178,7 +178,7 @@ impl ClusterState {
 
 /// Describes the volume problems that an administrator must know about.
 fn notices(zone: &ZoneName, probe: &ProbeResult) -> Vec<String> {
-    let ProbeResult { missing, unreadable, unknown, quarantined_volumes, ahead, .. } = probe;
+    let ProbeResult { missing, unreadable, quarantined_volumes, ahead, .. } = probe;
     let mut all = Vec::new();
     let mut add_notice = |volumes: Vec<u32>, message: &str| {
         if volumes.is_empty() {
@@ -205,7 +205,7 @@ fn notices(zone: &ZoneName, probe: &ProbeResult) -> Vec<String> {
         "newer than the catalog's record: was the catalog restored from a backup? See `cairn admin catalog status`",
     );
     let mut reasons: BTreeMap<&str, u32> = BTreeMap::new();
-    for why in unknown.values().filter(|why| !why.ends_with(" is quarantined")) {
+    for why in probe.unknown_reasons() {
         *reasons.entry(why).or_default() += 1;
     }
     all.extend(reasons.into_iter().take(VOLUMES_LISTED_MAX).map(|(why, count)| match count {

@@ -61,8 +61,8 @@ impl Remotes {
             _ => {
                 let purpose = bucket.map_or_else(|| "send events to".to_owned(), |bucket| format!("replicate to {bucket} on"));
                 Err(StoreError::Destination(format!(
-                    "this tenant may not {purpose} a remote named {name:?}. An administrator can allow that; see `cairn admin remote \
-             create --help`"
+                    "this tenant may not {purpose} a remote named {name:?}. An administrator can allow that; see `cairn admin \
+                     remote create --help`"
                 )))
             }
         }

@@ -269,6 +269,7 @@ fn differences(software: Software, has_cors: bool) -> Vec<String> {
 
 /// The note on lifecycle rules that the source had at an earlier pass. Cairn does not keep them, because they delete data.
 pub fn removed_lifecycle(bucket: &Bucket, record: &ImportRecord, settings: &[Setting]) -> Option<String> {
+    // A stored mark, which must never change.
     const START: &str = "The source no longer has its lifecycle rules, so the bucket has none";
     const RULES_BYTES_MAX: usize = 4096;
     let setting = settings.iter().find(|setting| setting.name == "lifecycle").filter(|_| is_absent(settings, "lifecycle"))?;

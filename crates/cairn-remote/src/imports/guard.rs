@@ -18,6 +18,7 @@ pub const SOURCE: &str = "source";
 /// A source that has lost fewer versions than this, and is not empty, is not much emptier.
 const LOST_VERSIONS_MIN: u64 = 10;
 
+/// The stored mark of an emptied source. Older gateways write and read it too, so it must never change.
 const EMPTIER: &str = "the source is much emptier";
 
 /// Whether the job has stopped at an emptied source.

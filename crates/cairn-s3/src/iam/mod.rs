@@ -38,7 +38,9 @@ impl From<AdministrationError> for S3Error {
     fn from(error: AdministrationError) -> Self {
         let code = match error {
             AdministrationError::Store(error) => return error.into(),
-            AdministrationError::Refused(Refusal::Missing, _) | AdministrationError::NotFound(_) => &code::NO_SUCH_ENTITY,
+            AdministrationError::Refused(Refusal::Missing, _)
+            | AdministrationError::NotFound(_)
+            | AdministrationError::NoSuchEntity { .. } => &code::NO_SUCH_ENTITY,
             AdministrationError::Refused(Refusal::Exists, _) | AdministrationError::Exists(_) => &code::ENTITY_ALREADY_EXISTS,
             AdministrationError::Refused(Refusal::InUse, _) | AdministrationError::InUse(_) => &code::DELETE_CONFLICT,
             AdministrationError::Refused(Refusal::Limit | Refusal::TooManyBuckets, _) => &code::LIMIT_EXCEEDED,

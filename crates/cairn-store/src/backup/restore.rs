@@ -62,7 +62,7 @@ impl Backup {
     /// Reads the manifest.
     pub async fn open(disk: Arc<dyn Disk>, path: &Path) -> BackupResult<Self> {
         let directory = Directory { disk, path: path.to_owned() };
-        let none = || format!("{} has no complete backup. Check the path, or run `cairn backup create`", path.display());
+        let none = || format!("{} has no complete backup. Check the path, or run `cairn backup create DIR`", path.display());
         let manifest: Manifest = directory.read_document(MANIFEST).await?.ok_or_else(|| BackupError::Refused(none()))?;
         if StoreFormat(manifest.store_format) > StoreFormat::CURRENT {
             let format = manifest.store_format;
@@ -79,7 +79,7 @@ impl Backup {
             keys.keys().find(|key| key.id().to_string() == *id).cloned().ok_or_else(|| {
                 BackupError::Refused(format!(
                     "the backup needs master key {id}, which is not in the master key file. Use a file that `cairn admin \
-                     master-key export` wrote for this store while it had that key"
+                     master-key export FILE` wrote for this store while it had that key"
                 ))
             })
         };

@@ -41,6 +41,14 @@ pub enum AdministrationError {
     /// The tenant, account, access key or bucket does not exist.
     #[error("no such {0}")]
     NotFound(&'static str),
+    /// The user, group or policy does not exist. The message is that of the IAM API.
+    #[error("The {kind} with name {name} cannot be found.")]
+    NoSuchEntity {
+        /// What the request has asked for.
+        kind: cairn_types::records::EntityKind,
+        /// The name in the request.
+        name: String,
+    },
     /// The tenant, account or access key already exists.
     #[error("the {0} already exists")]
     Exists(&'static str),

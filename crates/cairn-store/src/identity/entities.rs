@@ -76,7 +76,7 @@ impl Entities<'_> {
     pub async fn find(&self, kind: EntityKind, name: &str) -> AdministrationResult<Entity> {
         kind.check_name(name).map_err(|why| Refusal::Invalid.because(why))?;
         let found = self.select(EntitySelection::Named(kind, name.to_owned())).await?.entries.pop();
-        found.ok_or_else(|| Refusal::Missing.because(format!("The {kind} with name {name} cannot be found.")))
+        found.ok_or_else(|| AdministrationError::NoSuchEntity { kind, name: name.to_string() })
     }
 
     /// Returns those of the entities that exist.

@@ -352,6 +352,11 @@ impl Core {
 }
 
 impl ProbeResult {
+    /// Why each volume is unverified, unless that is only its quarantine.
+    pub fn unknown_reasons(&self) -> impl Iterator<Item = &String> {
+        self.unknown.iter().filter(|(volume, why)| **why != super::volume_check::quarantine_reason(**volume)).map(|(_, why)| why)
+    }
+
     /// The result of a probe that has found nothing.
     #[must_use]
     pub fn empty(began: Instant) -> Self {

@@ -38,6 +38,10 @@ pub enum VolumeResult {
     Ahead,
 }
 
+pub fn quarantine_reason(volume: u32) -> String {
+    format!("volume {volume} is quarantined")
+}
+
 impl VolumeResult {
     /// Whether a replica returned a recorded seal.
     pub fn has_seal(&self) -> bool {
@@ -98,7 +102,7 @@ impl Core {
             return self.without_seal(volume, known, servers, before).await;
         }
         if known.quarantine.is_some() {
-            return VolumeResult::Unknown(format!("volume {volume} is quarantined"), true);
+            return VolumeResult::Unknown(quarantine_reason(volume), true);
         }
         if marks.iter().all(|mark| mark.is_behind(known.mark)) {
             let (now, then) = (marks.iter().max().map_or(0, |mark| mark.bytes), known.mark.bytes);
@@ -193,7 +197,7 @@ impl Core {
         // Another catalog deletes seals, but cannot make one unreadable (P8).
         if let Sealed::Unreadable(why) = sealed {
             return match known.quarantine {
-                Some(_) => VolumeResult::Unknown(format!("volume {volume} is quarantined"), true),
+                Some(_) => VolumeResult::Unknown(quarantine_reason(volume), true),
                 None => VolumeResult::Behind(format!("its latest seal is unreadable: {why}"), true),
             };
         }

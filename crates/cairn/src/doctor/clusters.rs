@@ -158,7 +158,7 @@ async fn database(settings: &PostgresSettings) -> Vec<Finding> {
 fn unusable(zone: &ClusteredZone, why: &str) -> Finding {
     Finding::problem(
         "cluster",
-        format!("Cannot use zone {} (SeaweedFS at {}): {why}.", zone.name, zone.masters),
+        format!("Cannot use zone {} (SeaweedFS at {}): {why}.", zone.name, zone.masters.join(", ")),
         "The zone accepts no writes. New data is stored only in the other two zones.",
         "Check that its masters and volume servers are running and reachable from this machine.",
     )
@@ -192,13 +192,17 @@ async fn cluster(opened: &SeaweedZone, zone: &ClusteredZone) -> Finding {
         Ok(probed) => match probed.unverified {
             Some(why) if !opened.unsupported_servers().is_empty() => Finding::problem(
                 "volumeServer",
-                format!("Zone {} (SeaweedFS at {}) has an unsupported server: {why}.", zone.name, zone.masters),
+                format!("Zone {} (SeaweedFS at {}) has an unsupported server: {why}.", zone.name, zone.masters.join(", ")),
                 "Cairn refuses it, unless the zone already stores data on such a server. Then writes continue, but may not be durable.",
                 "Change one zone at a time, and run `cairn admin zone wait` in between (docs/operations/zones.md).",
             ),
             Some(why) => Finding::problem(
                 "cluster",
-                format!("Zone {} (SeaweedFS at {}) shares its cluster with another zone: {why}.", zone.name, zone.masters),
+                format!(
+                    "Zone {} (SeaweedFS at {}) shares its cluster with another zone: {why}.",
+                    zone.name,
+                    zone.masters.join(", ")
+                ),
                 "Two zones on one cluster fail together.",
                 "Configure each zone with the masters of its own datacentre's cluster.",
             ),
@@ -209,7 +213,11 @@ async fn cluster(opened: &SeaweedZone, zone: &ClusteredZone) -> Finding {
         },
         Err(ZoneError::Full(why)) => Finding::warning(
             "cluster",
-            format!("Cannot test zone {} (SeaweedFS at {}), because it has no free volume slot: {why}.", zone.name, zone.masters),
+            format!(
+                "Cannot test zone {} (SeaweedFS at {}), because it has no free volume slot: {why}.",
+                zone.name,
+                zone.masters.join(", ")
+            ),
             "Existing volumes still accept writes. Once they are full, the zone refuses writes.",
             "Add a volume server, or enlarge a server's disk and raise its -max.",
         ),
@@ -243,7 +251,7 @@ fn timed(zone: &ClusteredZone, (written, read): (Duration, Duration)) -> Finding
     let found = format!(
         "Zone {} (SeaweedFS at {}): wrote, read and deleted {} KiB. The write took {} and the read {}.",
         zone.name,
-        zone.masters,
+        zone.masters.join(", "),
         TEST_CHUNK_BYTES / 1024,
         ms(written),
         ms(read)

@@ -221,3 +221,49 @@ fn a_domain_may_end_with_a_dot() {
     let parsed = crate::config::parse(&words("cairn serve --domain s3.example.")).unwrap().command;
     assert!(matches!(parsed, crate::cli::Command::Serve(options) if options.domains == ["s3.example"]));
 }
+
+/// The lines of a crate's code without comments and tests. A continued string is one line, and each interpolated value is `1`.
+fn source_lines(path: &std::path::Path) -> Vec<String> {
+    if ["tests", "tests.rs", "grammar"].iter().any(|name| path.ends_with(name)) {
+        return Vec::new();
+    }
+    if let Ok(entries) = path.read_dir() {
+        return entries.flat_map(|entry| source_lines(&entry.unwrap().path())).collect();
+    }
+    let text = std::fs::read_to_string(path).unwrap_or_default().replace("\\\n", "");
+    let code = text.split("mod tests {").next().unwrap().lines().filter(|line| !line.trim_start().starts_with(['/', '#']));
+    let filled = |line: &str| {
+        line.split('{').map(|part| part.split_once('}').map_or(part, |(_, rest)| rest)).collect::<Vec<_>>().join("1")
+    };
+    code.filter(|line| line.contains("cairn "))
+        .flat_map(|line| line.split('"'))
+        .flat_map(|text| text.split("\\n"))
+        .map(filled)
+        .collect()
+}
+
+#[test]
+fn every_command_in_a_message_exists_and_has_its_arguments() {
+    use clap::error::ErrorKind;
+    let crates = std::path::Path::new("..").read_dir().unwrap();
+    let mut root = Cli::command();
+    let mut checked = 0;
+    let mut faults = BTreeSet::new();
+    for line in crates.flat_map(|entry| source_lines(&entry.unwrap().path().join("src"))) {
+        let mut rest = line.as_str();
+        while let Some(cairn_config::command::Found { words, end }) = cairn_config::command::find(rest) {
+            rest = &rest[end..];
+            let has_known_name = words.iter().take(4).all(|word| !word.contains('1'));
+            if words.len() > 2 && matches!(words[1], "admin" | "backup") && has_known_name {
+                checked += 1;
+                // A placeholder is not a valid value.
+                let is_tolerated =
+                    |kind| matches!(kind, ErrorKind::ValueValidation | ErrorKind::InvalidValue | ErrorKind::DisplayHelp);
+                if root.try_get_matches_from_mut(&words).is_err_and(|error| !is_tolerated(error.kind())) {
+                    faults.insert(words.join(" "));
+                }
+            }
+        }
+    }
+    assert!(faults.is_empty() && checked > 200, "of {checked} commands: {faults:#?}");
+}

@@ -39,11 +39,7 @@ pub fn of_zones(status: &StoreStatus) -> Vec<String> {
     }
     for zone in &status.zones {
         let name = &zone.name;
-        // The advice refers to the error in the table of `zone status`.
-        findings.extend(
-            next::step(zone, status)
-                .map(|step| format!("Zone {name} {}", step.replace("shown above", "in `cairn admin zone status`"))),
-        );
+        findings.extend(next::step_with(zone, status, "in `cairn admin zone status`").map(|step| format!("Zone {name} {step}")));
         findings.extend(zone.notices.iter().map(|notice| format!("Zone {name}: {notice}.")));
         let nearly_full = percent_full(zone).filter(|percent| *percent >= NEARLY_FULL && !zone.is_full);
         findings

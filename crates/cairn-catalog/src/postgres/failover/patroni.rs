@@ -47,6 +47,30 @@ const FAILSAFE: &str = "no member holds the leader lock. Patroni's failsafe_mode
     gateways cannot verify that primary. Repair Patroni's access to etcd, and turn failsafe_mode off";
 const PAUSED: &str = "Patroni is paused, so a manual promotion could lose any write; writes continue after `patronictl resume`";
 
+/// Why there is no [`LeaderState`].
+#[derive(Debug, PartialEq, Eq)]
+enum StateError {
+    Paused,
+    NoLeader { is_failsafe: bool },
+    Unreadable(String),
+}
+
+impl From<String> for StateError {
+    fn from(reason: String) -> Self {
+        Self::Unreadable(reason)
+    }
+}
+
+impl From<StateError> for String {
+    fn from(error: StateError) -> Self {
+        match error {
+            StateError::Paused => PAUSED.to_owned(),
+            StateError::NoLeader { is_failsafe } => if is_failsafe { FAILSAFE } else { NO_LEADER }.to_owned(),
+            StateError::Unreadable(reason) => reason,
+        }
+    }
+}
+
 /// Where Patroni keeps its leader lock.
 #[derive(Debug, Clone, Default)]
 pub struct PatroniSettings {
@@ -197,14 +221,14 @@ impl Patroni {
     }
 
     /// Reads the leader key and everything that qualifies it in one transaction.
-    async fn state(&self) -> Result<LeaderState, String> {
+    async fn state(&self) -> Result<LeaderState, StateError> {
         let key = |name: &str| json!({ "requestRange": { "key": self.key(name) } });
         // '0' is the character after '/'.
         let folder = |name: &str| json!({ "requestRange": { "key": self.key(&format!("{name}/")), "range_end": self.key(&format!("{name}0")) } });
         let query =
             json!({ "success": [key("leader"), key("config"), folder("members"), folder(VOTES), key("sync"), key("history")] });
         let state = read(&self.etcd.post("/v3/kv/txn", query).await?, &self.prefix);
-        self.was_paused.store(state.as_ref().is_err_and(|reason| reason == PAUSED), Ordering::Relaxed);
+        self.was_paused.store(matches!(state, Err(StateError::Paused)), Ordering::Relaxed);
         state
     }
 }
@@ -270,7 +294,7 @@ fn key_prefix(namespace: &str, scope: &str) -> String {
 }
 
 /// Parses the response to the query of [`Patroni::state`]. Fails if no member holds the lock, or if Patroni is paused.
-fn read(response: &Value, prefix: &str) -> Result<LeaderState, String> {
+fn read(response: &Value, prefix: &str) -> Result<LeaderState, StateError> {
     let rows = |position: usize| {
         let found = response.pointer(&format!("/responses/{position}/response_range/kvs"));
         found.and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
@@ -284,9 +308,9 @@ fn read(response: &Value, prefix: &str) -> Result<LeaderState, String> {
     })?;
     let settings = document(config, "Patroni's configuration")?;
     if !matches!(settings["pause"], Value::Null | Value::Bool(false)) {
-        return Err(PAUSED.to_owned());
+        return Err(StateError::Paused);
     }
-    let lock = rows(0).first().ok_or(if is_on(&settings["failsafe_mode"]) { FAILSAFE } else { NO_LEADER })?;
+    let lock = rows(0).first().ok_or(StateError::NoLeader { is_failsafe: is_on(&settings["failsafe_mode"]) })?;
     let leader = String::from_utf8(row(lock)?.1.to_vec()).map_err(|_| parse_error("the leader's name"))?;
     let name = format!("{prefix}members/{leader}");
     let member = rows(2).iter().find(|member| row(member).is_ok_and(|(key, _)| key == name));

@@ -101,12 +101,16 @@ impl Destination {
 
     /// Sends a request, and counts its body if the destination has answered with anything but a server error (M5).
     pub async fn send(&self, request: Request) -> RemoteResult<(HeaderMap, Bytes)> {
+        self.exchange(request).await?.map_err(refused)
+    }
+
+    async fn exchange(&self, request: Request) -> RemoteResult<Result<(HeaderMap, Bytes), ErrorResponse>> {
         let response = self.bucket.client.send_once(&request).await?;
         if let Some(meter) = self.meter.as_ref().filter(|_| !response.as_ref().is_err_and(|error| error.status.is_server_error()))
         {
             meter.count_replicated(request.body_length());
         }
-        response.map_err(refused)
+        Ok(response)
     }
 
     /// Sets a subresource of a version, such as its tags.
@@ -169,10 +173,12 @@ impl Destination {
         if !self.remote.record.omits_tags && (may_have_tags || !head.tags.is_empty()) {
             let tags = head.tags.iter().map(|(name, value)| node("Tag", [leaf("Key", name), leaf("Value", value)]));
             let body = node("Tagging", [node("TagSet", tags)]);
-            match self.put_subresource((key, id), "tagging", &body, false).await {
+            let request = self.request(Method::PUT, key).subresource("tagging").query("versionId", id).document(&body);
+            let _permit = self.remote.requests.acquire().await;
+            match self.exchange(request).await? {
                 // A service without tags has none to remove.
-                Err(RemoteError::Refused(why)) if head.tags.is_empty() && !has_tags && why.contains("NotImplemented") => {}
-                sent => sent?,
+                Err(refusal) if head.tags.is_empty() && !has_tags && refusal.code.contains("NotImplemented") => {}
+                sent => drop(sent.map_err(refused)?),
             }
         }
         Ok(true)

@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use serde_json::{Value, json};
 
 use super::etcd::{encode, text};
-use super::{LeaderState, NO_LEADER, Patroni, VOTES};
+use super::{LeaderState, Patroni, StateError, VOTES};
 use crate::postgres::EarlyFailover;
 use crate::postgres::failover::primary_monitor::HEARTBEAT_INTERVAL;
 use crate::postgres::settings::Primary;
@@ -23,7 +23,7 @@ impl Patroni {
     async fn vote_against(&self, primary: &Primary, has_no_leases: BoxFuture<'_, bool>) -> Result<bool, String> {
         let Some(zone) = &self.voting_zone else { return Ok(false) };
         let state = match self.state().await {
-            Err(reason) if reason.starts_with(NO_LEADER) => return Ok(false),
+            Err(StateError::NoLeader { .. }) => return Ok(false),
             state => state?,
         };
         if state.is_led_by(primary).await.is_err() {
