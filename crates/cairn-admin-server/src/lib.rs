@@ -60,6 +60,8 @@ pub struct Database {
     pub store: Arc<Store>,
     /// The database's catalog.
     pub catalog: Arc<dyn Catalog>,
+    /// The audits of this database.
+    pub audits: Arc<cairn_maintenance::audit::Audits>,
     /// The storage engines.
     pub backend: Backend,
     /// The source of new credentials.

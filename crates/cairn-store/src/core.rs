@@ -36,7 +36,7 @@ pub(crate) struct Core {
 }
 
 /// The deadline and backoff of one request's retries.
-pub(crate) struct RetryBudget {
+pub struct RetryBudget {
     pub(crate) until: Instant,
     /// The deadline while fewer than two zones are online.
     until_without_quorum: Instant,
@@ -61,7 +61,7 @@ impl RetryBudget {
     }
 
     /// Sleeps before the next attempt; returns `false` if the deadline would pass.
-    pub(crate) async fn pause(&mut self) -> bool {
+    pub async fn pause(&mut self) -> bool {
         let wake = Instant::now() + self.pause;
         if wake > self.until {
             return false;

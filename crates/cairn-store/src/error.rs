@@ -6,7 +6,9 @@ use cairn_types::codec::DecodeError;
 
 use crate::api::StoreError;
 
-pub(crate) fn store_error(error: CatalogError) -> StoreError {
+/// Converts a catalog's error.
+#[must_use]
+pub fn store_error(error: CatalogError) -> StoreError {
     match error {
         CatalogError::NoSuchBucket => StoreError::NoSuchBucket,
         CatalogError::BucketExists { owner } => StoreError::BucketExists { owner },

@@ -13,16 +13,12 @@
 //! - [`requests`]: the record of a request, and the views that receive it.
 //! - [`history`]: who deleted keys or changed a bucket's settings.
 //! - [`sharding`]: several catalog databases behind one [`api::ObjectStore`].
-//! - [`migration`]: copies a store to another deployment.
-//! - [`backup`]: copies an embedded store to a directory, and restores it.
 //! - [`jobs`]: starts, lists and pauses the background jobs.
 //! - [`losses`]: finds and recovers the versions that cannot be read.
-//! - [`audit`]: checks everything that is stored.
+//! - [`storage`]: the rows and chunks below all this, for `cairn-maintenance`.
 
 pub mod api;
-pub mod audit;
 mod author;
-pub mod backup;
 pub mod config;
 mod core;
 mod databases;
@@ -34,10 +30,10 @@ mod impact;
 pub mod jobs;
 pub mod losses;
 pub mod metering;
-pub mod migration;
 mod objects;
 pub mod requests;
 pub mod sharding;
+pub mod storage;
 pub mod storage_classes;
 mod store;
 mod upgrade;

@@ -271,6 +271,7 @@ pub(crate) async fn buckets_of(store: &Store) -> StoreResult<BTreeMap<BucketId, 
 macro_rules! forward {
     ($($method:ident($($name:ident: $type:ty),*) by $bucket:expr => $result:ty;)*) => {
         $(
+            #[allow(clippy::elidable_lifetime_names, reason = "the methods with an author need it")]
             fn $method<'a>(&'a self, $($name: $type),*) -> BoxFuture<'a, StoreResult<$result>> {
                 match self.of($bucket) {
                     Ok(store) => store.$method($($name),*),

@@ -17,12 +17,12 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
 use crate::api::{Author, BucketConfigChange, StoreResult};
-use crate::audit::Audits;
 use crate::config::StoreConfig;
 use crate::core::Core;
 use crate::identity::settings_cache::SettingsCache;
 use crate::jobs::Jobs;
 use crate::secrets::KeyRing;
+use crate::storage::Storage;
 
 /// The shortest grace period that any gateway may be configured with.
 pub const GARBAGE_GRACE_MIN: Duration = Duration::from_secs(10);
@@ -57,7 +57,7 @@ pub struct Store {
     pub(crate) changing_secrets: tokio::sync::Mutex<()>,
     jobs: Arc<Jobs>,
     sessions: Arc<SessionSupervisor>,
-    audits: Arc<Audits>,
+    storage: Storage,
     /// The permanent write freeze of a store that has been migrated.
     write_freeze: Mutex<Option<WriteFreeze>>,
 }
@@ -120,7 +120,7 @@ impl Store {
         });
         let store = Arc::new(Self {
             jobs: Jobs::new(&core, &sessions),
-            audits: Audits::new(&core),
+            storage: Storage(Arc::clone(&core)),
             core,
             settings,
             config_validator: OnceLock::new(),
@@ -130,7 +130,6 @@ impl Store {
         });
         if store.core.config.runs_jobs {
             store.jobs.start(crate::losses::job(&store));
-            store.jobs.start(crate::audit::job(&store.audits));
         }
         store
     }
@@ -193,12 +192,13 @@ impl Store {
     }
 
     /// Keeps the write freeze for the rest of the process.
-    pub(crate) fn keep_frozen(&self, freeze: WriteFreeze) {
+    pub fn keep_frozen(&self, freeze: WriteFreeze) {
         *self.write_freeze.lock() = Some(freeze);
     }
 
     /// The writer sessions that this store keeps open.
-    pub(crate) fn own_sessions(&self) -> Vec<SessionId> {
+    #[must_use]
+    pub fn own_sessions(&self) -> Vec<SessionId> {
         self.sessions.kept()
     }
 
@@ -221,10 +221,10 @@ impl Store {
         ZoneIndex::ALL.map(|zone| self.core.replicator.zones().operation_counts(zone))
     }
 
-    /// The control of audits.
+    /// The rows and chunks below the objects.
     #[must_use]
-    pub fn audits(&self) -> &Audits {
-        &self.audits
+    pub fn storage(&self) -> &Storage {
+        &self.storage
     }
 
     /// Changes something that [`SettingsCache`] holds. The next request through this store sees it, whatever the result.

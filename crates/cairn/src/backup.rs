@@ -16,7 +16,7 @@ use cairn_catalog::embedded::log::replicated::ZoneLocation;
 use cairn_disk::{Clock, Environment, RealDisk, SystemClock};
 use cairn_engines::embedded::Engines;
 use cairn_engines::master_key::{FileKeys, WRAPPED_SINCE};
-use cairn_store::backup::{Backup, Findings};
+use cairn_maintenance::backup::{Backup, Findings};
 use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_store::{Store, StoreConfig, StoreParts};
 use cairn_types::ZoneName;

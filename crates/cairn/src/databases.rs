@@ -7,6 +7,7 @@ use std::time::Duration;
 use cairn_admin_server::{Backend, Database};
 use cairn_disk::Environment;
 use cairn_jobs::{Context, Job, Registration, Round};
+use cairn_maintenance::audit::Audits;
 use cairn_remote::{Imports, Remotes, TcpNetwork};
 use cairn_s3::server_log::{DeliveryConfig, ServerLogs};
 use cairn_store::api::ObjectStore;
@@ -93,7 +94,7 @@ impl Services {
         self.imports.remotes().start_delivery(region);
     }
 
-    /// The admin server's view of all databases.
+    /// The admin server's view of all databases. Call it once, because it starts their audit jobs.
     pub fn admin_view(&self, environment: &Environment, engines: &Engines) -> Database {
         let directory = Directory::new(&self.databases, self.objects.clone(), self.metering.clone(), environment.clock.clone());
         let one = |store: &Arc<Store>, catalog, backend, additional| Database {
@@ -101,6 +102,7 @@ impl Services {
             default_object_ownership: cairn_store::api::ObjectOwnership::default(),
             store: store.clone(),
             catalog,
+            audits: Audits::attach(store),
             backend,
             random: environment.random.clone(),
             objects: self.objects.clone(),

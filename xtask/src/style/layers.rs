@@ -11,7 +11,7 @@ const LAYERS: &[&[&str]] = &[
     &["cairn-zone", "cairn-catalog", "cairn-operator"],
     &["cairn-replica"],
     &["cairn-store"],
-    &["cairn-s3", "cairn-engines"],
+    &["cairn-s3", "cairn-engines", "cairn-maintenance"],
     &["cairn-remote"],
     &["cairn-admin-server"],
     &["cairn-console"],

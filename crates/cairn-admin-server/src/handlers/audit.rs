@@ -1,9 +1,9 @@
-//! Verifies all stored data ([`cairn_store::audit`]).
+//! Verifies all stored data ([`cairn_maintenance::audit`]).
 
 use std::time::Duration;
 
 use cairn_jobs::RunEnd;
-use cairn_store::audit::{AuditOptions, AuditReport, AuditStep, DAMAGED_LISTED_MAX, JOB_NAME, Problem, ZoneFindings};
+use cairn_maintenance::audit::{AuditOptions, AuditReport, AuditStep, DAMAGED_LISTED_MAX, JOB_NAME, Problem, ZoneFindings};
 use cairn_store::jobs::JobState;
 use cairn_types::TenantId;
 use futures::future::try_join_all;
@@ -48,7 +48,7 @@ pub async fn start(admin: &Admin, first: &Database, request: &NewAudit) -> ApiRe
     }
     let date = wall_time();
     for database in first.databases() {
-        if !database.store.audits().start(config, date).await? {
+        if !database.audits.start(config, date).await? {
             return Err(running());
         }
     }
@@ -57,7 +57,7 @@ pub async fn start(admin: &Admin, first: &Database, request: &NewAudit) -> ApiRe
 
 /// The report of each catalog database.
 async fn reports(first: &Database) -> ApiResult<Vec<Option<AuditReport>>> {
-    Ok(try_join_all(first.databases().map(|database| database.store.audits().report())).await?)
+    Ok(try_join_all(first.databases().map(|database| database.audits.report())).await?)
 }
 
 pub async fn get(admin: &Admin, database: &Database) -> ApiResult<api::Audit> {
@@ -131,7 +131,7 @@ fn merge(all: &mut api::Audit, additional: api::Audit) {
 }
 
 pub async fn stop(admin: &Admin, first: &Database) -> ApiResult<api::Audit> {
-    try_join_all(first.databases().map(|database| database.store.audits().stop())).await?;
+    try_join_all(first.databases().map(|database| database.audits.stop())).await?;
     get(admin, first).await
 }
 

@@ -1,4 +1,4 @@
-//! Backups, and the export of the master keys that a restore needs ([`cairn_store::backup`]).
+//! Backups, and the export of the master keys that a restore needs ([`cairn_maintenance::backup`]).
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use cairn_admin_api::{
 use cairn_catalog::CatalogError;
 use cairn_disk::Environment;
 use cairn_jobs::RunEnd;
-use cairn_store::backup::{BackupRun, Manifest, NamedObject};
+use cairn_maintenance::backup::{BackupRun, Manifest, NamedObject};
 use cairn_store::secrets::MasterKey;
 use parking_lot::Mutex;
 

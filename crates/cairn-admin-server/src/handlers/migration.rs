@@ -1,4 +1,4 @@
-//! Copies the store to another one while it keeps serving ([`cairn_store::migration`]).
+//! Copies the store to another one while it keeps serving ([`cairn_maintenance::migration`]).
 
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
@@ -6,8 +6,8 @@ use std::sync::{Arc, Weak};
 use cairn_catalog::Catalog;
 use cairn_disk::Environment;
 use cairn_jobs::{Run, RunEnd};
+use cairn_maintenance::migration::{MigrationPhase, MigrationReport, StoreMigration};
 use cairn_store::Store;
-use cairn_store::migration::{MigrationPhase, MigrationReport, StoreMigration};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 

@@ -6,13 +6,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cairn_catalog::state::{Table, tables};
 use cairn_catalog::{Catalog, CatalogFuture, CatalogResult, ListAccessKeys, ListStoreSettings};
-use cairn_types::codec::Record;
+use cairn_types::codec::{DecodeError, Record};
 use cairn_types::records::{AccessKeyRecord, KeyRecord, MasterKeyRecord, OfStore, Registered, StoreEncryptionRecord};
 
 use super::managed_keys::{KEY_VERSIONS_MAX, STORE_KEY, rewrap, unusable};
 use crate::administration::{AdministrationError, AdministrationResult};
 use crate::api::{Author, Kind, SettingCondition, StoreError, StoreResult, StoreSettings};
-use crate::migration::MigrationError;
 use crate::secrets::{KeyRing, MasterKey, MasterKeyId, SecretError, master_key_of};
 use crate::store::Store;
 
@@ -64,7 +63,7 @@ pub fn master_keys_in_use(catalog: &dyn Catalog) -> CatalogFuture<'_, BTreeMap<M
 }
 
 /// The master keys that a raw row needs.
-pub(crate) fn master_keys_of_row(table: Table, key: &[u8], value: &Bytes) -> CatalogResult<Vec<MasterKeyId>> {
+pub fn master_keys_of_row(table: Table, key: &[u8], value: &Bytes) -> CatalogResult<Vec<MasterKeyId>> {
     let kind = if table == tables::STORE_SETTINGS { Some(tables::read_store_setting_key(key)?.0) } else { None };
     Ok(if table == tables::ACCESS_KEYS {
         master_key_of(&AccessKeyRecord::decode(value)?.sealed_secret).into_iter().collect()
@@ -274,12 +273,12 @@ impl Store {
 
 /// The value that a store setting must have in the target of a migration, given its values in both stores. Each store has its own
 /// master key, so key records are rewrapped and the target keeps its own [`MasterKeyRecord`].
-pub(crate) fn migrated_setting(
+pub fn migrated_setting<E: From<DecodeError> + From<SecretError>>(
     (from, to): (&Store, &Store),
     row_key: &[u8],
     source: Option<Bytes>,
     target: Option<&Bytes>,
-) -> Result<Option<Bytes>, MigrationError> {
+) -> Result<Option<Bytes>, E> {
     match (tables::read_store_setting_key(row_key), source) {
         (Ok((kind, _)), _) if kind == MASTER_KEY.number => Ok(target.cloned()),
         (Ok((kind, name)), Some(source)) if kind == KEYS.number => {

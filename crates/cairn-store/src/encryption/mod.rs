@@ -11,7 +11,7 @@ mod data_key;
 pub(crate) mod frames;
 pub(crate) mod key_cache;
 pub(crate) mod managed_keys;
-pub(crate) mod master_keys;
+mod master_keys;
 
 pub use cairn_types::records::{
     DefaultEncryption, EncryptionMode, EncryptionRecord, ObjectEncryptionRecord, Salt, StoreEncryptionRecord,
@@ -19,7 +19,7 @@ pub use cairn_types::records::{
 pub use data_key::{CustomerKey, DataKey, KEY_LENGTH, KeyService, NewKey, WrappedKey, WrappingKey};
 pub use frames::EncryptingBody;
 pub use managed_keys::{KEY_VERSIONS_MAX, NamedKey, is_key_name};
-pub use master_keys::{MasterKeyUse, MasterKeys, master_keys_in_use};
+pub use master_keys::{MasterKeyUse, MasterKeys, master_keys_in_use, master_keys_of_row, migrated_setting};
 
 pub use crate::api::KeyRefusal;
 use crate::api::StoreResult;

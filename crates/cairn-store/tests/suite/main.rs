@@ -9,7 +9,6 @@ mod jobs;
 mod lifecycle;
 mod losses;
 mod metering;
-mod migration;
 mod multipart;
 mod objects;
 mod ranges;

@@ -404,7 +404,9 @@ async fn backups(text: &mut Exposition, admin: &Admin, database: &Database) {
         }
         return;
     }
-    if let Ok(Ok(taken_ms)) = tokio::time::timeout(USAGE_TIMEOUT, cairn_store::backup::last_backup_ms(&*database.catalog)).await {
+    if let Ok(Ok(taken_ms)) =
+        tokio::time::timeout(USAGE_TIMEOUT, cairn_maintenance::backup::last_backup_ms(&*database.catalog)).await
+    {
         text.single(&BACKUP_TIME, taken_ms.unwrap_or(0) / 1000);
     }
     let latest = admin.backups.latest();

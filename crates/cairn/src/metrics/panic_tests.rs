@@ -14,10 +14,10 @@ use cairn_catalog::state::{Command, Outcome, Query, QueryResult};
 use cairn_catalog::{Backend, BackendCatalog, CatalogFuture, CreateTenant, Fence, InMemoryCatalog, Limits, SharedRequester};
 use cairn_disk::{Clock, Environment, SystemClock};
 use cairn_jobs::{JobState, JobStatus, RunEnd};
+use cairn_maintenance::audit::{AuditOptions, Audits};
 use cairn_metrics::Exposition;
 use cairn_remote::{Remotes, TcpNetwork};
 use cairn_store::api::{Author, BucketConfigChange, CreateBucket, ObjectOwnership, ObjectStore as _};
-use cairn_store::audit::AuditOptions;
 use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_store::{Databases, Store, StoreConfig, StoreParts};
 use cairn_testkit::exposition;
@@ -126,9 +126,10 @@ async fn buggy_store(is_buggy: fn(&Query) -> bool) -> (Arc<Store>, Arc<Bug>) {
 async fn an_audit_that_panics_fails_with_the_cause_and_raises_the_alert() {
     let (store, bug) = buggy_store(|query| matches!(query, Query::ListVersions(_))).await;
     bug.arm(true);
-    assert!(store.audits().start(AuditOptions::default(), WallTime(0)).await.unwrap());
+    let audits = Audits::attach(&store);
+    assert!(audits.start(AuditOptions::default(), WallTime(0)).await.unwrap());
     sleep(Duration::from_secs(30)).await;
-    assert_eq!(store.audits().report().await.unwrap().unwrap().end, Some(RunEnd::Failed("panicked: a bug".to_owned())));
+    assert_eq!(audits.report().await.unwrap().unwrap().end, Some(RunEnd::Failed("panicked: a bug".to_owned())));
     assert_eq!(listed(&store, "audit").await.panics, 3);
 }
 

@@ -227,7 +227,8 @@ impl ImportingStore {
 /// Implements methods that an import does not affect.
 macro_rules! forward {
     ($($method:ident($($name:ident: $type:ty),*) -> $result:ty;)*) => {
-        $(fn $method<'a>(&'a self, $($name: $type),*) -> BoxFuture<'a, $result> {
+        $(#[allow(clippy::elidable_lifetime_names, reason = "the methods with an author need it")]
+        fn $method<'a>(&'a self, $($name: $type),*) -> BoxFuture<'a, $result> {
             self.objects().$method($($name),*)
         })*
     };

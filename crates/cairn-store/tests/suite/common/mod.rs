@@ -1,5 +1,6 @@
 //! A store on an in-memory catalog and three in-memory zones with fault injection, in virtual time.
 
+mod encrypted;
 pub mod faulty_catalog;
 pub mod multipart;
 

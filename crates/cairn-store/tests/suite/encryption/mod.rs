@@ -3,16 +3,14 @@
 mod keys;
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use cairn_catalog::state::tables;
 use cairn_catalog::{Catalog, ListRows};
-use cairn_store::Store;
 use cairn_store::api::{
     Author, BodyFailed, Digests, FoundUploadPart, ObjectBody, ObjectBodyExt, ObjectContent, ObjectStore, PutObject, StoreError,
-    StoreResult, UploadName, UploadPart, Written,
+    StoreResult, UploadName, UploadPart,
 };
 use cairn_store::encryption::{
     BodyEncryption, CustomerKey, DataKey, EncryptionMode, KeyRefusal, NewKey, ObjectEncryptionRecord, WrappingKey, record_of,
@@ -35,27 +33,6 @@ impl World {
         let world = Self::new().await;
         world.store.raise_format(StoreFormat::CURRENT).await.unwrap();
         world
-    }
-
-    async fn new_key(&self, mode: EncryptionMode) -> StoreResult<NewKey> {
-        NewKey::generate(mode, WrappingKey::Managed(&*self.store)).await
-    }
-
-    pub async fn put_encrypted(&self, name: &str, mode: EncryptionMode, mut body: Body) -> StoreResult<Written> {
-        let (new_key, mut request) = (self.new_key(mode).await?, self.put_request(name));
-        new_key.attach(&mut request.metadata);
-        self.store.put_object(Author::TEST, request, &mut new_key.encrypt(&mut body)?).await
-    }
-
-    async fn decrypt(&self, store: &Store, name: &str, range: Option<Range<u64>>) -> StoreResult<Bytes> {
-        let opened = store.get_object(self.get_request(name)).await?;
-        let key = DataKey::open(record_of(&opened.head.metadata)?.unwrap(), WrappingKey::Managed(store)).await?;
-        let ObjectContent::Encrypted(content) = opened.content else { panic!("{name} is not encrypted") };
-        read(content.decrypt(key)?, range.unwrap_or(0..opened.head.length)).await
-    }
-
-    pub async fn get_encrypted(&self, name: &str) -> StoreResult<Bytes> {
-        self.decrypt(&self.store, name, None).await
     }
 
     async fn begin_encrypted(&self, name: &str) -> UploadName {

@@ -10,7 +10,7 @@ use cairn_catalog::CatalogError;
 use cairn_disk::Environment;
 use cairn_engines::embedded::Engines;
 use cairn_engines::master_key::FileKeys;
-use cairn_store::backup::{Backup, BackupRun, NamedObject};
+use cairn_maintenance::backup::{Backup, BackupRun, NamedObject};
 use cairn_store::secrets::KeyRing;
 use cairn_store::{Store, StoreConfig, StoreParts};
 use cairn_testkit::sim_disk::SimDisk;

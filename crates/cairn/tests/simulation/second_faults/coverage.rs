@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use cairn_catalog::embedded::log::rules::{Rule, disable_rule};
-use cairn_store::audit::AuditOptions;
+use cairn_maintenance::audit::{AuditOptions, Audits};
 use cairn_testkit::sim_disk::Operation;
 use cairn_testkit::sim_environment::simulate;
 use cairn_types::WallTime;
@@ -211,7 +211,8 @@ fn audit_and_restart(without: Option<Rule>) -> Outcome {
         site.run(Pace::Fast, End::PowerLoss, async |site, gateway| {
             pause(gateway, &["repair", "scrub"]).await?;
             inject(site, &[(CorruptPayload, 0), (CorruptPayload, 1)]).await?;
-            let (audits, settle) = (gateway.client.store.audits(), Duration::from_secs(1));
+            let audits = Audits::attach(&gateway.client.store);
+            let settle = Duration::from_secs(1);
             audits
                 .start(AuditOptions { settle, ..AuditOptions::default() }, WallTime(0))
                 .await

@@ -8,13 +8,13 @@ use std::collections::BTreeSet;
 use cairn_catalog::notes::{AUDIT, AUDIT_DAMAGED, AUDIT_LOST, Note};
 use cairn_catalog::{CatalogResult, NOTE_LENGTH_MAX};
 use cairn_replica::audit::Loss;
+use cairn_store::storage::Storage;
 use cairn_types::{BlobId, CatalogTime, ChunkId, SessionId, WallTime};
 use serde::Serialize;
 
 use super::objects::LostChunks;
 use super::plan::{LOST_CHUNKS_MAX, Run};
 use super::{AuditOptions, DAMAGED_LISTED_MAX, DamagedVersion};
-use crate::core::Core;
 
 const RUN: Note<Run> = AUDIT.json();
 const LOST: List<LostChunk> = AUDIT_LOST.json();
@@ -26,7 +26,7 @@ type List<T> = Note<(u64, BTreeSet<T>)>;
 type LostChunk = (SessionId, u64, u32, Loss);
 
 /// Reads and changes the notes.
-pub(super) struct Notes<'a>(pub &'a Core);
+pub(super) struct Notes<'a>(pub &'a Storage);
 
 impl Notes<'_> {
     /// Returns `false` if the note no longer has this revision.

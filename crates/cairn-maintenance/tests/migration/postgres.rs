@@ -1,6 +1,6 @@
 //! A kind of bucket configuration that only tests register survives restarts, sharding and migration, on both backends.
 
-#[path = "../../cairn-catalog/tests/postgres/server.rs"]
+#[path = "../../../cairn-catalog/tests/postgres/server.rs"]
 #[allow(dead_code, reason = "shared with the catalog's tests")]
 mod server;
 
@@ -15,10 +15,10 @@ use cairn_catalog::embedded::machine::{CatalogMachine, LogCatalog, LogMachine, R
 use cairn_catalog::postgres::{PostgresCatalog, PostgresMachine, PostgresSettings, migrate};
 use cairn_catalog::{Catalog, Limits, RetireIncarnation};
 use cairn_disk::Environment;
+use cairn_maintenance::migration::StoreMigration;
 use cairn_store::administration::Credentials;
 use cairn_store::api::{Author, Bucket, CreateBucket, ObjectOwnership, ObjectStore, StoreError};
 use cairn_store::api::{SettingCondition, StoreSettings};
-use cairn_store::migration::StoreMigration;
 use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_store::sharding::ShardedStore;
 use cairn_store::{Store, StoreConfig, StoreParts};
@@ -28,7 +28,7 @@ use cairn_types::{Incarnation, StoreFormat, TenantId, ZoneIndex};
 use cairn_zone::Zone;
 use cairn_zone::memory::MemoryZone;
 
-use crate::server::server;
+use self::server::server;
 
 enum Database {
     Embedded(PathBuf),

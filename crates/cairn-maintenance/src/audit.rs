@@ -24,17 +24,16 @@ use std::time::Duration;
 use cairn_catalog::{CatalogError, CatalogResult};
 use cairn_jobs::RunEnd;
 use cairn_replica::audit::{AuditConfig, AuditFindings};
+use cairn_store::Store;
+use cairn_store::api::StoreResult;
+use cairn_store::storage::{Storage, store_error};
 use cairn_types::WallTime;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-pub(crate) use self::job::job;
 pub use self::job::{CHUNKS_AUDITED, NAME as JOB_NAME};
 use self::notes::Notes;
-use crate::api::StoreResult;
-use crate::core::Core;
-use crate::error::store_error;
 
 pub use cairn_replica::audit::{Problem, ZoneFindings};
 
@@ -139,7 +138,7 @@ impl AuditReport {
 
 /// Starts, stops and reports the audits of one catalog database.
 pub struct Audits {
-    core: Arc<Core>,
+    storage: Storage,
     /// Tells this gateway's job of a new audit. The other gateways poll.
     started: Notify,
     /// The last result of [`Audits::report`].
@@ -147,12 +146,16 @@ pub struct Audits {
 }
 
 impl Audits {
-    pub(crate) fn new(core: &Arc<Core>) -> Arc<Self> {
-        Arc::new(Self { core: Arc::clone(core), started: Notify::new(), last_report: Mutex::default() })
+    /// Adds the job that does this gateway's share of each audit. Call it once for each store.
+    #[must_use]
+    pub fn attach(store: &Store) -> Arc<Self> {
+        let audits = Arc::new(Self { storage: store.storage().clone(), started: Notify::new(), last_report: Mutex::default() });
+        store.jobs().start(job::job(&audits));
+        audits
     }
 
     fn notes(&self) -> Notes<'_> {
-        Notes(&self.core)
+        Notes(&self.storage)
     }
 
     /// Starts an audit; returns `false` if one is already running.

@@ -86,7 +86,7 @@ impl Job for Auditor {
                 return Ok(false);
             };
             // The copies of a zone that is still opening would count as not read.
-            let zones = self.audits.core.replicator.zones();
+            let zones = self.audits.storage.replicator().zones();
             let is_opening = ZoneIndex::ALL.into_iter().any(|zone| zones.incarnation(zone).is_none());
             if self.opening_until.is_some_and(|until| is_opening && Instant::now() < until) {
                 return Ok(false);
@@ -124,8 +124,8 @@ impl Share {
     fn new(audits: &Audits, run: &Run) -> Self {
         let (bytes_per_second, settle) = (run.options.bytes_per_second, run.options.settle);
         let config = AuditConfig { bytes_per_second, settle, ..AuditConfig::default() };
-        let reader = Arc::new(Audit::new(Arc::clone(&audits.core.replicator), config.clone()));
-        let worker = audits.core.random.next_u64();
+        let reader = Arc::new(Audit::new(Arc::clone(audits.storage.replicator()), config.clone()));
+        let worker = audits.storage.random().next_u64();
         Self { run: run.id, worker, config, reader, current: None, parts: VecDeque::new(), failures: 0 }
     }
 
@@ -214,7 +214,9 @@ impl Share {
 
     /// Tries to claim a task. Returns `false` if none is free.
     async fn claim(&mut self, audits: &Audits, run: &Run, now: CatalogTime) -> Result<bool, JobError> {
-        let Some(task) = run.free_task(self.worker, &self.busy(), now, audits.core.catalog.is_shared()) else { return Ok(false) };
+        let Some(task) = run.free_task(self.worker, &self.busy(), now, audits.storage.catalog().is_shared()) else {
+            return Ok(false);
+        };
         let rate = run.rate(self.worker, now);
         self.reader.set_rate(rate);
         let split = match task.work {
@@ -230,7 +232,7 @@ impl Share {
 
     async fn do_part(&mut self, audits: &Audits, task: u64, work: Work) -> Result<(), JobError> {
         let lost = if matches!(work, Work::Naming(_)) { audits.notes().lost(self.run).await? } else { LostChunks::new() };
-        let scan = Scan { core: &audits.core, config: &self.config, lost: &lost, findings: Mutex::default() };
+        let scan = Scan { storage: &audits.storage, config: &self.config, lost: &lost, findings: Mutex::default() };
         let (audit, deadline) = (self.reader.next_part(), Instant::now() + PART);
         let rest = match work.clone() {
             Work::Objects(position) => scan.run(position, deadline).await?.map(Work::Objects),

@@ -20,6 +20,11 @@ use cairn_catalog::{
 use cairn_replica::WriterSession;
 use cairn_replica::catalog_port::{Blob, PortError};
 use cairn_replica::transfer::{TransferError, transfer};
+use cairn_store::Store;
+use cairn_store::api::StoreError;
+use cairn_store::encryption::migrated_setting;
+use cairn_store::losses::{Condition, Losses};
+use cairn_store::secrets::SecretError;
 use cairn_types::codec::{DecodeError, Record};
 use cairn_types::records::{AccessKeyRecord, BlobRecord, InlineId, UsageRecord};
 use cairn_types::{BucketId, ChunkId, SessionId};
@@ -27,12 +32,6 @@ use futures::StreamExt;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
-
-use crate::api::StoreError;
-use crate::encryption::master_keys::migrated_setting;
-use crate::losses::{Condition, Losses};
-use crate::secrets::SecretError;
-use crate::store::Store;
 
 /// The page size for rows.
 const PAGE: u32 = 1000;
@@ -146,7 +145,7 @@ pub struct StoreMigration {
 }
 
 impl StoreMigration {
-    /// Prepares a migration. `to` must serve no clients and run no background jobs ([`crate::StoreConfig::works`]).
+    /// Prepares a migration. `to` must serve no clients and run no background jobs ([`cairn_store::StoreConfig::runs_jobs`]).
     #[must_use]
     pub fn new(from: Arc<Store>, to: Arc<Store>) -> Arc<Self> {
         let report = MigrationReport {
@@ -182,17 +181,17 @@ impl StoreMigration {
     /// # Errors
     /// [`MigrationError::Refused`] if the target holds data from elsewhere.
     pub async fn begin(&self, name: &str) -> Result<(), MigrationError> {
-        let catalog = &self.to.core.catalog;
+        let catalog = self.to.storage().catalog();
         let target_error = |error| MigrationError::Catalog(Side::Target, error);
         let generations =
-            self.from.core.catalog.generations().await.map_err(|error| MigrationError::Catalog(Side::Source, error))?;
+            self.from.storage().catalog().generations().await.map_err(|error| MigrationError::Catalog(Side::Source, error))?;
         if generations.has_unreviewed_loss() {
             return Err(MigrationError::Refused(
                 "the source's catalog may have lost commits, and that has not been reviewed: see `cairn admin catalog status` first. Nothing was changed.".to_owned(),
             ));
         }
         let mark = MigrationMark::Filling(name.to_owned());
-        let (revision, found) = MIGRATION.load(&**catalog).await.map_err(target_error)?;
+        let (revision, found) = MIGRATION.load(catalog).await.map_err(target_error)?;
         if found.as_ref() == Some(&mark) {
             return Ok(());
         }
@@ -205,7 +204,7 @@ impl StoreMigration {
                 ));
             }
         }
-        if MIGRATION.save(&**catalog, revision, &mark).await.map_err(target_error)? {
+        if MIGRATION.save(catalog, revision, &mark).await.map_err(target_error)? {
             Ok(())
         } else {
             Err(MigrationError::Refused("another migration is filling the target store. Nothing was changed.".to_owned()))
@@ -235,7 +234,7 @@ impl StoreMigration {
 
     async fn mark_with_retries(&self, side: Side, mark: MigrationMark) {
         let store = if side == Side::Source { &self.from } else { &self.to };
-        while let Err(error) = MIGRATION.update(&*store.core.catalog, |_| Some(mark.clone())).await {
+        while let Err(error) = MIGRATION.update(store.storage().catalog(), |_| Some(mark.clone())).await {
             self.report_error(&MigrationError::Catalog(side, error));
             tokio::time::sleep(RETRY_DELAY).await;
         }
@@ -278,7 +277,7 @@ impl StoreMigration {
 
     /// Freezes writes and makes the target equal to the source. After an error, writes resume.
     async fn freeze_and_converge(&self) -> Result<WriteFreeze, MigrationError> {
-        let catalog = &self.from.core.catalog;
+        let catalog = self.from.storage().catalog();
         let source_error = |error| MigrationError::Catalog(Side::Source, error);
         let took = self.report.lock().pass_took;
         if took > FREEZE_MAX / 2 {
@@ -290,17 +289,17 @@ impl StoreMigration {
         }
         if catalog.is_shared() {
             // The garbage collector may take minutes to close the expired session of a gateway that crashed.
-            let silent_for = self.from.core.config.session_silence_max;
+            let silent_for = self.from.storage().config().session_silence_max;
             catalog.close_silent_sessions(CloseSilentSessions { silent_for }).await.map_err(source_error)?;
         }
         let began = Instant::now();
         let freeze = catalog.freeze_writes().await.map_err(source_error)?;
         self.report.lock().step = MigrationPhase::Ending;
         // From here on no gateway can open a session, and every gateway needs one.
-        let session = self.from.core.replicator.session().map_or(SessionId(0), |session| session.id());
+        let session = self.from.storage().replicator().session().map_or(SessionId(0), |session| session.id());
         let converge = async {
             // The note may be stored even if the response is lost, so the error path below clears it.
-            MIGRATION.update(&**catalog, |_| Some(MigrationMark::Cutover(session))).await.map_err(source_error)?;
+            MIGRATION.update(catalog, |_| Some(MigrationMark::Cutover(session))).await.map_err(source_error)?;
             self.converge().await
         };
         let converged = match tokio::time::timeout(FREEZE_MAX, converge).await {
@@ -321,7 +320,7 @@ impl StoreMigration {
         for _ in 0..LAST_PASSES_MAX {
             self.check_sole_writer().await?;
             // Waits for the target's timed-out commits, which could otherwise land after the comparison.
-            let settled = self.to.core.catalog.freeze_writes().await;
+            let settled = self.to.storage().catalog().freeze_writes().await;
             drop(settled.map_err(|error| MigrationError::Catalog(Side::Target, error))?);
             self.pass().await?;
             if self.report.lock().rows_changed_last == 0 {
@@ -337,7 +336,8 @@ impl StoreMigration {
     /// Checks that no other gateway can write to the source.
     async fn check_sole_writer(&self) -> Result<(), MigrationError> {
         let own = self.from.own_sessions();
-        let open = self.from.core.catalog.sessions().await.map_err(|error| MigrationError::Catalog(Side::Source, error))?.open;
+        let open =
+            self.from.storage().catalog().sessions().await.map_err(|error| MigrationError::Catalog(Side::Source, error))?.open;
         match open.iter().find(|(session, _)| !own.contains(session)) {
             None => Ok(()),
             Some((session, record)) => Err(MigrationError::Refused(format!(
@@ -350,9 +350,10 @@ impl StoreMigration {
     /// Catalog time must never go back (T1). On a target whose clock is behind, retentions would last longer and new rows would
     /// be older than existing ones.
     async fn compare_times(&self) -> Result<(), MigrationError> {
-        let source = self.from.core.catalog.time().await.map_err(|error| MigrationError::Catalog(Side::Source, error))?;
+        let source = self.from.storage().catalog().time().await.map_err(|error| MigrationError::Catalog(Side::Source, error))?;
         loop {
-            let target = self.to.core.catalog.time().await.map_err(|error| MigrationError::Catalog(Side::Target, error))?;
+            let target =
+                self.to.storage().catalog().time().await.map_err(|error| MigrationError::Catalog(Side::Target, error))?;
             let lag = source.since(target);
             if lag.is_zero() {
                 return Ok(());
@@ -373,13 +374,13 @@ impl StoreMigration {
         self.report.lock().rows_compared = 0;
         for (side, store) in [(Side::Source, &self.from), (Side::Target, &self.to)] {
             // Without the current incarnations, no copy would count as present.
-            store.core.replicator.refresh_incarnations().await.map_err(unavailable(side))?;
+            store.storage().replicator().refresh_incarnations().await.map_err(unavailable(side))?;
         }
         // In every pass, because the upgrade may be finalized during the migration. The write freeze excludes that in the last
         // ones.
         self.from.propagate_format(std::slice::from_ref(&self.to)).await.map_err(MigrationError::Format)?;
         let mut changed = self.raise_numbers().await?;
-        let mut losses = self.from.core.replicator.losses().await.map_err(unavailable(Side::Source))?;
+        let mut losses = self.from.storage().replicator().losses().await.map_err(unavailable(Side::Source))?;
         losses.retain(|_, loss| loss.is_settled());
         for spec in tables::ALL.iter().filter(|spec| spec.migration == tables::Migration::Copied) {
             changed += self.table(spec.table, &losses).await?;
@@ -394,7 +395,7 @@ impl StoreMigration {
 
     /// The target lacks the data whose loss is accepted or unneeded too, and must know why (B15).
     async fn copy_losses(&self, losses: Losses) -> Result<(), MigrationError> {
-        let (source, target) = (&self.from.core.replicator, &self.to.core.replicator);
+        let (source, target) = (self.from.storage().replicator(), self.to.storage().replicator());
         let known = target.losses().await.map_err(unavailable(Side::Target))?;
         let changes = losses.into_iter().filter(|(id, loss)| known.get(id) != Some(loss)).map(|(id, loss)| (id, Some(loss)));
         target.change_losses(changes.collect()).await.map_err(unavailable(Side::Target))?;
@@ -405,10 +406,15 @@ impl StoreMigration {
     }
 
     async fn raise_numbers(&self) -> Result<u64, MigrationError> {
-        let source =
-            self.from.core.catalog.assigned_numbers().await.map_err(|error| MigrationError::Catalog(Side::Source, error))?;
+        let source = self
+            .from
+            .storage()
+            .catalog()
+            .assigned_numbers()
+            .await
+            .map_err(|error| MigrationError::Catalog(Side::Source, error))?;
         let target =
-            self.to.core.catalog.assigned_numbers().await.map_err(|error| MigrationError::Catalog(Side::Target, error))?;
+            self.to.storage().catalog().assigned_numbers().await.map_err(|error| MigrationError::Catalog(Side::Target, error))?;
         if target.sequence >= source.sequence && target.session >= source.session {
             return Ok(0);
         }
@@ -427,13 +433,12 @@ impl StoreMigration {
 
     async fn import_under(&self, session: &WriterSession, rows: Vec<ImportedRow>) -> Result<(), MigrationError> {
         let request = ImportRows { session: session.id(), rows };
-        let imported = self.to.core.with_retries(|catalog| catalog.import_rows(request.clone())).await;
+        let imported = self.to.storage().with_retries(|catalog| catalog.import_rows(request.clone())).await;
         imported.map_err(|error| MigrationError::Catalog(Side::Target, error))
     }
 
     async fn session(&self) -> Result<Arc<WriterSession>, MigrationError> {
-        let mut retries = self.to.core.retry_budget();
-        self.to.core.session(&mut retries).await.map_err(MigrationError::NotReady)
+        self.to.storage().session().await.map_err(MigrationError::NotReady)
     }
 
     async fn table(&self, table: Table, losses: &Losses) -> Result<u64, MigrationError> {
@@ -493,7 +498,7 @@ impl StoreMigration {
         target_row: Option<Bytes>,
     ) -> Result<Option<ImportedRow>, MigrationError> {
         let source_row = if table == tables::STORE_SETTINGS {
-            migrated_setting((&self.from, &self.to), &key, source_row, target_row.as_ref())?
+            migrated_setting::<MigrationError>((&self.from, &self.to), &key, source_row, target_row.as_ref())?
         } else {
             source_row
         };
@@ -527,7 +532,7 @@ impl StoreMigration {
         let Some(source_row) = source_row else { return Ok(Some(ImportedRow::Plain { table, key, value: None })) };
         let source_row = AccessKeyRecord::decode(&source_row)?;
         let id = String::from_utf8_lossy(&key).into_owned();
-        let (opening, sealing) = (self.from.settings.key_ring(), self.to.settings.key_ring());
+        let (opening, sealing) = (self.from.key_ring(), self.to.key_ring());
         let secret = opening.open(&source_row.sealed_secret, &id)?;
         if let Some(target_row) = target_row.map(|target_row| AccessKeyRecord::decode(&target_row)).transpose()? {
             let is_same_secret = sealing.open(&target_row.sealed_secret, &id).is_ok_and(|target_row| target_row == secret);
@@ -537,7 +542,7 @@ impl StoreMigration {
                 return Ok(None);
             }
         }
-        let sealed_secret = sealing.seal(&secret, &id, &*self.to.core.random)?;
+        let sealed_secret = sealing.seal(&secret, &id, self.to.storage().random())?;
         let value = Some(AccessKeyRecord { sealed_secret, ..source_row }.encode());
         Ok(Some(ImportedRow::Plain { table, key, value }))
     }
@@ -555,7 +560,7 @@ impl StoreMigration {
         let source_row =
             source_row.map(|row| BlobRecord::decode(&row)).transpose()?.filter(|blob| blob.pending_deletion.is_none());
         let target_row = target_row.map(|row| BlobRecord::decode(&row)).transpose()?;
-        let incarnations = self.to.core.replicator.incarnations();
+        let incarnations = self.to.storage().replicator().incarnations();
         let is_copied = |BlobRecord { content, .. }: &BlobRecord| {
             let is_lost = |ordinal| losses.contains_key(&ChunkId { blob: id, ordinal });
             content.ordinals().all(|chunk| content.margin(chunk, &incarnations) > Some(0) || is_lost(chunk))
@@ -578,7 +583,8 @@ impl StoreMigration {
     }
 
     async fn is_referenced(&self, id: cairn_types::BlobId) -> Result<bool, MigrationError> {
-        let found = self.from.core.catalog.blobs(vec![id]).await.map_err(|error| MigrationError::Catalog(Side::Source, error))?;
+        let found =
+            self.from.storage().catalog().blobs(vec![id]).await.map_err(|error| MigrationError::Catalog(Side::Source, error))?;
         Ok(found.into_iter().flatten().any(|(_, blob)| blob.pending_deletion.is_none()))
     }
 
@@ -592,7 +598,7 @@ impl StoreMigration {
             let session = &session;
             async move {
                 let blob = Blob::new((id, record.clone()));
-                let content = transfer(&self.from.core.replicator, &self.to.core.replicator, session, &blob).await;
+                let content = transfer(self.from.storage().replicator(), self.to.storage().replicator(), session, &blob).await;
                 (id, record, content)
             }
         });
@@ -712,7 +718,7 @@ impl<'a> Rows<'a> {
     async fn first(&mut self) -> Result<Option<&(Bytes, Bytes)>, MigrationError> {
         while self.page.is_empty() && !self.is_exhausted {
             let request = ListRows { table: self.table, after: self.after.clone(), limit: PAGE };
-            let page = self.store.core.with_retries(|catalog| catalog.rows(request.clone())).await;
+            let page = self.store.storage().with_retries(|catalog| catalog.rows(request.clone())).await;
             let page = page.map_err(|error| MigrationError::Catalog(self.side, error))?;
             self.after = page.rows.last().map(|(key, _)| key.clone()).or(self.after.take());
             self.is_exhausted = !page.is_truncated;

@@ -10,6 +10,7 @@ use cairn_catalog::{
 };
 use cairn_replica::audit::{AuditConfig, Loss, Problem, WRONG_MAX};
 use cairn_replica::catalog_port::with_timeout;
+use cairn_store::storage::Storage;
 use cairn_types::codec::Record;
 use cairn_types::records::{BlobRecord, Body, BucketRecord, Extent, ManifestId, ObjectEncryptionRecord, encrypted_length};
 use cairn_types::{BlobId, BucketId, ChunkId, VersionId};
@@ -19,7 +20,6 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::{DAMAGED_LISTED_MAX, DamagedVersion, ObjectFindings};
-use crate::core::Core;
 
 /// The page size for versions.
 const VERSIONS_PAGE: u32 = 500;
@@ -57,7 +57,7 @@ pub(super) struct Scanned {
 
 /// One part of a scan.
 pub(super) struct Scan<'a> {
-    pub core: &'a Core,
+    pub storage: &'a Storage,
     pub config: &'a AuditConfig,
     /// If it is empty, the scan checks and counts the versions. Otherwise it finds those that need one of these chunks.
     pub lost: &'a LostChunks,
@@ -69,11 +69,11 @@ impl Scan<'_> {
     async fn query<'a, T>(&'a self, query: impl Fn(&'a dyn Catalog) -> CatalogFuture<'a, T>) -> CatalogResult<T> {
         let mut attempts = 1;
         loop {
-            let result = with_timeout(self.core.config.catalog_deadline, query(&*self.core.catalog)).await;
+            let result = with_timeout(self.storage.config().catalog_deadline, query(self.storage.catalog())).await;
             let is_retryable =
                 matches!(result, Err(CatalogError::Busy(_) | CatalogError::Unavailable(_) | CatalogError::OutcomeUnknown(_)));
             if !is_retryable || attempts >= self.config.attempts {
-                return result.inspect_err(|error| self.core.replicator.suspect_rows(error));
+                return result.inspect_err(|error| self.storage.replicator().suspect_rows(error));
             }
             attempts += 1;
             tokio::time::sleep(self.config.retry_pause).await;
@@ -118,7 +118,7 @@ impl Scan<'_> {
             for (key, value) in &page.rows {
                 let (id, record) = (BucketId(read_number(key)?), BucketRecord::decode(value)?);
                 // The buckets of other databases are covered by those databases' audits.
-                let mut has_more = id.database() == self.core.config.database;
+                let mut has_more = id.database() == self.storage.config().database;
                 if has_more && position.in_bucket(id).is_none() {
                     self.findings.lock().counts.buckets += u64::from(self.lost.is_empty());
                 }
@@ -184,7 +184,7 @@ impl Scan<'_> {
             Err(error) => return Err(error),
         };
         if let Body::Inline(id) = found.version.details.body
-            && !self.core.catalog.is_shared()
+            && !self.storage.catalog().is_shared()
         {
             // The catalog notes the corrupt copies in the zones that serve no reads, and replaces them (L11).
             let _ = self.query(|catalog| catalog.inline_body(id)).await;

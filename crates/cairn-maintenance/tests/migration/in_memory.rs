@@ -10,10 +10,10 @@ use bytes::Bytes;
 use cairn_catalog::prelude::*;
 use cairn_catalog::state::Command;
 use cairn_catalog::{CatalogError, InMemoryCatalog, OpenSession};
+use cairn_maintenance::migration::{MigrationPhase, MigrationState, StoreMigration, moved};
 use cairn_store::administration::{Credentials, NewAccessKey};
 use cairn_store::api::{Author, StoreError};
 use cairn_store::encryption::EncryptionMode;
-use cairn_store::migration::{MigrationPhase, MigrationState, StoreMigration, moved};
 use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_store::{Store, StoreConfig, StoreParts};
 use cairn_testkit::catalog_invariants::violations;
@@ -76,7 +76,7 @@ async fn fill(world: &World) {
     world.delete("large/0", None).await;
 }
 
-async fn until(moving: &StoreMigration, what: impl Fn(&cairn_store::migration::MigrationReport) -> bool) {
+async fn until(moving: &StoreMigration, what: impl Fn(&cairn_maintenance::migration::MigrationReport) -> bool) {
     let end = tokio::time::Instant::now() + Duration::from_secs(3_600);
     while !what(&moving.report()) {
         assert!(tokio::time::Instant::now() < end, "{:?}", moving.report());

@@ -13,6 +13,10 @@ use cairn_replica::WriterSession;
 use cairn_replica::catalog_port::Blob;
 use cairn_replica::redundancy::KnownLoss;
 use cairn_replica::transfer::write_chunk;
+use cairn_store::Store;
+use cairn_store::api::StoreError;
+use cairn_store::losses::{Condition, LostBody};
+use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_types::codec::Record;
 use cairn_types::records::BlobRecord;
 use cairn_types::{ChunkId, StoreFormat, ZoneIndex};
@@ -21,11 +25,7 @@ use futures::StreamExt;
 use super::files::{Directory, MANIFEST, Manifest, blob_name, catalog_name};
 use super::needs::{Bodies, Data, NamedObject, Need, objects_needing};
 use super::{BackupError, BackupResult};
-use crate::api::StoreError;
-use crate::losses::{Condition, LostBody};
 use crate::migration::PendingRows;
-use crate::secrets::{KeyRing, MasterKey};
-use crate::store::Store;
 
 /// The number of blobs that are restored concurrently. Each has one chunk in memory.
 const BLOB_CONCURRENCY: usize = 16;
@@ -103,19 +103,19 @@ impl Backup {
     /// Fills a new store that runs no background jobs. With `skips_damage`, a damaged blob is restored without its unreadable
     /// chunks, so that an audit can name its objects. What the backup lacks is an accepted loss of the new store.
     pub async fn restore(&self, store: &Store, skips_damage: bool, mut progress: impl FnMut(u64)) -> BackupResult<Findings> {
-        let (core, Manifest { store_format, sequence, session, .. }) = (&store.core, &self.manifest);
-        let mut retries = core.retry_budget();
-        while ZoneIndex::ALL.into_iter().any(|zone| core.replicator.zones().incarnation(zone).is_none()) {
+        let (storage, Manifest { store_format, sequence, session, .. }) = (store.storage(), &self.manifest);
+        let mut retries = storage.retry_budget();
+        while ZoneIndex::ALL.into_iter().any(|zone| storage.replicator().zones().incarnation(zone).is_none()) {
             if !retries.pause().await {
                 return Err(BackupError::Refused("a restore needs all three zones, and one cannot be opened".to_owned()));
             }
         }
         store.raise_format(StoreFormat(*store_format)).await?;
         let numbers = AssignedNumbers { sequence: sequence + MARGINS.sequence, session: session + MARGINS.session };
-        let session = core.session(&mut core.retry_budget()).await?;
+        let session = storage.session().await?;
         import((store, &session), vec![ImportedRow::Numbers(numbers)]).await?;
         let findings = self.read(Some(store), skips_damage, &mut progress).await?;
-        core.change(|catalog| MIGRATION.update(catalog, |_| Some(MigrationMark::Clear))).await?;
+        storage.change(|catalog| MIGRATION.update(catalog, |_| Some(MigrationMark::Clear))).await?;
         Ok(findings)
     }
 
@@ -143,7 +143,7 @@ impl Backup {
         while let Some(page) = catalog.next_page().await? {
             bodies.add(&page)?;
             let session = match store {
-                Some(store) => Some(store.core.session(&mut store.core.retry_budget()).await?),
+                Some(store) => Some(store.storage().session().await?),
                 None => None,
             };
             let (table, target) = (page.table, store.zip(session.as_deref()));
@@ -194,7 +194,7 @@ impl Backup {
                     continue;
                 };
                 if let Some((store, session)) = target {
-                    write_chunk(&store.core.replicator, session, &mut blob, ordinal, vec![data]).await?;
+                    write_chunk(store.storage().replicator(), session, &mut blob, ordinal, vec![data]).await?;
                 }
             }
             file.next_chunk(0).await
@@ -222,7 +222,7 @@ async fn record_losses(store: &Store, missing: &BTreeSet<Data>, needs: &[Need], 
             (Data::Body(_), false) => {}
         }
     }
-    let replicator = &store.core.replicator;
+    let replicator = store.storage().replicator();
     replicator.change_losses(chunks).await.map_err(|error| StoreError::Unavailable(error.0))?;
     Ok(replicator.record_lost_bodies(lost_bodies).await.map_err(|error| StoreError::Unavailable(error.0))?)
 }
@@ -234,7 +234,7 @@ async fn import((store, session): Target<'_>, rows: Vec<ImportedRow>) -> BackupR
         pending.push(row);
         if pending.is_full() || rows.peek().is_none() {
             let request = ImportRows { session: session.id(), rows: std::mem::take(&mut pending).rows };
-            store.core.change(|catalog| catalog.import_rows(request.clone())).await?;
+            store.storage().change(|catalog| catalog.import_rows(request.clone())).await?;
         }
     }
     Ok(())

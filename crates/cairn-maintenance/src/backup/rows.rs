@@ -12,6 +12,10 @@ use cairn_catalog::embedded::keyvalue::Snapshot;
 use cairn_catalog::embedded::log::rules::{Rule, holds};
 use cairn_catalog::state::{Table, tables};
 use cairn_catalog::{CatalogError, CatalogResult, InlineBody, ListRows};
+use cairn_store::Store;
+use cairn_store::api::StoreError;
+use cairn_store::encryption::master_keys_of_row;
+use cairn_store::secrets::MasterKeyId;
 use cairn_types::codec::Record;
 use cairn_types::records::{BlobRecord, InlineId};
 use tokio::sync::oneshot;
@@ -20,11 +24,7 @@ use super::create::{BackupRun, Gap, Shortfall};
 use super::files::{CATALOG_PREFIX, Manifest, Page, Records, catalog_name, copied_tables};
 use super::needs::{Bodies, Data};
 use super::{BackupError, BackupResult};
-use crate::api::StoreError;
-use crate::encryption::master_keys::master_keys_of_row;
 use crate::migration::{COMMIT_BYTES_MAX, COMMIT_ROWS_MAX};
-use crate::secrets::MasterKeyId;
-use crate::store::Store;
 
 /// A zone that takes longer for one page counts as hung.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -98,8 +98,8 @@ impl<'a> RowWriter<'a> {
                 Ok(Ok(rows)) => rows,
                 Ok(Err(error)) | Err(error) => {
                     // If the catalog fails at these rows too, it moves its reads to another zone.
-                    let (core, request) = (&self.store.core, ListRows { table, after, limit: COMMIT_ROWS_MAX as u32 });
-                    let _ = core.query(|catalog| catalog.rows(request.clone())).await;
+                    let (storage, request) = (self.store.storage(), ListRows { table, after, limit: COMMIT_ROWS_MAX as u32 });
+                    let _ = storage.query(|catalog| catalog.rows(request.clone())).await;
                     return Err(error.into());
                 }
             };
@@ -156,9 +156,9 @@ impl<'a> RowWriter<'a> {
     /// Reads a body that the snapshot's zone cannot give.
     async fn body_of_any_zone(&mut self, id: InlineId) -> BackupResult<Result<Bytes, Gap>> {
         let store = self.store;
-        let mut retries = store.core.retry_budget();
+        let mut retries = store.storage().retry_budget();
         loop {
-            match store.core.query(|catalog| catalog.inline_body(id)).await {
+            match store.storage().query(|catalog| catalog.inline_body(id)).await {
                 Ok(InlineBody::Intact(body)) => return Ok(Ok(body)),
                 // A corrupt zone is briefly offline while Cairn tries to replace its catalog (L11).
                 Ok(InlineBody::Unreachable) => self.run.check_stop()?,

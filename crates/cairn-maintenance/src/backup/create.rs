@@ -17,6 +17,9 @@ use cairn_jobs::Run;
 use cairn_replica::Hold;
 use cairn_replica::redundancy::{KnownLoss, Losses};
 use cairn_replica::transfer::{TransferError, read_current};
+use cairn_store::Store;
+use cairn_store::api::StoreError;
+use cairn_store::secrets::MasterKeyId;
 use cairn_types::codec::Record;
 use cairn_types::records::{BlobContent, BlobRecord};
 use cairn_types::{BlobId, ChunkId, StoreId};
@@ -27,9 +30,6 @@ use super::files::{blob_directory, blob_file_length, blob_name, blob_of, catalog
 use super::needs::{Data, NamedObject, Need, objects_needing};
 use super::rows::{RowWriter, WrittenRows};
 use super::{BackupError, BackupResult, at};
-use crate::api::StoreError;
-use crate::secrets::MasterKeyId;
-use crate::store::Store;
 
 const LOCK: &str = "lock";
 /// Blob files are synced in groups, which file systems do faster than one by one. These are a group's limits.
@@ -131,11 +131,11 @@ impl BackupRun {
     ) -> BackupResult<()> {
         let _lock = self.claim(store).await?;
         // The hold comes first, so that it covers every blob of the snapshot (S5).
-        let hold = store.core.replicator.hold(hold);
-        let (taken_ms, keys) = (self.environment.clock.wall().as_millis() as u64, store.settings.key_ring());
+        let hold = store.storage().replicator().hold(hold);
+        let (taken_ms, keys) = (self.environment.clock.wall().as_millis() as u64, store.key_ring());
         let WrittenRows { mut manifest, keys: mut needed, mut shortfall } = self.write_catalog(store, snapshot, taken_ms).await?;
         // A key that the store has lost cannot be exported, and must not prevent a restore. A rotation may just have added one.
-        let held: Vec<MasterKeyId> = keys.ids().chain(store.settings.key_ring().ids()).collect();
+        let held: Vec<MasterKeyId> = keys.ids().chain(store.key_ring().ids()).collect();
         needed.insert(keys.current().id());
         manifest.master_keys = needed.iter().filter(|id| held.contains(id)).map(MasterKeyId::to_string).collect();
         self.progress.lock().manifest = Some(manifest.clone());
@@ -145,7 +145,7 @@ impl BackupRun {
         self.directory.write_document(MANIFEST, &manifest).await?;
 
         // The backup is complete, whatever happens next.
-        if let Err(error) = store.core.change(|catalog| LAST_BACKUP.update(catalog, move |_| Some(taken_ms))).await {
+        if let Err(error) = store.storage().change(|catalog| LAST_BACKUP.update(catalog, move |_| Some(taken_ms))).await {
             tracing::warn!(%error, "cannot record the time of the backup");
         }
         if let Err(error) = self.prune(&blobs).await {
@@ -173,7 +173,7 @@ impl BackupRun {
             if owner.store != self.store_id {
                 return Err(refused(&format!("holds a backup of another store, {}. Name a new directory", owner.store)));
             }
-            if store.core.query(|catalog| run_note(owner.run).load(catalog)).await?.1.is_none() {
+            if store.storage().query(|catalog| run_note(owner.run).load(catalog)).await?.1.is_none() {
                 return Err(refused(
                     "holds a backup of another history of this store: the store was copied or rolled back. Name a new directory",
                 ));
@@ -218,13 +218,13 @@ impl BackupRun {
     }
 
     async fn write_snapshot(&self, store: &Store, snapshot: Box<dyn Snapshot>, taken_ms: u64) -> BackupResult<WrittenRows> {
-        let numbers = store.core.query(|catalog| catalog.assigned_numbers()).await?;
+        let numbers = store.storage().query(|catalog| catalog.assigned_numbers()).await?;
         let manifest = Manifest {
             format: FORMAT,
             store: self.store_id,
             run: self.id,
             taken_ms,
-            catalog_time_ms: store.core.query(|catalog| catalog.time()).await?.0,
+            catalog_time_ms: store.storage().query(|catalog| catalog.time()).await?.0,
             store_format: store.format_status().await?.format.0,
             sequence: numbers.sequence,
             session: numbers.session,
@@ -236,7 +236,7 @@ impl BackupRun {
         };
         // After the snapshot, and before any of its data is in the directory (S7). Each snapshot therefore has its own note.
         let run = self.environment.random.next_u64();
-        store.core.change(|catalog| run_note(run).save(catalog, 0, &Bytes::new())).await?;
+        store.storage().change(|catalog| run_note(run).save(catalog, 0, &Bytes::new())).await?;
         self.directory.write_document(OWNER, &Owner { format: FORMAT, store: self.store_id, run }).await?;
         RowWriter::write(self, store, snapshot, manifest).await
     }
@@ -269,7 +269,7 @@ impl BackupRun {
 
     /// Durably adds each blob of the catalog file that the directory lacks. Returns all of its blobs, in order.
     async fn write_blobs(&self, store: &Store, shortfall: &mut Shortfall) -> BackupResult<Vec<BlobId>> {
-        let losses = store.core.replicator.losses().await.map_err(|error| StoreError::Unavailable(error.0))?;
+        let losses = store.storage().replicator().losses().await.map_err(|error| StoreError::Unavailable(error.0))?;
         let mut copier = Copier { run: self, store, losses, shortfall, may_retry: true };
         let directory = &self.directory;
         let subdirectories: Vec<String> = [BLOBS.to_owned()].into_iter().chain((0..=u8::MAX).map(blob_directory)).collect();
@@ -400,10 +400,10 @@ impl Copier<'_> {
     }
 
     async fn read(&mut self, chunk: ChunkId) -> BackupResult<Result<Vec<Bytes>, Gap>> {
-        let core = &self.store.core;
-        let mut retries = core.retry_budget();
+        let storage = self.store.storage();
+        let mut retries = storage.retry_budget();
         loop {
-            match read_current(&core.replicator, chunk).await {
+            match read_current(storage.replicator(), chunk).await {
                 Ok(data) => return Ok(Ok(data)),
                 Err(TransferError::Lost(_, KnownLoss::Lost)) => return Ok(Err(Gap::Lost)),
                 Err(TransferError::Lost(..)) => return Ok(Err(Gap::Accepted)),
@@ -412,7 +412,7 @@ impl Copier<'_> {
             self.may_retry = self.may_retry && retries.pause().await;
             if !self.may_retry {
                 // Without the catalog, no other chunk can be read either.
-                core.query(|catalog| catalog.time()).await?;
+                storage.query(|catalog| catalog.time()).await?;
                 return Ok(Err(Gap::Unavailable));
             }
         }

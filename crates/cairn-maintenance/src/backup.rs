@@ -16,13 +16,13 @@ use std::path::{Path, PathBuf};
 
 use cairn_catalog::CatalogError;
 use cairn_replica::transfer::TransferError;
+use cairn_store::api::StoreError;
 use cairn_types::codec::DecodeError;
 
 pub use self::create::{BackupProgress, BackupRun, last_backup_ms};
 pub use self::files::Manifest;
 pub use self::needs::NamedObject;
 pub use self::restore::{Backup, Findings};
-use crate::api::StoreError;
 
 /// Why a backup could not be created, verified or restored.
 #[derive(Debug, thiserror::Error)]
