@@ -81,6 +81,28 @@ class Rules(unittest.TestCase):
         old, new = gateway.s3.get_bucket_lifecycle_configuration(Bucket="ruled")["Rules"]
         self.assertEqual((rule, {"Prefix": "logs/"}), (old, new["Filter"]))
 
+    def test_rules_without_effect_are_named(self) -> None:
+        gateway = embedded()
+        gateway.bucket("futile")
+        rules = [
+            {"ID": f"{days}d", "Status": "Enabled", "Filter": {"Prefix": prefix}, "Expiration": {"Days": days}}
+            for prefix, days in [("", 30), ("audit/", 365)]
+        ]
+        gateway.s3.put_bucket_lifecycle_configuration(Bucket="futile", LifecycleConfiguration={"Rules": rules})
+        cors = {"AllowedOrigins": ["http://localhost:3000/"], "AllowedMethods": ["GET"]}
+        gateway.s3.put_bucket_cors(Bucket="futile", CORSConfiguration={"CORSRules": [cors]})
+        administrator = gateway.administrator()
+        for page, warning in [("lifecycle", "365 days has no effect"), ("cors", "can never match")]:
+            self.assertIn(warning, administrator.send("/admin/buckets/default/futile").text)
+            self.assertIn(warning, Session(gateway, ROOT).send(f"/buckets/futile/{page}").text)
+        form = {"name": "new", "prefix": "logs/", "Days": "90", "enabled": "on"}
+        preview = administrator.send("/admin/buckets/default/futile/lifecycle/add/preview", form)
+        self.assertIn("90 days has no effect", preview.text)
+
+    def test_a_command_in_an_error_names_the_store(self) -> None:
+        error = embedded().administrator().send("/admin/buckets/missing/futile").text
+        self.assertIn("cairn admin tenant list --", error)
+
 
 class Tasks(BrowserTest):
     @extended

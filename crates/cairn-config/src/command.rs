@@ -20,6 +20,8 @@ pub struct Target {
     pub data: Option<PathBuf>,
     /// `--admin-endpoint` and the options that name its credential files, from [`option`]. They replace the two above.
     pub remote: Option<String>,
+    /// The `--zone` options, for the commands that open the zone directories themselves.
+    pub zones: String,
     /// `--tenant`.
     pub tenant: Option<String>,
     /// Whether `--tenant` can be added to these words to select a tenant.
@@ -70,7 +72,12 @@ impl Target {
         let has = |name: &str| words.iter().any(|word| word.split('=').next() == Some(name));
         let path = |name: &str, path: Option<&Path>| path.filter(|_| !has(name)).map(|path| path_option(name, path));
         let local = [path("--config", self.config.as_deref()), path("--data", self.data.as_deref())];
-        let local: String = local.into_iter().flatten().collect();
+        let mut local: String = local.into_iter().flatten().collect();
+        let opens_zones =
+            matches!(words[1..], ["serve" | "doctor", ..] | ["admin", "zone", "adopt-directory" | "choose-history", ..]);
+        if opens_zones && !has("--zone") {
+            local += &self.zones;
+        }
         let store = match (&words[1..], &self.remote) {
             _ if has("--help") => return String::new(),
             // A bare `cairn serve` is the name of the gateway.

@@ -200,6 +200,11 @@ def admin_command(*arguments: str) -> list[str | Path]:
     return [PROGRAMS / "cairn", "admin", "--config", ETC / "cairn.toml", *arguments]
 
 
+def suggested(command: str) -> str:
+    """A `cairn admin` command for a message, which reaches this host's gateway as it is printed."""
+    return f"sudo cairn admin {command} --config {ETC / 'cairn.toml'}"
+
+
 def admin(*arguments: str) -> Any:
     """Asks this host's gateway."""
     return json.loads(run(admin_command("--json", *arguments)))

@@ -22,6 +22,7 @@ from machine import (
     patronictl,
     run,
     say,
+    suggested,
     state_of,
     systemctl,
     wait,
@@ -69,7 +70,7 @@ def check_is_back(machine: Machine) -> None:
     status = admin("zone", "status")
     zone = next(zone for zone in status["zones"] if zone["name"] == machine.own.zone)
     if not status["ready"] or zone["phase"] != "serving" or zone.get("notices"):
-        raise Failure(f"zone {machine.own.zone} is not healthy yet. See: cairn admin zone status")
+        raise Failure(f"zone {machine.own.zone} is not healthy yet. See: {suggested('zone status')}")
     if machine.own.database and not is_primary(machine.member(machine.own)) and not machine.is_following():
         raise Failure("PostgreSQL is not a synchronous standby yet. See: journalctl -u cairn-patroni")
 

@@ -30,6 +30,7 @@ from machine import (
     is_primary,
     run,
     say,
+    suggested,
     state_of,
     sync,
     systemctl,
@@ -154,12 +155,12 @@ def take_over(machine: Machine) -> None:
 
     wait(check_is_primary, 600)
     say(f"The catalog is restored. Now run on each other zone's first host: sudo systemctl start {PATRONI} {GATEWAY}")
-    say("They move their old databases aside, and copy this one. If this is interrupted, run: cairn admin catalog restored")
+    say(f"They move their old databases aside, and copy this one. If this is interrupted, run: {suggested('catalog restored')}")
     wait(lambda: run(admin_command("catalog", "restored", "--database", "0"), timeout=180), float("inf"))
     maintenance.unlock(machine, machine.own.name)
     say(f"The store accepts writes again. Start {GATEWAY} on any further hosts, and review the catalog:\n")
     say(run(admin_command("catalog", "status")))
-    say("First run `cairn admin data-audit start`, which names the objects whose chunks were deleted after that time.")
+    say(f"First run `{suggested('data-audit start')}`, which names the objects whose chunks were deleted after that time.")
 
 
 def test_configuration(recovered: Recovered, directory: Path) -> str:

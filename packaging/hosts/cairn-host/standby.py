@@ -23,6 +23,7 @@ from machine import (
     patroni_processes,
     patronictl,
     say,
+    suggested,
     state_of,
     systemctl,
 )
@@ -143,7 +144,7 @@ class Standby:
         machine = self.machine
         catalog = admin("catalog", "status")
         if catalog["mayLack"] or catalog["zonesDiffer"]:
-            raise Failure("the catalog needs a review. See: cairn admin catalog status")
+            raise Failure(f"the catalog needs a review. See: {suggested('catalog status')}")
         if "primary" not in catalog or not others_carry_the_catalog(machine):
             raise Failure("the other two zones do not have a primary and a synchronous standby")
         # Patroni copies nothing without its own member of etcd.

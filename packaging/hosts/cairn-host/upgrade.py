@@ -17,7 +17,7 @@ import maintenance
 import recovery
 import survey
 import versions
-from machine import PATRONI, PROGRAMS, Failure, Machine, admin, is_primary, is_synchronous, run, say, systemctl, wait
+from machine import PATRONI, PROGRAMS, Failure, Machine, admin, is_primary, is_synchronous, run, say, suggested, systemctl, wait
 from restore import RESTORE_FILE
 from standby import size_of
 from upgrade_state import GATEWAY_ROLES, IS_CLOSED, STAGED, UPGRADE_FILE, Stage, Upgrade, advance, load, system_of
@@ -74,7 +74,7 @@ def check_cluster(machine: Machine, major: int) -> None:
     survey.require(machine, SURVEY, major, machine.first_hosts)
     catalog = admin("catalog", "status")
     if catalog["mayLack"] or catalog["zonesDiffer"]:
-        raise Failure("the catalog needs a review first. See: cairn admin catalog status")
+        raise Failure(f"the catalog needs a review first. See: {suggested('catalog status')}")
     if machine.query("SELECT spcname FROM pg_tablespace WHERE spcname !~ '^pg_'"):
         raise Failure("the database has tablespaces, which the standbys cannot copy beside their old ones")
 

@@ -97,7 +97,8 @@ impl Shared {
                 running = self.admission.running(),
                 waiting = self.admission.waiting(),
                 since_start = self.metrics.slowed_down.get(),
-                "the gateway is overloaded; rejecting requests with SlowDown. `cairn admin trace --summary` shows whose they are"
+                "the gateway is overloaded; rejecting requests with SlowDown. {} shows whose they are",
+                cairn_config::command::complete("`cairn admin trace --summary`")
             );
         }
     }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::LazyLock;
 
 use cairn_config::command::{Target, option, path_option};
+use cairn_types::ZoneName;
 use clap::error::ErrorKind;
 use clap::{ArgAction, ArgMatches, Command, CommandFactory as _};
 
@@ -31,7 +32,18 @@ pub(super) fn of(root: &Command, matches: &ArgMatches, sources: &Sources) -> Tar
         option("--admin-endpoint", url) + &files.collect::<String>()
     });
     target.tenant = tenant(root, matches);
+    target.zones = zones(matches);
     target
+}
+
+fn zones(matches: &ArgMatches) -> String {
+    if let Some((_, matches)) = matches.subcommand() {
+        return zones(matches);
+    }
+    let zone = |(name, directory): &(ZoneName, PathBuf)| {
+        option("--zone", &format!("{name}={}", std::path::absolute(directory).as_ref().unwrap_or(directory).display()))
+    };
+    matches.try_get_many("zones").ok().flatten().into_iter().flatten().map(zone).collect()
 }
 
 /// The repeatable `--tenant` of `remote create` and `remote set` selects nothing: it grants access.
@@ -78,6 +90,9 @@ mod tests {
         assert_eq!(completed("cairn admin key list --data /a", &[("CAIRN_DATA", "/b")], "job list"), " --data /a");
         assert_eq!(completed("cairn status", &[("CAIRN_DATA", "/b"), ("CAIRN_CONFIG", "/missing")], "job list"), " --data /b");
         assert!(completed("cairn serve", &[], "job list").contains("/cairn-data"));
+        let zones = " --zone a=/a --zone b=/b --zone c=/c";
+        assert_eq!(completed(&format!("cairn doctor{zones}"), &[], "zone adopt-directory a"), zones);
+        assert_eq!(completed(&format!("cairn doctor{zones}"), &[], "zone status"), "");
         let remote = [("CAIRN_ADMIN_ENDPOINT", "https://localhost:9"), ("CAIRN_ADMIN_TOKEN", "secret"), ("CAIRN_DATA", "/b")];
         let expected = " --admin-endpoint https://localhost:9 --ca-cert /ca";
         assert_eq!(completed("cairn status --ca-cert /ca", &remote, "job list"), expected);

@@ -284,7 +284,7 @@ async fn damage_is_reported_and_an_unfinished_restore_is_not_served() {
         scratch.assert_fails(&data, RESTORE, &[&corrupt]);
         if data.exists() {
             let Err((log, _)) = Service::try_start(target, &["--serve-migrated"], &[]) else { panic!("it serves") };
-            assert_contains(&log, &["unfinished `cairn backup restore`"]);
+            assert_contains(&log, &["unfinished restore of a backup"]);
         }
         flip(&file);
     }

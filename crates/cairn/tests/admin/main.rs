@@ -1,5 +1,6 @@
 //! Tests of the real binary: the permissions of access keys, who may administer, and the errors of the admin API.
 
+mod advice;
 mod audit;
 mod audit_log;
 mod backup;

@@ -39,7 +39,7 @@ async fn a_published_prefix_is_public_until_any_level_blocks_it() {
         service.text(&format!("public-access block{level}"));
         assert_eq!(read("img/a").await, 403, "{level}");
         assert_eq!(service.json("public-access show --tenant acme --bucket assets")["effective"]["ignorePublicAcls"], true);
-        let advice = format!("`cairn admin public-access unblock{}`", if level.is_empty() { " --all" } else { level });
+        let advice = format!("`cairn admin public-access unblock{} --data ", if level.is_empty() { " --all" } else { level });
         service.assert_fails("bucket publish assets --tenant acme --all", 1, &[&advice]);
         service.text(&format!("public-access unblock{level}"));
         assert_eq!(read("img/a").await, 200, "{level}");

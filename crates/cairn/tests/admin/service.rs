@@ -28,6 +28,8 @@ pub struct Service {
     pub metrics: SocketAddr,
     /// The root key.
     pub root: S3Client,
+    /// What the gateway has printed at its start.
+    pub banner: String,
     child: Child,
     /// Kept open, or the gateway would fail when it prints its shutdown messages.
     output: BufReader<ChildStdout>,
@@ -81,7 +83,7 @@ impl Service {
         let after = |text| address_after(&printed, text);
         let (health, metrics) = (after("Health is at ").unwrap(), after("Metrics are at ").unwrap());
         let (network, root) = (after("The administration API is at "), root_client(&printed, &data));
-        Ok(Self { data, health, network, address: root.address, metrics, root, child, output, directory })
+        Ok(Self { data, health, network, address: root.address, metrics, root, banner: printed, child, output, directory })
     }
 
     /// Kills the gateway and starts it again.

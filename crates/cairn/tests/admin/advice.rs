@@ -1,0 +1,87 @@
+//! The warnings that commands print, and the commands that they suggest.
+
+use std::path::Path;
+
+use cairn_testkit::s3_client::{S3Request, path};
+use serde_json::json;
+
+use crate::common::{Outcome, assert_contains, isolated};
+use crate::service::{CAIRN, Service, cairn, succeed};
+
+/// Runs a printed command in a shell, away from the store.
+fn paste(command: &str) -> String {
+    let directory = tempfile::tempdir().unwrap();
+    let mut shell = isolated("/bin/sh", directory.path());
+    shell.args(["-c", command]).current_dir(&directory).env("PATH", Path::new(CAIRN).parent().unwrap());
+    let outcome = Outcome::of(&mut shell);
+    assert_eq!(outcome.code, 0, "{command}: {outcome:?}");
+    outcome.output
+}
+
+fn suggested<'a>(text: &'a str, start: &str) -> &'a str {
+    text.split('`').find(|part| part.starts_with(start)).unwrap_or_else(|| panic!("{text}"))
+}
+
+#[tokio::test]
+async fn printed_commands_act_on_the_same_store_and_tenant() {
+    let service = Service::start();
+    service.text("tenant create acme");
+    let created = service.text("bucket create logs --tenant acme --versioning on");
+    paste(created.split_once("Next: ").unwrap().1);
+    service.text("user create alice --tenant acme");
+    assert_contains(&paste(suggested(&service.run("user show alise --tenant acme").error, "cairn admin user list")), &["alice"]);
+
+    let key = service.key("--bucket logs --tenant acme");
+    let name = "-it's`$HOME`";
+    succeed(&key, S3Request::new("PUT", path("logs", name)).body("a")).await;
+    let preview = service.text(&format!("bucket rewind logs --tenant acme --to 1h --prefix={name}"));
+    paste(preview.split_once("run: ").unwrap().1);
+    assert_eq!(service.json("bucket show logs --tenant acme")["usage"]["deleteMarkers"], 1);
+}
+
+#[test]
+fn rules_without_effect_are_named_wherever_they_appear() {
+    let service = Service::start();
+    let file = service.data.with_file_name("cors.json");
+    let rule = json!({ "ID": "`cairn status`", "AllowedOrigins": ["http://localhost:3000/"], "AllowedMethods": ["PUT"] });
+    std::fs::write(&file, json!({ "CORSRules": [rule] }).to_string()).unwrap();
+    let expect = |line: &str, warning: &str| {
+        let outcome = service.run(line);
+        assert_eq!(outcome.code, 0, "{line}: {outcome:?}");
+        assert_contains(&(outcome.output + &outcome.error), &[warning]);
+    };
+    for verb in ["create", "set"] {
+        expect(&format!("bucket {verb} logs --cors {}", file.display()), "can never match");
+    }
+    expect("bucket show logs --document cors", "can never match");
+    assert_contains(&service.text("bucket show logs --document cors"), &["<ID>`cairn status`</ID>"]);
+
+    expect("lifecycle set logs --expire 30d --apply", "in effect");
+    let set = "lifecycle set logs --prefix audit/ --expire 7y";
+    for line in [set, &format!("{set} --apply"), "lifecycle show logs", "lifecycle show logs --json", "bucket show logs"] {
+        expect(line, "expire after 30 days, so its own expiry after 2555 days has no effect");
+    }
+    assert_eq!(service.json("lifecycle set logs --expire 7y --apply").get("warnings"), None);
+}
+
+#[test]
+fn a_replaced_root_key_is_reported_until_it_is_deleted() {
+    let mut service = Service::start();
+    let report =
+        |service: &Service, command| Outcome::of(cairn(&service.data).args([command, "--data"]).arg(&service.data)).output;
+    let spare = service.key("--root").access_key_id;
+    // The gateway has created the first key, and an administrator the second.
+    for _ in 0..2 {
+        let old = service.root.access_key_id.clone();
+        let new = service.key("--root");
+        let file = service.data.join("root-credentials");
+        let text = format!("aws_access_key_id = {}\naws_secret_access_key = {}\n", new.access_key_id, new.secret_access_key);
+        service = service.stop_and_restart(|_| std::fs::write(file, text).unwrap()).unwrap();
+        for text in [&service.banner, &report(&service, "status"), &report(&service, "doctor")] {
+            assert_contains(text, &[&format!("`cairn admin key delete {old} --data ")]);
+            assert!(!text.contains(&spare), "{text}");
+        }
+        paste(suggested(&service.banner, "cairn admin key delete"));
+        assert!(!report(&service, "status").contains("root key"));
+    }
+}
