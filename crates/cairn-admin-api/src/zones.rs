@@ -106,7 +106,7 @@ impl Zone {
     /// Whether the zone is online, serves reads and writes, is not being rebuilt, and reports no other problem.
     #[must_use]
     pub fn is_healthy(&self) -> bool {
-        let is_online = self.phase.is_online() && self.chunks.is_some();
+        let is_online = self.phase.is_online() && self.chunks.is_some() && self.opening.is_none();
         is_online && self.takes_writes && self.takes_reads && self.notices.is_empty() && self.rebuild.is_none()
     }
 }
@@ -144,6 +144,12 @@ pub struct Zone {
     /// Whether the zone rejects writes for lack of space.
     #[serde(default)]
     pub is_full: bool,
+    /// Whether the zone's disk has turned read-only. The zone is offline, but serves reads until the gateway stops.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_read_only: bool,
+    /// Set until an embedded zone has checked its segment files. It already serves if `chunks` is present.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub opening: Option<ZoneOpening>,
     /// Set while the zone is online and the chunks that it lost are being copied back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rebuild: Option<Rebuild>,
@@ -156,6 +162,16 @@ pub struct Zone {
     /// The SeaweedFS volumes that have lost data and are being verified.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub quarantined_volumes: Vec<u32>,
+}
+
+/// The progress of a zone's opening.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ZoneOpening {
+    /// The segment files that have been checked.
+    pub checked_segments: u64,
+    /// All segment files, or 0 until they have been listed.
+    pub total_segments: u64,
 }
 
 /// Whether a zone can be stopped for maintenance.

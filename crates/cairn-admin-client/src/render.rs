@@ -209,7 +209,11 @@ pub fn catalog_time_notice(status: &StoreStatus) -> Option<String> {
 }
 
 fn zone(zone: &Zone) -> Vec<String> {
+    if let Some(opening) = zone.opening.filter(|_| zone.phase.is_online()) {
+        return vec![zone.name.clone(), "opening".to_owned(), format!("{} ({})", next::progress(opening), zone.path)];
+    }
     let (state, message) = match &zone.phase {
+        _ if zone.is_read_only => ("read-only", format!("its disk refuses writes ({})", zone.path)),
         ZonePhase::Voting | ZonePhase::Serving => {
             let (name, incarnation) = (zone.name.clone(), format!("incarnation {}", zone.incarnation));
             let state = match zone.phase {

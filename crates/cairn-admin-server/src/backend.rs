@@ -164,6 +164,24 @@ impl Backend {
         self.phase(zone).is_online()
     }
 
+    /// The progress of an embedded zone that has not checked all its segments (B17).
+    pub fn opening(&self, zone: ZoneIndex) -> Option<api::ZoneOpening> {
+        let progress = self.log().and(self.slots[zone.get()].opening())?;
+        Some(api::ZoneOpening { checked_segments: progress.checked, total_segments: progress.total })
+    }
+
+    /// Whether a zone serves only reads, because its disk is read-only (L14).
+    pub fn is_read_only(&self, zone: ZoneIndex) -> bool {
+        self.slots[zone.get()].is_read_only()
+    }
+
+    /// Whether the catalog and two zones can be read, counting at least one read-only disk.
+    pub fn reads_from_read_only_disks(&self) -> bool {
+        let read_only = self.slots.iter().filter(|slot| slot.is_read_only()).count();
+        let writable = self.slots.iter().filter(|slot| slot.incarnation().is_some()).count();
+        read_only > 0 && read_only + writable >= 2 && self.log().is_some_and(|log| log.reader().is_ok())
+    }
+
     /// Whether reads use PostgreSQL's standbys (P6). It stays true during the short pauses after new WAL and after a promotion.
     pub fn reads_from_standbys(&self) -> bool {
         const PAUSE_MAX: Duration = Duration::from_secs(20);

@@ -42,13 +42,13 @@ impl Admin {
         if database.is_ready() { Ok(()) } else { Err(zones::why_not_ready(self, database)) }
     }
 
-    /// Whether the gateway serves reads although PostgreSQL has no primary.
-    pub fn serves_reads_without_a_primary(&self) -> bool {
+    /// Whether the gateway serves reads although PostgreSQL has no primary, or disks are read-only.
+    pub fn serves_only_reads(&self) -> bool {
         !self.stopping.load(Ordering::Relaxed)
-            && self
-                .database
-                .get()
-                .is_some_and(|database| database.backend.reads_from_standbys() && database.backend.has_two_zones())
+            && self.database.get().is_some_and(|database| {
+                (database.backend.reads_from_standbys() && database.backend.has_two_zones())
+                    || database.backend.reads_from_read_only_disks()
+            })
     }
 }
 
@@ -98,7 +98,7 @@ fn respond(admin: &Admin, stalled_for: Duration, method: &Method, path: &str) ->
             None => connections::text(StatusCode::OK, "ready\n"),
             Some(reason) => connections::text(StatusCode::OK, format!("ready for reads and deletions only: {reason}\n")),
         },
-        (_, Err(reason)) if admin.serves_reads_without_a_primary() => {
+        (_, Err(reason)) if admin.serves_only_reads() => {
             connections::text(StatusCode::OK, format!("ready for reads only: {reason}\n"))
         }
         (_, Err(reason)) => connections::text(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n")),

@@ -46,13 +46,14 @@ impl Health for Probes {
             let Ok(database) = self.admin.database() else { return probe == Probe::Live };
             match probe {
                 Probe::Live => true,
-                Probe::Ready => self.admin.readiness().is_ok() || self.admin.serves_reads_without_a_primary(),
+                Probe::Ready => self.admin.readiness().is_ok() || self.admin.serves_only_reads(),
                 Probe::Write => {
                     self.admin.readiness().is_ok()
                         && database.has_primaries()
                         && database.databases().all(Database::is_ready)
                         && self.admin.space_shortage().is_none()
                 }
+                Probe::Read if database.backend.reads_from_read_only_disks() => true,
                 Probe::Read => {
                     (database.has_primaries() || database.backend.reads_from_standbys())
                         && database.databases().all(has_read_quorum)

@@ -32,6 +32,12 @@ pub use real::RealDisk;
 /// The granularity in bytes at which power loss may tear a write.
 pub const SECTOR_BYTES: u64 = 512;
 
+/// Whether the file system is read-only, or the file is immutable or lacks a permission.
+#[must_use]
+pub fn forbids_writes(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::ReadOnlyFilesystem | io::ErrorKind::PermissionDenied)
+}
+
 /// The metadata of a file or directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Metadata {

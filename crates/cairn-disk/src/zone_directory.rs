@@ -31,6 +31,33 @@ const OWN_PREFIXES: [&str; 5] = ["log-", "checkpoint-", KEY_SHARE, aside::RETIRE
 /// The prefix of the files that hold the zone's shares of the master keys (K1).
 pub const KEY_SHARE: &str = "key-share-";
 
+/// The reason why a zone with [`Access::ReadOnly`] is offline.
+pub const READ_ONLY: &str = "its disk is read-only";
+
+/// What this process can do in a zone's directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Access {
+    /// It can open files for writing.
+    Writable,
+    /// It can open them only for reading.
+    ReadOnly,
+    /// The check has failed for another reason.
+    Unknown,
+    /// The path no longer leads to the zone (L6).
+    Gone,
+}
+
+/// Tries to open the identity file of the zone at `path`, and changes nothing.
+pub async fn access(disk: &dyn Disk, path: &Path) -> Access {
+    let identity = path.join("identity");
+    let Err(error) = disk.open(&identity, OpenMode::Write).await else { return Access::Writable };
+    if crate::forbids_writes(&error) && disk.open(&identity, OpenMode::Read).await.is_ok() {
+        Access::ReadOnly
+    } else {
+        Access::Unknown
+    }
+}
+
 /// Whether the zone may vote and serve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -399,6 +426,11 @@ impl ZoneDirectory {
             return Err(io::Error::other(format!("the zone's directory {} was replaced by another", self.path.display())));
         }
         Ok(())
+    }
+
+    /// Like [`access`], for the directory that was opened.
+    pub async fn access(&self) -> Access {
+        if self.check_present().await.is_ok() { access(&*self.disk, &self.path).await } else { Access::Gone }
     }
 
     /// L6 for a synced file: checks that the directory is present and the file is still linked.

@@ -32,7 +32,7 @@ pub(crate) const SURVEY_NOTE: Note<Survey> = SURVEY.json();
 /// The health of the data in one catalog database.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Verdict {
-    /// `None` while they are unknown: a survey or a check of the rows has not finished since the last fault.
+    /// `None` while they are unknown: an opening, a survey or a check of the rows has not finished since the last fault.
     pub figures: Option<Figures>,
     /// The time since their computation began.
     pub age: Duration,
@@ -304,7 +304,8 @@ impl Replicator {
         if let Some(last) = last.filter(|last| verdict.figures.is_none() && explains(last)) {
             (verdict.figures, verdict.age) = (Some(last.figures), self.catalog.time().await?.since(CatalogTime(last.began)));
         }
-        if self.faults().await? != faults {
+        // An opening that has ended before this check has changed the faults.
+        if self.zones.is_any_opening() || self.faults().await? != faults {
             verdict.figures = None;
         }
         match reported {

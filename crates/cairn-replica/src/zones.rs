@@ -138,6 +138,12 @@ const SPACE_KNOWN_FOR: Duration = Duration::from_secs(10);
 /// The minimum free space that counts as spare, however little the zone stores.
 const SPARE_BYTES_MIN: u64 = 1 << 30;
 
+impl Member {
+    fn is_readable(&self) -> bool {
+        self.zone.incarnation().is_some() || self.zone.is_read_only()
+    }
+}
+
 /// The three zones of a store.
 pub struct Zones {
     members: PerZone<Member>,
@@ -370,13 +376,13 @@ impl Zones {
     #[must_use]
     pub fn serves_reads(&self, zone: ZoneIndex) -> bool {
         let member = self.member(zone);
-        member.zone.incarnation().is_some() && member.stats.lock().read.breaker.is_closed()
+        member.is_readable() && member.stats.lock().read.breaker.is_closed()
     }
 
     /// Whether the zone is online, and its tripped breaker for reads has waited this long for a probe.
     pub(crate) fn is_read_probe_overdue(&self, zone: ZoneIndex, by: Duration) -> bool {
         let (member, earlier) = (self.member(zone), self.now().saturating_sub(by));
-        let is_online = member.zone.incarnation().is_some();
+        let is_online = member.is_readable();
         let breaker = &member.stats.lock().read.breaker;
         is_online && !breaker.is_closed() && breaker.would_admit(earlier)
     }
@@ -390,7 +396,7 @@ impl Zones {
     /// Whether reads should prefer this zone. The caller must follow an [`Admission::Probe`] with a read.
     pub fn admit_read(&self, zone: ZoneIndex) -> Admission {
         let member = self.member(zone);
-        if member.zone.incarnation().is_none() {
+        if !member.is_readable() {
             return Admission::Skip;
         }
         let mut stats = member.stats.lock();
@@ -509,7 +515,7 @@ impl Zones {
     pub(crate) fn copy_state(&self, zone: ZoneIndex, replica: &Replica, current: Incarnation) -> CopyState {
         let (engine, is_recorded) = (&self.member(zone).zone, replica.incarnation >= current);
         let open = engine.incarnation();
-        if is_recorded && open == Some(replica.incarnation) {
+        if is_recorded && (open == Some(replica.incarnation) || engine.is_read_only()) {
             return engine.copy_state(&replica.locator);
         }
         match engine.retired().map(|retired| retired.copy_state(&replica.locator)) {
@@ -519,6 +525,11 @@ impl Zones {
             _ if is_recorded && open.is_none_or(|open| open < replica.incarnation) => CopyState::Unavailable,
             _ => CopyState::Missing,
         }
+    }
+
+    /// Whether any zone does not know yet what it holds (B17).
+    pub(crate) fn is_any_opening(&self) -> bool {
+        self.members.iter().any(|member| member.zone.opening().is_some())
     }
 
     /// See [`Zone::fault_signature`].

@@ -147,12 +147,15 @@ impl Core {
         ZoneIndex::ALL.into_iter().filter(|zone| zones.incarnation(*zone).is_some()).count()
     }
 
-    /// Whether fewer than two zones are online and the shorter deadline has passed.
+    /// Whether fewer than two zones are online and the shorter deadline has passed, or only an administrator can help.
     fn has_lost_quorum(&self, retries: &RetryBudget) -> bool {
-        Instant::now() >= retries.until_without_quorum && self.zones_online() < 2
+        self.zones_online() < 2 && (Instant::now() >= retries.until_without_quorum || self.catalog.outage_cause().is_some())
     }
 
     fn too_few_zones(&self) -> StoreError {
+        if let Some(cause) = self.catalog.outage_cause() {
+            return StoreError::Unavailable(cause.to_owned());
+        }
         let online = self.zones_online();
         StoreError::Unavailable(format!("{online} of the three zones can be written, and two are needed"))
     }

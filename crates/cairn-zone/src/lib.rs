@@ -71,6 +71,15 @@ pub struct Usage {
     pub allocated_bytes: u64,
 }
 
+/// How many of its segment files an opening zone has checked. Both are 0 until it has listed them, or if it has none.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct OpeningProgress {
+    /// The files that it has checked.
+    pub checked: u64,
+    /// All its files.
+    pub total: u64,
+}
+
 /// Returns the volume that a locator refers to.
 pub type VolumeFinder = fn(&Locator) -> Option<u32>;
 
@@ -103,9 +112,10 @@ pub enum VolumeTask {
 pub enum CopyState {
     /// The zone has no reason to doubt it.
     Present,
-    /// It is in a volume that has lost data, and has not been verified since.
+    /// It is in a volume that has lost data and has not been verified since, or in an unchecked segment (B17).
     Unverified,
-    /// It can be read, but counts as missing: it is in retired contents, or in a volume that was declared lost (B13).
+    /// It can be read, but counts as missing: it is in retired contents, in a volume that was declared lost (B13), or on a
+    /// read-only disk (L14).
     Retired,
     /// Its zone or its server is offline.
     Unavailable,
@@ -252,6 +262,16 @@ pub trait Zone: Send + Sync + 'static {
     /// of such a copy may have changed. Gateways that see the same faults return the same value. Does no I/O.
     fn fault_signature(&self) -> Option<u64> {
         None
+    }
+
+    /// Set until an opening zone knows what it holds. It may serve before that (B17). Does no I/O.
+    fn opening(&self) -> Option<OpeningProgress> {
+        None
+    }
+
+    /// Whether the zone serves reads although it is offline, because its disk is read-only (L14). Does no I/O.
+    fn is_read_only(&self) -> bool {
+        false
     }
 
     /// The contents of the zone's earlier incarnations. They can be read while the zone is offline.

@@ -6,12 +6,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
-use cairn_disk::zone_directory::{self, Inspection};
+use cairn_disk::zone_directory::{self, Access, Inspection};
 use cairn_disk::{Disk, Environment, LockGuard, RealDisk};
 use cairn_engines::ServeError;
 use cairn_engines::embedded::with_timeout;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{ZoneIndex, ZoneName};
+use rustix::io::Errno;
 
 use crate::config::ZoneSettings;
 
@@ -34,6 +35,11 @@ impl DataDirectory {
     pub async fn open(path: &Path, option: &str) -> Result<Self, ServeError> {
         let disk = RealDisk::new();
         let failed = |error: std::io::Error| {
+            // An immutable file gives EPERM, and a missing permission EACCES.
+            if matches!(Errno::from_io_error(&error), Some(Errno::ROFS | Errno::PERM)) && path.join(LOCK).exists() {
+                let steps = copy_steps([path], option);
+                return ServeError(format!("the data directory {} cannot be used: {error}.\n{steps}", path.display()));
+            }
             let advice = match error.kind() {
                 std::io::ErrorKind::PermissionDenied => {
                     format!("It must belong to user {}, who runs Cairn. ", rustix::process::geteuid().as_raw())
@@ -60,6 +66,31 @@ impl DataDirectory {
         })?;
         Ok(Self { path: absolute, _lock: lock })
     }
+}
+
+/// How to get a store out of these read-only directories. `option` sets their paths.
+pub fn copy_steps<'a>(directories: impl IntoIterator<Item = &'a Path>, option: &str) -> String {
+    let command = |path: &Path| format!("  cp -a '{}/.' NEW-DIRECTORY && sync", path.to_string_lossy().replace('\'', r"'\''"));
+    let commands: Vec<String> = directories.into_iter().map(command).collect();
+    format!(
+        "Cairn cannot start on a read-only disk. Make it writable, or copy each read-only directory to its own new directory on \
+         a writable disk:\n{}\nThen set the new location with {option}, and start Cairn again (docs/operations/read-only-disks.md).",
+        commands.join("\n")
+    )
+}
+
+/// The directories of the zones that can be read and not written.
+pub async fn read_only_zones<'a>(environment: &Environment, zones: &'a [ZoneLocation]) -> Vec<&'a Path> {
+    let mut read_only = Vec::new();
+    for zone in zones {
+        let disk = environment.disk.clone();
+        let path = zone.path.clone();
+        let check = async move { Ok(zone_directory::access(&*disk, &path).await) };
+        if matches!(with_timeout(environment, Duration::from_secs(1), check).await, Ok(Access::ReadOnly)) {
+            read_only.push(zone.path.as_path());
+        }
+    }
+    read_only
 }
 
 /// Inspects a zone's directory. Fails with `TimedOut` if its disk hangs.

@@ -127,7 +127,10 @@ impl Foundation {
         match self {
             Self::Directories(locations, settings) => match embedded::Engines::open(environment, &locations, *settings).await {
                 Ok(engines) => Ok(Engines::Directories(engines, file)),
-                Err(error) => Err(with_free_space(environment, &locations, start_error(&locations, &error)).await),
+                Err(error) => {
+                    let read_only = data_directory::read_only_zones(environment, &locations[..]).await;
+                    Err(with_free_space(environment, &locations, start_error(&locations, read_only, &error)).await)
+                }
             },
             Self::Clusters(settings) => {
                 Ok(Engines::Clusters(clustered::Engines::open(environment, *settings, &shared_ring(&file)?).await?, file))
@@ -259,8 +262,11 @@ pub(crate) fn clustered_store_config(primary_wait: Duration) -> StoreConfig {
 }
 
 /// Adds the next step to the reason why an embedded store does not start.
-fn start_error(locations: &[ZoneLocation; ZONE_COUNT], error: &StartError) -> ServeError {
+fn start_error(locations: &[ZoneLocation; ZONE_COUNT], read_only: Vec<&Path>, error: &StartError) -> ServeError {
     ServeError(match error {
+        StartError::Refused(refusal) if refusal.histories.is_empty() && !read_only.is_empty() => {
+            format!("{refusal}\n{}", data_directory::copy_steps(read_only, "--zone or in the configuration file"))
+        }
         StartError::Refused(refusal) if refusal.histories.is_empty() => {
             format!("{refusal}\nFor each zone that is missing, mount its disk or put its directory back. Then start Cairn again.")
         }

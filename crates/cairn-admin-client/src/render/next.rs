@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use cairn_admin_api::{CORRUPT_CATALOG_NOTICE, DataState, StoreStatus, Zone, ZonePhase};
+use cairn_admin_api::{CORRUPT_CATALOG_NOTICE, DataState, StoreStatus, Zone, ZoneOpening, ZonePhase};
 
 /// Advice for each unhealthy zone, and a warning against touching the others. Empty if the store is healthy.
 pub fn steps(status: &StoreStatus) -> String {
@@ -26,6 +26,14 @@ pub fn steps(status: &StoreStatus) -> String {
     text
 }
 
+/// Formats the progress of an opening: `12 of 10,000 segments checked`.
+pub(super) fn progress(opening: ZoneOpening) -> String {
+    match opening.total_segments {
+        0 => "listing its segments".to_owned(),
+        total => format!("{} of {} checked", super::number(opening.checked_segments), super::count(total, "segment", "segments")),
+    }
+}
+
 /// Continues the sentence "Zone NAME …".
 pub fn step(zone: &Zone, status: &StoreStatus) -> Option<String> {
     step_with(zone, status, "shown above")
@@ -41,7 +49,19 @@ pub fn step_with(zone: &Zone, status: &StoreStatus, shown: &str) -> Option<Strin
         _ => (" No action is needed.", false),
     };
     let hardware = if zone.phase == ZonePhase::Serving { "volume servers" } else { "disk" };
+    if let Some(opening) = zone.opening.filter(|_| zone.phase.is_online()) {
+        let service = if zone.chunks.is_some() { "already serves requests" } else { "serves no requests yet" };
+        return Some(format!("is opening: {}. It {service}.", progress(opening)));
+    }
     Some(match &zone.phase {
+        _ if zone.is_read_only => {
+            let step = if online < 2 {
+                "Copy the data away before you stop Cairn, which cannot start on read-only disks"
+            } else {
+                "Repair its file system, or replace the disk"
+            };
+            format!("serves only reads, because {path} is read-only.\n{step} (docs/operations/read-only-disks.md).")
+        }
         ZonePhase::Opening => format!("is opening.{wait}"),
         ZonePhase::CatchingUp { at, of } => {
             let done = (u128::from(*at) * 100).checked_div(u128::from(*of)).unwrap_or(0);

@@ -10,6 +10,8 @@ pub fn voting(name: &str, count: u64, bytes: u64) -> Zone {
         chunks: Some(Chunks { count, bytes, free_bytes: None }),
         chunks_reason: None,
         kept_aside: Vec::new(),
+        is_read_only: false,
+        opening: None,
         notices: Vec::new(),
         takes_writes: true,
         takes_reads: true,

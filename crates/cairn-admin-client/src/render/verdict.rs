@@ -37,7 +37,8 @@ fn metadata(verdict: &Verdict) -> impl Iterator<Item = String> {
 /// The figures and the metadata, one sentence for each that is not healthy.
 pub fn sentences(verdict: &Verdict) -> Vec<String> {
     let Some(figures) = verdict.figures else {
-        let unknown = "The figures are unknown until the catalog responds, and the jobs survey and losses have read its records.";
+        let unknown = "The figures are unknown until the catalog responds, the zones have opened, and the jobs survey and losses \
+                       have read the records.";
         return std::iter::once(unknown.to_owned()).chain(metadata(verdict)).collect();
     };
     let all = [

@@ -65,7 +65,7 @@ fn of_data(status: &StoreStatus, stopped: &Zone) -> Vec<String> {
             DataState::Healthy => None,
             // Repair may be waiting for the maintenance.
             DataState::Degraded if !stopped.is_healthy() => None,
-            DataState::AtRisk if is_offline || is_only_a_share => None,
+            DataState::AtRisk if (is_offline && !stopped.is_read_only) || is_only_a_share => None,
             DataState::Degraded => Some("Repair has not finished."),
             DataState::AtRisk => Some("The loss of a zone would make some data unreadable."),
             DataState::Unknown => Some("The state of the data is not known yet."),

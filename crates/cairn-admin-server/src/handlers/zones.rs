@@ -132,6 +132,7 @@ async fn status_of(admin: &Admin, database: &Database, reason: Option<String>) -
             full = full.with(index);
         }
         let (missing_volumes, quarantined_volumes) = database.backend.unhealthy_volumes(index);
+        let is_read_only = database.backend.is_read_only(index);
         zones.push(api::Zone {
             name: name.to_string(),
             path: path.clone(),
@@ -142,8 +143,10 @@ async fn status_of(admin: &Admin, database: &Database, reason: Option<String>) -
             kept_aside: database.backend.slots[index.get()].kept_aside(),
             notices: database.backend.notices(index),
             takes_writes: is_open && health.writes_pass && !is_unwritable && !full.contains(index),
-            takes_reads: is_open && health.reads_pass,
+            takes_reads: (is_open || is_read_only) && health.reads_pass,
             is_full: is_open && (health.is_full || full.contains(index)),
+            is_read_only,
+            opening: database.backend.opening(index),
             rebuild: None,
             drains: database.backend.drains(index),
             missing_volumes,
@@ -265,7 +268,9 @@ pub fn why_not_ready(admin: &Admin, database: &Database) -> String {
     for (index, (name, _)) in ZoneIndex::ALL.into_iter().zip(&admin.zone_locations) {
         let health = &status.zones[index.get()];
         let reason = match database.backend.phase(index) {
+            _ if database.backend.is_read_only(index) => "read-only",
             ZonePhase::Opening => "opening",
+            ZonePhase::Voting if health.incarnation.is_none() && database.backend.opening(index).is_some() => "opening",
             ZonePhase::CatchingUp { .. } => "catching up",
             ZonePhase::Rebuilding { .. } => "rebuilding",
             ZonePhase::Away { .. } | ZonePhase::Unreachable { .. } => "offline",

@@ -366,6 +366,10 @@ impl Backend for LogMachine {
         })
     }
 
+    fn outage_cause(&self) -> Option<&'static str> {
+        self.log.copies().read_only_outage()
+    }
+
     fn fence(&self) -> CatalogFuture<'_, Fence> {
         Box::pin(std::future::ready(Ok(Fence { oldest_allowed: self.log.fence(), has_older_gateways: false })))
     }

@@ -250,6 +250,9 @@ impl ClusterSupervisor {
         let mut incarnations = self.incarnations.clone();
         let incarnation = incarnations.borrow_and_update()[self.zone.get()];
         let began = Instant::now();
+        if matches!(self.state.phase(), Phase::Opening) {
+            self.slot.begin_opening(Arc::default());
+        }
         let (zone, memory) = self.open(incarnation).await.inspect_err(|error| {
             self.state.record_probe(&self.name, Err(error.clone()));
             self.state.2.send_replace(Some(began));

@@ -153,6 +153,7 @@ impl Engines {
                     chunks: Arc::clone(&open[zone.get()]),
                     retired: retired[zone.get()].clone(),
                     changed: Mutex::default(),
+                    has_failed: false,
                     context,
                 }
             };

@@ -5,15 +5,21 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_types::{ChunkId, Incarnation, Locator, SessionId};
+use cairn_zone::embedded::Progress;
 use cairn_zone::{
-    Capabilities, CopyState, Page, Placed, ReadSize, RetiredContents, Usage, VolumeFinder, VolumeTask, Zone, ZoneError,
+    Capabilities, CopyState, OpeningProgress, Page, Placed, ReadSize, RetiredContents, Usage, VolumeFinder, VolumeTask, Zone,
+    ZoneError,
 };
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
 
+const OPENING: &str = "it is being opened";
+
 /// A [`Zone`] that forwards to whichever incarnation is open.
 pub struct ZoneSlot {
     state: RwLock<Result<Arc<dyn Zone>, String>>,
+    /// Set while the slot is empty because its zone is being opened.
+    opening: RwLock<Option<Arc<Progress>>>,
     chunk_bytes_max: usize,
     volume_finder: Option<VolumeFinder>,
     kept_aside: RwLock<Vec<String>>,
@@ -24,7 +30,8 @@ impl ZoneSlot {
     /// An empty slot. It reports `chunk_bytes_max` while it is empty.
     pub(crate) fn new(chunk_bytes_max: usize, volume_finder: Option<VolumeFinder>) -> Self {
         Self {
-            state: RwLock::new(Err("it is being opened".to_owned())),
+            state: RwLock::new(Err(OPENING.to_owned())),
+            opening: RwLock::default(),
             chunk_bytes_max,
             volume_finder,
             kept_aside: RwLock::default(),
@@ -37,14 +44,22 @@ impl ZoneSlot {
         Self { retired: Some(retired), ..self }
     }
 
+    /// Reports the zone as opening, until the slot is filled or cleared.
+    pub(crate) fn begin_opening(&self, progress: Arc<Progress>) {
+        *self.opening.write() = Some(progress);
+        *self.state.write() = Err(OPENING.to_owned());
+    }
+
     /// Brings the zone online.
     pub(crate) fn fill(&self, zone: Arc<dyn Zone>) {
         *self.state.write() = Ok(zone);
+        *self.opening.write() = None;
     }
 
     /// Takes the zone offline. Calls then fail with `reason`.
     pub(crate) fn clear(&self, reason: String) {
         *self.state.write() = Err(reason);
+        *self.opening.write() = None;
     }
 
     /// Records the zone's retired directories.
@@ -152,6 +167,15 @@ impl Zone for ZoneSlot {
 
     fn fault_signature(&self) -> Option<u64> {
         self.get().ok()?.fault_signature()
+    }
+
+    fn opening(&self) -> Option<OpeningProgress> {
+        let before_serving = self.opening.read().as_ref().map(|progress| progress.get());
+        before_serving.or_else(|| self.get().ok()?.opening())
+    }
+
+    fn is_read_only(&self) -> bool {
+        self.get().is_ok_and(|zone| zone.is_read_only())
     }
 
     fn retired(&self) -> Option<&dyn RetiredContents> {

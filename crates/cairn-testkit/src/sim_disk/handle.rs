@@ -29,6 +29,7 @@ impl SimDisk {
     async fn enter(&self, path: &Path, operation: Operation) -> io::Result<Verdict> {
         let delay = {
             let mut machine = self.machine.lock();
+            machine.reads += u64::from(matches!(operation, Operation::Read | Operation::Lookup));
             let slowest = machine.slowest(path, operation);
             let delay_max = u64::try_from(slowest.as_micros()).unwrap_or(u64::MAX);
             (delay_max > 0).then(|| Duration::from_micros(machine.state.random.random_range(0..=delay_max)))
@@ -94,6 +95,9 @@ impl Disk for SimDisk {
         Box::pin(async move {
             let create = mode == OpenMode::CreateNew;
             self.enter(path, if create { Operation::Name } else { Operation::Lookup }).await?;
+            if mode == OpenMode::Write && self.machine.lock().is_read_only(path) {
+                return Err(io::ErrorKind::ReadOnlyFilesystem.into());
+            }
             let inode = self.with(|machine| machine.state.open(path, create))?;
             Ok(Arc::new(SimFile { disk: self.clone(), path: path.to_path_buf(), inode }) as Arc<dyn File>)
         })

@@ -101,6 +101,7 @@ struct Machine {
     /// Counts down with each write, sync or directory change. The function ends the process at 0.
     crash_countdown: Option<(u64, End)>,
     operations: u64,
+    reads: u64,
     /// The longest delay of a call, in virtual time.
     delay_max: Duration,
 }
@@ -119,6 +120,7 @@ impl SimDisk {
                 lock_next: 0,
                 crash_countdown: None,
                 operations: 0,
+                reads: 0,
                 delay_max: Duration::ZERO,
             })),
             process: 0,
@@ -273,6 +275,17 @@ impl SimDisk {
         self.machine.lock().state.files(path)
     }
 
+    /// How many reads and lookups have been made. Each can cost a seek.
+    #[must_use]
+    pub fn reads(&self) -> u64 {
+        self.machine.lock().reads
+    }
+
+    /// Makes everything under a path read-only, including the files that are open.
+    pub fn make_read_only(&self, prefix: &Path) -> FaultId {
+        self.fail(prefix, &[Operation::Name, Operation::Write, Operation::Sync], io::ErrorKind::ReadOnlyFilesystem, 1)
+    }
+
     fn add_fault(&self, prefix: &Path, operations: &[Operation], one_in: u32, kind: FaultKind) -> FaultId {
         let mut machine = self.machine.lock();
         let id = FaultId(machine.fault_next);
@@ -287,6 +300,11 @@ impl Machine {
     fn crash(&mut self) {
         self.state.lose_power();
         self.end_process();
+    }
+
+    fn is_read_only(&self, path: &Path) -> bool {
+        let mut faults = self.faults.values().filter(|fault| fault.applies_to(path, Operation::Write));
+        faults.any(|fault| matches!(fault.kind, FaultKind::Error(io::ErrorKind::ReadOnlyFilesystem)))
     }
 
     /// The longest delay of this call.

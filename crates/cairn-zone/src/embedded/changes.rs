@@ -12,7 +12,7 @@ use cairn_disk::{File, OpenMode};
 use super::format::record::RECORD_HEADER_BYTES;
 use super::format::{BLOCK_BYTES, Entry, IndexHeader, RecordState, SegmentHeader};
 use super::scan::read_intact;
-use super::segment::{Index, Segment};
+use super::segment::{Check, Index, Segment};
 use super::shared::{Shared, file_name};
 use super::{index_file, lookup};
 use crate::Found;
@@ -78,7 +78,7 @@ async fn is_unchanged(shared: &Shared, segment: &Segment) -> io::Result<bool> {
         return Ok(false);
     }
     let header = SegmentHeader::parse_block(&file.read_at(0, BLOCK_BYTES as usize).await?);
-    let is_its = header.is_ok_and(|header| (header.generation, header.nonce) == (segment.generation, segment.nonce));
+    let is_its = header.is_ok_and(|header| segment.has_header(&header));
     Ok(is_its && expected.is_met(segment, &*file).await?)
 }
 
@@ -96,12 +96,13 @@ pub(super) async fn find(shared: Arc<Shared>, from: u64, compares: bool) -> io::
             next = if sealed == SEALED_MAX { segment.generation + 1 } else { 0 };
         }
         let mut is_changed = !names.contains(&name);
-        if is_due && compares && !is_changed {
+        if is_due && compares && !is_changed && segment.check() != Check::Pending {
             // The zone's own workers may have sealed or retired it during the first look. Reads report an I/O error.
             is_changed = matches!(is_unchanged(&shared, &segment).await, Ok(false))
                 && matches!(is_unchanged(&shared, &segment).await, Ok(false));
         }
         if is_changed && !segment.inner.lock().retired {
+            segment.inner.lock().check = Check::Failed;
             changed.push(ChangedFile { name, generation: segment.generation });
         }
     }

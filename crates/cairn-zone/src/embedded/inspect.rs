@@ -1,5 +1,6 @@
 //! Inspects a zone's segment files without changing them.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -9,11 +10,12 @@ use futures::StreamExt;
 
 use super::format::index::state_from_byte;
 use super::format::record::RECORD_HEADER_BYTES;
+use super::format::summary::Summary;
 use super::format::{BLOCK_BYTES, IndexHeader, ParseError, RecordHeader, RecordState, SegmentHeader, SegmentState};
 use super::scan::{Scan, WINDOW_BYTES, scan};
-use super::segment::{Live, count_live};
+use super::segment::{Check, Live, count_live};
 use super::shared::{Owner, file_name, run_blocking, slot_of};
-use super::{OpenError, index_file};
+use super::{OpenError, Opening, Progress, index_file};
 
 /// The result of inspecting one file.
 pub(super) enum Inspected {
@@ -36,6 +38,7 @@ pub(super) struct Candidate {
     pub(super) header: SegmentHeader,
     /// Both header copies were unreadable, so the header was reconstructed from the rest of the file.
     pub(super) header_lost: bool,
+    pub(super) check: Check,
     pub(super) content: Content,
 }
 
@@ -48,19 +51,32 @@ pub(super) enum Content {
     Scanned(Scan, Arc<dyn File>),
 }
 
-/// Inspects all segment files of a directory concurrently. A missing directory has none.
+/// The names in a directory. A missing directory has none.
+pub(super) async fn names(environment: &Environment, directory: &Path) -> io::Result<Vec<String>> {
+    match environment.disk.read_directory(directory).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        names => names,
+    }
+}
+
+/// Inspects the segment files among `names` concurrently. It does not open those that the summary lists.
 pub(super) async fn inspect_all(
-    environment: &Environment,
-    directory: &Path,
-    owner: Owner,
-    parallelism: usize,
+    opening: &Opening,
+    names: &[String],
+    summary: Option<Summary>,
+    progress: &Progress,
 ) -> Result<Vec<Inspected>, OpenError> {
-    let names = match environment.disk.read_directory(directory).await {
-        Ok(names) => names,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-        Err(error) => return Err(error.into()),
-    };
-    let slots: Vec<u32> = names.iter().filter_map(|name| slot_of(name)).collect();
+    let Opening { environment, directory, settings, .. } = opening;
+    let owner = opening.owner();
+    let guard = summary.as_ref().map(|summary| summary.guard);
+    let mut slots: BTreeSet<u32> = names.iter().filter_map(|name| slot_of(name)).filter(|slot| Some(*slot) != guard).collect();
+    progress.begin(slots.len());
+    let mut assumed = Vec::new();
+    for sealed in summary.map(|summary| summary.segments).unwrap_or_default() {
+        if slots.remove(&sealed.slot) {
+            assumed.push(super::summary::assume(&sealed, owner));
+        }
+    }
     let inspections = futures::stream::iter(slots.into_iter().map(|slot| {
         let (environment, path) = (environment.clone(), directory.join(file_name(slot)));
         async move {
@@ -69,12 +85,12 @@ pub(super) async fn inspect_all(
                 let file = disk.open(&path, OpenMode::Write).await?;
                 inspect(slot, file, owner).await
             });
-            run_blocking(&environment, work).await?
+            run_blocking(&environment, work).await?.inspect(|_| progress.advance())
         }
     }));
     // Keep name order, so that the same directory always gives the same result.
-    let found: Vec<_> = inspections.buffered(parallelism).collect().await;
-    found.into_iter().collect()
+    let found: Vec<_> = inspections.buffered(settings.open_parallelism).collect().await;
+    found.into_iter().chain(assumed.into_iter().map(Ok)).collect()
 }
 
 pub(super) async fn inspect(slot: u32, file: Arc<dyn File>, owner: Owner) -> Result<Inspected, OpenError> {
@@ -100,7 +116,7 @@ pub(super) async fn inspect(slot: u32, file: Arc<dyn File>, owner: Owner) -> Res
     } else {
         Content::Scanned(scan(&*file, &header, length).await?, file)
     };
-    Ok(Inspected::Live(Box::new(Candidate { slot, length, header, header_lost, content })))
+    Ok(Inspected::Live(Box::new(Candidate { slot, length, header, header_lost, check: Check::Passed, content })))
 }
 
 /// Reads the index, if it is valid, and counts the live chunks. Reads the entries only if live and deleted records are mixed.

@@ -1,6 +1,6 @@
-//! The maintenance worker: deletes records, seals segments and reclaims space.
+//! The maintenance worker: deletes records, seals and checks segments, and reclaims space.
 //!
-//! A single worker does all three, so sealing and deleting never race in one file. A deletion overwrites the record's state word
+//! A single worker does it all, so sealing and deleting never race in one file. A deletion overwrites the record's state word
 //! and, in a sealed segment, the state byte in the index. Both are in the same file, so one sync makes a whole batch of deletions
 //! durable. Only then does the worker respond and reclaim the space.
 
@@ -18,14 +18,16 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use super::format::index::state_byte;
 use super::format::record::{STATE_OFFSET, punchable};
 use super::format::{BLOCK_BYTES, Entry, RecordAddress, RecordState, SegmentState};
-use super::index_file;
 use super::lookup::{self, read_failed};
-use super::segment::{Index, Segment};
-use super::shared::{Shared, is_full};
+use super::segment::{Check, Index, Segment};
+use super::shared::{Shared, is_full, unchecked};
+use super::{index_file, summary};
 use crate::ZoneError;
 
 /// The most tasks in one batch.
 const TASKS_MAX: usize = 256;
+/// The most segments that are checked between two batches.
+const CHECKS_MAX: usize = 16;
 
 /// Batch size and pause for rechecking deleted records after opening. Each record costs two or three random reads. No caller
 /// waits for this work, and on a spinning disk it would otherwise slow down clients.
@@ -64,6 +66,10 @@ pub(super) struct Maintenance {
     recheck: Option<Recheck>,
     /// Segments requeued because hole punching failed. Each is requeued once per open.
     punch_failed: BTreeSet<u64>,
+    /// Segments that are known only from the summary (B17).
+    unchecked: Vec<Arc<Segment>>,
+    /// About how many sealed segments the summary lacks.
+    unlisted: usize,
 }
 
 /// The deleted records of a segment that remain to be rechecked.
@@ -88,8 +94,10 @@ impl Maintenance {
         unsealed: Vec<Arc<Segment>>,
         all_dead: Vec<Arc<Segment>>,
         unpunched: VecDeque<Arc<Segment>>,
+        unchecked: Vec<Arc<Segment>>,
     ) -> Self {
-        Self { shared, tasks, unsealed, all_dead, unpunched, recheck: None, punch_failed: BTreeSet::new() }
+        let unlisted = shared.table.read().segments.len().saturating_sub(unchecked.len() + 1);
+        Self { shared, tasks, unsealed, all_dead, unpunched, recheck: None, punch_failed: BTreeSet::new(), unchecked, unlisted }
     }
 
     /// Runs until all senders are dropped and the queue is empty.
@@ -113,10 +121,49 @@ impl Maintenance {
             }
             self.seal_and_retire().await;
         }
+        if self.shared.summary_guard.get().is_some() {
+            summary::save(&self.shared).await;
+        }
     }
 
-    /// Waits for the next task. While idle, rechecks deleted records in small batches.
+    /// Checks the next few segments. After the last, it takes the zone offline if any needs recovery.
+    async fn check_some(&mut self) {
+        for _ in 0..CHECKS_MAX {
+            if !self.shared.is_closing()
+                && let Some(segment) = self.unchecked.pop()
+            {
+                self.check(segment).await;
+            }
+        }
+        self.seal_and_retire().await;
+        if self.unchecked.is_empty() && !self.shared.progress.is_complete() {
+            self.shared.go_offline("a sealed segment has failed its check".to_owned());
+        }
+    }
+
+    /// Does for an unchecked segment what opening has done for the others.
+    async fn check(&mut self, segment: Arc<Segment>) {
+        if segment.check() != Check::Pending {
+            return;
+        }
+        summary::check(&self.shared, &segment).await;
+        let inner = segment.inner.lock();
+        match inner.check {
+            Check::Passed if inner.live.count == 0 => self.all_dead.push(segment.clone()),
+            Check::Passed if inner.has_dead() => self.unpunched.push_back(segment.clone()),
+            _ => {}
+        }
+    }
+
+    /// Waits for the next task. Meanwhile, checks segments and then rechecks deleted records in small batches.
     async fn next_task(&mut self) -> Option<Task> {
+        while !self.unchecked.is_empty() && !self.shared.is_closing() && self.shared.check_online().is_ok() {
+            tokio::task::yield_now().await;
+            self.check_some().await;
+            if let Ok(task) = self.tasks.try_recv() {
+                return Some(task);
+            }
+        }
         while self.recheck.is_some() || !self.unpunched.is_empty() {
             if let Ok(task) = tokio::time::timeout(RECHECK_PAUSE, self.tasks.recv()).await {
                 return task;
@@ -204,13 +251,16 @@ impl Maintenance {
         }
     }
 
-    /// Rebuilds corrupt indexes, seals finished segments and retires empty ones.
+    /// Rebuilds corrupt indexes, seals finished segments, retires empty ones and keeps the summary recent.
     async fn seal_and_retire(&mut self) {
         if self.shared.check_online().is_err() {
             return;
         }
         let corrupt = std::mem::take(&mut *self.shared.corrupt_indexes.lock());
         for segment in corrupt.into_iter().filter_map(|generation| self.shared.segment(generation)) {
+            if segment.check() != Check::Passed {
+                continue;
+            }
             let rebuilt = async {
                 let file = self.shared.file(&segment).await?;
                 lookup::rebuild(&self.shared, &segment, &*file).await
@@ -227,6 +277,8 @@ impl Maintenance {
                     return;
                 }
                 self.unsealed.push(segment.clone());
+            } else {
+                self.unlisted += 1;
             }
             if segment.inner.lock().live.count == 0 {
                 self.all_dead.push(segment);
@@ -242,6 +294,10 @@ impl Maintenance {
                     return;
                 }
             }
+        }
+        if summary::is_due(&self.shared, self.unlisted) {
+            self.unlisted = 0;
+            summary::save(&self.shared).await;
         }
     }
 
@@ -317,6 +373,9 @@ impl Maintenance {
         }
         let mut touched = Vec::new();
         for (generation, targets) in by_generation {
+            if let Some(segment) = self.shared.segment(generation) {
+                self.check(segment).await;
+            }
             let mut response = |call: usize, at: usize, result: Result<(), ZoneError>| {
                 if let Some(slot) = responses.get_mut(call).and_then(|responses| responses.get_mut(at)) {
                     *slot = result;
@@ -361,6 +420,9 @@ impl Maintenance {
                 other => Err(other),
             };
         };
+        if segment.check() != Check::Passed {
+            return Err(unchecked());
+        }
         let file = match shared.file(&segment).await {
             Ok(file) => file,
             Err(error) => return Err(read_failed(shared, &segment, error).await),

@@ -40,6 +40,7 @@ mod listing;
 mod lookup;
 mod maintenance;
 mod open;
+mod progress;
 mod read;
 mod recent_reads;
 mod recovery;
@@ -49,28 +50,32 @@ mod scan;
 mod segment;
 mod settings;
 mod shared;
+mod summary;
 mod writer;
 
 use std::future::Future;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use cairn_disk::zone_directory::READ_ONLY;
 use cairn_types::{ChunkId, Incarnation, Locator, SessionId};
 use futures::future::{BoxFuture, FutureExt};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
-use crate::{Capabilities, CopyState, Found, Page, Placed, Usage, Zone, ZoneError};
+use crate::{Capabilities, CopyState, Found, OpeningProgress, Page, Placed, Usage, Zone, ZoneError};
 use format::RecordAddress;
 use maintenance::{Deletion, Maintenance, Task};
 use open::Start;
+use segment::Check;
 use shared::Shared;
 use writer::{Purpose, Request, Writer};
 
 pub use changes::ChangedFile;
 pub use error::{Corruption, OpenError};
 pub use open::Opening;
+pub use progress::Progress;
 pub use retired::Retired;
 pub use settings::Settings;
 pub use shared::Presence;
@@ -104,6 +109,7 @@ pub struct EmbeddedZone {
     fault_signature: OnceLock<u64>,
     /// The generation at which the next search for changed files starts.
     next_compared: AtomicU64,
+    is_read_only: AtomicBool,
     /// `None` once closed.
     senders: Mutex<Option<Senders>>,
     queue_permits: Arc<Semaphore>,
@@ -120,10 +126,15 @@ struct Senders {
 impl EmbeddedZone {
     /// Opens a zone's segments. Blocking I/O runs only on the executor's threads.
     pub fn open(opening: Opening) -> BoxFuture<'static, Result<Opened, OpenError>> {
+        Self::open_with(opening, Arc::default())
+    }
+
+    /// Like [`EmbeddedZone::open`], and counts the checked files in `progress`.
+    pub fn open_with(opening: Opening, progress: Arc<Progress>) -> BoxFuture<'static, Result<Opened, OpenError>> {
         Box::pin(async move {
             let recorded = opening.recorded_position;
             let environment = opening.environment.clone();
-            let work = Box::pin(open::open(opening));
+            let work = Box::pin(open::open(opening, progress));
             Ok(match shared::run_blocking(&environment, work).await?? {
                 Ok(start) => {
                     let corruption = start.corruption.clone();
@@ -135,12 +146,12 @@ impl EmbeddedZone {
     }
 
     fn start(start: Start) -> Self {
-        let Start { shared, generation_next, all_dead, unsealed, unpunched, .. } = start;
+        let Start { shared, generation_next, all_dead, unsealed, unpunched, unchecked, .. } = start;
         let shared = Arc::new(shared);
         let (requests, requests_received) = mpsc::channel(shared.settings.batch_count_max);
         let (tasks, tasks_received) = mpsc::unbounded_channel();
         let writer = Writer::new(shared.clone(), requests_received, tasks.clone(), generation_next);
-        let maintenance = Maintenance::new(shared.clone(), tasks_received, unsealed, all_dead, unpunched);
+        let maintenance = Maintenance::new(shared.clone(), tasks_received, unsealed, all_dead, unpunched, unchecked);
         let zone = Self {
             queue_permits: Arc::new(Semaphore::new(shared.settings.queue_bytes_max)),
             deletion_permits: Arc::new(Semaphore::new(shared.settings.delete_queue_max)),
@@ -148,6 +159,7 @@ impl EmbeddedZone {
             workers: Mutex::default(),
             fault_signature: OnceLock::new(),
             next_compared: AtomicU64::new(0),
+            is_read_only: AtomicBool::new(false),
             shared,
         };
         zone.spawn("seg-write", writer.run());
@@ -174,6 +186,11 @@ impl EmbeddedZone {
             // An error means that the runtime dropped the worker, so it has stopped too.
             let _ = worker.await;
         }
+    }
+
+    /// Lets a closed zone serve reads, because its disk is read-only (L14). Drop it before the directory is opened again.
+    pub fn serve_only_reads(&self) {
+        self.is_read_only.store(true, Ordering::Release);
     }
 
     /// The durable position: the number of records that this incarnation has made durable (L7). It covers every acknowledged
@@ -211,6 +228,9 @@ impl EmbeddedZone {
     }
 
     fn senders(&self) -> Result<Senders, ZoneError> {
+        if self.is_read_only() {
+            return Err(ZoneError::Offline(READ_ONLY.to_owned()));
+        }
         self.shared.check_online()?;
         self.senders.lock().clone().ok_or_else(closed)
     }
@@ -266,7 +286,9 @@ impl EmbeddedZone {
     }
 
     async fn read_range(&self, locator: &Locator, id: ChunkId, offset: u64, length: usize) -> Result<Bytes, ZoneError> {
-        self.senders()?;
+        if !self.is_read_only() {
+            self.senders()?;
+        }
         let address = RecordAddress::decode(locator).ok_or_else(foreign)?;
         self.shared.blocking(read::read(self.shared.clone(), address, id, offset, length)).await?
     }
@@ -336,17 +358,32 @@ impl Zone for EmbeddedZone {
     }
 
     fn copy_state(&self, locator: &Locator) -> CopyState {
-        let holds = |address: RecordAddress| {
-            let segment = self.shared.segment(address.generation);
-            segment.is_some_and(|segment| {
-                self.shared.may_be_in(&segment, &address) && segment.inner.lock().has_record(address.offset)
-            })
-        };
-        if RecordAddress::decode(locator).is_some_and(holds) { CopyState::Present } else { CopyState::Missing }
+        let is_checked = self.shared.progress.is_complete();
+        let holder = RecordAddress::decode(locator).and_then(|address| {
+            let segment = self.shared.segment(address.generation)?;
+            let holds = self.shared.may_be_in(&segment, &address) && segment.inner.lock().has_record(address.offset);
+            holds.then(|| segment.check())
+        });
+        match holder {
+            Some(Check::Passed) if self.is_read_only() => CopyState::Retired,
+            Some(Check::Passed) => CopyState::Present,
+            None if self.is_read_only() => CopyState::Unavailable,
+            None if is_checked => CopyState::Missing,
+            Some(Check::Pending | Check::Failed) | None => CopyState::Unverified,
+        }
     }
 
     fn fault_signature(&self) -> Option<u64> {
-        Some(*self.fault_signature.get_or_init(|| self.shared.environment.random.next_u64()))
+        let random = *self.fault_signature.get_or_init(|| self.shared.environment.random.next_u64());
+        Some(random ^ u64::from(self.opening().is_some()) ^ (u64::from(self.is_read_only()) << 1))
+    }
+
+    fn opening(&self) -> Option<OpeningProgress> {
+        (!self.shared.progress.is_complete() && !self.is_read_only()).then(|| self.shared.progress.get())
+    }
+
+    fn is_read_only(&self) -> bool {
+        self.is_read_only.load(Ordering::Acquire)
     }
 
     fn usage(&self) -> BoxFuture<'_, Result<Usage, ZoneError>> {

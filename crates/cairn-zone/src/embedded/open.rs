@@ -14,14 +14,15 @@ use bytes::Bytes;
 use cairn_disk::Environment;
 use cairn_types::{Incarnation, StoreId, ZoneIndex};
 
-use super::format::{BLOCK_BYTES, SegmentState};
-use super::inspect::{Candidate, Content, Inspected, inspect_all};
+use super::format::summary::Summary;
+use super::format::{BLOCK_BYTES, SegmentHeader, SegmentState};
+use super::inspect::{Candidate, Content, Inspected, inspect_all, names};
 use super::recovery::{Kept, Recovered, recover};
 use super::scan::read_intact;
-use super::segment::{Index, Inner, Segment, Table};
+use super::segment::{Check, Index, Inner, Segment, Table};
 use super::settings::Settings;
-use super::shared::{Owner, Presence, Shared, directory_id, file_name, is_full};
-use super::{Corruption, OpenError, index_file};
+use super::shared::{Owner, Pool, Presence, Shared, directory_id, file_name, is_full};
+use super::{Corruption, OpenError, Progress, index_file, summary};
 
 /// No real zone reaches this count. A higher value was not written by Cairn, and counting on from it could wrap to 0.
 const COUNT_MAX: u64 = u64::MAX / 2;
@@ -46,22 +47,44 @@ pub(super) struct Start {
     pub(super) all_dead: Vec<Arc<Segment>>,
     /// Segments that could not be sealed for lack of space.
     pub(super) unsealed: Vec<Arc<Segment>>,
+    /// Segments that are known only from the summary.
+    pub(super) unchecked: Vec<Arc<Segment>>,
     /// Segments with both deleted and live records. A crash may have happened between marking a record and punching it.
     pub(super) unpunched: VecDeque<Arc<Segment>>,
 }
 
-/// Opens the segments. The inner error means that the zone has lost all its segments.
-pub(super) async fn open(opening: Opening) -> Result<Result<Start, Behind>, OpenError> {
-    let Opening { environment, directory, store, zone, incarnation, recorded_position, presence, settings } = opening;
-    settings.check().map_err(OpenError::Refused)?;
-    let owner = Owner { store, zone, incarnation };
-    let found = directory_found(&environment, &directory).await?;
-    let inspected = inspect_all(&environment, &directory, owner, settings.open_parallelism).await?;
+/// The files by kind, and what to keep of them.
+struct Decision {
+    /// Sorted by generation.
+    #[allow(clippy::vec_box, reason = "they arrive boxed, and a copy would double their memory")]
+    candidates: Vec<Box<Candidate>>,
+    leftovers: Vec<u32>,
+    unreadable: Vec<(u32, String)>,
+    retired: Vec<(u32, SegmentHeader)>,
+    pool: Pool,
+    slot_max: Option<u32>,
+    generation_max: u64,
+    /// The guard of the summary that was used.
+    guard: Option<u32>,
+    recovered: Recovered,
+}
 
+/// Inspects the files and runs recovery. Changes nothing.
+async fn decide(
+    opening: &Opening,
+    names: &[String],
+    summary: Option<Summary>,
+    progress: &Progress,
+) -> Result<Decision, OpenError> {
+    let settings = &opening.settings;
+    let guard = summary.as_ref().map(|summary| summary.guard);
+    // A number that the summary lists stays taken after its file is deleted.
+    let mut slot_max = summary.iter().flat_map(|summary| &summary.segments).map(|sealed| sealed.slot).max().max(guard);
+    let inspected = inspect_all(opening, names, summary, progress).await?;
     let mut candidates = Vec::new();
     let (mut leftovers, mut unreadable, mut retired) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut slot_max, mut generation_max) = (None, 0);
-    let mut pool = super::shared::Pool::default();
+    let mut generation_max = 0;
+    let mut pool = Pool::default();
     for file in inspected {
         let slot = match file {
             Inspected::Leftover(slot) => {
@@ -107,7 +130,24 @@ pub(super) async fn open(opening: Opening) -> Result<Result<Start, Behind>, Open
         let last = slot_max.map(file_name).unwrap_or_default();
         return Err(OpenError::Refused(format!("implausible file number or generation: {last}, generation {generation_max}")));
     }
-    let recovered = recover(&candidates, recorded_position, !unreadable.is_empty(), settings.chunk_bytes_max).await?;
+    let recovered = recover(&candidates, opening.recorded_position, !unreadable.is_empty(), settings.chunk_bytes_max).await?;
+    Ok(Decision { candidates, leftovers, unreadable, retired, pool, slot_max, generation_max, guard, recovered })
+}
+
+/// Opens the segments. The inner error means that the zone has lost all its segments.
+pub(super) async fn open(opening: Opening, progress: Arc<Progress>) -> Result<Result<Start, Behind>, OpenError> {
+    opening.settings.check().map_err(OpenError::Refused)?;
+    let owner = opening.owner();
+    let found = directory_found(&opening.environment, &opening.directory).await?;
+    let names = names(&opening.environment, &opening.directory).await?;
+    let summary = summary::load(&*opening.environment.disk, &opening.directory, &names, owner).await;
+    let mut decision = decide(&opening, &names, summary, &progress).await?;
+    if decision.guard.is_some() && decision.recovered.lost_records > 0 {
+        // B17: only the files themselves can show that records are lost.
+        decision = decide(&opening, &names, None, &progress).await?;
+    }
+    let Decision { candidates, leftovers, unreadable, retired, pool, slot_max, generation_max, guard, recovered } = decision;
+    let Opening { environment, directory, presence, settings, .. } = opening;
     // L6, L7: a directory that was moved away also shows no files, but has lost nothing.
     presence.check().await?;
     if directory_found(&environment, &directory).await? != found {
@@ -139,7 +179,12 @@ pub(super) async fn open(opening: Opening) -> Result<Result<Start, Behind>, Open
     if found.is_some_and(|found| found != opened) {
         return Err(replaced(&directory));
     }
-    let shared = Shared::new(environment.clone(), directory, owner, settings, presence, opened, position);
+    let mut shared = Shared::new(environment.clone(), directory, owner, settings, presence, opened, position);
+    shared.progress = progress;
+    match guard {
+        Some(guard) => shared.summary_guard = guard.into(),
+        None => summary::discard(&shared, &names).await?,
+    }
     for slot in leftovers {
         environment.disk.remove_file(&shared.path(slot)).await?;
     }
@@ -154,6 +199,7 @@ pub(super) async fn open(opening: Opening) -> Result<Result<Start, Behind>, Open
         generation_next: generation_max.saturating_add(1),
         all_dead: Vec::new(),
         unsealed: Vec::new(),
+        unchecked: Vec::new(),
         unpunched: VecDeque::new(),
         shared,
     };
@@ -162,8 +208,8 @@ pub(super) async fn open(opening: Opening) -> Result<Result<Start, Behind>, Open
         unreadable_generation_max: generation_max.saturating_add(1),
         ..Table::default()
     };
-    for (candidate, kept) in candidates.iter().zip(kept) {
-        let segment = Arc::new(adopt(&start.shared, candidate, kept).await?);
+    for (candidate, kept) in candidates.into_iter().zip(kept) {
+        let segment = Arc::new(adopt(&start.shared, &candidate, kept).await?);
         {
             let inner = segment.inner.lock();
             start.shared.chunks.fetch_add(inner.live.count, Ordering::Relaxed);
@@ -171,7 +217,9 @@ pub(super) async fn open(opening: Opening) -> Result<Result<Start, Behind>, Open
             if matches!(inner.index, Index::Memory(_)) && !inner.is_corrupt {
                 start.unsealed.push(segment.clone());
             }
-            if inner.live.count == 0 && !inner.is_corrupt {
+            if inner.check == Check::Pending {
+                start.unchecked.push(segment.clone());
+            } else if inner.live.count == 0 && !inner.is_corrupt {
                 start.all_dead.push(segment.clone());
             } else if inner.has_dead() {
                 start.unpunched.push_back(segment.clone());
@@ -230,6 +278,7 @@ async fn adopt(shared: &Shared, candidate: &Candidate, kept: Option<Kept>) -> Re
                 is_corrupt: false,
                 cut_record: None,
                 retired: false,
+                check: candidate.check,
             }));
         }
         (Content::Scanned(..), None) => return Err(OpenError::Refused("recovery skipped a scanned segment".to_owned())),
@@ -282,4 +331,10 @@ pub struct Opening {
     pub presence: Arc<dyn Presence>,
     /// Limits.
     pub settings: Settings,
+}
+
+impl Opening {
+    pub(super) fn owner(&self) -> Owner {
+        Owner { store: self.store, zone: self.zone, incarnation: self.incarnation }
+    }
 }

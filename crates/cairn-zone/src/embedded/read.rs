@@ -37,7 +37,7 @@ pub(super) async fn read(
         _ => return Err(ZoneError::NotFound),
     };
     let epoch = segment.epoch();
-    let file = match shared.file(&segment).await {
+    let file = match shared.file_to_read(&segment).await {
         Ok(file) => file,
         Err(error) => return Err(read_failed(&shared, &segment, error).await),
     };

@@ -71,12 +71,12 @@ async fn step(shared: &Shared, zeros: &Bytes) -> io::Result<bool> {
     };
     let slot = match (retired, wanted) {
         (None, false) => return Ok(false),
-        (Some(slot), false) => {
+        (Some(slot), true) if shared.summary_guard.get().is_none() => slot,
+        (Some(slot), _) => {
             shared.file_if(slot, is_unused).await?;
             shared.remove_file(slot).await?;
             return Ok(true);
         }
-        (Some(slot), true) => slot,
         (None, true) => shared.slot_next.fetch_add(1, Ordering::Relaxed),
     };
     let mut begun = false;

@@ -8,7 +8,7 @@ use cairn_types::{ChunkId, SessionId};
 use parking_lot::Mutex;
 
 use super::format::record::record_bytes;
-use super::format::{BLOCK_BYTES, Entry, IndexHeader, RecordState};
+use super::format::{BLOCK_BYTES, Entry, IndexHeader, RecordState, SegmentHeader};
 use crate::ZoneError;
 
 /// One generation of a segment file.
@@ -44,6 +44,17 @@ pub(super) struct Inner {
     pub(super) cut_record: Option<u64>,
     /// The segment was retired. A reader that still holds it finds nothing.
     pub(super) retired: bool,
+    pub(super) check: Check,
+}
+
+/// Whether a segment's file is known to match its state in memory (B17).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Check {
+    /// The state comes from the summary. The file may be read, but not changed.
+    Pending,
+    Passed,
+    /// The next opening must recover the file.
+    Failed,
 }
 
 /// Counters of the chunks that are not known to be deleted.
@@ -104,6 +115,14 @@ impl Segment {
         (self.nonce >> 32) as u32
     }
 
+    pub(super) fn has_header(&self, header: &SegmentHeader) -> bool {
+        (header.generation, header.nonce) == (self.generation, self.nonce)
+    }
+
+    pub(super) fn check(&self) -> Check {
+        self.inner.lock().check
+    }
+
     /// The index header, if the index is stored in the file.
     pub(super) fn stored(&self) -> Option<IndexHeader> {
         match &self.inner.lock().index {
@@ -127,6 +146,7 @@ impl Inner {
             is_corrupt: false,
             cut_record: None,
             retired: false,
+            check: Check::Passed,
         }
     }
 
@@ -162,7 +182,7 @@ impl Inner {
     /// qualify.
     pub(super) fn is_sparse(&self, percent: u64, can_punch: bool) -> bool {
         let Index::Stored(index) = &self.index else { return false };
-        if self.active || self.is_corrupt || self.retired || self.live.count == 0 {
+        if self.active || self.is_corrupt || self.retired || self.live.count == 0 || self.check != Check::Passed {
             return false;
         }
         let overhead = self.overhead_bytes(index, can_punch);

@@ -12,8 +12,7 @@ const SPARSE_PERCENT_MIN: u64 = 5;
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// Size of a full segment file, bytes. Default 64 MiB. It bounds the preallocated space (one active and one spare file per
-    /// zone) and the scan after a crash. Each segment costs one file, about 200 bytes of memory and two small reads at open.
-    /// From 10 TB per zone, and earlier on spinning disks, 256 MiB to 1 GiB is better.
+    /// zone) and the scan after a crash. Each segment costs one file, about 200 bytes of memory and three small reads per open.
     pub segment_bytes: u64,
     /// Maximum chunk size, bytes. Default 8 MiB, the replica layer's limit.
     pub chunk_bytes_max: usize,
@@ -48,6 +47,9 @@ pub struct Settings {
     pub listings_max: usize,
     /// Files inspected concurrently at open. Default 16.
     pub open_parallelism: usize,
+    /// A zone with this many segments keeps a summary, and serves before it has read them (B17). Default 64, which a spinning
+    /// disk reads in about a second.
+    pub summary_segments_min: usize,
     /// A segment is offered for compaction ([`crate::Zone::sparse`]) once this percentage of its disk usage is not live records.
     /// Default 25: live data takes at least three quarters of the disk, and at most three bytes are rewritten per byte freed. 100
     /// disables compaction.
@@ -74,6 +76,7 @@ impl Default for Settings {
             blocking_max: 64,
             listings_max: 4,
             open_parallelism: 16,
+            summary_segments_min: 64,
             sparse_percent: 25,
             segment_records_max: 65_536,
         }

@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::future::Future;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use cairn_disk::zone_directory::ZoneDirectory;
@@ -17,6 +17,7 @@ use quick_cache::unsync::Cache;
 use tokio::sync::{Notify, Semaphore, oneshot, watch};
 
 use super::format::{BLOCK_BYTES, Entry, RecordAddress, SegmentHeader, SegmentState};
+use super::progress::Progress;
 use super::recent_reads::RecentReads;
 use super::segment::{Record, Segment, Table};
 use super::settings::Settings;
@@ -78,6 +79,9 @@ pub(super) struct Shared {
     /// Generations with a corrupt index, for the maintenance worker to rebuild.
     pub(super) corrupt_indexes: Mutex<BTreeSet<u64>>,
     pub(super) slot_next: AtomicU32,
+    pub(super) progress: Arc<Progress>,
+    /// Set once the zone may have a summary. No file is reused from then on (B17).
+    pub(super) summary_guard: OnceLock<u32>,
     pub(super) chunks: AtomicU64,
     pub(super) bytes: AtomicU64,
     /// Whether the file system supports hole punching. Assumed until it refuses.
@@ -114,6 +118,8 @@ impl Shared {
             closing: AtomicBool::new(false),
             corrupt_indexes: Mutex::default(),
             slot_next: AtomicU32::new(0),
+            progress: Arc::default(),
+            summary_guard: OnceLock::new(),
             chunks: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
             can_punch: AtomicBool::new(true),
@@ -214,8 +220,18 @@ impl Shared {
 
     /// Returns a segment's file from the cache, or opens it.
     pub(super) async fn file(&self, segment: &Segment) -> io::Result<Arc<dyn File>> {
-        let is_its = |header: &SegmentHeader| (header.generation, header.nonce) == (segment.generation, segment.nonce);
-        self.file_if(segment.slot, is_its).await
+        self.file_if(segment.slot, |header| segment.has_header(header)).await
+    }
+
+    /// Like [`Shared::file`], but also works on a read-only disk (L14).
+    pub(super) async fn file_to_read(&self, segment: &Segment) -> io::Result<Arc<dyn File>> {
+        match self.file(segment).await {
+            // The workers write to the cached files, so this one is not cached.
+            Err(error) if cairn_disk::forbids_writes(&error) => {
+                self.open_if(segment.slot, OpenMode::Read, |header| segment.has_header(header)).await
+            }
+            file => file,
+        }
     }
 
     /// Returns a slot's file if its header matches `expected`. All zones use the same file names. After an undetected directory
@@ -225,7 +241,13 @@ impl Shared {
         if let Some(file) = self.files.lock().get(&slot).cloned() {
             return Ok(file);
         }
-        let file = self.environment.disk.open(&self.path(slot), OpenMode::Write).await?;
+        let file = self.open_if(slot, OpenMode::Write, expected).await?;
+        self.files.lock().insert(slot, file.clone());
+        Ok(file)
+    }
+
+    async fn open_if(&self, slot: u32, mode: OpenMode, expected: impl Fn(&SegmentHeader) -> bool) -> io::Result<Arc<dyn File>> {
+        let file = self.environment.disk.open(&self.path(slot), mode).await?;
         let block = file.read_at(0, BLOCK_BYTES as usize).await?;
         match SegmentHeader::parse_block(&block) {
             Ok(header) if self.owner.owns(&header) && expected(&header) => {}
@@ -241,7 +263,6 @@ impl Shared {
             }
             Err(_) => self.check_present().await?,
         }
-        self.files.lock().insert(slot, file.clone());
         Ok(file)
     }
 
@@ -326,6 +347,7 @@ impl Shared {
             Some(name) if generation <= table.unreadable_generation_max => {
                 ZoneError::Corrupt(format!("it may be in {name}, which cannot be read"))
             }
+            _ if !self.progress.is_complete() => unchecked(),
             _ => ZoneError::NotFound,
         }
     }
@@ -350,6 +372,11 @@ impl Shared {
     pub(super) fn is_closing(&self) -> bool {
         self.closing.load(Ordering::Acquire)
     }
+}
+
+/// The error for a chunk about which only an unchecked file could tell (B17).
+pub(super) fn unchecked() -> ZoneError {
+    ZoneError::VolumeUnavailable("the zone has not checked all its segments yet".to_owned())
 }
 
 /// A directory's identity: its device and inode.

@@ -8,5 +8,6 @@ mod conformance;
 mod corruption;
 mod crash;
 mod golden;
+mod summary;
 mod swapped;
 mod throughput;

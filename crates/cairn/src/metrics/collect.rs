@@ -275,6 +275,9 @@ fn zones(text: &mut Exposition, first: &Database, status: &api::StoreStatus, sto
     each(&ZONE_TAKES_WRITES, &|zone| Some(zone.takes_writes.into()));
     each(&ZONE_TAKES_READS, &|zone| Some(zone.takes_reads.into()));
     each(&ZONE_REBUILDING, &|zone| Some((zone.rebuild.is_some() || matches!(zone.phase, ZonePhase::Rebuilding { .. })).into()));
+    each(&ZONE_OPENING, &|zone| Some((zone.opening.is_some() || zone.phase == ZonePhase::Opening).into()));
+    each(&ZONE_UNCHECKED, &|zone| Some(zone.opening.map_or(0, |of| of.total_segments.saturating_sub(of.checked_segments))));
+    each(&ZONE_READ_ONLY, &|zone| Some(zone.is_read_only.into()));
     each(&ZONE_DRAINING, &|zone| Some(zone.drains.iter().map(|drain| drain.volumes_left).sum()));
     each(&ZONE_CHUNKS, &|zone| zone.chunks.map(|chunks| chunks.count));
     each(&ZONE_STORED, &|zone| zone.chunks.map(|chunks| chunks.bytes));

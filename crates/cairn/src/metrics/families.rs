@@ -99,6 +99,9 @@ families! {
     ZONE_TAKES_READS = "cairn_zone_takes_reads" Gauge ["zone"] "1 if the gateway sends reads to the zone normally.";
     ZONE_REBUILDING = "cairn_zone_rebuilding" Gauge ["zone"]
         "1 while the zone's catalog or chunks are being rebuilt from the other zones.";
+    ZONE_OPENING = "cairn_zone_opening" Gauge ["zone"] "1 until the zone has opened and has checked its segment files.";
+    ZONE_UNCHECKED = "cairn_zone_unchecked_segments" Gauge ["zone"] "Segment files that the opening zone has yet to check.";
+    ZONE_READ_ONLY = "cairn_zone_read_only" Gauge ["zone"] "1 while the zone serves only reads, because its disk is read-only.";
     ZONE_DRAINING = "cairn_zone_draining_volumes" Gauge ["zone"] "Volumes still in use on servers that are being drained.";
     ZONE_CHUNKS = "cairn_zone_chunks" Gauge ["zone"] "Live chunks in the zone; absent while its chunk store is offline.";
     ZONE_STORED = "cairn_zone_stored_bytes" Gauge ["zone"] "Stored bytes of the zone's live chunks.";

@@ -24,6 +24,10 @@ pub const CORRUPT_MARKER: &str = "corrupt";
 pub struct Copies {
     /// Weak, because a zone cannot reopen a store that is still in use.
     linked: [Mutex<Option<Weak<dyn KeyValue>>>; ZONE_COUNT],
+    /// The stores that stay open on read-only disks (L14).
+    read_only: [Mutex<Option<Weak<dyn KeyValue>>>; ZONE_COUNT],
+    /// The store that serves reads, or did so last. No batch is acknowledged before this store has it (R1).
+    last_reader: Mutex<Option<Weak<dyn KeyValue>>>,
     corrupt: [AtomicBool; ZONE_COUNT],
     should_retry: AtomicBool,
 }
@@ -52,6 +56,33 @@ impl Copies {
 
     pub(super) fn set_linked(&self, zone: ZoneIndex, state: Option<&Arc<dyn KeyValue>>) {
         *self.linked[zone.get()].lock() = state.map(Arc::downgrade);
+    }
+
+    pub(super) fn set_read_only(&self, zone: ZoneIndex, state: Option<&Arc<dyn KeyValue>>) {
+        *self.read_only[zone.get()].lock() = state.map(Arc::downgrade);
+    }
+
+    pub(super) fn set_last_reader(&self, state: &Arc<dyn KeyValue>) {
+        *self.last_reader.lock() = Some(Arc::downgrade(state));
+    }
+
+    pub(super) fn is_last_reader(&self, state: &Arc<dyn KeyValue>) -> bool {
+        self.last_reader.lock().as_ref().is_some_and(|last| last.ptr_eq(&Arc::downgrade(state)))
+    }
+
+    /// The store on a read-only disk that has every acknowledged batch, if there is one (L14).
+    pub(super) fn read_only_reader(&self) -> Option<Arc<dyn KeyValue>> {
+        let last = self.last_reader.lock().clone()?;
+        let is_read_only = self.read_only.iter().any(|state| state.lock().as_ref().is_some_and(|state| state.ptr_eq(&last)));
+        if is_read_only { last.upgrade() } else { None }
+    }
+
+    /// Why nothing can be committed, if a read-only disk is a cause.
+    #[must_use]
+    pub fn read_only_outage(&self) -> Option<&'static str> {
+        let has_read_only = self.read_only.iter().any(|state| state.lock().is_some());
+        (has_read_only && self.linked.iter().filter(|state| state.lock().is_some()).count() < 2)
+            .then_some("a disk is read-only and fewer than two zones can be written, so the store serves only reads")
     }
 
     pub(super) fn set_corrupt(&self, zone: ZoneIndex, is_corrupt: bool) {

@@ -223,6 +223,7 @@ impl<M: Machine> Replicated<M> {
     /// The state that includes every acknowledged command (R1). Call this again for each request.
     pub fn reader(&self) -> Result<Arc<dyn KeyValue>, Unavailable> {
         let reader = self.shared.reader.read().clone();
+        let reader = reader.or_else(|| self.shared.copies.read_only_reader());
         reader.ok_or_else(|| Unavailable::Refused("no zone's catalog is readable".to_owned()))
     }
 
@@ -235,7 +236,7 @@ impl<M: Machine> Replicated<M> {
 
     /// Waits until the state can be read.
     pub async fn wait_until_serving(&self) {
-        while self.shared.reader.read().is_none() {
+        while self.reader().is_err() {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     }

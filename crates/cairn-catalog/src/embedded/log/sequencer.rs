@@ -490,6 +490,7 @@ impl<M: Machine> Sequencer<M> {
         }
         let Some(link) = &self.links[zone.get()] else { return };
         self.primary = Primary::Ready(zone);
+        self.shared.copies.set_last_reader(&link.state);
         *self.shared.reader.write() = Some(link.state.clone());
         if self.in_flight.as_ref().is_some_and(|in_flight| in_flight.committed) {
             self.finish();

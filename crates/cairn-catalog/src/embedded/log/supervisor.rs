@@ -7,6 +7,7 @@
 
 mod compare;
 mod copying;
+mod read_only;
 mod task;
 
 use std::path::Path;
@@ -360,13 +361,16 @@ impl<M: Machine> Supervisor<M> {
             let _ = events.send(Event::Report(zone, number, report));
         });
         let worker_ended = self.spawn_worker("log", running);
-        let result = self.participate_with(&directory, &worker, &mut last, &mut durable, state, has_vote, spares).await;
+        let result = self.participate_with(&directory, &worker, &mut last, &mut durable, state.clone(), has_vote, spares).await;
         // The files may be reopened only after the worker has stopped writing to them.
         self.trusted_index = Some(*durable.borrow());
         worker.close();
         drop(worker);
         let _ = worker_ended.await;
         self.trusted_index = Some(*durable.borrow()).max(self.trusted_index);
+        if matches!(result, Ok(Ended::Offline(_)) | Err(Failure::Retry(_))) {
+            self.wait_while_read_only(&directory, &state).await;
+        }
         result
     }
 

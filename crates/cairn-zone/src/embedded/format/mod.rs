@@ -10,6 +10,7 @@ pub mod index;
 pub mod locator;
 pub mod record;
 pub mod segment;
+pub mod summary;
 
 pub use index::{Entry, IndexHeader};
 pub use locator::RecordAddress;

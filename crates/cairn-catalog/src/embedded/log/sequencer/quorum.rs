@@ -34,6 +34,9 @@ impl<M: Machine> Sequencer<M> {
 
     /// The reason why commands are being rejected, if they are.
     pub(super) fn without_quorum(&self) -> Option<String> {
+        if let Some(cause) = self.shared.copies.read_only_outage() {
+            return Some(cause.to_owned());
+        }
         let is_long = self.without_quorum_since.is_some_and(|since| since.elapsed() >= self.settings.quorum_wait);
         (is_long && self.established).then(|| {
             let count = ["none", "one"].get(self.voters()).copied().unwrap_or("two");
@@ -46,6 +49,14 @@ impl<M: Machine> Sequencer<M> {
         let Some(message) = self.without_quorum() else { return };
         for (_, reply) in self.waiting.drain(..) {
             let _ = reply.send(Err(Unavailable::Refused(message.clone())));
+        }
+        // A read-only disk needs an administrator, so the callers of the batch in flight do not wait for it.
+        if self.shared.copies.read_only_outage().is_some()
+            && let Some(in_flight) = self.in_flight.as_mut().filter(|in_flight| !in_flight.committed)
+        {
+            for release in in_flight.releases.drain(..) {
+                release(Err(Unavailable::Unknown(message.clone())));
+            }
         }
     }
 
