@@ -60,3 +60,18 @@ class Disks(Faults):
         self.assertEqual(store.unreadable(), [])
         store.wait()
         self.assertTrue(first.exists() and first.with_name("key-share-2").exists())
+
+    def test_a_start_on_read_only_disks_says_how_to_copy_the_zones(self) -> None:
+        self.mount(self.directory / "store-disks", 900)
+        store = Store(self).start()
+        store.put("object", size=SMALL)
+        store.crash()
+        self.output(f"mount -o remount,ro,bind {store.disks}")
+        refusal = store.failed_start()
+        self.assert_fails(refusal, "cannot start on a read-only disk")
+        copy = Store(self, "copy")
+        commands = [line for line in refusal.stderr.splitlines() if "cp -a" in line]
+        for command, path in zip(commands, copy.zones.values(), strict=True):
+            self.output(command.replace("NEW-DIRECTORY", str(path)).removesuffix(" && sync"))
+        copy.objects = store.objects
+        copy.start().assert_repaired()

@@ -37,6 +37,8 @@ tests:
         values: 500e9+0x119 50e9+0x120
       - series: 'cairn_zone_stored_bytes{job="cairn", zone="a"}'
         values: 900e9+0x240
+      - series: 'cairn_zone_read_only{job="cairn", zone="a"}'
+        values: 0+0x119 1+0x120
       - series: 'cairn_zone_takes_writes{job="cairn", zone="a"}'
         values: 1+0x119 0+0x120
       - series: 'cairn_zone_unsupported_servers{job="cairn", zone="a"}'
@@ -161,6 +163,7 @@ tests:
           - {labels: '{alertname="CairnDamageFound"}', value: 1}
           - {labels: '{alertname="CairnSpaceShort"}', value: 1}
           - {labels: '{alertname="CairnZoneTakesNoWrites"}', value: 1}
+          - {labels: '{alertname="CairnZoneReadOnly"}', value: 1}
           - {labels: '{alertname="CairnUnsupportedVolumeServer"}', value: 1}
           - {labels: '{alertname="CairnPrimaryHeld"}', value: 1}
           - {labels: '{alertname="CairnServerAhead"}', value: 1}

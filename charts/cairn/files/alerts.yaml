@@ -74,6 +74,11 @@ groups:
         for: 10m
         labels: {severity: page}
         annotations: {summary: "Zone {{ $labels.zone }} is full, slow or offline; new objects get two copies."}
+      - alert: CairnZoneReadOnly
+        expr: cairn_zone_read_only{job="cairn"} == 1
+        for: 1m
+        labels: {severity: page}
+        annotations: {summary: "The disk of zone {{ $labels.zone }} is read-only; do not restart the gateway yet."}
       - alert: CairnUnsupportedVolumeServer
         expr: max by (namespace, job, zone) (cairn_zone_unsupported_servers{job="cairn"}) > 0
         for: 10m

@@ -146,6 +146,17 @@ mod tests {
     use crate::render::tests::{status, voting};
 
     #[test]
+    fn an_opening_zone_shows_its_progress_and_is_not_healthy() {
+        let opening = Some(ZoneOpening { checked_segments: 12, total_segments: 900 });
+        let serving = Zone { opening, ..voting("geneva", 1, 1) };
+        assert!(!serving.is_healthy());
+        let waiting = Zone { opening, chunks: None, ..voting("gland", 1, 1) };
+        let text = steps(&status(vec![serving, waiting]));
+        assert!(text.contains("geneva is opening: 12 of 900 segments checked. It already serves"), "{text}");
+        assert!(text.contains("gland is opening: 12 of 900 segments checked. It serves no"), "{text}");
+    }
+
+    #[test]
     fn a_healthy_store_gets_no_advice() {
         assert_eq!(steps(&status(vec![voting("geneva", 1, 1)])), "");
     }

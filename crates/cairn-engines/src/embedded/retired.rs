@@ -213,4 +213,4 @@ async fn is_of(disk: &dyn Disk, path: &Path, (store, zone): (StoreId, &ZoneName)
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

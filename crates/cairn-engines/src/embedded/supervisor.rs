@@ -259,3 +259,6 @@ impl Supervisor {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use cairn_types::{ChunkId, Incarnation, Locator, SessionId, StoreId, ZoneIndex, crc};
 use cairn_zone::embedded::format::index::{ENTRY_BYTES, INDEX_HEADER_BYTES, state_byte, state_from_byte};
 use cairn_zone::embedded::format::record::{RECORD_HEADER_BYTES, STATE_OFFSET, looks_like_record_of, punchable};
+use cairn_zone::embedded::format::summary::Summary;
 use cairn_zone::embedded::format::{
     BLOCK_BYTES, Entry, IndexHeader, RecordAddress, RecordHeader, RecordState, SegmentHeader, SegmentState, blocks_up,
 };
@@ -139,7 +140,17 @@ fn record_seeds() -> Vec<Vec<u8>> {
     vec![sample_record().encode().to_vec()]
 }
 
+/// A summary is a list of index headers.
+fn summary(input: &[u8]) {
+    const LENGTH: usize = Summary::length(2);
+    let _ = Summary::parse(input);
+    let marked = [b"CAIRNSUM\x01\x00", input].concat();
+    let bytes = sealed(Reader::new(&marked).array::<LENGTH>());
+    assert_eq!(Summary::parse(&bytes).map(|summary| summary.encode()), Ok(bytes.to_vec()));
+}
+
 fn index(input: &[u8]) {
+    summary(input);
     let _ = IndexHeader::parse(input);
     let mut reader = Reader::new(input);
     if let Ok(header) = IndexHeader::parse(&sealed(reader.array::<INDEX_HEADER_BYTES>())) {

@@ -210,6 +210,9 @@ async fn check_one(zone: &dyn Zone, model: &Mutex<Model>, number: u64, write: &W
 
 /// Checks the whole model against a freshly opened zone.
 async fn check_all(zone: &EmbeddedZone, model: &Mutex<Model>) -> Result<(), String> {
+    while zone.opening().is_some() && zone.incarnation().is_some() {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
     if zone.position() < model.lock().position {
         return Err(format!("position {} is behind {}", zone.position(), model.lock().position));
     }
@@ -264,6 +267,7 @@ async fn check_all(zone: &EmbeddedZone, model: &Mutex<Model>) -> Result<(), Stri
 
 #[derive(Debug, Clone, Copy, Default)]
 struct Options {
+    has_summary: bool,
     /// One sync in this many is ignored.
     ignore_syncs_one_in: Option<u32>,
     capacity: Option<u64>,
@@ -288,6 +292,7 @@ fn run(seed: u64, options: Options) -> Result<(u64, u64), String> {
             prewrite_bytes_per_second: 1 << 30,
             // The simulated disk needs space for overwrites too, like a copy-on-write file system.
             keep_free_bytes: 100_000,
+            summary_segments_min: if options.has_summary { 2 } else { usize::MAX },
             ..small()
         };
         let model = Arc::new(Mutex::new(Model::default()));
@@ -379,6 +384,14 @@ fn acknowledged_writes_survive_crashes_and_kills() {
 fn acknowledged_writes_survive_crashes_on_a_full_disk() {
     for seed in seeds(25) {
         let options = Options { rounds: 5, capacity: Some(1_500_000), ..Options::default() };
+        run(seed, options).unwrap_or_else(|message| panic!("CAIRN_SEED={seed}: {message}"));
+    }
+}
+
+#[test]
+fn b17_acknowledged_writes_survive_crashes_with_a_summary() {
+    for seed in seeds(30) {
+        let options = Options { rounds: 6, has_summary: true, ..Options::default() };
         run(seed, options).unwrap_or_else(|message| panic!("CAIRN_SEED={seed}: {message}"));
     }
 }

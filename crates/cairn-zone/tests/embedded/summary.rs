@@ -57,6 +57,8 @@ async fn reads_until_served(machine: &mut Machine, first: &Locator) -> u64 {
 fn b17_a_zone_of_10_000_segments_serves_after_a_tenth_of_the_reads() {
     simulate(async {
         let mut machine = Machine::new(1);
+        // A simulated sync copies the whole directory, and a killed process loses nothing without it.
+        machine.disk.ignore_sync(Path::new(DIRECTORY), 1);
         let zone = machine.open(settings()).await;
         let locators = fill(&zone, 10_000).await;
         assert!(machine.files().len() >= 10_000);

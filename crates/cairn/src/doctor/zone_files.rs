@@ -80,7 +80,11 @@ pub fn check(zone: &ZoneLocation, identity: &Identity) -> Option<Finding> {
     for name in needed.names(&zone.path).iter().filter(|name| name.starts_with(KEY_SHARE)) {
         shares.file(&zone.path.join(name), Access::Read);
     }
-    let remedy = "Give the files to the user that runs `cairn serve`. Check the disk and the kernel log.";
+    let remedy = if needed.0.iter().any(|(_, error)| error.kind() == io::ErrorKind::ReadOnlyFilesystem) {
+        "Copy the zone to a writable disk (docs/operations/read-only-disks.md)."
+    } else {
+        "Give the files to the user that runs `cairn serve`. Check the disk and the kernel log."
+    };
     if let Some(found) = needed.sentence(zone) {
         return Some(Finding::problem(
             CHECK,

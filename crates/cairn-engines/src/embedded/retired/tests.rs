@@ -23,7 +23,7 @@ use cairn_catalog::embedded::log::replicated::ZoneLocation;
 const NAMES: [&str; ZONE_COUNT] = ["geneva", "gland", "lucerne"];
 const STORE: StoreId = StoreId(7);
 
-fn path(zone: usize) -> PathBuf {
+pub(crate) fn path(zone: usize) -> PathBuf {
     Path::new("/data").join(NAMES[zone])
 }
 
@@ -111,16 +111,16 @@ impl ObjectBody for Body {
     }
 }
 
-struct Running {
-    disk: SimDisk,
-    engines: Engines,
-    store: Arc<Store>,
-    bucket: BucketId,
+pub(crate) struct Running {
+    pub(crate) disk: SimDisk,
+    pub(crate) engines: Engines,
+    pub(crate) store: Arc<Store>,
+    pub(crate) bucket: BucketId,
 }
 
 impl Running {
     /// Starts a store whose repair takes a minute or two.
-    async fn start() -> Self {
+    pub(crate) async fn start() -> Self {
         let disk = SimDisk::new(3);
         let environment = environment(&disk, Arc::new(SimClock::new()), 3);
         let locations = [0, 1, 2].map(|zone| ZoneLocation { name: NAMES[zone].parse().unwrap(), path: path(zone) });
@@ -160,11 +160,11 @@ impl Running {
         Self { disk, engines, store, bucket }
     }
 
-    async fn put(&self, name: &str) {
+    pub(crate) async fn put(&self, name: &str) {
         self.try_put(name).await.expect("writing");
     }
 
-    async fn try_put(&self, name: &str) -> StoreResult<Written> {
+    pub(crate) async fn try_put(&self, name: &str) -> StoreResult<Written> {
         let request = PutObject {
             event: cairn_types::records::Event::Put,
             bucket: self.bucket,
