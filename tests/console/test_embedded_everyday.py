@@ -72,13 +72,13 @@ class Rules(unittest.TestCase):
         rules = {"Bucket": "ruled", "LifecycleConfiguration": {"Rules": [rule]}}
         session, form = gateway.administrator(), {"name": "new", "prefix": "logs/*", "Days": "30", "enabled": "on"}
         gateway.s3.put_bucket_lifecycle_configuration(**rules, TransitionDefaultMinimumObjectSize="varies_by_storage_class")
-        self.assertIn("would reset", session.send(f"{url}/add", form).text)
-        gateway.s3.put_bucket_lifecycle_configuration(**rules)
         for prefix in ["", " ", "/", "*.log"]:
             self.assertEqual(400, session.send(f"{url}/add", form | {"prefix": prefix}).status, prefix)
         self.assertEqual(409, session.send(f"{url}/remove?index=0&revision=outdated", {}).status)
         self.assertEqual(200, session.send(f"{url}/add", form).status)
-        old, new = gateway.s3.get_bucket_lifecycle_configuration(Bucket="ruled")["Rules"]
+        stored = gateway.s3.get_bucket_lifecycle_configuration(Bucket="ruled")
+        self.assertEqual("varies_by_storage_class", stored["TransitionDefaultMinimumObjectSize"])
+        old, new = stored["Rules"]
         self.assertEqual((rule, {"Prefix": "logs/"}), (old, new["Filter"]))
 
     def test_rules_without_effect_are_named(self) -> None:

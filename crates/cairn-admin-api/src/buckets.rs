@@ -1,5 +1,7 @@
 //! Buckets: their settings, their usage, and the trash.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -20,17 +22,24 @@ crate::endpoint::endpoints! {
     CreateBucket body(NewBucket) -> Bucket
         = post("/v1/buckets", "create a bucket").fails(&[TooManyBuckets, NotFound, Exists]).for_tenant(Selector::Body);
 
+    /// Validate the settings that several requests are about to give a bucket, without changing anything.
+    CheckBucketSettings path(name: BUCKET) query(InTenant) body(PlannedSettings) -> Empty
+        = get_by_post("/v1/buckets/{name}/check").fails(&[NotFound, InUse])
+            .for_tenant(Selector::Query).body_up_to(DOCUMENT_BODY_BYTES_MAX);
+
     /// Enable or suspend a bucket's versioning.
     SetVersioning path(name: BUCKET) query(InTenant) body(SetVersioning) -> Bucket
         = post("/v1/buckets/{name}/versioning", "set a bucket's versioning").fails(&[NotFound]).for_tenant(Selector::Query);
 
     /// Set a bucket's quota.
     SetQuota path(name: BUCKET) query(InTenant) body(Quota) -> Bucket
-        = post("/v1/buckets/{name}/quota", "set a bucket's quota").fails(&[NotFound]);
+        = post("/v1/buckets/{name}/quota", "set a bucket's quota").fails(&[NotFound])
+            .conditional_on("getBucket");
 
     /// Permanently enable Object Lock on a versioned bucket, or set its default retention.
     SetObjectLock path(name: BUCKET) query(InTenant) body(ObjectLock) -> Bucket
-        = post("/v1/buckets/{name}/object-lock", "set a bucket's Object Lock").fails(&[NotFound]).for_tenant(Selector::Query);
+        = post("/v1/buckets/{name}/object-lock", "set a bucket's Object Lock").fails(&[NotFound]).for_tenant(Selector::Query)
+            .conditional_on("getBucket");
 
     /// Delete a bucket that has no versions or delete markers, and abort its multipart uploads.
     DeleteBucket path(name: BUCKET) query(BucketRemoval) -> Empty
@@ -101,6 +110,22 @@ pub struct NewBucket {
     /// The owning account, by ID or name. Defaults to the tenant's `root` account, which is created if needed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub account: Option<String>,
+}
+
+/// The settings that a bucket is about to get. An absent one stays as it is.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct PlannedSettings {
+    /// Whether the bucket is to be created first.
+    pub is_new: bool,
+    /// Its quota.
+    pub quota: Option<Quota>,
+    /// Its rate limits.
+    pub rate: Option<crate::RateLimit>,
+    /// `true` enables versioning, and `false` suspends it.
+    pub versioning: Option<bool>,
+    /// The documents by their kind of configuration. `null` deletes one.
+    pub documents: BTreeMap<String, Option<String>>,
 }
 
 /// A request to enable or suspend versioning.

@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-use crate::{FailureCode, encode};
+use crate::{FailureCode, IF_REVISION_HEADER, Revision, encode};
 
 /// The size limit of a request body.
 pub const BODY_BYTES_MAX: usize = 64 << 10;
@@ -105,6 +105,8 @@ pub struct Operation {
     pub removes_bucket: bool,
     /// The mutation waits for a remote, so it runs beside the others.
     pub is_concurrent: bool,
+    /// The mutation accepts a precondition: the revision from the operation with this ID (R4).
+    pub revision_from: Option<&'static str>,
 }
 
 /// Declares an endpoint that changes nothing.
@@ -123,6 +125,7 @@ pub(crate) const fn get(path: &'static str) -> Operation {
         is_socket_only: false,
         removes_bucket: false,
         is_concurrent: false,
+        revision_from: None,
     }
 }
 
@@ -168,6 +171,10 @@ impl Operation {
 
     pub(crate) const fn concurrent(self) -> Self {
         Self { is_concurrent: true, ..self }
+    }
+
+    pub(crate) const fn conditional_on(self, read: &'static str) -> Self {
+        Self { revision_from: Some(read), ..self }
     }
 
     /// The `operationId` in the OpenAPI document and the audit log.
@@ -217,6 +224,15 @@ impl Inputs {
         };
         let body = if operation.has_body { self.body.to_string().into_bytes() } else { Vec::new() };
         http::Request::builder().method(method).uri(target).header(http::header::CONTENT_TYPE, "application/json").body(body)
+    }
+
+    /// Like [`Self::request`], with a precondition if there is a revision.
+    pub fn request_if(&self, operation: &Operation, revision: Option<&Revision>) -> http::Result<http::Request<Vec<u8>>> {
+        let mut request = self.request(operation)?;
+        if let Some(revision) = revision {
+            request.headers_mut().insert(IF_REVISION_HEADER, revision.as_str().parse()?);
+        }
+        Ok(request)
     }
 
     /// Selects the page of a list that follows `after`, or the first one.

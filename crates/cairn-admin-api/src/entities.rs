@@ -24,6 +24,12 @@ crate::endpoint::endpoints! {
     /// Change a user, a group or a managed policy in one commit. It takes effect within a second.
     ChangeEntity path(kind: ENTITY_KIND, entity: ENTITY) query(InTenant) body(EntityChange) -> Entity
         = post("/v1/iam/{kind}/{entity}", "change a user, a group or a policy").fails(&[NotFound, Exists, InUse])
+            .for_tenant(Selector::Query).body_up_to(DOCUMENT_BODY_BYTES_MAX)
+            .conditional_on("getEntity");
+
+    /// Validate a change of a user, a group or a managed policy, without making it.
+    CheckEntityChange path(kind: ENTITY_KIND, entity: ENTITY) query(InTenant) body(EntityChange) -> Empty
+        = get_by_post("/v1/iam/{kind}/{entity}/check").fails(&[NotFound, InUse])
             .for_tenant(Selector::Query).body_up_to(DOCUMENT_BODY_BYTES_MAX);
 
     /// Delete a user without keys, a group without users, or a policy that is not attached.

@@ -34,6 +34,7 @@ mod parameters;
 mod public_access;
 mod redundancy;
 mod remotes;
+mod revision;
 pub mod socket;
 mod storage_classes;
 mod tenants;
@@ -50,6 +51,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::endpoint::{BODY_BYTES_MAX, Endpoint, Inputs, Message, Method, Needs, Operation, Selector};
 pub use self::parameters::*;
+pub use self::revision::{IF_REVISION_HEADER, REVISION_HEADER, Revision, Setting};
 
 /// Exports the types and the endpoints of each module.
 macro_rules! resources {
@@ -107,6 +109,8 @@ pub enum FailureCode {
     Exists,
     /// The resource is not empty, or its state does not allow this. Nothing was changed.
     InUse,
+    /// The setting no longer has the revision in the header `cairn-if-revision`. Nothing was changed.
+    Outdated,
     /// Object Lock may protect versions in the bucket. Nothing was changed.
     Retained,
     /// The tenant has reached its bucket quota. Nothing was changed.

@@ -13,7 +13,8 @@ crate::endpoint::endpoints! {
 
     /// Replace a tenant's rate limits.
     SetTenantLimits path(name: TENANT) body(RateLimit) -> TenantLimits
-        = post("/v1/tenants/{name}/limits", "set a tenant's rate limits").fails(&[NotFound, InUse]);
+        = post("/v1/tenants/{name}/limits", "set a tenant's rate limits").fails(&[NotFound, InUse])
+            .conditional_on("getTenantLimits");
 
     /// Limit the size of a tenant's buckets. Existing data is kept.
     SetTenantSizeQuota path(name: TENANT) body(SizeQuota) -> TenantLimits
@@ -37,7 +38,8 @@ crate::endpoint::endpoints! {
 
     /// Replace a bucket's own rate limits.
     SetBucketLimits path(name: BUCKET) query(InTenant) body(RateLimit) -> RateLimit
-        = post("/v1/buckets/{name}/limits", "set a bucket's rate limits").fails(&[NotFound, InUse]);
+        = post("/v1/buckets/{name}/limits", "set a bucket's rate limits").fails(&[NotFound, InUse])
+            .conditional_on("getBucketLimits");
 
     /// Get what each bucket used in a time range. Hours are kept for 35 days, and days for 13 months.
     GetUsage query(UsageFilter) -> UsageHistory = get("/v1/usage").fails(&[NotFound, InUse]).for_tenant(Selector::Query);

@@ -11,12 +11,14 @@ crate::endpoint::endpoints! {
     /// Replace one kind of a bucket's configuration.
     SetBucketConfig path(name: BUCKET, kind: CONFIG_KIND) query(InTenant) body(SetBucketConfig) -> BucketConfigDocument
         = post("/v1/buckets/{name}/config/{kind}", "set a bucket's configuration")
-            .fails(&[NotFound, InUse]).body_up_to(DOCUMENT_BODY_BYTES_MAX).for_tenant(Selector::Query);
+            .fails(&[NotFound, InUse]).body_up_to(DOCUMENT_BODY_BYTES_MAX).for_tenant(Selector::Query)
+            .conditional_on("getBucketConfig");
 
     /// Delete one kind of a bucket's configuration, if it has one.
     DeleteBucketConfig path(name: BUCKET, kind: CONFIG_KIND) query(InTenant) -> BucketConfigDocument
         = delete("/v1/buckets/{name}/config/{kind}", "delete a bucket's configuration")
-            .fails(&[NotFound]).for_tenant(Selector::Query);
+            .fails(&[NotFound]).for_tenant(Selector::Query)
+            .conditional_on("getBucketConfig");
 
     /// Get the prefixes under which a bucket's objects are public.
     GetPublicPrefixes path(name: BUCKET) query(InTenant) -> PublicPrefixes
@@ -25,12 +27,14 @@ crate::endpoint::endpoints! {
     /// Replace a bucket's public prefixes. A Deny or a block overrides them.
     SetPublicPrefixes path(name: BUCKET) query(InTenant) body(PublicPrefixes) -> PublicPrefixes
         = post("/v1/buckets/{name}/public-prefixes", "set a bucket's public prefixes")
-            .fails(&[NotFound, InUse]).for_tenant(Selector::Query);
+            .fails(&[NotFound, InUse]).for_tenant(Selector::Query)
+            .conditional_on("getPublicPrefixes");
 
     /// Delete all of a bucket's public prefixes.
     DeletePublicPrefixes path(name: BUCKET) query(InTenant) -> PublicPrefixes
         = delete("/v1/buckets/{name}/public-prefixes", "delete a bucket's public prefixes")
-            .fails(&[NotFound]).for_tenant(Selector::Query);
+            .fails(&[NotFound]).for_tenant(Selector::Query)
+            .conditional_on("getPublicPrefixes");
 
     /// End all anonymous access to a bucket, whatever grants it.
     MakeBucketPrivate path(name: BUCKET) query(BucketRemoval) body(Empty) -> Bucket

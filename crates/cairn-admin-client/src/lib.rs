@@ -7,6 +7,7 @@ pub mod fuzz;
 pub mod output;
 mod progress;
 mod render;
+mod update;
 
 use std::error::Error;
 use std::io;
@@ -27,8 +28,9 @@ pub use self::render::next::step as zone_advice;
 pub use self::render::root_keys::warnings as root_key_warnings;
 pub use self::render::verdict::sentences as verdict_sentences;
 pub use self::render::{bytes, count, key_permissions, minute, number};
+pub use self::update::repeat_while;
 use cairn_admin_api::socket::{Address, SOCKET_NAME};
-use cairn_admin_api::{self as api, Failure, FailureCode, Inputs, List, Operation};
+use cairn_admin_api::{self as api, Failure, FailureCode, Inputs, List, Operation, Revision};
 
 const LIMITS: Limits = Limits {
     // Slightly longer than the server's own deadline, so that its error arrives first.
@@ -74,22 +76,33 @@ impl Client {
 
     /// Sends a request.
     pub async fn call<E: api::Endpoint>(&self, request: E) -> ClientResult<E::Response> {
-        self.send(&E::OPERATION, &request.inputs()).await
+        self.send(&E::OPERATION, &request.inputs(), None).await
+    }
+
+    /// Sends a change that fails with [`FailureCode::Outdated`] unless its setting has this revision.
+    pub async fn call_if<E: api::Endpoint>(&self, revision: Option<&Revision>, request: E) -> ClientResult<E::Response> {
+        self.send(&E::OPERATION, &request.inputs(), revision).await
     }
 
     /// Fetches all pages of a list.
     pub async fn list<T: DeserializeOwned, E: api::Endpoint<Response = List<T>>>(&self, request: E) -> ClientResult<Vec<T>> {
         let (mut inputs, mut items) = (request.inputs(), Vec::new());
         loop {
-            let page: List<T> = self.send(&E::OPERATION, &inputs).await?;
+            let page: List<T> = self.send(&E::OPERATION, &inputs, None).await?;
             items.extend(page.items);
             let Some(next) = page.next else { return Ok(items) };
             inputs.seek(Some(&next));
         }
     }
 
-    async fn send<T: DeserializeOwned>(&self, operation: &Operation, inputs: &Inputs) -> ClientResult<T> {
-        let mut request = inputs.request(operation).map_err(|error| Failure::new(FailureCode::Internal, error))?.map(Bytes::from);
+    async fn send<T: DeserializeOwned>(
+        &self,
+        operation: &Operation,
+        inputs: &Inputs,
+        revision: Option<&Revision>,
+    ) -> ClientResult<T> {
+        let mut request =
+            inputs.request_if(operation, revision).map_err(|error| Failure::new(FailureCode::Internal, error))?.map(Bytes::from);
         if let Transport::Endpoint(endpoint) = &self.transport {
             request.headers_mut().extend(endpoint.authorization().map(|token| (AUTHORIZATION, token)));
         }

@@ -293,10 +293,10 @@ mod tests {
         for methods in document["paths"].as_object().unwrap().values() {
             for operation in ["post", "delete"].iter().filter_map(|method| methods.get(method)) {
                 // A query with a body is not a mutation.
-                if operation["operationId"] == "previewLifecycle" || operation["operationId"] == "traceRequests" {
+                if ["previewLifecycle", "traceRequests", "checkBucketSettings"].iter().any(|id| operation["operationId"] == *id) {
                     continue;
                 }
-                let parameters = operation["parameters"].as_array().into_iter().flatten();
+                let parameters = operation["parameters"].as_array().into_iter().flatten().filter(|it| it["in"] != "header");
                 inputs.extend(parameters.map(|parameter| parameter["name"].as_str().unwrap()));
                 if let Some(body) = operation["requestBody"]["content"]["application/json"]["schema"]["$ref"].as_str() {
                     let properties = document.pointer(&body[1..]).unwrap()["properties"].as_object();

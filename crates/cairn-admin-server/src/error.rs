@@ -50,6 +50,7 @@ impl ApiError {
             FailureCode::Forbidden => StatusCode::FORBIDDEN,
             FailureCode::NotFound | FailureCode::UnknownPath => StatusCode::NOT_FOUND,
             FailureCode::MethodNotAllowed => StatusCode::METHOD_NOT_ALLOWED,
+            FailureCode::Outdated => StatusCode::PRECONDITION_FAILED,
             FailureCode::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
             FailureCode::TooManyAttempts => StatusCode::TOO_MANY_REQUESTS,
             FailureCode::Exists | FailureCode::InUse | FailureCode::Retained | FailureCode::TooManyBuckets => {
@@ -103,6 +104,10 @@ impl From<StoreError> for ApiError {
             StoreError::OutcomeUnknown(why) => Self::new(
                 FailureCode::OutcomeUnknown,
                 format!("The change may or may not have taken effect ({why}). Check before you retry."),
+            ),
+            StoreError::PreconditionFailed => Self::new(
+                FailureCode::Outdated,
+                "another request has changed the setting since it was read. Nothing was changed; try again.",
             ),
             StoreError::UpgradeRequired(_) => Self::new(FailureCode::InUse, error.to_string()),
             StoreError::ObjectLock(refusal @ LockRefusal::TooLong { .. }) => {

@@ -23,6 +23,7 @@ mod health;
 mod listeners;
 pub mod network;
 pub mod openapi;
+mod precondition;
 mod probes;
 mod request;
 mod router;

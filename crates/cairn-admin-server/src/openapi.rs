@@ -11,7 +11,7 @@ use aide::openapi::{
 };
 use aide::operation::{ParamLocation, parameters_from_schema};
 use aide::transform::TransformOperation;
-use cairn_admin_api::{Endpoint, Failure, FailureCode, Needs, Operation, endpoints};
+use cairn_admin_api::{Endpoint, Failure, FailureCode, IF_REVISION_HEADER, Needs, Operation, REVISION_HEADER, endpoints};
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, Schema, json_schema};
 use serde::Deserialize;
@@ -104,6 +104,11 @@ fn parameters(context: &mut GenContext, operation: &Operation, query: Schema) ->
     let path = json_schema!({ "properties": properties, "required": properties.keys().collect::<Vec<_>>() });
     let mut parameters = parameters_from_schema(context, path, ParamLocation::Path);
     parameters.extend(parameters_from_schema(context, query, ParamLocation::Query));
+    if let Some(read) = operation.revision_from {
+        let description = format!("Change nothing unless `{read}` would still return this in the header `{REVISION_HEADER}`.");
+        let header = json_schema!({ "properties": { IF_REVISION_HEADER: { "type": "string", "description": description } } });
+        parameters.extend(parameters_from_schema(context, header, ParamLocation::Header));
+    }
     for parameter in &mut parameters {
         if let ParameterSchemaOrContent::Schema(SchemaObject { json_schema, .. }) = &mut parameter.parameter_data_mut().format {
             // The parameter itself has the description. An optional parameter can be absent, but never null.
@@ -135,8 +140,9 @@ fn description(
     let success = Response { description: "Success.".to_owned(), content, ..Response::default() };
     responses.insert(StatusCode::Code(200), ReferenceOr::Item(success));
     let too_large = operation.has_body.then_some(&FailureCode::TooLarge);
+    let outdated = operation.revision_from.map(|_| &FailureCode::Outdated);
     let mut by_status: BTreeMap<u16, Vec<String>> = BTreeMap::new();
-    for code in COMMON_FAILURES.iter().chain(operation.failures).chain(too_large) {
+    for code in COMMON_FAILURES.iter().chain(operation.failures).chain(too_large).chain(outdated) {
         let name = json!(code).as_str().map(|name| format!("`{name}`"));
         by_status.entry(ApiError::new(*code, "").status().as_u16()).or_default().extend(name);
     }

@@ -19,6 +19,7 @@ use crate::audit_log::log_refusal;
 use crate::authority::Authority;
 use crate::caller::Caller;
 use crate::error::{ApiError, ApiResult};
+use crate::precondition::Precondition;
 use crate::{Admin, Database, connections, standing};
 
 /// Replaces an empty path segment during routing. An empty name must reach its handler, but axum matches no empty parameter.
@@ -30,13 +31,14 @@ pub struct RequestContext {
     pub caller: Caller,
     /// The caller, as the store needs them for a change.
     pub author: Author,
+    pub precondition: Precondition,
 }
 
 impl RequestContext {
-    fn new(admin: Arc<Admin>, caller: Caller, operation: &Operation) -> ApiResult<Self> {
+    fn new(admin: Arc<Admin>, caller: Caller, operation: &Operation, precondition: Precondition) -> ApiResult<Self> {
         let confined_by = if caller.is_confined() { Some(admin.database()?.metering.clone()) } else { None };
         let author = Author::administrator(operation.name, confined_by, caller.name(), caller.address());
-        Ok(Self { admin, caller, author })
+        Ok(Self { admin, caller, author, precondition })
     }
 
     /// The first database, or `Unavailable` while the store is being opened.
@@ -89,6 +91,7 @@ pub async fn authorize(request: Request, operation: &Operation) -> ApiResult<(Re
         }
     };
     authority.check_operation(operation).inspect_err(log)?;
+    let precondition = Precondition::of(&parts.headers, operation)?;
     let captured = RawPathParams::from_request_parts(&mut parts, &()).await;
     let captured = captured.map_err(|error| ApiError::invalid(error.body_text()))?;
     let path = captured.iter().map(|(name, value)| (name.to_owned(), if value == EMPTY_SEGMENT { "" } else { value }.into()));
@@ -102,13 +105,16 @@ pub async fn authorize(request: Request, operation: &Operation) -> ApiResult<(Re
     let body =
         cairn_config::file::decode(&body).map_err(|cause| ApiError::invalid(format!("invalid request body: it {cause}")))?;
     if authority == Authority::Store {
-        return Ok((RequestContext::new(admin, caller, operation)?, Authorized::new(operation, &path, query, body)));
+        return Ok((
+            RequestContext::new(admin, caller, operation, precondition)?,
+            Authorized::new(operation, &path, query, body),
+        ));
     }
     let mut inputs = Inputs { path, query, body: parse_body(&body)? };
     authority.confine(operation, &mut inputs).inspect_err(log)?;
     standing::check(&admin, &caller, authority.tenant().unwrap_or_default(), operation).await.inspect_err(log)?;
     Ok((
-        RequestContext::new(admin, caller, operation)?,
+        RequestContext::new(admin, caller, operation, precondition)?,
         Authorized::new(operation, &inputs.path, inputs.query, inputs.body.to_string().into()),
     ))
 }

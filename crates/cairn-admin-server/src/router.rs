@@ -14,7 +14,7 @@ use axum::Router;
 use axum::body::{Body, HttpBody};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use cairn_admin_api::{Endpoint, FailureCode, Inputs, Method, Operation};
+use cairn_admin_api::{Endpoint, FailureCode, Inputs, Method, Operation, REVISION_HEADER, Revision, Setting};
 use futures::future::BoxFuture;
 use http::header::{ALLOW, SERVER};
 use http::{HeaderValue, Request, StatusCode, Uri};
@@ -91,7 +91,29 @@ struct Done {
 
 impl Routes {
     /// Adds the handler of the endpoint whose request it takes.
-    pub fn on<E: Endpoint, Work>(mut self, handler: impl Fn(RequestContext, E) -> Work + Send + Sync + Copy + 'static) -> Self
+    pub fn on<E: Endpoint, Work>(self, handler: impl Fn(RequestContext, E) -> Work + Send + Sync + Copy + 'static) -> Self
+    where
+        Work: Future<Output = ApiResult<E::Response>> + Send + 'static,
+    {
+        self.add(handler, |_| None)
+    }
+
+    /// Like [`Self::on`], for the read of a setting. The response has its revision.
+    pub fn on_read<E: Endpoint<Response: Setting>, Work>(
+        self,
+        handler: impl Fn(RequestContext, E) -> Work + Send + Sync + Copy + 'static,
+    ) -> Self
+    where
+        Work: Future<Output = ApiResult<E::Response>> + Send + 'static,
+    {
+        self.add(handler, |setting| Some(setting.revision()))
+    }
+
+    fn add<E: Endpoint, Work>(
+        mut self,
+        handler: impl Fn(RequestContext, E) -> Work + Send + Sync + Copy + 'static,
+        revision_of: fn(&E::Response) -> Option<Revision>,
+    ) -> Self
     where
         Work: Future<Output = ApiResult<E::Response>> + Send + 'static,
     {
@@ -103,7 +125,11 @@ impl Routes {
                 // Only the response has the ID of a generated key.
                 let logged = E::OPERATION.action.and_then(|_| serde_json::to_value(&body).ok());
                 let access_key_id = logged.and_then(|body| body.get("accessKeyId").cloned());
-                Ok(Done { response: connections::json(StatusCode::OK, &body), access_key_id })
+                let mut response = connections::json(StatusCode::OK, &body);
+                if let Some(revision) = revision_of(&body).and_then(|revision| revision.as_str().parse().ok()) {
+                    response.headers_mut().insert(REVISION_HEADER, revision);
+                }
+                Ok(Done { response, access_key_id })
             };
             Ok((inputs, Box::pin(work)))
         };

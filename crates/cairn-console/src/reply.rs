@@ -73,6 +73,17 @@ impl Problem {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, message)
     }
 
+    /// The form shows values that the setting no longer has.
+    pub fn outdated_form() -> Self {
+        let message = "The configuration has changed since this page was loaded. Reload the page and repeat your change.";
+        Self::new(StatusCode::CONFLICT, message)
+    }
+
+    /// Whether a conditional change has failed because another one came first (R4).
+    pub fn is_failed_precondition(&self) -> bool {
+        self.status == StatusCode::PRECONDITION_FAILED
+    }
+
     pub fn no_page() -> Self {
         Self::new(StatusCode::NOT_FOUND, "The console has no such page. S3 clients use the gateway's S3 address.")
     }
@@ -147,6 +158,12 @@ fn first_option(text: &str) -> Option<usize> {
             && text[at + 2..].starts_with(|next: char| next.is_ascii_lowercase())
             && text[..at].matches('"').count().is_multiple_of(2)
     })
+}
+
+/// Runs a read and its conditional change, and repeats both if another change came between them.
+pub async fn atomically<Attempt: Future<Output = Outcome>>(attempt: impl Fn() -> Attempt) -> Outcome {
+    let outcome = cairn_admin_client::repeat_while(Problem::is_failed_precondition, || Box::pin(attempt())).await;
+    outcome.map_err(|problem| if problem.is_failed_precondition() { Problem::outdated_form() } else { problem })
 }
 
 /// Turns a 404 into `None`.

@@ -192,10 +192,10 @@ impl Target<'_> {
 
     async fn remove(&self, field: Field, applied: &Applied) -> Result<(), GatewayError> {
         let Self { operator: Operator { gateway, .. }, tenant, name } = *self;
-        if let Some(entry) = applied.get(field.name())
-            && is_ours(entry, gateway.configuration(tenant, name, field).await?.as_deref())
-        {
-            gateway.delete_configuration(tenant, name, field).await?;
+        let Some(entry) = applied.get(field.name()) else { return Ok(()) };
+        let stored = gateway.configuration(tenant, name, field).await?;
+        if is_ours(entry, stored.as_deref()) {
+            gateway.delete_configuration(tenant, name, field, stored.as_deref()).await?;
         }
         Ok(())
     }

@@ -472,7 +472,7 @@ impl<'a> Reconcile<'a> {
         }
         if is_locked && found.compliance_days() < RETENTION_DAYS {
             let default_retention = Some(DefaultRetention { mode: RetentionMode::Compliance, days: RETENTION_DAYS });
-            gateway.set_lock(&self.tenant, &self.name, ObjectLock { default_retention }).await?;
+            gateway.set_lock(&self.tenant, &self.name, found, ObjectLock { default_retention }).await?;
         }
         let quota = spec.quota.as_ref().map(wanted_quota).transpose()?.unwrap_or_default();
         if quota != found.quota {

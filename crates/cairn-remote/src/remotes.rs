@@ -7,7 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_disk::Environment;
 use cairn_store::api::{
-    Author, ChangeStoreSetting, ObjectStore, Page, SettingCondition, StoreError, StoreResult, StoreSettings as _,
+    Author, ChangeStoreSetting, ObjectStore, Page, SettingCondition, StoreResult, StoreSettings as _, retry_on_conflict,
+    unless_conflict,
 };
 use cairn_store::encryption::{DataKey, EncryptionMode, NewKey, WrappingKey};
 use cairn_store::metering::Metering;
@@ -61,6 +62,13 @@ pub struct Added {
     pub problem: Option<String>,
     /// The buckets that use the remote, and no longer may.
     pub warnings: Vec<String>,
+}
+
+/// A remote as it was read from the catalog. A change that is derived from it commits only while it is current (R4).
+pub struct StoredRemote {
+    /// The decoded record.
+    pub record: RemoteRecord,
+    encoded: Bytes,
 }
 
 /// A remote as an administrator defines it.
@@ -119,7 +127,11 @@ impl Remotes {
 
     /// Checks a remote and stores it.
     pub async fn add(&self, author: &Author, name: &str, definition: Definition, replaces: bool) -> RemoteResult<Added> {
-        self.put(author, name, definition, replaces, true).await
+        retry_on_conflict(|| async {
+            let old = self.current(name).await?;
+            self.put(author, name, old, definition.clone(), replaces, true).await
+        })
+        .await
     }
 
     /// The record of a remote, if it exists.
@@ -127,28 +139,29 @@ impl Remotes {
         Ok(self.objects.setting(name).await?)
     }
 
+    /// Reads a remote from the catalog, not from the cache.
+    pub async fn current(&self, name: &str) -> RemoteResult<Option<StoredRemote>> {
+        let Some(encoded) = self.store(0)?.encoded_setting::<RemoteRecord>(name).await? else { return Ok(None) };
+        Ok(Some(StoredRemote { record: RemoteRecord::decode(&encoded)?, encoded }))
+    }
+
     /// The definition of a stored remote, with its secret.
-    pub async fn definition(&self, name: &str) -> RemoteResult<Definition> {
-        let record = RemoteRecord::decode(&self.stored(name).await?)?;
-        let secret = self.secret(name, &record).await?;
-        let RemoteRecord { service, ca, grants, backlog_max, omits_tags, .. } = record;
+    pub async fn definition(&self, name: &str, stored: &StoredRemote) -> RemoteResult<Definition> {
+        let secret = self.secret(name, &stored.record).await?;
+        let RemoteRecord { service, ca, grants, backlog_max, omits_tags, .. } = stored.record.clone();
         Ok(Definition { service, ca, secret, grants, backlog_max, omits_tags })
     }
 
-    /// Replaces a definition. A change of only the grants or the limit also works while the remote is down.
-    pub async fn change(&self, author: &Author, name: &str, old: &Definition, new: Definition) -> RemoteResult<Added> {
-        let connects = (&old.service, &old.ca, &old.secret) != (&new.service, &new.ca, &new.secret);
-        self.put(author, name, new, true, connects).await
-    }
-
-    async fn put(
+    /// Stores a remote in place of `old`, and returns `None` if that is no longer current. With `connects`, it tests it first.
+    pub async fn put(
         &self,
         author: &Author,
         name: &str,
+        old: Option<StoredRemote>,
         definition: Definition,
         replaces: bool,
         connects: bool,
-    ) -> RemoteResult<Added> {
+    ) -> RemoteResult<Option<Added>> {
         let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
         if !name.starts_with(|first: char| first.is_ascii_alphanumeric())
             || name.len() > NAME_LENGTH_MAX
@@ -160,7 +173,8 @@ impl Remotes {
         let exists =
             || RemoteError::Conflict(format!("the remote {name} exists; see `cairn admin remote set --help`, or pass --replace"));
         let Definition { service, ca, secret, grants, backlog_max, omits_tags } = definition;
-        let old = self.record(name).await?;
+        let condition = old.as_ref().map_or(SettingCondition::Absent, |old| SettingCondition::Equals(old.encoded.clone()));
+        let old = old.map(|old| old.record);
         match &old {
             Some(_) if !replaces => return Err(exists()),
             Some(old) if matches!(old.service, RemoteService::S3 { .. }) != matches!(service, RemoteService::S3 { .. }) => {
@@ -177,14 +191,13 @@ impl Remotes {
         let key = NewKey::generate(EncryptionMode::Store, WrappingKey::Managed(self.objects.key_service())).await?;
         let secret = key.seal_secret(secret.as_bytes(), &context(name, &service))?;
         let record = RemoteRecord { service, ca, secret, grants, backlog_max, omits_tags };
-        let (mut change, condition) =
-            (KindChange::put(&record), if replaces { SettingCondition::None } else { SettingCondition::Absent });
+        let mut change = KindChange::put(&record);
         if omits_tags {
             change.kind = Kind { name: "a remote without tags", since: StoreFormat::V4, ..change.kind };
         }
-        match self.objects.change_store_setting(author, ChangeStoreSetting { name: name.to_owned(), change, condition }).await {
-            Err(StoreError::PreconditionFailed) => return Err(exists()),
-            stored => stored?,
+        let request = ChangeStoreSetting { name: name.to_owned(), change, condition };
+        if unless_conflict(self.objects.change_store_setting(author, request).await)?.is_none() {
+            return Ok(None);
         }
         if old.as_ref().is_some_and(|old| old.service.address() != record.service.address() || (old.omits_tags && !omits_tags)) {
             // The new address may be another server, which lacks the replicas (N8).
@@ -195,20 +208,12 @@ impl Remotes {
             Some(old) => self.lost_grants(name, &old, &record).await?,
             None => Vec::new(),
         };
-        Ok(Added { record, problem, warnings })
+        Ok(Some(Added { record, problem, warnings }))
     }
 
     /// Lists the remotes by name.
     pub async fn list(&self, after: Option<String>, limit: u32) -> RemoteResult<Page<(String, RemoteRecord)>> {
         Ok(self.store(0)?.list_settings::<RemoteRecord>("", after, limit).await?)
-    }
-
-    /// The signing secret of a webhook, if the remote exists and is one.
-    pub async fn webhook_secret(&self, name: &str) -> RemoteResult<Option<String>> {
-        match self.record(name).await? {
-            Some(record) if matches!(record.service, RemoteService::Webhook { .. }) => self.secret(name, &record).await.map(Some),
-            _ => Ok(None),
-        }
     }
 
     pub(crate) async fn delete(&self, author: &Author, name: &str) -> RemoteResult<()> {

@@ -303,6 +303,7 @@ pub(crate) fn logged_bucket(id: u64) -> Arc<Bucket> {
         versioning: Versioning::Unversioned,
         config,
         public_access_block: None,
+        revision: 1,
         object_ownership: ObjectOwnership::Undefined,
         lock: None,
         quota: Quota::default(),

@@ -31,6 +31,7 @@ mod error;
 mod multipart;
 mod objects;
 mod settings;
+mod update;
 
 use std::sync::Arc;
 
@@ -65,6 +66,7 @@ pub use error::{KeyRefusal, StoreError, StoreResult};
 pub use multipart::{CompleteUpload, CopyPart, CreateUpload, UploadPart};
 pub use objects::{CopyObject, FoundParts, GetObject, ObjectHead, ObjectPart, ObjectParts, PutObject};
 pub use settings::StoreSettings;
+pub use update::{retry_on_conflict, unless_conflict, update_bucket};
 
 /// Objects in buckets. The module's documentation has the contract.
 pub trait ObjectStore: Send + Sync + 'static {
@@ -110,7 +112,12 @@ pub trait ObjectStore: Send + Sync + 'static {
 
     /// A bucket's configuration, read from the catalog. [`Bucket::config`] is the cached copy. Errors:
     /// [`StoreError::NoSuchBucket`].
-    fn bucket_config(&self, bucket: BucketId) -> BoxFuture<'_, StoreResult<BucketConfig>>;
+    fn bucket_config(&self, bucket: BucketId) -> BoxFuture<'_, StoreResult<BucketConfig>> {
+        Box::pin(async move { Ok(self.current_bucket(bucket).await?.config) })
+    }
+
+    /// Reads a bucket from its catalog database, even if it is in the trash. Errors: [`StoreError::NoSuchBucket`].
+    fn current_bucket(&self, bucket: BucketId) -> BoxFuture<'_, StoreResult<Bucket>>;
 
     /// Changes one of a bucket's settings. The next five methods are shorthands, and list the errors.
     fn configure_bucket<'a>(

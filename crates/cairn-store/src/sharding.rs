@@ -328,7 +328,7 @@ impl ObjectStore for ShardedStore {
     }
 
     forward! {
-        bucket_config(bucket: BucketId) by bucket => BucketConfig;
+        current_bucket(bucket: BucketId) by bucket => Bucket;
         head_object(request: GetObject) by request.bucket => ObjectHead;
         get_object(request: GetObject) by request.bucket => OpenObject;
         object_parts(request: ObjectParts) by request.bucket => FoundParts;

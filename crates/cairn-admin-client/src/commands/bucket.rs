@@ -82,7 +82,8 @@ pub async fn run(client: &Client, output: Output, command: BucketCommand) -> Cli
             output.list(client.list(endpoints::ListBuckets(BucketFilter::of(tenant))).await?, render::buckets)
         }
         BucketCommand::Create { bucket, account, settings } => {
-            let (documents, mut steps) = (settings.read_documents()?, Steps::default());
+            let documents = settings.validate(client, &bucket, true).await?;
+            let mut steps = Steps::default();
             let request = NewBucket { name: bucket.name.clone(), tenant: bucket.tenant.clone(), account };
             steps.record("the new bucket", client.call(endpoints::CreateBucket(request)).await)?;
             settings.apply(client, &bucket, documents, steps).await?;
@@ -95,7 +96,8 @@ pub async fn run(client: &Client, output: Output, command: BucketCommand) -> Cli
         BucketCommand::Show { bucket, document: Some(kind) } => bucket_show::show_document(client, output, &bucket, &kind).await,
         BucketCommand::Show { bucket, document: None } => bucket_show::run(client, output, &bucket).await,
         BucketCommand::Set { bucket, settings } => {
-            settings.apply(client, &bucket, settings.read_documents()?, Steps::default()).await?;
+            let documents = settings.validate(client, &bucket, false).await?;
+            settings.apply(client, &bucket, documents, Steps::default()).await?;
             bucket_show::run(client, output, &bucket).await
         }
         BucketCommand::Access(command) => bucket_access::run(client, output, command).await,

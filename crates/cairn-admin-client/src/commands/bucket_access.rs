@@ -106,25 +106,32 @@ pub enum BucketAccessCommand {
 pub(super) async fn run(client: &Client, output: Output, command: BucketAccessCommand) -> ClientResult<()> {
     match command {
         BucketAccessCommand::Publish { bucket, prefixes, all } => {
-            let mut public = client.call(bucket.request(endpoints::GetPublicPrefixes)).await?;
-            public.prefixes.extend(prefixes.into_iter().chain(all.then(String::new)));
-            set_prefixes(client, output, &bucket, public).await
+            let extended = |mut public: PublicPrefixes| {
+                public.prefixes.extend(prefixes.iter().cloned().chain(all.then(String::new)));
+                Ok(bucket.change(endpoints::SetPublicPrefixes, public))
+            };
+            let public = client.update(bucket.request(endpoints::GetPublicPrefixes), extended).await?;
+            report(client, output, &bucket, public).await
         }
         BucketAccessCommand::Unpublish { bucket, prefixes, all } => {
             if prefixes.is_empty() && !all {
                 output.remark("Warning: without --prefix, this applies to every public prefix. Say so with --all.");
             }
-            let mut public = PublicPrefixes::default();
-            if !prefixes.is_empty() {
-                public = client.call(bucket.request(endpoints::GetPublicPrefixes)).await?;
+            let reduced = |mut public: PublicPrefixes| {
                 if let Some(unknown) = prefixes.iter().find(|prefix| !public.prefixes.contains(prefix)) {
                     let message =
                         format!("{unknown:?} is not one of the public prefixes: {}. Nothing was changed.", list(&public));
                     return Err(Failure::new(FailureCode::NotFound, message));
                 }
                 public.prefixes.retain(|prefix| !prefixes.contains(prefix));
-            }
-            set_prefixes(client, output, &bucket, public).await
+                Ok(bucket.change(endpoints::SetPublicPrefixes, public))
+            };
+            let public = if prefixes.is_empty() {
+                client.call(bucket.change(endpoints::SetPublicPrefixes, PublicPrefixes::default())).await?
+            } else {
+                client.update(bucket.request(endpoints::GetPublicPrefixes), reduced).await?
+            };
+            report(client, output, &bucket, public).await
         }
         BucketAccessCommand::MakePrivate(bucket) => {
             let found = client.call(endpoints::MakeBucketPrivate(bucket.name.clone(), bucket.removal(), Empty {})).await?;
@@ -133,8 +140,7 @@ pub(super) async fn run(client: &Client, output: Output, command: BucketAccessCo
     }
 }
 
-async fn set_prefixes(client: &Client, output: Output, bucket: &BucketArguments, public: PublicPrefixes) -> ClientResult<()> {
-    let public = client.call(bucket.change(endpoints::SetPublicPrefixes, public)).await?;
+async fn report(client: &Client, output: Output, bucket: &BucketArguments, public: PublicPrefixes) -> ClientResult<()> {
     if public.prefixes.is_empty() {
         return output.result(&public, || format!("The bucket {} has no public prefixes.\n", bucket.name));
     }

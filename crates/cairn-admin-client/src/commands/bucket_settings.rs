@@ -2,7 +2,10 @@
 
 use std::path::PathBuf;
 
-use cairn_admin_api::{BucketConfigDocument, Failure, FailureCode, Quota, SetBucketConfig, SetVersioning, Versioning, endpoints};
+use cairn_admin_api::{
+    Bucket, BucketConfigDocument, Failure, FailureCode, PlannedSettings, Quota, RateLimit, Revision, SetBucketConfig,
+    SetVersioning, Versioning, endpoints,
+};
 use cairn_config::value;
 use clap::Args;
 
@@ -25,6 +28,10 @@ pub struct QuotaOptions {
 }
 
 impl QuotaOptions {
+    fn names_any(self) -> bool {
+        self.size.is_some() || self.objects.is_some()
+    }
+
     pub fn applied_to(self, current: Quota) -> Quota {
         Quota { objects: OrNone::or_keep(self.objects, current.objects), bytes: OrNone::or_keep(self.size, current.bytes) }
     }
@@ -70,8 +77,24 @@ pub struct Document {
 }
 
 impl BucketSettings {
-    /// Reads the files, so that a wrong path stops the command before any change.
-    pub fn read_documents(&self) -> ClientResult<Vec<Document>> {
+    /// Reads the files and has the gateway validate all settings, so that a mistake stops the command before any change.
+    pub(super) async fn validate(&self, client: &Client, bucket: &BucketArguments, is_new: bool) -> ClientResult<Vec<Document>> {
+        let documents = self.read_documents()?;
+        let others = [is_new, self.quota.names_any(), self.rates.names_any(), self.versioning.is_some()];
+        if documents.len() + others.into_iter().filter(|is_step| *is_step).count() > 1 {
+            let planned = PlannedSettings {
+                is_new,
+                quota: self.quota.names_any().then(|| self.quota.applied_to(Quota::default())),
+                rate: self.rates.names_any().then(|| self.rates.applied_to(RateLimit::default())),
+                versioning: self.versioning,
+                documents: documents.iter().map(|document| (document.kind.to_owned(), document.text.clone())).collect(),
+            };
+            client.check(bucket.change(endpoints::CheckBucketSettings, planned)).await?;
+        }
+        Ok(documents)
+    }
+
+    fn read_documents(&self) -> ClientResult<Vec<Document>> {
         let all = [
             ("cors", &self.cors),
             ("encryption", &self.encryption),
@@ -97,11 +120,12 @@ impl BucketSettings {
             return Err(Failure::new(FailureCode::Unavailable, format!("the bucket's settings cannot be read: {problem}")));
         }
         if self.rates.names_any() {
-            let rates = self.rates.applied_to(client.call(bucket.request(endpoints::GetBucketLimits)).await?);
-            steps.record("rate limits", client.call(bucket.change(endpoints::SetBucketLimits, rates)).await)?;
+            let change = |old| Ok(bucket.change(endpoints::SetBucketLimits, self.rates.applied_to(old)));
+            steps.record("rate limits", client.update(bucket.request(endpoints::GetBucketLimits), change).await)?;
         }
-        if self.quota.size.is_some() || self.quota.objects.is_some() {
-            steps.record("quota", client.call(bucket.change(endpoints::SetQuota, self.quota.applied_to(current.quota))).await)?;
+        if self.quota.names_any() {
+            let change = |old: Bucket| Ok(bucket.change(endpoints::SetQuota, self.quota.applied_to(old.quota)));
+            steps.record("quota", client.update(bucket.request(endpoints::GetBucket), change).await)?;
         }
         // Replication needs versioning, so that starts first and ends last.
         let set_versioning = |enabled| client.call(bucket.change(endpoints::SetVersioning, SetVersioning { enabled }));
@@ -125,11 +149,24 @@ pub async fn set_document(
     kind: &str,
     text: Option<String>,
 ) -> ClientResult<BucketConfigDocument> {
+    set_document_if(client, None, bucket, kind, text).await
+}
+
+/// Like [`set_document`], if the configuration has this revision.
+pub async fn set_document_if(
+    client: &Client,
+    revision: Option<&Revision>,
+    bucket: &BucketArguments,
+    kind: &str,
+    text: Option<String>,
+) -> ClientResult<BucketConfigDocument> {
     let (name, tenant) = bucket.request(|name, tenant| (name, tenant));
     match text {
         Some(document) => {
-            client.call(endpoints::SetBucketConfig(name, kind.to_owned(), tenant, SetBucketConfig { document })).await
+            client
+                .call_if(revision, endpoints::SetBucketConfig(name, kind.to_owned(), tenant, SetBucketConfig { document }))
+                .await
         }
-        None => client.call(endpoints::DeleteBucketConfig(name, kind.to_owned(), tenant)).await,
+        None => client.call_if(revision, endpoints::DeleteBucketConfig(name, kind.to_owned(), tenant)).await,
     }
 }

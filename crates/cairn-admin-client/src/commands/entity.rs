@@ -345,7 +345,7 @@ pub async fn group(client: &Client, output: Output, arguments: InOneTenant<Group
     send(client, output, arguments.tenant, kind, request).await
 }
 
-/// A membership is a change of its user. All users are looked up first, so that a mistyped one changes nothing.
+/// A membership is a change of its user. All steps are validated first, so that a mistake in one changes nothing.
 ///
 /// A user who leaves never has the new policies, and one who joins never has the old ones.
 async fn change_group(
@@ -363,7 +363,17 @@ async fn change_group(
     let leaving = leaving.iter().map(|user| (USER, user.as_str(), EntityChange { leave: vec![name.to_owned()], ..none() }));
     let joining = joining.iter().map(|user| (USER, user.as_str(), EntityChange { join: vec![name.to_owned()], ..none() }));
     let policies = (policies != none()).then_some((GROUP, name, policies));
-    for (Kind(path, noun), name, change) in leaving.chain(policies).chain(joining) {
+    let mut changes: Vec<(Kind, &str, EntityChange)> = Vec::new();
+    for (kind, name, change) in leaving.chain(policies).chain(joining) {
+        // A user who is named twice can leave only once.
+        if !changes.iter().any(|(_, other, earlier)| other.eq_ignore_ascii_case(name) && *earlier == change) {
+            client
+                .check(endpoints::CheckEntityChange(kind.0.to_owned(), name.to_owned(), tenant.clone(), change.clone()))
+                .await?;
+            changes.push((kind, name, change));
+        }
+    }
+    for (Kind(path, noun), name, change) in changes {
         let request = endpoints::ChangeEntity(path.to_owned(), name.to_owned(), tenant.clone(), change);
         steps.record(&format!("the {noun} {name}"), client.call(request).await)?;
     }

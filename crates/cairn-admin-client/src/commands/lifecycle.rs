@@ -5,18 +5,19 @@ pub(crate) mod rules;
 use std::path::PathBuf;
 
 use cairn_admin_api::{
-    BucketConfigDocument, LifecycleCounts, LifecyclePreview, LifecycleStatus, Page, PreviewLifecycle, endpoints,
+    BucketConfigDocument, LifecycleCounts, LifecyclePreview, LifecycleStatus, Page, PreviewLifecycle, Setting as _, endpoints,
 };
 use clap::{Args, Subcommand};
 
 use self::rules::{Expiry, Rules};
 use super::bucket_access::{BucketArguments, BucketSelection};
-use super::bucket_settings::set_document;
+use super::bucket_settings::set_document_if;
 use super::{bucket_show, read_document};
 use crate::arguments::{CHANGES, Confirmation, OrNone, changes, days, file, or_none};
 use crate::output::Output;
 use crate::render::facts::Facts;
 use crate::render::{bytes, count, minute, number, printable, row, table};
+use crate::update::{is_outdated, repeat_while};
 use crate::{Client, ClientResult};
 
 /// The subcommands of `cairn admin lifecycle`.
@@ -75,7 +76,7 @@ fn parse_prefix(text: &str) -> Result<String, &'static str> {
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: LifecycleCommand) -> ClientResult<()> {
     match command {
-        LifecycleCommand::Set(arguments) => set(client, output, arguments).await,
+        LifecycleCommand::Set(arguments) => repeat_while(is_outdated, || set(client, output, arguments.clone())).await,
         LifecycleCommand::Show(bucket) => {
             let BucketConfigDocument { document, warnings } = bucket_show::document(client, &bucket, "lifecycle").await?;
             let counts = if document.is_some() { Some(examine(client, output, &bucket, None).await?.counts) } else { None };
@@ -101,10 +102,13 @@ async fn set(client: &Client, output: Output, arguments: SetArguments) -> Client
     let SetArguments { bucket, expire, expire_noncurrent, prefix, rules: file, confirmation } = arguments;
     let before = || bucket_show::document(client, &bucket, "lifecycle");
     let mut replaced = None;
+    let mut revision = None;
     let document = if let Some(OrNone(file)) = &file {
         file.as_deref().map(read_document).transpose()?
     } else {
-        let mut rules = Rules::of(before().await?.document.as_deref());
+        let current = before().await?;
+        revision = Some(current.revision());
+        let mut rules = Rules::of(current.document.as_deref());
         let old = rules.clone();
         for (expiry, named) in [(Expiry::Current, expire), (Expiry::Noncurrent, expire_noncurrent)] {
             if let Some(OrNone(days)) = named {
@@ -119,7 +123,7 @@ async fn set(client: &Client, output: Output, arguments: SetArguments) -> Client
     };
     if confirmation.apply {
         let kind = if file.is_none() && document.is_some() { "lifecycle-rules" } else { "lifecycle" };
-        let set = set_document(client, &bucket, kind, document).await?;
+        let set = set_document_if(client, revision.as_ref(), &bucket, kind, document).await?;
         let label = if set.warnings.is_empty() { "Rules in effect" } else { "Stored rules" };
         return output.result(&set, || changed(label, set.document.as_deref()) + &warned(&set.warnings));
     }

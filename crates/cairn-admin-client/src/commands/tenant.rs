@@ -1,8 +1,8 @@
 //! `cairn admin tenant`.
 
 use cairn_admin_api::{
-    AdoptTenant, BlockLevel, KeyFilter, NewTenant, NewTenantState, RetentionLimit, SizeQuota, TenantFilter, TenantQuota,
-    TenantState, endpoints,
+    AdoptTenant, BlockLevel, Failure, FailureCode, KeyFilter, NewTenant, NewTenantState, RateLimit, RetentionLimit, SizeQuota,
+    TenantFilter, TenantLimits, TenantQuota, TenantState, endpoints,
 };
 use clap::{Args, Subcommand};
 
@@ -101,20 +101,41 @@ pub struct LimitOptions {
 }
 
 impl LimitOptions {
+    /// Refuses the limits that a new tenant could not get.
+    async fn validate(self, client: &Client) -> ClientResult<()> {
+        const RETENTION_DAYS_MAX: u32 = 36_500;
+        let has_limits =
+            OrNone::or_keep(self.size, None).is_some() || self.rates.applied_to(RateLimit::default()) != RateLimit::default();
+        let needed_format = match OrNone::or_keep(self.max_retention, None) {
+            Some(days) if days > RETENTION_DAYS_MAX => {
+                return Err(Failure::invalid(format!("--max-retention must be at most {RETENTION_DAYS_MAX} days")));
+            }
+            Some(_) => 4,
+            None if has_limits => 3,
+            None => return Ok(()),
+        };
+        if client.call(endpoints::GetUpgrade()).await?.format < needed_format {
+            let message = "these limits need a finalized upgrade; see `cairn admin upgrade status`. Nothing was changed.";
+            return Err(Failure::new(FailureCode::InUse, message));
+        }
+        Ok(())
+    }
+
     async fn apply(self, client: &Client, tenant: &str, mut steps: Steps) -> ClientResult<()> {
         let name = || tenant.to_owned();
+        // The steps are ordered by what they require, so a gateway that accepts the first one has no cause to refuse another.
+        if let Some(OrNone(days)) = self.max_retention {
+            steps.record("--max-retention", client.call(endpoints::SetTenantRetention(name(), RetentionLimit { days })).await)?;
+        }
         if self.rates.names_any() {
-            let rates = self.rates.applied_to(client.call(endpoints::GetTenantLimits(name())).await?.rate);
-            steps.record("rate limits", client.call(endpoints::SetTenantLimits(name(), rates)).await)?;
+            let change = |old: TenantLimits| Ok(endpoints::SetTenantLimits(name(), self.rates.applied_to(old.rate)));
+            steps.record("rate limits", client.update(endpoints::GetTenantLimits(name()), change).await)?;
         }
         if let Some(OrNone(bytes)) = self.size {
             steps.record("--size", client.call(endpoints::SetTenantSizeQuota(name(), SizeQuota { bytes })).await)?;
         }
         if let Some(OrNone(buckets)) = self.buckets {
             steps.record("--buckets", client.call(endpoints::SetTenantQuota(name(), TenantQuota { buckets })).await)?;
-        }
-        if let Some(OrNone(days)) = self.max_retention {
-            steps.record("--max-retention", client.call(endpoints::SetTenantRetention(name(), RetentionLimit { days })).await)?;
         }
         Ok(())
     }
@@ -143,6 +164,7 @@ async fn set_state(client: &Client, output: Output, name: String, state: TenantS
 pub async fn run(client: &Client, output: Output, command: TenantCommand) -> ClientResult<()> {
     match command {
         TenantCommand::Create { name, uid, limits } => {
+            limits.validate(client).await?;
             let mut made = client.call(endpoints::CreateTenant(NewTenant { name, uid })).await?;
             limits.apply(client, &made.name, Steps(vec!["the new tenant".to_owned()])).await?;
             made.buckets_max = OrNone::or_keep(limits.buckets, made.buckets_max);

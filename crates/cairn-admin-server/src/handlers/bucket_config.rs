@@ -1,9 +1,9 @@
 //! The bucket configuration that S3 has XML documents for. The S3 API's own code parses and writes them.
 
-use cairn_admin_api::{BucketConfigDocument, FailureCode, endpoints};
+use cairn_admin_api::{BucketConfigDocument, FailureCode, Setting as _, endpoints};
 use cairn_s3::error::S3Error;
 use cairn_s3::operation::{ConfigDocument, with_logging_target};
-use cairn_store::api::{Author, Bucket, BucketConfig, BucketConfigChange, ObjectOwnership, StoreError};
+use cairn_store::api::{Bucket, BucketConfig, BucketConfigChange, BucketSetting, ObjectOwnership, StoreError, update_bucket};
 use cairn_types::records::{LifecycleRecord, LoggingRecord, OwnershipRecord, PolicyRecord};
 
 use super::buckets::find_with_settings;
@@ -11,6 +11,7 @@ use super::directory::find_tenant;
 use crate::Database;
 use crate::caller::Caller;
 use crate::error::{ApiError, ApiResult};
+use crate::request::RequestContext;
 use crate::router::Routes;
 
 /// The kind `lifecycle` without its minimum size of transitions, which S3 has in a header and not in the document.
@@ -18,21 +19,21 @@ const LIFECYCLE_RULES: &str = "lifecycle-rules";
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
-        .on(async |context, endpoints::GetBucketConfig(name, kind, query)| {
+        .on_read(async |context, endpoints::GetBucketConfig(name, kind, query)| {
             get(context.database()?, query.tenant.as_deref(), &name, &kind).await
         })
         .on(async |context, endpoints::SetBucketConfig(name, kind, query, body)| {
             check_kind(&context.caller, &kind)?;
-            set(&context.author, context.database()?, query.tenant.as_deref(), &name, &kind, Some(&body.document)).await
+            set(&context, query.tenant.as_deref(), &name, &kind, Some(&body.document)).await
         })
         .on(async |context, endpoints::DeleteBucketConfig(name, kind, query)| {
             check_kind(&context.caller, &kind)?;
-            set(&context.author, context.database()?, query.tenant.as_deref(), &name, &kind, None).await
+            set(&context, query.tenant.as_deref(), &name, &kind, None).await
         })
 }
 
 /// For the other kinds, the S3 API makes further checks, such as of the bucket's ACL. A tenant must not get around those.
-fn check_kind(caller: &Caller, kind: &str) -> ApiResult<()> {
+pub(super) fn check_kind(caller: &Caller, kind: &str) -> ApiResult<()> {
     if caller.is_confined()
         && !["cors", "encryption", "lifecycle", LIFECYCLE_RULES, "website"].iter().any(|open| open.eq_ignore_ascii_case(kind))
     {
@@ -50,7 +51,11 @@ pub async fn get(database: &Database, tenant: Option<&str>, name: &str, kind: &s
         return Ok(BucketConfigDocument { document: policy.map(|policy| policy.text.clone()), warnings: Vec::new() });
     }
     let (kind, bucket) = find(database, tenant, name, kind).await?;
-    let mut found = view(kind, &bucket)?;
+    read(database, kind, &bucket).await
+}
+
+async fn read(database: &Database, kind: &ConfigDocument, bucket: &Bucket) -> ApiResult<BucketConfigDocument> {
+    let mut found = view(kind, bucket)?;
     // The remark also makes the operator set the configuration again.
     if let (Some(document), Ok(Some(LoggingRecord { target_id, .. }))) = (&mut found.document, bucket.config.get())
         && kind.name == "logging"
@@ -74,30 +79,45 @@ async fn bind(database: &Database, bucket: &Bucket, change: BucketConfigChange) 
 }
 
 /// Replaces a configuration, or without a document deletes it.
-pub async fn set(
-    author: &Author,
-    database: &Database,
+async fn set(
+    context: &RequestContext,
     tenant: Option<&str>,
     name: &str,
     kind: &str,
     document: Option<&str>,
 ) -> ApiResult<BucketConfigDocument> {
+    let database = context.database()?;
     let sets_only_rules = kind == LIFECYCLE_RULES;
     let (kind, mut bucket) = find(database, tenant, name, if sets_only_rules { "lifecycle" } else { kind }).await?;
-    let change = match document {
-        Some(document) => {
-            bind(database, &bucket, kind.import(&bucket, document).map_err(|error| rejected(kind.name, &error))?).await?
+    let derive = |current: Bucket| async move {
+        // An unconditional request can replace a configuration that is unreadable.
+        if context.precondition.is_set() {
+            context.precondition.check(&read(database, kind, &current).await?.revision())?;
         }
-        None => (kind.delete)(),
-    };
-    let change = if sets_only_rules { with_minimum_size_of(&bucket, change) } else { change };
-    database.objects.change_bucket_config(author, bucket.id, change.clone()).await?;
-    if change == BucketConfigChange::delete::<OwnershipRecord>() {
+        let change = change_to(database, kind, &current, document).await?;
+        let change = if sets_only_rules { with_minimum_size_of(&current, change) } else { change };
         // Without that record, the S3 API reports this setting, which must not claim that ACLs are enabled.
-        database.objects.set_object_ownership(author, bucket.id, ObjectOwnership::BucketOwnerEnforced).await?;
+        let ownership = (change == BucketConfigChange::delete::<OwnershipRecord>())
+            .then_some(BucketSetting::ObjectOwnership(ObjectOwnership::BucketOwnerEnforced));
+        ApiResult::Ok([BucketSetting::Config(change)].into_iter().chain(ownership).collect())
+    };
+    for setting in update_bucket(&context.author, &*database.objects, bucket.id, derive).await? {
+        if let BucketSetting::Config(change) = setting {
+            bucket.config.apply(change);
+        }
     }
-    bucket.config.apply(change);
     view(kind, &bucket)
+}
+
+/// Validates a document, and returns the change that stores it. Without a document, the change is a deletion.
+pub(super) async fn change_to(
+    database: &Database,
+    kind: &ConfigDocument,
+    bucket: &Bucket,
+    document: Option<&str>,
+) -> ApiResult<BucketConfigChange> {
+    let Some(document) = document else { return Ok((kind.delete)()) };
+    bind(database, bucket, kind.import(bucket, document).map_err(|error| rejected(kind.name, &error))?).await
 }
 
 fn with_minimum_size_of(bucket: &Bucket, change: BucketConfigChange) -> BucketConfigChange {
@@ -110,11 +130,14 @@ fn with_minimum_size_of(bucket: &Bucket, change: BucketConfigChange) -> BucketCo
 }
 
 async fn find(database: &Database, tenant: Option<&str>, name: &str, kind: &str) -> ApiResult<(&'static ConfigDocument, Bucket)> {
-    let kind = ConfigDocument::ALL.iter().find(|known| known.name.eq_ignore_ascii_case(kind)).ok_or_else(|| {
+    Ok((kind_named(kind)?, find_with_settings(database, &find_tenant(&database.store, tenant).await?, name).await?))
+}
+
+pub(super) fn kind_named(kind: &str) -> ApiResult<&'static ConfigDocument> {
+    ConfigDocument::ALL.iter().find(|known| known.name.eq_ignore_ascii_case(kind)).ok_or_else(|| {
         let names: Vec<_> = ConfigDocument::ALL.iter().map(|kind| kind.name).collect();
         ApiError::invalid(format!("there is no kind of configuration {kind:?}; use one of: {}", names.join(", ")))
-    })?;
-    Ok((kind, find_with_settings(database, &find_tenant(&database.store, tenant).await?, name).await?))
+    })
 }
 
 fn view(kind: &ConfigDocument, bucket: &Bucket) -> ApiResult<BucketConfigDocument> {

@@ -4,7 +4,8 @@ use cairn_catalog::ScanVersions;
 use cairn_s3::auth::authorizer;
 use cairn_store::administration as administered;
 use cairn_store::api::{
-    self as stored, Author, CreateBucket, ListBuckets, ObjectOwnership, StoreError, StoreSettings as _, Tags,
+    self as stored, Author, BucketSetting, CreateBucket, ListBuckets, ObjectOwnership, StoreError, StoreSettings as _, Tags,
+    update_bucket,
 };
 pub use cairn_store::directory::find_bucket;
 use cairn_types::BucketName;
@@ -13,10 +14,11 @@ use cairn_types::records::{LegalHold, MetadataQuotaRecord, OwnershipRecord, Usag
 use super::directory::{default_account, find_account, find_tenant, has_format_4, iso8601, wall_time};
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
+use crate::request::RequestContext;
 use crate::router::Routes;
 use cairn_admin_api::{
     Bucket, BucketFilter, BucketRemoval, DefaultRetention, Empty, FailureCode, List, Locks, NewBucket, ObjectLock, Quota,
-    Retained, RetentionMode, SetVersioning, Usage, Versioning, endpoints,
+    Retained, RetentionMode, Revision, SetVersioning, Usage, Versioning, endpoints,
 };
 
 /// The largest page of buckets. It is small because each bucket's usage takes a separate read.
@@ -28,16 +30,18 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             let BucketFilter { tenant, after, limit } = query;
             list(context.database()?, tenant.as_deref(), after.as_deref(), limit.0).await
         })
-        .on(async |context, endpoints::GetBucket(name, query)| show(context.database()?, query.tenant.as_deref(), &name).await)
+        .on_read(async |context, endpoints::GetBucket(name, query)| {
+            show(context.database()?, query.tenant.as_deref(), &name).await
+        })
         .on(async |context, endpoints::CreateBucket(body)| create(&context.author, context.database()?, body).await)
         .on(async |context, endpoints::SetVersioning(name, query, body)| {
             set_versioning(&context.author, context.database()?, query.tenant.as_deref(), &name, body).await
         })
         .on(async |context, endpoints::SetQuota(name, query, body)| {
-            set_quota(&context.author, context.database()?, query.tenant.as_deref(), &name, body).await
+            set_quota(&context, query.tenant.as_deref(), &name, body).await
         })
         .on(async |context, endpoints::SetObjectLock(name, query, body)| {
-            set_object_lock(&context.author, context.database()?, query.tenant.as_deref(), &name, body).await
+            set_object_lock(&context, query.tenant.as_deref(), &name, body).await
         })
         .on(async |context, endpoints::ListLocks(name, query)| locks(context.database()?, &name, query).await)
         .on(async |context, endpoints::DeleteBucket(name, query)| {
@@ -51,8 +55,7 @@ pub async fn find_with_settings(database: &Database, tenant: &administered::Tena
     if entry.id.database() == 0 {
         return Ok(entry);
     }
-    let cached = database.objects.bucket_by_id(entry.id).await?.ok_or(StoreError::NoSuchBucket)?;
-    Ok(stored::Bucket { config: database.objects.bucket_config(entry.id).await?, ..stored::Bucket::clone(&cached) })
+    Ok(stored::Bucket { owner_name: entry.owner_name, ..database.objects.current_bucket(entry.id).await? })
 }
 
 /// Parses the name for a new or restored bucket.
@@ -162,30 +165,34 @@ pub async fn set_versioning(
     get(database, tenant, name).await
 }
 
-pub async fn set_quota(
-    author: &Author,
-    database: &Database,
-    tenant: Option<&str>,
-    name: &str,
-    request: Quota,
-) -> ApiResult<Bucket> {
+async fn set_quota(context: &RequestContext, tenant: Option<&str>, name: &str, request: Quota) -> ApiResult<Bucket> {
+    let database = context.database()?;
     let found = find_bucket(&database.store, &find_tenant(&database.store, tenant).await?, name).await?;
     let Quota { objects, bytes } = request;
+    let mut settings = vec![BucketSetting::Quota(stored::Quota { objects, bytes })];
     if bytes.is_some() && has_format_4(&database.store).await? {
-        let change = stored::BucketConfigChange::put(&MetadataQuotaRecord { counts_metadata: true });
-        database.objects.change_bucket_config(author, found.id, change).await?;
+        settings.push(BucketSetting::Config(stored::BucketConfigChange::put(&MetadataQuotaRecord { counts_metadata: true })));
     }
-    database.objects.set_quota(author, found.id, stored::Quota { objects, bytes }).await?;
+    configure(&context.author, context, &found, &settings).await?;
     get(database, tenant, name).await
 }
 
-pub async fn set_object_lock(
+/// Commits settings that the revision of a [`Bucket`] covers.
+async fn configure(
     author: &Author,
-    database: &Database,
-    tenant: Option<&str>,
-    name: &str,
-    request: ObjectLock,
-) -> ApiResult<Bucket> {
+    context: &RequestContext,
+    bucket: &stored::Bucket,
+    settings: &[BucketSetting],
+) -> ApiResult<()> {
+    let derive = |current: stored::Bucket| async move {
+        context.precondition.check(&Revision::of_bucket(quota_of(&current), lock_of(&current)))?;
+        Ok(settings.to_vec())
+    };
+    update_bucket(author, &*context.database()?.objects, bucket.id, derive).await.map(drop)
+}
+
+async fn set_object_lock(context: &RequestContext, tenant: Option<&str>, name: &str, request: ObjectLock) -> ApiResult<Bucket> {
+    let database = context.database()?;
     let found = find_bucket(&database.store, &find_tenant(&database.store, tenant).await?, name).await?;
     let default_retention = request.default_retention.map(|DefaultRetention { mode, days }| {
         if !(1..=stored::RetentionPeriod::DAYS_MAX).contains(&days) {
@@ -200,7 +207,7 @@ pub async fn set_object_lock(
     });
     let lock = stored::LockConfiguration { default_retention: default_retention.transpose()? };
     // The operator sets it for tenants, and the tenant's writes would fail under a longer default (M5).
-    database.objects.set_object_lock(&author.within_limits(&database.metering), found.id, lock).await?;
+    configure(&context.author.within_limits(&database.metering), context, &found, &[BucketSetting::ObjectLock(lock)]).await?;
     get(database, tenant, name).await
 }
 
@@ -258,16 +265,15 @@ pub async fn delete(author: &Author, database: &Database, name: &str, removal: &
 async fn view(database: &Database, tenant: &administered::Tenant, entry: &stored::Bucket) -> ApiResult<Option<Bucket>> {
     let lookup = async {
         if entry.id.database() == 0 {
-            return Ok(Some((entry.clone(), database.store.usage(entry.id).await?)));
+            return Ok((entry.clone(), database.store.usage(entry.id).await?));
         }
-        let found = database.objects.bucket(entry.tenant, entry.name.as_str()).await?;
-        let Some(found) = found.filter(|found| found.id == entry.id) else { return Ok(None) };
+        let found = stored::Bucket { owner_name: entry.owner_name.clone(), ..database.objects.current_bucket(entry.id).await? };
         let usage = database.stores.get(found.id.database())?.usage(found.id).await?;
-        Ok(Some((stored::Bucket::clone(&found), usage)))
+        Ok((found, usage))
     };
     let (found, usage, problem) = match lookup.await {
-        Ok(Some((found, usage))) => (found, usage, None),
-        Ok(None) | Err(StoreError::NoSuchBucket) => return Ok(None),
+        Ok((found, usage)) => (found, usage, None),
+        Err(StoreError::NoSuchBucket) => return Ok(None),
         // An unavailable additional database affects only its own buckets.
         Err(error) if entry.id.database() != 0 => (entry.clone(), UsageRecord::default(), Some(error.to_string())),
         Err(error) => return Err(error.into()),
@@ -286,16 +292,8 @@ async fn view(database: &Database, tenant: &administered::Tenant, entry: &stored
             stored::Versioning::Enabled => Versioning::Enabled,
             stored::Versioning::Suspended => Versioning::Suspended,
         },
-        object_lock: found.lock.map(|lock| ObjectLock {
-            default_retention: lock.default_retention.map(|default| DefaultRetention {
-                mode: match default.mode {
-                    stored::RetentionMode::Governance => RetentionMode::Governance,
-                    stored::RetentionMode::Compliance => RetentionMode::Compliance,
-                },
-                days: default.period.days(),
-            }),
-        }),
-        quota: Quota { objects: found.quota.objects, bytes: found.quota.bytes },
+        object_lock: lock_of(&found),
+        quota: quota_of(&found),
         // An unreadable record denies the requests that depend on it (A1).
         public: access.is_public() == Ok(true),
         objects_can_be_public: access.acls_enabled() == Ok(true) && !access.block.ignore_public_acls,
@@ -316,4 +314,19 @@ async fn view(database: &Database, tenant: &administered::Tenant, entry: &stored
         alias,
         problem,
     }))
+}
+
+fn quota_of(bucket: &stored::Bucket) -> Quota {
+    Quota { objects: bucket.quota.objects, bytes: bucket.quota.bytes }
+}
+
+fn lock_of(bucket: &stored::Bucket) -> Option<ObjectLock> {
+    let default_retention = bucket.lock?.default_retention.map(|default| DefaultRetention {
+        mode: match default.mode {
+            stored::RetentionMode::Governance => RetentionMode::Governance,
+            stored::RetentionMode::Compliance => RetentionMode::Compliance,
+        },
+        days: default.period.days(),
+    });
+    Some(ObjectLock { default_retention })
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cairn_admin_api::{self as api, BucketFilter, Empty, EntityChange, EntityRemoval, InTenant, List, endpoints};
+use cairn_admin_api::{self as api, BucketFilter, Empty, EntityChange, EntityRemoval, InTenant, List, Revision, endpoints};
 use cairn_policy::{Policy, PolicyKind, exported_policy};
 use cairn_store::Store;
 use cairn_store::administration::AdministrationError;
@@ -21,18 +21,20 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::CreateEntity(kind, query, body)| {
             create(&context.author, context.database()?, parse(&kind)?, query, body).await
         })
-        .on(async |context, endpoints::GetEntity(kind, name, query)| {
+        .on_read(async |context, endpoints::GetEntity(kind, name, query)| {
             let entities = of_tenant(&context.database()?.store, query.tenant.as_deref()).await?;
             detailed(context.database()?, entities, entities.find(parse(&kind)?, &name).await?).await
         })
         .on(async |context, endpoints::ChangeEntity(kind, name, query, body)| {
             let entities = of_tenant(&context.database()?.store, query.tenant.as_deref()).await?;
-            detailed(
-                context.database()?,
-                entities,
-                entities.edit(&context.author, parse(&kind)?, &name, &edits(body), wall_time()).await?,
-            )
-            .await
+            let is_expected = |old: &EntityRecord| context.precondition.holds(&revision(old));
+            let changed = entities.edit_if(&context.author, parse(&kind)?, &name, &edits(body), wall_time(), is_expected).await?;
+            detailed(context.database()?, entities, changed).await
+        })
+        .on(async |context, endpoints::CheckEntityChange(kind, name, query, body)| {
+            let entities = of_tenant(&context.database()?.store, query.tenant.as_deref()).await?;
+            entities.check_edits(parse(&kind)?, &name, &edits(body), wall_time()).await?;
+            Ok(Empty {})
         })
         .on(async |context, endpoints::DeleteEntity(kind, name, query)| {
             delete(&context.author, &context.database()?.store, parse(&kind)?, &name, query).await
@@ -50,6 +52,10 @@ fn parse(kind: &str) -> ApiResult<EntityKind> {
 
 async fn of_tenant<'a>(store: &'a Store, tenant: Option<&str>) -> ApiResult<Entities<'a>> {
     Ok(store.entities_of(find_tenant(store, tenant).await?.id))
+}
+
+fn revision(record: &EntityRecord) -> Revision {
+    Revision::of_policies(record.in_effect().map(|document| [document.name.as_str(), document.text.as_str()]))
 }
 
 fn edits(change: EntityChange) -> Vec<Edit> {

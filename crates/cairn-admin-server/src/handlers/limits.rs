@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use cairn_admin_api::{self as api, NewTermination, RateLimit, TenantLimits, TenantState, endpoints};
+use cairn_admin_api::{self as api, NewTermination, RateLimit, Setting as _, TenantLimits, TenantState, endpoints};
 use cairn_store::administration::Tenant;
-use cairn_store::api::{Author, BucketConfigChange, StoreError};
+use cairn_store::api::{Bucket, BucketConfigChange, BucketSetting, StoreError, update_bucket};
 use cairn_store::directory::TerminationOrder;
 use cairn_types::records::{RateLimitRecord, Suspension, Termination};
 
@@ -17,13 +17,16 @@ use crate::router::Routes;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
-        .on(async |context, endpoints::GetTenantLimits(name)| {
+        .on_read(async |context, endpoints::GetTenantLimits(name)| {
             let (database, tenant) = find(&context, &name).await?;
             of_tenant(database, &tenant).await
         })
         .on(async |context, endpoints::SetTenantLimits(name, body)| {
             let (rate, (database, tenant)) = (record(body)?, find(&context, &name).await?);
-            database.directory.limit_rate(&context.author, &tenant, rate).await?;
+            database
+                .directory
+                .limit_rate(&context.author, &tenant, rate, |old| context.precondition.holds(&view(old).revision()))
+                .await?;
             of_tenant(database, &tenant).await
         })
         .on(async |context, endpoints::SetTenantSizeQuota(name, body)| {
@@ -46,14 +49,14 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             database.directory.suspend(&context.author, &tenant, suspension(body.state)).await?;
             of_tenant(database, &tenant).await
         })
-        .on(async |context, endpoints::GetBucketLimits(name, query)| {
+        .on_read(async |context, endpoints::GetBucketLimits(name, query)| {
             let database = context.database()?;
             let tenant = find_tenant(&database.store, query.tenant.as_deref()).await?;
             let bucket = find_with_settings(database, &tenant, &name).await?;
             Ok(view(bucket.config.get::<RateLimitRecord>().map_err(StoreError::from)?.copied().unwrap_or_default()))
         })
         .on(async |context, endpoints::SetBucketLimits(name, query, body)| {
-            set_for_bucket(&context.author, context.database()?, query.tenant.as_deref(), &name, body).await
+            set_for_bucket(&context, query.tenant.as_deref(), &name, body).await
         })
 }
 
@@ -75,7 +78,7 @@ fn view(RateLimitRecord { requests, bytes }: RateLimitRecord) -> RateLimit {
 }
 
 async fn of_tenant(database: &Database, tenant: &Tenant) -> ApiResult<TenantLimits> {
-    let limits = database.metering.tenant_limits(tenant.id).await?;
+    let limits = database.directory.limits(tenant.id).await?;
     let size = database.metering.tenant_size(tenant.id).await?;
     Ok(TenantLimits {
         tenant: tenant.name.to_string(),
@@ -119,17 +122,24 @@ fn order(request: NewTermination) -> ApiResult<TerminationOrder> {
     Ok(TerminationOrder { grace, keeps_date: request.grace_seconds.is_none(), lifts_locks: request.lift_locks, suspension })
 }
 
-async fn set_for_bucket(
-    author: &Author,
-    database: &Database,
-    tenant: Option<&str>,
-    name: &str,
-    request: RateLimit,
-) -> ApiResult<RateLimit> {
+/// Validates a bucket's rate limits, and returns the change that stores them.
+pub(super) fn change_to(request: RateLimit) -> ApiResult<BucketConfigChange> {
     let rate = record(request)?;
+    Ok(if rate == RateLimitRecord::default() {
+        BucketConfigChange::delete::<RateLimitRecord>()
+    } else {
+        BucketConfigChange::put(&rate)
+    })
+}
+
+async fn set_for_bucket(context: &RequestContext, tenant: Option<&str>, name: &str, request: RateLimit) -> ApiResult<RateLimit> {
+    let database = context.database()?;
+    let change = &change_to(request)?;
     let bucket = find_with_settings(database, &find_tenant(&database.store, tenant).await?, name).await?;
-    let is_removed = rate == RateLimitRecord::default();
-    let change = if is_removed { BucketConfigChange::delete::<RateLimitRecord>() } else { BucketConfigChange::put(&rate) };
-    database.objects.change_bucket_config(author, bucket.id, change).await?;
+    let derive = |current: Bucket| async move {
+        let before = view(current.config.get().ok().flatten().copied().unwrap_or_default());
+        context.precondition.check(&before.revision()).map(|()| vec![BucketSetting::Config(change.clone())])
+    };
+    update_bucket(&context.author, &*database.objects, bucket.id, derive).await?;
     Ok(request)
 }

@@ -2,6 +2,7 @@
 
 pub mod audit;
 pub mod backup;
+pub mod bucket_check;
 pub mod bucket_config;
 pub mod buckets;
 pub mod changes;
@@ -45,6 +46,7 @@ pub fn routes() -> Routes {
     let modules = [
         audit::routes,
         backup::routes,
+        bucket_check::routes,
         bucket_config::routes,
         buckets::routes,
         changes::routes,

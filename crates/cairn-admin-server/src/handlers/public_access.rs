@@ -1,15 +1,19 @@
 //! Public prefixes, and Block Public Access for a bucket, a tenant and the service.
 
-use cairn_admin_api::{BlockLevel, PublicAccessBlock, PublicAccessBlocks, PublicPrefixes, endpoints};
+use cairn_admin_api::{BlockLevel, PublicAccessBlock, PublicAccessBlocks, PublicPrefixes, Setting as _, endpoints};
 use cairn_store::administration::Tenant;
-use cairn_store::api::{self as stored, Author, Bucket, BucketConfigChange, SettingCondition, StoreError, StoreSettings as _};
+use cairn_store::api::{
+    self as stored, Author, Bucket, BucketConfigChange, BucketSetting, SettingCondition, StoreError, StoreSettings as _,
+    update_bucket,
+};
 use cairn_types::records::{PublicBlockRecord, PublicPrefixesRecord};
 use cairn_types::{ObjectKey, TenantId};
 
-use super::buckets::find_with_settings;
+use super::buckets::{find_bucket, find_with_settings};
 use super::directory::find_tenant;
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
+use crate::request::RequestContext;
 use crate::router::Routes;
 
 /// Every anonymous request searches the list.
@@ -17,15 +21,15 @@ const PREFIXES_MAX: usize = 100;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
-        .on(async |context, endpoints::GetPublicPrefixes(name, query)| {
+        .on_read(async |context, endpoints::GetPublicPrefixes(name, query)| {
             prefixes(context.database()?, query.tenant.as_deref(), &name).await
         })
         .on(async |context, endpoints::SetPublicPrefixes(name, query, body)| {
             let (tenant, prefixes) = (query.tenant.as_deref(), body.prefixes);
-            set_prefixes(&context.author, context.database()?, tenant, &name, prefixes).await
+            set_prefixes(&context, tenant, &name, prefixes).await
         })
         .on(async |context, endpoints::DeletePublicPrefixes(name, query)| {
-            set_prefixes(&context.author, context.database()?, query.tenant.as_deref(), &name, Vec::new()).await
+            set_prefixes(&context, query.tenant.as_deref(), &name, Vec::new()).await
         })
         .on(async |context, endpoints::GetPublicAccessBlock(query)| blocks(context.database()?, &query).await)
         .on(async |context, endpoints::SetPublicAccessBlock(query, body)| {
@@ -40,9 +44,8 @@ pub async fn prefixes(database: &Database, tenant: Option<&str>, name: &str) -> 
 }
 
 /// Replaces the public prefixes. An empty list deletes them.
-pub async fn set_prefixes(
-    author: &Author,
-    database: &Database,
+async fn set_prefixes(
+    context: &RequestContext,
     tenant: Option<&str>,
     name: &str,
     mut prefixes: Vec<String>,
@@ -50,19 +53,25 @@ pub async fn set_prefixes(
     prefixes.sort();
     prefixes.dedup();
     check_prefixes(&prefixes)?;
-    let tenant = find_tenant(&database.store, tenant).await?;
-    let bucket = find_with_settings(database, &tenant, name).await?;
-    let before = bucket.config.get::<PublicPrefixesRecord>().ok().flatten().map_or(&[][..], |record| &record.prefixes);
-    // A block never prevents the removal of a public prefix.
-    if prefixes.iter().any(|prefix| !before.contains(prefix)) {
-        check_not_blocked(database, &tenant, &bucket).await?;
-    }
-    let change = if prefixes.is_empty() {
-        BucketConfigChange::delete::<PublicPrefixesRecord>()
-    } else {
-        BucketConfigChange::put(&PublicPrefixesRecord { prefixes: prefixes.clone() })
+    let database = context.database()?;
+    let tenant = &find_tenant(&database.store, tenant).await?;
+    let wanted = &prefixes;
+    let derive = |bucket: Bucket| async move {
+        let stored = bucket.config.get::<PublicPrefixesRecord>().ok().flatten();
+        let before = PublicPrefixes { prefixes: stored.map(|record| record.prefixes.clone()).unwrap_or_default() };
+        context.precondition.check(&before.revision())?;
+        // A block never prevents the removal of a public prefix.
+        if wanted.iter().any(|prefix| !before.prefixes.contains(prefix)) {
+            check_not_blocked(database, tenant, &bucket).await?;
+        }
+        let change = if wanted.is_empty() {
+            BucketConfigChange::delete::<PublicPrefixesRecord>()
+        } else {
+            BucketConfigChange::put(&PublicPrefixesRecord { prefixes: wanted.clone() })
+        };
+        ApiResult::Ok(vec![BucketSetting::Config(change)])
     };
-    database.objects.change_bucket_config(author, bucket.id, change).await?;
+    update_bucket(&context.author, &*database.objects, find_bucket(&database.store, tenant, name).await?.id, derive).await?;
     Ok(PublicPrefixes { prefixes })
 }
 

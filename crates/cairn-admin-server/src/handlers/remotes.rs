@@ -4,7 +4,7 @@ use cairn_admin_api::{
     AddedRemote, KafkaTopic, List, NewRemote, Remote, RemoteChange, RemoteGrant, RemovedRemote, Secret, endpoints,
 };
 use cairn_remote::{Added, Definition, VIRTUAL_HOST};
-use cairn_store::api::Author;
+use cairn_store::api::{Author, retry_on_conflict};
 use cairn_types::records::{self, RemoteRecord, RemoteService};
 use cairn_types::{BucketName, TenantId};
 
@@ -31,16 +31,20 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             }
             Ok(List { items, next })
         })
-        .on(async |context, endpoints::AddRemote(body)| Box::pin(add(&context.author, context.database()?, body)).await)
+        .on(async |context, endpoints::AddRemote(body)| {
+            let database = context.database()?;
+            retry_on_conflict(|| Box::pin(add(&context.author, database, body.clone()))).await
+        })
         .on(async |context, endpoints::RemoveRemote(name)| {
             Ok(RemovedRemote { discarded: context.database()?.imports.remove_remote(&context.author, &name).await? })
         })
         .on(async |context, endpoints::ChangeRemote(name, body)| {
-            Box::pin(change(&context.author, context.database()?, name, body)).await
+            let database = context.database()?;
+            retry_on_conflict(|| Box::pin(change(&context.author, database, name.clone(), body.clone()))).await
         })
 }
 
-async fn add(author: &Author, database: &Database, request: NewRemote) -> ApiResult<AddedRemote> {
+async fn add(author: &Author, database: &Database, request: NewRemote) -> ApiResult<Option<AddedRemote>> {
     let NewRemote {
         name,
         s3,
@@ -58,6 +62,7 @@ async fn add(author: &Author, database: &Database, request: NewRemote) -> ApiRes
         replace,
     } = request;
     let (remotes, secret) = (database.imports.remotes(), secret.map(|secret| secret.0.trim().to_owned()));
+    let stored = remotes.current(&name).await?;
     let mut generated = None;
     let (service, secret) = match (s3, webhook, kafka, credentials) {
         (Some(url), None, None, Some(credentials)) if secret.is_none() && events_per_request.is_none() => {
@@ -70,9 +75,11 @@ async fn add(author: &Author, database: &Database, request: NewRemote) -> ApiRes
         }
         (None, Some(url), None, None) if region.is_none() => {
             let events_per_request = check_batch(events_per_request.unwrap_or(1))?;
-            let secret = match secret {
-                None => remotes.webhook_secret(&name).await?,
-                given => given,
+            let secret = match &stored {
+                Some(old) if secret.is_none() && matches!(old.record.service, RemoteService::Webhook { .. }) => {
+                    Some(remotes.definition(&name, old).await?.secret)
+                }
+                _ => secret,
             };
             let secret =
                 secret.unwrap_or_else(|| generated.insert(Secret(cairn_remote::new_secret(&*database.random))).0.clone());
@@ -102,23 +109,25 @@ async fn add(author: &Author, database: &Database, request: NewRemote) -> ApiRes
         return Err(ApiError::invalid("only an S3 remote can omit tags"));
     }
     // A request that names no tenant means the default one. That must not give it a remote that belongs to others.
-    if let Some(old) = remotes.record(&name).await?.filter(|old| !(is_s3 && old.grants.is_empty()))
+    if let Some(old) = stored.as_ref().map(|old| &old.record).filter(|old| !(is_s3 && old.grants.is_empty()))
         && !old.grants.iter().any(|grant| grant.tenant.is_none_or(|tenant| tenant == TenantId::DEFAULT))
     {
         allow.retain(|grant| grant.tenant.is_some());
     }
     let grants = grants(database, allow, is_s3).await?;
-    let added = remotes
-        .add(author, &name, Definition { service, ca, secret, grants, backlog_max, omits_tags: omit_tags }, replace)
-        .await?;
-    Ok(AddedRemote { secret: generated, ..added_view(database, name, added).await? })
+    let definition = Definition { service, ca, secret, grants, backlog_max, omits_tags: omit_tags };
+    let Some(added) = remotes.put(author, &name, stored, definition, replace, true).await? else { return Ok(None) };
+    Ok(Some(AddedRemote { secret: generated, ..added_view(database, name, added).await? }))
 }
 
-async fn change(author: &Author, database: &Database, name: String, mut request: RemoteChange) -> ApiResult<AddedRemote> {
+async fn change(author: &Author, database: &Database, name: String, mut request: RemoteChange) -> ApiResult<Option<AddedRemote>> {
     if request == RemoteChange::default() {
         return Err(ApiError::invalid("name something to change; see `cairn admin remote set --help`"));
     }
-    let old = database.imports.remotes().definition(&name).await?;
+    let remotes = database.imports.remotes();
+    let missing = || ApiError::not_found(format!("there is no remote {name:?}; see `cairn admin remote list`"));
+    let stored = remotes.current(&name).await?.ok_or_else(missing)?;
+    let old = remotes.definition(&name, &stored).await?;
     let (mut new, trimmed) = (old.clone(), |text: String| text.trim().to_owned());
     let mut secret = None;
     match &mut new.service {
@@ -165,8 +174,10 @@ async fn change(author: &Author, database: &Database, name: String, mut request:
     if new.grants.len() > GRANTS_MAX {
         return Err(too_many_grants());
     }
-    let added = database.imports.remotes().change(author, &name, &old, new).await?;
-    added_view(database, name, added).await
+    // A change of only the grants or the limit also works while the remote is down.
+    let connects = old.service != new.service || old.ca != new.ca || old.secret != new.secret;
+    let Some(added) = remotes.put(author, &name, Some(stored), new, true, connects).await? else { return Ok(None) };
+    added_view(database, name, added).await.map(Some)
 }
 
 async fn added_view(database: &Database, name: String, Added { record, problem, warnings }: Added) -> ApiResult<AddedRemote> {

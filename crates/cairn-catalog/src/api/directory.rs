@@ -192,9 +192,17 @@ pub struct UpdateAccessKey {
     pub last_used: Option<WallTime>,
     /// Whether the key's own user or person changes `enabled`. They cannot enable what an administrator has disabled (A6).
     pub is_by_owner: bool,
+    /// The record from which the change was derived. If the key has another, the error is `PreconditionFailed` (R4).
+    pub expected: Option<Box<AccessKeyRecord>>,
 }
 
 impl UpdateAccessKey {
+    /// Like [`Self::of`], and fails unless the key is still as it was read.
+    #[must_use]
+    pub fn derived_from(key: &FoundAccessKey) -> Self {
+        Self { expected: Some(Box::new(key.record.clone())), ..Self::of(&key.access_key_id) }
+    }
+
     /// A request that leaves every field of this key unchanged.
     #[must_use]
     pub fn of(access_key_id: &str) -> Self {
@@ -207,6 +215,7 @@ impl UpdateAccessKey {
             expires_wall: None,
             last_used: None,
             is_by_owner: false,
+            expected: None,
         }
     }
 }
@@ -358,6 +367,24 @@ pub enum BucketSetting {
     ObjectLock(LockConfiguration),
     /// The quota.
     Quota(Quota),
+    /// Settings that were derived from a read of the bucket (R4). All apply or none. Errors: `PreconditionFailed`.
+    AtRevision {
+        /// The revision that the bucket's record must still have.
+        revision: u64,
+        /// The settings, in order. None of them is an `AtRevision`.
+        settings: Vec<BucketSetting>,
+    },
+}
+
+impl BucketSetting {
+    /// The single settings that this one changes.
+    #[must_use]
+    pub fn parts(&self) -> &[Self] {
+        match self {
+            Self::AtRevision { settings, .. } => settings,
+            single => std::slice::from_ref(single),
+        }
+    }
 }
 
 /// A bucket.

@@ -76,6 +76,7 @@ pub(super) fn affects_commits(setting: &BucketSetting) -> bool {
                 || !BUCKET_KINDS.contains(&change.kind.number)
         }
         BucketSetting::ObjectLock(_) => true,
+        BucketSetting::AtRevision { settings, .. } => settings.iter().any(affects_commits),
         // Writes in flight may exceed a quota (ADR 19).
         BucketSetting::Quota(_) | BucketSetting::PublicAccessBlock(_) | BucketSetting::ObjectOwnership(_) => false,
     }

@@ -34,9 +34,6 @@ pub(super) fn read(reader: &(impl StateReader + ?Sized), bucket: BucketId) -> Ca
 }
 
 pub(super) fn write(transaction: &mut Transaction<'_>, bucket: BucketId, change: BucketConfigChange) -> CatalogResult<()> {
-    if !change.precondition_holds(|| read(&*transaction, bucket))? {
-        return Err(CatalogError::PreconditionFailed);
-    }
     let BucketConfigChange { kind, mut value, .. } = change;
     if let Some(length) = value.as_ref().map(bytes::Bytes::len).filter(|length| *length > BUCKET_CONFIG_LENGTH_MAX) {
         let name = kind.name;

@@ -309,6 +309,9 @@ pub(super) fn create_access_key(transaction: &mut Transaction<'_>, request: Crea
 
 pub(super) fn update_access_key(transaction: &mut Transaction<'_>, request: UpdateAccessKey) -> CatalogResult<FoundAccessKey> {
     let mut found = read_access_key(transaction, &request.access_key_id, false)?.ok_or(CatalogError::NotFound("access key"))?;
+    if request.expected.as_ref().is_some_and(|expected| **expected != found.record) {
+        return Err(CatalogError::PreconditionFailed);
+    }
     // No decision depends on the last use, so recording it must not invalidate every gateway's cache (R3).
     let is_only_use = request.last_used.is_some()
         && request == UpdateAccessKey { last_used: request.last_used, ..UpdateAccessKey::of(&request.access_key_id) };
@@ -597,15 +600,25 @@ pub(super) fn set_versioning(transaction: &mut Transaction<'_>, request: SetVers
 pub(super) fn configure_bucket(transaction: &mut Transaction<'_>, request: ConfigureBucket) -> CatalogResult<BucketRecord> {
     let ConfigureBucket { bucket, setting } = request;
     let mut record = bucket_record(transaction, bucket)?;
-    match setting {
-        BucketSetting::Config(change) => bucket_config::write(transaction, bucket, change)?,
-        BucketSetting::PublicAccessBlock(block) => record.public_access_block = block,
-        BucketSetting::ObjectOwnership(ownership) => record.object_ownership = ownership,
-        BucketSetting::ObjectLock(_) if record.versioning != Versioning::Enabled => {
-            return Err(CatalogError::BucketState(LOCK_NEEDS_VERSIONS));
+    let settings = match setting {
+        BucketSetting::AtRevision { revision, .. } if revision != record.revision => {
+            return Err(CatalogError::PreconditionFailed);
         }
-        BucketSetting::ObjectLock(lock) => record.lock = Some(lock),
-        BucketSetting::Quota(quota) => record.quota = quota,
+        BucketSetting::AtRevision { settings, .. } => settings,
+        single => vec![single],
+    };
+    for setting in settings {
+        match setting {
+            BucketSetting::Config(change) => bucket_config::write(transaction, bucket, change)?,
+            BucketSetting::PublicAccessBlock(block) => record.public_access_block = block,
+            BucketSetting::ObjectOwnership(ownership) => record.object_ownership = ownership,
+            BucketSetting::ObjectLock(_) if record.versioning != Versioning::Enabled => {
+                return Err(CatalogError::BucketState(LOCK_NEEDS_VERSIONS));
+            }
+            BucketSetting::ObjectLock(lock) => record.lock = Some(lock),
+            BucketSetting::Quota(quota) => record.quota = quota,
+            BucketSetting::AtRevision { .. } => return Err(CatalogError::Refused("a change has two revisions".to_owned())),
+        }
     }
     record.revision += 1;
     transaction.put_record(BUCKETS, bucket_key(bucket), &record);

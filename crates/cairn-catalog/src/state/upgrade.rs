@@ -54,8 +54,12 @@ pub(crate) fn newest_kind(command: &Command) -> Option<Kind> {
         Command::ChangeVersion(ChangeVersion { change: VersionChange::Attribute(change), .. }) => {
             change.value.as_ref().map(|_| change.kind)
         }
-        Command::ConfigureBucket(ConfigureBucket { setting: BucketSetting::Config(change), .. }) => {
-            change.value.as_ref().map(|_| change.kind)
+        Command::ConfigureBucket(ConfigureBucket { setting, .. }) => {
+            let written = setting.parts().iter().filter_map(|part| match part {
+                BucketSetting::Config(change) => change.value.as_ref().map(|_| change.kind),
+                _ => None,
+            });
+            written.max_by_key(|kind| kind.since)
         }
         Command::ChangeStoreSetting(request) => request.change.value.as_ref().map(|_| request.change.kind),
         Command::UpdateQueue(request) => super::changes::kind_of(request),

@@ -1,19 +1,19 @@
 //! An administrator's page of one bucket: its size, its public prefixes and its lifecycle rules.
 
-use cairn_admin_api::{Bucket, InTenant, PublicPrefixes, SetBucketConfig, encode, endpoints};
+use cairn_admin_api::{Bucket, BucketConfigDocument, InTenant, PublicPrefixes, SetBucketConfig, Setting as _, encode, endpoints};
 use cairn_s3::error::S3Error;
 use cairn_s3::xml::{documents, reader};
 use cairn_s3_wire::xml::{Element, node};
-use cairn_store::api::alias_bucket_id;
-use cairn_types::records::LifecycleRecord;
 
 use super::{Administrator, usage};
-use crate::reply::{Outcome, Problem, Reply};
+use crate::reply::{Outcome, Problem, Reply, atomically};
 use crate::user::rule_forms::{self, Form};
 use crate::user::{prefix, rules};
 use crate::values::{Values, values};
 
 const LIFECYCLE: &str = "lifecycle";
+/// The same kind, but it keeps the minimum size of transitions, which is not in the document.
+const LIFECYCLE_RULES: &str = "lifecycle-rules";
 
 /// A request under `/admin/buckets/TENANT/NAME`. The admin API decides whether the viewer may know that bucket.
 pub struct ManagedBucket<'a> {
@@ -31,9 +31,9 @@ impl ManagedBucket<'_> {
             (false, ["open"]) => self.open().await,
             (false, ["close"]) => self.close().await,
             (false, ["prefix"]) => Ok(prefix::confirmation(&self.prefix()?, "")),
-            (false, ["publish"]) => self.set_public(self.prefix()?, true).await,
-            (false, ["unpublish"]) => self.set_public(visit.fields.exact("prefix").to_owned(), false).await,
-            (false, [LIFECYCLE, action]) => self.change_rules(action).await,
+            (false, ["publish"]) => atomically(|| async { self.set_public(self.prefix()?, true).await }).await,
+            (false, ["unpublish"]) => atomically(|| self.set_public(visit.fields.exact("prefix").to_owned(), false)).await,
+            (false, [LIFECYCLE, action]) => atomically(|| self.change_rules(action)).await,
             (false, [LIFECYCLE, action, "preview"]) => {
                 Ok(Reply::fragment("user/lifecycle-preview.html", &self.preview_rules(action).await?))
             }
@@ -60,7 +60,8 @@ impl ManagedBucket<'_> {
     }
 
     pub async fn page(&self) -> Outcome<impl Values> {
-        let (published, document) = (self.published().await?, self.rules().await?);
+        let published = self.published().await?.prefixes;
+        let document = parse(&self.rules().await?)?;
         let rules = rules::shown(&document, &self.administrator.visit.fields)?;
         let endpoint = self.administrator.visit.database()?.endpoints.url.origin();
         self.with_bucket(values! { published, endpoint, ..rules }).await
@@ -70,28 +71,27 @@ impl ManagedBucket<'_> {
         prefix::chosen_without_listing(self.name, &self.administrator.visit.fields)
     }
 
-    async fn published(&self) -> Outcome<Vec<String>> {
-        Ok(self.administrator.call(endpoints::GetPublicPrefixes(self.name.to_owned(), self.in_tenant())).await?.prefixes)
+    async fn published(&self) -> Outcome<PublicPrefixes> {
+        self.administrator.call(endpoints::GetPublicPrefixes(self.name.to_owned(), self.in_tenant())).await
     }
 
     async fn set_public(&self, prefix: String, is_public: bool) -> Outcome {
-        let mut prefixes = self.published().await?;
-        prefixes.retain(|other| *other != prefix);
-        prefixes.extend(is_public.then_some(prefix));
-        let request = endpoints::SetPublicPrefixes(self.name.to_owned(), self.in_tenant(), PublicPrefixes { prefixes });
-        self.administrator.submit(request, if is_public { "Published." } else { "Unpublished." }).await
+        let mut public = self.published().await?;
+        let revision = public.revision();
+        public.prefixes.retain(|other| *other != prefix);
+        public.prefixes.extend(is_public.then_some(prefix));
+        let request = endpoints::SetPublicPrefixes(self.name.to_owned(), self.in_tenant(), public);
+        self.administrator.call_if(&revision, request).await?;
+        Ok(Reply::done(if is_public { "Published." } else { "Unpublished." }))
     }
 
-    async fn rules(&self) -> Outcome<Element> {
-        let request = endpoints::GetBucketConfig(self.name.to_owned(), LIFECYCLE.to_owned(), self.in_tenant());
-        Ok(match self.administrator.call(request).await?.document {
-            Some(text) => reader::parse(text.as_bytes(), documents::LIFECYCLE.name).map_err(S3Error::from)?,
-            None => node(documents::LIFECYCLE.name, []),
-        })
+    async fn rules(&self) -> Outcome<BucketConfigDocument> {
+        self.administrator.call(endpoints::GetBucketConfig(self.name.to_owned(), LIFECYCLE.to_owned(), self.in_tenant())).await
     }
 
-    async fn edited_rules(&self, action: &str) -> Outcome<Element> {
-        let (mut document, fields) = (self.rules().await?, &self.administrator.visit.fields);
+    fn edited_rules(&self, current: &BucketConfigDocument, action: &str) -> Outcome<Element> {
+        let mut document = parse(current)?;
+        let fields = &self.administrator.visit.fields;
         match (action, rules::edited_index(fields, action, &document)?) {
             ("add", index @ None) | ("edit", index @ Some(_)) => {
                 rule_forms::lifecycle(&Form { fields, prefix: self.prefix()?, index }, &mut document)?;
@@ -103,29 +103,29 @@ impl ManagedBucket<'_> {
     }
 
     async fn change_rules(&self, action: &str) -> Outcome {
-        let (document, name, kind) = (self.edited_rules(action).await?, self.name.to_owned(), LIFECYCLE.to_owned());
-        if document.child("Rule").is_none() {
-            return self.administrator.submit(endpoints::DeleteBucketConfig(name, kind, self.in_tenant()), "Saved.").await;
+        let current = self.rules().await?;
+        let document = self.edited_rules(&current, action)?;
+        let name = self.name.to_owned();
+        if document.child("Rule").is_some() {
+            let body = SetBucketConfig { document: document.to_indented() };
+            let request = endpoints::SetBucketConfig(name, LIFECYCLE_RULES.to_owned(), self.in_tenant(), body);
+            self.administrator.call_if(&current.revision(), request).await?;
+        } else {
+            let request = endpoints::DeleteBucketConfig(name, LIFECYCLE.to_owned(), self.in_tenant());
+            self.administrator.call_if(&current.revision(), request).await?;
         }
-        self.check_minimum_size().await?;
-        let body = SetBucketConfig { document: document.to_indented() };
-        self.administrator.submit(endpoints::SetBucketConfig(name, kind, self.in_tenant(), body), "Saved.").await
-    }
-
-    /// The XML of the admin API lacks this setting, so saving it would reset the setting.
-    async fn check_minimum_size(&self) -> Outcome<()> {
-        let Some(id) = self.find().await?.alias.as_deref().and_then(alias_bucket_id) else { return Ok(()) };
-        let config = self.administrator.visit.database()?.objects.bucket_config(id).await?;
-        if config.get::<LifecycleRecord>().ok().flatten().is_some_and(|record| record.minimum_size_varies) {
-            return Err(Problem::invalid(
-                "These rules set TransitionDefaultMinimumObjectSize, which this page would reset. Edit them with an access key.",
-            ));
-        }
-        Ok(())
+        Ok(Reply::done("Saved."))
     }
 
     async fn preview_rules(&self, action: &str) -> Outcome<impl Values> {
         let step = |body| self.administrator.call(endpoints::PreviewLifecycle(self.name.to_owned(), self.in_tenant(), body));
-        rules::preview_in_steps(self.edited_rules(action).await?.to_indented(), step).await
+        rules::preview_in_steps(self.edited_rules(&self.rules().await?, action)?.to_indented(), step).await
     }
+}
+
+fn parse(rules: &BucketConfigDocument) -> Outcome<Element> {
+    Ok(match &rules.document {
+        Some(text) => reader::parse(text.as_bytes(), documents::LIFECYCLE.name).map_err(S3Error::from)?,
+        None => node(documents::LIFECYCLE.name, []),
+    })
 }

@@ -1,13 +1,14 @@
 //! The forms that end with one request to the admin API.
 
 use cairn_admin_api::{
-    BucketRemoval, Empty, Endpoint, InTenant, KeyOwner, KeyState, NewAudit, NewBucket, NewTenant, Quota, RestoreBucket,
+    BucketRemoval, Empty, Endpoint, InTenant, KeyOwner, KeyState, NewAudit, NewBucket, NewTenant, Quota, RestoreBucket, Revision,
     SizeQuota, TenantQuota, TrashOwner, encode, endpoints as api,
 };
 use cairn_config::value::rate_in;
 
 use super::{Administrator, limits, size_with_unit};
 use crate::reply::{Outcome, Problem, Reply};
+use crate::user::rules;
 
 impl Administrator<'_> {
     pub(super) async fn change(&self, segments: &[&str]) -> Outcome {
@@ -20,9 +21,18 @@ impl Administrator<'_> {
             ["tenants"] => self.submit(api::CreateTenant(NewTenant { name: name()?, uid: None }), "Tenant created.").await,
             ["tenants", "quota"] => {
                 let (bytes, buckets) = (fields.parsed("bytes", size_with_unit)?, fields.count("buckets")?);
-                // The size comes first, because only it can need a newer store format.
-                self.call(api::SetTenantSizeQuota(id.clone(), SizeQuota { bytes })).await?;
-                self.submit(api::SetTenantQuota(id, TenantQuota { buckets }), "Quota saved.").await
+                let current = self.call(api::GetTenantLimits(id.clone())).await?;
+                if fields.has("revision") {
+                    rules::check_revision(fields, &limits::quota_values(&current))?;
+                }
+                // An unedited value is not sent, so it undoes no other change. Only the size can need a newer store format.
+                if bytes != current.bytes_max {
+                    self.call(api::SetTenantSizeQuota(id.clone(), SizeQuota { bytes })).await?;
+                }
+                if buckets != current.buckets_max {
+                    self.call(api::SetTenantQuota(id, TenantQuota { buckets })).await?;
+                }
+                Ok(Reply::done("Quota saved."))
             }
             ["tenants", "limits"] => self.submit(api::SetTenantLimits(id, limits::rate(fields)?), "Limits saved.").await,
             ["buckets", "limits"] => self.submit(api::SetBucketLimits(id, tenant, limits::rate(fields)?), "Limits saved.").await,
@@ -65,7 +75,15 @@ impl Administrator<'_> {
         }
     }
 
+    /// A form that shows the values of a setting has their revision, and is refused if they have changed.
     pub(super) async fn submit(&self, request: impl Endpoint, confirmation: &str) -> Outcome {
-        self.call(request).await.map(|_| Reply::done(confirmation))
+        let outcome = match self.visit.fields.typed("revision") {
+            Some(text) => self.call_if(&Revision::parse(text).ok_or_else(Problem::outdated_form)?, request).await,
+            None => self.call(request).await,
+        };
+        match outcome {
+            Err(problem) if problem.is_failed_precondition() => Err(Problem::outdated_form()),
+            outcome => outcome.map(|_| Reply::done(confirmation)),
+        }
     }
 }

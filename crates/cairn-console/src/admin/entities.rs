@@ -1,13 +1,14 @@
 //! The pages of users, groups, managed policies and people.
 
 use cairn_admin_api::{
-    BucketFilter, CreatedKey, EntityChange, EntityRemoval, InTenant, NewKey, PersonScope, RemovedPerson, TenantFilter, endpoints,
+    BucketFilter, CreatedKey, EntityChange, EntityRemoval, InTenant, NewKey, PersonScope, RemovedPerson, Setting as _,
+    TenantFilter, endpoints,
 };
 use cairn_admin_client::commands::person::role;
 use cairn_admin_server::Authority;
 
 use super::Administrator;
-use crate::reply::{Outcome, Problem, Reply};
+use crate::reply::{Outcome, Problem};
 use crate::values::{Values, values};
 
 impl Administrator<'_> {
@@ -39,7 +40,7 @@ impl Administrator<'_> {
             Ok(all.into_iter().map(|entity| entity.name).collect())
         };
         let (groups, policies) = (names("groups", kind == "users").await?, names("policies", kind != "policies").await?);
-        Ok(values! { kind, tenant, entity, groups, policies })
+        Ok(values! { kind, tenant, revision: entity.revision(), entity, groups, policies })
     }
 
     pub(super) async fn change_entity(&self, action: &str) -> Outcome {
@@ -69,8 +70,8 @@ impl Administrator<'_> {
             "set-default" => EntityChange { default_version: Some(other()?), ..none },
             _ => return Err(Problem::no_page()),
         };
-        self.call(endpoints::ChangeEntity(kind, name, InTenant { tenant }, change)).await?;
-        Ok(Reply::done("Saved. It takes effect within a second."))
+        let request = endpoints::ChangeEntity(kind, name, InTenant { tenant }, change);
+        self.submit(request, "Saved. It takes effect within a second.").await
     }
 
     pub(super) async fn create_user_key(&self) -> Outcome<CreatedKey> {

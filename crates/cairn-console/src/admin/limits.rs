@@ -1,9 +1,10 @@
 //! The quota and the rate limits of a tenant, and the rate limits of its buckets.
 
-use cairn_admin_api::{InTenant, RateLimit, endpoints};
+use cairn_admin_api::{InTenant, RateLimit, Setting as _, TenantLimits, endpoints};
 
 use super::{Administrator, buckets_of, exact_size, size_with_unit};
 use crate::reply::Outcome;
+use crate::user::rules;
 use crate::values::{Values, values};
 use crate::visit::Fields;
 
@@ -18,12 +19,19 @@ pub async fn page(administrator: &Administrator<'_>) -> Outcome<impl Values> {
         rows.push(values! { name: bucket.name, rate: administrator.call(request).await.ok().map(describe) });
     }
     let (rate, quota_text) = (describe(limits.rate), limits.bytes_max.map(exact_size));
-    administrator.with_tenants(values! { rows, rate, quota_text, limits, ..pager }).await
+    let quota_revision = rules::revision(&quota_values(&limits));
+    administrator.with_tenants(values! { rows, rate, quota_revision, quota_text, limits, ..pager }).await
+}
+
+/// What the form of a tenant's quota shows.
+pub fn quota_values(limits: &TenantLimits) -> String {
+    serde_json::json!([limits.bytes_max, limits.buckets_max]).to_string()
 }
 
 /// The values of a rate limit, with the exact text that its form needs.
-fn describe(RateLimit { requests_per_second: requests, bytes_per_second: bytes }: RateLimit) -> impl Values {
-    values! { requests, bytes, text: bytes.map(|bytes| exact_size(bytes) + "/s") }
+fn describe(rate: RateLimit) -> impl Values {
+    let RateLimit { requests_per_second: requests, bytes_per_second: bytes } = rate;
+    values! { requests, bytes, revision: rate.revision(), text: bytes.map(|bytes| exact_size(bytes) + "/s") }
 }
 
 /// Reads the form of a rate limit.

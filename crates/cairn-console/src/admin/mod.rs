@@ -21,7 +21,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use cairn_admin_api::{
-    BucketFilter, Endpoint, Failure, Inputs, LIST_LIMIT_MAX, List, Message, Operation, Page, TenantFilter, endpoints,
+    BucketFilter, Endpoint, Failure, Inputs, LIST_LIMIT_MAX, List, Message, Operation, Page, Revision, TenantFilter, endpoints,
 };
 use cairn_admin_server::Authority;
 use cairn_admin_server::console::Viewer;
@@ -120,11 +120,17 @@ impl<'a> Administrator<'a> {
     }
 
     async fn call<E: Endpoint>(&self, request: E) -> Outcome<E::Response> {
-        self.send(&E::OPERATION, &request.inputs()).await
+        self.send(&E::OPERATION, &request.inputs(), None).await
     }
 
-    async fn send<T: DeserializeOwned>(&self, operation: &Operation, inputs: &Inputs) -> Outcome<T> {
-        let request = inputs.request(operation).map_err(|_| Problem::invalid("The name is too long."))?.map(Into::into);
+    /// Sends a change that was derived from this revision of its setting.
+    async fn call_if<E: Endpoint>(&self, revision: &Revision, request: E) -> Outcome<E::Response> {
+        self.send(&E::OPERATION, &request.inputs(), Some(revision)).await
+    }
+
+    async fn send<T: DeserializeOwned>(&self, operation: &Operation, inputs: &Inputs, revision: Option<&Revision>) -> Outcome<T> {
+        let request =
+            inputs.request_if(operation, revision).map_err(|_| Problem::invalid("The name is too long."))?.map(Into::into);
         let response =
             cairn_admin_server::console::respond(&self.visit.console.settings.admin, self.address(), &self.viewer, request).await;
         let (status, body) = (response.status(), response.into_body().collect().await.map_err(Problem::internal)?.to_bytes());
@@ -140,7 +146,7 @@ impl<'a> Administrator<'a> {
         inputs.query.insert("limit".to_owned(), wanted.min(LIST_LIMIT_MAX).into());
         loop {
             inputs.seek(all.next.as_deref());
-            let page: List<T> = self.send(&E::OPERATION, &inputs).await?;
+            let page: List<T> = self.send(&E::OPERATION, &inputs, None).await?;
             all.items.extend(page.items);
             all.next = page.next;
             if all.next.is_none() || all.items.len() >= wanted as usize {

@@ -1,7 +1,7 @@
 //! The buckets of a tenant with their usage and quotas, and the CSV export of the viewer's tenants.
 
 use cairn_admin_api::csv::{self, cell};
-use cairn_admin_api::{Bucket, Key, KeyFilter, List, TenantFilter, endpoints};
+use cairn_admin_api::{Bucket, Key, KeyFilter, List, Setting as _, TenantFilter, endpoints};
 use cairn_admin_server::Authority;
 use http::header::CONTENT_DISPOSITION;
 
@@ -30,7 +30,7 @@ pub fn row(bucket: Bucket, operator_keys: &[Key]) -> impl Values + use<> {
     let opens = |key: &&Key| key.grants.iter().any(|grant| grant.bucket.as_ref() == Some(&bucket.name));
     let resource = operator_keys.iter().filter(opens).find_map(keys::resource).map(str::to_owned);
     // The form needs the exact value, not a rounded one.
-    values! { resource, quota_text: bucket.quota.bytes.map(super::exact_size), ..bucket }
+    values! { resource, revision: bucket.revision(), quota_text: bucket.quota.bytes.map(super::exact_size), ..bucket }
 }
 
 /// The buckets by size, the largest first.

@@ -39,6 +39,7 @@ pub async fn page(bucket: &InBucket<'_>) -> Outcome<impl Values> {
 pub async fn change(bucket: &InBucket<'_>, action: &str) -> Outcome {
     let fields = bucket.fields;
     if action == "block" {
+        bucket.check_form(bucket.request(Method::GET).subresource("publicAccessBlock"), BLOCK).await?;
         let document = node(BLOCK, BLOCK_SETTINGS.map(|name| leaf(name, fields.has(name))));
         bucket.request(Method::PUT).subresource("publicAccessBlock").document(&document).bytes().await?;
         return Ok(Reply::done("Block Public Access saved."));

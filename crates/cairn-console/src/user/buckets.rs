@@ -95,6 +95,7 @@ pub async fn change(bucket: &InBucket<'_>, action: &str) -> Outcome {
         "versioning" => set_versioning(bucket, fields.required("status")?).await.map(|()| Reply::done("Versioning saved.")),
         "encryption" => set_encryption(bucket).await.map(|()| Reply::done("Encryption saved.")),
         "lock" => {
+            bucket.check_form(bucket.request(Method::GET).subresource("object-lock"), "ObjectLockConfiguration").await?;
             let mut document = node("ObjectLockConfiguration", [leaf("ObjectLockEnabled", "Enabled")]);
             if let Some(mode) = fields.typed("mode") {
                 let retention = node("DefaultRetention", [leaf("Mode", mode), leaf("Days", fields.required("days")?)]);
@@ -115,6 +116,7 @@ async fn set_versioning(bucket: &InBucket<'_>, status: &str) -> Outcome<()> {
 
 async fn set_encryption(bucket: &InBucket<'_>) -> Outcome<()> {
     let fields = bucket.fields;
+    bucket.check_form(bucket.request(Method::GET).subresource("encryption"), ENCRYPTION).await?;
     let kms_key = fields.typed("kms_key").filter(|_| fields.exact("algorithm") == "aws:kms");
     if let Some(id) = kms_key {
         check_kms_key(bucket, id).await?;

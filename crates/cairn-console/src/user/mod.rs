@@ -27,15 +27,17 @@ use std::sync::Arc;
 use cairn_policy::{Access, Action, Decision, Object, Parameter, PlainContext, decide};
 use cairn_s3::AccessRequest;
 use cairn_s3::auth::authorizer::bucket_facts;
+use cairn_s3::operation::AsOf;
 use cairn_s3_wire::client::Request;
 use cairn_s3_wire::sigv4;
+use cairn_s3_wire::xml::Element;
 use cairn_store::api::{AccessKey, Bucket, PublicAccessBlock, StoreSettings as _, Versioning};
 use cairn_types::BucketName;
 use http::{HeaderMap, Method};
 
 use self::rules::Rules;
 use self::s3::S3Request;
-use crate::reply::{Outcome, Problem, Reply, optional};
+use crate::reply::{Outcome, Problem, Reply, atomically, optional};
 use crate::values::{Values, values};
 use crate::visit::{Fields, Visit};
 
@@ -55,6 +57,8 @@ pub struct InBucket<'a> {
     /// A page shows nothing from it without a decision.
     found: Option<Arc<Bucket>>,
     inherited_block: PublicAccessBlock,
+    /// The state that requests about settings read, and on which they make their change conditional.
+    as_of: Option<AsOf>,
 }
 
 impl User<'_> {
@@ -81,7 +85,7 @@ impl User<'_> {
         // Some pages show a bucket's size and settings without an S3 request (M4).
         self.visit.database()?.metering.check_suspension(tenant, false).await?;
         let (found, inherited_block) = (store.bucket(tenant, name).await?, store.inherited_block(tenant).await?);
-        Ok(InBucket { user: self, fields: &self.visit.fields, name, found, inherited_block })
+        Ok(InBucket { user: self, fields: &self.visit.fields, name, found, inherited_block, as_of: None })
     }
 
     /// Finds the bucket of the request's page.
@@ -174,19 +178,32 @@ impl InBucket<'_> {
             ["upload", step] => upload::multipart(self, step).await,
             ["object", "share"] => Ok(Reply::fragment("user/share-link.html", &object::share(self).await?)),
             ["object", action] => object::change(self, action).await,
-            ["settings", action] => buckets::change(self, action).await,
-            ["access", action] => access::change(self, action).await,
+            ["settings", action] => atomically(|| async { buckets::change(&self.as_of_now().await?, action).await }).await,
+            ["access", action] => atomically(|| async { access::change(&self.as_of_now().await?, action).await }).await,
             ["lifecycle", action, "preview"] => {
                 Ok(Reply::fragment("user/lifecycle-preview.html", &rules::preview_lifecycle(self, action).await?))
             }
-            [page, action] => Rules::named(page)?.change(self, action).await,
+            [page, action] => atomically(|| async { Rules::named(page)?.change(&self.as_of_now().await?, action).await }).await,
             _ => Err(Problem::no_page()),
         }
     }
 
+    /// The cache may lack what another gateway has just changed, so a change starts from the catalog (R4).
+    async fn as_of_now(&self) -> Outcome<Self> {
+        let mut bucket = InBucket { found: self.found.clone(), as_of: None, ..*self };
+        if let Some(found) = &self.found {
+            bucket.as_of = Some(AsOf(Arc::new(self.user.visit.database()?.objects.current_bucket(found.id).await?)));
+        }
+        Ok(bucket)
+    }
+
     /// Starts a request to the bucket.
     fn request(&self, method: Method) -> S3Request<'_> {
-        S3Request::new(self.user, Request::bucket(method, self.name))
+        let request = S3Request::new(self.user, Request::bucket(method, self.name));
+        match &self.as_of {
+            Some(state) => request.extension(state.clone()),
+            None => request,
+        }
     }
 
     /// Starts a request to an object. The empty key is refused, because it would address the bucket.
@@ -286,7 +303,17 @@ impl InBucket<'_> {
     async fn configuration(&self, subresource: &'static str, root: &'static str) -> impl Values {
         let read = optional(self.request(Method::GET).subresource(subresource).parse(root).await);
         let document = read.as_ref().ok().and_then(Option::as_ref).map(xml::to_value);
-        values! { document, problem: read.err().map(|problem| problem.message) }
+        let text = read.as_ref().ok().and_then(Option::as_ref).map(Element::to_indented).unwrap_or_default();
+        values! { document, revision: rules::revision(&text), problem: read.err().map(|problem| problem.message) }
+    }
+
+    /// Refuses a form that was filled from another document than the one that `read` returns now.
+    async fn check_form(&self, read: S3Request<'_>, root: &'static str) -> Outcome<()> {
+        if self.fields.typed("revision").is_none() {
+            return Ok(());
+        }
+        let current = optional(read.parse(root).await)?;
+        rules::check_revision(self.fields, &current.as_ref().map(Element::to_indented).unwrap_or_default())
     }
 }
 

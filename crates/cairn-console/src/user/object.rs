@@ -14,7 +14,7 @@ use http::{HeaderMap, Method};
 use super::bulk::{self, Existing};
 use super::listing::{Kind, Listing, Position, Query};
 use super::xml;
-use super::{InBucket, content, folder, s3};
+use super::{InBucket, content, folder, rules, s3};
 use crate::iso8601;
 use crate::reply::{Outcome, Problem, Reply};
 use crate::values::{Values, values};
@@ -74,6 +74,7 @@ async fn describe(bucket: &InBucket<'_>, headers: &HeaderMap) -> impl Values + u
     values! {
         size, headers: all, modified: header("last-modified").and_then(date::parse_http).map(iso8601),
         media: media.and_then(|media| media.split('/').next()), text, text_max: TEXT_BYTES_MAX,
+        tags_revision: tags.as_ref().map(|tags| rules::revision(&tags.to_indented())).unwrap_or_default(),
         tagging: tags.ok().as_ref().map(xml::to_value),
     }
 }
@@ -98,6 +99,7 @@ pub async fn change(bucket: &InBucket<'_>, action: &str) -> Outcome {
             return Ok(Reply::done_at(&location, "Deleted."));
         }
         "tags" => {
+            bucket.check_form(bucket.version(Method::GET)?.subresource("tagging"), "Tagging").await?;
             let tags = fields.all("tag").zip(fields.all("value")).filter(|(name, _)| !name.is_empty());
             let tags = tags.map(|(name, value)| node("Tag", [leaf("Key", name), leaf("Value", value)]));
             ("tagging", node("Tagging", [node("TagSet", tags)]), "Tags saved.")

@@ -13,7 +13,7 @@ use cairn_s3::xml::schema::Schema;
 use cairn_s3_wire::client;
 use cairn_s3_wire::xml::node;
 use futures::TryFutureExt as _;
-use http::{Method, StatusCode};
+use http::Method;
 use md5::{Digest, Md5};
 use serde_json::Value;
 use tokio::sync::Semaphore;
@@ -214,8 +214,7 @@ pub fn revision(document: &str) -> String {
 
 /// Refuses an edit from a page that shows an older document.
 pub fn check_revision(fields: &Fields, document: &str) -> Outcome<()> {
-    let message = "The configuration has changed since this page was loaded. Reload the page and repeat your change.";
-    if fields.exact("revision") == revision(document) { Ok(()) } else { Err(Problem::new(StatusCode::CONFLICT, message)) }
+    if fields.exact("revision") == revision(document) { Ok(()) } else { Err(Problem::outdated_form()) }
 }
 
 fn may_preview(bucket: &InBucket<'_>) -> bool {

@@ -100,7 +100,7 @@ impl Driver {
             // The bucket is new, or an earlier call stopped before this step.
             Some(lock) if found.object_lock.is_none() && found.objects == 0 && found.bytes == 0 => {
                 self.gateway.set_versioning(&tenant, &id.name, true).await?;
-                self.gateway.set_lock(&tenant, &id.name, lock).await?;
+                self.gateway.set_lock(&tenant, &id.name, &found, lock).await?;
             }
             _ => return Err(Code::AlreadyExists.because(format!("the bucket {id} exists with other Object Lock settings"))),
         }

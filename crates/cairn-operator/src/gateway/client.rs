@@ -165,6 +165,12 @@ impl Gateway {
         Ok(self.write(request).await.map(drop)?)
     }
 
+    /// Like [`Self::change`], for a mutation that depends on a read (R4). After a conflict, the next reconciliation reads again.
+    async fn change_if(&self, revision: api::Revision, request: impl api::Endpoint) -> GatewayResult<()> {
+        self.failpoint.before_write();
+        Ok(self.admin.call_if(Some(&revision), request).await.map(drop)?)
+    }
+
     /// Returns a client of the S3 endpoint. Each probe has its own, so that it also tests connecting.
     fn s3_client(&self, endpoint: &Endpoint) -> Result<cairn_http::Client, Box<dyn std::error::Error>> {
         let server = Server::tcp(&Origin::of(&endpoint.url().parse()?)?, Some(self.tls.clone()));
@@ -261,9 +267,16 @@ impl Gateway {
         self.change(endpoints::SetVersioning(name.to_string(), in_tenant(tenant), SetVersioning { enabled })).await
     }
 
-    /// Enables Object Lock on a versioned bucket.
-    pub(crate) async fn set_lock(&self, tenant: &str, name: &BucketName, lock: api::ObjectLock) -> GatewayResult<()> {
-        self.change(endpoints::SetObjectLock(name.to_string(), in_tenant(tenant), lock)).await
+    /// Enables Object Lock on a versioned bucket, unless its retention has changed since `found`.
+    pub(crate) async fn set_lock(
+        &self,
+        tenant: &str,
+        name: &BucketName,
+        found: &BucketState,
+        lock: api::ObjectLock,
+    ) -> GatewayResult<()> {
+        let revision = api::Revision::of_bucket(found.quota, found.object_lock);
+        self.change_if(revision, endpoints::SetObjectLock(name.to_string(), in_tenant(tenant), lock)).await
     }
 
     /// Sets a bucket's quota.
@@ -322,12 +335,21 @@ impl Gateway {
         Ok(prefixes_document(self.write(endpoints::SetPublicPrefixes(name, tenant, api::PublicPrefixes { prefixes })).await?))
     }
 
-    /// Deletes a document.
-    pub(crate) async fn delete_configuration(&self, tenant: &str, name: &BucketName, field: Field) -> GatewayResult<()> {
-        match config_kind(field) {
-            Some(kind) => self.change(endpoints::DeleteBucketConfig(name.to_string(), kind, in_tenant(tenant))).await,
-            None => self.change(endpoints::DeletePublicPrefixes(name.to_string(), in_tenant(tenant))).await,
+    /// Deletes a document, if [`Self::configuration`] would still return `stored`.
+    pub(crate) async fn delete_configuration(
+        &self,
+        tenant: &str,
+        name: &BucketName,
+        field: Field,
+        stored: Option<&str>,
+    ) -> GatewayResult<()> {
+        if let Some(kind) = config_kind(field) {
+            let request = endpoints::DeleteBucketConfig(name.to_string(), kind, in_tenant(tenant));
+            return self.change_if(api::Revision::of_document(stored), request).await;
         }
+        let prefixes = serde_json::from_str(stored.unwrap_or("[]")).map_err(|error| GatewayError::Other(error.to_string()))?;
+        let revision = api::Setting::revision(&api::PublicPrefixes { prefixes });
+        self.change_if(revision, endpoints::DeletePublicPrefixes(name.to_string(), in_tenant(tenant))).await
     }
 
     /// Returns the blocks that affect a bucket's public prefixes.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use cairn_admin_api::{QueuePosition, Verification};
 use cairn_catalog::{ListSetAside, QueueUpdate, ScanVersions, SetAsideChange, UpdateQueue};
 use cairn_s3_wire::text::date;
-use cairn_store::api::{Author, Bucket, BucketConfigChange, Page, StoreError};
+use cairn_store::api::{Author, Bucket, BucketConfigChange, BucketSetting, Page, StoreError, update_bucket};
 use cairn_types::records::{
     Candidate, Purpose, QueueRecord, RemoteRecord, ReplicaRecord, ReplicationRecord, ReplicationStatus, VersionRow,
 };
@@ -181,10 +181,13 @@ impl Remotes {
     /// Starts a new epoch of a bucket's replication, with a comparison (N8). Returns `false` if its rules have changed meanwhile.
     pub(super) async fn restart(&self, author: &Author, bucket: &Bucket) -> RemoteResult<bool> {
         let Some(rules) = bucket.config.get::<ReplicationRecord>()? else { return Ok(false) };
-        let change = BucketConfigChange::put(&ReplicationRecord { restarted: ReplicationRecord::RESTART, ..rules.clone() });
-        match self.objects.change_bucket_config(author, bucket.id, change.if_unchanged(&bucket.config)).await {
-            Err(StoreError::PreconditionFailed | StoreError::NoSuchBucket) => Ok(false),
-            changed => Ok(changed.map(|()| true)?),
+        let derive = |current: Bucket| async move {
+            let change = BucketConfigChange::put(&ReplicationRecord { restarted: ReplicationRecord::RESTART, ..rules.clone() });
+            Ok(if current.config.get() == Ok(Some(rules)) { vec![BucketSetting::Config(change)] } else { Vec::new() })
+        };
+        match update_bucket(author, &*self.objects, bucket.id, derive).await {
+            Err(StoreError::NoSuchBucket) => Ok(false),
+            changed => Ok(!changed?.is_empty()),
         }
     }
 
@@ -216,21 +219,18 @@ impl Remotes {
 
     /// Replicates the versions that a bucket has received so far (N12).
     pub async fn send_received(&self, author: &Author, bucket: &Bucket) -> RemoteResult<()> {
-        let config = self.objects.bucket_config(bucket.id).await?;
-        let rules: &ReplicationRecord = config.get()?.ok_or_else(|| not_replicated(bucket))?;
-        if !rules.enabled().any(|rule| rule.existing_objects == Some(true)) {
-            return Err(RemoteError::Conflict(format!(
-                "no enabled rule of {} covers existing objects; enable ExistingObjectReplication first",
-                bucket.name
-            )));
-        }
-        let rules = ReplicationRecord { received_through: ReplicationRecord::THROUGH_NOW, ..rules.clone() };
-        match self.objects.change_bucket_config(author, bucket.id, BucketConfigChange::put(&rules).if_unchanged(&config)).await {
-            Err(StoreError::PreconditionFailed) => {
-                Err(RemoteError::Conflict("the replication configuration has just changed; run the command again".to_owned()))
+        let derive = |Bucket { config, .. }| async move {
+            let rules: &ReplicationRecord = config.get()?.ok_or_else(|| not_replicated(bucket))?;
+            if !rules.enabled().any(|rule| rule.existing_objects == Some(true)) {
+                return Err(RemoteError::Conflict(format!(
+                    "no enabled rule of {} covers existing objects; enable ExistingObjectReplication first",
+                    bucket.name
+                )));
             }
-            changed => Ok(changed?),
-        }
+            let rules = ReplicationRecord { received_through: ReplicationRecord::THROUGH_NOW, ..rules.clone() };
+            Ok(vec![BucketSetting::Config(BucketConfigChange::put(&rules))])
+        };
+        update_bucket(author, &*self.objects, bucket.id, derive).await.map(drop)
     }
 
     /// Sets how often a bucket's replica is verified.

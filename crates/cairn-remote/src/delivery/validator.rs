@@ -1,7 +1,7 @@
 //! Checks the remotes and the destination bucket that a bucket's configuration names (N6, N9).
 
 use cairn_store::ConfigValidator;
-use cairn_store::api::{BucketConfigChange, StoreError, StoreResult};
+use cairn_store::api::{Bucket, BucketConfigChange, StoreError, StoreResult};
 use cairn_types::codec::Record as _;
 use cairn_types::records::{NotificationRecord, OfBucket, Registered, RemoteRecord, ReplicationRecord};
 use cairn_types::{BucketId, TenantId};
@@ -27,22 +27,32 @@ impl ConfigValidator for Remotes {
 impl Remotes {
     /// Fails unless the bucket may use the remotes that a change of its configuration names.
     async fn check_destinations(&self, id: BucketId, change: &BucketConfigChange) -> StoreResult<()> {
-        let (notifications, replication) = (decoded::<NotificationRecord>(change)?, decoded::<ReplicationRecord>(change)?);
-        if notifications.is_none() && replication.is_none() {
+        if decoded::<NotificationRecord>(change)?.is_none() && decoded::<ReplicationRecord>(change)?.is_none() {
             return Ok(());
         }
-        let bucket = self.objects.bucket_by_id(id).await?.ok_or(StoreError::NoSuchBucket)?;
+        let cached = self.objects.bucket_by_id(id).await?.ok_or(StoreError::NoSuchBucket)?;
+        if change.kind == ReplicationRecord::KIND {
+            self.check_config(&self.objects.current_bucket(id).await?, change).await
+        } else {
+            self.check_config(&cached, change).await
+        }
+    }
+
+    /// The same check for a bucket in this state, which need not exist yet.
+    pub async fn check_config(&self, bucket: &Bucket, change: &BucketConfigChange) -> StoreResult<()> {
+        let notifications = decoded::<NotificationRecord>(change)?;
+        let replication = decoded::<ReplicationRecord>(change)?;
         for rule in notifications.iter().flat_map(|record| &record.rules) {
             self.check_grant(&rule.remote, bucket.tenant, None).await?;
         }
         let Some(rules) = replication else { return Ok(()) };
         // A rule can be disabled while its destination is down.
-        if self.objects.bucket_config(id).await?.get()?.is_some_and(|old| adds_nothing(old, &rules)) {
+        if bucket.config.get()?.is_some_and(|old| adds_nothing(old, &rules)) {
             return Ok(());
         }
         let remote = &rules.remote;
         self.check_grant(remote, bucket.tenant, Some(&rules.bucket)).await?;
-        match Box::pin(self.destination(&bucket, &rules)).await {
+        match Box::pin(self.destination(bucket, &rules)).await {
             Ok(destination) => destination.map(drop).map_err(StoreError::Destination),
             Err(RemoteError::Store(error)) => Err(error),
             // The cause names the remote's address, which only administrators may see.

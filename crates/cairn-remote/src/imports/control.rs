@@ -6,7 +6,7 @@ use cairn_admin_api as api;
 use cairn_catalog::state::derived_sequence;
 use cairn_store::api::{
     Author, Bucket, BucketConfigChange, BucketSetting, CreateBucket, ObjectOwnership, StoreError, StoreSettings as _, Tags,
-    Versioning,
+    Versioning, update_bucket,
 };
 use cairn_store::encryption::DefaultEncryption;
 use cairn_types::records::{ImportPhase, ImportProgress, ImportRecord};
@@ -173,22 +173,23 @@ impl Imports {
         if source.versioning != Versioning::Unversioned && source.versioning != bucket.versioning {
             self.objects.set_versioning(author, bucket.id, source.versioning).await?;
         }
-        if let Some(lock) = source.lock.filter(|lock| Some(*lock) != bucket.lock) {
-            self.objects.configure_bucket(author, bucket.id, BucketSetting::ObjectLock(lock)).await?;
-        }
         source.notes.extend(removed_lifecycle(bucket, record, &source.settings));
-        let is_first = record.documents.iter().all(|(name, _)| name == SOURCE);
         let documents: Vec<_> = source.settings.iter().map(|setting| (setting.name.to_owned(), setting.digest)).collect();
-        for (setting, document) in source.settings.into_iter().zip(&documents) {
-            let is_absent = matches!(&setting.change, BucketSetting::Config(change) if change.value.is_none());
-            if !(record.documents.contains(document) || (is_absent && is_first)) {
-                self.objects.configure_bucket(author, bucket.id, setting.change).await?;
+        // The record says which settings have been applied, so both change in one commit, and never after the switch.
+        self.change_with_settings(author, bucket.id, ImportPhase::Copying, |current, record| {
+            let lock = source.lock.filter(|lock| Some(*lock) != current.lock);
+            let mut settings: Vec<_> = lock.map(BucketSetting::ObjectLock).into_iter().collect();
+            let is_first = record.documents.iter().all(|(name, _)| name == SOURCE);
+            for (setting, document) in source.settings.iter().zip(&documents) {
+                let is_absent = matches!(&setting.change, BucketSetting::Config(change) if change.value.is_none());
+                if !(record.documents.contains(document) || (is_absent && is_first)) {
+                    settings.push(setting.change.clone());
+                }
             }
-        }
-        self.change_record(author, bucket.id, ImportPhase::Copying, |record| {
             record.documents.retain(|(name, _)| name == SOURCE);
             record.documents.extend(documents.iter().cloned().chain([(TRANSLATED.to_owned(), [0; 16])]));
             (record.notes, record.reads_acls) = (source.notes.clone(), source.reads_acls);
+            settings
         })
         .await?;
         Ok(source.now)
@@ -251,24 +252,35 @@ impl Imports {
         phase: ImportPhase,
         change: impl Fn(&mut ImportRecord),
     ) -> RemoteResult<()> {
-        loop {
-            let (bucket, before) = self.stored(id).await?.ok_or_else(no_import)?;
+        self.change_with_settings(author, id, phase, |_, record| {
+            change(record);
+            Vec::new()
+        })
+        .await
+    }
+
+    /// Like [`Self::change_record`], and commits the settings that `change` returns with the record (R4).
+    async fn change_with_settings(
+        &self,
+        author: &Author,
+        id: BucketId,
+        phase: ImportPhase,
+        change: impl Fn(&Bucket, &mut ImportRecord) -> Vec<BucketSetting>,
+    ) -> RemoteResult<()> {
+        let change = &change;
+        let derive = |bucket: Bucket| async move {
+            let before: &ImportRecord = bucket.config.get()?.ok_or_else(no_import)?;
             if before.phase != phase {
                 return Err(RemoteError::Conflict("the import's phase has just changed; run the command again".to_owned()));
             }
             let mut record = before.clone();
-            change(&mut record);
-            if record == before {
-                return Ok(());
-            }
-            match self
-                .objects
-                .change_bucket_config(author, id, BucketConfigChange::put(&record).if_unchanged(&bucket.config))
-                .await
-            {
-                Err(StoreError::PreconditionFailed) => {}
-                changed => return Ok(changed?),
-            }
+            let mut settings = change(&bucket, &mut record);
+            settings.extend((record != *before).then(|| BucketSetting::Config(BucketConfigChange::put(&record))));
+            Ok(settings)
+        };
+        match update_bucket(author, &*self.objects, id, derive).await {
+            Err(RemoteError::Store(StoreError::NoSuchBucket)) => Err(no_import()),
+            outcome => outcome.map(drop),
         }
     }
 }

@@ -135,6 +135,7 @@ mod tests {
             versioning: Versioning::Unversioned,
             config: cairn_store::api::BucketConfig::default(),
             public_access_block: None,
+            revision: 1,
             object_ownership: cairn_store::api::ObjectOwnership::Undefined,
             lock: None,
             quota: cairn_store::api::Quota::default(),

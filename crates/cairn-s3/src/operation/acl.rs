@@ -193,9 +193,9 @@ pub(super) async fn put_bucket(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Resu
         None => AclRecord::private(bucket.owner),
     };
     if acl != AclRecord::private(bucket.owner) {
-        call.store().change_bucket_config(call.author(), bucket.id, BucketConfigChange::put(&acl)).await?;
+        call.change_config(bucket, BucketConfigChange::put(&acl)).await?;
     } else if current.config.get::<AclRecord>() != Ok(None) {
-        call.store().change_bucket_config(call.author(), bucket.id, BucketConfigChange::delete::<AclRecord>()).await?;
+        call.change_config(bucket, BucketConfigChange::delete::<AclRecord>()).await?;
     }
     Ok(response::empty(StatusCode::OK))
 }

@@ -3,7 +3,9 @@
 //! Only an [`OwnershipRecord`] enables ACLs. The setting in the bucket's own record is all that store format 1 has: it is stored
 //! and returned until the upgrade is finalized and the ownership is set again, and it has no effect.
 
-use cairn_store::api::{Author, Bucket, BucketConfigChange, ObjectOwnership, ObjectStore, PublicAccessBlock, StoreError};
+use cairn_store::api::{
+    Author, Bucket, BucketConfigChange, BucketSetting, ObjectOwnership, ObjectStore, PublicAccessBlock, StoreError, update_bucket,
+};
 use cairn_types::records::{AclRecord, Grantee, OwnershipRecord};
 use http::StatusCode;
 
@@ -39,12 +41,12 @@ pub(super) fn get_block(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Respon
 pub(super) async fn put_block(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let document = call.document(call.limits().xml_bytes_max).await?;
     let block = parse_public_access_block(&document)?;
-    call.store().set_public_access_block(call.author(), bucket.id, Some(block)).await?;
+    call.configure(bucket, BucketSetting::PublicAccessBlock(Some(block))).await?;
     Ok(response::empty(StatusCode::OK))
 }
 
 pub(super) async fn delete_block(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
-    call.store().set_public_access_block(call.author(), bucket.id, None).await?;
+    call.configure(bucket, BucketSetting::PublicAccessBlock(None)).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
@@ -162,14 +164,11 @@ pub async fn set_ownership(
 ///
 /// AWS enables ACLs instead. That would make old public object ACLs effective again when a tool removes its configuration.
 pub async fn delete_ownership(author: &Author, store: &dyn ObjectStore, bucket: &Bucket) -> S3Result<()> {
-    // In this order, the reported setting is the one in effect after each commit.
-    store.set_object_ownership(author, bucket.id, ObjectOwnership::Undefined).await?;
-    let config = store.bucket_config(bucket.id).await?;
-    if config.get::<AclRecord>() != Ok(None) {
-        store.change_bucket_config(author, bucket.id, BucketConfigChange::delete::<AclRecord>()).await?;
-    }
-    if config.get::<OwnershipRecord>() != Ok(None) {
-        store.change_bucket_config(author, bucket.id, BucketConfigChange::delete::<OwnershipRecord>()).await?;
-    }
-    Ok(())
+    let settings = |Bucket { config, .. }| async move {
+        let acl = (config.get::<AclRecord>() != Ok(None)).then(BucketConfigChange::delete::<AclRecord>);
+        let controls = (config.get::<OwnershipRecord>() != Ok(None)).then(BucketConfigChange::delete::<OwnershipRecord>);
+        let deletions = acl.into_iter().chain(controls).map(BucketSetting::Config);
+        Ok(deletions.chain([BucketSetting::ObjectOwnership(ObjectOwnership::Undefined)]).collect())
+    };
+    update_bucket(author, store, bucket.id, settings).await.map(drop)
 }

@@ -67,12 +67,12 @@ fn document(cors: &CorsRecord) -> XmlWriter {
 
 pub(super) async fn put(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let document = call.document(DOCUMENT_BYTES_MAX.min(call.limits().xml_bytes_max)).await?;
-    call.store().change_bucket_config(call.author(), bucket.id, BucketConfigChange::put(&parse_cors(&document)?)).await?;
+    call.change_config(bucket, BucketConfigChange::put(&parse_cors(&document)?)).await?;
     Ok(response::empty(StatusCode::OK))
 }
 
 pub(super) async fn delete(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
-    call.store().change_bucket_config(call.author(), bucket.id, BucketConfigChange::delete::<CorsRecord>()).await?;
+    call.change_config(bucket, BucketConfigChange::delete::<CorsRecord>()).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 

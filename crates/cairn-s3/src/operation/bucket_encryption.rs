@@ -42,12 +42,12 @@ pub(super) async fn get(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Respon
 
 pub(super) async fn put(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let document = call.document(call.limits().xml_bytes_max).await?;
-    call.store().change_bucket_config(call.author(), bucket.id, BucketConfigChange::put(&parse_encryption(&document)?)).await?;
+    call.change_config(bucket, BucketConfigChange::put(&parse_encryption(&document)?)).await?;
     Ok(response::empty(StatusCode::OK))
 }
 
 pub(super) async fn delete(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
-    call.store().change_bucket_config(call.author(), bucket.id, BucketConfigChange::delete::<EncryptionRecord>()).await?;
+    call.change_config(bucket, BucketConfigChange::delete::<EncryptionRecord>()).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 

@@ -44,7 +44,7 @@ pub(super) async fn put(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Re
         Some(record) => Some(authorize_target(call, bucket, record).await?),
         None => None,
     };
-    call.store().change_bucket_config(call.author(), bucket.id, change_to(record.as_ref())).await?;
+    call.change_config(bucket, change_to(record.as_ref())).await?;
     Ok(response::empty(StatusCode::OK))
 }
 

@@ -41,7 +41,7 @@ pub(super) fn get(bucket: &Bucket) -> S3Result<S3Response> {
 
 pub(super) async fn put(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let document = call.document(call.limits().xml_bytes_max).await?;
-    call.store().change_bucket_config(call.author(), bucket.id, parse(&document)?).await?;
+    call.change_config(bucket, parse(&document)?).await?;
     Ok(response::empty(StatusCode::OK))
 }
 

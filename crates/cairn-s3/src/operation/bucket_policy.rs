@@ -37,17 +37,22 @@ pub(super) async fn put(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Re
     let text = std::str::from_utf8(&document).map_err(|_| malformed("The policy must be JSON in UTF-8.".to_owned()))?;
     // JSON parsers in clients reject a byte order mark when they read the policy back.
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    let mut policy = Policy::parse_bucket_policy(text, bucket.name.as_str()).map_err(|error| malformed(error.to_string()))?;
+    let policy = Policy::parse_bucket_policy(text, bucket.name.as_str()).map_err(|error| malformed(error.to_string()))?;
     if policy.is_public() && call.effective_block(bucket).await?.block_public_policy {
         return Err(blocked("policies", "BlockPublicPolicy"));
     }
-    if policy.needs_binding() {
-        let replaced = call.store().bucket_config(bucket.id).await?;
-        let keeps_binding = call.parts.extensions.get::<KeepsBinding>().is_some();
-        policy = call.store().credentials().entities(bucket.tenant).bind(policy, &replaced, keeps_binding).await?;
-    }
     let warning = policy.source_ip_warning().filter(|_| call.shared.config.sees_only_proxies);
-    call.store().change_bucket_config(call.author(), bucket.id, policy.bucket_change(text)).await?;
+    if policy.needs_binding() {
+        let keeps_binding = call.parts.extensions.get::<KeepsBinding>().is_some();
+        let entities = &call.store().credentials().entities(bucket.tenant);
+        let bound = |replaced: Bucket| {
+            let policy = policy.clone();
+            async move { Ok(entities.bind(policy, &replaced.config, keeps_binding).await?.bucket_change(text)) }
+        };
+        call.update_config(bucket, bound).await?;
+    } else {
+        call.change_config(bucket, policy.bucket_change(text)).await?;
+    }
     if let Some(warning) = warning {
         // The response has no place for it.
         tracing::warn!(bucket = bucket.name.as_str(), warning, "a new bucket policy may admit every client or none");
@@ -56,7 +61,7 @@ pub(super) async fn put(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Re
 }
 
 pub(super) async fn delete(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
-    call.store().change_bucket_config(call.author(), bucket.id, BucketConfigChange::delete::<PolicyRecord>()).await?;
+    call.change_config(bucket, BucketConfigChange::delete::<PolicyRecord>()).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 

@@ -61,12 +61,12 @@ pub(super) async fn put(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Re
             }
         }
     }
-    call.store().change_bucket_config(call.author(), bucket.id, BucketConfigChange::put(&record)).await?;
+    call.change_config(bucket, BucketConfigChange::put(&record)).await?;
     Ok(response::empty(StatusCode::OK))
 }
 
 pub(super) async fn delete(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
-    call.store().change_bucket_config(call.author(), bucket.id, (DOCUMENT.delete)()).await?;
+    call.change_config(bucket, (DOCUMENT.delete)()).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 

@@ -42,12 +42,12 @@ pub(super) fn get(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
 
 pub(super) async fn put(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let document = call.document(DOCUMENT_BYTES_MAX.min(call.limits().xml_bytes_max)).await?;
-    call.store().change_bucket_config(call.author(), bucket.id, BucketConfigChange::put(&parse_website(&document)?)).await?;
+    call.change_config(bucket, BucketConfigChange::put(&parse_website(&document)?)).await?;
     Ok(response::empty(StatusCode::OK))
 }
 
 pub(super) async fn delete(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
-    call.store().change_bucket_config(call.author(), bucket.id, BucketConfigChange::delete::<WebsiteRecord>()).await?;
+    call.change_config(bucket, BucketConfigChange::delete::<WebsiteRecord>()).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 

@@ -57,12 +57,12 @@ pub(super) async fn put(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Re
     let minimum_size_varies = minimum_size_varies(call.header(MINIMUM_SIZE).map(String::from_utf8_lossy).as_deref())?;
     let document = call.document(DOCUMENT_BYTES_MAX.min(call.limits().xml_bytes_max)).await?;
     let record = LifecycleRecord { minimum_size_varies, ..document::parse_lifecycle(&document)? };
-    call.store().change_bucket_config(call.author(), bucket.id, BucketConfigChange::put(&record)).await?;
+    call.change_config(bucket, BucketConfigChange::put(&record)).await?;
     Ok(with_minimum_size(response::empty(StatusCode::OK), &record))
 }
 
 pub(super) async fn delete(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
-    call.store().change_bucket_config(call.author(), bucket.id, BucketConfigChange::delete::<LifecycleRecord>()).await?;
+    call.change_config(bucket, BucketConfigChange::delete::<LifecycleRecord>()).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 

@@ -2,8 +2,8 @@
 //! The catalog enforces the locks (K3).
 
 use cairn_store::api::{
-    Bucket, DefaultRetention, LegalHold, LockConfiguration, LockRefusal, ObjectHead, ObjectLock, Retention, RetentionMode,
-    RetentionPeriod, StoreError, VersionChange,
+    Bucket, BucketSetting, DefaultRetention, LegalHold, LockConfiguration, LockRefusal, ObjectHead, ObjectLock, Retention,
+    RetentionMode, RetentionPeriod, StoreError, VersionChange,
 };
 use cairn_types::{ObjectKey, WallTime};
 use http::header::HeaderName;
@@ -51,7 +51,7 @@ pub(super) fn get_configuration(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<
 
 pub(super) async fn put_configuration(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let document = call.document(call.limits().xml_bytes_max).await?;
-    call.store().set_object_lock(call.author(), bucket.id, parse_lock_configuration(&document)?).await?;
+    call.configure(bucket, BucketSetting::ObjectLock(parse_lock_configuration(&document)?)).await?;
     Ok(response::empty(StatusCode::OK))
 }
 

@@ -9,15 +9,13 @@ use http::StatusCode;
 use super::S3Call;
 use super::authorize::denied;
 use super::tagging::{self, TagTarget};
-use crate::error::{S3Error, S3Result, code};
+use crate::error::{S3Error, S3Result};
 use crate::http::control::ACCOUNT_HEADER;
 use crate::http::response::{self, S3Response};
 use crate::xml::reader;
 use crate::xml::writer::XmlWriter;
 
 const NAMESPACE: &str = "http://awss3control.amazonaws.com/doc/2018-08-20/";
-/// An attempt fails only if another change succeeds, so this many clients can each add a tag at once.
-const ATTEMPTS: usize = tagging::BUCKET_TAGS_MAX;
 
 pub(super) async fn list(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     check(call, bucket, Action::GetBucketTagging)?;
@@ -69,17 +67,12 @@ fn tags_of(config: &BucketConfig) -> S3Result<Tags> {
 }
 
 async fn change(call: &S3Call<'_>, bucket: &Bucket, added: &Tags, removed: &[&str]) -> S3Result<S3Response> {
-    for _ in 0..ATTEMPTS {
-        let config = call.store().bucket_config(bucket.id).await?;
-        let mut tags = tags_of(&config)?;
+    let derive = |current: Bucket| async move {
+        let mut tags = tags_of(&current.config)?;
         tags.retain(|(key, _)| !removed.contains(&key.as_str()) && added.iter().all(|(new, _)| new != key));
         tags.extend_from_slice(added);
-        let change = tagging::bucket_change(tagging::checked(tags, TagTarget::Bucket)?).if_unchanged(&config);
-        match call.store().change_bucket_config(call.author(), bucket.id, change).await {
-            Ok(()) => return Ok(response::empty(StatusCode::NO_CONTENT)),
-            Err(StoreError::PreconditionFailed) => {}
-            Err(error) => return Err(error.into()),
-        }
-    }
-    Err(S3Error::new(&code::OPERATION_ABORTED))
+        Ok(tagging::bucket_change(tagging::checked(tags, TagTarget::Bucket)?))
+    };
+    call.update_config(bucket, derive).await?;
+    Ok(response::empty(StatusCode::NO_CONTENT))
 }

@@ -76,6 +76,7 @@ macro_rules! operations {
                     $(Self::$own => return Box::pin(async { $own_handler }).await,)*
                     _ => $call.authorize($info, $cors_bucket).await?,
                 };
+                let bucket = $call.state_of(bucket)?;
                 $call.charge($info, &bucket).await?;
                 let ($bucket_call, $bucket) = ($call, &*bucket);
                 // Unboxed, the future of every request would have the size of the largest handler, and it is moved twice.

@@ -104,7 +104,7 @@ pub(super) async fn get_bucket(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S
 pub(super) async fn put_bucket(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
     let document = call.document(call.limits().xml_bytes_max).await?;
     let tags = parse_tagging(&document, TagTarget::Bucket)?;
-    call.store().change_bucket_config(call.author(), bucket.id, bucket_change(tags)).await?;
+    call.change_config(bucket, bucket_change(tags)).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 
@@ -118,7 +118,7 @@ pub(super) fn bucket_change(tags: Tags) -> BucketConfigChange {
 }
 
 pub(super) async fn delete_bucket(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Response> {
-    call.store().change_bucket_config(call.author(), bucket.id, BucketConfigChange::delete::<BucketTagsRecord>()).await?;
+    call.change_config(bucket, BucketConfigChange::delete::<BucketTagsRecord>()).await?;
     Ok(response::empty(StatusCode::NO_CONTENT))
 }
 

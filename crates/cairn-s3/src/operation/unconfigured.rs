@@ -147,7 +147,7 @@ pub(super) async fn record_disabled<T: Registered<OfBucket>>(call: &S3Call<'_>, 
     if is_recorded::<T>(bucket) {
         return Ok(());
     }
-    match call.store().change_bucket_config(call.author(), bucket.id, BucketConfigChange::put(record)).await {
+    match call.change_config(bucket, BucketConfigChange::put(record)).await {
         Ok(()) | Err(StoreError::UpgradeRequired { .. }) => Ok(()),
         Err(error) => Err(error.into()),
     }

@@ -34,6 +34,8 @@ pub struct Bucket {
     pub lock: Option<LockConfiguration>,
     /// The quota.
     pub quota: Quota,
+    /// Rises with every change of a setting (R4).
+    pub revision: u64,
 }
 
 impl Bucket {
@@ -65,6 +67,7 @@ impl From<FoundBucket> for Bucket {
             object_ownership: record.object_ownership,
             lock: record.lock,
             quota: record.quota,
+            revision: record.revision,
         }
     }
 }

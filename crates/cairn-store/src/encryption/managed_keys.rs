@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use cairn_catalog::StoreSettingName;
 use cairn_types::codec::Record as _;
 use cairn_types::records::{KeyRecord, KeyVersion, OfStore, Registered};
 use cairn_types::{TenantId, WallTime};
@@ -103,33 +102,14 @@ pub(super) fn unusable(error: SecretError) -> StoreError {
 }
 
 impl Store {
-    /// Reads a setting from the catalog and not from the cache.
-    pub(super) async fn current_setting<T: Registered<OfStore>>(&self, name: &str) -> StoreResult<Option<T>> {
-        let name = StoreSettingName { kind: T::KIND.number, name: name.to_owned() };
-        let found = self.core.query(|catalog| catalog.store_setting(name.clone())).await?;
-        Ok(found.map(|bytes| T::decode(&bytes)).transpose()?)
-    }
-
-    /// Replaces a setting by compare-and-swap, and starts over if another gateway changed it meanwhile.
-    pub(super) async fn update_setting<T: Registered<OfStore> + PartialEq + Clone>(
+    /// Like [`Store::update_setting`], for a record that is never deleted.
+    pub(super) async fn update_record<T: Registered<OfStore>>(
         &self,
         author: &Author,
         name: &str,
         change: impl Fn(Option<T>) -> AdministrationResult<T>,
     ) -> AdministrationResult<T> {
-        let mut retries = self.core.retry_budget();
-        loop {
-            let before: Option<T> = self.current_setting(name).await?;
-            let after = change(before.clone())?;
-            if before.as_ref() == Some(&after) {
-                return Ok(after);
-            }
-            let condition = before.map_or(SettingCondition::Absent, |before| SettingCondition::Equals(before.encode()));
-            match self.put_setting(author, name, &after, condition).await {
-                Err(StoreError::PreconditionFailed) if retries.pause().await => {}
-                result => return Ok(result.map(|()| after)?),
-            }
-        }
+        self.update_setting(author, name, |old| change(old).map(Some)).await?.ok_or(AdministrationError::NotFound("key"))
     }
 
     /// Generates a version. The caller holds `changing_secrets` until it is committed, so that its master key is not destroyed.
@@ -269,7 +249,7 @@ impl Store {
             let mut record = found.ok_or(AdministrationError::NotFound("KMS key"))?;
             change(&mut record).map(|()| record)
         };
-        Ok(NamedKey::new(name, &self.update_setting(author, &setting_name(tenant, name), change).await?))
+        Ok(NamedKey::new(name, &self.update_record(author, &setting_name(tenant, name), change).await?))
     }
 
     /// Lists a tenant's named keys by name.

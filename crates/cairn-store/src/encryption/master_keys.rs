@@ -213,7 +213,7 @@ impl Store {
         let guard = self.changing_secrets.lock().await;
         let from = self.sealing_ring().await?.current().id();
         let ring = self.settings.key_ring().with_current(to)?;
-        self.update_setting(author, "", |found: Option<MasterKeyRecord>| {
+        self.update_record(author, "", |found: Option<MasterKeyRecord>| {
             let mut record = found.unwrap_or(MasterKeyRecord { current: from.0, is_backed_up: false, retired: Vec::new() });
             if record.current != to.0 {
                 record.retired.push(record.current);
@@ -249,7 +249,7 @@ impl Store {
             }
             Ok(after)
         };
-        self.update_setting(author, name, change).await.map(drop)
+        self.update_record(author, name, change).await.map(drop)
     }
 
     /// Records that an administrator has backed up the current master key.
@@ -259,7 +259,7 @@ impl Store {
             let record = found.unwrap_or(MasterKeyRecord { current, is_backed_up: false, retired: Vec::new() });
             Ok(MasterKeyRecord { is_backed_up: true, ..record })
         };
-        self.update_setting(author, "", change).await.map(drop)
+        self.update_record(author, "", change).await.map(drop)
     }
 
     /// Sets whether writes that have no other encryption get SSE-S3.

@@ -22,7 +22,7 @@ pub use cairn_catalog::KeysOf;
 
 use super::local_changes::Subject;
 pub use super::temporary::{ROLE_ID_PREFIX, role_id};
-use crate::api::{Author, Bucket, SecretAccessKey, StoreError, StoreResult};
+use crate::api::{Author, Bucket, SecretAccessKey, StoreError, StoreResult, retry_on_conflict};
 use crate::error::store_error;
 use crate::secrets::{KeyRing, MasterKeyId, SecretError};
 use crate::store::{InvalidateOnDrop, Store};
@@ -530,12 +530,27 @@ impl Store {
         access_key_id: &str,
         change: AccessKeyChange,
     ) -> AdministrationResult<AccessKeyInfo> {
-        let AccessKeyChange { grants, enabled, expires, expires_wall } = change;
-        let request =
-            catalog::UpdateAccessKey { grants, enabled, expires, expires_wall, ..catalog::UpdateAccessKey::of(access_key_id) };
-        self.change_key(author, &request.access_key_id, |catalog| catalog.update_access_key(request.clone()))
-            .await
-            .map(access_key)
+        self.derive_access_key(author, access_key_id, |_| Ok(change.clone())).await
+    }
+
+    /// Applies the change that `derive` makes of a key's current state (R4).
+    pub(super) async fn derive_access_key(
+        &self,
+        author: &Author,
+        id: &str,
+        derive: impl Fn(&AccessKeyInfo) -> AdministrationResult<AccessKeyChange>,
+    ) -> AdministrationResult<AccessKeyInfo> {
+        retry_on_conflict(|| async {
+            let found = self.stored_key(id).await?.ok_or(AdministrationError::NotFound("access key"))?;
+            let unchanged = catalog::UpdateAccessKey::derived_from(&found);
+            let AccessKeyChange { grants, enabled, expires, expires_wall } = derive(&access_key(found))?;
+            let request = catalog::UpdateAccessKey { grants, enabled, expires, expires_wall, ..unchanged };
+            match self.change_key(author, id, |catalog| catalog.update_access_key(request.clone())).await {
+                Err(AdministrationError::Store(StoreError::PreconditionFailed)) => Ok(None),
+                outcome => outcome.map(access_key).map(Some),
+            }
+        })
+        .await
     }
 
     /// Enables or disables a key. Errors: [`AdministrationError::NotFound`], [`AdministrationError::DisabledByAdministrator`].
@@ -728,7 +743,7 @@ impl Store {
             let page = self.core.query(|catalog| catalog.list_access_keys(request.clone())).await?;
             after = page.entries.last().map(|last| last.access_key_id.clone());
             for key in page.entries {
-                match self.reseal(&key.access_key_id).await? {
+                match retry_on_conflict(|| self.reseal(&key.access_key_id)).await? {
                     ControlFlow::Continue(()) => done.resealed += 1,
                     ControlFlow::Break(()) => done.current += 1,
                 }
@@ -739,20 +754,21 @@ impl Store {
         }
     }
 
-    async fn reseal(&self, access_key_id: &str) -> AdministrationResult<ControlFlow<()>> {
+    async fn reseal(&self, access_key_id: &str) -> AdministrationResult<Option<ControlFlow<()>>> {
         let _guard = self.changing_secrets.lock().await;
         let keys = self.settings.key_ring();
         // Read again, because the secret may have changed since the listing.
         let found = self.stored_key(access_key_id).await?;
         let Some(found) = found.filter(|found| keys.is_outdated(&found.record.sealed_secret)) else {
-            return Ok(ControlFlow::Break(()));
+            return Ok(Some(ControlFlow::Break(())));
         };
         let secret = keys.open(&found.record.sealed_secret, access_key_id)?;
         let sealed_secret = Some(keys.seal(&secret, access_key_id, &*self.core.random)?);
-        let request = catalog::UpdateAccessKey { sealed_secret, ..catalog::UpdateAccessKey::of(access_key_id) };
+        let request = catalog::UpdateAccessKey { sealed_secret, ..catalog::UpdateAccessKey::derived_from(&found) };
         match self.change_key(Author::SETUP, &request.access_key_id, |catalog| catalog.update_access_key(request.clone())).await {
             // Revoked meanwhile.
-            Ok(_) | Err(AdministrationError::NotFound(_)) => Ok(ControlFlow::Continue(())),
+            Ok(_) | Err(AdministrationError::NotFound(_)) => Ok(Some(ControlFlow::Continue(()))),
+            Err(AdministrationError::Store(StoreError::PreconditionFailed)) => Ok(None),
             Err(error) => Err(error),
         }
     }

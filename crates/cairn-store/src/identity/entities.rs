@@ -7,12 +7,10 @@ use cairn_types::{TenantId, WallTime};
 use super::administration::{AccessKeyInfo, AdministrationError, AdministrationResult, Credentials, NewAccessKey};
 pub use super::edits::{Edit, check_limits};
 use super::local_changes::Subject;
-use crate::api::{AccessKey, Author, Page};
+use crate::api::{AccessKey, Author, Page, StoreError, retry_on_conflict};
 use crate::store::Store;
 pub use cairn_catalog::{FoundEntity as Entity, USER_KEYS_MAX};
 
-/// How often a change is repeated because another one came first. Terraform makes ten at a time.
-const ATTEMPTS_MAX: usize = 64;
 const PAGE: u32 = 1000;
 
 /// Why a rule refuses a request. Each API has a code for it.
@@ -129,15 +127,39 @@ impl Entities<'_> {
         edits: &[Edit],
         now: WallTime,
     ) -> AdministrationResult<Entity> {
-        for _ in 0..ATTEMPTS_MAX {
+        self.edit_if(author, kind, name, edits, now, |_| true).await
+    }
+
+    /// Like [`Self::edit`], if the entity is as expected. Errors: [`StoreError::PreconditionFailed`].
+    pub async fn edit_if(
+        &self,
+        author: &Author,
+        kind: EntityKind,
+        name: &str,
+        edits: &[Edit],
+        now: WallTime,
+        is_expected: impl Fn(&EntityRecord) -> bool,
+    ) -> AdministrationResult<Entity> {
+        retry_on_conflict(|| async {
             let old = self.find(kind, name).await?;
+            if !is_expected(&old.record) {
+                return Err(StoreError::PreconditionFailed.into());
+            }
             let mut record = old.record.clone();
             self.apply(&mut record, edits, now).await?;
-            if record == old.record || self.commit(author, Some(&old), Some(&record)).await?.is_some() {
-                return Ok(Entity { record, ..old });
-            }
-        }
-        Err(changing(kind, name))
+            let is_done = record == old.record || self.commit(author, Some(&old), Some(&record)).await?.is_some();
+            Ok(is_done.then_some(Entity { record, ..old }))
+        })
+        .await
+    }
+
+    /// Validates edits, and changes nothing.
+    pub async fn check_edits(&self, kind: EntityKind, name: &str, edits: &[Edit], now: WallTime) -> AdministrationResult<()> {
+        let old = self.find(kind, name).await?;
+        let mut record = old.record.clone();
+        self.apply(&mut record, edits, now).await?;
+        check_limits(&record)?;
+        Ok(self.check_new_documents(Some(&old), Some(&record)).await?)
     }
 
     /// Replaces an entity, or with `None` deletes it, if it is still as it was read.

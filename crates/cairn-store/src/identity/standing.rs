@@ -72,29 +72,38 @@ impl Store {
         &self,
         author: &Author,
         id: BucketId,
-        mut setting: BucketSetting,
+        setting: BucketSetting,
     ) -> StoreResult<BucketSetting> {
         // The operator sets Object Lock within a tenant's limits, and no suspension stops the operator.
-        let suspension =
-            if matches!(setting, BucketSetting::ObjectLock(_)) { None } else { self.suspension_of_bucket(author, id).await? };
+        let suspension = if matches!(setting.parts(), [BucketSetting::ObjectLock(_)]) {
+            None
+        } else {
+            self.suspension_of_bucket(author, id).await?
+        };
         let Some(metering) = author.metering().filter(|_| suspension.is_some()) else { return Ok(setting) };
         let bucket = Bucket::from(self.core.query(|catalog| catalog.bucket(id)).await?.ok_or(StoreError::NoSuchBucket)?);
         let block = bucket.public_access_block.unwrap_or(PublicAccessBlock::NONE);
-        let reduces = match &mut setting {
-            BucketSetting::PublicAccessBlock(new) => {
-                let new = new.unwrap_or(PublicAccessBlock::NONE);
-                new.union(block) == new
-            }
-            BucketSetting::Config(change) => {
-                let block = block.union(metering.inherited_block(bucket.tenant).await?);
-                keep_principals(&bucket.config, change, &self.entities_of(bucket.tenant).tenant_name().await?);
-                // Otherwise the change could bring back what a concurrent one has taken away.
-                *change = change.clone().if_unchanged(&bucket.config);
-                config_reduces(&bucket.config, change, block)
-            }
-            _ => false,
-        };
-        check(suspension, !reduces).map(|()| setting)
+        if matches!(setting, BucketSetting::AtRevision { revision, .. } if revision != bucket.revision) {
+            return Err(StoreError::PreconditionFailed);
+        }
+        let mut settings = setting.parts().to_vec();
+        for part in &mut settings {
+            let reduces = match part {
+                BucketSetting::PublicAccessBlock(new) => {
+                    let new = new.unwrap_or(PublicAccessBlock::NONE);
+                    new.union(block) == new
+                }
+                BucketSetting::Config(change) => {
+                    let block = block.union(metering.inherited_block(bucket.tenant).await?);
+                    keep_principals(&bucket.config, change, &self.entities_of(bucket.tenant).tenant_name().await?);
+                    config_reduces(&bucket.config, change, block)
+                }
+                _ => false,
+            };
+            check(suspension, !reduces)?;
+        }
+        // Otherwise the change could bring back what a concurrent one has taken away.
+        Ok(BucketSetting::AtRevision { revision: bucket.revision, settings })
     }
 
     /// Admits a change of a version.

@@ -1,12 +1,49 @@
-//! Lists store settings. [`crate::api::StoreSettings`] reads and changes them.
+//! Lists and updates store settings, bypassing the cache. [`crate::api::StoreSettings`] reads and replaces them.
 
-use cairn_catalog::ListStoreSettings;
+use bytes::Bytes;
+use cairn_catalog::{ListStoreSettings, StoreSettingName};
 use cairn_types::records::{OfStore, Registered};
 
-use crate::api::{Page, StoreResult};
+use crate::api::{
+    Author, Page, SettingCondition, StoreError, StoreResult, StoreSettings as _, retry_on_conflict, unless_conflict,
+};
 use crate::store::Store;
 
 impl Store {
+    /// Reads a setting's encoded record from the catalog.
+    pub async fn encoded_setting<T: Registered<OfStore>>(&self, name: &str) -> StoreResult<Option<Bytes>> {
+        let name = StoreSettingName { kind: T::KIND.number, name: name.to_owned() };
+        self.core.query(|catalog| catalog.store_setting(name.clone())).await
+    }
+
+    /// Reads a setting from the catalog.
+    pub async fn current_setting<T: Registered<OfStore>>(&self, name: &str) -> StoreResult<Option<T>> {
+        Ok(self.encoded_setting::<T>(name).await?.as_ref().map(T::decode).transpose()?)
+    }
+
+    /// Replaces a setting with what `derive` makes of it, and returns that (R4). `None` stands for an absent setting.
+    pub(crate) async fn update_setting<T: Registered<OfStore>, E: From<StoreError>>(
+        &self,
+        author: &Author,
+        name: &str,
+        derive: impl Fn(Option<T>) -> Result<Option<T>, E>,
+    ) -> Result<Option<T>, E> {
+        retry_on_conflict(|| async {
+            let old = self.encoded_setting::<T>(name).await?;
+            let new = derive(old.as_ref().map(T::decode).transpose().map_err(StoreError::from)?)?;
+            if new.as_ref().map(T::encode) == old {
+                return Ok(Some(new));
+            }
+            let condition = old.map_or(SettingCondition::Absent, SettingCondition::Equals);
+            let outcome = match &new {
+                Some(record) => self.put_setting(author, name, record, condition).await,
+                None => self.delete_setting::<T>(author, name, condition).await,
+            };
+            Ok(unless_conflict(outcome)?.map(|()| new))
+        })
+        .await
+    }
+
     /// Lists the settings of one kind whose names have a prefix, by name. It reads the catalog and not the cache.
     pub async fn list_settings<T: Registered<OfStore>>(
         &self,

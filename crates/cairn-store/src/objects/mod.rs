@@ -24,11 +24,11 @@ use tokio::time::Instant;
 
 use self::write::StoredBody;
 use crate::api::{
-    AccessKey, Author, Bucket, BucketConfig, BucketSetting, ChangeStoreSetting, ChangeVersion, Changed, CompleteUpload,
-    CopyObject, CopyPart, CreateBucket, CreateUpload, CredentialService, DeleteTarget, DeleteVersion, Deleted, Digests,
-    FoundParts, FoundUpload, FoundUploadPart, GetObject, Kind, ListBuckets, ListObjects, ListParts, ListUploads, ListVersions,
-    ObjectBody, ObjectHead, ObjectPage, ObjectPart, ObjectParts, ObjectStore, OpenObject, Page, PutObject, SourceVersion,
-    StoreError, StoreResult, UploadName, UploadPage, UploadPart, UploadState, VersionPage, Versioning, Written,
+    AccessKey, Author, Bucket, BucketSetting, ChangeStoreSetting, ChangeVersion, Changed, CompleteUpload, CopyObject, CopyPart,
+    CreateBucket, CreateUpload, CredentialService, DeleteTarget, DeleteVersion, Deleted, Digests, FoundParts, FoundUpload,
+    FoundUploadPart, GetObject, Kind, ListBuckets, ListObjects, ListParts, ListUploads, ListVersions, ObjectBody, ObjectHead,
+    ObjectPage, ObjectPart, ObjectParts, ObjectStore, OpenObject, Page, PutObject, SourceVersion, StoreError, StoreResult,
+    UploadName, UploadPage, UploadPart, UploadState, VersionPage, Versioning, Written, retry_on_conflict, unless_conflict,
 };
 use crate::encryption::KeyService;
 use crate::error::store_error;
@@ -311,6 +311,23 @@ impl Store {
         self.record_change(author, bucket, commit).await
     }
 
+    async fn configure(&self, author: &Author, bucket: BucketId, setting: BucketSetting) -> StoreResult<()> {
+        let setting = self.admit_setting(author, bucket, setting).await?;
+        for part in setting.parts() {
+            if let (BucketSetting::Config(change), Some(validator)) = (part, self.config_validator.get()) {
+                let stopping = || StoreError::Unavailable("the gateway is stopping".to_owned());
+                validator.upgrade().ok_or_else(stopping)?.validate(bucket, change).await?;
+            }
+            if let BucketSetting::ObjectLock(lock) = part
+                && let Some(limits) = self.limits(author, bucket).await?
+            {
+                limits.check_default_retention(*lock)?;
+            }
+        }
+        let request = catalog::ConfigureBucket { bucket, setting };
+        self.change_bucket(author, bucket, |catalog| catalog.configure_bucket(request.clone())).await.map(drop)
+    }
+
     async fn delete_one(&self, author: &Author, mut request: DeleteVersion) -> StoreResult<Deleted> {
         let (_room, unmarked) = self.admit_markers(author, request.bucket, std::slice::from_mut(&mut request.target)).await?;
         let commit = self.core.change_by(author, |catalog| catalog.delete_version(request.clone()));
@@ -408,10 +425,8 @@ impl ObjectStore for Store {
         })
     }
 
-    fn bucket_config(&self, bucket: BucketId) -> BoxFuture<'_, StoreResult<BucketConfig>> {
-        Box::pin(
-            async move { Ok(self.core.query(|catalog| catalog.bucket(bucket)).await?.ok_or(StoreError::NoSuchBucket)?.config) },
-        )
+    fn current_bucket(&self, bucket: BucketId) -> BoxFuture<'_, StoreResult<Bucket>> {
+        Box::pin(async move { Ok(self.stored_bucket(bucket).await?.ok_or(StoreError::NoSuchBucket)?.into()) })
     }
 
     fn configure_bucket<'a>(
@@ -421,18 +436,13 @@ impl ObjectStore for Store {
         setting: BucketSetting,
     ) -> BoxFuture<'a, StoreResult<()>> {
         Box::pin(async move {
-            let setting = self.admit_setting(author, bucket, setting).await?;
-            if let (BucketSetting::Config(change), Some(validator)) = (&setting, self.config_validator.get()) {
-                let stopping = || StoreError::Unavailable("the gateway is stopping".to_owned());
-                validator.upgrade().ok_or_else(stopping)?.validate(bucket, change).await?;
-            }
-            if let BucketSetting::ObjectLock(lock) = setting
-                && let Some(limits) = self.limits(author, bucket).await?
-            {
-                limits.check_default_retention(lock)?;
-            }
-            let request = catalog::ConfigureBucket { bucket, setting };
-            self.change_bucket(author, bucket, |catalog| catalog.configure_bucket(request.clone())).await.map(drop)
+            let is_conditional = matches!(setting, BucketSetting::AtRevision { .. });
+            // The admission of a read-only tenant's change adds a precondition, of which the caller knows nothing.
+            retry_on_conflict(|| async {
+                let outcome = self.configure(author, bucket, setting.clone()).await;
+                if is_conditional { outcome.map(Some) } else { unless_conflict(outcome) }
+            })
+            .await
         })
     }
 

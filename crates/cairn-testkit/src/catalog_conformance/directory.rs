@@ -90,8 +90,9 @@ pub async fn keeps_access_keys(world: &World<'_>) {
     let changed = catalog.update_access_key(change).await.unwrap().record;
     assert_eq!((changed.enabled, changed.expires, changed.grants.len()), (false, Some(CatalogTime(5)), 1));
     assert_eq!(changed.sealed_secret, Bytes::from_static(b"sealed"));
-    let forever = UpdateAccessKey { expires: Some(None), ..nothing.clone() };
-    assert_eq!(catalog.update_access_key(forever).await.unwrap().record.expires, None);
+    let forever = UpdateAccessKey { expires: Some(None), expected: Some(Box::new(changed)), ..nothing.clone() };
+    assert_eq!(catalog.update_access_key(forever.clone()).await.unwrap().record.expires, None);
+    expect_error(catalog.update_access_key(forever).await, &CatalogError::PreconditionFailed);
     catalog.delete_access_key(name("AKIA1")).await.unwrap();
     assert_eq!(catalog.access_key(name("AKIA1")).await, Ok(None));
     expect_error(catalog.delete_access_key(name("AKIA1")).await, &CatalogError::NotFound("access key"));
@@ -367,11 +368,17 @@ pub async fn keeps_settings_of_buckets(world: &World<'_>) {
     set(world.bucket, BucketSetting::Config(KindChange::delete::<CorsRecord>())).await.unwrap();
     assert_eq!(catalog.bucket(world.bucket).await.unwrap().unwrap().config.get::<CorsRecord>(), Ok(None));
     assert_eq!(tags_of(world, world.bucket).await, Ok(tags));
-    // A conditional change compares only the record of its own kind.
-    let retag = || BucketSetting::Config(KindChange::put(&BucketTagsRecord::default()).if_unchanged(&found.config));
-    expect_error(set(other, retag()).await, &CatalogError::PreconditionFailed);
-    set(world.bucket, retag()).await.unwrap();
-    expect_error(set(world.bucket, retag()).await, &CatalogError::PreconditionFailed);
+    // R4: settings that were derived from a read apply together, and only while the bucket is unchanged.
+    let before = catalog.bucket(other).await.unwrap().unwrap();
+    let quota = cairn_types::records::Quota { objects: Some(7), bytes: None };
+    let derived = |last| {
+        let settings = vec![BucketSetting::Config(KindChange::put(&BucketTagsRecord::default())), last];
+        BucketSetting::AtRevision { revision: before.record.revision, settings }
+    };
+    assert!(matches!(set(other, derived(derived(BucketSetting::Quota(quota)))).await, Err(CatalogError::Refused(_))));
+    assert_eq!(catalog.bucket(other).await.unwrap().as_ref(), Some(&before));
+    assert_eq!(set(other, derived(BucketSetting::Quota(quota))).await.unwrap().quota, quota);
+    expect_error(set(other, derived(BucketSetting::Quota(quota))).await, &CatalogError::PreconditionFailed);
     // A new bucket has a public access block that blocks nothing, and ownership controls. A deleted setting stays deleted.
     let of = async |bucket| {
         let record = catalog.bucket(bucket).await.unwrap().unwrap().record;

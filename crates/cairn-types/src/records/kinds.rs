@@ -140,37 +140,19 @@ pub struct KindChange<Scope> {
     pub kind: Kind,
     /// The encoded record; `None` deletes it.
     pub value: Option<Bytes>,
-    /// If set, the change applies only while the stored record is this one.
-    expected: Option<StoredRecord>,
     scope: PhantomData<Scope>,
 }
 
 impl<Scope> KindChange<Scope> {
     /// Replaces the record of `T`'s kind.
     pub fn put<T: Registered<Scope>>(record: &T) -> Self {
-        Self { kind: T::KIND, value: Some(record.encode()), expected: None, scope: PhantomData }
+        Self { kind: T::KIND, value: Some(record.encode()), scope: PhantomData }
     }
 
     /// Deletes the record of `T`'s kind.
     #[must_use]
     pub fn delete<T: Registered<Scope>>() -> Self {
-        Self { kind: T::KIND, value: None, expected: None, scope: PhantomData }
-    }
-}
-
-/// An encoded record, or `None` if there is none.
-type StoredRecord = Option<Bytes>;
-
-impl BucketConfigChange {
-    /// Makes the change fail with a failed precondition unless the record of its kind is still the one in `config`.
-    #[must_use]
-    pub fn if_unchanged(self, config: &BucketConfig) -> Self {
-        Self { expected: Some(config.stored(self.kind)), ..self }
-    }
-
-    /// Whether the change may be applied. `current` is called only for a change with a precondition.
-    pub fn precondition_holds<E>(&self, current: impl FnOnce() -> Result<BucketConfig, E>) -> Result<bool, E> {
-        self.expected.as_ref().map_or(Ok(true), |expected| Ok(current()?.stored(self.kind) == *expected))
+        Self { kind: T::KIND, value: None, scope: PhantomData }
     }
 }
 
@@ -236,10 +218,6 @@ impl<Scope> KindMap<Scope> {
     #[must_use]
     pub fn newest_added_kind(&self) -> Option<Kind> {
         self.entries.iter().filter_map(|entry| entry.added_as).max_by_key(|kind| kind.since)
-    }
-
-    fn stored(&self, kind: Kind) -> StoredRecord {
-        self.entries.iter().find(|entry| entry.number == kind.number).map(|entry| entry.bytes.clone())
     }
 
     fn set(&mut self, number: u8, bytes: Option<Bytes>, added_as: Option<Kind>) {

@@ -37,7 +37,8 @@ fn set_changes_only_what_it_names(service: &Service) {
     service.text("tenant set acme --requests 5 --bandwidth 1MB --max-retention 6months");
     let set = service.json("tenant set acme --bandwidth none");
     assert_eq!(json!([set["rate"], set["bucketsMax"], set["retentionDaysMax"]]), json!([{ "requestsPerSecond": 5 }, 100, 180]));
-    service.assert_fails("bucket set photos --size 10GiB --cors /dev/null", 1, &["cors", "Only these parts took effect: quota."]);
+    service.assert_fails("bucket set photos --size 20GiB --cors /dev/null", 1, &["cors", "Nothing was changed."]);
+    assert_eq!(service.json("bucket show photos")["quota"], json!({ "bytes": 10_u64 << 30 }));
     service.assert_fails("key create --bucket photos --expires soon --json", 2, &["\"Invalid\"", "--expires"]);
 }
 

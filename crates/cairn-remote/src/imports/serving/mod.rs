@@ -257,7 +257,7 @@ impl ObjectStore for ImportingStore {
         create_bucket(author: &'a Author, request: CreateBucket) -> StoreResult<Arc<Bucket>>;
         wait_for_cache_expiry() -> ();
         list_buckets(request: ListBuckets) -> StoreResult<Page<Arc<Bucket>>>;
-        bucket_config(bucket: BucketId) -> StoreResult<BucketConfig>;
+        current_bucket(bucket: BucketId) -> StoreResult<Bucket>;
         configure_bucket(author: &'a Author, bucket: BucketId, setting: BucketSetting) -> StoreResult<()>;
         set_versioning(author: &'a Author, bucket: BucketId, versioning: Versioning) -> StoreResult<()>;
         upload(upload: UploadName) -> StoreResult<FoundUpload>;

@@ -183,10 +183,13 @@ impl Directory {
             let is_inside = (old.scope == GrantScope::Tenant && new.scope != GrantScope::Store) || old.scope == new.scope;
             is_inside && old.access >= new.access
         };
-        if !grants.iter().all(|new| found.grants.iter().any(|old| covers(old, new))) {
-            return Err(Refusal::Invalid.because("a key cannot gain access; create a new key for that. Nothing was changed."));
-        }
-        self.update_key(author, name.id, AccessKeyChange { grants: Some(grants), ..AccessKeyChange::default() }).await
+        self.update_key(author, &found, |current| {
+            if !grants.iter().all(|new| current.grants.iter().any(|old| covers(old, new))) {
+                return Err(Refusal::Invalid.because("a key cannot gain access; create a new key for that. Nothing was changed."));
+            }
+            Ok(AccessKeyChange { grants: Some(grants.clone()), ..AccessKeyChange::default() })
+        })
+        .await
     }
 
     /// Makes a key expire after `lifetime`. An earlier expiry stays in effect.
@@ -202,17 +205,16 @@ impl Directory {
             return Err(Refusal::Invalid.because(format!("seconds must be at most {EXPIRY_SECONDS_MAX} (one year)")));
         }
         let now = self.now().await?;
-        let ends = now.deadline(found.expires.map_or(lifetime, |before| before.since(now.catalog).min(lifetime)));
-        let catalog = found.expires.map_or(ends.catalog, |before| before.min(ends.catalog));
-        let wall = found.details.expires_wall.map_or(ends.wall, |before| before.min(ends.wall));
         // Until an upgrade is finalized, a key expires by catalog time alone (U1).
         let has_wall = self.store.format_status().await?.format >= KeyDetails::KIND.since;
-        let change = AccessKeyChange {
-            expires: Some(Some(catalog)),
-            expires_wall: has_wall.then_some(Some(wall)),
-            ..AccessKeyChange::default()
-        };
-        self.update_key(author, name.id, change).await
+        self.update_key(author, &found, |current| {
+            let ends = now.deadline(current.expires.map_or(lifetime, |before| before.since(now.catalog).min(lifetime)));
+            let catalog = current.expires.map_or(ends.catalog, |before| before.min(ends.catalog));
+            let wall = current.details.expires_wall.map_or(ends.wall, |before| before.min(ends.wall));
+            let expires_wall = has_wall.then_some(Some(wall));
+            Ok(AccessKeyChange { expires: Some(Some(catalog)), expires_wall, ..AccessKeyChange::default() })
+        })
+        .await
     }
 
     /// Enables or disables a key. A member cannot enable one that an administrator has disabled (A6).
@@ -289,8 +291,17 @@ impl Directory {
         found.filter(|key| is_owned(key) && !is_hidden(key) && is_visible(key, actor)).ok_or_else(|| no_such_key(name.id))
     }
 
-    async fn update_key(&self, author: &Author, id: &str, change: AccessKeyChange) -> AdministrationResult<AccessKeyInfo> {
-        match self.store.update_access_key(author, id, change).await {
+    async fn update_key(
+        &self,
+        author: &Author,
+        found: &AccessKeyInfo,
+        derive: impl Fn(&AccessKeyInfo) -> AdministrationResult<AccessKeyChange>,
+    ) -> AdministrationResult<AccessKeyInfo> {
+        let id = &found.access_key_id;
+        // The caller was not authorized for a key that has been imported under the same ID since.
+        let is_same = |key: &AccessKeyInfo| key.account == found.account && key.created_ms == found.created_ms;
+        match self.store.derive_access_key(author, id, |key| if is_same(key) { derive(key) } else { Err(no_such_key(id)) }).await
+        {
             Err(AdministrationError::NotFound(_)) => Err(no_such_key(id)),
             outcome => outcome,
         }

@@ -5,17 +5,13 @@ use std::time::Duration;
 
 use cairn_catalog::embedded::log::rules::{Rule, holds};
 use cairn_types::TenantId;
-use cairn_types::codec::Record as _;
 use cairn_types::records::{RateLimitRecord, Suspension, TenantLimitsRecord, Termination};
 
 use super::tenants::check_not_default;
 use super::{Directory, has_format_4};
 use crate::administration::{AdministrationError, AdministrationResult, Tenant};
-use crate::api::{Author, RetentionPeriod, SettingCondition, StoreError, StoreResult, StoreSettings as _};
+use crate::api::{Author, RetentionPeriod, StoreError, StoreResult};
 use crate::entities::Refusal;
-
-/// How often a change is tried while other gateways change the same tenant's limits.
-const ATTEMPTS: usize = 4;
 
 /// An administrator's order to delete a tenant. A later one replaces it.
 #[derive(Debug, Clone, Copy)]
@@ -35,9 +31,27 @@ fn being_deleted() -> AdministrationError {
 }
 
 impl Directory {
-    /// Replaces a tenant's rate limits.
-    pub async fn limit_rate(&self, author: &Author, tenant: &Tenant, rate: RateLimitRecord) -> AdministrationResult<()> {
-        self.change_limits(author, tenant.id, |limits| Ok(TenantLimitsRecord { rate, ..limits })).await
+    /// A tenant's limits. It reads the catalog, not the cache.
+    pub async fn limits(&self, tenant: TenantId) -> StoreResult<TenantLimitsRecord> {
+        Ok(self.store.current_setting(&TenantLimitsRecord::name(tenant)).await?.unwrap_or_default())
+    }
+
+    /// Replaces a tenant's rate limits, if the current ones are as expected. Errors: [`StoreError::PreconditionFailed`].
+    pub async fn limit_rate(
+        &self,
+        author: &Author,
+        tenant: &Tenant,
+        rate: RateLimitRecord,
+        is_expected: impl Fn(RateLimitRecord) -> bool,
+    ) -> AdministrationResult<()> {
+        let change = |limits: TenantLimitsRecord| {
+            if is_expected(limits.rate) {
+                Ok(TenantLimitsRecord { rate, ..limits })
+            } else {
+                Err(StoreError::PreconditionFailed.into())
+            }
+        };
+        self.change_limits(author, tenant.id, change).await
     }
 
     /// Sets or removes a tenant's size quota.
@@ -128,30 +142,15 @@ impl Directory {
         has_format_4(&self.store).await?.then_some(()).ok_or_else(|| Refusal::InUse.because(message()))
     }
 
-    /// The condition keeps a stale cache from undoing what another gateway has just set.
     async fn change_limits(
         &self,
         author: &Author,
         tenant: TenantId,
         change: impl Fn(TenantLimitsRecord) -> AdministrationResult<TenantLimitsRecord>,
     ) -> AdministrationResult<()> {
-        let name = TenantLimitsRecord::name(tenant);
-        for _ in 0..ATTEMPTS {
-            let current = self.store.setting::<TenantLimitsRecord>(&name).await?;
-            let changed = change(current.unwrap_or_default())?;
-            let condition = current.map_or(SettingCondition::Absent, |current| SettingCondition::Equals(current.encode()));
-            let outcome = if changed != TenantLimitsRecord::default() {
-                self.store.put_setting(author, &name, &changed, condition).await
-            } else if self.metering.is_supported().await? {
-                self.store.delete_setting::<TenantLimitsRecord>(author, &name, condition).await
-            } else {
-                Ok(())
-            };
-            if outcome != Err(StoreError::PreconditionFailed) {
-                return Ok(outcome?);
-            }
-        }
-        Err(Refusal::Unavailable
-            .because("another administrator is changing the tenant's limits. Nothing was changed; try again."))
+        let derive = |old: Option<TenantLimitsRecord>| {
+            change(old.unwrap_or_default()).map(|new| (new != TenantLimitsRecord::default()).then_some(new))
+        };
+        self.store.update_setting(author, &TenantLimitsRecord::name(tenant), derive).await.map(drop)
     }
 }

@@ -10,11 +10,9 @@ use super::accounts::accounts_where;
 use super::keys::is_root;
 use super::{Actor, Directory, selected_tenant};
 use crate::administration::{AccessKeyInfo, AdministrationResult};
-use crate::api::{Author, SettingCondition, StoreError, StoreSettings as _};
+use crate::api::{Author, SettingCondition, StoreError, StoreSettings as _, retry_on_conflict, unless_conflict};
 use crate::entities::Refusal;
 use crate::store::Store;
-
-const ATTEMPTS_MAX: usize = 16;
 
 /// A person's role in a tenant, or as a store administrator.
 #[derive(Debug, Clone)]
@@ -56,16 +54,13 @@ pub(super) async fn change(
     name: &str,
     change: impl Fn(Option<PersonRecord>) -> Option<PersonRecord>,
 ) -> AdministrationResult<Option<PersonRecord>> {
-    for _ in 0..ATTEMPTS_MAX {
+    retry_on_conflict(|| async {
         let old = read(store, name).await?;
         let condition = old.as_ref().map_or(SettingCondition::Absent, |old| SettingCondition::Equals(old.encode()));
-        let Some(new) = change(old) else { return Ok(None) };
-        match store.put_setting(author, name, &new, condition).await {
-            Err(StoreError::PreconditionFailed) => {}
-            outcome => return Ok(outcome.map(|()| Some(new))?),
-        }
-    }
-    Err(Refusal::Unavailable.because("other requests keep changing this person; try again"))
+        let Some(new) = change(old) else { return Ok(Some(None)) };
+        Ok(unless_conflict(store.put_setting(author, name, &new, condition).await)?.map(|()| Some(new)))
+    })
+    .await
 }
 
 /// The records of one tenant, or all. Each has its name, which [`tenant_of`] reads.

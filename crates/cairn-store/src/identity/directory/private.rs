@@ -6,38 +6,39 @@ use cairn_types::records::{OwnershipRecord, PolicyRecord, PublicPrefixesRecord, 
 use serde_json::Value;
 
 use super::Directory;
-use crate::api::{Author, BucketConfigChange, ObjectOwnership, PublicAccessBlock, StoreResult};
+use crate::api::{
+    Author, BucketConfig, BucketConfigChange, BucketSetting, ObjectOwnership, PublicAccessBlock, StoreResult, update_bucket,
+};
 
 impl Directory {
-    /// Leaves nothing that admits an anonymous client. No step grants anything, so an interrupted call can be repeated.
+    /// Leaves nothing that admits an anonymous client, in one commit.
     pub async fn make_private(&self, author: &Author, bucket: BucketId) -> StoreResult<()> {
-        let config = self.objects.bucket_config(bucket).await?;
-        // An unreadable record counts as public.
-        let is_public =
-            |record: &PolicyRecord| Policy::parse(&record.text, PolicyKind::Bucket).map_or(true, |policy| policy.is_public());
-        let is_policy_public = config.get().map_or(true, |record| record.is_some_and(is_public));
-        let has_acls =
-            !matches!(config.get(), Ok(None | Some(OwnershipRecord { ownership: ObjectOwnership::BucketOwnerEnforced })));
-        if is_policy_public || has_acls {
-            self.objects.set_public_access_block(author, bucket, Some(PublicAccessBlock::ALL)).await?;
-        }
-        let mut changes = Vec::new();
-        if !matches!(config.get::<PublicPrefixesRecord>(), Ok(None)) {
-            changes.push(BucketConfigChange::delete::<PublicPrefixesRecord>());
-        }
-        // A website's redirects need no permission.
-        if !matches!(config.get::<WebsiteRecord>(), Ok(None)) {
-            changes.push(BucketConfigChange::delete::<WebsiteRecord>());
-        }
-        // A statement for everyone in one network is not public by AWS's definition, so no block disables it.
-        if let (Ok(Some(record)), false) = (config.get::<PolicyRecord>(), is_policy_public) {
-            changes.extend(without_allows_for_everyone(record));
-        }
-        for change in changes {
-            self.objects.change_bucket_config(author, bucket, change).await?;
-        }
-        Ok(())
+        update_bucket(author, &*self.objects, bucket, |current| async move { Ok(private_settings(&current.config)) })
+            .await
+            .map(drop)
     }
+}
+
+fn private_settings(config: &BucketConfig) -> Vec<BucketSetting> {
+    // An unreadable record counts as public.
+    let is_public =
+        |record: &PolicyRecord| Policy::parse(&record.text, PolicyKind::Bucket).map_or(true, |policy| policy.is_public());
+    let is_policy_public = config.get().map_or(true, |record| record.is_some_and(is_public));
+    let has_acls = !matches!(config.get(), Ok(None | Some(OwnershipRecord { ownership: ObjectOwnership::BucketOwnerEnforced })));
+    let block = (is_policy_public || has_acls).then_some(BucketSetting::PublicAccessBlock(Some(PublicAccessBlock::ALL)));
+    let mut changes = Vec::new();
+    if !matches!(config.get::<PublicPrefixesRecord>(), Ok(None)) {
+        changes.push(BucketConfigChange::delete::<PublicPrefixesRecord>());
+    }
+    // A website's redirects need no permission.
+    if !matches!(config.get::<WebsiteRecord>(), Ok(None)) {
+        changes.push(BucketConfigChange::delete::<WebsiteRecord>());
+    }
+    // A statement for everyone in one network is not public by AWS's definition, so no block disables it.
+    if let (Ok(Some(record)), false) = (config.get::<PolicyRecord>(), is_policy_public) {
+        changes.extend(without_allows_for_everyone(record));
+    }
+    block.into_iter().chain(changes.into_iter().map(BucketSetting::Config)).collect()
 }
 
 /// The change that removes a policy's statements that allow everyone; `None` if it has none.

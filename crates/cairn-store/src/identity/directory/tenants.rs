@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 
 use cairn_types::TenantId;
-use cairn_types::codec::Record as _;
 use cairn_types::records::{EntityKind, RemoteGrant, RemoteRecord, TenantName};
 
 use super::accounts::accounts_where;
 use super::{Directory, PAGE, check_line};
 use crate::administration::{Account, AdministrationError, AdministrationResult, Tenant};
-use crate::api::{Author, ListBuckets, Page, SettingCondition, StoreError, StoreSettings as _};
+use crate::api::{Author, ListBuckets, Page, StoreError};
 use crate::entities::Refusal;
 use crate::store::Store;
 
@@ -184,21 +183,16 @@ impl Directory {
     pub(super) async fn forget_tenant(&self, author: &Author, tenant: TenantId) -> AdministrationResult<()> {
         self.forget_people(author, tenant).await?;
         let is_own = |grant: &RemoteGrant| grant.tenant == Some(tenant);
-        loop {
-            let mut remotes = self.store.all_settings::<RemoteRecord>("").await?;
-            remotes.retain(|(_, remote)| remote.grants.iter().any(is_own));
-            if remotes.is_empty() {
-                return Ok(());
-            }
-            for (name, mut remote) in remotes {
-                let condition = SettingCondition::Equals(remote.encode());
-                remote.grants.retain(|grant| !is_own(grant));
-                match self.store.put_setting(author, &name, &remote, condition).await {
-                    Err(StoreError::PreconditionFailed) => {}
-                    saved => saved?,
-                }
+        let without_own = |mut remote: RemoteRecord| {
+            remote.grants.retain(|grant| !is_own(grant));
+            remote
+        };
+        for (name, remote) in self.store.all_settings::<RemoteRecord>("").await? {
+            if remote.grants.iter().any(is_own) {
+                self.store.update_setting(author, &name, |old| Ok::<_, StoreError>(old.map(without_own))).await?;
             }
         }
+        Ok(())
     }
 
     /// Describes something that keeps a tenant from being deleted, with the next step.

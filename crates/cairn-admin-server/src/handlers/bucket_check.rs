@@ -1,0 +1,87 @@
+//! Validates the settings that several requests are about to give a bucket, so that a command fails before its first change.
+
+use cairn_admin_api::{Empty, FailureCode, PlannedSettings, endpoints};
+use cairn_store::api::{Bucket, BucketConfig, ObjectOwnership, Quota, StoreError, Versioning};
+use cairn_types::records::{ImportRecord, ReplicationRecord};
+use cairn_types::{AccountId, BucketId, BucketName, TenantId};
+
+use super::buckets::{find_with_settings, parse_new_name};
+use super::directory::find_tenant;
+use super::{bucket_config, limits};
+use crate::error::{ApiError, ApiResult};
+use crate::request::RequestContext;
+use crate::router::Routes;
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes.on(async |context, endpoints::CheckBucketSettings(name, query, body)| {
+        Box::pin(check(&context, query.tenant.as_deref(), &name, &body)).await.map(|()| Empty {})
+    })
+}
+
+async fn check(context: &RequestContext, tenant: Option<&str>, name: &str, planned: &PlannedSettings) -> ApiResult<()> {
+    let database = context.database()?;
+    let tenant = find_tenant(&database.store, tenant).await?;
+    if context.caller.is_confined() {
+        if planned.quota.is_some() || planned.rate.is_some() {
+            let message = "only a store administrator can set a quota or a rate limit. Nothing was changed.";
+            return Err(ApiError::new(FailureCode::Forbidden, message));
+        }
+        let only_deletes = planned.versioning.is_none() && planned.documents.values().all(Option::is_none);
+        database.metering.check_suspension(tenant.id, !only_deletes).await?;
+    }
+    let mut bucket = if planned.is_new {
+        empty_bucket(tenant.id, parse_new_name(name)?)
+    } else {
+        find_with_settings(database, &tenant, name).await?
+    };
+    let mut changes = Vec::new();
+    changes.extend(planned.rate.map(limits::change_to).transpose()?);
+    for (kind, document) in &planned.documents {
+        bucket_config::check_kind(&context.caller, kind)?;
+        changes.push(bucket_config::change_to(database, bucket_config::kind_named(kind)?, &bucket, document.as_deref()).await?);
+    }
+    let format = database.store.format_status().await?.format;
+    for change in changes {
+        if change.value.is_some() && change.kind.since > format {
+            return Err(StoreError::UpgradeRequired(change.kind).into());
+        }
+        database.imports.remotes().check_config(&bucket, &change).await?;
+        bucket.config.apply(change);
+    }
+    let is_versioned = planned.versioning.unwrap_or(bucket.versioning == Versioning::Enabled);
+    contradiction(&bucket, is_versioned).map_or(Ok(()), |why| Err(StoreError::BucketState(why).into()))
+}
+
+/// Why the catalog would refuse one of the steps that lead to this state.
+fn contradiction(bucket: &Bucket, is_versioned: bool) -> Option<&'static str> {
+    let is_replicated = matches!(bucket.config.get::<ReplicationRecord>(), Ok(Some(_)));
+    let is_importing = matches!(bucket.config.get::<ImportRecord>(), Ok(Some(import)) if import.phase.is_active());
+    if bucket.lock.is_some() && !is_versioned {
+        Some("The bucket has Object Lock, so its versioning cannot be suspended")
+    } else if is_replicated && !is_versioned {
+        Some("Versioning must be 'Enabled' on a bucket with a replication configuration")
+    } else if is_replicated && is_importing {
+        Some("The bucket is being imported. Configure replication when the import is complete")
+    } else {
+        None
+    }
+}
+
+/// Stands for a bucket that does not exist yet. No bucket has its ID.
+fn empty_bucket(tenant: TenantId, name: BucketName) -> Bucket {
+    Bucket {
+        id: BucketId(0),
+        tenant,
+        name,
+        owner: AccountId([0; 32]),
+        owner_name: Box::default(),
+        created_ms: 0,
+        versioning: Versioning::Unversioned,
+        config: BucketConfig::default(),
+        public_access_block: None,
+        object_ownership: ObjectOwnership::default(),
+        lock: None,
+        quota: Quota::default(),
+        revision: 0,
+    }
+}
