@@ -21,7 +21,6 @@ fn advice(pattern: &str) -> Option<&'static str> {
     }
     let (scheme, authority) = match pattern.split_once("://").or_else(|| pattern.split_once('*')) {
         None if pattern == "null" => return None,
-        None => return Some(NO_SCHEME),
         Some(parts) if pattern.contains("://") => parts,
         // The wildcard must stand for the end of the scheme.
         Some((start, end))
@@ -29,7 +28,7 @@ fn advice(pattern: &str) -> Option<&'static str> {
         {
             ("*", if end.is_empty() { "*" } else { end.strip_prefix("//").unwrap_or(end) })
         }
-        Some(_) => return Some(NO_SCHEME),
+        _ => return Some(NO_SCHEME),
     };
     let port = authority.rsplit_once(':').map(|(_, port)| port).filter(|port| !port.contains([']', '*']));
     let is_web = matches!(scheme, "http" | "https") || scheme.contains('*');

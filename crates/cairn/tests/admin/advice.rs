@@ -34,7 +34,9 @@ async fn printed_commands_act_on_the_same_store_and_tenant() {
     let key = service.key("--bucket logs --tenant acme");
     let name = "-it's`$HOME`";
     succeed(&key, S3Request::new("PUT", path("logs", name)).body("a")).await;
-    let preview = service.text(&format!("bucket rewind logs --tenant acme --to 1h --prefix={name}"));
+    let bucket = service.json("bucket show logs --tenant acme");
+    let to = bucket["created"].as_str().unwrap();
+    let preview = service.text(&format!("bucket rewind logs --tenant acme --to {to} --prefix={name}"));
     paste(preview.split_once("run: ").unwrap().1);
     assert_eq!(service.json("bucket show logs --tenant acme")["usage"]["deleteMarkers"], 1);
 }
