@@ -141,6 +141,10 @@ tests:
         values: 0+100x240
       - series: 'cairn_catalog_time_lag_seconds{job="cairn"}'
         values: 90+0x119 -7200+0x120
+      - series: 'process_resident_memory_bytes{job="cairn"}'
+        values: 800+0x119 950+0x120
+      - series: 'cairn_memory_budget_bytes{job="cairn"}'
+        values: 1000+0x240
       - series: 'process_open_fds{job="cairn"}'
         values: 100+0x119 900+0x120
       - series: 'process_max_fds{job="cairn"}'
@@ -202,6 +206,7 @@ tests:
           - {labels: '{alertname="CairnWritesSlow"}', value: 1}
           - {labels: '{alertname="CairnServerErrors"}', value: 1}
           - {labels: '{alertname="CairnDiskSlow"}', value: 1}
+          - {labels: '{alertname="CairnMemoryShort"}', value: 1}
           - {labels: '{alertname="CairnFilesShort"}', value: 1}
   - name: the verdict raises its alert although no chunk is affected
     interval: 1m

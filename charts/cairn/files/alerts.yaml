@@ -325,6 +325,11 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations: {summary: "The catalog log in {{ $labels.zone }} takes over 0.5 s to sync."}
+      - alert: CairnMemoryShort
+        expr: process_resident_memory_bytes{job="cairn"} / cairn_memory_budget_bytes{job="cairn"} > 0.9
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "A gateway uses over 90 % of its memory budget."}
       - alert: CairnFilesShort
         expr: process_open_fds{job="cairn"} / process_max_fds{job="cairn"} > 0.8
         for: 10m

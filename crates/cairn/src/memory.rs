@@ -10,6 +10,7 @@ use std::sync::OnceLock;
 
 use tokio::runtime::{Builder, Runtime};
 
+pub use self::allocator::suspend_huge_pages;
 use crate::cli::ServeOptions;
 
 const MIB: u64 = 1 << 20;

@@ -18,10 +18,10 @@ pub fn run_on(context: &mut Context<'_>, module: &str, binary: &Path) -> anyhow:
     run_module(context, module, binary, 1)
 }
 
-/// Runs the soak test that lasts an hour.
-pub fn soak_hour(context: &mut Context<'_>) -> anyhow::Result<()> {
+/// Runs the ignored tests that are marked with the suite's name.
+pub fn marked(context: &mut Context<'_>) -> anyhow::Result<()> {
     let mut command = command(context, &context.cairn())?;
-    Ignored::of(context, &["soak-hour"])?.run(context, &mut command, 1)
+    Ignored::of(context, &[context.name])?.run(context, &mut command, 1)
 }
 
 fn run_module(context: &mut Context<'_>, module: &str, binary: &Path, threads: usize) -> anyhow::Result<()> {

@@ -55,7 +55,9 @@ pub enum Pace {
     Slow,
     /// All that it has taken may be in socket buffers.
     Unknown,
-    /// It keeps up with the zones, or wants only one piece.
+    /// It wants only one piece, so it cannot show its pace.
+    Brief,
+    /// It keeps up with the zones.
     Fast,
 }
 
@@ -69,14 +71,14 @@ pub struct PaceMeter {
 }
 
 impl PaceMeter {
-    /// More than a socket's buffers hold for a client that reads nothing, with the defaults of Linux.
+    /// More than a proxy's socket buffers hold for a client that reads nothing, with the defaults of Linux.
     const PROOF_BYTES: u64 = 6 << 20;
     const WAIT_PER_MIB_MAX: Duration = Duration::from_millis(250);
 
     /// For a read of `length` bytes.
     #[must_use]
     pub fn new(length: u64) -> Self {
-        Self { pace: if length <= SMALL_READ_MAX as u64 { Pace::Fast } else { Pace::Unknown }, prompt_bytes: 0 }
+        Self { pace: if length <= SMALL_READ_MAX as u64 { Pace::Brief } else { Pace::Unknown }, prompt_bytes: 0 }
     }
 
     /// Records that the client took a piece, which had been ready for `waited`.
@@ -100,7 +102,8 @@ pub fn granted_length(memory: usize, used: usize, wanted: usize, pace: Pace) -> 
     let reduced = wanted.min(REDUCED_READ);
     match pace {
         Pace::Slow => within(wanted, 3).or(within(reduced, 4)),
-        Pace::Unknown => within(wanted, 6).or(within(reduced, 13)),
+        Pace::Unknown => within(wanted, 6).or(within(reduced, 11)),
+        Pace::Brief => within(wanted, 14),
         Pace::Fast => within(wanted, 16).or(within(reduced, 16)),
     }
 }
@@ -194,7 +197,7 @@ mod tests {
     #[test]
     fn slower_readers_leave_memory_for_faster_ones() {
         let mut used = 0;
-        for pace in [Pace::Slow, Pace::Unknown, Pace::Fast] {
+        for pace in [Pace::Slow, Pace::Unknown, Pace::Brief, Pace::Fast] {
             assert_eq!(granted_length(24 * MIB, used, MIB, pace), Some(MIB), "{pace:?}");
             while let Some(length) = granted_length(24 * MIB, used, MIB, pace) {
                 assert_eq!(length % FRAME_DATA_LENGTH, 0);

@@ -3,6 +3,7 @@
 //! Transparent huge pages save the page faults of a growing cache (ADR 21). They also make each thread's partly used blocks
 //! resident, which multiplies the size of a small process.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use mimalloc::sys::{mi_option_arena_purge_min_size, mi_option_purge_delay};
@@ -15,9 +16,21 @@ const AMPLE_BUDGET: u64 = 2048 * MIB;
 /// The anonymous memory from which a process with an ample budget uses huge pages.
 const LARGE_HEAP: u64 = 64 * MIB;
 
-/// Turns huge pages off. Returns whether [`enable_huge_pages_when_large`] should run.
+fn is_default(variable: &str) -> bool {
+    std::env::var_os(variable).is_none()
+}
+
+/// Turns huge pages off, unless the administrator has decided on them. Returns whether it did. Every command calls this first.
+pub fn suspend_huge_pages() -> bool {
+    static IS_SUSPENDED: LazyLock<bool> = LazyLock::new(|| {
+        let is_undecided = is_default("MIMALLOC_ALLOW_THP") && transparent_huge_pages_are_disabled() == Ok(false);
+        is_undecided && disable_transparent_huge_pages(true).is_ok()
+    });
+    *IS_SUSPENDED
+}
+
+/// Returns whether [`enable_huge_pages_when_large`] should run.
 pub(super) fn configure(budget: u64) -> bool {
-    let is_default = |variable| std::env::var_os(variable).is_none();
     if budget < AMPLE_BUDGET {
         if is_default("MIMALLOC_PURGE_DELAY") {
             // In milliseconds.
@@ -28,8 +41,7 @@ pub(super) fn configure(budget: u64) -> bool {
             mimalloc::option_set(mi_option_arena_purge_min_size, 64);
         }
     }
-    let is_undecided = is_default("MIMALLOC_ALLOW_THP") && transparent_huge_pages_are_disabled() == Ok(false);
-    is_undecided && disable_transparent_huge_pages(true).is_ok() && budget >= AMPLE_BUDGET
+ suspend_huge_pages() && budget >= AMPLE_BUDGET
 }
 
 pub(super) async fn enable_huge_pages_when_large() {

@@ -52,9 +52,9 @@ impl Budget {
     pub fn s3_limits(self) -> Limits {
         let mut limits = Limits::default();
         self.shrink(&mut limits.connections_max, 1024);
-        self.shrink(&mut limits.requests_max, 384);
+        self.shrink(&mut limits.requests_max, 256);
         self.shrink(&mut limits.buffered_responses_bytes_max, 4 * MIB);
-        limits.body_bytes_max = self.between(32 * MIB, limits.body_bytes_max);
+        limits.body_bytes_max = self.between(20 * MIB, limits.body_bytes_max);
         limits.http2.wide_windows_bytes_max = self.growing(8 * MIB, limits.http2.wide_windows_bytes_max);
         limits.digest_threads = self.reduced_workers(cores()).map(|workers| workers / 4);
         limits

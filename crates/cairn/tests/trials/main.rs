@@ -1,7 +1,7 @@
 //! Black-box tests of the real binary. They kill it, remove zones, race it and load it, and check the results against what it
 //! acknowledged.
 //!
-//! `cargo xtask test --only crash,drills,race,memory,crowd,soak` runs them. To run one by hand:
+//! `cargo xtask test --only crash,drills,race,memory,container,crowd,soak` runs them. To run one by hand:
 //!
 //! `cargo test --test trials -- --nocapture --test-threads 1 crash::`
 //!
@@ -15,6 +15,7 @@
 #[path = "../common/mod.rs"]
 mod common;
 mod connection;
+mod container;
 mod crash;
 mod crowd;
 mod drills;

@@ -24,12 +24,16 @@ const MIB: usize = 1 << 20;
 
 /// Generates objects from one random MiB, stamped with the object and the offset.
 #[derive(Clone)]
-struct Bodies {
+pub struct Bodies {
     block: Vec<u8>,
     blocks: u64,
 }
 
 impl Bodies {
+    pub fn new(seed: u64, blocks: u64) -> Self {
+        Self { block: seed::body(seed, 1, MIB), blocks }
+    }
+
     fn block(&self, object: u64, index: u64) -> Vec<u8> {
         let mut block = self.block.clone();
         for mark in block.chunks_mut(4096) {
@@ -48,7 +52,7 @@ fn pause(object: u64) -> Option<Duration> {
     object.is_multiple_of(4).then(|| Duration::from_millis(50))
 }
 
-async fn upload(client: S3Client, bodies: Bodies, object: u64) {
+pub async fn upload(client: S3Client, bodies: Bodies, object: u64) {
     let put = S3Request::new("PUT", path("large", &format!("object-{object}")))
         .header("content-length", bodies.length().to_string())
         .mode(BodyMode::Unsigned);
@@ -70,7 +74,7 @@ async fn upload(client: S3Client, bodies: Bodies, object: u64) {
     assert_eq!(response.header("etag"), Some(format!("\"{etag}\"").as_str()));
 }
 
-async fn download(client: S3Client, bodies: Bodies, object: u64, slow: Duration) {
+pub async fn download(client: S3Client, bodies: Bodies, object: u64, slow: Duration) {
     let get = S3Request::new("GET", path("large", &format!("object-{object}")));
     let Halves { mut reader, mut writer } = Halves::open(client.address).await.unwrap();
     writer.write_all(&client.signed(&get)).await.unwrap();
@@ -91,7 +95,7 @@ async fn download(client: S3Client, bodies: Bodies, object: u64, slow: Duration)
 async fn sixty_four_uploads_and_slow_readers_fit_into_half_a_gigabyte() {
     let seed = seed::of_run("memory");
     let blocks = seed::size(OBJECT_MIB_DEFAULT, OBJECT_MIB_LONG);
-    let bodies = Bodies { block: seed::body(seed, 1, MIB), blocks };
+    let bodies = Bodies::new(seed, blocks);
     let home = TestDirectory::new("memory");
     let service = Service::start(&home).await;
     create_bucket(&service.root, "large").await;

@@ -31,6 +31,8 @@ fn binary() -> PathBuf {
 /// A test's directory, which outlives gateway restarts. It is deleted on drop, unless the test failed.
 pub struct TestDirectory {
     path: PathBuf,
+    /// The cgroup in which its gateways start.
+    pub cgroup: Option<PathBuf>,
     /// Serializes concurrent runs of the same test.
     _lock: std::fs::File,
 }
@@ -43,7 +45,7 @@ impl TestDirectory {
         std::fs::create_dir_all(&parent).unwrap();
         let lock = std::fs::File::create(parent.join(format!("trial-{trial}.lock"))).unwrap();
         lock.lock().unwrap();
-        let home = Self { path, _lock: lock };
+        let home = Self { path, cgroup: None, _lock: lock };
         home.empty();
         home
     }
@@ -125,7 +127,12 @@ impl Service {
         let log = File::options().append(true).create(true).open(home.beside("log")).unwrap();
         let logged_before = log.metadata().unwrap().len();
         let output = home.beside("output");
-        let child = isolated(binary(), &data)
+        let mut command = isolated(binary(), &data);
+        if let Some(cgroup) = &home.cgroup {
+            command = isolated("sh", &data);
+            command.args(["-c", r#"echo $$ >"$0/cgroup.procs" && exec "$@""#]).arg(cgroup).arg(binary());
+        }
+        let child = command
             .args(["serve", "--listen", "127.0.0.1:0", "--data"])
             .arg(&data)
             .args(arguments)

@@ -11,6 +11,7 @@ use crate::steps::{Context, libtest};
 
 /// The suites that run their marked tests. A mark with any other name is an error, because its test would never run.
 const SUITES: &[&str] = &[
+    "container-full",
     "failover-model",
     "other-user",
     "patroni",

@@ -153,7 +153,32 @@ pub const STEPS: &[Step] = &[
         load: Load::Exclusive,
         seconds: 3900,
         cpu_seconds: 2400,
-        run: trials::soak_hour,
+        run: trials::marked,
+        ..SUITE
+    },
+    Step {
+        name: "container",
+        what: "uploads, a rebuild and an audit fit into 256 MiB, and an idle store stays small",
+        seconds: 30,
+        cpu_seconds: 20,
+        minutes_max: 20,
+        run: |context| trials::run(context, 1),
+        ..SUITE
+    },
+    Step {
+        name: "container-full",
+        what: "100,000 small objects, 64 uploads, a rebuild and an audit fit into 256 MiB",
+        tier: Tier::Extended,
+        paths: &[
+            "crates/cairn/src/memory",
+            "crates/cairn-catalog/src/embedded",
+            "crates/cairn-replica/src/data_path",
+            "crates/cairn/tests/trials/container.rs",
+        ],
+        seconds: 180,
+        cpu_seconds: 200,
+        minutes_max: 30,
+        run: trials::marked,
         ..SUITE
     },
     Step {
