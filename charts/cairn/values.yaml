@@ -276,6 +276,7 @@ gateway:
   listenAddress: 0.0.0.0
   # `CAIRN_*` variables from docs/reference/configuration.md. They override the chart's settings.
   environment: {}
+  # A gateway derives its caches and buffers from the memory limit, which should be at least 256Mi.
   resources:
     requests: {cpu: 500m, memory: 1Gi}
     limits: {memory: 4Gi}

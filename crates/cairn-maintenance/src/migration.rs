@@ -602,7 +602,7 @@ impl StoreMigration {
                 (id, record, content)
             }
         });
-        let mut copied = copied.buffer_unordered(BLOB_CONCURRENCY);
+        let mut copied = copied.buffer_unordered(BLOB_CONCURRENCY.min(self.to.config().replicator.copies_at_once));
         let mut failed = None;
         while let Some((id, mut record, content)) = copied.next().await {
             match content {

@@ -33,7 +33,6 @@ pub struct LineCounts {
 }
 
 /// The lines that wait.
-#[derive(Default)]
 struct Backlog {
     queues: Mutex<Queues>,
     counts: LineCounts,
@@ -45,6 +44,10 @@ fn logging_of(bucket: &Bucket) -> Option<&LoggingRecord> {
 }
 
 impl Backlog {
+    fn new(bytes_max: usize) -> Self {
+        Self { queues: Mutex::new(Queues::new(bytes_max)), counts: LineCounts::default() }
+    }
+
     fn add(&self, bucket: &Arc<Bucket>, record: &RequestRecord, lines: &[Lines]) {
         let mut queues = self.queues.lock();
         for lines in lines.iter().filter(|lines| lines.count > 0) {

@@ -154,7 +154,8 @@ impl Backup {
                     Ok(ReadRow { row: ImportedRow::Plain { table, key, value: Some(value) }, damage: None, gaps: Vec::new() })
                 }
             });
-            let (mut rows, mut pending) = (rows.buffered(BLOB_CONCURRENCY), Vec::new());
+            let at_once = store.map_or(BLOB_CONCURRENCY, |store| store.config().replicator.copies_at_once);
+            let (mut rows, mut pending) = (rows.buffered(at_once), Vec::new());
             // Nothing is committed meanwhile, because the blobs in flight make progress only while they are polled.
             while let Some(row) = rows.next().await {
                 let ReadRow { row, damage: damaged, gaps } = row?;

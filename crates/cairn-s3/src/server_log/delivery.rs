@@ -60,7 +60,8 @@ impl ServerLogs {
     /// Subscribes to the gateway's records, and starts the job on its first store. The job runs while the result lives.
     #[must_use]
     pub fn start(first: &Store, config: DeliveryConfig) -> Arc<Self> {
-        let logs = Arc::new(Self { backlog: Arc::default(), config, writing: tokio::sync::Mutex::default() });
+        let backlog = Arc::new(Backlog::new(first.config().buffers.server_logs));
+        let logs = Arc::new(Self { backlog, config, writing: tokio::sync::Mutex::default() });
         first.config().views.subscribe(&logs.backlog);
         let weak = Arc::downgrade(&logs);
         let create = move |context| Delivery { logs: weak.clone(), context };

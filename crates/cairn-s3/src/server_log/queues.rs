@@ -16,8 +16,6 @@ use super::{LineCounts, logging_of};
 const OBJECT_BYTES: usize = 4 << 20;
 /// The size at which a batch starts a new block.
 const BLOCK_BYTES: usize = 60 << 10;
-/// The lines of all buckets.
-const BYTES_MAX: usize = 128 << 20;
 const DAY_MS: u64 = 86_400_000;
 /// For how long a bucket can save up its allowance for denied requests.
 const BURST: Duration = Duration::from_mins(15);
@@ -98,13 +96,18 @@ impl Queue {
 }
 
 /// The queue of each source bucket.
-#[derive(Default)]
 pub(super) struct Queues {
     queues: BTreeMap<BucketId, Queue>,
     bytes: usize,
+    /// The limit on the lines of all buckets.
+    bytes_max: usize,
 }
 
 impl Queues {
+    pub fn new(bytes_max: usize) -> Self {
+        Self { queues: BTreeMap::new(), bytes: 0, bytes_max }
+    }
+
     pub fn add(&mut self, source: &Arc<Bucket>, time: WallTime, lines: &Lines, counts: &LineCounts) {
         let (queue, day) = (self.queues.entry(source.id).or_default(), WallTime(time.0 - time.0 % DAY_MS));
         if lines.denied.is_some_and(|denied| !queue.spend(denied, lines.text.len(), Instant::now())) {
@@ -123,7 +126,7 @@ impl Queues {
         }
         queue.bytes += lines.text.len();
         self.bytes += lines.text.len();
-        while self.bytes > BYTES_MAX
+        while self.bytes > self.bytes_max
             && let Some(lost) = self.drop_newest_of_longest()
         {
             counts.overflowed.add(lost);
@@ -146,6 +149,9 @@ impl Queues {
     pub fn seal(&mut self, age: Duration, key_of: impl Fn(&Batch) -> String) -> Vec<BucketId> {
         let now = Instant::now();
         self.queues.retain(|_, queue| queue.bytes > 0 || queue.spent.iter().flatten().any(|until| *until > now));
+        // Many buckets can fill the memory before any has a full batch.
+        let open: usize = self.queues.values().flat_map(|queue| &queue.open).map(|batch| batch.text.len()).sum();
+        let age = if open > self.bytes_max / 2 { Duration::ZERO } else { age };
         let mut due = Vec::new();
         for (id, queue) in &mut self.queues {
             let is_ready = |batch: &mut Batch| batch.text.len() >= OBJECT_BYTES || now - batch.opened >= age;
@@ -205,7 +211,7 @@ mod tests {
     /// H1.
     #[tokio::test(start_paused = true)]
     async fn strangers_get_a_mebibyte_an_hour_and_leave_the_keys_their_own_allowance() {
-        let (mut queues, counts, bucket) = (Queues::default(), LineCounts::default(), logged_bucket(1));
+        let (mut queues, counts, bucket) = (Queues::new(128 << 20), LineCounts::default(), logged_bucket(1));
         for _ in 0..3600 {
             (0..5).for_each(|_| queues.add(&bucket, WallTime(0), &lines(1024, Some(Denied::Strangers)), &counts));
             tokio::time::advance(Duration::from_secs(1)).await;
@@ -219,7 +225,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_object_has_its_lines_in_order_across_blocks() {
-        let (mut queues, counts, bucket) = (Queues::default(), LineCounts::default(), logged_bucket(1));
+        let (mut queues, counts, bucket) = (Queues::new(128 << 20), LineCounts::default(), logged_bucket(1));
         let sizes = [10, BLOCK_BYTES - 10, 1, 3 * BLOCK_BYTES, BLOCK_BYTES, 7];
         let texts: Vec<_> = (b'a'..).zip(sizes).map(|(letter, size)| vec![letter; size]).collect();
         for text in &texts {
@@ -232,8 +238,18 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn batches_are_sealed_early_before_they_fill_the_memory() {
+        let mut queues = Queues::new(5 << 20);
+        let due = [1, 2, 3].map(|bucket| {
+            queues.add(&logged_bucket(bucket), WallTime(0), &lines(1 << 20, None), &LineCounts::default());
+            queues.seal(Duration::MAX, |_| String::new()).len()
+        });
+        assert_eq!(due, [0, 0, 3]);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn without_memory_only_the_longest_queue_loses_lines() {
-        let (mut queues, counts) = (Queues::default(), LineCounts::default());
+        let (mut queues, counts) = (Queues::new(128 << 20), LineCounts::default());
         let (stuck, other) = (logged_bucket(1), logged_bucket(2));
         for _ in 0..40 {
             queues.add(&stuck, WallTime(0), &lines(OBJECT_BYTES, None), &counts);

@@ -30,10 +30,9 @@ const DELAY: Duration = Duration::from_secs(4);
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// The size of one commit, and of the entries that do not wait for [`DELAY`].
 const COMMIT_BYTES: usize = 1 << 20;
-/// With this much in memory, a deletion first waits for a save. A flood of deletions then cannot make the gateway lose entries.
-const BACKPRESSURE_BYTES: usize = 16 << 20;
-/// With this much in memory, the catalog is failing, and new entries are lost.
-const PENDING_BYTES_MAX: usize = 64 << 20;
+/// With one part in this many of the memory in use, a deletion first waits for a save. A flood of deletions then cannot make the
+/// gateway lose entries.
+const BACKPRESSURE_SHARE: usize = 4;
 /// What an entry takes in memory, and a row in the catalog, beside their texts.
 pub(super) const OVERHEAD_BYTES: usize = 128;
 /// The most memory of the entries of one row.
@@ -183,7 +182,7 @@ impl History {
     pub(super) fn add(&self, source: Source, entries: Vec<HistoryEntry>) {
         let mut pending = self.pending.lock();
         pending.since.get_or_insert_with(Instant::now);
-        if pending.bytes >= PENDING_BYTES_MAX {
+        if pending.bytes >= self.core.config.buffers.history {
             let now = self.now().0;
             pending.loss.get_or_insert(Period { first: now, last: now }).last = now;
             pending.lost += entries.len() as u64;
@@ -195,7 +194,7 @@ impl History {
 
     /// Waits briefly for a save if much is unsaved. No deletion fails because of the history.
     pub(crate) async fn make_room(&self) {
-        if self.pending.lock().bytes >= BACKPRESSURE_BYTES {
+        if self.pending.lock().bytes >= self.core.config.buffers.history / BACKPRESSURE_SHARE {
             let _ = tokio::time::timeout(DELAY, Box::pin(self.save(Occasion::Poll))).await;
         }
     }

@@ -41,7 +41,7 @@ pub(super) fn configure(budget: u64) -> bool {
             mimalloc::option_set(mi_option_arena_purge_min_size, 64);
         }
     }
- suspend_huge_pages() && budget >= AMPLE_BUDGET
+    suspend_huge_pages() && budget >= AMPLE_BUDGET
 }
 
 pub(super) async fn enable_huge_pages_when_large() {

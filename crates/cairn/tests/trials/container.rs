@@ -66,7 +66,7 @@ async fn run(name: &str, small_count: u64, large_mib: u64) {
     println!("{name}: the limit is {}", if cgroup.is_some() { "enforced" } else { "not enforced" });
     let check = |service: &Service, phase: &str| {
         let code = service.kibibytes("RssFile") >> 10;
-let peak = (service.kibibytes("VmHWM") >> 10) - code;
+        let peak = (service.kibibytes("VmHWM") >> 10) - code;
         println!("{name}: at most {peak} MiB and {code} MiB of code after {phase}");
         assert!(peak < LIMIT_MIB);
     };
