@@ -14,6 +14,7 @@ pub mod probe;
 pub mod progress;
 pub mod read;
 pub mod read_plan;
+pub(crate) mod read_spread;
 pub(crate) mod rewrite;
 pub(crate) mod shard_read;
 pub mod sizing;

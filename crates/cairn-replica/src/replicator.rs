@@ -19,6 +19,7 @@ use crate::data_path::large_reads::LargeReads;
 use crate::data_path::placement::PlacementConfig;
 use crate::data_path::progress::Straggler;
 use crate::data_path::read_plan::HedgeConfig;
+use crate::data_path::read_spread::ReadSpread;
 use crate::jobs::corruption_queue::{CorruptionQueue, CorruptionReport};
 use crate::jobs::salvage::Salvage;
 use crate::leaseholder::Gateway;
@@ -171,6 +172,7 @@ pub struct Replicator {
     pub(crate) downloads: Downloads,
     /// A running count of piece reads.
     pub(crate) reads: AtomicU64,
+    pub(crate) read_spread: ReadSpread,
     pub(crate) tasks: TaskGroup,
     pub(crate) counters: Counters,
     session: Arc<Mutex<Option<Arc<WriterSession>>>>,
@@ -228,6 +230,7 @@ impl Replicator {
             downloads: Downloads::new(config.download_memory),
             config,
             reads: AtomicU64::new(1),
+            read_spread: ReadSpread::default(),
             tasks: TaskGroup::new(),
             counters: Counters::default(),
             session: Arc::default(),

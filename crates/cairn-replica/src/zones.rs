@@ -3,6 +3,8 @@
 
 pub mod circuit_breaker;
 pub mod latency;
+mod pacing;
+mod write_queue;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,7 +12,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_metrics::{Histogram, HistogramSnapshot};
-use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{ChunkId, Incarnation, Locator, SessionId, ZoneIndex};
 use cairn_zone::{Capabilities, CopyState, Page, Placed, ReadSize, RetiredContents, VolumeTask, Zone, ZoneError};
 use parking_lot::Mutex;
@@ -19,6 +20,8 @@ use tokio::time::Instant;
 use crate::catalog_port::{PerZone, Replica};
 use crate::zones::circuit_breaker::{Admission, CircuitBreaker, CircuitBreakerConfig};
 use crate::zones::latency::Latency;
+use crate::zones::pacing::Throughput;
+use crate::zones::write_queue::Lane;
 
 /// Deadlines and limits of zone operations.
 #[derive(Debug, Clone)]
@@ -35,6 +38,8 @@ pub struct ZonesConfig {
     pub write_bytes_max: usize,
     /// The maximum bytes of pending writes per zone whose chunks are already safe.
     pub straggler_bytes_max: usize,
+    /// Whether each zone is one disk that only this gateway uses. Uploads are then paced, and reads are spread (ADR 88).
+    pub are_local_disks: bool,
 }
 
 impl Default for ZonesConfig {
@@ -46,6 +51,7 @@ impl Default for ZonesConfig {
             batch_deadline: Duration::from_secs(60),
             write_bytes_max: 128 * 1024 * 1024,
             straggler_bytes_max: 48 * 1024 * 1024,
+            are_local_disks: false,
         }
     }
 }
@@ -64,6 +70,7 @@ enum OperationKind {
 struct OperationStats {
     breaker: CircuitBreaker,
     latencies: [Latency; SIZE_CLASSES.len() + 1],
+    throughput: Throughput,
     pending: BTreeMap<u64, Duration>,
     next: u64,
     bytes: usize,
@@ -81,6 +88,7 @@ impl OperationStats {
         Self {
             breaker: CircuitBreaker::new(config.clone()),
             latencies: Default::default(),
+            throughput: Throughput::default(),
             pending: BTreeMap::new(),
             next: 0,
             bytes: 0,
@@ -99,6 +107,10 @@ impl OperationStats {
 
     fn oldest(&self) -> Option<Duration> {
         self.pending.first_key_value().map(|(_, sent)| *sent)
+    }
+
+    fn silence(&self, now: Duration) -> Duration {
+        self.throughput.silence(now, self.oldest())
     }
 
     fn latency(&self, bytes: usize) -> &Latency {
@@ -149,6 +161,8 @@ pub struct Zones {
     members: PerZone<Member>,
     config: ZonesConfig,
     started: Instant,
+    small_writes: Lane,
+    large_writes: Lane,
 }
 
 /// A zone's health, for status output.
@@ -207,6 +221,7 @@ impl Running<'_> {
                 operations.refused_bytes = operations.refused_bytes.filter(|refused| *refused > self.bytes);
                 let took = now.saturating_sub(self.sent);
                 operations.breaker.succeeded();
+                operations.throughput.completed(now, operations.oldest(), self.bytes);
                 operations.latency_mut(self.bytes).record(took);
                 operations.times.observe_time(took);
                 operations.bytes_done += self.bytes as u64;
@@ -240,7 +255,7 @@ impl Drop for Running<'_> {
         if !self.ended {
             operations.abandoned += 1;
             let waited = now.saturating_sub(self.sent);
-            operations.breaker.abandoned(now, waited);
+            operations.breaker.abandoned(now, operations.throughput.silence(now, Some(self.sent)));
             // It would have taken at least this long, so omitting the sample would make a slow zone appear fast. But so would the
             // sample of a hedged read that was cancelled just after it was sent.
             let latency = operations.latency_mut(self.bytes);
@@ -278,7 +293,7 @@ impl Zones {
             }),
             space: Mutex::new(None),
         });
-        Arc::new(Self { members, config, started: Instant::now() })
+        Arc::new(Self { members, config, started: Instant::now(), small_writes: Lane::default(), large_writes: Lane::default() })
     }
 
     fn member(&self, zone: ZoneIndex) -> &Member {
@@ -316,9 +331,9 @@ impl Zones {
         self.member(zone).zone.incarnation()
     }
 
-    /// Whether to send a write of this many bytes to each zone.
-    pub fn admit_writes(&self, bytes: usize) -> [Admission; ZONE_COUNT] {
-        ZoneIndex::ALL.map(|zone| self.admit_write(zone, bytes))
+    /// See [`ZonesConfig::are_local_disks`].
+    pub(crate) fn are_local_disks(&self) -> bool {
+        self.config.are_local_disks
     }
 
     /// Whether to send a write of this size to the zone. The caller must follow an [`Admission::Probe`] with a write.
@@ -327,12 +342,12 @@ impl Zones {
         if member.zone.incarnation().is_none() {
             return Admission::Skip;
         }
+        let is_stalled = self.are_writes_stalled(zone);
         let mut stats = member.stats.lock();
         if stats.write.bytes > 0 && stats.write.bytes + bytes > self.config.write_bytes_max {
             return Admission::Skip;
         }
-        let oldest = stats.write.oldest();
-        stats.write.breaker.admit(self.now(), oldest)
+        stats.write.breaker.admit(self.now(), is_stalled)
     }
 
     /// Whether the zone would admit a write. Unlike [`Zones::admit_write`], it does not oblige the caller to send one.
@@ -400,8 +415,8 @@ impl Zones {
             return Admission::Skip;
         }
         let mut stats = member.stats.lock();
-        let oldest = stats.read.oldest();
-        stats.read.breaker.admit(self.now(), oldest)
+        let is_stalled = stats.read.silence(self.now()) > self.config.breaker.stall_after;
+        stats.read.breaker.admit(self.now(), is_stalled)
     }
 
     /// Passes to `inspect` whether the write circuit breaker is closed, and the recent latencies of writes of this size.

@@ -86,6 +86,7 @@ impl Store {
         let limits = catalog.limits();
         // In a shared catalog, the open sessions may belong to other gateways.
         config.sole_writer &= !catalog.is_shared();
+        config.zones.are_local_disks = !catalog.is_shared();
         // S4 and B5 must use the same grace period, and other gateways may be configured with a shorter one.
         config.replicator.garbage_grace =
             if catalog.is_shared() { limits.garbage_grace.min(GARBAGE_GRACE_MIN) } else { limits.garbage_grace };

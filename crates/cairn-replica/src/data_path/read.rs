@@ -28,7 +28,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::catalog_port::{Blob, ChunkRecord, Layout, PortResult, Replica};
+use crate::catalog_port::{Blob, ChunkRecord, Layout, PerZone, PortResult, Replica};
 use crate::data_path::budget::MemoryPermit;
 use crate::data_path::copy::indicates_bad_copy;
 use crate::data_path::read_plan::{self, Candidate, ReadAttempt, ReadStep};
@@ -515,7 +515,10 @@ async fn fetch_round(
     let shape: ChunkShape = blob.shape(chunk).map_err(record)?;
     let span: Span = shape.span(piece.data.clone()).map_err(record)?;
     let id = blob.chunk_id(piece.ordinal);
-    let ranked = rank(replicator, copies_of(chunk, id), &span);
+    let is_spread = zones.are_local_disks() && !replicator.config.has_own_zone;
+    let spread = is_spread.then(|| replicator.read_spread.begin(zones.now(), id));
+    let preference = spread.as_ref().and_then(|read| read.preference).unwrap_or(replicator.config.preference);
+    let ranked = rank(replicator, preference, copies_of(chunk, id), &span);
     let mut attempt = ReadAttempt::new(ranked);
     let mut reads: PendingReads<'_> = FuturesUnordered::new();
     let config = &replicator.config.hedge;
@@ -595,6 +598,7 @@ async fn fetch_round(
 /// gets a background read, which the client does not wait for.
 pub(super) fn rank<'a>(
     replicator: &Arc<Replicator>,
+    preference: PerZone<ZoneIndex>,
     copies: impl Iterator<Item = (ZoneIndex, &'a Replica, ChunkId)>,
     span: &Span,
 ) -> Vec<ZoneIndex> {
@@ -611,7 +615,7 @@ pub(super) fn rank<'a>(
         });
     }
     let number = replicator.reads.fetch_add(1, Ordering::Relaxed);
-    read_plan::rank(&replicator.config.preference, &candidates, number)
+    read_plan::rank(&preference, &candidates, number)
 }
 
 fn copies_of(chunk: &ChunkRecord, id: ChunkId) -> impl Iterator<Item = (ZoneIndex, &Replica, ChunkId)> {

@@ -115,9 +115,9 @@ impl<'a> ShardRead<'a> {
         let mut sources = self.sources();
         let first_in = |zone| sources.iter().find(|source| source.zone == zone);
         let copies = ZoneIndex::ALL.into_iter().filter_map(first_in);
-        let zones =
-            rank(self.replicator, copies.map(|source| (source.zone, source.replica, self.blob.chunk_id(source.ordinal))), probe);
+        let copies = copies.map(|source| (source.zone, source.replica, self.blob.chunk_id(source.ordinal)));
         let config = &self.replicator.config;
+        let zones = rank(self.replicator, config.preference, copies, probe);
         let own = zones.first().filter(|zone| config.has_own_zone && wanted.len() > 1 && **zone == config.preference[0]);
         sources.sort_by_cached_key(|source| {
             let position = zones.iter().position(|zone| *zone == source.zone);

@@ -400,17 +400,26 @@ async fn write_chunk(
 ) {
     let zones = &replicator.zones;
     let bytes = chunk.shape.stored_length() as usize;
-    let admissions = zones.admit_writes(bytes);
+    let mut admitted = tokio::select! {
+        biased;
+        admitted = zones.admit_chunk(bytes) => admitted,
+        () = abandoned(&blob) => return,
+    };
     let config = replicator.config.placement.clone();
     let quorum = LAYOUT.write_quorum() as u8;
-    let mut placement = Placement::new(config, quorum, zones.now(), admissions);
+    let mut placement = Placement::new(config, quorum, zones.now(), admitted.admissions);
     let mut writes: PendingWrites<'_> = FuturesUnordered::new();
     loop {
         let step = placement.step(zones.now());
         for zone in step.send {
             blob.change(|progress| progress.sent(ordinal, zone, zones.now()));
             let (session, pieces) = (blob.session.id(), chunk.pieces.clone());
-            writes.push(Box::pin(async move { (zone, zones.write(zone, session, chunk.id, pieces).await) }));
+            let entry = admitted.entries[zone.get()].take();
+            writes.push(Box::pin(async move {
+                let result = zones.write(zone, session, chunk.id, pieces).await;
+                drop(entry);
+                (zone, result)
+            }));
         }
         if step.verdict != Verdict::Open {
             blob.change(|progress| progress.set_verdict(ordinal, step.verdict));

@@ -1,9 +1,9 @@
 //! A circuit breaker for one zone. No I/O: the caller reports events and the time, and asks whether to send.
 //!
-//! The breaker trips after several consecutive failures, or when the oldest pending operation is older than a healthy zone would
-//! allow. The second condition is needed because a hung zone produces no failure before the deadline. A tripped breaker
-//! occasionally admits one probe, and the first success closes it. Client requests wait for a zone with a tripped breaker only as
-//! a last resort.
+//! The breaker trips after several consecutive failures, or when the zone is stalled: it has pending operations and completes
+//! none. The second condition is needed because a hung zone produces no failure before the deadline. A long queue alone does not
+//! trip it. A tripped breaker occasionally admits one probe, and the first success closes it. Client requests wait for a zone
+//! with a tripped breaker only as a last resort.
 //!
 //! Times are measured from an arbitrary fixed instant.
 
@@ -16,7 +16,7 @@ use cairn_types::Backoff;
 pub struct CircuitBreakerConfig {
     /// The number of consecutive failures that trips it.
     pub failures_max: u32,
-    /// The age of the oldest pending operation that trips it.
+    /// The shortest time without progress after which a zone is stalled.
     pub stall_after: Duration,
     /// The initial backoff before a probe. It doubles after each failed probe.
     pub probe_after_min: Duration,
@@ -84,11 +84,10 @@ impl CircuitBreaker {
         }
     }
 
-    /// Requests admission for one operation. `oldest_pending` is the start time of the oldest pending operation.
-    pub fn admit(&mut self, now: Duration, oldest_pending: Option<Duration>) -> Admission {
-        let stalled = oldest_pending.is_some_and(|sent| now.saturating_sub(sent) > self.config.stall_after);
+    /// Requests admission for one operation.
+    pub fn admit(&mut self, now: Duration, is_stalled: bool) -> Admission {
         match self.state {
-            State::Closed if stalled => {
+            State::Closed if is_stalled => {
                 self.trip(now, self.config.probe_after_min);
                 Admission::Skip
             }
@@ -121,7 +120,7 @@ impl CircuitBreaker {
         }
     }
 
-    /// Records an operation that was cancelled after waiting this long.
+    /// Records an operation that was cancelled after the zone had made no progress for this long.
     pub fn abandoned(&mut self, now: Duration, waited: Duration) {
         if waited >= self.config.stall_after {
             self.failed(now);
@@ -160,11 +159,11 @@ mod tests {
             breaker.failed(at(0));
             breaker.succeeded();
         }
-        assert_eq!(breaker.admit(at(0), None), Admission::Send);
+        assert_eq!(breaker.admit(at(0), false), Admission::Send);
         for _ in 0..3 {
             breaker.failed(at(0));
         }
-        assert_eq!(breaker.admit(at(0), None), Admission::Skip);
+        assert_eq!(breaker.admit(at(0), false), Admission::Skip);
     }
 
     #[test]
@@ -173,25 +172,25 @@ mod tests {
         for _ in 0..3 {
             breaker.failed(at(0));
         }
-        assert_eq!(breaker.admit(at(249), None), Admission::Skip);
-        assert_eq!(breaker.admit(at(250), None), Admission::Probe);
-        assert_eq!(breaker.admit(at(251), None), Admission::Skip);
+        assert_eq!(breaker.admit(at(249), false), Admission::Skip);
+        assert_eq!(breaker.admit(at(250), false), Admission::Probe);
+        assert_eq!(breaker.admit(at(251), false), Admission::Skip);
         breaker.failed(at(260));
-        assert_eq!(breaker.admit(at(759), None), Admission::Skip);
-        assert_eq!(breaker.admit(at(760), None), Admission::Probe);
+        assert_eq!(breaker.admit(at(759), false), Admission::Skip);
+        assert_eq!(breaker.admit(at(760), false), Admission::Probe);
         breaker.succeeded();
-        assert_eq!(breaker.admit(at(761), None), Admission::Send);
+        assert_eq!(breaker.admit(at(761), false), Admission::Send);
     }
 
     #[test]
     fn a_hung_operation_or_probe_trips_it() {
         let mut breaker = breaker();
-        assert_eq!(breaker.admit(at(1_500), Some(at(0))), Admission::Send);
-        assert_eq!(breaker.admit(at(1_501), Some(at(0))), Admission::Skip);
-        assert_eq!(breaker.admit(at(1_751), Some(at(0))), Admission::Probe);
-        assert_eq!(breaker.admit(at(3_251), Some(at(0))), Admission::Skip);
-        assert_eq!(breaker.admit(at(3_252), Some(at(0))), Admission::Skip);
-        assert_eq!(breaker.admit(at(3_752), Some(at(0))), Admission::Probe);
+        assert_eq!(breaker.admit(at(1_500), false), Admission::Send);
+        assert_eq!(breaker.admit(at(1_501), true), Admission::Skip);
+        assert_eq!(breaker.admit(at(1_751), true), Admission::Probe);
+        assert_eq!(breaker.admit(at(3_251), true), Admission::Skip);
+        assert_eq!(breaker.admit(at(3_252), true), Admission::Skip);
+        assert_eq!(breaker.admit(at(3_752), true), Admission::Probe);
     }
 
     #[test]
@@ -203,7 +202,7 @@ mod tests {
         let mut now = at(0);
         for _ in 0..20 {
             now += CircuitBreakerConfig::default().probe_after_max;
-            assert_eq!(breaker.admit(now, None), Admission::Probe);
+            assert_eq!(breaker.admit(now, false), Admission::Probe);
             breaker.failed(now);
         }
     }
@@ -214,8 +213,8 @@ mod tests {
         for _ in 0..3 {
             breaker.failed(at(0));
         }
-        assert_eq!(breaker.admit(at(250), None), Admission::Probe);
+        assert_eq!(breaker.admit(at(250), false), Admission::Probe);
         breaker.abandoned(at(251), at(1));
-        assert_eq!(breaker.admit(at(252), None), Admission::Probe);
+        assert_eq!(breaker.admit(at(252), false), Admission::Probe);
     }
 }

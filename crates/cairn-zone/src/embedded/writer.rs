@@ -107,14 +107,17 @@ impl Writer {
         self.retire_active();
     }
 
-    /// Takes queued requests without waiting.
+    /// Takes queued requests without waiting, and drops those that were cancelled. Repair would write those chunks again.
     fn gather(&mut self, waiting: &mut VecDeque<Request>) {
         let settings = &self.shared.settings;
+        waiting.retain(|request| !request.response.is_closed());
         let mut bytes: u64 = waiting.iter().map(Request::record_bytes).sum();
         while waiting.len() < settings.batch_count_max && bytes < settings.batch_bytes_max {
             let Ok(request) = self.requests.try_recv() else { return };
-            bytes += request.record_bytes();
-            waiting.push_back(request);
+            if !request.response.is_closed() {
+                bytes += request.record_bytes();
+                waiting.push_back(request);
+            }
         }
     }
 
