@@ -1,6 +1,7 @@
 //! Background jobs.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -14,6 +15,10 @@ crate::endpoint::endpoints! {
 
     /// Resume a background job.
     ResumeJob path(name: JOB) -> JobChange = post("/v1/jobs/{name}/resume", "resume a job").fails(&[NotFound]);
+
+    /// Set a background job's rate on all gateways, or return it to their options.
+    SetJobRate path(name: JOB) body(NewJobRate) -> JobRateChange
+        = post("/v1/jobs/{name}/rate", "set a job's rate").fails(&[NotFound]);
 }
 
 /// A background job, or its instance for one zone or catalog database.
@@ -49,6 +54,9 @@ pub struct Job {
     /// Why it cannot do the work that it has. It continues by itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waiting: Option<String>,
+    /// Its rate limit, if administrators can set one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rate: Option<JobRate>,
 }
 
 /// What a job is doing.
@@ -76,5 +84,56 @@ pub struct JobChange {
     /// Whether it is paused now.
     pub paused: bool,
     /// False if it was in that state already.
+    pub changed: bool,
+}
+
+/// A job's rate limit, per second and catalog database.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct JobRate {
+    /// What it counts.
+    pub unit: JobRateUnit,
+    /// The rate from the gateway's options. Absent if the job derives its own.
+    pub configured: Option<u64>,
+    /// The rate that an administrator has set for the store, which takes precedence.
+    pub assigned: Option<u64>,
+}
+
+/// What a job's rate counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum JobRateUnit {
+    /// Bytes.
+    Bytes,
+    /// Actions, such as deletes.
+    Actions,
+}
+
+/// A job's new rate, in the job's unit. Without a field, each gateway's options apply again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct NewJobRate {
+    /// From 1 MiB to 64 GiB.
+    pub bytes_per_second: Option<u64>,
+    /// From 1 to 1,000,000.
+    pub actions_per_second: Option<u64>,
+}
+
+impl NewJobRate {
+    /// The valid bytes per second.
+    pub const BYTES: RangeInclusive<u64> = 1 << 20..=64 << 30;
+    /// The valid actions per second.
+    pub const ACTIONS: RangeInclusive<u64> = 1..=1_000_000;
+}
+
+/// The result of setting a job's rate.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct JobRateChange {
+    /// The job's name.
+    pub name: String,
+    /// Its rate now.
+    pub rate: JobRate,
+    /// False if it had that setting already.
     pub changed: bool,
 }

@@ -133,6 +133,7 @@ logged_inputs! {
     timeline = "/unattested",
     accept_incomplete_restore = "/acceptIncompleteRestore",
     bytes_per_second = "/bytesPerSecond",
+    actions_per_second = "/actionsPerSecond",
     requests_per_second = "/requestsPerSecond",
     state = "/state",
     settle_seconds = "/settleSeconds",

@@ -10,9 +10,9 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::job_rate::{JobRate, Throttle};
 use crate::lease::{Lease, LeaseError, LeaseName, LeaseResult, Leaseholder};
 use crate::members::{Members, Membership};
-use crate::rate_limit::RateLimiter;
 use crate::status::{Counter, Counts, JobState, JobStatus, Wait};
 
 /// An error that repeats is logged once in this interval.
@@ -29,8 +29,8 @@ pub(crate) struct Settings {
     pub interval: Duration,
     pub busy_delay: Duration,
     pub lease: Option<LeaseName>,
-    /// The limiter, and the origin of its clock.
-    pub rate_limit: Option<(Instant, Arc<Mutex<RateLimiter>>)>,
+    pub throttle: Option<Arc<Throttle>>,
+    pub rate: Option<JobRate>,
     pub progress: Option<Counter>,
     pub is_pausable: bool,
     pub is_cancellable: bool,
@@ -70,6 +70,7 @@ struct Activity {
     last_error: Option<(String, Instant)>,
     last_logged: Option<Instant>,
     wait: Option<Wait>,
+    assigned_rate: Option<u64>,
 }
 
 impl Context {
@@ -109,9 +110,14 @@ impl Context {
 
     /// Waits until the job's rate limit allows this cost, or until the job should stop.
     pub async fn throttle(&self, cost: u64) {
-        let Some((origin, limiter)) = &self.settings.rate_limit else { return };
-        let delay = limiter.lock().take(origin.elapsed(), cost);
-        self.sleep(delay).await;
+        if let Some(throttle) = &self.settings.throttle {
+            self.unless_stopped(throttle.take(cost)).await;
+        }
+    }
+
+    /// The rate that an administrator has set in place of the configured one.
+    pub fn assigned_rate(&self) -> Option<u64> {
+        self.activity.lock().assigned_rate
     }
 
     /// Runs `work`, but cancels it and returns `None` when the job should stop.
@@ -189,6 +195,7 @@ impl Context {
             errors: activity.errors,
             panics: activity.panics,
             last_error: activity.last_error.as_ref().map(|(error, at)| (error.clone(), at.elapsed())),
+            rate: self.settings.rate.map(|rate| JobRate { assigned: activity.assigned_rate, ..rate }),
             wait: activity.wait.clone().filter(|_| matches!(activity.state, JobState::Idle | JobState::Running)),
         }
     }
@@ -235,6 +242,14 @@ impl Context {
         control.should_stop |= is_paused;
         if control.is_paused.replace(is_paused) != Some(is_paused) {
             self.control_changed.notify_waiters();
+        }
+    }
+
+    pub(crate) fn set_rates(&self, rates: &BTreeMap<String, u64>) {
+        let rate = self.settings.rate.and(rates.get(self.settings.name).copied());
+        self.activity.lock().assigned_rate = rate;
+        if let Some(throttle) = &self.settings.throttle {
+            throttle.assign(rate);
         }
     }
 

@@ -6,12 +6,10 @@ use std::time::Duration;
 use cairn_types::ZoneIndex;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use parking_lot::Mutex;
-use tokio::time::Instant;
 
 use crate::context::{Context, Settings};
+use crate::job_rate::{JobRate, RateUnit, Throttle};
 use crate::lease::LeaseName;
-use crate::rate_limit::RateLimiter;
 use crate::status::Counter;
 
 /// Why a round failed.
@@ -113,7 +111,14 @@ impl Registration {
     /// Sets the rate for [`Context::throttle`], for all instances together.
     #[must_use]
     pub fn rate_limit(mut self, per_second: u64, burst: u64) -> Self {
-        self.settings.rate_limit = Some((Instant::now(), Arc::new(Mutex::new(RateLimiter::new(per_second, burst)))));
+        self.settings.throttle = Some(Arc::new(Throttle::new(per_second, burst)));
+        self
+    }
+
+    /// Lets administrators replace the `configured` rate. A job with a limiter of its own applies [`Context::assigned_rate`].
+    #[must_use]
+    pub fn adjustable(mut self, unit: RateUnit, configured: Option<u64>) -> Self {
+        self.settings.rate = Some(JobRate { unit, configured, assigned: None });
         self
     }
 

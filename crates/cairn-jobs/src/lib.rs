@@ -12,6 +12,7 @@
 mod children;
 mod context;
 mod job;
+mod job_rate;
 mod lease;
 #[cfg(feature = "manual")]
 mod manual;
@@ -27,6 +28,7 @@ mod tests;
 pub use children::Children;
 pub use context::Context;
 pub use job::{Job, JobError, Registration, Round};
+pub use job_rate::{JobRate, RateUnit};
 pub use lease::{LeaseError, LeaseResult, Leaseholder, LiveLeases};
 #[cfg(feature = "manual")]
 pub use manual::Manual;

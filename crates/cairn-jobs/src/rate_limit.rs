@@ -73,6 +73,11 @@ impl RisingRateLimiter {
         Self { initial_per_second: initial_per_second.max(1), time }
     }
 
+    /// Changes the rate for a new backlog.
+    pub fn set_initial_rate(&mut self, per_second: u64) {
+        self.initial_per_second = per_second.max(1);
+    }
+
     /// The rate for a backlog of this age. It doubles every seven minutes and rises linearly in between.
     pub fn per_second(&self, waited: Duration) -> u64 {
         let doublings = u32::try_from(waited.as_secs() / Self::DOUBLING_SECONDS).unwrap_or(u32::MAX);

@@ -1,6 +1,6 @@
 //! Runs the rounds of each job, and restarts a job after a panic.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -27,6 +27,7 @@ struct Jobs {
     tasks: Vec<JoinHandle<()>>,
     /// The names of the paused jobs; `None` until they are known.
     paused: Option<BTreeSet<String>>,
+    rates: BTreeMap<String, u64>,
 }
 
 impl Runner {
@@ -53,6 +54,7 @@ impl Runner {
         let contexts: Vec<Arc<Context>> = zones.into_iter().map(create).collect();
         let mut jobs = self.jobs.lock();
         for context in &contexts {
+            context.set_rates(&jobs.rates);
             if let Some(paused) = &jobs.paused {
                 context.set_paused(paused);
             }
@@ -68,6 +70,15 @@ impl Runner {
             context.set_paused(&names);
         }
         jobs.paused = Some(names);
+    }
+
+    /// Assigns rates to the adjustable jobs with these names. All others return to their configured rates.
+    pub fn set_rates(&self, rates: BTreeMap<String, u64>) {
+        let mut jobs = self.jobs.lock();
+        for context in &jobs.contexts {
+            context.set_rates(&rates);
+        }
+        jobs.rates = rates;
     }
 
     /// The context of each job, which reports its status.

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::JobRate;
+
 /// The name of a number that a job reports. No two jobs share a name. It completes a phrase, as in "3 copies_repaired".
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Counter(pub &'static str);
@@ -86,4 +88,7 @@ pub struct JobStatus {
     pub last_error: Option<(String, Duration)>,
     /// What it waits for.
     pub wait: Option<Wait>,
+    /// Its rate, if administrators can adjust it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rate: Option<JobRate>,
 }

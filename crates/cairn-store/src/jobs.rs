@@ -1,23 +1,25 @@
 //! The store's background jobs, and their control by administrators (ADR 38).
 //!
-//! A pause is a store setting, which each gateway polls. A gateway that holds a job's lease reports the job's status in a catalog
-//! note, so that any gateway can list it. Nothing but that list depends on the note.
+//! A pause and a rate are store settings, which each gateway polls. A gateway that holds a job's lease reports the job's status in
+//! a catalog note, so that any gateway can list it. Nothing but that list depends on the note.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use bytes::Bytes;
 use cairn_catalog::notes::{JOB_REPORTS, Note};
 use cairn_catalog::{CatalogResult, ChangeStoreSetting, ListStoreSettings, SettingCondition};
-use cairn_jobs::Runner;
-pub use cairn_jobs::{Context, Counter, Counts, Job, JobState, JobStatus, RateLimiter, Registration, Round};
+pub use cairn_jobs::{Context, Counter, Counts, Job, JobRate, JobState, JobStatus, RateLimiter, RateUnit, Registration, Round};
+use cairn_jobs::{JobError, Runner};
 use cairn_replica::SessionSupervisor;
 use cairn_replica::catalog_port::with_timeout;
 use cairn_replica::data_path::probe;
 pub use cairn_replica::jobs::{
     collector, compact, conversion, corrupt_copies, deletion, indexer, quarantine, repair, scrub, survey,
 };
-use cairn_types::records::{KindChange, OfStore, PausedJobRecord, Registered};
+use cairn_types::codec::Record;
+use cairn_types::records::{JobRateRecord, KindChange, OfStore, PausedJobRecord, Registered};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -27,7 +29,7 @@ use crate::core::Core;
 pub use crate::objects::lifecycle::counters as lifecycle;
 use crate::objects::{reaper, trash};
 
-/// How often a gateway reads which jobs are paused.
+/// How often a gateway reads the pauses and the rates.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How often a gateway reports the jobs whose leases it holds.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
@@ -35,7 +37,7 @@ const REPORTS: Note<Vec<Report>> = JOB_REPORTS.json();
 /// How long a listing waits for the catalog. Jobs fail mostly while it is unavailable, so the list must work without it.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 /// More than there are jobs.
-const PAUSED_MAX: u32 = 1000;
+const SETTINGS_MAX: u32 = 1000;
 
 /// The status of a job on the gateway that held its lease.
 #[derive(Serialize, Deserialize)]
@@ -69,7 +71,7 @@ pub struct Jobs {
     heartbeat: Runner,
     /// The jobs of other runners.
     attached: Mutex<Vec<Arc<Context>>>,
-    /// Orders the readers of the paused jobs, so that an older response cannot replace a newer one.
+    /// Orders the readers of the settings, so that an older response cannot replace a newer one.
     refreshing: tokio::sync::Mutex<()>,
 }
 
@@ -160,7 +162,9 @@ impl Jobs {
                     let state = if [own.state, status.state].contains(&JobState::Paused) { own.state } else { status.state };
                     // Gateways that share a job have different work, so any of them may be the one that waits.
                     let wait = own.wait.or_else(|| status.wait.clone()).filter(|_| state != JobState::Paused);
-                    ListedJob { status: JobStatus { state, wait, ..status.clone() }, holder, is_standby: false }
+                    let assigned = own.rate.and_then(|rate| rate.assigned);
+                    let rate = status.rate.map(|rate| JobRate { assigned, ..rate }).or(own.rate);
+                    ListedJob { status: JobStatus { state, wait, rate, ..status.clone() }, holder, is_standby: false }
                 }
                 None => ListedJob { is_standby: own.state != JobState::Paused, status: own, holder },
             }
@@ -212,12 +216,42 @@ impl Jobs {
     /// Reads the names of the paused jobs and applies them.
     async fn refresh(&self) -> CatalogResult<BTreeSet<String>> {
         let _refreshing = self.refreshing.lock().await;
-        let kind = <PausedJobRecord as Registered<OfStore>>::KIND.number;
-        let request = ListStoreSettings { kind, prefix: String::new(), after: None, limit: PAUSED_MAX };
-        let page = with_timeout(self.core.config.catalog_deadline, self.core.catalog.list_store_settings(request)).await?;
-        let names: BTreeSet<String> = page.entries.into_iter().map(|(name, _)| name).collect();
+        let names: BTreeSet<String> = self.settings::<PausedJobRecord>().await?.into_keys().collect();
         self.runner.set_paused(names.clone());
         Ok(names)
+    }
+
+    /// Sets a job's rate on all gateways, or returns it to their options. Returns whether that changed anything. The caller checks
+    /// that the job has a rate.
+    pub async fn set_rate(&self, author: &Author, name: &str, per_second: Option<u64>) -> StoreResult<bool> {
+        let change = per_second
+            .map_or_else(KindChange::delete::<JobRateRecord>, |per_second| KindChange::put(&JobRateRecord { per_second }));
+        let stored = self.settings::<JobRateRecord>().await.map_err(crate::error::store_error)?;
+        let is_changed = stored.get(name) != change.value.as_ref();
+        if is_changed {
+            let request = ChangeStoreSetting { name: name.to_owned(), change, condition: SettingCondition::None };
+            self.core.change_by(author, |catalog| catalog.change_store_setting(request.clone())).await?;
+        }
+        // If this fails, the next poll applies the change.
+        let _ = self.refresh_rates().await;
+        Ok(is_changed)
+    }
+
+    async fn refresh_rates(&self) -> Result<(), JobError> {
+        let _refreshing = self.refreshing.lock().await;
+        let mut rates = BTreeMap::new();
+        for (name, record) in self.settings::<JobRateRecord>().await? {
+            rates.insert(name, JobRateRecord::decode(&record)?.per_second);
+        }
+        self.runner.set_rates(rates);
+        Ok(())
+    }
+
+    /// The encoded records of one kind, by job.
+    async fn settings<T: Registered<OfStore>>(&self) -> CatalogResult<BTreeMap<String, Bytes>> {
+        let request = ListStoreSettings { kind: T::KIND.number, prefix: String::new(), after: None, limit: SETTINGS_MAX };
+        let page = with_timeout(self.core.config.catalog_deadline, self.core.catalog.list_store_settings(request)).await?;
+        Ok(page.entries.into_iter().collect())
     }
 
     /// Stops the jobs, waits for running writes, and then closes the sessions.
@@ -237,7 +271,7 @@ impl Jobs {
     }
 }
 
-/// The job that applies pauses and reports to the other gateways.
+/// The job that applies pauses and rates, and reports to the other gateways.
 struct Control {
     jobs: Weak<Jobs>,
     next_report: Instant,
@@ -247,11 +281,13 @@ impl Job for Control {
     fn round(&mut self) -> Round<'_> {
         Box::pin(async {
             let Some(jobs) = self.jobs.upgrade() else { return Ok(false) };
+            // The jobs start once the pauses are known. They should have their rates by then, but must run without them too.
+            let rates = jobs.refresh_rates().await;
             jobs.refresh().await?;
             if Instant::now() >= self.next_report && jobs.report().await? {
                 self.next_report = Instant::now() + REPORT_INTERVAL;
             }
-            Ok(false)
+            rates.map(|()| false)
         })
     }
 }

@@ -1,10 +1,12 @@
 //! `cairn admin job`.
 
-use cairn_admin_api::{Job, JobState, endpoints};
+use cairn_admin_api::{Job, JobRate, JobRateChange, JobRateUnit, JobState, NewJobRate, endpoints};
+use cairn_config::value;
 use clap::Subcommand;
 
+use crate::arguments::{CHANGES, OrNone, changes};
 use crate::output::Output;
-use crate::render::{number, row, table_of};
+use crate::render::{bytes, number, row, table_of};
 use crate::{Client, ClientResult};
 
 /// A job that has made no progress for this many seconds is shown as stalled.
@@ -13,11 +15,24 @@ pub(super) const STALLED_SECONDS_MIN: u64 = 60;
 /// The subcommands of `cairn admin job`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum JobCommand {
-    /// List the background jobs with their state, holder, progress and last error
+    /// List the background jobs with their state, holder, rate, progress and last error
     #[command(aliases = ["show", "status"])]
     List {
         /// Only this job
         name: Option<String>,
+    },
+    /// Set a job's rate on all gateways; it replaces their options, also after a restart
+    #[command(group = changes().multiple(false))]
+    Set {
+        /// The job's name, such as repair
+        name: String,
+        /// Bytes per second for repair, quarantine, conversion, compaction or scrub, such as 200MiB, or default
+        #[arg(long, alias = "rate", value_name = "RATE", group = CHANGES)]
+        #[arg(value_parser = or_default(value::rate_in(NewJobRate::BYTES)))]
+        bandwidth: Option<OrNone<u64>>,
+        /// Actions per second for lifecycle or deletion, or default
+        #[arg(long, value_name = "COUNT", group = CHANGES, value_parser = or_default(value::count_in(NewJobRate::ACTIONS)))]
+        actions: Option<OrNone<u64>>,
     },
     /// Pause a job on all gateways; it stays paused after a restart
     Pause {
@@ -31,12 +46,30 @@ pub enum JobCommand {
     },
 }
 
+/// A job always has a limit, so this parser rejects words such as `unlimited`.
+fn or_default(
+    parse: impl Fn(&str) -> Result<u64, value::InvalidValue> + Clone,
+) -> impl Fn(&str) -> Result<OrNone<u64>, String> + Clone {
+    move |text| match text.trim().to_ascii_lowercase().as_str() {
+        "default" | "none" => Ok(OrNone(None)),
+        _ => parse(text).map(|rate| OrNone(Some(rate))).map_err(|error| format!("{error}; default removes the setting")),
+    }
+}
+
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: JobCommand) -> ClientResult<()> {
     let result = match command {
         JobCommand::List { name } => {
             let all = client.list(endpoints::GetJobs()).await?;
             return output.list(super::named("job", name, all, |job| &job.name)?, jobs);
+        }
+        JobCommand::Set { name, bandwidth, actions } => {
+            let new = NewJobRate {
+                bytes_per_second: bandwidth.and_then(|rate| rate.0),
+                actions_per_second: actions.and_then(|rate| rate.0),
+            };
+            let result = client.call(endpoints::SetJobRate(name, new)).await?;
+            return output.result(&result, || rate_change(&result));
         }
         JobCommand::Pause { name } => client.call(endpoints::PauseJob(name)).await?,
         JobCommand::Resume { name } => client.call(endpoints::ResumeJob(name)).await?,
@@ -50,10 +83,29 @@ pub async fn run(client: &Client, output: Output, command: JobCommand) -> Client
     })
 }
 
+fn rate_change(JobRateChange { name, rate, changed }: &JobRateChange) -> String {
+    let limit = rate_in_effect(rate);
+    let option = if rate.unit == JobRateUnit::Bytes { "--bandwidth" } else { "--actions" };
+    match (rate.assigned, changed) {
+        (Some(_), true) => format!("Set the rate of the job {name} to {limit}. It lasts until you set {option} to default.\n"),
+        (Some(_), false) => format!("The rate of the job {name} was already {limit}. Nothing was changed.\n"),
+        (None, true) => format!("The job {name} follows each gateway's options again. On this one, its rate is {limit}.\n"),
+        (None, false) => format!("No rate was set for the job {name}. Nothing was changed.\n"),
+    }
+}
+
+fn rate_in_effect(rate: &JobRate) -> String {
+    match (rate.assigned.or(rate.configured), rate.unit) {
+        (None, _) => "automatic".to_owned(),
+        (Some(limit), JobRateUnit::Bytes) => format!("{}/s", bytes(limit)),
+        (Some(limit), JobRateUnit::Actions) => format!("{}/s", number(limit)),
+    }
+}
+
 fn jobs(items: &[Job]) -> String {
     let reasons = items.iter().filter_map(|job| Some((&job.name, job.waiting.as_ref()?.replace(char::is_control, " "))));
     let reasons: Vec<String> = reasons.map(|(name, reason)| format!("\nThe job {name} waits: {reason}.\n")).collect();
-    let table = table_of(items, "No jobs.\n", ["JOB", "ZONE", "STATE", "HOLDER", "PROGRESS", "LAST ERROR"], |job| {
+    let table = table_of(items, "No jobs.\n", ["JOB", "ZONE", "STATE", "HOLDER", "RATE", "PROGRESS", "LAST ERROR"], |job| {
         let name = if job.database == 0 { job.name.clone() } else { format!("{} (database {})", job.name, job.database) };
         let progress = job
             .progress
@@ -63,9 +115,10 @@ fn jobs(items: &[Job]) -> String {
         let error = job.last_error.as_ref().map(|error| {
             format!("{} ago: {}", age(job.last_error_age_seconds.unwrap_or(0)), error.replace(char::is_control, " "))
         });
-        let [zone, holder, progress, error] =
-            [&job.zone, &job.holder, &progress, &error].map(|cell| cell.as_deref().unwrap_or("-"));
-        row([&name, zone, &state(job), holder, progress, error])
+        let rate = job.rate.map(|rate| rate_in_effect(&rate) + if rate.assigned.is_some() { " (set)" } else { "" });
+        let [zone, holder, rate, progress, error] =
+            [&job.zone, &job.holder, &rate, &progress, &error].map(|cell| cell.as_deref().unwrap_or("-"));
+        row([&name, zone, &state(job), holder, rate, progress, error])
     });
     table + &reasons.concat()
 }
@@ -107,7 +160,7 @@ mod tests {
         });
         assert_eq!(
             jobs(&[serde_json::from_value(job).unwrap()]).lines().nth(1).unwrap(),
-            "repair (database 1)  -     failing, stalled 5 min  gateway-2  1,200 copies repaired  3 s ago: panicked: one two"
+            "repair (database 1)  -     failing, stalled 5 min  gateway-2  -     1,200 copies repaired  3 s ago: panicked: one two"
         );
     }
 }

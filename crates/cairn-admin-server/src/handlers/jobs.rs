@@ -1,8 +1,8 @@
-//! Lists, pauses and resumes background jobs.
+//! Lists, pauses and resumes background jobs, and sets their rates.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use cairn_admin_api::{Job, JobChange, JobState, List, endpoints};
+use cairn_admin_api::{Job, JobChange, JobRate, JobRateChange, JobRateUnit, JobState, List, NewJobRate, endpoints};
 use cairn_store::api::Author;
 use cairn_store::jobs::{self, ListedJob};
 
@@ -15,6 +15,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::GetJobs()| list(&context.admin).await)
         .on(async |context, endpoints::PauseJob(name)| set_paused(&context.author, context.database()?, &name, true).await)
         .on(async |context, endpoints::ResumeJob(name)| set_paused(&context.author, context.database()?, &name, false).await)
+        .on(async |context, endpoints::SetJobRate(name, body)| set_rate(&context.author, context.database()?, &name, body).await)
 }
 
 pub(super) async fn list(admin: &Admin) -> ApiResult<List<Job>> {
@@ -48,6 +49,7 @@ fn view(admin: &Admin, database: usize, ListedJob { status, holder, is_standby }
         panics: status.panics,
         last_error,
         last_error_age_seconds: age.map(|age| age.as_secs()),
+        rate: status.rate.map(rate_view),
         waiting: status.wait.map(|wait| match wait.zone.and_then(|zone| admin.zone_locations.get(zone)) {
             Some((name, _)) => format!("zone {name}: {}", wait.reason),
             None => wait.reason,
@@ -55,9 +57,21 @@ fn view(admin: &Admin, database: usize, ListedJob { status, holder, is_standby }
     }
 }
 
+fn rate_view(jobs::JobRate { unit, configured, assigned }: jobs::JobRate) -> JobRate {
+    let unit = match unit {
+        jobs::RateUnit::Bytes => JobRateUnit::Bytes,
+        jobs::RateUnit::Actions => JobRateUnit::Actions,
+    };
+    JobRate { unit, configured, assigned }
+}
+
+fn normalized(name: &str) -> String {
+    name.trim().to_ascii_lowercase().replace('_', "-")
+}
+
 /// Each catalog database has its own setting. After an error, repeating the request changes the remaining ones.
 async fn set_paused(author: &Author, first: &Database, name: &str, paused: bool) -> ApiResult<JobChange> {
-    let (name, statuses) = (name.trim().to_ascii_lowercase().replace('_', "-"), first.store.jobs().statuses());
+    let (name, statuses) = (normalized(name), first.store.jobs().statuses());
     let pausable: BTreeSet<&str> = statuses.iter().filter(|job| job.is_pausable).map(|job| job.name.as_str()).collect();
     if !pausable.contains(name.as_str()) {
         let choices = format!("these jobs can be paused: {}", Vec::from_iter(pausable).join(", "));
@@ -72,4 +86,44 @@ async fn set_paused(author: &Author, first: &Database, name: &str, paused: bool)
         changed |= store.jobs().set_paused(author, &name, paused).await?;
     }
     Ok(JobChange { name, paused, changed })
+}
+
+/// Like a pause, the rate is a setting of each catalog database.
+async fn set_rate(author: &Author, first: &Database, name: &str, new: NewJobRate) -> ApiResult<JobRateChange> {
+    let name = normalized(name);
+    let current = current_rate(first, &name)?;
+    let assigned = match (current.unit, new.bytes_per_second, new.actions_per_second) {
+        (_, None, None) => None,
+        (JobRateUnit::Bytes, Some(rate), None) if NewJobRate::BYTES.contains(&rate) => Some(rate),
+        (JobRateUnit::Actions, None, Some(rate)) if NewJobRate::ACTIONS.contains(&rate) => Some(rate),
+        (JobRateUnit::Bytes, ..) => {
+            let command = format!("`cairn admin job set {name} --bandwidth RATE`");
+            return Err(ApiError::invalid(format!("the job {name} takes a rate of 1 MiB to 64 GiB per second; use {command}")));
+        }
+        (JobRateUnit::Actions, ..) => {
+            let command = format!("`cairn admin job set {name} --actions COUNT`");
+            return Err(ApiError::invalid(format!("the job {name} takes 1 to 1,000,000 actions per second; use {command}")));
+        }
+    };
+    let mut changed = false;
+    for store in first.databases().map(|database| database.store.clone()).collect::<Vec<_>>() {
+        changed |= store.jobs().set_rate(author, &name, assigned).await?;
+    }
+    Ok(JobRateChange { name, rate: JobRate { assigned, ..current }, changed })
+}
+
+fn current_rate(first: &Database, name: &str) -> ApiResult<JobRate> {
+    let statuses = first.store.jobs().statuses();
+    let rates: BTreeMap<&str, _> = statuses.iter().filter_map(|job| Some((job.name.as_str(), job.rate?))).collect();
+    if let Some(rate) = rates.get(name) {
+        return Ok(rate_view(*rate));
+    }
+    let choices = format!("these jobs have a rate: {}", rates.into_keys().collect::<Vec<_>>().join(", "));
+    Err(match name {
+        "audit" | "import" => {
+            ApiError::invalid(format!("each {name} has its own rate, from the command that starts it; {choices}"))
+        }
+        _ if statuses.iter().any(|job| job.name == name) => ApiError::invalid(format!("the job {name} has no rate; {choices}")),
+        _ => ApiError::not_found(format!("there is no job {name:?}; {choices}")),
+    })
 }

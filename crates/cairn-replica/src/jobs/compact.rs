@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_jobs::{Context, Counter, Job, Registration, RisingRateLimiter, Round};
+use cairn_jobs::{Context, Counter, Job, RateUnit, Registration, RisingRateLimiter, Round};
 use cairn_types::frame::ChunkShape;
 use cairn_types::{BlobId, ChunkId, Incarnation, Locator, SessionId, ZoneIndex};
 use cairn_zone::{Found, ZoneError};
@@ -156,7 +156,12 @@ pub fn job(replicator: &Arc<Replicator>, config: CompactionConfig) -> Registrati
         waiting: VecDeque::new(),
         unknown: None,
     });
-    registration.local_lease("compact").rate_limit(rate, burst).progress(CHUNKS_MOVED).pausable()
+    registration
+        .local_lease("compact")
+        .rate_limit(rate, burst)
+        .adjustable(RateUnit::Bytes, Some(rate))
+        .progress(CHUNKS_MOVED)
+        .pausable()
 }
 
 impl Job for Compaction {

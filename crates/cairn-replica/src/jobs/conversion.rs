@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::{Buf as _, Bytes};
 use cairn_catalog::ConvertBlob;
 use cairn_catalog::notes::{CONVERSIONS, Entries};
-use cairn_jobs::{Context, Counter, Job, Registration, Round, Wait};
+use cairn_jobs::{Context, Counter, Job, RateUnit, Registration, Round, Wait};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{BlobId, SessionId, ZoneIndex};
 use futures::{StreamExt as _, stream};
@@ -99,7 +99,12 @@ pub fn job(replicator: &Arc<Replicator>, config: ConversionConfig) -> Registrati
         from: Bytes::new(),
         space: Space::new(config.free_bytes_min),
     });
-    registration.lease("conversion").rate_limit(rate, rate).progress(BLOBS_CONVERTED).pausable()
+    registration
+        .lease("conversion")
+        .rate_limit(rate, rate)
+        .adjustable(RateUnit::Bytes, Some(rate))
+        .progress(BLOBS_CONVERTED)
+        .pausable()
 }
 
 struct Conversion {

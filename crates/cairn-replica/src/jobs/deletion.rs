@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog::embedded::log::rules::{Rule, holds};
-use cairn_jobs::{Context, Counter, Job, Registration, RisingRateLimiter, Round};
+use cairn_jobs::{Context, Counter, Job, RateUnit, Registration, RisingRateLimiter, Round};
 use cairn_types::{BlobId, ChunkId, Incarnation, Locator, ZoneIndex};
 use cairn_zone::ZoneError;
 
@@ -63,15 +63,16 @@ struct Listed {
 /// The job that deletes the chunks of blobs pending deletion. Several gateways can safely delete at the same time.
 pub fn job(replicator: &Arc<Replicator>, config: DeletionConfig) -> Registration {
     let replicator = Arc::clone(replicator);
+    let rate = config.deletes_per_second;
     let registration = Registration::per_zone("deletion", config.idle_pause, move |context, zone| Deletion {
         context,
         replicator: Arc::clone(&replicator),
         config: config.clone(),
         zone,
         from: None,
-        limiter: RisingRateLimiter::new(config.deletes_per_second),
+        limiter: RisingRateLimiter::new(rate),
     });
-    registration.local_lease("condemned").progress(CHUNKS_DELETED).pausable()
+    registration.local_lease("condemned").adjustable(RateUnit::Actions, Some(rate)).progress(CHUNKS_DELETED).pausable()
 }
 
 struct Deletion {
@@ -209,6 +210,7 @@ impl Deletion {
         if zones.has_space_to_spare(self.zone).await {
             let now = zones.now();
             let waited = listed.overdue + now.saturating_sub(listed.at);
+            self.limiter.set_initial_rate(self.context.assigned_rate().unwrap_or(self.config.deletes_per_second));
             count = usize::try_from(self.limiter.per_second(waited) / BATCHES_PER_SECOND).unwrap_or(count).clamp(1, count);
             self.context.sleep(self.limiter.take(now, waited, count as u64)).await;
         }

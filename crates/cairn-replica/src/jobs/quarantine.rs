@@ -47,7 +47,7 @@ mod tracker;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_jobs::{Context, Counter, Job, Registration, Round};
+use cairn_jobs::{Context, Counter, Job, RateUnit, Registration, Round};
 use cairn_types::frame::ChunkShape;
 use cairn_types::{Incarnation, ZoneIndex};
 use cairn_zone::VolumeTask;
@@ -135,7 +135,12 @@ pub fn job(replicator: &Arc<Replicator>, config: QuarantineConfig) -> Registrati
         zone,
         tracker: Tracker::default(),
     });
-    registration.sticky_local_lease("suspects").rate_limit(rate, rate).progress(VOLUMES_RELEASED).pausable()
+    registration
+        .sticky_local_lease("suspects")
+        .rate_limit(rate, rate)
+        .adjustable(RateUnit::Bytes, Some(rate))
+        .progress(VOLUMES_RELEASED)
+        .pausable()
 }
 
 struct Quarantine {

@@ -16,15 +16,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_jobs::{Context, Counter, Job, Registration, Round};
+use cairn_jobs::{Context, Counter, Job, RateUnit, Registration, Round};
+use cairn_types::frame::CHUNK_STORED_LENGTH_MAX;
 use cairn_types::{BlobId, ChunkId, SessionId, ZoneIndex};
 use cairn_zone::RetiredContents;
 use futures::stream::{self, StreamExt};
+use tokio::sync::{Semaphore, mpsc};
 
 use crate::catalog_port::{
     AddLocators, AddOutcome, Blob, ClearLocators, Incarnations, IncompletePosition, Layout, MoveLocator, PerZone, PortResult,
     Replica, ZoneSet,
 };
+use crate::data_path::budget::MemoryBudget;
 use crate::data_path::copy::{self, CopyError};
 use crate::data_path::read::ReadError;
 use crate::data_path::rewrite::{Spread, frame};
@@ -40,7 +43,8 @@ use crate::writer_session::WriterSession;
 pub struct RepairConfig {
     /// One gateway's rate limit in stored bytes that are read for copying.
     pub bytes_per_second: u64,
-    /// The number of blobs that are repaired concurrently. Each holds one chunk in memory.
+    /// The number of chunks that are read concurrently. The job's memory is that many chunks of the largest size. Within it, more
+    /// blobs with smaller chunks are written at once, so that they share the disk's syncs.
     pub blobs_at_once: usize,
     /// Blobs per page.
     pub page: usize,
@@ -66,7 +70,7 @@ impl Default for RepairConfig {
             lost_pause: Duration::from_secs(60),
             settle: Duration::from_secs(5),
             idle_pause: Duration::from_secs(2),
-            additions_max: 16,
+            additions_max: 128,
         }
     }
 }
@@ -96,6 +100,10 @@ const FIRST_SEEN_MAX: usize = 16_384;
 const RATE_WINDOW: Duration = Duration::from_secs(10);
 /// The delay after a page that had only other gateways' blobs.
 const OTHERS_PAUSE: Duration = Duration::from_millis(50);
+/// The most blobs in progress, however small they are.
+const SMALL_BLOBS_AT_ONCE: usize = 64;
+/// How long a new copy waits for others to share its commit.
+const COMMIT_DELAY: Duration = Duration::from_millis(500);
 
 /// The repair job. Each gateway handles its own corruption reports and its share of the incomplete blobs.
 pub fn job(replicator: &Arc<Replicator>, config: RepairConfig) -> Registration {
@@ -104,6 +112,7 @@ pub fn job(replicator: &Arc<Replicator>, config: RepairConfig) -> Registration {
         context,
         replicator: Arc::clone(&replicator),
         config: config.clone(),
+        reads: Semaphore::new(config.blobs_at_once.max(1)),
         from: None,
         urgent_from: None,
         member_count: 1,
@@ -111,13 +120,20 @@ pub fn job(replicator: &Arc<Replicator>, config: RepairConfig) -> Registration {
         first_seen: BTreeMap::new(),
         recheck: Recheck::default(),
     });
-    registration.lease("repair").rate_limit(rate, rate).progress(COPIES_REPAIRED).pausable()
+    registration
+        .lease("repair")
+        .rate_limit(rate, rate)
+        .adjustable(RateUnit::Bytes, Some(rate))
+        .progress(COPIES_REPAIRED)
+        .pausable()
 }
 
 struct Repair {
     context: Arc<Context>,
     replicator: Arc<Replicator>,
     config: RepairConfig,
+    /// Keeps the reads nearly sequential, and leaves the source's queue to clients.
+    reads: Semaphore,
     /// The cursor in the index of incomplete blobs.
     from: Option<IncompletePosition>,
     /// A second cursor, over the blobs that have only one copy.
@@ -128,6 +144,14 @@ struct Repair {
     /// When each recent incomplete blob was first seen.
     first_seen: BTreeMap<BlobId, Duration>,
     recheck: Recheck,
+}
+
+/// A copy or shard that is written, and not yet registered.
+struct NewCopy {
+    id: ChunkId,
+    zone: ZoneIndex,
+    replica: Replica,
+    bytes: u64,
 }
 
 /// A pass over the known losses.
@@ -205,9 +229,37 @@ impl Repair {
         blobs.retain(|blob| members.owns(blob.id));
         blobs.sort_by_cached_key(|blob| blob.content.least_margin(incarnations));
         let job = &*self;
-        let repairs =
-            stream::iter(blobs).map(|blob| async move { job.repair_blob(&blob, session, incarnations, available).await });
-        Ok(repairs.buffer_unordered(self.config.blobs_at_once.max(1)).fold(0, |sum, made| async move { sum + made }).await)
+        let memory = &MemoryBudget::new(self.config.blobs_at_once.max(1) * CHUNK_STORED_LENGTH_MAX);
+        let (sender, written) = mpsc::channel(self.config.additions_max.max(1));
+        let copying = async move {
+            let sender = &sender;
+            let repairs = stream::iter(blobs).map(|blob| async move {
+                let largest = blob.content.chunks.iter().map(|chunk| chunk.data_length).max().unwrap_or(0);
+                let _memory = memory.acquire(largest as usize).await;
+                job.repair_blob(&blob, session, incarnations, available, sender).await
+            });
+            repairs.buffer_unordered(SMALL_BLOBS_AT_ONCE).fold(0, |sum, made| async move { sum + made }).await
+        };
+        let (rewritten, registered) = futures::join!(copying, self.register_in_batches(session, written));
+        Ok(rewritten + registered)
+    }
+
+    /// Registers new copies until their channel is closed. Returns the number that were registered.
+    async fn register_in_batches(&self, session: &Arc<WriterSession>, mut written: mpsc::Receiver<NewCopy>) -> u64 {
+        let mut registered = 0;
+        while let Some(first) = written.recv().await {
+            let due = tokio::time::Instant::now() + COMMIT_DELAY;
+            let mut batch = vec![first];
+            while batch.len() < self.config.additions_max
+                && let Ok(Some(copy)) = tokio::time::timeout_at(due, written.recv()).await
+            {
+                batch.push(copy);
+            }
+            // Concurrent commits then lock their rows in the same order.
+            batch.sort_by_key(|copy| copy.id);
+            registered += self.register_copies(session, batch).await;
+        }
+        registered
     }
 
     fn measure_rate(&mut self) {
@@ -241,26 +293,28 @@ impl Repair {
         self.config.settle.is_zero()
     }
 
-    /// Writes the blob's missing copies, one chunk at a time. Returns the number that were registered.
+    /// Writes the blob's missing copies, one chunk at a time, and sends them to `written`. Returns the number of further copies,
+    /// which were made from good frames and are registered already.
     async fn repair_blob(
         &self,
         blob: &Blob,
         session: &Arc<WriterSession>,
         incarnations: &Incarnations,
         available: ZoneSet,
+        written: &mpsc::Sender<NewCopy>,
     ) -> u64 {
-        let mut made: BTreeMap<ZoneIndex, Vec<(u32, Replica, u64)>> = BTreeMap::new();
         let mut referenced = 0;
         let mut chunks: Vec<u32> = blob.content.ordinals().collect();
         chunks.sort_by_cached_key(|chunk| blob.content.margin(*chunk, incarnations));
         for chunk in chunks {
-            if self.context.should_stop() {
-                break;
-            }
             let mut targets = blob.content.vacant(chunk, incarnations);
             targets.retain(|(_, zone)| available.contains(*zone));
             if targets.is_empty() {
                 continue;
+            }
+            let reading = self.reads.acquire().await;
+            if self.context.should_stop() {
+                break;
             }
             let Some(restored) = self.restore(blob, &targets, ZoneSet::EMPTY).await else {
                 match self.restore_from_frames(blob, chunk).await {
@@ -270,23 +324,17 @@ impl Repair {
                 }
                 continue;
             };
+            drop(reading);
             let mut disks = BTreeMap::new();
             for ((ordinal, zone), pieces) in targets.into_iter().zip(restored) {
                 let used = disks.entry(zone).or_insert_with(|| self.replicator.disks_beside(&blob.content, ordinal, zone));
-                if let Some((replica, bytes)) = self.write_copy(session, blob.chunk_id(ordinal), zone, pieces, used).await
-                    && self.may_replace_retired(blob, (ordinal, zone), &replica).await
+                if let Some(copy) = self.write_copy(session, blob.chunk_id(ordinal), zone, pieces, used).await
+                    && self.may_replace_retired(blob, (ordinal, zone), &copy.replica).await
                 {
-                    made.entry(zone).or_default().push((ordinal, replica, bytes));
+                    // The receiver outlives this sender.
+                    let _ = written.send(copy).await;
                 }
             }
-            for (zone, replicas) in &mut made {
-                if replicas.len() >= self.config.additions_max {
-                    referenced += self.register_copies(session, blob.id, *zone, std::mem::take(replicas)).await;
-                }
-            }
-        }
-        for (zone, replicas) in made {
-            referenced += self.register_copies(session, blob.id, zone, replicas).await;
         }
         referenced
     }
@@ -373,10 +421,10 @@ impl Repair {
         zone: ZoneIndex,
         pieces: Vec<Bytes>,
         used_disks: &mut Vec<String>,
-    ) -> Option<(Replica, u64)> {
+    ) -> Option<NewCopy> {
         let bytes = pieces.iter().map(|piece| piece.len() as u64).sum();
         match self.replicator.write_stored((zone, session.id(), id), pieces, used_disks, Spread::Preferred).await {
-            Ok(replica) => Some((replica, bytes)),
+            Ok(replica) => Some(NewCopy { id, zone, replica, bytes }),
             Err(error) => {
                 tracing::debug!(%zone, %error, "cannot write a repaired copy");
                 self.context.add(REPAIRS_FAILED, 1);
@@ -386,21 +434,18 @@ impl Repair {
     }
 
     /// Registers copies under the session that wrote them (B4). Returns the number that were registered.
-    async fn register_copies(
-        &self,
-        session: &Arc<WriterSession>,
-        blob: BlobId,
-        zone: ZoneIndex,
-        copies: Vec<(u32, Replica, u64)>,
-    ) -> u64 {
-        let bytes: u64 = copies.iter().map(|(_, _, bytes)| bytes).sum();
+    async fn register_copies(&self, session: &Arc<WriterSession>, copies: Vec<NewCopy>) -> u64 {
         let count = copies.len() as u64;
         // Use one request per copy, so that a copy that another gateway has already made does not block the rest.
         let additions: Vec<AddLocators> = copies
-            .into_iter()
-            .map(|(ordinal, replica, _)| AddLocators { blob, zone, replicas: vec![(ordinal, replica)] })
+            .iter()
+            .map(|copy| AddLocators {
+                blob: copy.id.blob,
+                zone: copy.zone,
+                replicas: vec![(copy.id.ordinal, copy.replica.clone())],
+            })
             .collect();
-        let outcomes = match self.replicator.catalog.add_locators(session.id(), additions.clone()).await {
+        let outcomes = match self.replicator.catalog.add_locators(session.id(), additions).await {
             Ok(outcomes) => outcomes,
             Err(error) => {
                 // The copies may be referenced, so they must not be deleted.
@@ -410,19 +455,17 @@ impl Repair {
             }
         };
         let mut added = 0;
-        for (addition, outcome) in additions.into_iter().zip(outcomes) {
+        for (copy, outcome) in copies.into_iter().zip(outcomes) {
             match outcome {
-                AddOutcome::Added => added += 1,
-                AddOutcome::Refused => {
-                    for (ordinal, replica) in addition.replicas {
-                        self.replicator.queue_delete(zone, replica, ChunkId { blob, ordinal });
-                    }
+                AddOutcome::Added => {
+                    added += 1;
+                    self.context.add(BYTES_REPAIRED, copy.bytes);
                 }
+                AddOutcome::Refused => self.replicator.queue_delete(copy.zone, copy.replica, copy.id),
             }
         }
         self.context.advance(COPIES_REPAIRED, added);
         self.context.add(REPAIRS_REFUSED, count - added);
-        self.context.add(BYTES_REPAIRED, bytes * added / count.max(1));
         added
     }
 
@@ -502,11 +545,11 @@ impl Repair {
         if self.replicator.catalog.clear_locators(vec![clearance]).await? == [true] {
             self.context.advance(CORRUPT_COPIES_CLEARED, 1);
             self.replicator.queue_delete(zone, replica, report.id);
-            if let Some((new, bytes)) = self.write_copy(session, report.id, zone, pieces, used).await {
-                self.register_copies(session, blob.id, zone, vec![(report.id.ordinal, new, bytes)]).await;
+            if let Some(copy) = self.write_copy(session, report.id, zone, pieces, used).await {
+                self.register_copies(session, vec![copy]).await;
             }
         } else if blob.content.margin(id.ordinal, &self.replicator.incarnations()).is_none_or(|margin| margin == 0)
-            && let Some((to, _)) = self.write_copy(session, report.id, zone, pieces, used).await
+            && let Some(NewCopy { replica: to, .. }) = self.write_copy(session, report.id, zone, pieces, used).await
         {
             // The good copies are retired, so the record keeps the corrupt locator until another replaces it (B11).
             let replacement = MoveLocator { chunk: report.id, zone, from: replica.clone(), to: to.clone() };

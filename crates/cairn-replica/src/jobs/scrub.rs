@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog::notes::SCRUB_BOOKMARK;
-use cairn_jobs::{Context, Counter, Job, RateLimiter, Registration, Round};
+use cairn_jobs::{Context, Counter, Job, RateLimiter, RateUnit, Registration, Round};
 use cairn_types::frame::ChunkShape;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{BlobId, SessionId, ZoneIndex};
@@ -89,6 +89,7 @@ const READS_MAX: usize = 32;
 /// The scrub job, which continues the saved scan.
 pub fn job(replicator: &Arc<Replicator>, config: ScrubConfig) -> Registration {
     let (replicator, rate) = (Arc::clone(replicator), config.rate(0));
+    let configured = config.bytes_per_second;
     let registration = Registration::new("scrub", POLL_INTERVAL, move |context| Scrub {
         context,
         replicator: Arc::clone(&replicator),
@@ -99,10 +100,11 @@ pub fn job(replicator: &Arc<Replicator>, config: ScrubConfig) -> Registration {
         done: None,
         stored_bytes: None,
         rate,
+        total_rate: rate,
         limiter: Mutex::new(RateLimiter::new(rate, rate)),
         skipped: Skipped::default(),
     });
-    registration.lease("scrub").progress(BLOBS_CHECKED).pausable()
+    registration.lease("scrub").adjustable(RateUnit::Bytes, configured).progress(BLOBS_CHECKED).pausable()
 }
 
 struct Scrub {
@@ -119,8 +121,10 @@ struct Scrub {
     done: Option<Claim>,
     /// The stored bytes of all zones, and when they were counted.
     stored_bytes: Option<(u64, Duration)>,
-    /// This gateway's bytes per second.
+    /// This gateway's bytes per second, when it took its claim.
     rate: u64,
+    /// Those of all gateways at that time.
+    total_rate: u64,
     limiter: Mutex<RateLimiter>,
     skipped: Skipped,
 }
@@ -152,6 +156,16 @@ impl Job for Scrub {
 }
 
 impl Scrub {
+    fn current_config(&self) -> ScrubConfig {
+        ScrubConfig { bytes_per_second: self.context.assigned_rate().or(self.config.bytes_per_second), ..self.config }
+    }
+
+    /// This gateway's share of the rate, which an administrator may have changed during the claim.
+    fn current_rate(&self) -> u64 {
+        let total = self.current_config().rate(self.stored_bytes.map_or(0, |(bytes, _)| bytes));
+        (u128::from(total) * u128::from(self.rate) / u128::from(self.total_rate)) as u64
+    }
+
     /// Startup opens the zones after this job. An earlier scan would skip everything, and the next one is a day later.
     async fn wait_for_zones(&self) {
         let zones = &self.replicator.zones;
@@ -200,7 +214,7 @@ impl Scrub {
         let ((revision, saved), now) = futures::try_join!(PLAN_NOTE.load(catalog.notes()).err_into(), catalog.time())?;
         let saved = saved.unwrap_or_default();
         self.context.set(SCRUB_PERIOD_SECONDS, self.config.period.as_secs());
-        self.context.set(SCRUB_ESTIMATE_SECONDS, saved.estimate(now, &self.config, stored_bytes).as_secs());
+        self.context.set(SCRUB_ESTIMATE_SECONDS, saved.estimate(now, &self.current_config(), stored_bytes).as_secs());
         let mut plan = saved.clone();
         if plan.scan.is_none() {
             // The only gateway of a store scans after each start, because its disks may have been changed.
@@ -218,9 +232,9 @@ impl Scrub {
         // Another gateway may have taken the claim meanwhile, because this one has rotated its session.
         scan.claims.retain(|claim| self.done.is_none_or(|done| (done.zones(), done.range) != (claim.zones(), claim.range)));
         let members = self.context.members().await?;
-        let share = |zone| self.config.rate(stored_bytes) / members.count_in(zone);
+        self.total_rate = self.current_config().rate(stored_bytes);
+        let share = |zone| self.total_rate / members.count_in(zone);
         self.rate = members.own_zones().iter().map(share).sum::<u64>() / ZONE_COUNT as u64;
-        self.limiter.lock().set_rate(self.rate);
         let claimed = self.claim(scan, session, members.own_zones()).await?;
         let has_more = scan.next(members.own_zones()).is_some();
         let is_finished = plan.finish(now);
@@ -327,6 +341,7 @@ impl Scrub {
         let Some(chunk) = blob.chunk(ordinal).filter(|_| !self.context.should_stop()) else { return true };
         let Some(replica) = chunk.replica(zone, &self.replicator.incarnations()) else { return true };
         let bytes = blob.shape(chunk).map_or(0, ChunkShape::stored_length);
+        self.limiter.lock().set_rate(self.current_rate());
         let delay = self.limiter.lock().take(zones.now(), bytes);
         self.context.sleep(delay).await;
         if self.context.should_stop() {

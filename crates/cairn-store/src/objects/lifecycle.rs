@@ -11,7 +11,7 @@ use cairn_catalog::{
     ApplyLifecycle, Catalog, CatalogError, CatalogResult, Expired, LifecycleApplied, LifecycleBucket, LifecycleBuckets,
     LifecycleTarget, ListAfter, ListStoreSettings, ScanLifecycle,
 };
-use cairn_jobs::{Context, Job, JobError, Registration, Round};
+use cairn_jobs::{Context, Job, JobError, RateUnit, Registration, Round};
 use cairn_replica::catalog_port::with_timeout;
 use cairn_types::codec::Record as _;
 use cairn_types::lifecycle::{Action, Day};
@@ -118,7 +118,10 @@ pub(crate) fn job(core: &Arc<Core>) -> Registration {
         idle_until: Instant::now(),
     };
     let job = Registration::new("lifecycle", check_interval, create).lease("lifecycle").progress(counters::EXAMINED);
-    job.rate_limit(actions_per_second, actions_max.into()).pausable().cancellable()
+    job.rate_limit(actions_per_second, actions_max.into())
+        .adjustable(RateUnit::Actions, Some(actions_per_second))
+        .pausable()
+        .cancellable()
 }
 
 struct Lifecycle {

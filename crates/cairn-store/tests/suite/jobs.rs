@@ -7,7 +7,7 @@ use std::time::Duration;
 use cairn_catalog::prelude::*;
 use cairn_store::Store;
 use cairn_store::api::Author;
-use cairn_store::jobs::{Job, JobState, ListedJob, Registration, Round};
+use cairn_store::jobs::{Job, JobState, ListedJob, RateUnit, Registration, Round};
 use cairn_types::StoreFormat;
 use tokio::time::sleep;
 
@@ -98,4 +98,30 @@ async fn a_paused_job_runs_no_round_after_a_restart_and_the_heartbeat_ignores_a_
     sleep(Duration::from_mins(5)).await;
     assert_eq!((rounds(), listed(&world.store, "counting").await.status.state), (0, JobState::Paused));
     assert!(world.store.is_ready());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rate_reaches_a_job_that_waits_on_another_gateway() {
+    let world = world().await;
+    world.faults.is_shared.store(true, Ordering::SeqCst);
+    let done = Arc::new(AtomicU64::new(0));
+    let counted = Arc::clone(&done);
+    let job = Registration::watcher("copying", move |context| {
+        let counted = Arc::clone(&counted);
+        async move {
+            while !context.should_stop() {
+                context.throttle(1_000).await;
+                counted.fetch_add(1, Ordering::SeqCst);
+            }
+        }
+    });
+    world.store.jobs().start(job.rate_limit(1, 0).adjustable(RateUnit::Bytes, Some(1)));
+    let other = world.another_gateway();
+    for (rate, expected) in [(Some(10_000), 99..=101), (Some(1_000), 9..=11), (None, 0..=0)] {
+        assert!(other.jobs().set_rate(Author::TEST, "copying", rate).await.unwrap());
+        sleep(Duration::from_secs(3)).await;
+        done.store(0, Ordering::SeqCst);
+        sleep(Duration::from_secs(10)).await;
+        assert!(expected.contains(&done.load(Ordering::SeqCst)), "{done:?} at {rate:?}");
+    }
 }

@@ -50,7 +50,7 @@ impl SimDisk {
                         continue;
                     }
                     match fault.kind {
-                        FaultKind::Slow(_) => {}
+                        FaultKind::Slow(_) | FaultKind::Drive(_) => {}
                         FaultKind::IgnoreSyncOf(is_ignored) if !is_ignored(path, &machine.state.unsynced_names(path)) => {}
                         FaultKind::Error(kind) => return Err(kind.into()),
                         FaultKind::IgnoreSync | FaultKind::IgnoreSyncOf(_) => return Ok(Verdict::Ignore),
@@ -217,6 +217,7 @@ struct SimFile {
 impl File for SimFile {
     fn read_at(&self, offset: u64, length: usize) -> BoxFuture<'_, io::Result<Bytes>> {
         Box::pin(async move {
+            self.disk.occupy_drive(&self.path, Operation::Read, length).await;
             self.disk.enter(&self.path, Operation::Read).await?;
             self.disk.with(|machine| machine.state.read(self.inode, offset, length))
         })
@@ -224,6 +225,7 @@ impl File for SimFile {
 
     fn write_at<'a>(&'a self, offset: u64, pieces: &'a [Bytes]) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(async move {
+            self.disk.occupy_drive(&self.path, Operation::Write, pieces.iter().map(Bytes::len).sum()).await;
             self.disk.enter(&self.path, Operation::Write).await?;
             self.disk.with(|machine| machine.state.write(self.inode, &self.path, offset, pieces))
         })
@@ -231,6 +233,7 @@ impl File for SimFile {
 
     fn sync_data(&self) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(async move {
+            self.disk.occupy_drive(&self.path, Operation::Sync, 0).await;
             let verdict = self.disk.enter(&self.path, Operation::Sync).await?;
             self.disk.with(|machine| match verdict {
                 Verdict::Proceed => machine.state.sync(self.inode),

@@ -9,6 +9,7 @@
 //! After a crash or kill, existing handles fail, and [`SimDisk::boot`] returns the next process's handle. The same seed and calls
 //! always produce the same bytes.
 
+mod drive;
 mod handle;
 mod state;
 
@@ -21,6 +22,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+pub use drive::{Drive, DriveCounts};
 use state::State;
 
 /// The kinds of call that a fault can affect.
@@ -64,6 +66,8 @@ enum FaultKind {
     Error(io::ErrorKind),
     /// The call takes a random time up to this.
     Slow(Duration),
+    /// The call waits for its turn on this drive.
+    Drive(Arc<Drive>),
     /// The call succeeds and nothing is made durable.
     IgnoreSync,
     /// Like `IgnoreSync`, for the syncs that the predicate selects.

@@ -53,7 +53,7 @@ pub use encryption::{
 pub use entity::{EntityId, EntityKind, EntityRecord, PeopleRecordedRecord, PersonRecord, PolicyDocument};
 pub use history::{Caller, DroppedRecord, Effect, HistoryEntry, HistoryRecord};
 pub use import::{ImportCounts, ImportPass, ImportPhase, ImportProgress, ImportRecord, ImportSurvey, ImportedKeyRecord};
-pub use jobs::PausedJobRecord;
+pub use jobs::{JobRateRecord, PausedJobRecord};
 pub use kinds::{
     AttributeChange, BucketConfig, BucketConfigChange, ExtendedAttributes, Kind, KindChange, KindMap, OfBucket, OfStore,
     OfVersion, Registered,

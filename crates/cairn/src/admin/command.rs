@@ -132,7 +132,7 @@ pub enum AdminCommand {
     /// List the storage classes, and choose erasure coding or replication for each
     #[command(subcommand)]
     StorageClass(storage_class::StorageClassCommand),
-    /// List, pause and resume background jobs
+    /// List and pause background jobs, and set their rates
     #[command(subcommand)]
     Job(job::JobCommand),
     /// List the objects that cannot be read, and accept their loss

@@ -481,6 +481,7 @@ pub(super) fn job_health(text: &mut Exposition, jobs: &[JobStatus]) {
         }
     };
     each(&JOB_PAUSED, |all| all.iter().any(|job| job.state == JobState::Paused).into());
+    each(&JOB_ASSIGNED_RATE, |all| all.iter().find_map(|job| job.rate?.assigned).unwrap_or(0));
     each(&JOB_STALLED, |all| all.iter().map(|job| job.stalled_for.as_secs()).max().unwrap_or(0));
     each(&JOB_ERRORS, |all| all.iter().map(|job| job.errors).sum());
     each(&JOB_PANICS, |all| all.iter().map(|job| job.panics).sum());

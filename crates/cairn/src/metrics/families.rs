@@ -203,6 +203,8 @@ families! {
     COMPACTION_WAITING = "cairn_compaction_waiting" Gauge [] "Copies replaced by compaction and pending deletion.";
     JOB_PAUSED = "cairn_job_paused" Gauge ["name"]
         "1 while an administrator has paused the background job.";
+    JOB_ASSIGNED_RATE = "cairn_job_assigned_rate" Gauge ["name"]
+        "The rate that an administrator has set for the job, in bytes or actions per second; 0 if none is set.";
     JOB_STALLED = "cairn_job_stalled_seconds" Gauge ["name"]
         "How long the job has had work and made no progress on this gateway.";
     JOB_ERRORS = "cairn_job_errors_total" Counter ["name"]

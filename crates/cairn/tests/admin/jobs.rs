@@ -39,3 +39,22 @@ fn a_pause_survives_a_crash_and_mistakes_change_nothing() {
     assert_eq!(service.json("job resume compaction")["changed"], false);
     service.stop();
 }
+
+#[test]
+fn a_rate_survives_a_crash_and_mistakes_change_nothing() {
+    let service = Service::start();
+    assert!(service.text("job set repair --bandwidth 200MiB").contains("Set the rate of the job repair to 200"));
+    service.assert_fails("job set repare --bandwidth 1GiB", 1, &["there is no job", "repair, scrub"]);
+    service.assert_fails("job set trash --actions 5", 1, &["has no rate"]);
+    service.assert_fails("job set repair --actions 5", 1, &["--bandwidth RATE"]);
+    service.assert_fails("job set lifecycle --bandwidth 1GiB", 1, &["--actions COUNT"]);
+    service.assert_fails("job set repair --bandwidth unlimited", 2, &["default removes"]);
+
+    let service = service.kill_and_restart();
+    assert_eq!(service.json("job set repair --bandwidth 200MiB")["changed"], false);
+    assert!(service.text("job list repair").contains("MiB/s (set)"));
+    assert_eq!(service.json("job set repair --bandwidth default")["changed"], true);
+    let rate = &service.json("job list repair")["items"][0]["rate"];
+    assert_eq!(*rate, serde_json::json!({"unit": "bytes", "configured": 64 << 20, "assigned": null}));
+    service.stop();
+}

@@ -18,6 +18,7 @@ mod overload;
 mod remotes;
 mod second_faults;
 mod settings;
+mod slow_disks;
 mod termination;
 mod verification;
 mod workload;

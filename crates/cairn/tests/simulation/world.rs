@@ -1,5 +1,5 @@
 //! One simulated machine with three zones and their clients. The process runs several times, and each run ends with `kill -9` or
-//! a power loss. Disks hang, fail, fill up and drop writes, and one zone's data is erased or corrupted.
+//! a power loss. Disks slow down, hang, fail, fill up and drop writes, and one zone's data is erased or corrupted.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -12,7 +12,7 @@ use cairn_engines::embedded::Engines;
 use cairn_store::administration::Credentials;
 use cairn_store::api::{Author, CreateBucket, ObjectOwnership, ObjectStore, StoreError, Versioning};
 use cairn_store::{Store, StoreParts};
-use cairn_testkit::sim_disk::{FaultId, IsIgnored, Operation, SimDisk};
+use cairn_testkit::sim_disk::{Drive, FaultId, IsIgnored, Operation, SimDisk};
 use cairn_testkit::sim_engine::SimEngine;
 use cairn_testkit::sim_environment::{SimClock, SimExecutor, environment_with, simulate};
 use cairn_types::{AccountId, BucketId, TenantId};
@@ -386,6 +386,10 @@ impl World {
                 let seconds = self.random.random_range(-100_000..100_000);
                 self.trace(&format!("wall time jumps by {seconds} s"));
                 return process.clock.jump_wall(seconds);
+            }
+            13 | 14 => {
+                let drive = Drive::new(Duration::from_millis(8), self.random.random_range(50_000..2_000_000));
+                self.disk.put_on_drive(&location, drive)
             }
             _ => return,
         };

@@ -1,0 +1,71 @@
+//! A job's rate limit, which an administrator can replace while the job runs.
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::RateLimiter;
+
+/// What a job's rate counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RateUnit {
+    /// Bytes per second.
+    Bytes,
+    /// Actions per second, such as deletes.
+    Actions,
+}
+
+/// The rate of a job that administrators can adjust.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobRate {
+    /// What it counts.
+    pub unit: RateUnit,
+    /// The rate from the gateway's options. `None` if the job derives its own.
+    pub configured: Option<u64>,
+    /// The rate that an administrator has set for the store, which takes precedence.
+    pub assigned: Option<u64>,
+}
+
+/// The limiter that all instances of a job share.
+pub(crate) struct Throttle {
+    origin: Instant,
+    per_second: u64,
+    burst: u64,
+    limiter: Mutex<RateLimiter>,
+    current: watch::Sender<u64>,
+}
+
+impl Throttle {
+    pub fn new(per_second: u64, burst: u64) -> Self {
+        let limiter = Mutex::new(RateLimiter::new(per_second, burst));
+        Self { origin: Instant::now(), per_second, burst, limiter, current: watch::Sender::new(per_second) }
+    }
+
+    /// Replaces the rate, or restores the original one.
+    pub fn assign(&self, per_second: Option<u64>) {
+        let rate = per_second.unwrap_or(self.per_second);
+        self.current.send_if_modified(|current| {
+            let is_new = std::mem::replace(current, rate) != rate;
+            if is_new {
+                *self.limiter.lock() = RateLimiter::new(rate, per_second.map_or(self.burst, |rate| rate.min(self.burst)));
+            }
+            is_new
+        });
+    }
+
+    /// Waits until the rate allows this cost. A new rate also applies to those that wait already.
+    pub async fn take(&self, cost: u64) {
+        let mut current = self.current.subscribe();
+        loop {
+            let delay = self.limiter.lock().take(self.origin.elapsed(), cost);
+            if delay.is_zero() {
+                // Even a timer of zero waits for the next millisecond, which would limit the job to 1,000 operations a second.
+                return tokio::task::yield_now().await;
+            }
+            if tokio::time::timeout(delay, current.changed()).await.is_err() {
+                return;
+            }
+        }
+    }
+}
