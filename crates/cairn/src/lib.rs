@@ -2,7 +2,6 @@
 //!
 //! The binary only calls [`run`].
 
-mod access_log;
 mod admin;
 mod backup;
 mod banner;
@@ -49,6 +48,12 @@ pub fn run(commit: &str) -> ExitCode {
     let Invocation { cli, log_format, warnings, target } = Invocation::of_process();
     target.install();
     log_format.install();
+    let _flush = logging::FlushOnExit;
+    if matches!(cli, Ok(Cli { command: Command::Serve(_) | Command::Operator(_) | Command::Cosi(_), .. }))
+        && let Err(error) = log_format.start_queues()
+    {
+        tracing::warn!("cannot start the log's threads, so a stalled log would block this process: {error}");
+    }
     for warning in warnings {
         tracing::warn!("{warning}");
     }

@@ -1,15 +1,122 @@
 //! Process output as text or JSON: the log, start and stop announcements, fatal errors and panics.
+//!
+//! A service writes all of it through queues (ADR 86). Other commands write directly, and ignore a failure.
+
+mod queue;
+mod stream;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
-use std::io::{IsTerminal, Write};
+use std::fs::File;
+use std::io::{self, IsTerminal, Write};
+use std::os::fd::{AsFd as _, BorrowedFd};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
+use cairn_metrics::Exposition;
 use cairn_types::AUDIT_LOG;
 use clap::ValueEnum;
+use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 
+pub use self::queue::Log;
+use self::stream::{Health, Stream};
+use crate::metrics::families::{LOG_LINES_DROPPED, LOG_STALLED};
+
 const DEFAULT_FILTER: &str = "info,lsm_tree=warn";
+const STDERR_QUEUE_BYTES: usize = 3 << 20;
+const STDOUT_QUEUE_BYTES: usize = 64 << 10;
+/// How long an announcement waits for each stream, so that a terminal shows both in order.
+const ANNOUNCEMENT_WAIT: Duration = Duration::from_millis(250);
+/// How long an exiting process waits for each stream.
+const EXIT_WAIT: Duration = Duration::from_secs(2);
+
+struct Streams {
+    stdout: Arc<Stream>,
+    stderr: Arc<Stream>,
+}
+
+/// Set only in a service.
+static STREAMS: OnceLock<Streams> = OnceLock::new();
+
+/// Writes a line, which has its line feed, to standard error.
+pub fn write(log: Log, line: Vec<u8>) {
+    let Some(Streams { stderr, .. }) = STREAMS.get() else { return drop(io::stderr().write_all(&line)) };
+    stderr.push(log, line);
+    // With a working log, a crash after the response must not lose the line.
+    if log == Log::Audit {
+        stderr.flush_briefly();
+    }
+}
+
+/// Writes the last lines when the main thread returns or panics.
+pub struct FlushOnExit;
+
+impl Drop for FlushOnExit {
+    fn drop(&mut self) {
+        flush();
+    }
+}
+
+fn flush() {
+    if let Some(Streams { stdout, stderr }) = STREAMS.get() {
+        stderr.flush(EXIT_WAIT);
+        stdout.flush(EXIT_WAIT);
+    }
+}
+
+/// The state of standard error. The dropped lines include those of standard output.
+pub fn health() -> Health {
+    let Some(Streams { stdout, stderr }) = STREAMS.get() else { return Health::default() };
+    let mut health = stderr.health();
+    health.dropped[Log::General as usize] += stdout.health().dropped[Log::General as usize];
+    health
+}
+
+/// Adds the metrics of the log, which every service has.
+pub fn expose(exposition: &mut Exposition) {
+    let health = health();
+    let mut samples = exposition.family(&LOG_LINES_DROPPED);
+    for log in Log::ALL {
+        samples.sample(&[log.name()], health.dropped[log as usize]);
+    }
+    exposition.single(&LOG_STALLED, health.stalled_for.as_secs());
+}
+
+/// The subscriber's output. It gets each event in one write, and reports no error, because the subscriber would then panic.
+struct Events(Log);
+
+impl Write for Events {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        write(self.0, line.to_vec());
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl MakeWriter<'_> for Events {
+    type Writer = Self;
+
+    fn make_writer(&self) -> Self {
+        Self(self.0)
+    }
+
+    fn make_writer_for(&self, event: &tracing::Metadata<'_>) -> Self {
+        Self(if event.target() == AUDIT_LOG { Log::Audit } else { self.0 })
+    }
+}
+
+/// A log that reaches `ulimit -f` must only fail its write. Tokio's handler stays installed after its runtime.
+fn ignore_file_size_signal() -> io::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
+    let _entered = runtime.enter();
+    signal(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw())).map(drop)
+}
 
 /// A quieter log level keeps the audit log, unless the filter names it.
 fn with_audit_log(filter: &str) -> String {
@@ -28,22 +135,18 @@ impl LogFormat {
     pub fn install(self) {
         cairn_jobs::on_essential_panic(move |message| {
             self.fatal(message);
+            flush();
             std::process::exit(1);
         });
         let filter = cairn_config::variable("CAIRN_LOG").map(|filter| EnvFilter::try_new(with_audit_log(&filter))).transpose();
         let invalid = filter.as_ref().err().map(ToString::to_string);
         let filter = filter.ok().flatten().unwrap_or_else(|| DEFAULT_FILTER.into());
-        let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_target(false);
+        let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(Events(Log::General)).with_target(false);
         match self {
             Self::Text => log.with_ansi(std::io::stderr().is_terminal()).init(),
             Self::Json => {
                 log.json().flatten_event(true).init();
-                std::panic::set_hook(Box::new(|panic| {
-                    let (thread, backtrace) = (std::thread::current(), Backtrace::capture());
-                    let backtrace =
-                        if backtrace.status() == BacktraceStatus::Captured { format!("\n{backtrace}") } else { String::new() };
-                    Self::Json.fatal(&format!("thread '{}' {panic}{backtrace}", thread.name().unwrap_or("unnamed")));
-                }));
+                self.log_panics();
             }
         }
         if let Some(error) = invalid {
@@ -51,15 +154,47 @@ impl LogFormat {
         }
     }
 
+    /// From now on, no output can block the process.
+    pub fn start_queues(self) -> io::Result<()> {
+        let notice = move |[access, general, audit]: queue::Counts| {
+            let counts = format!("{audit} audit, {general} general, {access} access");
+            self.line("WARN", "cairn: ", &format!("dropped log lines that could not be written: {counts}")) + "\n"
+        };
+        // A copy of the descriptor has neither the lock nor the buffer of the standard library's handle.
+        let start = |output: BorrowedFd<'_>, bytes| Stream::start(File::from(output.try_clone_to_owned()?), bytes, notice);
+        ignore_file_size_signal()?;
+        let stdout = start(io::stdout().as_fd(), STDOUT_QUEUE_BYTES)?;
+        let stderr = start(io::stderr().as_fd(), STDERR_QUEUE_BYTES)?;
+        let _ = STREAMS.set(Streams { stdout, stderr });
+        self.log_panics();
+        Ok(())
+    }
+
+    fn log_panics(self) {
+        std::panic::set_hook(Box::new(move |panic| {
+            let backtrace = Backtrace::capture();
+            let backtrace =
+                if backtrace.status() == BacktraceStatus::Captured { format!("\n{backtrace}") } else { String::new() };
+            self.fatal(&format!("thread '{}' {panic}{backtrace}", std::thread::current().name().unwrap_or("unnamed")));
+            // The process may abort next.
+            if let Some(streams) = STREAMS.get() {
+                streams.stderr.flush_briefly();
+            }
+        }));
+    }
+
     /// Prints a start or stop message to standard output, regardless of the log filter.
     pub fn announce(self, message: &str) {
-        // A closed output must not stop the process.
-        let _ = writeln!(std::io::stdout(), "{}", self.line("INFO", "", message));
+        let line = self.line("INFO", "", message) + "\n";
+        let Some(Streams { stdout, stderr }) = STREAMS.get() else { return drop(io::stdout().write_all(line.as_bytes())) };
+        stderr.flush(ANNOUNCEMENT_WAIT);
+        stdout.push(Log::General, line.into());
+        stdout.flush(ANNOUNCEMENT_WAIT);
     }
 
     /// Prints an error that ends the process or a thread to standard error, regardless of the log filter.
     pub fn fatal(self, message: &str) {
-        let _ = std::io::stderr().write_all((self.line("ERROR", "cairn: ", message) + "\n").as_bytes());
+        write(Log::General, (self.line("ERROR", "cairn: ", message) + "\n").into());
     }
 
     /// A JSON line has the same fields as the log's other lines.
@@ -76,8 +211,6 @@ impl LogFormat {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use cairn_disk::Executor as _;
 
     use super::*;
@@ -100,6 +233,7 @@ mod tests {
     /// What the child process of the next test does.
     fn panic_in(task: &str) {
         LogFormat::Text.install();
+        LogFormat::Text.start_queues().unwrap();
         let runtime = tokio::runtime::Runtime::new().unwrap();
         let (executor, bug) = (cairn_disk::ThreadExecutor, async { panic!("a bug") });
         runtime.block_on(async {

@@ -23,7 +23,6 @@ use tokio::net::TcpListener;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
-use crate::access_log::Lines;
 use crate::admin::{load_destination, network};
 use crate::banner::Banner;
 use crate::cli::ServeOptions;
@@ -32,6 +31,7 @@ use crate::databases::Services;
 use crate::encryption;
 use crate::foundation::{Engines, Foundation};
 use crate::listen::{bind, cannot_listen, listen};
+use crate::logging::{self, Log};
 use crate::master_key;
 use crate::memory::Budget;
 use crate::metrics::Metrics;
@@ -153,8 +153,8 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
         limits,
     };
     let service = S3Service::new(services.objects.clone(), config, environment.clock.clone(), &*environment.random);
-    let log = telemetry.lines.log(options.monitoring.access_log(), std::io::stderr());
-    service.set_access_log(log.map_err(|error| ServeError(format!("cannot start the access log's thread: {error}")))?);
+    let sink = Box::new(|line: String| logging::write(Log::Access, line.into()));
+    service.set_access_log(cairn_s3::observe::AccessLog::new(options.monitoring.access_log(), sink));
     service.set_metering(services.metering.clone());
     admin.set_s3(&service);
     admin.start_tracing(gateway_name(listener.local_addr().unwrap_or(options.listen)));
@@ -391,10 +391,9 @@ async fn creates_root_key(store: &Store, catalog: &dyn Catalog) -> Result<bool, 
     Ok(true)
 }
 
-/// Metrics and the access log.
+/// The metrics and their listener.
 struct Telemetry {
     metrics: Arc<Metrics>,
-    lines: Arc<Lines>,
     address: Option<SocketAddr>,
     stop: watch::Sender<bool>,
     running: Option<tokio::task::JoinHandle<()>>,
@@ -402,12 +401,12 @@ struct Telemetry {
 
 impl Telemetry {
     fn start(admin: &Arc<Admin>, certificates: &[Arc<Certificates>], listener: Option<TcpListener>) -> Self {
-        let (lines, stop) = (Arc::new(Lines::default()), watch::Sender::new(false));
-        let metrics = Metrics::new(admin.clone(), lines.clone(), certificates.to_vec());
+        let stop = watch::Sender::new(false);
+        let metrics = Metrics::new(admin.clone(), certificates.to_vec());
         let address = listener.as_ref().and_then(|listener| listener.local_addr().ok());
         let running =
             listener.map(|listener| spawn_essential("metrics listener", metrics.clone().run(listener, stop.subscribe())));
-        Self { metrics, lines, address, stop, running }
+        Self { metrics, address, stop, running }
     }
 
     async fn stop(self) {

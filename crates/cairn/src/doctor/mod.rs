@@ -57,7 +57,11 @@ fn become_gateway_user(data: &Path) {
         Some(groups) => as_owner(groups).args(std::env::args_os().skip(1)).exec().to_string(),
         None => "setpriv cannot run this program for that user".to_owned(),
     };
-    eprintln!("warning: the checks run as root, and not as user {user}, who owns {}: {error}", data.display());
+    let _ = writeln!(
+        std::io::stderr(),
+        "warning: the checks run as root, and not as user {user}, who owns {}: {error}",
+        data.display()
+    );
 }
 
 /// Runs the checks and prints the findings.
@@ -66,7 +70,7 @@ pub fn run(options: &DoctorOptions) -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            eprintln!("cairn: {error}");
+            let _ = writeln!(std::io::stderr(), "cairn: {error}");
             return ExitCode::FAILURE;
         }
     };

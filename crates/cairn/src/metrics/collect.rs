@@ -27,7 +27,7 @@ use tokio::time::Instant;
 #[allow(clippy::wildcard_imports, reason = "this module reports every family")]
 use super::families::*;
 use super::process::Process;
-use crate::access_log::Lines;
+use crate::logging::{self, Log};
 use crate::tls::Certificates;
 
 /// The label for all buckets without their own metrics. It is not a valid bucket name.
@@ -48,7 +48,6 @@ const STATES: [&str; 9] =
 pub async fn collect(
     admin: &Arc<Admin>,
     service: Option<&S3Service>,
-    lines: &Lines,
     certificates: &[Arc<Certificates>],
     sign_ons: &SignOnCounts,
 ) -> String {
@@ -63,7 +62,8 @@ pub async fn collect(
     if let Some(service) = service {
         requests(&mut text, service);
     }
-    text.single(&LOG_DROPPED, lines.dropped());
+    text.single(&LOG_DROPPED, logging::health().dropped[Log::Access as usize]);
+    logging::expose(&mut text);
     tls(&mut text, certificates);
     text.family(&SIGN_ONS)
         .sample(&["succeeded"], sign_ons.succeeded.get())

@@ -55,7 +55,10 @@ families! {
     TLS_NOT_BEFORE = "cairn_tls_not_before_seconds" Gauge ["listener"]
         "Start of the validity of the certificate in use, in seconds since the Unix epoch.";
     LOG_DROPPED = "cairn_access_log_lines_dropped_total" Counter []
-        "Access log lines dropped because the log's reader was too slow.";
+        "Access log lines dropped because standard error was too slow or failed.";
+    LOG_LINES_DROPPED = "cairn_log_lines_dropped_total" Counter ["log"]
+        "Lines dropped because the process's output was too slow or failed, by log: access, general or audit.";
+    LOG_STALLED = "cairn_log_stalled_seconds" Gauge [] "For how long lines have waited while standard error has accepted none.";
     SIGN_ONS = "cairn_console_sign_ons_total" Counter ["result"]
         "Attempts at single sign-on, by result: succeeded, refused (no role, cancelled or invalid) or failed (a server's fault).";
 

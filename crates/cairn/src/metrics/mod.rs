@@ -24,7 +24,6 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::access_log::Lines;
 use crate::tls::Certificates;
 
 /// The path with a series for every bucket. It is separate, so that Prometheus can scrape it less often or not at all.
@@ -39,7 +38,6 @@ const GATHER_TIMEOUT: Duration = Duration::from_secs(9);
 /// The metrics endpoint and its data sources.
 pub struct Metrics {
     admin: Arc<Admin>,
-    lines: Arc<Lines>,
     certificates: Vec<Arc<Certificates>>,
     sign_ons: Arc<SignOnCounts>,
     service: OnceLock<S3Service>,
@@ -48,10 +46,9 @@ pub struct Metrics {
 
 impl Metrics {
     /// Creates the endpoint before the store is open.
-    pub fn new(admin: Arc<Admin>, lines: Arc<Lines>, certificates: Vec<Arc<Certificates>>) -> Arc<Self> {
+    pub fn new(admin: Arc<Admin>, certificates: Vec<Arc<Certificates>>) -> Arc<Self> {
         Arc::new(Self {
             admin,
-            lines,
             certificates,
             sign_ons: Arc::default(),
             service: OnceLock::new(),
@@ -76,7 +73,7 @@ impl Metrics {
         {
             return text.clone();
         }
-        let text = collect::collect(&self.admin, self.service.get(), &self.lines, &self.certificates, &self.sign_ons).await;
+        let text = collect::collect(&self.admin, self.service.get(), &self.certificates, &self.sign_ons).await;
         *last = Some((Instant::now(), text.clone()));
         text
     }

@@ -91,6 +91,7 @@ impl Monitored for Metrics {
             calls.sample(&[method, &code], count);
         }
         exposition.single(&CLEANUP_FAILURES, self.cleanup_failures.get());
+        crate::logging::expose(&mut exposition);
         exposition.finish()
     }
 }

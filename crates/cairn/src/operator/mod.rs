@@ -163,8 +163,7 @@ fn definition_text(group: &ApiGroup) -> Result<String, ServeError> {
 
 /// Prints the CRD.
 pub fn print_definition(options: &GroupOptions) -> Result<(), ServeError> {
-    print!("{}", definition_text(&options.api_group)?);
-    Ok(())
+    cairn_config::manual::print(definition_text(&options.api_group)?.as_bytes()).map_err(ServeError)
 }
 
 /// Runs the operator until SIGTERM or SIGINT.

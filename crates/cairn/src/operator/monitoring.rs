@@ -97,6 +97,7 @@ impl Monitored for Metrics {
                 }
             }
         }
+        crate::logging::expose(&mut exposition);
         exposition.finish()
     }
 }

@@ -4,6 +4,7 @@ mod advice;
 mod audit;
 mod audit_log;
 mod backup;
+mod broken_log;
 mod certificates;
 mod command_line;
 #[path = "../common/mod.rs"]
