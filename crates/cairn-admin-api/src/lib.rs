@@ -41,6 +41,7 @@ mod tenants;
 pub mod tokens;
 mod trace;
 mod upgrade;
+mod warnings;
 mod zones;
 
 use std::fmt;
@@ -71,7 +72,7 @@ macro_rules! resources {
 resources! {
     audit, backup, buckets, changes, console, drains, encryption, entities, explain, history, identity_imports, imports, jobs,
     keys, lifecycle, metering, migration, openapi, public_access, redundancy, remotes, storage_classes, tenants, trace, upgrade,
-    zones,
+    warnings, zones,
 }
 
 /// The account that owns a tenant's keys and buckets unless another is specified.

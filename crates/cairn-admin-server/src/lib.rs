@@ -155,6 +155,7 @@ pub struct Admin {
     weak_points: OnceLock<WeakPointCheck>,
     root_key: OnceLock<handlers::root_keys::Configured>,
     tracer: OnceLock<Arc<trace::Tracer>>,
+    log_check: OnceLock<fn() -> Option<String>>,
     slow_count: parking_lot::Mutex<Option<handlers::impact::Count>>,
 }
 
@@ -170,6 +171,7 @@ impl Admin {
             vault_wait: parking_lot::Mutex::default(),
             vault: OnceLock::new(),
             migration: parking_lot::Mutex::default(),
+            log_check: OnceLock::new(),
             slow_count: parking_lot::Mutex::default(),
             load_destination,
             backups: Backups::default(),
@@ -195,6 +197,11 @@ impl Admin {
     /// Sets the check of the disks or the standbys. Only the first call has an effect.
     pub fn set_weak_points(&self, check: WeakPointCheck) {
         let _ = self.weak_points.set(check);
+    }
+
+    /// Sets the function that describes a fault of the process's log. Only the first call has an effect.
+    pub fn set_log_check(&self, check: fn() -> Option<String>) {
+        let _ = self.log_check.set(check);
     }
 
     /// Sets the OpenID Connect issuers that the gateway trusts. Only the first call has an effect.

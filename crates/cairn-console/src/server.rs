@@ -7,7 +7,7 @@ use std::time::Duration;
 use cairn_admin_api::encode;
 use cairn_admin_server::connections::{self, HttpResponse};
 use cairn_jobs::{Registration, Runner};
-use cairn_s3::{Client, Connection, ConnectionCounts, TlsVersion};
+use cairn_s3::{Client, Connection, ConnectionCounts, TlsSession};
 use futures::future::BoxFuture;
 use http::{HeaderValue, Method, Request, StatusCode};
 use hyper::body::Incoming;
@@ -70,25 +70,20 @@ impl Console {
 
     async fn connection(self: Arc<Self>, stream: TcpStream, peer: SocketAddr, stop: watch::Receiver<bool>) {
         let _ = stream.set_nodelay(true);
-        let (stream, tls_version) = match &self.settings.tls {
+        let (stream, tls) = match &self.settings.tls {
             None => (Box::new(stream) as Box<dyn Connection>, None),
             Some(tls) => match tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await {
-                Ok(Ok(accepted)) => (accepted.stream, accepted.tls_version),
+                Ok(Ok(accepted)) => (accepted.stream, accepted.tls),
                 _ => return,
             },
         };
-        connections::serve(stream, None, stop, |request| self.clone().respond(peer, tls_version, request)).await;
+        connections::serve(stream, None, stop, |request| self.clone().respond(peer, tls, request)).await;
     }
 
-    async fn respond(
-        self: Arc<Self>,
-        peer: SocketAddr,
-        tls_version: Option<TlsVersion>,
-        request: Request<Incoming>,
-    ) -> HttpResponse {
+    async fn respond(self: Arc<Self>, peer: SocketAddr, tls: Option<TlsSession>, request: Request<Incoming>) -> HttpResponse {
         let (parts, body) = request.into_parts();
-        let client = Client::of(&self.settings.s3.shared().config, Some(peer), tls_version, &parts.headers);
-        let mut visit = Visit { console: self, peer, tls_version, client, parts, fields: Fields::default() };
+        let client = Client::of(&self.settings.s3.shared().config, Some(peer), tls, &parts.headers);
+        let mut visit = Visit { console: self, peer, tls, client, parts, fields: Fields::default() };
         let mut session = Session::default();
         let outcome = Box::pin(route(&mut visit, body, &mut session)).await;
         let in_path = visit.parts.uri.path().strip_prefix("/admin/buckets/").and_then(|rest| rest.split_once('/'));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cairn_admin_server::Database;
 use cairn_s3::text::percent;
-use cairn_s3::{Client, TlsVersion};
+use cairn_s3::{Client, TlsSession};
 use http::request::Parts;
 use http::uri::Authority;
 use http::{Method, StatusCode};
@@ -21,7 +21,7 @@ const FORM_TIMEOUT: Duration = Duration::from_secs(20);
 pub struct Visit {
     pub console: Arc<Console>,
     pub peer: SocketAddr,
-    pub tls_version: Option<TlsVersion>,
+    pub tls: Option<TlsSession>,
     pub client: Client,
     pub parts: Parts,
     /// The query's fields, then the form's.

@@ -332,7 +332,7 @@ pub fn fuzz_log_lines(data: &[u8]) {
             assert!(line.bytes().all(|byte| (b' '..=b'~').contains(&byte) && byte != b'\\'), "{line}");
             // The time has a space, and three fields have quotes.
             let words: Vec<usize> = line.split('"').step_by(2).map(|plain| plain.split(' ').count()).collect();
-            assert_eq!(words, [10, 8, 2, 10], "{line}");
+            assert_eq!(words, [10, 8, 2, 11], "{line}");
         }
     }
 }

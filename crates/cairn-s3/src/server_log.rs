@@ -6,6 +6,7 @@
 mod delivery;
 pub(crate) mod line;
 mod queues;
+mod warnings;
 
 use std::sync::Arc;
 
@@ -18,6 +19,7 @@ use parking_lot::Mutex;
 pub use self::delivery::{DeliveryConfig, ServerLogs};
 use self::line::Lines;
 use self::queues::Queues;
+pub use self::warnings::Warning;
 
 /// What has become of the lines since startup.
 #[derive(Debug, Default)]

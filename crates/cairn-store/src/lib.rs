@@ -11,6 +11,7 @@
 //! - [`storage_classes`]: the layout of each storage class, and the scan that applies it.
 //! - [`metering`]: the usage history, rate limits and the quotas of tenants.
 //! - [`requests`]: the record of a request, and the views that receive it.
+//! - [`log_gaps`]: the lines that server access logs lack.
 //! - [`history`]: who deleted keys or changed a bucket's settings.
 //! - [`sharding`]: several catalog databases behind one [`api::ObjectStore`].
 //! - [`jobs`]: starts, lists and pauses the background jobs.
@@ -28,6 +29,7 @@ pub mod history;
 mod identity;
 mod impact;
 pub mod jobs;
+pub mod log_gaps;
 pub mod losses;
 pub mod metering;
 mod objects;

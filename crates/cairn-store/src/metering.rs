@@ -29,7 +29,7 @@ pub use self::history::{BucketHistory, HistoryQuery, PeriodUsage, Step};
 pub use self::limits::row_bytes;
 pub(crate) use self::limits::{LimitedBody, Room};
 pub use self::quota::{Addition, REFUSAL_AGE_MAX, SizeLimit};
-pub use self::sizes::BucketSize;
+pub use self::sizes::{BucketSize, QuotaUse};
 pub use self::throttle::{Pacer, Starved, Throttle};
 pub use self::traffic::{BucketMeter, RequestKind, UNSAVED_SECONDS};
 use crate::api::{PublicAccessBlock, StoreResult, StoreSettings as _};

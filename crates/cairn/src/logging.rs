@@ -32,6 +32,8 @@ const STDOUT_QUEUE_BYTES: usize = 64 << 10;
 const ANNOUNCEMENT_WAIT: Duration = Duration::from_millis(250);
 /// How long an exiting process waits for each stream.
 const EXIT_WAIT: Duration = Duration::from_secs(2);
+/// A shorter stall is no finding.
+const STALL_MIN: Duration = Duration::from_secs(3);
 
 struct Streams {
     stdout: Arc<Stream>,
@@ -73,6 +75,16 @@ pub fn health() -> Health {
     let mut health = stderr.health();
     health.dropped[Log::General as usize] += stdout.health().dropped[Log::General as usize];
     health
+}
+
+/// The finding for `cairn status`.
+pub fn warning() -> Option<String> {
+    let Health { dropped, stalled_for, error } = health();
+    let stall = (stalled_for >= STALL_MIN).then(|| format!("it has accepted no line for {} s", stalled_for.as_secs()));
+    let fault = error.or(stall).map(|cause| format!("The gateway cannot write its log: {cause}. Check its standard error."));
+    let lost = dropped[Log::Audit as usize];
+    let loss = (lost > 0).then(|| format!("The gateway has dropped {lost} of the audit log's lines since it started."));
+    fault.into_iter().chain(loss).reduce(|fault, loss| format!("{fault} {loss}"))
 }
 
 /// Adds the metrics of the log, which every service has.

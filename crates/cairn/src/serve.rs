@@ -86,6 +86,7 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     }
     admin.set_masters(foundation.masters());
     admin.set_weak_points(crate::doctor::redundancy::weak_points(&environment, &foundation));
+    admin.set_log_check(logging::warning);
     admin.set_oidc_issuers(oidc_issuers.iter().map(|issuer| issuer.name().to_owned()).collect());
     let certificates: Vec<_> = tls.iter().chain(&admin_certificates).cloned().collect();
     let metrics = bind(options.monitoring.metrics_listen, options.sources.name("metrics.listen")).await?;

@@ -12,7 +12,7 @@ use cairn_admin_server::network::{PlainHttpResponse, require_tls};
 use cairn_config::file::read_pem;
 use cairn_jobs::Registration;
 use cairn_metrics::Counter;
-use cairn_s3::{Handshake, HandshakeResult, Protocol, TlsVersion};
+use cairn_s3::{Handshake, HandshakeResult, Protocol, TlsSession, TlsVersion};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
@@ -22,7 +22,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
-use tokio_rustls::rustls::{RootCertStore, ServerConfig, version};
+use tokio_rustls::rustls::{CipherSuite, RootCertStore, ServerConfig, version};
 use zeroize::Zeroizing;
 
 use crate::doctor::certificate;
@@ -256,8 +256,25 @@ fn handshake(
             _ => Protocol::Http1,
         };
         let is_latest = stream.get_ref().1.protocol_version() == Some(version::TLS13.version);
-        let tls_version = Some(if is_latest { TlsVersion::V1_3 } else { TlsVersion::V1_2 });
-        Ok(HandshakeResult { stream: Box::new(stream), protocol, tls_version })
+        let version = if is_latest { TlsVersion::V1_3 } else { TlsVersion::V1_2 };
+        let cipher_suite = stream.get_ref().1.negotiated_cipher_suite().and_then(|suite| openssl_name(suite.suite()));
+        Ok(HandshakeResult { stream: Box::new(stream), protocol, tls: Some(TlsSession { version, cipher_suite }) })
+    })
+}
+
+/// Server access logs use these names, as on AWS.
+fn openssl_name(suite: CipherSuite) -> Option<&'static str> {
+    Some(match suite {
+        CipherSuite::TLS13_AES_128_GCM_SHA256 => "TLS_AES_128_GCM_SHA256",
+        CipherSuite::TLS13_AES_256_GCM_SHA384 => "TLS_AES_256_GCM_SHA384",
+        CipherSuite::TLS13_CHACHA20_POLY1305_SHA256 => "TLS_CHACHA20_POLY1305_SHA256",
+        CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256 => "ECDHE-ECDSA-AES128-GCM-SHA256",
+        CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384 => "ECDHE-ECDSA-AES256-GCM-SHA384",
+        CipherSuite::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256 => "ECDHE-ECDSA-CHACHA20-POLY1305",
+        CipherSuite::TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 => "ECDHE-RSA-AES128-GCM-SHA256",
+        CipherSuite::TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384 => "ECDHE-RSA-AES256-GCM-SHA384",
+        CipherSuite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256 => "ECDHE-RSA-CHACHA20-POLY1305",
+        _ => return None,
     })
 }
 

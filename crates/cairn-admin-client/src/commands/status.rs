@@ -60,17 +60,19 @@ async fn in_time<T>(part: impl Future<Output = ClientResult<T>>) -> ClientResult
 /// Runs the command.
 pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
     let status = client.call(endpoints::GetZones()).await?;
-    let (weak_points, usage, traffic, upgrade, of_services) = tokio::join!(
+    let (weak_points, usage, traffic, upgrade, of_services, warnings) = tokio::join!(
         in_time(client.call(endpoints::GetWeakPoints())),
         in_time(usage::fetch(client, None)),
         in_time(sample(client)),
         in_time(client.call(endpoints::GetUpgrade())),
         Box::pin(attention::of_services(client)),
+        in_time(client.call(endpoints::GetWarnings())),
     );
     let has_weak_points = weak_points.as_ref().ok().map(|found| !found.reasons.is_empty());
     let mut attention = attention::of_zones(&status);
     attention.extend(attention::of("the disks and the standbys", weak_points, |found| found.reasons));
     attention.extend(of_services.into_iter().chain(usage.iter().flat_map(attention::of_quotas)));
+    attention.extend(attention::of("the logs and the tenants' quotas", warnings, |found| found.warnings));
     attention.extend(traffic.iter().filter_map(|traffic| attention::of_overload(traffic.counts, &traffic.totals)));
 
     let mut facts = Facts::default();

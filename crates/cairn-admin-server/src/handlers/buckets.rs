@@ -93,6 +93,7 @@ async fn show(database: &Database, tenant: Option<&str>, name: &str) -> ApiResul
         let tenant = find_tenant(&database.store, tenant).await?;
         let found = database.objects.bucket(tenant.id, name).await?.ok_or(StoreError::NoSuchBucket)?;
         bucket.warnings = database.policy_warnings(&found).await?;
+        bucket.warnings.extend(database.server_logs.warnings_of(&found).await);
         bucket.warnings.extend(cairn_s3::operation::ConfigDocument::ALL.iter().flat_map(|kind| kind.warnings(&found.config)));
     }
     Ok(bucket)

@@ -7,21 +7,28 @@ use cairn_catalog::Catalog;
 use cairn_disk::Environment;
 use cairn_jobs::{Run, RunEnd};
 use cairn_maintenance::migration::{MigrationPhase, MigrationReport, StoreMigration};
+use cairn_s3::server_log::ServerLogs;
 use cairn_store::Store;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::error::{ApiError, ApiResult};
 use crate::router::Routes;
-use crate::{Admin, Database, Destination};
+use crate::{Admin, Database, Destination, LoadDestination};
 use cairn_admin_api::{self as api, FailureCode, MigrationState, NewMigration, endpoints};
 
 /// How long the destination store may take to finish its uploads and close its session.
 const STOP_MAX: std::time::Duration = std::time::Duration::from_secs(10);
+/// How long the waiting lines of server access logs may delay the write freeze.
+const LOGS_BEFORE_MAX: std::time::Duration = std::time::Duration::from_secs(5);
+/// How long the destination may take to open for the last lines, and to write them.
+const LOGS_AFTER_MAX: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// One migration, from opening the destination to closing it.
 pub struct Migration {
     configuration: PathBuf,
+    load_destination: LoadDestination,
+    logs: Arc<ServerLogs>,
     run: Run,
     /// Alive while the destination is open, and gone after a panic. It keeps the destination's directories locked.
     running: Mutex<Weak<StoreMigration>>,
@@ -35,7 +42,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::StartMigration(body)| start(&context.admin, context.database()?, body))
         .on(async |context, endpoints::GetMigration()| get(&context.admin))
         .on(async |context, endpoints::StopMigration()| stop(&context.admin))
-        .on(async |context, endpoints::FinishMigration(_)| finish(&context.admin))
+        .on(async |context, endpoints::FinishMigration(_)| finish(&context.admin).await)
 }
 
 /// The gateway reads the configuration file, so the route accepts only local callers.
@@ -60,6 +67,8 @@ pub fn start(admin: &Admin, database: &Database, request: NewMigration) -> ApiRe
     let destination = (admin.load_destination)(&configuration).map_err(ApiError::invalid)?;
     let migration = Arc::new(Migration {
         configuration,
+        load_destination: admin.load_destination,
+        logs: database.server_logs.clone(),
         run: Run::new("migration"),
         running: Mutex::default(),
         last: Mutex::default(),
@@ -80,10 +89,13 @@ pub fn get(admin: &Admin) -> ApiResult<api::Migration> {
     Ok(present(admin)?.shown())
 }
 
-pub fn finish(admin: &Admin) -> ApiResult<api::Migration> {
+pub async fn finish(admin: &Admin) -> ApiResult<api::Migration> {
     let migration = present(admin)?;
     if matches!(migration.state(), MigrationState::Stopped | MigrationState::Failed) {
         return Err(ApiError::new(FailureCode::InUse, "the migration was stopped or has failed; start it again"));
+    }
+    if !matches!(migration.state(), MigrationState::Finishing | MigrationState::Done) {
+        migration.logs.write_waiting(LOGS_BEFORE_MAX).await;
     }
     migration.ending.send_replace(true);
     if let Some(running) = migration.running.lock().upgrade() {
@@ -180,10 +192,36 @@ impl Migration {
         *self.last.lock() = Some(moving.report());
         *self.running.lock() = Weak::new();
         drop(moving);
+        let is_done = matches!(outcome, Ok(RunEnd::Done));
+        if is_done && let Err(error) = self.logs.copy_gaps(&store).await {
+            tracing::warn!(%error, "cannot copy the gaps of server access logs to the migration's target");
+        }
         store.stop(STOP_MAX).await;
         drop(store);
         engines.close().await;
+        if is_done
+            && self.logs.waiting() > 0
+            && let Err(error) = self.deliver_last_logs().await
+        {
+            tracing::error!(%error, lines = self.logs.waiting(), "cannot write server access logs to the migration's target");
+        }
         outcome
+    }
+
+    /// The frozen source cannot store the lines of its last requests. The destination is opened again for them, as a gateway
+    /// would open it, because the session and the caches of the copy are older than the copied rows.
+    async fn deliver_last_logs(&self) -> Result<(), String> {
+        let opening = (self.load_destination)(&self.configuration)?.open();
+        let engines = tokio::time::timeout(LOGS_AFTER_MAX, opening).await.map_err(|_| "it did not open in time")??;
+        let delivered = async {
+            let store = engines.start_store().await?;
+            let delivered = self.logs.hand_over(&store, LOGS_AFTER_MAX).await;
+            store.stop(STOP_MAX).await;
+            delivered.map_err(|error| error.to_string())
+        };
+        let delivered = delivered.await;
+        engines.close().await;
+        delivered
     }
 }
 

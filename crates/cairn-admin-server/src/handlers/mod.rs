@@ -37,6 +37,7 @@ pub mod storage_classes;
 pub mod trash;
 pub mod upgrade;
 pub mod vault;
+pub mod warnings;
 pub mod zones;
 
 use crate::router::Routes;
@@ -77,6 +78,7 @@ pub fn routes() -> Routes {
         storage_classes::routes,
         trash::routes,
         upgrade::routes,
+        warnings::routes,
         zones::routes,
         crate::console::routes,
         crate::openapi::routes,

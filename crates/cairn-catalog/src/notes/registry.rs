@@ -73,6 +73,8 @@ pub const TRACES: Kind = Kind::new("traces-1", 1, Discard, Retry(16));
 pub const REWIND: Kind = Kind::new("rewind-1-", 1, Discard, Yield);
 /// Its entries are the bucket history, and its text lists the gateways that write them (H2).
 pub const HISTORY: Kind = Kind::new("history-1", 1, Discard, Retry(32));
+/// The lines that server access logs lack (H4).
+pub const LOG_GAPS: Kind = Kind::new("log-gaps-1", 1, Discard, Retry(8));
 /// For each importing bucket, the age of its copy and the result of its last check (I6).
 pub const IMPORT: Kind = Kind::new("import-1-", 1, Discard, Retry(32));
 /// For each remote, the buckets that an administrator has decided not to import (I6).

@@ -80,8 +80,8 @@ impl<'a> S3Request<'a> {
                 request.headers_mut().append(name, value.clone());
             }
         }
-        if let Some(version) = visit.tls_version {
-            request.extensions_mut().insert(version);
+        if let Some(tls) = visit.tls {
+            request.extensions_mut().insert(tls);
         }
         request.extensions_mut().extend(extensions);
         let mut retries = if stream.is_some() { 0 } else { RETRIES_MAX };

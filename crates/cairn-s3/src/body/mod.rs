@@ -43,6 +43,7 @@ pub struct Inbound {
     /// Whether the body has been polled. A client that sent `Expect: 100-continue` sends nothing until then.
     is_polled: bool,
     received: u64,
+    last_received: Option<Instant>,
     /// Times out a slow client.
     slow_client: Option<SlowClientTimer>,
     /// Delays the body if its tenant's or its bucket's bytes are limited.
@@ -106,7 +107,7 @@ impl Inbound {
     }
 
     fn of(source: InboundOrigin) -> Self {
-        Self { source, is_polled: false, received: 0, slow_client: None, pacer: None, _running: None }
+        Self { source, is_polled: false, received: 0, last_received: None, slow_client: None, pacer: None, _running: None }
     }
 
     /// Keeps the connection busy until this body is dropped.
@@ -168,6 +169,7 @@ impl Inbound {
                         let _ = stream.flow_control().release_capacity(data.len());
                         if !data.is_empty() {
                             self.received += data.len() as u64;
+                            self.last_received = Some(Instant::now());
                             return Poll::Ready(Some(Ok(data)));
                         }
                     }
@@ -183,6 +185,7 @@ impl Inbound {
                             && !data.is_empty()
                         {
                             self.received += data.len() as u64;
+                            self.last_received = Some(Instant::now());
                             return Poll::Ready(Some(Ok(data)));
                         }
                     }
@@ -195,6 +198,11 @@ impl Inbound {
     #[must_use]
     pub fn received(&self) -> u64 {
         self.received
+    }
+
+    /// Returns when the latest bytes were received.
+    pub(crate) fn last_received(&self) -> Option<Instant> {
+        self.last_received
     }
 
     /// Whether the whole body has been read.

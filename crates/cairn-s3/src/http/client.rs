@@ -11,7 +11,7 @@ use ipnet::IpNet;
 use crate::config::Config;
 use crate::http::headers::FindHeader as _;
 
-/// The TLS version of a connection. Each of its requests carries it as an extension.
+/// The TLS version of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TlsVersion {
     /// TLS 1.2.
@@ -20,14 +20,25 @@ pub enum TlsVersion {
     V1_3,
 }
 
-impl TlsVersion {
-    pub(super) fn attach<Body>(version: Option<Self>, mut request: http::Request<Body>) -> http::Request<Body> {
-        if let Some(version) = version {
-            request.extensions_mut().insert(version);
+/// What a TLS handshake has negotiated. Each request of the connection carries it as an extension.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TlsSession {
+    /// The protocol version.
+    pub version: TlsVersion,
+    /// The cipher suite, as OpenSSL names it.
+    pub cipher_suite: Option<&'static str>,
+}
+
+impl TlsSession {
+    pub(super) fn attach<Body>(session: Option<Self>, mut request: http::Request<Body>) -> http::Request<Body> {
+        if let Some(session) = session {
+            request.extensions_mut().insert(session);
         }
         request
     }
+}
 
+impl TlsVersion {
     /// Returns the value of `s3:TlsVersion`.
     #[must_use]
     pub fn number(self) -> &'static str {
@@ -52,7 +63,8 @@ pub struct Client {
 impl Client {
     /// Identifies the client of a request that arrived from `peer`.
     #[must_use]
-    pub fn of(config: &Config, peer: Option<SocketAddr>, tls_version: Option<TlsVersion>, headers: &HeaderMap) -> Self {
+    pub fn of(config: &Config, peer: Option<SocketAddr>, tls: Option<TlsSession>, headers: &HeaderMap) -> Self {
+        let tls_version = tls.map(|tls| tls.version);
         let is_trusted = |address: IpAddr| config.trusted_proxies.iter().any(|network| network.contains(&address));
         let mut address = peer.map(|peer| peer.ip().to_canonical());
         if !address.is_some_and(is_trusted) {

@@ -16,7 +16,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::sync::watch;
 
 use super::admission::RequestPermit;
-use super::client::TlsVersion;
+use super::client::TlsSession;
 use super::response::{BodyError, ResponseBody};
 use super::service::S3Service;
 use super::slow_client::SlowClientTimer;
@@ -28,7 +28,7 @@ use crate::body::Inbound;
 pub async fn serve(
     stream: impl Connection + 'static,
     peer: Option<SocketAddr>,
-    tls_version: Option<TlsVersion>,
+    tls: Option<TlsSession>,
     service: S3Service,
     mut stop: watch::Receiver<bool>,
 ) {
@@ -48,7 +48,7 @@ pub async fn serve(
         async move {
             running.turn().await;
             let request = request.map(|incoming| Inbound::from_connection(incoming).with_running(running.clone()));
-            let request = TlsVersion::attach(tls_version, request);
+            let request = TlsSession::attach(tls, request);
             let mut response = service.respond(peer, request).await;
             spelling::apply(&mut response);
             Ok::<_, Infallible>(response.map(|body| RunningBody::new(body, running)))

@@ -35,7 +35,7 @@ use tokio::time::Instant;
 
 use sending::{SendBudget, SendBuffer, StreamOutcome, UNSENT_BYTES_MAX, send_body};
 
-use super::client::TlsVersion;
+use super::client::TlsSession;
 use super::response::{S3Response, UnauthenticatedResponse};
 use super::service::S3Service;
 use super::slow_client::{SlowClientTimer, reader_stall_max};
@@ -58,7 +58,7 @@ const RESET_REMEMBERED: Duration = Duration::from_secs(10);
 pub async fn serve(
     stream: impl Connection + 'static,
     peer: Option<SocketAddr>,
-    tls_version: Option<TlsVersion>,
+    tls: Option<TlsSession>,
     service: S3Service,
     mut stop: watch::Receiver<bool>,
 ) {
@@ -152,7 +152,7 @@ pub async fn serve(
             next = next_request(&mut connection, has_capacity) => match next {
                 Some(Ok((request, respond))) => {
                     let send_limits = (budget.clone(), slow_client());
-                    let request = TlsVersion::attach(tls_version, request);
+                    let request = TlsSession::attach(tls, request);
                     let handler = serve_stream(service.clone(), peer, request, respond, send_limits, large_body.clone());
                     requests.spawn(handler);
                 }

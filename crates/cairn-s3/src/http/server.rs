@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-use super::client::TlsVersion;
+use super::client::TlsSession;
 use super::proxy_protocol::{Balancers, ProxyPort};
 use super::service::S3Service;
 use super::sources::ConnectionCounts;
@@ -40,8 +40,8 @@ pub struct HandshakeResult {
     pub stream: Box<dyn Connection>,
     /// The negotiated HTTP version.
     pub protocol: Protocol,
-    /// The negotiated TLS version.
-    pub tls_version: Option<TlsVersion>,
+    /// The negotiated TLS version and cipher suite.
+    pub tls: Option<TlsSession>,
 }
 
 /// Performs the TLS handshake on an accepted connection.
@@ -177,9 +177,9 @@ async fn serve_accepted(
         () = stopped(&mut stop) => return,
     };
     match established {
-        Ok(Ok(HandshakeResult { stream, protocol, tls_version })) => match protocol {
-            Protocol::Http1 => http1::serve(stream, peer, tls_version, service, stop).await,
-            Protocol::Http2 => http2::serve(stream, peer, tls_version, service, stop).await,
+        Ok(Ok(HandshakeResult { stream, protocol, tls })) => match protocol {
+            Protocol::Http1 => http1::serve(stream, peer, tls, service, stop).await,
+            Protocol::Http2 => http2::serve(stream, peer, tls, service, stop).await,
         },
         Ok(Err(error)) => {
             service.metrics().handshakes_failed.add(1);

@@ -222,6 +222,7 @@ impl S3Service {
             // Otherwise only a bucket with CORS rules would send this header, and so reveal that it exists (A3).
             cors::set_vary(response.headers_mut());
         }
+        observed.info.last_received = inbound.last_received();
         let record = observed.responded(&response, error.as_ref(), inbound.received(), permit);
         response.body_mut().hold(record);
         // `100 Continue` was sent exactly if there is a body and the handler polled it.

@@ -6,13 +6,14 @@ use cairn_store::api::alias_bucket_id;
 use cairn_store::requests::{Caller, CopySource, Deletion, Exchange, Failure, Origin, RequestRecord, Signature};
 use cairn_types::{TenantId, VersionId, WallTime};
 use http::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_RANGE, HeaderName, REFERER, USER_AGENT};
-use http::{HeaderMap, Method, StatusCode, Version, request::Parts};
+use http::{Extensions, HeaderMap, Method, StatusCode, Version, request::Parts};
 
 use super::{OperationLabel, RequestInfo, redact};
 use crate::auth;
 use crate::error::{S3Error, S3Result, code};
 use crate::http::endpoint::host;
 use crate::http::query::Query;
+use crate::http::response::S3Response;
 use crate::http::shared::Shared;
 use crate::http::target::parse_copy_source;
 use crate::operation::Rewinding;
@@ -25,6 +26,20 @@ static DECODED_LENGTH: HeaderName = HeaderName::from_static("x-amz-decoded-conte
 /// How long a rejected request waits for the lookup of its tenant and its bucket.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Marks the response to a request that only an ACL has allowed.
+#[derive(Clone, Copy)]
+pub(crate) struct AllowedByAcl;
+
+/// The size of the object or part that a request has written, if no header has it.
+#[derive(Clone, Copy)]
+struct ObjectSize(u64);
+
+/// Gives the request's record the size of what it has written.
+pub(crate) fn with_object_size(mut response: S3Response, size: u64) -> S3Response {
+    response.extensions_mut().insert(ObjectSize(size));
+    response
+}
+
 /// A request when its response starts, or when its client has disconnected.
 pub(super) struct Described<'a> {
     pub shared: &'a Shared,
@@ -33,6 +48,8 @@ pub(super) struct Described<'a> {
     pub status: u16,
     pub error: Option<&'a S3Error>,
     pub response: &'a HeaderMap,
+    /// The extensions of the response.
+    pub facts: &'a Extensions,
     pub received: u64,
     pub elapsed: Duration,
 }
@@ -105,6 +122,13 @@ impl Described<'_> {
             user_agent: header(USER_AGENT),
             referer: header(REFERER),
             tls_version: info.client.tls_version.map(crate::TlsVersion::number),
+            cipher_suite: info
+                .client
+                .tls_version
+                .and(parts.extensions.get::<crate::TlsSession>())
+                .and_then(|tls| tls.cipher_suite),
+            is_allowed_by_acl: self.facts.get::<AllowedByAcl>().is_some(),
+            turnaround: info.last_received.map_or(self.elapsed, |time| time.elapsed().min(self.elapsed)),
             signature: signature_of(parts, query),
             headers,
             status,
@@ -127,7 +151,7 @@ impl Described<'_> {
                 let decoded = text(&self.parts.headers, &DECODED_LENGTH).and_then(|size| size.parse().ok());
                 Some(decoded.map_or(self.received, |size| self.received.min(size)))
             }
-            _ => None,
+            _ => self.facts.get::<ObjectSize>().map(|size| size.0),
         }
     }
 }

@@ -28,7 +28,7 @@ pub use access_log::{AccessLog, AccessLogConfig, AccessLogFilter, AccessLogForma
 pub(crate) use bill::is_billed;
 pub use buckets::{BucketCounts, BucketSlot, BucketTable};
 pub(crate) use denials::DenialLimiter;
-pub(crate) use describe::{claimed_key_id, reason_of};
+pub(crate) use describe::{AllowedByAcl, claimed_key_id, reason_of, with_object_size};
 pub(crate) use record::{ActiveRequest, RequestInfo, SendingRequest};
 pub(crate) use redact::cut_at_credential;
 

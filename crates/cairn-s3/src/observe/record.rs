@@ -9,7 +9,7 @@ use cairn_store::metering::{BucketMeter, Pacer};
 use cairn_store::requests::waits::Stopwatch;
 use cairn_store::requests::{CopySource, Deletion, Ending, Outline, RequestRecord};
 use cairn_types::{ObjectKey, TenantId};
-use http::{HeaderMap, StatusCode, request::Parts};
+use http::{Extensions, HeaderMap, StatusCode, request::Parts};
 
 use super::bill::{self, Bill};
 use super::describe::Described;
@@ -52,6 +52,8 @@ pub(crate) struct RequestInfo {
     pub is_resolved: bool,
     /// The tenant of the access key that a request without a verified signature claims.
     pub claimed_tenant: Option<TenantId>,
+    /// When the last bytes of the body arrived.
+    pub last_received: Option<tokio::time::Instant>,
     /// The object key of a POST Object upload.
     pub key_in_form: Option<ObjectKey>,
     /// The keys to delete. A handler adds them before its commit, because the client may disconnect during it.
@@ -136,7 +138,7 @@ impl<'a> ActiveRequest<'a> {
         // Such a response may yet become slow, or end after a trace has started.
         let may_take_long = is_stream || pacer.is_some();
         let record = (may_take_long || self.is_wanted(status.as_u16(), duration))
-            .then(|| Arc::new(self.record(status.as_u16(), error, response.headers(), received)));
+            .then(|| Arc::new(self.record(status.as_u16(), error, response.headers(), response.extensions(), received)));
         SendingRequest {
             shared: Arc::clone(self.shared),
             request_id: self.request_id,
@@ -160,10 +162,17 @@ impl<'a> ActiveRequest<'a> {
         self.shared.config.views.want(&Outline { operation, method, status, bucket, elapsed })
     }
 
-    fn record(&mut self, status: u16, error: Option<&S3Error>, response: &HeaderMap, received: u64) -> RequestRecord {
+    fn record(
+        &mut self,
+        status: u16,
+        error: Option<&S3Error>,
+        response: &HeaderMap,
+        facts: &Extensions,
+        received: u64,
+    ) -> RequestRecord {
         let (shared, parts, elapsed) = (&**self.shared, self.parts, self.duration());
         let (deletions, source) = (std::mem::take(&mut self.info.deletions), self.info.source.take());
-        Described { shared, parts, info: &self.info, status, error, response, received, elapsed }.record(deletions, source)
+        Described { shared, parts, info: &self.info, status, error, response, facts, received, elapsed }.record(deletions, source)
     }
 }
 
@@ -177,7 +186,7 @@ impl Drop for ActiveRequest<'_> {
         self.shared.metrics.count(&RequestSummary { label, bucket, outcome: Outcome::Abandoned, duration, received: 0, sent: 0 });
         if self.is_wanted(STATUS_ABANDONED, duration) {
             let waits = self.stopwatch.read();
-            let mut record = self.record(STATUS_ABANDONED, None, &HeaderMap::new(), 0);
+            let mut record = self.record(STATUS_ABANDONED, None, &HeaderMap::new(), &Extensions::new(), 0);
             if let Some(exchange) = &mut record.exchange {
                 (exchange.duration, exchange.waits, exchange.ending) = (exchange.response_after, waits, Ending::Abandoned);
             }

@@ -21,7 +21,7 @@ use super::{Operation, S3Call, cors_rules, tagging, unconfigured, upload_access}
 use crate::auth::authorizer::{self, AccessRequest, Action};
 use crate::error::{S3Error, S3Result, code};
 use crate::http::response::S3Response;
-use crate::observe::RequestInfo;
+use crate::observe::{AllowedByAcl, RequestInfo};
 
 /// How many times a change is attempted if the version changes between its authorization and its commit.
 const ATTEMPTS: u32 = 4;
@@ -36,6 +36,7 @@ pub(super) struct Authorization {
     /// Set if the request is only explained.
     pub(super) trace: Option<Arc<Trace>>,
     is_pending: AtomicBool,
+    is_allowed_by_acl: AtomicBool,
     /// The inherited Block Public Access of the request's bucket and of a copy's source.
     inherited_blocks: [OnceLock<(TenantId, PublicAccessBlock)>; 2],
 }
@@ -48,6 +49,7 @@ impl Authorization {
             body: OnceLock::new(),
             trace: None,
             is_pending: AtomicBool::new(false),
+            is_allowed_by_acl: AtomicBool::new(false),
             inherited_blocks: Default::default(),
         }
     }
@@ -226,10 +228,14 @@ impl S3Call<'_> {
     /// `values` replaces the values of condition keys for this one decision.
     pub(super) fn decide(&self, request: &AccessRequest<'_>, values: Option<&Values>) -> Decision {
         let context = RequestContext::new(self, request, values);
-        match &self.authorization.trace {
+        let decision = match &self.authorization.trace {
             None => decide(&request.in_context(&context)),
             Some(trace) => trace.decide(request, &context),
+        };
+        if matches!(decision, Decision::Allow(Reason::BucketAcl(_) | Reason::ObjectAcl(_))) && request.action == self.action() {
+            self.authorization.is_allowed_by_acl.store(true, Ordering::Relaxed);
         }
+        decision
     }
 
     pub(super) fn denial(&self, request: &AccessRequest<'_>, values: Option<&Values>, reason: Reason) -> S3Error {
@@ -359,8 +365,16 @@ impl S3Call<'_> {
             _ if self.authorization.is_pending() => {
                 Err(denied(format!("{}: the request failed before it was allowed", self.action())))
             }
-            result => result.map_err(|error| self.add_error_fields(error)),
+            result => result.map(|response| self.with_acl_mark(response)).map_err(|error| self.add_error_fields(error)),
         }
+    }
+
+    /// Tells the request's record whether an ACL was needed.
+    pub(super) fn with_acl_mark(&self, mut response: S3Response) -> S3Response {
+        if self.authorization.is_allowed_by_acl.load(Ordering::Relaxed) {
+            response.extensions_mut().insert(AllowedByAcl);
+        }
+        response
     }
 }
 

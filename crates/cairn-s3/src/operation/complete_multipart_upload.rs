@@ -75,6 +75,7 @@ pub(super) async fn run(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Re
             Ok(written) => {
                 let written = Written { checksum, ..written };
                 let response = build_response(call, bucket, &written, &encryption);
+                let response = crate::observe::with_object_size(response, written.length);
                 return Ok(super::lifecycle::with_expiration(response, call.store(), bucket, &upload_name.key, &written).await);
             }
             Err(StoreError::PartsChanged) if attempt < ATTEMPTS => attempt += 1,

@@ -106,6 +106,7 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, recorded: &mut Optio
         match outcome.await {
             Ok(written) => {
                 let response = build_response(&head, &written, &encryption);
+                let response = crate::observe::with_object_size(response, written.length);
                 return Ok(super::lifecycle::with_expiration(response, call.store(), bucket, key, &written).await);
             }
             Err(StoreError::SourceChanged) if attempt < ATTEMPTS => attempt += 1,

@@ -255,6 +255,8 @@ async fn upload(
     let written = outcome.map_err(|error| body_or_store_error(&mut body, error))?;
     let mut response = build_response(&form, &bucket, &key, &written, &location);
     encryption.set_headers(response.headers_mut());
+    drop(body);
+    let response = crate::observe::with_object_size(call.with_acl_mark(response), written.length);
     Ok(super::lifecycle::with_expiration(response, &*shared.store, &bucket, &key, &written).await)
 }
 

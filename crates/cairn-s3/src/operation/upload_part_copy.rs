@@ -48,7 +48,10 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket, recorded: &mut Optio
             call.store().copy_part(call.author(), request).await
         });
         match outcome.await {
-            Ok(part) => return Ok(build_response(&head, &part, upload.attributes.checksum.is_some(), &encryption)),
+            Ok(part) => {
+                let response = build_response(&head, &part, upload.attributes.checksum.is_some(), &encryption);
+                return Ok(crate::observe::with_object_size(response, length));
+            }
             Err(StoreError::SourceChanged) if attempt < ATTEMPTS => attempt += 1,
             Err(error) => return Err(error.into()),
         }

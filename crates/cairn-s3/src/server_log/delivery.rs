@@ -8,16 +8,21 @@ use bytes::Bytes;
 use cairn_disk::Environment;
 use cairn_jobs::{Context, Counter, Job, Registration, Round};
 use cairn_store::Store;
-use cairn_store::api::{Author, Bucket, Event, ObjectStore, PutObject, StorageClass, StoreError, StoreResult, WriteCondition};
+use cairn_store::api::{
+    Author, Bucket, Event, ObjectLock, ObjectStore, PutObject, Retention, StorageClass, StoreError, StoreResult,
+    StoreSettings as _, WriteCondition,
+};
+use cairn_store::log_gaps::{Cause, Gap, Gaps};
 use cairn_store::metering::{Metering, RequestKind};
-use cairn_types::records::LogKeyFormat;
-use cairn_types::{BucketId, ChecksumAlgorithm, ObjectMetadata};
-use futures::StreamExt as _;
+use cairn_types::records::{LogKeyFormat, TenantLimitsRecord};
+use cairn_types::{BucketId, ChecksumAlgorithm, ObjectMetadata, WallTime};
+use futures::future::FusedFuture as _;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
 use tokio::time::Instant;
 
 use super::queues::{Batch, Sealed};
-use super::{Backlog, LineCounts, logging_of};
+use super::{Backlog, LineCounts, line, logging_of};
 use crate::auth::PayloadMode;
 use crate::body::{Expectations, Inbound, VerifiedBody};
 use crate::checksum::headers::DeclaredDigests;
@@ -31,6 +36,10 @@ const CONCURRENCY: usize = 16;
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 /// The age up to which a batch waits for a target that refuses it. The bucket's later lines wait behind it.
 const REFUSED_AGE_MAX: Duration = Duration::from_mins(4);
+/// The retention of a terminated tenant's log objects. It only has to last until their commit.
+const TERMINATED_RETENTION: Duration = Duration::from_secs(10);
+/// How often a long delivery saves the gaps.
+const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 
 const LINES_DELIVERED: Counter = Counter("log_lines_delivered");
 
@@ -51,7 +60,10 @@ pub struct DeliveryConfig {
 /// The server access logs of one gateway.
 pub struct ServerLogs {
     backlog: Arc<Backlog>,
-    config: DeliveryConfig,
+    pub(super) config: DeliveryConfig,
+    first: Arc<Store>,
+    /// The gaps that are being saved. They stay here if the save fails or is cancelled.
+    saving: tokio::sync::Mutex<Gaps>,
     /// Held while objects are written, so that the job and a flush do not write the same one.
     writing: tokio::sync::Mutex<()>,
 }
@@ -59,9 +71,14 @@ pub struct ServerLogs {
 impl ServerLogs {
     /// Subscribes to the gateway's records, and starts the job on its first store. The job runs while the result lives.
     #[must_use]
-    pub fn start(first: &Store, config: DeliveryConfig) -> Arc<Self> {
-        let backlog = Arc::new(Backlog::new(first.config().buffers.server_logs));
-        let logs = Arc::new(Self { backlog, config, writing: tokio::sync::Mutex::default() });
+    pub fn start(first: &Arc<Store>, config: DeliveryConfig) -> Arc<Self> {
+        let logs = Arc::new(Self {
+            backlog: Arc::new(Backlog::new(first.config().buffers.server_logs)),
+            config,
+            first: first.clone(),
+            saving: tokio::sync::Mutex::default(),
+            writing: tokio::sync::Mutex::default(),
+        });
         first.config().views.subscribe(&logs.backlog);
         let weak = Arc::downgrade(&logs);
         let create = move |context| Delivery { logs: weak.clone(), context };
@@ -83,6 +100,70 @@ impl ServerLogs {
         self.backlog.queues.lock().waiting().1
     }
 
+    /// The number of lines that wait.
+    #[must_use]
+    pub fn waiting(&self) -> u64 {
+        self.backlog.queues.lock().waiting().0
+    }
+
+    pub(super) fn now(&self) -> WallTime {
+        WallTime::default().after(self.config.environment.clock.wall())
+    }
+
+    async fn save_gaps(&self) -> StoreResult<()> {
+        let mut saving = self.saving.lock().await;
+        let unsaved = std::mem::take(&mut self.backlog.queues.lock().unsaved);
+        for gap in unsaved.0 {
+            saving.add(gap);
+        }
+        if !saving.0.is_empty() {
+            saving.save(&self.first, self.now()).await?;
+            saving.0.clear();
+        }
+        Ok(())
+    }
+
+    /// The gaps of all gateways, with the latest of this one.
+    pub(super) async fn gaps(&self) -> StoreResult<Gaps> {
+        self.save_gaps().await?;
+        Gaps::load(&self.first, self.now()).await
+    }
+
+    /// Gives the target of a migration the gaps of this store.
+    pub async fn copy_gaps(&self, target: &Store) -> StoreResult<()> {
+        self.gaps().await?.save(target, self.now()).await
+    }
+
+    /// Writes the lines so far before their interval ends. Those that fail keep waiting.
+    pub async fn write_waiting(&self, at_most: Duration) {
+        self.backlog.queues.lock().seal(Duration::ZERO, |batch| self.key_of(batch));
+        let _ = tokio::time::timeout(at_most, self.deliver(self.config.interval, None)).await;
+    }
+
+    fn take_all(&self) -> Vec<Arc<Sealed>> {
+        let mut queues = self.backlog.queues.lock();
+        queues.seal(Duration::ZERO, |batch| self.key_of(batch));
+        queues.take_sealed()
+    }
+
+    /// Writes the waiting lines to the target of a finished migration, or records their loss there. A batch keeps its key, so
+    /// one that the migration has already copied is not written again.
+    pub async fn hand_over(&self, target: &Store, at_most: Duration) -> StoreResult<()> {
+        let deadline = Instant::now() + at_most;
+        let mut gaps = Gaps::default();
+        for sealed in self.take_all() {
+            match tokio::time::timeout_at(deadline, Box::pin(self.write(target, None, &sealed))).await {
+                Ok(Ok(_)) => self.counts().delivered.add(sealed.batch.lines),
+                failed => {
+                    let cause = failed.ok().and_then(|result| refusal(&result.err()?));
+                    gaps.add(sealed.batch.gap(cause.unwrap_or(Cause::ServiceUnavailable), self.now()));
+                    self.counts().refused.add(sealed.batch.lines);
+                }
+            }
+        }
+        gaps.save(target, self.now()).await
+    }
+
     /// Writes every waiting line, and gives up on a target at its first refusal. Call it before the store stops.
     pub async fn flush(&self, at_most: Duration) {
         let all = async {
@@ -98,6 +179,12 @@ impl ServerLogs {
         if tokio::time::timeout(at_most, all).await.is_err() {
             let lines = self.backlog.queues.lock().waiting().0;
             tracing::error!(lines, "cannot write the last server access logs; their lines are lost");
+            for sealed in self.take_all() {
+                self.backlog.queues.lock().record_loss(sealed.batch.gap(Cause::ServiceUnavailable, self.now()));
+            }
+        }
+        if let Err(error) = self.save_gaps().await {
+            tracing::error!(%error, "cannot record that server access logs lack lines");
         }
     }
 
@@ -131,26 +218,35 @@ impl ServerLogs {
         let Some(sealed) = self.backlog.queues.lock().first(bucket) else { return false };
         let (Batch { source, lines, opened, .. }, counts) = (&sealed.batch, &self.backlog.counts);
         let (name, target) = (source.name.as_str(), logging_of(source).map_or("", |logging| logging.target.as_str()));
-        let counter = match Box::pin(self.write(&sealed)).await {
+        let result = Box::pin(self.write(&*self.config.objects, Some(&self.config.metering), &sealed)).await;
+        let gap = result.as_ref().err().and_then(refusal).map(|cause| sealed.batch.gap(cause, self.now()));
+        let counter = match result {
             Ok(is_written) => is_written.then_some(&counts.delivered),
-            Err(error) if is_refusal(&error) && opened.elapsed() >= (4 * age).min(REFUSED_AGE_MAX) => {
+            Err(error) if gap.is_some() && opened.elapsed() >= (4 * age).min(REFUSED_AGE_MAX) => {
                 let tenant_id = source.tenant.0;
                 tracing::warn!(tenant_id, bucket = name, target, lines, %error, "the target refuses server access logs; they are lost");
                 Some(&counts.refused)
             }
             Err(error) => {
-                if let Some(context) = context.filter(|_| !is_refusal(&error)) {
+                if let Some(gap) = gap {
+                    self.backlog.queues.lock().unsaved.add(Gap { lines: 0, ..gap });
+                } else if let Some(context) = context {
                     context.record_error(format_args!("cannot write the server access logs of {name} to {target}: {error}"));
                 }
                 self.backlog.queues.lock().postpone(bucket, self.config.interval.min(RETRY_DELAY_MAX));
                 return false;
             }
         };
-        if self.backlog.queues.lock().remove(&sealed)
+        let mut queues = self.backlog.queues.lock();
+        if queues.remove(&sealed)
             && let Some(counter) = counter
         {
             counter.add(*lines);
+            if let Some(gap) = gap {
+                queues.record_loss(gap);
+            }
         }
+        drop(queues);
         if let Some(context) = context {
             context.set(LINES_DELIVERED, counts.delivered.get());
             context.record_progress();
@@ -159,15 +255,25 @@ impl ServerLogs {
     }
 
     /// Writes the object as a client's PUT would: encrypted, locked, limited and billed. Returns `false` if it is not wanted.
-    async fn write(&self, Sealed { batch, key }: &Sealed) -> StoreResult<bool> {
-        let DeliveryConfig { objects, metering, .. } = &self.config;
+    async fn write(
+        &self,
+        objects: &dyn ObjectStore,
+        metering: Option<&Arc<Metering>>,
+        Sealed { batch, key }: &Sealed,
+    ) -> StoreResult<bool> {
+        let limits = objects.setting::<TenantLimitsRecord>(&TenantLimitsRecord::name(batch.source.tenant)).await?;
+        let termination = limits.and_then(|limits| limits.termination);
         // A new object could be locked, and would keep the tenant from being deleted (M7).
-        if metering.tenant_limits(batch.source.tenant).await?.termination.is_some_and(|termination| termination.has_begun) {
+        if termination.is_some_and(|termination| termination.has_begun) {
             return Ok(false);
         }
         let Some(logging) = logging_of(&batch.source) else { return Ok(false) };
         let is_own = |target: &Arc<Bucket>| target.tenant == batch.source.tenant;
         let target = objects.bucket_by_id(logging.target_id).await?.filter(is_own).ok_or(StoreError::NoSuchBucket)?;
+        // With the default retention, any client's denied request would postpone that deletion.
+        let default_retention = termination.and(target.lock).and_then(|lock| lock.default_retention);
+        let retention =
+            default_retention.map(|default| Retention { mode: default.mode, until: self.now().after(TERMINATED_RETENTION) });
         let request = PutObject {
             event: Event::Put,
             bucket: target.id,
@@ -175,10 +281,13 @@ impl ServerLogs {
             metadata: ObjectMetadata { content_type: Some(Bytes::from_static(b"text/plain")), ..ObjectMetadata::default() },
             tags: Vec::new(),
             condition: WriteCondition::Absent,
-            lock: None,
+            lock: retention.map(|retention| ObjectLock { retention: Some(retention), ..ObjectLock::default() }),
             storage_class: StorageClass::default(),
         };
-        let (length, mut inbound) = (batch.text.len() as u64, Inbound::from_memory(batch.text.blocks()));
+        let gaps = self.backlog.queues.lock().unmarked(batch.source.id);
+        let marks = Bytes::from(line::of_gaps(&gaps, &batch.source));
+        let length = (marks.len() + batch.text.len()) as u64;
+        let mut inbound = Inbound::from_memory(std::iter::once(marks).chain(batch.text.blocks()));
         let expectations = Expectations {
             payload: PayloadMode::Unsigned,
             chunk_signer: None,
@@ -190,11 +299,16 @@ impl ServerLogs {
             idle_timeout: REFUSED_AGE_MAX,
         };
         let mut body = VerifiedBody::new(&mut inbound, expectations);
-        let author = Author::LOG_DELIVERY.within_limits(metering);
-        match put_with_default_encryption(&author, &**objects, &target, request, &mut body).await {
+        let author =
+            metering.map_or_else(|| Author::LOG_DELIVERY.clone(), |metering| Author::LOG_DELIVERY.within_limits(metering));
+        match put_with_default_encryption(&author, objects, &target, request, &mut body).await {
+            Ok(_) => self.backlog.queues.lock().marked(&gaps),
             // No client can guess the key, so an earlier attempt has written it.
-            Ok(_) | Err(StoreError::PreconditionFailed) => metering.meter(&target).count_request(RequestKind::Write, length),
+            Err(StoreError::PreconditionFailed) => {}
             Err(error) => return Err(error),
+        }
+        if let Some(metering) = metering {
+            metering.meter(&target).count_request(RequestKind::Write, length);
         }
         Ok(true)
     }
@@ -218,10 +332,15 @@ impl ServerLogs {
     }
 }
 
-/// Whether the cause is the target's state, and not a fault of the store that will pass.
-fn is_refusal(error: &StoreError) -> bool {
-    use StoreError::{BucketState, Key, NoSuchBucket, ObjectLock, QuotaExceeded, Suspended};
-    matches!(error, NoSuchBucket | QuotaExceeded | Suspended(_) | ObjectLock(_) | Key(_) | BucketState(_))
+/// The cause, if it is the target's state and not a fault of the store that will pass.
+fn refusal(error: &StoreError) -> Option<Cause> {
+    match error {
+        StoreError::NoSuchBucket => Some(Cause::NoSuchBucket),
+        StoreError::QuotaExceeded => Some(Cause::QuotaExceeded),
+        StoreError::Key(_) => Some(Cause::KeyUnusable),
+        StoreError::Suspended(_) | StoreError::ObjectLock(_) | StoreError::BucketState(_) => Some(Cause::InvalidBucketState),
+        _ => None,
+    }
 }
 
 /// It is cancellable, because a batch stays in its queue until it is written.
@@ -234,7 +353,14 @@ impl Job for Delivery {
     fn round(&mut self) -> Round<'_> {
         Box::pin(async {
             if let Some(logs) = self.logs.upgrade() {
-                logs.deliver(logs.config.interval, Some(&self.context)).await;
+                // Under a steady load, the delivery does not return.
+                let mut delivery = std::pin::pin!(logs.deliver(logs.config.interval, Some(&self.context)).fuse());
+                while !delivery.is_terminated() {
+                    let (saved, _) = tokio::join!(logs.save_gaps(), tokio::time::timeout(SAVE_INTERVAL, &mut delivery));
+                    if let Err(error) = saved {
+                        self.context.record_error(format_args!("cannot record that server access logs lack lines: {error}"));
+                    }
+                }
             }
             Ok(false)
         })

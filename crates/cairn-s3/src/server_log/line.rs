@@ -1,4 +1,4 @@
-//! Formats a record as lines of 26 fields (AWS, "Amazon S3 server access log format").
+//! Formats a record as lines of 27 fields (AWS, "Amazon S3 server access log format").
 //!
 //! Every text that a client can choose is percent-encoded and cut to a fixed length. A line is therefore printable ASCII, and has
 //! quotes only around its fields.
@@ -6,8 +6,9 @@
 use std::io::Write as _;
 
 use cairn_store::api::Bucket;
+use cairn_store::log_gaps::Gap;
 use cairn_store::requests::{Caller, CopySource, Deletion, DeletionOutcome, Exchange, Origin, RequestRecord};
-use cairn_types::VersionId;
+use cairn_types::{VersionId, WallTime};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use crate::error::code;
@@ -55,6 +56,7 @@ struct Line<'a> {
     object_size: Option<u64>,
     status: Option<u16>,
     error: Option<&'a str>,
+    host: Option<&'a str>,
     /// Set in the request's own line, and not in those of its keys or its source.
     exchange: Option<&'a Exchange>,
 }
@@ -74,6 +76,7 @@ pub(crate) fn of_request(record: &RequestRecord, bucket: &Bucket) -> [Lines; 2] 
         object_size: record.object_size,
         status: exchange.map(|exchange| exchange.status),
         error: exchange.and_then(|exchange| Some(exchange.failure.as_ref()?.code)),
+        host: exchange.and_then(|exchange| exchange.host.as_deref()),
         exchange,
     };
     let is_free = caller.is_none() && exchange.is_some_and(|exchange| !exchange.is_billed);
@@ -100,7 +103,9 @@ pub(crate) fn of_source(record: &RequestRecord, source: &CopySource) -> Lines {
         operation: ["REST", "COPY", if record.operation == "UploadPartCopy" { "PART_GET" } else { "OBJECT_GET" }],
         key: Some(&source.key),
         version_id: source.version_id,
-        object_size: None,
+        object_size: record.object_size.filter(|_| record.operation == "CopyObject"),
+        // The host of a copy can name a bucket of another tenant.
+        host: exchange.and_then(|exchange| exchange.host.as_deref()).filter(|_| record.tenant == Some(source.bucket.tenant)),
         status: exchange.map(|exchange| exchange.status),
         error: exchange.and_then(|exchange| Some(exchange.failure.as_ref()?.code)),
         exchange: None,
@@ -109,6 +114,28 @@ pub(crate) fn of_source(record: &RequestRecord, source: &CopySource) -> Lines {
     let mut lines = Lines { denied, ..Lines::default() };
     line.write(record, &mut lines);
     lines
+}
+
+/// A line for each loss, for the tenants that have only S3 clients (H4). The object size is the number of lost lines.
+pub(super) fn of_gaps(gaps: &[Gap], bucket: &Bucket) -> Vec<u8> {
+    let mut lines = Lines::default();
+    for gap in gaps {
+        let cause = format!("{:?}", gap.cause);
+        let line = Line {
+            bucket,
+            caller: None,
+            operation: ["CAIRN", "LOST", "LINES"],
+            key: None,
+            version_id: None,
+            object_size: Some(gap.lines),
+            status: None,
+            error: Some(&cause),
+            host: None,
+            exchange: None,
+        };
+        line.write(&RequestRecord { time: WallTime(gap.from_ms), ..RequestRecord::default() }, &mut lines);
+    }
+    lines.text
 }
 
 /// AWS's name of the operation. It follows the routing, so that no parameter can disguise a request.
@@ -246,7 +273,7 @@ impl<'a> Line<'a> {
         push_number(out, own.map(|own| own.sent).filter(|sent| *sent > 0));
         push_number(out, self.object_size);
         push_number(out, own.map(|own| own.duration.as_millis() as u64));
-        push_number(out, own.map(|own| own.response_after.as_millis() as u64));
+        push_number(out, own.map(|own| own.turnaround.as_millis() as u64));
         push_quoted(out, own.and_then(|own| own.referer.as_deref()), IN_URL);
         push_quoted(out, request.and_then(|request| request.user_agent.as_deref()), IN_QUOTES);
         // An imported version's ID can have any printable character.
@@ -254,14 +281,15 @@ impl<'a> Line<'a> {
         push_plain(out, request.map(|request| request.host_id.as_str()));
         let signature = request.and_then(|request| request.signature);
         push_plain(out, signature.map(|signature| if signature.version == 2 { "SigV2" } else { "SigV4" }));
-        // The cipher suite is not recorded.
-        push_plain(out, None);
+        push_plain(out, request.and_then(|request| request.cipher_suite));
         push_plain(out, signature.map(|signature| if signature.is_presigned { "QueryString" } else { "AuthHeader" }));
-        // The host of a copy can name a bucket of another tenant.
-        push_word(out, own.and_then(|own| own.host.as_deref()));
+        push_word(out, self.host);
         push_plain(out, request.and_then(|request| request.tls_version).map(|version| ["TLSv", version].concat()).as_deref());
-        // There are no access points, and whether an ACL decided is not recorded.
-        out.extend_from_slice(b" - -\n");
+        // There are no access points.
+        push_plain(out, None);
+        push_plain(out, own.filter(|own| own.is_allowed_by_acl).map(|_| "Yes"));
+        // The source region is the AWS Region in which the client runs, which a gateway cannot know.
+        out.extend_from_slice(b" -\n");
     }
 
     fn push_requester(&self, record: &RequestRecord, out: &mut Vec<u8>) {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_store::api::Bucket;
+use cairn_store::log_gaps::{Cause, Gap, Gaps};
 use cairn_types::{BucketId, WallTime};
 use tokio::time::Instant;
 
@@ -60,9 +61,25 @@ pub(super) struct Batch {
     pub source: Arc<Bucket>,
     /// The start of the day of the requests.
     pub day: WallTime,
+    /// When the earliest request began.
+    pub first: WallTime,
     pub opened: Instant,
     pub text: Text,
     pub lines: u64,
+}
+
+impl Batch {
+    /// The gap that its loss leaves.
+    pub fn gap(&self, cause: Cause, now: WallTime) -> Gap {
+        Gap {
+            tenant: self.source.tenant.0,
+            bucket: self.source.id,
+            cause,
+            lines: self.lines,
+            from_ms: self.first.0,
+            to_ms: now.0,
+        }
+    }
 }
 
 /// A batch that gets no more lines.
@@ -98,6 +115,10 @@ impl Queue {
 /// The queue of each source bucket.
 pub(super) struct Queues {
     queues: BTreeMap<BucketId, Queue>,
+    /// The gaps that the catalog lacks.
+    pub unsaved: Gaps,
+    /// The losses that no log object mentions yet.
+    unmarked: Gaps,
     bytes: usize,
     /// The limit on the lines of all buckets.
     bytes_max: usize,
@@ -105,7 +126,7 @@ pub(super) struct Queues {
 
 impl Queues {
     pub fn new(bytes_max: usize) -> Self {
-        Self { queues: BTreeMap::new(), bytes: 0, bytes_max }
+        Self { queues: BTreeMap::new(), unsaved: Gaps::default(), unmarked: Gaps::default(), bytes: 0, bytes_max }
     }
 
     pub fn add(&mut self, source: &Arc<Bucket>, time: WallTime, lines: &Lines, counts: &LineCounts) {
@@ -120,29 +141,67 @@ impl Queues {
         if let Some(batch) = queue.open.iter_mut().rev().find(takes) {
             batch.text.push(&lines.text);
             batch.lines += lines.count;
+            batch.first = batch.first.min(time);
         } else {
             let text = Text { full: Vec::new(), last: lines.text.clone(), length: lines.text.len() };
-            queue.open.push(Batch { source: Arc::clone(source), day, opened: Instant::now(), text, lines: lines.count });
+            queue.open.push(Batch {
+                source: Arc::clone(source),
+                day,
+                first: time,
+                opened: Instant::now(),
+                text,
+                lines: lines.count,
+            });
         }
         queue.bytes += lines.text.len();
         self.bytes += lines.text.len();
         while self.bytes > self.bytes_max
-            && let Some(lost) = self.drop_newest_of_longest()
+            && let Some(lost) = self.drop_newest_of_longest(time)
         {
             counts.overflowed.add(lost);
         }
     }
 
     /// A bucket whose target fails must not cost the others their lines.
-    fn drop_newest_of_longest(&mut self) -> Option<u64> {
+    fn drop_newest_of_longest(&mut self, now: WallTime) -> Option<u64> {
         let queue = self.queues.values_mut().max_by_key(|queue| queue.bytes)?;
-        let (bytes, lines) = match queue.open.pop() {
-            Some(batch) => (batch.text.len(), batch.lines),
-            None => queue.sealed.pop_back().map(|sealed| (sealed.batch.text.len(), sealed.batch.lines))?,
+        let (bytes, gap) = match queue.open.pop() {
+            Some(batch) => (batch.text.len(), batch.gap(Cause::ServiceUnavailable, now)),
+            None => queue
+                .sealed
+                .pop_back()
+                .map(|sealed| (sealed.batch.text.len(), sealed.batch.gap(Cause::ServiceUnavailable, now)))?,
         };
         queue.bytes -= bytes;
         self.bytes -= bytes;
-        Some(lines)
+        self.record_loss(gap);
+        Some(gap.lines)
+    }
+
+    pub fn record_loss(&mut self, gap: Gap) {
+        self.unsaved.add(gap);
+        self.unmarked.add(gap);
+    }
+
+    /// The losses that the bucket's next log object mentions.
+    pub fn unmarked(&self, bucket: BucketId) -> Vec<Gap> {
+        self.unmarked.0.iter().filter(|gap| gap.bucket == bucket).copied().collect()
+    }
+
+    /// A gap that has grown during the write keeps its new lines.
+    pub fn marked(&mut self, written: &[Gap]) {
+        self.unmarked.0.retain_mut(|gap| {
+            let same = written.iter().find(|other| other.bucket == gap.bucket && other.cause == gap.cause);
+            gap.lines = gap.lines.saturating_sub(same.map_or(0, |same| same.lines));
+            gap.lines > 0
+        });
+    }
+
+    /// Removes every sealed batch.
+    pub fn take_sealed(&mut self) -> Vec<Arc<Sealed>> {
+        let mut all: Vec<_> = self.queues.values().flat_map(|queue| &queue.sealed).cloned().collect();
+        all.retain(|sealed| self.remove(sealed));
+        all
     }
 
     /// Seals the batches that are full or at least this old. Returns the buckets that have one to write now.
@@ -259,5 +318,6 @@ mod tests {
         assert_eq!(queues.seal(Duration::ZERO, |_| String::new()), [stuck.id, other.id]);
         assert_eq!((counts.overflowed.get(), queues.first(other.id).unwrap().batch.lines), (9, 40));
         assert_eq!(queues.waiting().0, 31 + 41);
+        assert!(matches!(queues.unsaved.0[..], [Gap { lines: 9, bucket, .. }] if bucket == stuck.id));
     }
 }

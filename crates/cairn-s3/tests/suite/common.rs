@@ -47,7 +47,7 @@ pub struct PlainHttp2;
 
 impl Handshake for PlainHttp2 {
     fn accept(&self, stream: TcpStream) -> BoxFuture<'static, std::io::Result<HandshakeResult>> {
-        Box::pin(async move { Ok(HandshakeResult { stream: Box::new(stream), protocol: Protocol::Http2, tls_version: None }) })
+        Box::pin(async move { Ok(HandshakeResult { stream: Box::new(stream), protocol: Protocol::Http2, tls: None }) })
     }
 }
 

@@ -127,7 +127,7 @@ impl Handshake for Negotiated {
         Box::pin(std::future::ready(Ok(HandshakeResult {
             stream: Box::new(stream),
             protocol: self.0,
-            tls_version: Some(self.1),
+            tls: Some(cairn_s3::TlsSession { version: self.1, cipher_suite: None }),
         })))
     }
 }

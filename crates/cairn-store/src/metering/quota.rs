@@ -77,11 +77,20 @@ impl SizeLimit {
         Ok(bytes.map(|bytes| Self { scope: Scope::Bucket(bucket.id), bytes, counts_metadata }))
     }
 
+    fn excess_metadata(self, size: Size) -> u64 {
+        let allowance = (self.bytes / ALLOWANCE_DIVISOR).max(ALLOWANCE_MIN);
+        if self.counts_metadata { size.metadata.saturating_sub(allowance) } else { 0 }
+    }
+
+    pub(super) fn percent_used(self, used: Size) -> u64 {
+        used.data.saturating_add(self.excess_metadata(used)).saturating_mul(100).checked_div(self.bytes).unwrap_or(100)
+    }
+
     /// Whether a write fits beside what is `used`.
     #[must_use]
     pub fn allows(self, used: Size, added: Addition) -> bool {
-        let (all, allowance) = (used.plus(added.size()), (self.bytes / ALLOWANCE_DIVISOR).max(ALLOWANCE_MIN));
-        let excess = if self.counts_metadata { all.metadata.saturating_sub(allowance) } else { 0 };
+        let all = used.plus(added.size());
+        let excess = self.excess_metadata(all);
         let data = added.data.filter(|_| matches!(self.scope, Scope::Tenant(_)));
         data.is_none_or(|data| used.data.saturating_add(data.max(1)) <= self.bytes)
             && (excess == 0 || all.data.saturating_add(excess) <= self.bytes)

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use cairn_catalog::{ListMeters, METERED_BUCKETS_MAX, MeteredBucket};
 use cairn_jobs::{Context, Counter, Job, JobError, Registration, Round};
-use cairn_types::records::{ByClass, Hour, OtherBytes, Resolution, Size, SizeSample};
-use cairn_types::{BucketId, StoreFormat, WallTime};
+use cairn_types::records::{ByClass, Hour, OtherBytes, Resolution, Size, SizeSample, TenantLimitsRecord};
+use cairn_types::{BucketId, StoreFormat, TenantId, WallTime};
 
-use super::Metering;
+use super::{Metering, SizeLimit};
 use crate::api::StoreResult;
 use crate::sharding::buckets_of;
 use crate::store::Store;
@@ -33,7 +33,36 @@ pub struct BucketSize {
     pub other: OtherBytes,
 }
 
+/// How full a tenant's size quota is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct QuotaUse {
+    /// The tenant.
+    pub tenant: TenantId,
+    /// The share of the quota that its data and metadata take (M5).
+    pub percent: u64,
+}
+
 impl Metering {
+    /// Checks the quota of each tenant that has a bucket. It reads limits and sizes in pages, with no query for a single tenant.
+    pub async fn tenant_quotas(&self) -> StoreResult<Vec<QuotaUse>> {
+        let limits = BTreeMap::from_iter(self.databases.first().all_settings::<TenantLimitsRecord>("").await?);
+        if limits.values().all(|limits| limits.size.is_none()) {
+            return Ok(Vec::new());
+        }
+        let mut totals = BTreeMap::<TenantId, Size>::new();
+        for store in self.databases.all() {
+            for (size, _) in read_sizes(store).await?.into_iter().filter(|(_, is_in_trash)| !is_in_trash) {
+                let total = totals.entry(size.bucket.tenant).or_default();
+                *total = total.plus(Size { data: size.bytes.0.iter().sum(), metadata: size.other.metadata });
+            }
+        }
+        let quotas = totals.into_iter().filter_map(|(tenant, used)| {
+            let limit = SizeLimit::of_tenant(tenant, limits.get(&TenantLimitsRecord::name(tenant))?)?;
+            Some(QuotaUse { tenant, percent: limit.percent_used(used) })
+        });
+        Ok(quotas.collect())
+    }
+
     /// The latest size of every bucket outside the trash. Empty unless this gateway takes the samples.
     #[must_use]
     pub fn bucket_sizes(&self) -> Arc<[BucketSize]> {

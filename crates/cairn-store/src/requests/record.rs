@@ -196,6 +196,12 @@ pub struct Exchange {
     pub referer: Option<String>,
     /// Such as `1.3`.
     pub tls_version: Option<&'static str>,
+    /// The TLS cipher suite, as OpenSSL names it.
+    pub cipher_suite: Option<&'static str>,
+    /// Whether the request succeeded only because an ACL allowed it.
+    pub is_allowed_by_acl: bool,
+    /// The time from the last byte of the request to the start of the response.
+    pub turnaround: Duration,
     /// How the headers or the query are signed.
     pub signature: Option<Signature>,
     /// The request's headers, if a view wanted them. A value that could be a credential is `REDACTED`.

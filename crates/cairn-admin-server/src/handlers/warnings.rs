@@ -1,0 +1,62 @@
+//! Checks the gateway's log, the server access logs and the tenants' quotas.
+
+use std::time::Duration;
+
+use cairn_admin_api::{Warnings, endpoints};
+use cairn_store::directory::TenantNames;
+use cairn_store::metering::QuotaUse;
+
+use crate::Database;
+use crate::error::{ApiError, ApiResult};
+use crate::router::Routes;
+
+/// It is below the deadline of `cairn status`, so that a slow check does not hide the others.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(6);
+/// A quota needs attention from this percentage on.
+const NEARLY_FULL: u64 = 85;
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes.on(async |context, endpoints::GetWarnings()| {
+        let database = context.database()?;
+        let (quotas, logs) =
+            tokio::join!(check("the tenants' quotas", of_quotas(database)), check("the server access logs", of_logs(database)));
+        let own_log = context.admin.log_check.get().and_then(|check| check());
+        Ok(Warnings { warnings: own_log.into_iter().chain(quotas).chain(logs).collect() })
+    })
+}
+
+async fn check(subject: &str, findings: impl Future<Output = ApiResult<Vec<String>>>) -> Vec<String> {
+    let late = |_| Err(ApiError::unavailable("the catalog did not respond in time"));
+    let found = tokio::time::timeout(CHECK_TIMEOUT, Box::pin(findings)).await.unwrap_or_else(late);
+    found.unwrap_or_else(|error| vec![format!("The state of {subject} is unknown: {}", error.message)])
+}
+
+async fn of_quotas(database: &Database) -> ApiResult<Vec<String>> {
+    let mut quotas = database.metering.tenant_quotas().await?;
+    quotas.retain(|quota| quota.percent >= NEARLY_FULL);
+    quotas.sort_by_key(|quota| std::cmp::Reverse(quota.percent));
+    if quotas.is_empty() {
+        return Ok(Vec::new());
+    }
+    let names = TenantNames::all(&database.store).await?;
+    let describe = |QuotaUse { tenant, percent }| {
+        let name = names.known(tenant);
+        let effect = if percent < 100 { "" } else { ", so it can store neither objects nor logs" };
+        format!(
+            "The tenant {name} uses {percent}% of its quota{effect}. Raise it with `cairn admin tenant set {name} --size SIZE`."
+        )
+    };
+    Ok(quotas.into_iter().map(describe).collect())
+}
+
+async fn of_logs(database: &Database) -> ApiResult<Vec<String>> {
+    let warnings = database.server_logs.warnings().await?;
+    if warnings.is_empty() {
+        return Ok(Vec::new());
+    }
+    let names = TenantNames::all(&database.store).await?;
+    let describe = |cairn_s3::server_log::Warning { bucket, text }| {
+        format!("Bucket {} of the tenant {}: {text}", bucket.name, names.known(bucket.tenant))
+    };
+    Ok(warnings.into_iter().map(describe).collect())
+}

@@ -1,0 +1,93 @@
+//! Tells tenants and administrators that a bucket's logs have stopped or lack lines (H4).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_store::api::{Bucket, StoreResult};
+use cairn_store::log_gaps::{Cause, Gap};
+use cairn_store::metering::Addition;
+
+use super::{ServerLogs, logging_of};
+use crate::text::date;
+
+/// For how long a loss needs an administrator's attention after its cause has ended.
+const RECENT: Duration = Duration::from_hours(1);
+
+/// A sentence about the logs of one bucket.
+pub struct Warning {
+    /// The bucket whose requests are logged.
+    pub bucket: Arc<Bucket>,
+    /// What is missing, why, and the next step.
+    pub text: String,
+}
+
+fn reason(cause: Cause) -> &'static str {
+    match cause {
+        Cause::QuotaExceeded => "a full quota of the target bucket or the tenant",
+        Cause::NoSuchBucket => "a deleted target bucket",
+        Cause::KeyUnusable => "an unusable encryption key of the target bucket",
+        Cause::InvalidBucketState => "a setting of the target bucket",
+        Cause::ServiceUnavailable => "a store that accepted no writes",
+    }
+}
+
+fn stopped(cause: Cause) -> String {
+    let step = match cause {
+        Cause::QuotaExceeded => "Raise the quota, or delete objects.",
+        Cause::NoSuchBucket => "Restore it, or set the logging configuration again, even if a new bucket has its name.",
+        Cause::KeyUnusable => "Enable the key, or change the default encryption.",
+        Cause::InvalidBucketState => "Check its default retention, and whether it is being imported.",
+        Cause::ServiceUnavailable => "Check the zones and the catalog.",
+    };
+    format!("Server access logs cannot be written because of {}. {step}", reason(cause))
+}
+
+fn describe(gap: &Gap) -> String {
+    if gap.lines == 0 {
+        return stopped(gap.cause);
+    }
+    let [from, to] = [gap.from_ms, gap.to_ms].map(date::iso8601_string);
+    let noun = if gap.lines == 1 { "line" } else { "lines" };
+    format!("Server access logs lost {} {noun} between {from} and {to} because of {}.", gap.lines, reason(gap.cause))
+}
+
+impl ServerLogs {
+    /// What is known to refuse the next log object, without an attempt.
+    async fn obstacle(&self, bucket: &Bucket) -> StoreResult<Option<Cause>> {
+        let Some(logging) = logging_of(bucket) else { return Ok(None) };
+        let target = self.config.objects.bucket_by_id(logging.target_id).await?;
+        let Some(target) = target.filter(|target| target.tenant == bucket.tenant) else { return Ok(Some(Cause::NoSuchBucket)) };
+        let has_room = self.config.metering.has_room(&target, Addition { data: Some(1), metadata: 1 }).await?;
+        Ok((!has_room).then_some(Cause::QuotaExceeded))
+    }
+
+    /// Why the bucket gets no logs now, and each of its recorded losses.
+    pub async fn warnings_of(&self, bucket: &Bucket) -> Vec<String> {
+        let found = async {
+            let obstacle = self.obstacle(bucket).await?;
+            let mut gaps = self.gaps().await?.0;
+            gaps.retain(|gap| gap.bucket == bucket.id && (gap.lines > 0 || Some(gap.cause) != obstacle));
+            StoreResult::Ok(obstacle.map(stopped).into_iter().chain(gaps.iter().map(describe)).collect())
+        };
+        // The error can name a server, which a tenant must not see.
+        let unknown = logging_of(bucket).map(|_| "Whether the server access logs are complete is unknown. Try again.".to_owned());
+        found.await.unwrap_or_else(|_| unknown.into_iter().collect())
+    }
+
+    /// One warning for each bucket whose logs are refused now, or have lost lines recently.
+    pub async fn warnings(&self) -> StoreResult<Vec<Warning>> {
+        let mut gaps = self.gaps().await?.0;
+        gaps.sort_by_key(|gap| (gap.bucket, gap.lines));
+        let mut warnings = Vec::new();
+        for gaps in gaps.chunk_by(|one, other| one.bucket == other.bucket) {
+            let Some(bucket) = self.config.objects.bucket_by_id(gaps[0].bucket).await? else { continue };
+            let obstacle = self.obstacle(&bucket).await?;
+            let recent = gaps.iter().filter(|gap| gap.age(self.now()) < RECENT && (gap.lines > 0 || obstacle.is_none()));
+            let text = obstacle.map(stopped).into_iter().chain(recent.map(describe)).collect::<Vec<_>>().join(" ");
+            if !text.is_empty() {
+                warnings.push(Warning { bucket, text });
+            }
+        }
+        Ok(warnings)
+    }
+}
