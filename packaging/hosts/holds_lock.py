@@ -11,9 +11,12 @@ Usage: holds_lock.py ETCD_URL LEADER_KEY MEMBER [CA_FILE CERTIFICATE_FILE KEY_FI
 from __future__ import annotations
 
 import base64
+import contextlib
 import json
+import os
 import ssl
 import sys
+import threading
 import time
 from http.client import HTTPException
 from typing import Any
@@ -23,6 +26,19 @@ FAILURES = (OSError, HTTPException, ValueError)
 TIMEOUT_SECONDS = 3
 # In a switchover, the old primary's last WAL may still be on its way.
 CATCH_UP_SECONDS = 1
+LOG_SECONDS = 0.5
+
+
+def log(message: str) -> None:
+    """A broken log must neither hold up the promotion nor change the exit status."""
+
+    def write() -> None:
+        with contextlib.suppress(OSError):
+            os.write(2, f"{message}\n".encode(errors="replace"))
+
+    writer = threading.Thread(target=write, daemon=True)
+    writer.start()
+    writer.join(LOG_SECONDS)
 
 
 def opener(tls: list[str]) -> OpenerDirector:
@@ -65,7 +81,7 @@ def standby_ahead(client: OpenerDirector, keys: dict[str, str], member: str) -> 
         try:
             return request(client, url) if url else {}
         except FAILURES as error:
-            print(f"Cannot compare the WAL position of {name}: {error}", file=sys.stderr)
+            log(f"Cannot compare the WAL position of {name}: {error}")
             return {}
 
     members = {key.removeprefix("members/") for key in keys if key.startswith("members/")}
@@ -96,10 +112,10 @@ def main(url: str, key: str, member: str, *tls: str) -> int:
         reason = objection(opener(list(tls)), url, key, member)
     except FAILURES as error:
         # The gateways check the lock and the winner themselves, and a wrong refusal costs the service.
-        print(f"Cannot read the leader lock, so the promotion proceeds: {error}", file=sys.stderr)
+        log(f"Cannot read the leader lock, so the promotion proceeds: {error}")
         return 0
     if reason:
-        print(f"{member} is not promoted, because {reason}.", file=sys.stderr)
+        log(f"{member} is not promoted, because {reason}.")
     return int(reason is not None)
 
 

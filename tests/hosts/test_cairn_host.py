@@ -1,8 +1,10 @@
 """The decisions of `cairn-host` that can lose data. The scenarios on three hosts test it with the real programs."""
 
 import dataclasses
+import os
 import re
 import subprocess
+import sys
 import tempfile
 import unittest
 from collections import deque
@@ -16,6 +18,7 @@ import restore
 import standby
 from archive import SEGMENT_BYTES, Backup, History, Segment
 from backup import kind_due, restorable_to
+from log_queue import LogQueue
 from machine import Failure, Machine, Peer
 from recovery import Target, backup_for, timeline_for
 
@@ -27,6 +30,25 @@ HISTORY = History.parse(4, "1\t1/10000A0\tno recovery target specified\n\n2\t1/3
 def backup(timeline: int, first: int, ended: int = 100, is_full: bool = True) -> Backup:
     end = first * SEGMENT_BYTES + 0x100
     return Backup(f"{timeline}-{first}", is_full, ended - 1, ended, Segment(timeline, first), end, 1, "17-1", "7")
+
+
+class Logs(unittest.TestCase):
+    def test_a_service_finishes_although_its_log_is_full_or_stalled(self) -> None:
+        script = "import machine as m\nm.Output.queue = m.LogQueue(1)\nfor _ in range(2000): m.say('x' * 1000)"
+        with open("/dev/full", "w") as full:
+            for output in [full.fileno(), subprocess.PIPE]:
+                with subprocess.Popen([sys.executable, "-Bc", script], stdout=output) as service:
+                    self.assertEqual(service.wait(120), 0)
+
+    def test_the_next_line_counts_the_dropped_ones(self) -> None:
+        with open("/dev/full", "w") as output, tempfile.TemporaryFile() as file:
+            queue = LogQueue(output.fileno())
+            queue.write("lost")
+            queue.drain(120)
+            os.dup2(file.fileno(), output.fileno())
+            queue.write("next")
+            queue.drain(120)
+            self.assertEqual(os.pread(file.fileno(), 100, 0), b"warning: dropped log lines that could not be written: 1\nnext\n")
 
 
 class Sizes(unittest.TestCase):

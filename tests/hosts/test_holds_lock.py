@@ -55,6 +55,8 @@ class HoldsLock(unittest.TestCase):
         etcd.kill()
         etcd.wait()
         self.assertTrue(may_promote("geneva"))
+        with open("/dev/full", "w") as full:
+            self.assertEqual(subprocess.call([sys.executable, "-IS", SCRIPT, CLIENT, KEY, "geneva"], stderr=full), 0)
 
     def check_positions(self) -> None:
         """geneva holds the lock, and lucerne was the primary. Files stand for Patroni's REST API."""

@@ -26,6 +26,7 @@ from typing import Any
 
 import backup_risks
 import verify_restore
+from log_queue import LogQueue
 from repository import Mark, Point, Repository, parse_position
 
 INTERVAL_SECONDS = 30
@@ -207,7 +208,7 @@ def main() -> None:
     parser.add_argument("--image", default="", help="the image in which the reporter runs")
     parser.add_argument("--interval", type=float, default=INTERVAL_SECONDS, help="the seconds between rounds")
     arguments = parser.parse_args()
-    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
+    logging.basicConfig(stream=LogQueue(2), level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
     # The first process of a container ignores a signal that has no handler.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     reporter = Reporter(arguments)

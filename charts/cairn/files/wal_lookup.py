@@ -13,6 +13,7 @@ import sys
 # Exit statuses of barman-cloud-wal-restore.
 RESTORED, NOT_FOUND = 0, 1
 TIMEOUT_SECONDS = 2
+LOG_SECONDS = 0.5
 # The releases of Barman with which the results were compared. Another could store its files under other keys.
 KNOWN_VERSIONS = {"3.16", "3.17", "3.18", "3.19", "3.20"}
 # Any other variable of the SDK could give Barman Cloud another server or account.
@@ -151,6 +152,20 @@ def restore(arguments: list[str]) -> int | None:
     return None
 
 
+def log(message: str) -> None:
+    """A broken log must not keep Barman Cloud from starting."""
+    import contextlib
+    import threading
+
+    def write() -> None:
+        with contextlib.suppress(OSError):
+            os.write(2, f"{message}\n".encode(errors="replace"))
+
+    writer = threading.Thread(target=write, daemon=True)
+    writer.start()
+    writer.join(LOG_SECONDS)
+
+
 if os.path.basename(sys.argv[0]) == "barman-cloud-wal-restore":
     try:
         if (status := restore(sys.argv[1:])) is not None:
@@ -159,4 +174,4 @@ if os.path.basename(sys.argv[0]) == "barman-cloud-wal-restore":
     except Exception as error:
         # The text of other errors could contain the request's headers.
         cause = error if isinstance(error, (OSError, Unsupported)) else type(error).__name__
-        print(f"the fast WAL lookup failed, so Barman Cloud starts: {cause}", file=sys.stderr)
+        log(f"the fast WAL lookup failed, so Barman Cloud starts: {cause}")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import subprocess
+import threading
 import time
 from collections import deque
 
@@ -39,6 +40,12 @@ def restorable_to(backup: Backup, missing: int, samples: deque[tuple[int, int]])
     if missing * SEGMENT_BYTES < backup.end_lsn:
         return None
     return max([backup.ended, *(at for at, number in samples if number < missing)])
+
+
+def relay(process: subprocess.Popen[bytes]) -> None:
+    """With the service's own output, a broken log would stop the backup."""
+    for line in process.stdout or ():
+        say(line.decode(errors="replace").rstrip())
 
 
 class Backups:
@@ -126,7 +133,9 @@ class Backups:
         self.missing = history.first_missing(self.missing, lambda directory: archive.segments_in(backup.archive, directory))
 
     def start(self, *arguments: str) -> None:
-        self.running, self.running_name = subprocess.Popen(archive.command(*arguments)), arguments[-1]
+        self.running = subprocess.Popen(archive.command(*arguments), stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+        self.running_name = arguments[-1]
+        threading.Thread(target=relay, args=[self.running], daemon=True).start()
 
     def reap(self) -> None:
         if self.running and self.running.poll() is not None:

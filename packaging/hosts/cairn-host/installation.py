@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import re
 import subprocess
-import sys
 from pathlib import Path
 
 import archive
@@ -17,6 +16,7 @@ from machine import (
     GATEWAY,
     PATRONI,
     PROGRAMS,
+    STDERR,
     Failure,
     Machine,
     Tools,
@@ -54,7 +54,7 @@ def check_before(machine: Machine, found: dict[str, str], default: Path) -> None
         if problem := versions.problem(program, version, cases):
             problems.append(problem)
         elif warning := versions.warning(program, version):
-            print(f"warning: {warning}.", file=sys.stderr)
+            say(f"warning: {warning}.", STDERR)
     if problems:
         raise Failure(". ".join([*problems, "See docs/reference/versions.md"]))
     rotation.check_order(machine)

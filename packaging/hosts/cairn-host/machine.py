@@ -16,6 +16,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from log_queue import LogQueue, write_now
+
+STDOUT, STDERR = 1, 2
 PROGRAMS = Path("/usr/local/lib/cairn")
 ETC = Path("/etc/cairn")
 PATRONI = "cairn-patroni"
@@ -159,12 +162,17 @@ def is_synchronous(name: str, primary: dict[str, Any]) -> bool:
     return any(wanted.items() <= standby.items() for standby in primary.get("replication", []))
 
 
-def say(message: str) -> None:
-    try:
-        print(message, flush=True)
-    except OSError:
-        # The administrator's terminal is gone, and the work must still finish.
-        pass
+class Output:
+    """A command writes directly, and finishes its work even if the administrator's terminal is gone. A service has a queue."""
+
+    queue: LogQueue | None = None
+
+
+def say(message: str, descriptor: int = STDOUT) -> None:
+    if Output.queue:
+        Output.queue.write(message)
+    else:
+        write_now(descriptor, f"{message}\n")
 
 
 def utc(seconds: float) -> str:

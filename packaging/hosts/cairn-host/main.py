@@ -26,7 +26,8 @@ import survey
 import upgrade
 import upgrade_state
 import versions
-from machine import ETC, Failure, Machine, as_user, repeat, run, say, utc
+from log_queue import LogQueue
+from machine import ETC, STDERR, STDOUT, Failure, Machine, Output, as_user, repeat, run, say, utc
 from recovery import Target
 
 UPKEEP_SECONDS = 5
@@ -166,6 +167,9 @@ def execute(command: list[str]) -> None:
 
 def main() -> int:
     options = parser().parse_args()
+    # systemd runs these, and Patroni's start waits for the last.
+    if options.name in ("upkeep", "backup", "check-data"):
+        Output.queue = LogQueue(STDOUT)
     # The clean-up of a command also runs after SIGTERM, and when its terminal is gone.
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda caught, _: sys.exit(0 if options.name in ("upkeep", "backup") else 128 + caught))
@@ -174,7 +178,7 @@ def main() -> int:
             raise Failure("run this as root, with sudo")
         dispatch(Machine.load(getattr(options, "etc", ETC)), options)
     except (Failure, OSError) as failure:
-        print(f"error: {failure}", file=sys.stderr)
+        say(f"error: {failure}", STDERR)
         return 1
     except (KeyboardInterrupt, EOFError):
         return 130

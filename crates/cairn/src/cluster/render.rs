@@ -28,6 +28,7 @@ const HOST_PROGRAM: &[(&str, &str)] = &[
     ("backup.py", include_str!("../../../../packaging/hosts/cairn-host/backup.py")),
     ("etcd.py", include_str!("../../../../packaging/hosts/cairn-host/etcd.py")),
     ("installation.py", include_str!("../../../../packaging/hosts/cairn-host/installation.py")),
+    ("log_queue.py", include_str!("../../../../charts/cairn/files/log_queue.py")),
     ("machine.py", include_str!("../../../../packaging/hosts/cairn-host/machine.py")),
     ("main.py", include_str!("../../../../packaging/hosts/cairn-host/main.py")),
     ("maintenance.py", include_str!("../../../../packaging/hosts/cairn-host/maintenance.py")),

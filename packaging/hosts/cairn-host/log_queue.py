@@ -1,0 +1,1 @@
+../../../charts/cairn/files/log_queue.py
