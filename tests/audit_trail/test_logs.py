@@ -5,6 +5,8 @@ import re
 import time
 import urllib.request
 from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
 from typing import Any
 from urllib.parse import unquote
 
@@ -100,6 +102,87 @@ class Logs(Trail):
             self.restart()
         [line] = [line for line in self.lines(acme.s3) if line.key == "large"]
         self.assertLess(int(line.sent), int(line.size))
+
+    def status(self) -> str:
+        return self.shell("cairn status --data new").stdout
+
+    def test_the_tenant_and_the_status_are_told_of_lost_lines(self) -> None:
+        """H4."""
+        self.serve("cairn serve --data new")
+        acme = Tenant(self.gateway, "acme")
+        acme.s3.create_bucket(Bucket="logs")
+        acme.s3.put_object(Bucket="data", Key="a", Body=bytes(2048))
+        enable(acme.s3, "data")
+        self.admin("tenant set acme --size 1KiB")
+        self.assertIn("cannot be written because of a full quota", self.admin("bucket show data --tenant acme"))
+        acme.s3.head_bucket(Bucket="data")
+        self.assertEqual(self.gateway.stop(), 0)
+        self.serve("cairn serve --data new --bucket-log-interval 1s", self.gateway.port)
+        self.assertRegex(self.status(), "The tenant acme uses 200% of its quota.*\n- Bucket data of the tenant acme.*lost 1 line")
+
+        acme.s3.head_bucket(Bucket="data")
+        eventually("the loss is shown", lambda: "lost 2 lines" in self.admin("bucket show data --tenant acme"))
+        self.admin("tenant set acme --size 1GiB")
+        acme.s3.head_bucket(Bucket="data")
+        eventually("the logs continue", lambda: keys_in(acme.s3))
+        mark, _ = self.lines(acme.s3)
+        self.assertEqual((mark.operation, mark.error, mark.size), ("CAIRN.LOST.LINES", "QuotaExceeded", "1"))
+        self.admin("bucket delete logs --tenant acme")
+        acme.s3.create_bucket(Bucket="logs")
+        self.assertIn("because of a deleted target", self.admin("bucket show data --tenant acme"))
+
+    def test_a_migration_delivers_each_line_from_before_its_freeze_once(self) -> None:
+        self.serve("cairn serve --data new --shutdown-timeout 1s")
+        acme = Tenant(self.gateway, "acme")
+        acme.s3.create_bucket(Bucket="logs")
+        enable(acme.s3, "data")
+        (self.directory / "target.toml").write_text(f'data = "{self.directory}/target"\n')
+        self.admin(f"migrate start --to {self.directory}/target.toml")
+        self.admin("migrate wait")
+        # Each has its response while the source still accepts writes.
+        expected = [request_id(acme.s3.head_bucket(Bucket="data"))]
+        with ThreadPoolExecutor() as pool:
+            finish = pool.submit(self.admin, "migrate finish")
+            while not finish.done():
+                reads = [request_id(acme.s3.head_bucket(Bucket="data")) for _ in range(5)]
+                if self.gateway.admin("migrate status")["state"] != "following":
+                    break
+                expected += reads
+            finish.result()
+        self.gateway.stop()
+        self.serve("cairn serve --data target", self.gateway.port)
+        found = Counter(line.request_id for line in self.lines(acme.s3))
+        self.assertEqual({found[name] for name in expected}, {1})
+
+    def test_denied_requests_do_not_postpone_the_deletion_of_a_tenant(self) -> None:
+        """M7."""
+        self.serve("cairn serve --data new")
+        acme = Tenant(self.gateway, "acme")
+        acme.s3.create_bucket(Bucket="logs", ObjectLockEnabledForBucket=True)
+        lock = {"ObjectLockEnabled": "Enabled", "Rule": {"DefaultRetention": {"Mode": "COMPLIANCE", "Years": 1}}}
+        acme.s3.put_object_lock_configuration(Bucket="logs", ObjectLockConfiguration=lock)
+        enable(acme.s3, "data")
+        self.admin("tenant terminate acme --grace 30d --read-only --apply")
+        self.assertEqual(error_of(lambda: acme.s3.put_object(Bucket="data", Key="a"))[0], 403)
+        self.restart()
+        [key] = keys_in(acme.s3)
+        head = acme.s3.head_object(Bucket="logs", Key=key)
+        self.assertLess(head["ObjectLockRetainUntilDate"] - head["LastModified"], timedelta(minutes=1))
+
+    def test_lines_have_the_27_fields_of_aws(self) -> None:
+        self.serve("cairn serve --data new")
+        self.s3.create_bucket(Bucket="logs")
+        self.s3.create_bucket(Bucket="data", ObjectOwnership="ObjectWriter")
+        self.s3.delete_public_access_block(Bucket="data")
+        enable(self.s3, "data")
+        self.s3.put_object(Bucket="data", Key="a", Body=b"12345", ACL="public-read")
+        self.s3.copy_object(Bucket="data", Key="b", CopySource="data/a")
+        self.assertEqual(http_get(f"{self.url}/data/a"), "12345")
+        self.restart()
+        lines = [re.findall(r'\[.*?\]|".*?"|\S+', line) for line in self.log_text(self.s3).splitlines()]
+        self.assertEqual({(len(line), line[12], f"http://{line[22]}") for line in lines}, {(27, "5", self.url)})
+        needs_acl = {"REST.PUT.OBJECT": "-", "REST.COPY.OBJECT": "-", "REST.COPY.OBJECT_GET": "-", "REST.GET.OBJECT": "Yes"}
+        self.assertEqual({line[6]: line[25] for line in lines}, needs_acl)
 
     @pytest.mark.extended
     def test_log_objects_are_ordinary_objects_but_cause_no_lines(self) -> None:

@@ -91,6 +91,10 @@ tests:
         values: 600+0x119 90000+0x120
       - series: 'cairn_metering_unsaved_seconds{job="cairn"}'
         values: 4+0x119 0+60x120
+      - series: 'cairn_log_lines_dropped_total{job="cairn", log="audit"}'
+        values: 7+0x119 7+1x120
+      - series: 'cairn_log_stalled_seconds{job="cairn-operator"}'
+        values: 5+0x119 0+60x120
       - series: 'cairn_bucket_log_lag_seconds{job="cairn"}'
         values: 240+0x119 0+60x120
       - series: 'cairn_bucket_log_lines_lost_total{job="cairn", cause="refused"}'
@@ -190,6 +194,8 @@ tests:
           - {labels: '{alertname="CairnReplicaNotVerified"}', value: 1}
           - {labels: '{alertname="CairnImportFailing"}', value: 1}
           - {labels: '{alertname="CairnUsageNotSaved"}', value: 1}
+          - {labels: '{alertname="CairnLogLinesDropped"}', value: 1}
+          - {labels: '{alertname="CairnLogStalled"}', value: 1}
           - {labels: '{alertname="CairnBucketLogLag"}', value: 1}
           - {labels: '{alertname="CairnBucketLogLinesLost"}', value: 1}
           - {labels: '{alertname="CairnHistoryEntriesLost"}', value: 1}

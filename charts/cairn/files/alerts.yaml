@@ -219,6 +219,20 @@ groups:
         expr: cairn_metering_unsaved_seconds{job="cairn"} > 300
         labels: {severity: warning}
         annotations: {summary: "The gateway cannot save its request counts, and would lose them in a restart."}
+      - alert: CairnLogLinesDropped
+        expr: |
+          increase(cairn_log_lines_dropped_total{job="cairn"}[15m]) > 0
+          or increase(cairn_log_lines_dropped_total{job="cairn-operator"}[15m]) > 0
+          or increase(cairn_log_lines_dropped_total{job="cairn-cosi"}[15m]) > 0
+        labels: {severity: warning}
+        annotations: {summary: "A process has dropped lines of its log."}
+      - alert: CairnLogStalled
+        expr: |
+          cairn_log_stalled_seconds{job="cairn"} > 60
+          or cairn_log_stalled_seconds{job="cairn-operator"} > 60
+          or cairn_log_stalled_seconds{job="cairn-cosi"} > 60
+        labels: {severity: warning}
+        annotations: {summary: "A process cannot write its log, and would lose the waiting lines in a restart."}
       - alert: CairnBucketLogLag
         expr: cairn_bucket_log_lag_seconds{job="cairn"} > 300
         labels: {severity: warning}

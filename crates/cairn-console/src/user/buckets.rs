@@ -76,7 +76,12 @@ pub async fn create(bucket: &InBucket<'_>) -> Outcome {
 
 pub async fn settings(bucket: &InBucket<'_>) -> Outcome<impl Values> {
     bucket.request(Method::GET).subresource("versioning").bytes().await?;
+    let warnings = match bucket.allowed(Action::GetBucketLogging) {
+        Some(found) => bucket.user.visit.database()?.server_logs.warnings_of(found).await,
+        None => Vec::new(),
+    };
     Ok(values! {
+        warnings,
         encryption: bucket.configuration("encryption", ENCRYPTION).await,
         lock: bucket.configuration("object-lock", "ObjectLockConfiguration").await,
         may: values! {
