@@ -218,7 +218,7 @@ pub struct Bucket {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub suggested_policy: Option<String>,
     /// The principals of its policy that match no client, or a user who has been renamed, its overridden lifecycle rules,
-    /// and its CORS origins that can never match. Only `getBucket` reports them.
+    /// and its CORS origins that can never match. Gaps in its server access logs are here too. Only `getBucket` reports them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
     /// Set if the usage is unknown because the bucket's catalog database is unavailable.

@@ -165,3 +165,10 @@ fn pem_files_may_have_a_byte_order_mark_and_a_missing_key_is_explained() {
     let error = Certificates::load(Purpose::Administration, fixture.files.clone()).err().unwrap();
     assert!(error.contains("key.pem cannot be used: it contains no unencrypted PEM private key"), "{error}");
 }
+
+#[test]
+fn each_cipher_suite_has_a_name_of_its_own() {
+    let suites = tokio_rustls::rustls::crypto::aws_lc_rs::DEFAULT_CIPHER_SUITES;
+    let names: std::collections::BTreeSet<_> = suites.iter().filter_map(|suite| super::openssl_name(suite.suite())).collect();
+    assert_eq!(names.len(), suites.len());
+}

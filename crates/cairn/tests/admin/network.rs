@@ -392,7 +392,7 @@ async fn tokens_and_certificates_are_replaced_while_it_serves() {
     // An unusable file rejects all tokens instead of keeping the old ones. Certificates still work.
     std::fs::set_permissions(&fixture.tokens, std::fs::Permissions::from_mode(0o644)).unwrap();
     assert_eq!((status(TOKEN).await, status(OTHER_TOKEN).await), (503, 503));
-    assert!(fixture.service.log().contains("chmod 600"), "{}", fixture.service.log());
+    crate::service::eventually("the cause is logged", async || fixture.service.log().contains("chmod 600").then_some(())).await;
     assert_eq!(fixture.run_with_certificate("tenant list", &fixture.client).code, 0);
     write_tokens(&fixture.tokens, &format!("{TOKEN}\n"));
     assert_eq!(status(TOKEN).await, 200);
@@ -415,7 +415,10 @@ async fn tokens_and_certificates_are_replaced_while_it_serves() {
     // An unusable CA file leaves the previous CA in effect.
     std::fs::write(&fixture.clients.file, "no certificate").unwrap();
     assert_eq!(fixture.run_with_certificate("tenant list", &other_client).code, 0);
-    assert!(fixture.service.log().contains("cannot reload the TLS certificates"), "{}", fixture.service.log());
+    crate::service::eventually("the cause is logged", async || {
+        fixture.service.log().contains("cannot reload the TLS certificates").then_some(())
+    })
+    .await;
     std::fs::write(&fixture.clients.file, old).unwrap();
     assert_eq!(fixture.run_with_certificate("tenant list", &fixture.client).code, 0);
 }

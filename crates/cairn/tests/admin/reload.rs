@@ -44,7 +44,7 @@ async fn certificates_are_replaced_while_it_serves() {
     let tls = [("listener", "s3")];
     eventually("the metric reports it", async || (service.metrics().await.1.value("cairn_tls_stale", &tls) == 1.0).then_some(()))
         .await;
-    let log = service.log();
+    let log = eventually("it is logged", async || Some(service.log()).filter(|log| log.contains("cannot reload"))).await;
     assert!(log.contains("ERROR") && log.contains("cannot reload the TLS certificates; keeping the previous ones"), "{log}");
     connect(service.address, &old.file, None, &[]).await.unwrap();
 
