@@ -93,7 +93,7 @@ tests:
         values: 4+0x119 0+60x120
       - series: 'cairn_log_lines_dropped_total{job="cairn", log="audit"}'
         values: 7+0x119 7+1x120
-      - series: 'cairn_log_stalled_seconds{job="cairn-operator"}'
+      - series: 'cairn_log_stalled_seconds{job="cairn"}'
         values: 5+0x119 0+60x120
       - series: 'cairn_bucket_log_lag_seconds{job="cairn"}'
         values: 240+0x119 0+60x120
