@@ -71,6 +71,25 @@ class History(Trail):
         second.kill()
         self.assertEqual(self.gaps("photos"), ["gateway-silent"])
 
+    def test_an_entry_says_what_has_changed(self) -> None:
+        self.serve(f"cairn serve --data new {self.admin_api_options('acme')}")
+        s3 = Tenant(self.gateway, "acme").s3
+        s3.put_object(Bucket="data", Key="file")
+        s3.put_bucket_versioning(Bucket="data", VersioningConfiguration={"Status": "Suspended"})
+        s3.delete_object(Bucket="data", Key="file")
+        self.admin("lifecycle set data --tenant acme --expire 9d --apply")
+        key = self.gateway.admin("key create --tenant acme --bucket data --description support")["accessKeyId"]
+        self.admin("bucket delete data --tenant acme")
+        self.admin("trash restore data --tenant acme --as renamed")
+
+        restore, _, grant, rule, *deletion, versioning, _ = json.loads(self.as_tenant("bucket history data").stdout)["items"]
+        self.assertEqual([rule["settings"], versioning["settings"]], [["lifecycle"], ["versioning"]])
+        self.assertEqual([item["result"] for item in deletion], ["marker-added", "deleted"])
+        self.assertEqual((grant["result"], grant["caller"]), ("access-granted", "store administrator"))
+        self.assertIn(f"{key}: support", grant["detail"])
+        self.assertEqual(restore["otherName"], "renamed")
+        self.assertIn("earlier history is under the name data", self.admin("bucket history renamed --tenant acme --key file"))
+
     def test_a_tenant_sees_only_its_own_history(self) -> None:
         """K4, A2."""
         # The job that deletes tenants runs as often as lifecycle rules do.

@@ -123,6 +123,20 @@ class Traces(Provider):
         self.refused("trace --tenant acme", "only to the tenant other", CAIRN_ADMIN_CA_CERT="tls.crt", **variables)
         return acme
 
+    def test_only_its_tenant_learns_why_a_key_has_ended(self) -> None:
+        self.serve(f"cairn serve --data new {self.network_options()}")
+        disabled, _ = manager(self.gateway, "acme"), manager(self.gateway, "other")
+        session = Caller(self.gateway, disabled.sts.get_session_token()["Credentials"])
+        expired = Caller(self.gateway, self.gateway.admin("key create --tenant acme --bucket data --expires 1s"))
+        self.admin(f"key disable {disabled.id}")
+        eventually("the key has expired", lambda: expired.read("file") == "InvalidAccessKeyId")
+        own, foreign = (Trace(self, "--json --prefix ended", self.tokens[name]) for name in ["acme", "other"])
+        codes = [caller.read("ended") for caller in [expired, disabled, session]]
+        self.assertEqual(codes, ["InvalidAccessKeyId", "InvalidAccessKeyId", "InvalidToken"])
+        reasons = [request["http"]["reason"] for request in own.requests()]
+        self.assertCountEqual(reasons, ["the access key has expired", *["the access key is disabled"] * 2])
+        self.assertEqual(foreign.requests(), [])
+
     def test_no_view_shows_another_tenant_or_a_credential_or_obeys_a_key(self) -> None:
         self.serve(f"cairn serve --data new --access-log all {self.network_options()}")
         acme = self.isolation(self.gateway)

@@ -60,7 +60,7 @@ pub struct HistoryCoverage {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct HistoryGap {
-    /// `not-finalized`, `size-limit`, `gateway-silent` or `gateway-memory`.
+    /// `not-finalized`, `older-release`, `size-limit`, `gateway-silent` or `gateway-memory`.
     pub cause: String,
     /// The same for people, with the times and the caller.
     pub message: String,
@@ -72,16 +72,26 @@ pub struct HistoryGap {
 pub struct HistoryItem {
     /// When it was made, in ISO 8601.
     pub time: String,
-    /// The operation of the S3 API or the admin API, `Lifecycle` or `Import`. A rewind is `RewindBucket`.
+    /// The operation of the S3 API or the admin API, or a job such as `Lifecycle` or `Import`. A rewind is `RewindBucket`.
     pub operation: String,
-    /// `deleted`, `marker-added`, `marker-removed`, `changed` (the bucket), or `unknown` if its commit may have failed.
+    /// `deleted` (permanently), `marker-added`, `marker-removed`, `restored` (by a rewind), `changed` (the bucket),
+    /// `access-granted`, or `unknown` if its commit may have failed.
     pub result: String,
+    /// The settings that it changed, such as `lifecycle`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub settings: Vec<String>,
+    /// What it changed, for people.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub detail: Option<String>,
+    /// The name under which the rest of the history is, if the bucket was restored under a new name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub other_name: Option<String>,
     /// The object key. Absent for a change of the bucket.
     pub key: Option<String>,
     /// The version or the delete marker.
     pub version_id: Option<String>,
     /// Who made it: `user NAME`, `role NAME`, `account NAME`, `anonymous`, `tenant administrator`, `store administrator`,
-    /// `lifecycle rule` or `import`.
+    /// or a job such as `lifecycle rule`, `import`, `trash` or `termination`.
     pub caller: String,
     /// The access key that signed the request, or the parent of its temporary credentials.
     pub access_key_id: Option<String>,

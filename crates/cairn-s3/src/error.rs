@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::fmt;
 
 use cairn_policy::Reason;
-use cairn_store::api::{LockRefusal, StoreError};
+use cairn_store::api::{EndedKey, LockRefusal, StoreError};
 use cairn_store::encryption::KeyRefusal;
 use cairn_types::VersionId;
 use cairn_types::records::Suspension;
@@ -206,6 +206,8 @@ struct Inner {
     detail: Option<String>,
     /// Why access was denied. Never sent to the client.
     reason: Option<Reason>,
+    /// Why the claimed key cannot sign. Never sent to the client.
+    ended_key: Option<EndedKey>,
 }
 
 /// The delete marker that caused a 404 or 405 response.
@@ -228,7 +230,17 @@ impl S3Error {
             delete_marker: None,
             detail: None,
             reason: None,
+            ended_key: None,
         }))
+    }
+
+    pub(crate) fn with_ended_key(mut self, ended: Option<EndedKey>) -> Self {
+        self.0.ended_key = ended;
+        self
+    }
+
+    pub(crate) fn ended_key(&self) -> Option<EndedKey> {
+        self.0.ended_key
     }
 
     /// Creates an error with a specific message. A blank message is replaced by the code's default.

@@ -61,7 +61,9 @@ pub use body::{BodyFailed, Digests, ObjectBody, ObjectBodyExt};
 pub use buckets::{Bucket, CreateBucket};
 pub(crate) use content::range_error;
 pub use content::{EncryptedContent, ObjectContent, ObjectReader, OpenObject};
-pub use credentials::{AccessKey, CredentialService, LastUse, NewSession, SecretAccessKey, TemporaryCredentials, TokenRefusal};
+pub use credentials::{
+    AccessKey, CredentialService, EndedKey, KeyLookup, LastUse, NewSession, SecretAccessKey, TemporaryCredentials, TokenRefusal,
+};
 pub use error::{KeyRefusal, StoreError, StoreResult};
 pub use multipart::{CompleteUpload, CopyPart, CreateUpload, UploadPart};
 pub use objects::{CopyObject, FoundParts, GetObject, ObjectHead, ObjectPart, ObjectParts, PutObject};

@@ -38,8 +38,8 @@ enum Who {
 
 struct Request {
     sender: Sender,
-    /// The bucket whose change was recorded last. An operation can need several commits, and gets one entry.
-    changed: Mutex<Option<BucketName>>,
+    /// The bucket and the subject of the last recorded change. An operation can need several commits for one entry.
+    changed: Mutex<Option<(BucketName, String)>>,
 }
 
 enum Sender {
@@ -171,12 +171,13 @@ impl Author {
 
     /// Whether the history records this author's changes of settings.
     pub(crate) fn records_settings(&self) -> bool {
-        !self.is_step && self.request().is_some()
+        !self.is_step
     }
 
-    /// Notes a change of a bucket, and returns whether it is the operation's first.
-    pub(crate) fn note_change(&self, bucket: &BucketName) -> bool {
-        self.request().is_none_or(|request| request.changed.lock().replace(bucket.clone()).as_ref() != Some(bucket))
+    /// Notes a change of a bucket, and returns whether it differs from the operation's previous one.
+    pub(crate) fn note_change(&self, bucket: &BucketName, subject: String) -> bool {
+        let change = (bucket.clone(), subject);
+        self.request().is_none_or(|request| request.changed.lock().replace(change.clone()) != Some(change))
     }
 }
 

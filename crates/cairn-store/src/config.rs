@@ -52,6 +52,8 @@ pub struct StoreConfig {
     pub session: SessionConfig,
     /// Whether background jobs run. They are off in the target of a migration, whose contents are still incomplete.
     pub runs_jobs: bool,
+    /// Whether a bucket history will be started for this store. Jobs then delete nothing before that (H2).
+    pub has_history: bool,
     /// Repair (B4).
     pub repair: RepairConfig,
     /// The deletion of unreferenced blobs (B5).
@@ -144,6 +146,7 @@ impl Default for StoreConfig {
             zones: ZonesConfig::default(),
             session: SessionConfig::default(),
             runs_jobs: true,
+            has_history: false,
             repair: RepairConfig::default(),
             deletion: DeletionConfig::default(),
             collector: CollectorConfig::default(),

@@ -3,11 +3,12 @@
 //! A change adds entries to its gateway's memory, outside its commit. The first catalog database keeps them as the entries of
 //! one note, under the tenant's ID and the bucket's name, so that they outlast the bucket.
 //!
-//! - `recording`: collects the entries where the store commits.
+//! - `recording`: collects the entries where the store commits. `detail` names what they changed.
 //! - `saving`: the job that saves them, and the list of gateways from which a query learns of gaps (H2).
 //! - `pruning`: the job that applies the limits on age and size (H3).
 //! - `query`: reads the entries and the gaps. `rows` has their keys.
 
+mod detail;
 mod pruning;
 mod query;
 mod recording;
@@ -22,9 +23,10 @@ use cairn_disk::Clock;
 use cairn_types::WallTime;
 use parking_lot::Mutex;
 
+pub use self::detail::Detail;
 pub use self::query::{Change, Coverage, Gap, HistoryPage, HistoryQuery, Selection};
 pub use self::recording::REWIND;
-pub(crate) use self::recording::Recording;
+pub(crate) use self::recording::{CommitError, HistoryName, Recording};
 pub use self::rows::Position;
 pub use self::saving::ENTRIES_LOST;
 pub use crate::author::STORE_ADMINISTRATOR;
@@ -53,6 +55,8 @@ pub struct History {
     saver: tokio::sync::Mutex<saving::Saver>,
     collected: tokio::sync::Mutex<Option<query::Collected>>,
     is_closing: AtomicBool,
+    /// Whether a save has succeeded, so that a crash would be noticed.
+    is_registered: AtomicBool,
     /// Each running change holds it for reading, until its entries are pending.
     changes: Arc<tokio::sync::RwLock<()>>,
 }
@@ -72,6 +76,7 @@ impl History {
             saver: tokio::sync::Mutex::default(),
             collected: tokio::sync::Mutex::default(),
             is_closing: AtomicBool::new(false),
+            is_registered: AtomicBool::new(false),
             changes: Arc::default(),
         });
         for store in databases.all() {

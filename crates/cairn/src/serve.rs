@@ -295,6 +295,7 @@ fn proxy_port(options: &ServeOptions) -> Result<Option<ProxyPort>, ServeError> {
 fn store_config(engines: &Engines, preference: [ZoneIndex; ZONE_COUNT], options: &ServeOptions) -> StoreConfig {
     let mut config = engines.store_config(Budget::of_process());
     let databases = 1 + engines.additional().len();
+    config.has_history = true;
     config.replicator.preference = preference;
     config.replicator.has_own_zone = options.own_zone.is_some();
     if let Some(bytes) = options.chunk_cache_size {

@@ -56,6 +56,10 @@ fn cells(item: &HistoryItem) -> Vec<String> {
     let caller = item.session.as_ref().map_or_else(|| item.caller.clone(), |session| format!("{} ({session})", item.caller));
     let [access_key_id, address, version_id, key] =
         [&item.access_key_id, &item.address, &item.version_id, &item.key].map(|text| printable(text.as_deref().unwrap_or("-")));
+    let key = match &item.detail {
+        Some(detail) => format!("{key} ({})", printable(detail)),
+        None => key,
+    };
     row([&time, &item.operation, &item.result, &printable(&caller), &access_key_id, &address, &version_id, &key])
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cairn_admin_api::{BucketHistory, HistoryCoverage, HistoryFilter, HistoryGap, HistoryItem, endpoints};
-use cairn_store::history::{Change, Gap, HistoryQuery, STORE_ADMINISTRATOR, Selection};
+use cairn_store::history::{Change, Detail, Gap, HistoryQuery, STORE_ADMINISTRATOR, Selection};
 use cairn_types::WallTime;
 use cairn_types::records::{Caller, DroppedRecord, Effect};
 
@@ -61,19 +61,24 @@ fn visible(caller: Caller, is_confined: bool) -> Caller {
     if is_confined && caller.name == STORE_ADMINISTRATOR { Caller { name: caller.name, ..Caller::default() } } else { caller }
 }
 
-fn item(Change { operation, caller, entry }: Change, is_confined: bool) -> HistoryItem {
+fn item(Change { operation, detail, caller, entry }: Change, is_confined: bool) -> HistoryItem {
     let Caller { name, access_key_id, session, address } = visible(caller, is_confined);
     let result = match entry.effect {
         Effect::Deleted => "deleted",
         Effect::MarkerAdded => "marker-added",
         Effect::MarkerRemoved => "marker-removed",
-        Effect::BucketChanged => "changed",
+        Effect::Changed if !entry.key.is_empty() => "restored",
+        Effect::Changed if matches!(detail, Detail::Access(_)) => "access-granted",
+        Effect::Changed => "changed",
         Effect::Unknown => "unknown",
     };
     HistoryItem {
         time: iso8601(entry.time.0),
         operation,
         result: result.to_owned(),
+        settings: if let Detail::Setting(names) = &detail { names.split(',').map(str::to_owned).collect() } else { Vec::new() },
+        other_name: if let Detail::RestoredFrom(name) | Detail::RestoredAs(name) = &detail { Some(name.clone()) } else { None },
+        detail: describe(detail),
         key: Some(entry.key).filter(|key| !key.is_empty()),
         version_id: entry.version_id.map(|id| id.to_string()),
         caller: name,
@@ -82,6 +87,19 @@ fn item(Change { operation, caller, entry }: Change, is_confined: bool) -> Histo
         address,
         request_id: Some(entry.request_id).filter(|id| !id.is_empty()),
     }
+}
+
+fn describe(detail: Detail) -> Option<String> {
+    Some(match detail {
+        Detail::None => return None,
+        Detail::Setting(names) => names.replace(',', ", "),
+        Detail::Access(text) => text,
+        Detail::Trashed => "moved to the trash".to_owned(),
+        Detail::Deleted => "the bucket was deleted".to_owned(),
+        Detail::InTrash => "purged from the trash".to_owned(),
+        Detail::RestoredFrom(name) => format!("its earlier history is under the name {name}"),
+        Detail::RestoredAs(name) => format!("its later history is under the name {name}"),
+    })
 }
 
 fn gap(gap: Gap, is_confined: bool) -> HistoryGap {
@@ -96,6 +114,13 @@ fn gap(gap: Gap, is_confined: bool) -> HistoryGap {
         Gap::NotFinalized => (
             "not-finalized",
             "the upgrade is not finalized, so changes may be missing that a gateway of an older release made".to_owned(),
+        ),
+        Gap::OlderRelease(time) => (
+            "older-release",
+            format!(
+                "release 0.5.0 served until {}, so changes before then may be missing, such as the deletions of imports",
+                iso8601(time.0)
+            ),
         ),
         Gap::Dropped(record) => ("size-limit", dropped(record, "")),
         Gap::DroppedInTenant(record) => ("size-limit", dropped(record, " in this or another bucket")),

@@ -329,4 +329,25 @@ pub struct Deleted {
     pub is_delete_marker: bool,
     /// Whether anything changed. In S3, deleting a missing object succeeds.
     pub changed: bool,
+    /// What a new delete marker did to the key's `null` version.
+    pub null_version: NullVersion,
+}
+
+impl Deleted {
+    /// The result of a deletion that replaced no `null` version.
+    #[must_use]
+    pub const fn new(version_id: Option<VersionId>, is_delete_marker: bool) -> Self {
+        Self { version_id, is_delete_marker, changed: true, null_version: NullVersion::Unaffected }
+    }
+}
+
+/// While versioning is suspended, a delete marker takes the place of the `null` version, and so deletes it permanently.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NullVersion {
+    /// The marker replaced no version.
+    Unaffected,
+    /// The marker replaced it.
+    Replaced,
+    /// PostgreSQL's response was lost, and the record of the commit does not say.
+    Unknown,
 }

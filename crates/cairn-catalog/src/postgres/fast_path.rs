@@ -30,7 +30,7 @@ use crate::state::uploads::read_upload_id;
 use crate::state::{Command, Outcome, StateReader as _, version_id};
 use crate::{
     CatalogError, CatalogResult, CopyVersion, DeleteTarget, DeleteVersion, Deleted, FoundUploadPart, Limits, NewBlob, NewContent,
-    PutPart, PutVersion, SourceVersion, UploadName, VersionAttributes, WriteCondition, Written,
+    NullVersion, PutPart, PutVersion, SourceVersion, UploadName, VersionAttributes, WriteCondition, Written,
 };
 
 /// The maximum number of attempts under contention, before the command is declined.
@@ -39,6 +39,8 @@ const ATTEMPTS_MAX: u32 = 4;
 const DECLINED: &str = "CN003";
 /// A change ends with its requester only if every gateway can read that (U1).
 const HAS_FORMAT_4: &str = "key = 'format' AND value >= int8send(4::bigint)";
+/// The column that says whether a deletion has removed the `null` version.
+const HAS_REPLACED: &str = "has_replaced";
 /// The `status` of a statement that has committed, and of one that found nothing to delete.
 const COMMITTED: i16 = 0;
 const UNCHANGED: i16 = 1;
@@ -198,8 +200,17 @@ impl FastPath<'_> {
             all.extend(parameters![signed(key.as_bytes().len() as u64)]);
             // $9 to $11 are the keys of the bucket and the target, and $15 has the new attributes.
             let key_bytes = all.len();
+            // A version has more text than its key, and a delete marker does not. Before format 4, no text is counted.
+            let replaced = if version.is_some() {
+                String::new()
+            } else {
+                format!(
+                    ", t.bytes > ${key_bytes} AS {HAS_REPLACED}, \
+                     CASE WHEN r.kept = 2 AND t.bytes IS NULL THEN other_case('the null version is unknown') END"
+                )
+            };
             text = format!(
-                "SELECT r.* FROM replaced_text({check}, $9, $10, $11, ${key_bytes}) t, \
+                "SELECT r.*{replaced} FROM replaced_text({check}, $9, $10, $11, ${key_bytes}) t, \
                  LATERAL {function}($1, $2, $3, t.locks, '{{}}', {rest}) r, \
                  LATERAL count_text(r.status, r.kept, $3, $9, ${key_bytes}, $15, t.bytes)"
             );
@@ -393,7 +404,12 @@ fn outcome(command: &Command, status: i16, row: &Row) -> CatalogResult<Outcome> 
         Command::DeleteVersion(request) => {
             let is_delete_marker = versioning()? != Versioning::Unversioned;
             let version_id = is_delete_marker.then(|| id(request.bucket, &request.target.key)).transpose()?;
-            Outcome::DeleteVersion(Deleted { version_id, is_delete_marker, changed: status == COMMITTED })
+            let null_version = match (versioning()?, row.try_get(HAS_REPLACED)) {
+                (Versioning::Suspended, Ok(true)) => NullVersion::Replaced,
+                (Versioning::Suspended, Err(_)) => NullVersion::Unknown,
+                _ => NullVersion::Unaffected,
+            };
+            Outcome::DeleteVersion(Deleted { version_id, is_delete_marker, changed: status == COMMITTED, null_version })
         }
         Command::PutPart(request) => {
             let (sequence, last_modified, length) = (number(1)?, WallTime(number(2)?), number(4)?);

@@ -218,7 +218,7 @@ impl Batch {
         if action == Action::Remove || (action == Action::Expire && self.versioning == Versioning::Unversioned) {
             changes::log(transaction, bucket, key, Event::Expire, Subject::Removed(row_id(&row)))?;
             let version_id = (self.versioning != Versioning::Unversioned).then(|| row_id(&row));
-            let deleted = Deleted { version_id, is_delete_marker: matches!(row, VersionRow::Marker(_)), changed: true };
+            let deleted = Deleted::new(version_id, matches!(row, VersionRow::Marker(_)));
             self.expired.push(Expired { key: name.clone(), is_removal: true, deleted });
         }
         if let (Action::Remove, Standing::Noncurrent { since, .. }) = (action, standing) {

@@ -34,7 +34,7 @@ use super::transaction::Transaction;
 use crate::embedded::log::rules::{Rule, holds};
 use crate::{
     CatalogError, CatalogResult, ChangeVersion, Changed, CopyVersion, DeleteTarget, DeleteVersion, DeleteVersions, Deleted,
-    PutVersion, SourceVersion, VersionAttributes, WriteCondition, Written,
+    NullVersion, PutVersion, SourceVersion, VersionAttributes, WriteCondition, Written,
 };
 
 /// Builds a version id: a hash, followed by the sequence number masked with it. Ids do not look sequential, the id of another key
@@ -369,10 +369,10 @@ fn replace_null(
     key: &[u8],
     versioning: Versioning,
     current: Option<Stored>,
-) -> CatalogResult<()> {
+) -> CatalogResult<NullVersion> {
     match current {
         Some(stored) if stored.version.summary.id == VersionId::Null => {
-            return remove_current(transaction, bucket, key, stored.version, false);
+            return remove_current(transaction, bucket, key, stored.version, false).map(|()| NullVersion::Replaced);
         }
         Some(stored) => demote(transaction, bucket, key, &stored)?,
         None => {}
@@ -383,9 +383,10 @@ fn replace_null(
     {
         let row = record(transaction, NONCURRENT, &noncurrent_key(bucket, key, sequence))?
             .ok_or_else(|| CatalogError::Corrupt("a null version is referenced but missing".to_owned()))?;
-        remove_noncurrent(transaction, bucket, key, row, false)?;
+        let effect = if matches!(row, VersionRow::Version(_)) { NullVersion::Replaced } else { NullVersion::Unaffected };
+        return remove_noncurrent(transaction, bucket, key, row, false).map(|()| effect);
     }
-    Ok(())
+    Ok(NullVersion::Unaffected)
 }
 
 /// Makes the current version noncurrent.
@@ -668,7 +669,7 @@ fn delete_target(
             if let Some(stored) = current {
                 remove_current(transaction, bucket, key, stored.version, false)?;
             }
-            Deleted { version_id: None, is_delete_marker: false, changed }
+            Deleted { changed, ..Deleted::new(None, false) }
         }
         None => return add_delete_marker(transaction, bucket, key, versioning, current, Event::DeleteMarker),
     };
@@ -710,7 +711,7 @@ fn delete_one(
     let has_current = current.is_some();
     let is_delete_marker = match locate(transaction, bucket, key, current, id)? {
         None => {
-            return Ok(Deleted { version_id: Some(id), is_delete_marker: false, changed: false });
+            return Ok(Deleted { changed: false, ..Deleted::new(Some(id), false) });
         }
         Some(Located::Current(stored)) => {
             remove_current(transaction, bucket, key, stored.version, bypasses_governance)?;
@@ -728,7 +729,7 @@ fn delete_one(
             is_delete_marker
         }
     };
-    Ok(Deleted { version_id: Some(id), is_delete_marker, changed: true })
+    Ok(Deleted::new(Some(id), is_delete_marker))
 }
 
 /// Adds a delete marker as the key's newest version.
@@ -741,17 +742,18 @@ pub(super) fn add_delete_marker(
     event: Event,
 ) -> CatalogResult<Deleted> {
     let sequence = transaction.next_sequence()?;
+    let mut null_version = NullVersion::Unaffected;
     let id = if versioning == Versioning::Enabled {
         if let Some(stored) = current {
             demote(transaction, bucket, key, &stored)?;
         }
         version_id(bucket, key, sequence)
     } else {
-        replace_null(transaction, bucket, key, versioning, current)?;
+        null_version = replace_null(transaction, bucket, key, versioning, current)?;
         VersionId::Null
     };
     let now = transaction.now();
     insert_marker(transaction, bucket, key, MarkerRecord { sequence, id, last_modified: now.wall, created: now.catalog })?;
     log(transaction, bucket, key, event, changes::Subject::Marker(id, sequence))?;
-    Ok(Deleted { version_id: Some(id), is_delete_marker: true, changed: true })
+    Ok(Deleted { version_id: Some(id), is_delete_marker: true, changed: true, null_version })
 }

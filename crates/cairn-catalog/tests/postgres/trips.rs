@@ -72,6 +72,7 @@ async fn operations_stay_within_their_round_trips() {
     let proxy = Proxy::far(server.socket(), Duration::from_millis(4));
     let catalog = gateway(PostgresSettings { connection: proxy.connection(), ..settings });
     let (plain, session) = prepare(&catalog, Versioning::Unversioned).await;
+    catalog.raise_format(cairn_types::StoreFormat::CURRENT).await.expect("the format of a new store");
     let mut trips = Trips { proxy, catalog: catalog.clone(), session, before: 0, problems: Vec::new() };
     let tenant = catalog.tenant_by_name("default".to_owned()).await.expect("a response").expect("a tenant").id;
     let mut buckets = vec![("unversioned", plain)];

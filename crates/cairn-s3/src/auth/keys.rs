@@ -45,14 +45,14 @@ pub(super) async fn find_key(
 ) -> S3Result<Arc<AccessKey>> {
     let refused = |code| S3Error::new(code).field("AWSAccessKeyId", access_key_id);
     let Some(token) = token else {
-        let key = store.access_key(access_key_id).await?.filter(|key| !key.has_expired(wall_time(now)));
-        return key.ok_or_else(|| refused(&code::INVALID_ACCESS_KEY_ID));
+        let key = store.credentials().key(access_key_id, wall_time(now)).await?;
+        return key.map_err(|ended| refused(&code::INVALID_ACCESS_KEY_ID).with_ended_key(ended));
     };
     let token = Some(token).filter(|token| token.len() <= TOKEN_LENGTH_MAX).and_then(|token| URL_SAFE_NO_PAD.decode(token).ok());
     let token = token.ok_or_else(|| refused(&code::INVALID_TOKEN))?;
     store.credentials().resolve(access_key_id, &token, wall_time(now)).await?.map_err(|refusal| match refusal {
-        TokenRefusal::Invalid => refused(&code::INVALID_TOKEN),
-        TokenRefusal::Expired => refused(&code::EXPIRED_TOKEN),
+        TokenRefusal::Invalid(ended) => refused(&code::INVALID_TOKEN).with_ended_key(ended),
+        TokenRefusal::Expired(ended) => refused(&code::EXPIRED_TOKEN).with_ended_key(ended),
     })
 }
 

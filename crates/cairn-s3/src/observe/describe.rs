@@ -198,7 +198,8 @@ pub(crate) fn claimed_key_id(parts: &Parts, info: &RequestInfo, error: Option<&S
 
 /// Why a request failed, for administrators.
 pub(crate) fn reason_of(error: &S3Error, info: &RequestInfo) -> String {
-    let mut reason = match (error.log_detail(), error.delete_marker()) {
+    let detail = error.log_detail().or(error.ended_key().map(|ended| ended.cause));
+    let mut reason = match (detail, error.delete_marker()) {
         (Some(detail), _) => detail.to_owned(),
         (None, Some(marker)) => format!("the version is a delete marker from {}", date::iso8601_string(marker.last_modified_ms)),
         (None, None) if info.bill.is_refused => "a rate limit has refused the request".to_owned(),
@@ -246,6 +247,9 @@ impl Shared {
     }
 
     async fn claimed_tenant(&self, parts: &Parts, query: &Query<'_>, error: Option<&S3Error>) -> S3Result<Option<TenantId>> {
+        if let Some(ended) = error.and_then(S3Error::ended_key) {
+            return Ok(Some(ended.tenant));
+        }
         if error.is_some_and(|error| *error.code() == code::INVALID_ACCESS_KEY_ID) {
             return Ok(None);
         }

@@ -114,6 +114,9 @@ impl LastUse {
 
 /// Issues and verifies temporary credentials, and records the use of keys.
 pub trait CredentialService: Send + Sync {
+    /// Returns an access key that is valid by both clocks (T1), within the staleness limit of rule R3. `now` is the wall time.
+    fn key<'a>(&'a self, access_key_id: &'a str, now: WallTime) -> BoxFuture<'a, StoreResult<KeyLookup>>;
+
     /// Returns a role by the names of its tenant and itself, within the staleness limit of rule R3.
     fn role<'a>(&'a self, tenant: &'a str, name: &'a str) -> BoxFuture<'a, StoreResult<Option<Arc<AccessKey>>>>;
 
@@ -167,14 +170,32 @@ pub struct TemporaryCredentials {
     pub expires: WallTime,
 }
 
-/// Why a session token is not accepted.
+/// Why a session token is not accepted. It has an [`EndedKey`] if the token's parent still exists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TokenRefusal {
     /// This store did not issue the token for this access key id, or its parent has ended.
-    Invalid,
+    Invalid(Option<EndedKey>),
     /// The token has expired.
-    Expired,
+    Expired(Option<EndedKey>),
 }
+
+/// Credentials that exist and cannot sign. Their tenant may learn why, and the client may not.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct EndedKey {
+    /// Their tenant.
+    pub tenant: TenantId,
+    /// Why they cannot sign, for people.
+    pub cause: &'static str,
+}
+
+impl EndedKey {
+    pub(crate) fn expired(key: &AccessKey) -> Self {
+        Self { tenant: key.tenant, cause: "the access key has expired" }
+    }
+}
+
+/// A usable key, or why there is none. The error is `None` for an unknown ID.
+pub type KeyLookup = Result<Arc<AccessKey>, Option<EndedKey>>;
 
 /// A secret access key. Its `Debug` output omits the value.
 #[derive(Clone)]

@@ -17,8 +17,8 @@ use cairn_types::records::{Caller, DroppedRecord, HistoryRecord};
 use cairn_types::{TenantId, WallTime};
 
 use super::History;
-use super::rows::{self, PAGE, Section};
-use super::saving::{NOTE, OVERHEAD_BYTES};
+use super::rows::{self, PAGE, Position, Section};
+use super::saving::{Head, NOTE, OVERHEAD_BYTES};
 
 const INTERVAL: Duration = Duration::from_secs(5);
 /// The most rows that one commit deletes.
@@ -145,7 +145,7 @@ impl Pruning {
             self.prune(&history, tenant).await?;
             from = tenant.0.checked_add(1);
         }
-        NOTE.update(notes, |head| head.map(|head| super::saving::Head { pruned: now, ..head })).await?;
+        NOTE.update(notes, |head| head.map(|head| Head { pruned: now, ..head })).await?;
         Ok(false)
     }
 
@@ -163,6 +163,7 @@ impl Pruning {
             let found = NOTE.entries(notes, &tenant.0.to_be_bytes(), &start, PAGE).await?;
             added = added.or(Some(found.value.and_then(|head| head.added.get(&tenant.0).copied()).unwrap_or(0)));
             let mut old = EntryChanges::new();
+            let mut since = now.before(history.config.retention);
             for (key, value) in found.page.entries {
                 let stays = if matches!(rows::split(&key), Some((_, Section::Dropped))) {
                     let summary = DroppedRecord::decode(&value).ok().filter(|summary| is_kept(summary.last));
@@ -170,9 +171,14 @@ impl Pruning {
                 } else {
                     Stored::of(&key, &value).filter(|row| is_kept(row.summary.last)).map(|row| kept.push(row)).is_some()
                 };
-                old.extend((!stays).then_some((key, None)));
+                if !stays {
+                    // An unreadable row goes before its time.
+                    let row = Position::of_key(&key).filter(|_| matches!(rows::split(&key), Some((_, Section::Changes))));
+                    since = since.max(WallTime(row.map_or(0, |row| row.time.0.saturating_add(1))));
+                    old.push((key, None));
+                }
             }
-            self.commit(history, old).await?;
+            self.commit(history, old, Some(since).filter(|_| !is_deleted)).await?;
             from = found.next;
         }
 
@@ -181,9 +187,9 @@ impl Pruning {
             for row in selected.iter().map(|index| &kept[*index]) {
                 changes.extend([summarize(&mut summaries, tenant, row), (row.key.clone(), None)]);
             }
-            self.commit(history, changes.into_iter().collect()).await?;
+            self.commit(history, changes.into_iter().collect(), None).await?;
         }
-        let settle = |head: Option<super::saving::Head>| {
+        let settle = |head: Option<Head>| {
             let mut head = head?;
             let rest = head.added.remove(&tenant.0)?.saturating_sub(added?);
             head.added.extend((rest > 0).then_some((tenant.0, rest)));
@@ -192,10 +198,12 @@ impl Pruning {
         NOTE.update(notes, settle).await.map(drop)
     }
 
-    async fn commit(&self, history: &History, changes: EntryChanges) -> CatalogResult<()> {
+    /// `since` becomes the start of the history, so that a longer retention does not claim the time of the deleted rows (H2).
+    async fn commit(&self, history: &History, changes: EntryChanges, since: Option<WallTime>) -> CatalogResult<()> {
         let removed = changes.iter().filter(|(_, value)| value.is_none()).count();
         if removed > 0 {
-            NOTE.update_entries(history.core.notes(), Some(changes), |head| head).await?;
+            let advance = |head: Head| Head { since: head.since.max(since.unwrap_or_default().0), ..head };
+            NOTE.update_entries(history.core.notes(), Some(changes), |head| head.map(advance)).await?;
         }
         self.context.add(ROWS_REMOVED, removed as u64);
         self.context.record_progress();

@@ -9,9 +9,9 @@ use cairn_types::records::{Caller, DroppedRecord, HistoryEntry, HistoryRecord};
 use cairn_types::{BucketName, TenantId, WallTime};
 use tokio::time::Instant;
 
-use super::History;
 use super::rows::{self, PAGE, Position, Section};
 use super::saving::{Head, NOTE, Occasion, REPORT_INTERVAL, Writer};
+use super::{Detail, History};
 use crate::api::StoreResult;
 use crate::error::store_error;
 
@@ -20,8 +20,6 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 const WAIT_INTERVAL: Duration = Duration::from_millis(100);
 /// How long one page searches.
 const SEARCH_TIME: Duration = Duration::from_secs(2);
-/// The operations on a bucket that take away or bring back each of its keys, or that separate it from a later one.
-const OF_ALL_KEYS: [&str; 4] = ["DeleteBucket", "TrashBucket", "RestoreBucket", "PurgeTrashedBucket"];
 
 /// The entries that a query wants.
 #[derive(Debug, Clone)]
@@ -37,11 +35,11 @@ pub enum Selection {
 }
 
 impl Selection {
-    fn has(&self, operation: &str, key: &str) -> bool {
+    fn has(&self, operation: &str, detail: &Detail, key: &str) -> bool {
         match self {
             Self::All => true,
             Self::Settings => key.is_empty(),
-            _ if key.is_empty() => OF_ALL_KEYS.contains(&operation),
+            _ if key.is_empty() => detail.concerns_all_keys(operation),
             Self::Key(wanted) => key == wanted,
             Self::Prefix(wanted) => key.starts_with(wanted),
         }
@@ -68,8 +66,10 @@ pub struct HistoryQuery {
 /// An entry with its author.
 #[derive(Debug, Clone)]
 pub struct Change {
-    /// See [`HistoryRecord::operation`].
+    /// The name of the operation in the S3 API or the admin API, or of the job.
     pub operation: String,
+    /// What it changed.
+    pub detail: Detail,
     /// Who made it.
     pub caller: Caller,
     /// What it did, and when.
@@ -99,9 +99,11 @@ pub struct Coverage {
 pub enum Gap {
     /// A gateway of a release that records nothing may have served, or the store's format allows no history.
     NotFinalized,
+    /// A gateway of release 0.5.0, which does not record every deletion, may have served until this time.
+    OlderRelease(WallTime),
     /// A gateway has crashed or does not respond. It has saved its entries up to this time.
     Silent(WallTime),
-    /// A gateway had no memory for its entries.
+    /// A gateway had no memory for its entries, or the catalog has lost them.
     Lost {
         /// The time of the first one.
         first: WallTime,
@@ -147,7 +149,10 @@ impl History {
         }
         let losses = head.losses.iter().filter(|loss| loss.last >= query.since.0);
         gaps.extend(losses.map(|loss| Gap::Lost { first: WallTime(loss.first), last: WallTime(loss.last) }));
-        Ok(Coverage { since: WallTime(head.since).max(self.now().before(self.config.retention)), gaps })
+        let since = WallTime(head.since).max(self.now().before(self.config.retention));
+        let older_until = head.older_until.map_or_else(|| self.now(), WallTime);
+        gaps.extend((older_until > since.max(query.since)).then_some(Gap::OlderRelease(older_until)));
+        Ok(Coverage { since, gaps })
     }
 
     /// Queries that wait together share one collection, so that many of them cause few commits.
@@ -163,8 +168,7 @@ impl History {
     async fn collect(&self) -> CatalogResult<Collected> {
         let (notes, now, started) = (self.core.notes(), self.now(), Instant::now());
         self.save(Occasion::Query).await?;
-        let load =
-            async || CatalogResult::Ok(NOTE.load(notes).await?.1.unwrap_or_else(|| Head { since: now.0, ..Head::default() }));
+        let load = async || CatalogResult::Ok(NOTE.load(notes).await?.1.unwrap_or_else(|| Head::new(now.0)));
         // In embedded mode, every other process has ended (L10).
         let may_run = |(id, writer): &(&u64, &Writer)| {
             self.core.catalog.is_shared() && **id != self.writer && now.since(WallTime(writer.saved)) < 3 * REPORT_INTERVAL
@@ -210,15 +214,21 @@ impl History {
                     return Ok(HistoryPage { changes, next: Some(row) });
                 }
                 let HistoryRecord { operation, caller, entries } = HistoryRecord::decode(&value)?;
+                let (operation, detail) = Detail::split(&operation);
                 let done = query.from.filter(|_| key == first).map_or(0, |position| position.index);
                 for (index, entry) in entries.into_iter().rev().enumerate().skip(done) {
-                    if entry.time < query.since || !query.selection.has(&operation, &entry.key) {
+                    if entry.time < query.since || !query.selection.has(operation, &detail, &entry.key) {
                         continue;
                     }
                     if changes.len() >= query.limit {
                         return Ok(HistoryPage { changes, next: Some(Position { index, ..row }) });
                     }
-                    changes.push(Change { operation: operation.clone(), caller: caller.clone(), entry });
+                    changes.push(Change {
+                        operation: operation.to_owned(),
+                        detail: detail.clone(),
+                        caller: caller.clone(),
+                        entry,
+                    });
                 }
             }
             from = found.next;

@@ -3,184 +3,253 @@
 //! A recording begins before the commit and ends when it is dropped. A client that disconnects during its commit therefore still
 //! leaves an entry.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
+use cairn_catalog::{CatalogError, FoundBucket, NullVersion};
 use cairn_types::records::{Caller, Effect, HistoryEntry};
-use cairn_types::{BucketId, BucketName, TenantId, WallTime};
+use cairn_types::{BucketName, TenantId, VersionId};
+use tokio::sync::OwnedRwLockReadGuard;
 
-use super::History;
 use super::saving::Source;
-use crate::api::{Bucket, DeleteTarget, Deleted, StoreError, StoreResult};
+use super::{Detail, History};
+use crate::api::{Bucket, DeleteTarget, Deleted, SourceVersion, StoreError};
 use crate::author::{ANONYMOUS, Author};
+use crate::core::Core;
 use crate::requests::{Deletion, DeletionOutcome, Origin, RequestRecord};
-use crate::store::Store;
 
 /// The operation of a rewind, in the admin API and in the console.
 pub const REWIND: &str = "RewindBucket";
+/// How often a job checks whether the history has started.
+const START_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-impl Author {
-    fn source(&self, tenant: TenantId, bucket: &BucketName, is_settings: bool) -> Source {
-        let caller = match self.tenant() {
-            // The key of another tenant is anonymous here (A2).
-            Some(own) if own != tenant => {
-                Caller { name: ANONYMOUS.to_owned(), address: self.caller().address, ..Caller::default() }
-            }
-            _ => self.caller(),
-        };
-        Source { tenant, bucket: bucket.clone(), operation: self.operation(), caller, is_settings }
-    }
+/// The error of a commit.
+pub(crate) trait CommitError {
+    fn may_have_committed(&self) -> bool;
+}
 
-    /// The origin of deletions for which no S3 request has a record.
-    fn origin(&self) -> Option<Origin> {
-        match self.operation() {
-            REWIND if self.request_id().is_empty() => Some(Origin::Rewind),
-            name => (name == Origin::Lifecycle.name()).then_some(Origin::Lifecycle),
-        }
-    }
-
-    fn entry(&self, deletion: &Deletion, time: WallTime) -> Option<HistoryEntry> {
-        let (effect, version_id) = match &deletion.outcome {
-            DeletionOutcome::Unknown => (Effect::Unknown, deletion.version_id),
-            // Deletions of missing keys cost a client nothing, and would push other entries out.
-            DeletionOutcome::Failed(_) | DeletionOutcome::Done(Deleted { changed: false, .. }) => return None,
-            DeletionOutcome::Done(Deleted { version_id, is_delete_marker: false, .. }) => (Effect::Deleted, *version_id),
-            DeletionOutcome::Done(_) if deletion.version_id.is_some() => (Effect::MarkerRemoved, deletion.version_id),
-            DeletionOutcome::Done(deleted) => (Effect::MarkerAdded, deleted.version_id),
-        };
-        Some(HistoryEntry { time, request_id: self.request_id().to_owned(), key: deletion.key.clone(), version_id, effect })
+impl CommitError for StoreError {
+    fn may_have_committed(&self) -> bool {
+        self.is_outcome_unknown()
     }
 }
 
-/// The deletions of one commit. Their outcome is unknown until the commit returns.
-pub(crate) struct Recording {
-    history: Arc<History>,
-    author: Author,
-    bucket: Arc<Bucket>,
-    pub(crate) deletions: Vec<Deletion>,
+impl CommitError for CatalogError {
+    fn may_have_committed(&self) -> bool {
+        matches!(self, Self::OutcomeUnknown(_))
+    }
 }
 
-impl Recording {
-    /// Begins to record a commit of lifecycle rules.
-    pub(crate) fn of_lifecycle(history: Arc<History>, bucket: Arc<Bucket>, deletions: Vec<Deletion>) -> Self {
-        Self { history, author: Author::LIFECYCLE.clone(), bucket, deletions }
-    }
+/// The name under which the history keeps a bucket's entries. A bucket in the trash has its former one.
+#[derive(Debug, Clone)]
+pub(crate) struct HistoryName {
+    pub tenant: TenantId,
+    pub bucket: BucketName,
+    is_in_trash: bool,
+    /// The settings that decide about server access logs.
+    settings: Option<Arc<Bucket>>,
+}
 
-    /// Ends with the result of each deletion, or of the whole commit.
-    fn end(mut self, results: Result<&[StoreResult<Deleted>], &StoreError>) {
-        match results {
-            Err(StoreError::OutcomeUnknown(_)) => {}
-            Err(_) => self.deletions.clear(),
-            Ok(results) => {
-                let done = |(deletion, result): (Deletion, &StoreResult<Deleted>)| {
-                    Some(Deletion { outcome: DeletionOutcome::Done(result.clone().ok()?), ..deletion })
-                };
-                self.deletions = std::mem::take(&mut self.deletions).into_iter().zip(results).filter_map(done).collect();
-            }
+impl HistoryName {
+    pub(crate) fn new(tenant: TenantId, bucket: BucketName) -> Self {
+        Self { tenant, bucket, is_in_trash: false, settings: None }
+    }
+}
+
+impl From<Arc<Bucket>> for HistoryName {
+    fn from(bucket: Arc<Bucket>) -> Self {
+        Self { tenant: bucket.tenant, bucket: bucket.name.clone(), is_in_trash: false, settings: Some(bucket) }
+    }
+}
+
+impl From<FoundBucket> for HistoryName {
+    fn from(found: FoundBucket) -> Self {
+        match &found.record.trashed {
+            Some(former) => Self { is_in_trash: true, ..Self::new(former.tenant, former.name.clone()) },
+            None => Arc::new(Bucket::from(found)).into(),
         }
     }
 }
 
-impl Drop for Recording {
-    fn drop(&mut self) {
-        let Self { history, author, bucket, deletions } = self;
-        let time = history.now();
-        let entries: Vec<_> = deletions.iter().filter_map(|deletion| author.entry(deletion, time)).collect();
-        if entries.is_empty() {
-            return;
-        }
-        history.add(author.source(bucket.tenant, &bucket.name, false), entries);
-        if let Some(origin) = author.origin() {
-            let Caller { name, session, .. } = author.caller();
-            let administrator = session.as_ref().map(|credential| format!("{name} ({credential})"));
-            let record = RequestRecord::of_store(origin, time, Arc::clone(bucket), std::mem::take(deletions));
-            history.core.config.views.publish(&Arc::new(RequestRecord { administrator, ..record }));
-        }
+impl From<&DeleteTarget> for Deletion {
+    fn from(target: &DeleteTarget) -> Self {
+        Self { key: target.key.to_string(), version_id: target.version_id, outcome: DeletionOutcome::Unknown }
     }
 }
 
-/// A running change of a bucket.
-struct BucketChange<'a> {
+/// What a commit changes.
+enum Subject {
+    Nothing,
+    Deletions(Vec<Deletion>),
+    Bucket(Detail),
+    /// A rewind makes a copy of this version current.
+    Restored(SourceVersion),
+}
+
+/// A running commit. Its outcome is unknown until the recording is ended.
+#[must_use = "end it with the outcome of the commit"]
+#[derive(Default)]
+pub(crate) struct Recording<'a>(Option<Box<Running<'a>>>);
+
+struct Running<'a> {
     history: Arc<History>,
     author: &'a Author,
-    tenant: TenantId,
-    name: &'a BucketName,
-    /// `None` if nothing has changed.
-    effect: Option<Effect>,
+    name: HistoryName,
+    subject: Subject,
+    has_committed: bool,
+    _change: OwnedRwLockReadGuard<()>,
 }
 
-impl Drop for BucketChange<'_> {
+impl Recording<'_> {
+    /// Ends a commit that does all that was announced, or nothing.
+    pub(crate) fn end<T>(self, outcome: &Result<T, impl CommitError>) {
+        self.end_with(outcome, |_, announced| announced);
+    }
+
+    /// Ends a commit that returns a result for each announced deletion.
+    pub(crate) fn end_each<E: CommitError>(self, outcome: &Result<Vec<Result<Deleted, E>>, E>) {
+        self.end_with(outcome, |results, announced| {
+            let results = announced.into_iter().zip(results);
+            results.filter_map(|(deletion, result)| Some(deletion.done(result.as_ref().ok()?))).collect()
+        });
+    }
+
+    /// Ends a commit. `done` turns the announced deletions into those that it has made.
+    pub(crate) fn end_with<T>(
+        self,
+        outcome: &Result<T, impl CommitError>,
+        done: impl FnOnce(&T, Vec<Deletion>) -> Vec<Deletion>,
+    ) {
+        let Some(mut running) = self.0 else { return };
+        running.has_committed = outcome.is_ok();
+        match (outcome, &mut running.subject) {
+            (Ok(result), Subject::Deletions(deletions)) => *deletions = done(result, std::mem::take(deletions)),
+            (Err(error), subject) if !error.may_have_committed() => *subject = Subject::Nothing,
+            _ => {}
+        }
+    }
+}
+
+impl Running<'_> {
+    fn add(&self, detail: &Detail, entries: Vec<HistoryEntry>) {
+        let Self { history, author, name, .. } = self;
+        let caller = match author.tenant() {
+            // The key of another tenant is anonymous here (A2).
+            Some(own) if own != name.tenant => {
+                Caller { name: ANONYMOUS.to_owned(), address: author.caller().address, ..Caller::default() }
+            }
+            _ => author.caller(),
+        };
+        let operation = detail.join(author.operation());
+        let is_settings = entries.iter().all(|entry| entry.key.is_empty());
+        history.add(Source { tenant: name.tenant, bucket: name.bucket.clone(), operation, caller, is_settings }, entries);
+    }
+
+    /// Passes deletions for which no S3 request has a record to the access logs and the traces.
+    fn publish(&self, deletions: Vec<Deletion>) {
+        let origin = match self.author.operation() {
+            REWIND if self.author.request_id().is_empty() => Origin::Rewind,
+            name if name == Origin::Lifecycle.name() => Origin::Lifecycle,
+            _ => return,
+        };
+        let Some(bucket) = self.name.settings.clone() else { return };
+        let Caller { name, session, .. } = self.author.caller();
+        let administrator = session.map(|credential| format!("{name} ({credential})"));
+        let record = RequestRecord::of_store(origin, self.history.now(), bucket, deletions);
+        self.history.core.config.views.publish(&Arc::new(RequestRecord { administrator, ..record }));
+    }
+}
+
+impl Drop for Running<'_> {
     fn drop(&mut self) {
-        let Self { history, author, tenant, name, effect } = self;
-        if let Some(effect) = *effect
-            && author.note_change(name)
-        {
-            let request_id = author.request_id().to_owned();
-            let entry = HistoryEntry { time: history.now(), request_id, key: String::new(), version_id: None, effect };
-            history.add(author.source(*tenant, name, true), vec![entry]);
+        let subject = std::mem::replace(&mut self.subject, Subject::Nothing);
+        let time = self.history.now();
+        let request_id = self.author.request_id();
+        let entry = |key: &str, version_id, effect| HistoryEntry {
+            time,
+            request_id: request_id.to_owned(),
+            key: key.to_owned(),
+            version_id,
+            effect,
+        };
+        let changed = if self.has_committed { Effect::Changed } else { Effect::Unknown };
+        match subject {
+            Subject::Bucket(detail) if self.author.note_change(&self.name.bucket, detail.join("")) => {
+                self.add(&detail, vec![entry("", None, changed)]);
+            }
+            Subject::Nothing | Subject::Bucket(_) => {}
+            Subject::Restored(version) => {
+                self.add(&Detail::None, vec![entry(version.key.as_str(), Some(version.version_id), changed)]);
+            }
+            Subject::Deletions(deletions) => {
+                let mut entries = Vec::new();
+                for deletion in &deletions {
+                    report_effects(deletion, |version_id, effect| entries.push(entry(&deletion.key, version_id, effect)));
+                }
+                if !entries.is_empty() {
+                    self.add(if self.name.is_in_trash { &Detail::InTrash } else { &Detail::None }, entries);
+                    self.publish(deletions);
+                }
+            }
         }
     }
 }
 
-impl Store {
-    fn history(&self) -> Option<Arc<History>> {
-        self.core.history.get().and_then(Weak::upgrade)
-    }
-
-    /// Runs and records a commit that deletes these targets. `results` gives the result of each.
-    pub(crate) async fn record_deletions<T>(
-        &self,
-        author: &Author,
-        (bucket, targets): (BucketId, &[DeleteTarget]),
-        commit: impl Future<Output = StoreResult<T>>,
-        results: fn(&T) -> Vec<StoreResult<Deleted>>,
-    ) -> StoreResult<T> {
-        let Some(history) = self.history() else { return commit.await };
-        let Some(bucket) = self.settings.bucket_by_id(&self.core, bucket).await? else { return commit.await };
-        history.make_room().await;
-        let _running = Arc::clone(&history.changes).read_owned().await;
-        let unknown = |DeleteTarget { key, version_id, .. }: &DeleteTarget| Deletion {
-            key: key.to_string(),
-            version_id: *version_id,
-            outcome: DeletionOutcome::Unknown,
-        };
-        let author = author.clone();
-        let recording = Recording { history, author, bucket, deletions: targets.iter().map(unknown).collect() };
-        let outcome = commit.await;
-        recording.end(outcome.as_ref().map(results).as_deref().map_err(|error| *error));
-        outcome
-    }
-
-    /// Runs and records a change of the bucket with this ID.
-    pub(crate) async fn record_change<T>(
-        &self,
-        author: &Author,
-        id: BucketId,
-        change: impl Future<Output = StoreResult<T>>,
-    ) -> StoreResult<T> {
-        if self.history().is_none() || !author.records_settings() {
-            return change.await;
+/// Reports what a deletion did to each version. While versioning is suspended, it can delete a version and add a marker.
+fn report_effects(deletion: &Deletion, mut report: impl FnMut(Option<VersionId>, Effect)) {
+    match &deletion.outcome {
+        DeletionOutcome::Unknown => report(deletion.version_id, Effect::Unknown),
+        // Deletions of missing keys cost a client nothing, and would push other entries out.
+        DeletionOutcome::Failed(_) | DeletionOutcome::Done(Deleted { changed: false, .. }) => {}
+        DeletionOutcome::Done(Deleted { version_id, is_delete_marker: false, .. }) => report(*version_id, Effect::Deleted),
+        DeletionOutcome::Done(_) if deletion.version_id.is_some() => report(deletion.version_id, Effect::MarkerRemoved),
+        DeletionOutcome::Done(deleted) => {
+            match deleted.null_version {
+                NullVersion::Unaffected => {}
+                NullVersion::Replaced => report(Some(VersionId::Null), Effect::Deleted),
+                NullVersion::Unknown => report(Some(VersionId::Null), Effect::Unknown),
+            }
+            report(deleted.version_id, Effect::MarkerAdded);
         }
-        let Some(bucket) = self.settings.bucket_by_id(&self.core, id).await? else { return change.await };
-        self.record_named(author, (bucket.tenant, &bucket.name), change, StoreError::is_outcome_unknown).await
+    }
+}
+
+impl Core {
+    pub(crate) fn history(&self) -> Option<Arc<History>> {
+        self.history.get().and_then(Weak::upgrade)
     }
 
-    /// Runs and records a change of the bucket with this name. `is_unknown` says whether it may have happened despite an error.
-    pub(crate) async fn record_named<T, E>(
-        &self,
-        author: &Author,
-        (tenant, name): (TenantId, &BucketName),
-        change: impl Future<Output = Result<T, E>>,
-        is_unknown: fn(&E) -> bool,
-    ) -> Result<T, E> {
-        let Some(history) = self.history().filter(|_| author.records_settings()) else { return change.await };
-        let _running = Arc::clone(&history.changes).read_owned().await;
-        let mut recording = BucketChange { history, author, tenant, name, effect: Some(Effect::Unknown) };
-        let outcome = change.await;
-        recording.effect = match &outcome {
-            Ok(_) => Some(Effect::BucketChanged),
-            Err(error) => is_unknown(error).then_some(Effect::Unknown),
-        };
-        drop(recording);
-        outcome
+    /// A gateway's jobs start before its history does. One that deletes calls this first, and ends its round on `false`.
+    pub(crate) async fn wait_for_history(&self) -> bool {
+        while self.config.has_history && self.history.get().is_none() {
+            if self.stopping.load(Ordering::Relaxed) {
+                return false;
+            }
+            tokio::time::sleep(START_POLL_INTERVAL).await;
+        }
+        true
+    }
+
+    async fn record<'a>(&self, author: &'a Author, name: HistoryName, subject: Subject) -> Recording<'a> {
+        let Some(history) = self.history() else { return Recording::default() };
+        history.prepare().await;
+        let change = Arc::clone(&history.changes).read_owned().await;
+        Recording(Some(Box::new(Running { history, author, name, subject, has_committed: false, _change: change })))
+    }
+
+    /// Begins to record a commit that may make these deletions.
+    pub(crate) async fn record_deletions<'a>(&self, author: &'a Author, name: HistoryName, of: Vec<Deletion>) -> Recording<'a> {
+        self.record(author, name, Subject::Deletions(of)).await
+    }
+
+    /// Begins to record a change of a bucket.
+    pub(crate) async fn record_change<'a>(&self, author: &'a Author, name: HistoryName, detail: Detail) -> Recording<'a> {
+        if author.records_settings() { self.record(author, name, Subject::Bucket(detail)).await } else { Recording::default() }
+    }
+
+    /// Begins to record that a rewind restores a version.
+    pub(crate) async fn record_restore<'a>(&self, author: &'a Author, name: HistoryName, of: SourceVersion) -> Recording<'a> {
+        self.record(author, name, Subject::Restored(of)).await
     }
 }

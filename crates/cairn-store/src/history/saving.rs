@@ -4,6 +4,7 @@
 //! value saves its entries and then acknowledges it, so one that does not may have lost some.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use cairn_jobs::{Context, Counter, Job, Registration, Round};
 use cairn_replica::catalog_port::with_timeout;
 use cairn_types::codec::Record as _;
 use cairn_types::records::{Caller, HistoryEntry, HistoryRecord};
-use cairn_types::{BucketName, StoreFormat, TenantId};
+use cairn_types::{BucketName, Now, StoreFormat, TenantId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -55,12 +56,15 @@ pub(super) struct Head {
     pub queries: u64,
     /// The gateways that run, or that did not stop cleanly.
     pub writers: BTreeMap<u64, Writer>,
-    /// The periods in which a gateway had no memory for its entries.
+    /// The periods in which a gateway had no memory for its entries, or whose entries the catalog has lost.
     pub losses: Vec<Period>,
     /// The bytes that each tenant has got since its last pruning.
     pub added: BTreeMap<u64, u64>,
     /// When all tenants were last pruned.
     pub pruned: u64,
+    /// Until when a gateway of release 0.5.0, which records less, may have served. Such a gateway drops this field when it saves.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub older_until: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -78,11 +82,29 @@ pub(super) struct Period {
 }
 
 impl Head {
+    pub(super) fn new(since: u64) -> Self {
+        Self { since, older_until: Some(0), ..Self::default() }
+    }
+
+    /// Resets the times that a wrong clock has left in the future of both clocks (T1).
+    fn correct(&mut self, now: Now) {
+        let latest = now.wall.0.max(now.catalog.0);
+        let saves = self.writers.values_mut().map(|writer| &mut writer.saved);
+        let losses = self.losses.iter_mut().flat_map(|loss| [&mut loss.first, &mut loss.last]);
+        for time in saves.chain(losses).chain(&mut self.older_until).chain([&mut self.since]) {
+            if *time > latest + Now::TOLERANCE.as_millis() as u64 {
+                *time = latest;
+            }
+        }
+    }
+
     /// Keeps the lists short. A gap that leaves them moves the start of the history behind it.
-    fn trim(&mut self, now: u64, retention: Duration) {
-        let (oldest, silence) = (now.saturating_sub(retention.as_millis() as u64), 2 * REPORT_INTERVAL.as_millis() as u64);
+    fn trim(&mut self, now: Now, retention: Duration) {
+        // A gap is old only if both clocks say so (T1).
+        let oldest = now.wall.0.min(now.catalog.0).saturating_sub(retention.as_millis() as u64);
+        let silence = 2 * REPORT_INTERVAL.as_millis() as u64;
         let mut silent: Vec<_> = self.writers.iter().map(|(id, writer)| (writer.saved + silence, *id)).collect();
-        silent.retain(|(until, _)| *until < now);
+        silent.retain(|(until, _)| *until < now.wall.0);
         silent.sort_unstable();
         for (index, (until, id)) in silent.iter().enumerate() {
             if *until < oldest || index + GAPS_MAX < silent.len() {
@@ -101,7 +123,7 @@ impl Head {
 pub(super) struct Source {
     pub tenant: TenantId,
     pub bucket: BucketName,
-    pub operation: &'static str,
+    pub operation: String,
     pub caller: Caller,
     pub is_settings: bool,
 }
@@ -138,6 +160,8 @@ pub(super) struct Saver {
     rows: VecDeque<Row>,
     loss: Option<Period>,
     last_row: u64,
+    /// The last [`Writer::saved`] of this gateway that the catalog has acknowledged.
+    reported: Option<u64>,
     acknowledged: u64,
     last_save: Option<Instant>,
     /// The store's format, once it is known. It never falls (U1).
@@ -192,9 +216,11 @@ impl History {
         pending.entries.entry(source).or_default().extend(entries);
     }
 
-    /// Waits briefly for a save if much is unsaved. No deletion fails because of the history.
-    pub(crate) async fn make_room(&self) {
-        if self.pending.lock().bytes >= self.core.config.buffers.history / BACKPRESSURE_SHARE {
+    /// Waits briefly for a save if the gateway is not listed yet, or much is unsaved. No change fails because of the history.
+    pub(super) async fn prepare(&self) {
+        if !self.is_registered.load(Ordering::Relaxed)
+            || self.pending.lock().bytes >= self.core.config.buffers.history / BACKPRESSURE_SHARE
+        {
             let _ = tokio::time::timeout(DELAY, Box::pin(self.save(Occasion::Poll))).await;
         }
     }
@@ -231,13 +257,20 @@ impl History {
             while saver.rows.iter().map(Row::bytes).sum::<usize>() > COMMIT_BYTES {
                 self.commit(saver, |_| {}).await?;
             }
+            let reported = saver.reported;
             let report = |head: &mut Head| {
-                head.writers.remove(&self.writer);
+                let listed = head.writers.remove(&self.writer).map(|listed| listed.saved);
+                // A catalog that was rolled back lacks entries, and may still have their deletions (P5).
+                if listed < reported {
+                    head.losses.push(Period { first: listed.unwrap_or(self.started.0), last: writer.saved });
+                }
                 head.writers.extend((occasion != Occasion::Stop).then_some((self.writer, writer)));
             };
             self.commit(saver, report).await?;
+            saver.reported = Some(writer.saved);
         }
         (saver.acknowledged, saver.last_save) = (queries, Some(Instant::now()));
+        self.is_registered.store(true, Ordering::Relaxed);
         Ok(())
     }
 
@@ -266,7 +299,7 @@ impl History {
                 let time = entries.iter().map(|entry| entry.time).max().unwrap_or_default();
                 saver.last_row += 1;
                 let key = Position { time, writer: self.writer, number: saver.last_row, index: 0 }.key(&prefix);
-                let record = HistoryRecord { operation: operation.to_owned(), caller: caller.clone(), entries };
+                let record = HistoryRecord { operation: operation.clone(), caller: caller.clone(), entries };
                 saver.rows.push_back(Row { tenant, key, value: record.encode(), entries: record.entries.len() });
             }
         }
@@ -281,8 +314,11 @@ impl History {
         };
         let rows: Vec<&Row> = saver.rows.iter().take_while(fits).collect();
         let (now, is_finalized, loss) = (self.now().0, saver.format >= Some(StoreFormat::V5), saver.loss);
+        let catalog = with_timeout(self.core.config.catalog_deadline, self.core.catalog.time()).await?;
+        let clocks = Now { catalog, wall: self.now() };
         let update = |head: Option<Head>| {
-            let mut head = head.unwrap_or_else(|| Head { since: now, is_finalized, ..Head::default() });
+            let mut head = head.unwrap_or_else(|| Head { is_finalized, ..Head::new(now) });
+            head.older_until.get_or_insert(now);
             if is_finalized && !head.is_finalized {
                 (head.since, head.is_finalized) = (now, true);
             }
@@ -292,7 +328,8 @@ impl History {
             head.losses.extend(loss);
             head.losses.dedup();
             change(&mut head);
-            head.trim(now, self.config.retention);
+            head.correct(clocks);
+            head.trim(clocks, self.config.retention);
             Some(head)
         };
         let changes = rows.iter().map(|row| (row.key.clone(), Some(row.value.clone()))).collect();
@@ -329,7 +366,28 @@ impl Job for Saving {
 
 #[cfg(test)]
 mod tests {
+    use cairn_types::{CatalogTime, WallTime};
+
     use super::*;
+
+    fn clocks(catalog: u64, wall: u64) -> Now {
+        Now { catalog: CatalogTime(catalog), wall: WallTime(wall) }
+    }
+
+    /// H2, T1.
+    #[test]
+    fn one_wrong_clock_neither_ends_a_gap_nor_moves_the_start() {
+        let day = 86_400_000;
+        let mut head = Head { writers: [(1, Writer { saved: 99 * day, acknowledged: 0 })].into(), ..Head::new(98 * day) };
+        for wall in [day, 1000 * day] {
+            head.correct(clocks(100 * day, wall));
+            head.trim(clocks(100 * day, wall), Duration::from_hours(240));
+            assert_eq!((head.since, head.writers[&1].saved), (98 * day, 99 * day));
+        }
+        head.since = 1000 * day;
+        head.correct(clocks(100 * day, 100 * day));
+        assert_eq!(head.since, 100 * day);
+    }
 
     #[tokio::test]
     async fn the_note_is_stable() {
@@ -346,7 +404,7 @@ mod tests {
         let (hour, running) = (3_600_000, Writer { saved: 100 * 3_600_000, acknowledged: 0 });
         let crashed = (1..=60).map(|id| (id, Writer { saved: id * hour, acknowledged: 0 }));
         let mut head = Head { writers: crashed.chain([(0, running)]).collect(), ..Head::default() };
-        head.trim(running.saved, Duration::from_hours(1000));
+        head.trim(clocks(running.saved, running.saved), Duration::from_hours(1000));
         assert_eq!(head.writers.keys().copied().collect::<Vec<_>>(), [0].into_iter().chain(11..=60).collect::<Vec<_>>());
         assert!((10 * hour + 1..11 * hour).contains(&head.since));
     }

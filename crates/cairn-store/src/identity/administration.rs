@@ -24,6 +24,7 @@ use super::local_changes::Subject;
 pub use super::temporary::{ROLE_ID_PREFIX, role_id};
 use crate::api::{Author, Bucket, SecretAccessKey, StoreError, StoreResult, retry_on_conflict};
 use crate::error::store_error;
+use crate::history::Detail;
 use crate::secrets::{KeyRing, MasterKeyId, SecretError};
 use crate::store::{InvalidateOnDrop, Store};
 
@@ -784,8 +785,10 @@ impl Store {
     /// Moves a bucket to the trash with its contents. Errors: [`AdministrationError::NotFound`], and [`StoreError::ObjectLock`]
     /// while a version may be locked.
     pub async fn trash_bucket(&self, author: &Author, bucket: BucketId) -> AdministrationResult<TrashedBucket> {
-        let found = self.administer(author, |catalog| catalog.trash_bucket(bucket)).await?;
-        trashed(found).ok_or(AdministrationError::NotFound("bucket"))
+        let recording = self.record_change(author, bucket, Detail::Trashed).await?;
+        let found = self.administer(author, |catalog| catalog.trash_bucket(bucket)).await;
+        recording.end(&found);
+        trashed(found?).ok_or(AdministrationError::NotFound("bucket"))
     }
 
     /// Restores a bucket from the trash, under its former name or a new one. Errors: [`AdministrationError::NotFound`],

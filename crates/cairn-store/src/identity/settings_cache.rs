@@ -29,7 +29,7 @@ use super::administration::key_scope;
 use super::local_changes::{LocalChanges, Subject};
 use super::owners::{ParsedPolicies, capped};
 use super::temporary::CredentialState;
-use crate::api::{AccessKey, Bucket, Kind, StoreError, StoreResult};
+use crate::api::{AccessKey, Bucket, EndedKey, KeyLookup, Kind, StoreError, StoreResult};
 use crate::config::SettingsConfig;
 use crate::core::Core;
 use crate::encryption::key_cache::KeyCache;
@@ -243,22 +243,31 @@ impl SettingsCache {
 
     /// Returns an enabled key that has not expired in catalog time. A role must not be allowed to sign requests (A4).
     pub(crate) async fn key_or_role(&self, core: &Core, access_key_id: &str) -> StoreResult<Option<Arc<AccessKey>>> {
+        Ok(self.look_up_key(core, access_key_id).await?.ok())
+    }
+
+    /// Like [`Self::key_or_role`], and says why a key is unusable.
+    pub(super) async fn look_up_key(&self, core: &Core, access_key_id: &str) -> StoreResult<KeyLookup> {
         let confirmed = self.confirmed(core).await?;
-        let is_current = |cached: &CachedKey| cached.expires.is_none_or(|expires| confirmed.time_now() < expires);
+        let current = |CachedKey { key, expires }| match expires {
+            Some(expires) if expires <= confirmed.time_now() => Err(Some(EndedKey::expired(&key))),
+            _ => Ok(key),
+        };
         let local = match self.cached(|state| state.current_key(access_key_id, confirmed.epoch)) {
-            Ok(cached) => return Ok(Some(cached).filter(is_current).map(|cached| cached.key)),
+            Ok(cached) => return Ok(current(cached)),
             Err(local) => local,
         };
         let name = AccessKeyName { access_key_id: access_key_id.to_owned() };
         // Read after the epoch. If the value is newer than that, the only cost is one extra read later.
         let found = core.query(|catalog| catalog.access_key(name.clone())).await?;
+        let ended = found.as_ref().map(if_unusable);
         let Some(cached) = self.usable(core, found).await? else {
             self.state.lock().access_keys.remove(access_key_id);
-            return Ok(None);
+            return Ok(Err(ended));
         };
         let entry = Entry { epoch: confirmed.epoch, local, value: cached.clone() };
         self.state.lock().access_keys.insert(access_key_id.into(), entry);
-        Ok(Some(cached).filter(is_current).map(|cached| cached.key))
+        Ok(current(cached))
     }
 
     /// Returns `None` for a key that is disabled, or whose user is, or whose person has no role.
@@ -386,4 +395,16 @@ impl SettingsCache {
         self.state.lock().bodies.insert(name_entry.id, Entry { epoch: confirmed.epoch, local, value: Arc::clone(&bucket) });
         Ok(Some(bucket))
     }
+}
+
+/// The cause, if [`SettingsCache::usable`] refuses this key.
+fn if_unusable(found: &FoundAccessKey) -> EndedKey {
+    let cause = if !found.record.enabled {
+        "the access key is disabled"
+    } else if found.entities.first().is_some_and(|user| !user.record.enabled) {
+        "the user of the access key is disabled"
+    } else {
+        "the person who owns the access key has no role in the tenant"
+    };
+    EndedKey { tenant: found.record.tenant, cause }
 }

@@ -23,7 +23,8 @@ use zeroize::Zeroizing;
 
 use super::administration::Credentials;
 use crate::api::{
-    AccessKey, CredentialService, NewSession, SecretAccessKey, StoreError, StoreResult, TemporaryCredentials, TokenRefusal,
+    AccessKey, CredentialService, EndedKey, KeyLookup, NewSession, SecretAccessKey, StoreError, StoreResult,
+    TemporaryCredentials, TokenRefusal,
 };
 use crate::store::Store;
 
@@ -215,13 +216,18 @@ impl Store {
         sealed: &[u8],
         now: WallTime,
     ) -> StoreResult<Result<Arc<AccessKey>, TokenRefusal>> {
-        let Some(token) = self.open_token(access_key_id, sealed) else { return Ok(Err(TokenRefusal::Invalid)) };
+        let Some(token) = self.open_token(access_key_id, sealed) else { return Ok(Err(TokenRefusal::Invalid(None))) };
+        let parent = self.settings.look_up_key(&self.core, &token.parent_id).await?;
+        let parent =
+            parent.and_then(|key| if fingerprint(&key) == token.parent_fingerprint { unexpired(key, now) } else { Err(None) });
         if token.expires.wall <= now || token.expires.catalog <= self.settings.time(&self.core).await? {
-            return Ok(Err(TokenRefusal::Expired));
+            let ended = |key: Arc<AccessKey>| Some(EndedKey { tenant: key.tenant, cause: "the session token has expired" });
+            return Ok(Err(TokenRefusal::Expired(parent.map_or_else(std::convert::identity, ended))));
         }
-        let parent = self.settings.key_or_role(&self.core, &token.parent_id).await?;
-        let is_parent = |parent: &Arc<AccessKey>| !parent.has_expired(now) && fingerprint(parent) == token.parent_fingerprint;
-        let Some(parent) = parent.filter(is_parent) else { return Ok(Err(TokenRefusal::Invalid)) };
+        let parent = match parent {
+            Ok(parent) => parent,
+            Err(ended) => return Ok(Err(TokenRefusal::Invalid(ended))),
+        };
         Ok(Ok(Arc::new(AccessKey {
             secret: token.secret.clone(),
             expires: Some(token.expires.wall),
@@ -232,7 +238,19 @@ impl Store {
     }
 }
 
+fn unexpired(key: Arc<AccessKey>, now: WallTime) -> KeyLookup {
+    if key.has_expired(now) { Err(Some(EndedKey::expired(&key))) } else { Ok(key) }
+}
+
 impl CredentialService for Store {
+    fn key<'a>(&'a self, access_key_id: &'a str, now: WallTime) -> BoxFuture<'a, StoreResult<KeyLookup>> {
+        Box::pin(async move {
+            let found = self.settings.look_up_key(&self.core, access_key_id).await?;
+            // A role never signs (A4).
+            Ok(found.and_then(|key| if key.role.is_none() { unexpired(key, now) } else { Err(None) }))
+        })
+    }
+
     fn role<'a>(&'a self, tenant: &'a str, name: &'a str) -> BoxFuture<'a, StoreResult<Option<Arc<AccessKey>>>> {
         Box::pin(async move {
             let found = self.settings.key_or_role(&self.core, &role_id(tenant, name)).await?;

@@ -1,16 +1,18 @@
 //! The store's part of an import: it stores bodies, and commits them as versions with the source's ids and dates (ADR 40).
 
 use cairn_catalog::{
-    FoundBucket, ImportKey, ImportedContent, ImportedKeys, ImportedVersion, KeyImport, ListAfter, ListImportedKeys, SaveImport,
-    VersionAttributes,
+    Deleted, FoundBucket, GetVersion, ImportKey, ImportedContent, ImportedKeys, ImportedVersion, KeyImport, ListAfter,
+    ListImportedKeys, SaveImport, VersionAttributes,
 };
-use cairn_types::records::{ImportProgress, ImportedKeyRecord};
+use cairn_types::records::{ImportPhase, ImportProgress, ImportedKeyRecord};
 use cairn_types::{BucketId, ObjectKey, VersionId, WallTime};
 
 use super::write::{StoredBody, with_encryption};
 use crate::api::{Author, Digests, ObjectBody, Page, StoreError, StoreResult};
 use crate::encryption::BodyEncryption;
 use crate::error::store_error;
+use crate::history::Recording;
+use crate::requests::{Deletion, DeletionOutcome};
 use crate::store::Store;
 
 /// A verified body that is stored and not committed. If it is dropped, garbage collection removes its chunks.
@@ -36,12 +38,16 @@ impl Store {
         StagedBody { stored, digests, encryption }: StagedBody,
     ) -> StoreResult<Option<ImportedKeyRecord>> {
         let attributes = VersionAttributes { etag: digests.etag, checksum: digests.checksum, ..attributes };
+        let removals = self.removals(&change, Some(id)).await?;
+        let recording = self.record_import(author, &change, &removals).await?;
         let committed = self.core.commit_body(author, stored, |catalog, session, content| {
             let object = Some((ImportedContent::Whole(with_encryption(content, encryption)), attributes.clone()));
             let append = Some(ImportedVersion { id, last_modified, object });
             catalog.import_key(ImportKey { session, change: change.clone(), append })
         });
-        committed.await.map_err(store_error)
+        let committed = committed.await;
+        recording.end_with(&committed, |_, _| removals);
+        committed.map_err(store_error)
     }
 
     /// See [`cairn_catalog::ImportCatalog::import_key`].
@@ -52,7 +58,47 @@ impl Store {
         append: Option<ImportedVersion>,
     ) -> StoreResult<Option<ImportedKeyRecord>> {
         let request = |session| ImportKey { session, change: change.clone(), append: append.clone() };
-        self.core.commit(|catalog, session| author.commits(catalog).import_key(request(session))).await.map_err(store_error)
+        let version = append.as_ref().filter(|row| row.object.is_some());
+        let mut removals = self.removals(&change, version.map(|version| version.id)).await?;
+        // Before the switch, a copied delete marker hides nothing from a client.
+        if let Some(marker) = append.as_ref().filter(|row| row.object.is_none() && change.phase != ImportPhase::Copying) {
+            let outcome = DeletionOutcome::Done(Deleted::new(Some(marker.id), true));
+            removals.push(Deletion { key: change.key.to_string(), version_id: None, outcome });
+        }
+        let recording = self.record_import(author, &change, &removals).await?;
+        let committed = self.core.commit(|catalog, session| author.commits(catalog).import_key(request(session))).await;
+        recording.end_with(&committed, |_, _| removals);
+        committed.map_err(store_error)
+    }
+
+    /// What a change deletes if it commits, apart from the version that it overwrites. It fails if the key changes first (I2).
+    async fn removals(&self, change: &KeyImport, overwritten: Option<VersionId>) -> StoreResult<Vec<Deletion>> {
+        let mut removals = Vec::new();
+        for &id in &change.remove {
+            let version_id = Some(id);
+            if version_id == overwritten {
+                continue;
+            }
+            let query =
+                GetVersion { bucket: change.bucket, key: change.key.clone(), version_id, part_number: None, with_content: false };
+            let is_delete_marker = match self.core.query(|catalog| catalog.get_version(query.clone())).await {
+                Ok(_) => false,
+                Err(StoreError::IsDeleteMarker { .. }) => true,
+                Err(StoreError::NoSuchKey | StoreError::NoSuchVersion) => continue,
+                Err(error) => return Err(error),
+            };
+            let outcome = DeletionOutcome::Done(Deleted::new(version_id, is_delete_marker));
+            removals.push(Deletion { key: change.key.to_string(), version_id, outcome });
+        }
+        Ok(removals)
+    }
+
+    async fn record_import<'a>(&self, author: &'a Author, change: &KeyImport, of: &[Deletion]) -> StoreResult<Recording<'a>> {
+        if of.is_empty() {
+            return Ok(Recording::default());
+        }
+        let announced = of.iter().map(|removal| Deletion { outcome: DeletionOutcome::Unknown, ..removal.clone() }).collect();
+        Ok(self.core.record_deletions(author, self.history_name(change.bucket).await?, announced).await)
     }
 
     /// See [`cairn_catalog::ImportCatalog::imported_keys`].

@@ -20,9 +20,8 @@ use cairn_types::records::{OfStore, Registered, TenantLimitsRecord};
 use cairn_types::{BucketId, CatalogTime, TenantId, WallTime};
 use tokio::time::Instant;
 
-use crate::api::{Bucket, StoreResult};
+use crate::api::{Author, Bucket, StoreResult};
 use crate::core::Core;
-use crate::history::{History, Recording};
 use crate::requests::{Deletion, DeletionOutcome};
 use crate::store::Store;
 
@@ -244,15 +243,9 @@ impl Lifecycle {
     }
 
     /// Commits the actions of one scan, and records its deletions.
-    async fn apply(
-        &self,
-        request: ApplyLifecycle,
-        history: Option<&Arc<History>>,
-        bucket: &Arc<Bucket>,
-    ) -> CatalogResult<LifecycleApplied> {
-        let Some(history) = history else { return with_timeout(self.deadline, self.catalog.apply_lifecycle(request)).await };
-        history.make_room().await;
-        if history.is_closing() {
+    async fn apply(&self, request: ApplyLifecycle, bucket: &Arc<Bucket>) -> CatalogResult<LifecycleApplied> {
+        let core = self.core.upgrade().ok_or(CatalogError::PreconditionFailed)?;
+        if !core.wait_for_history().await || core.history().is_some_and(|history| history.is_closing()) {
             return Err(CatalogError::PreconditionFailed);
         }
         let proposed = request.scan.targets.iter().filter_map(|target| match target {
@@ -261,16 +254,14 @@ impl Lifecycle {
             }
             _ => None,
         });
-        let mut recording = Recording::of_lifecycle(Arc::clone(history), Arc::clone(bucket), proposed.collect());
+        let recording = core.record_deletions(Author::LIFECYCLE, Arc::clone(bucket).into(), proposed.collect()).await;
         let applied = with_timeout(self.deadline, self.catalog.apply_lifecycle(request)).await;
-        if !matches!(applied, Err(CatalogError::OutcomeUnknown(_))) {
-            let done = |Expired { key, is_removal, deleted }: &Expired| Deletion {
-                key: key.to_string(),
-                version_id: deleted.version_id.filter(|_| *is_removal),
-                outcome: DeletionOutcome::Done(deleted.clone()),
-            };
-            recording.deletions = applied.iter().flat_map(|applied| &applied.expired).map(done).collect();
-        }
+        let done = |Expired { key, is_removal, deleted }: &Expired| Deletion {
+            key: key.to_string(),
+            version_id: deleted.version_id.filter(|_| *is_removal),
+            outcome: DeletionOutcome::Done(deleted.clone()),
+        };
+        recording.end_with(&applied, |applied, _| applied.expired.iter().map(done).collect());
         applied
     }
 
@@ -282,7 +273,6 @@ impl Lifecycle {
             return Err(CatalogError::PreconditionFailed);
         }
         let LifecycleConfig { day, rows_max, actions_max: targets_max, .. } = self.config;
-        let history = self.core.upgrade().and_then(|core| core.history.get()?.upgrade());
         let settings = Arc::new(Bucket::from(found));
         for _ in 0..BATCHES_PER_TURN {
             let from = progress.running.as_ref().map(|(_, cursor)| cursor.clone()).unwrap_or_default();
@@ -291,7 +281,7 @@ impl Lifecycle {
             let cost = 1 + scan.targets.len() as u64 + scan.counts.examined / ROWS_PER_ACTION;
             self.context.throttle(cost).await;
             let request = ApplyLifecycle { bucket, day, expected: progress, scan };
-            let applied = self.apply(request, history.as_ref(), &settings).await?;
+            let applied = self.apply(request, &settings).await?;
             self.count(applied.counts);
             progress = applied.progress;
             if let (None, Some(pass)) = (&progress.running, &progress.finished) {

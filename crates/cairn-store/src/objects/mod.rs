@@ -32,6 +32,7 @@ use crate::api::{
 };
 use crate::encryption::KeyService;
 use crate::error::store_error;
+use crate::history::{Detail, HistoryName, REWIND, Recording};
 use crate::identity::local_changes::Subject;
 use crate::metering::{LimitedBody, Room};
 use crate::store::Store;
@@ -48,7 +49,7 @@ fn get_version(request: &GetObject, with_content: bool) -> catalog::GetVersion {
 }
 
 /// The result of a deletion that had nothing to hide, and no room for a delete marker.
-const NOT_MARKED: Deleted = Deleted { version_id: None, is_delete_marker: false, changed: false };
+const NOT_MARKED: Deleted = Deleted { changed: false, ..Deleted::new(None, false) };
 
 impl Store {
     async fn take_body(&self, body: &mut dyn ObjectBody, room: Room) -> StoreResult<((StoredBody, Digests), Room)> {
@@ -119,6 +120,16 @@ impl Store {
 
     /// Copies a version from `from`. Within one database the data is shared; across databases it is copied.
     pub(crate) async fn copy(&self, author: &Author, from: &Self, request: CopyObject) -> StoreResult<Written> {
+        let recording = match author.operation() {
+            REWIND => self.core.record_restore(author, self.history_name(request.bucket).await?, request.source.clone()).await,
+            _ => Recording::default(),
+        };
+        let written = self.commit_copy(author, from, request).await;
+        recording.end(&written);
+        written
+    }
+
+    async fn commit_copy(&self, author: &Author, from: &Self, request: CopyObject) -> StoreResult<Written> {
         let CopyObject { source, etag, length, bucket, key, metadata, tags, checksum, condition, lock, storage_class } = request;
         let _room = self.admit_version(author, bucket, Some(length), (&key, &metadata, &tags), lock).await?.written();
         let attributes = VersionAttributes { etag, checksum, metadata, tags, storage_class, lock };
@@ -288,13 +299,38 @@ impl Store {
         let versioning = if lock.is_some() { Versioning::Enabled } else { Versioning::Unversioned };
         let request = catalog::CreateBucket { tenant, name, owner, versioning, tags, config, object_ownership, lock, part };
         let _changing = self.settings.changing(Subject::Tenant(tenant));
-        let commit = self.core.change_by(author, |catalog| catalog.create_bucket(request.clone()));
         // A bucket exists once it has its name.
-        let created = match part {
-            BucketPart::Body(_) => commit.await,
-            _ => self.record_named(author, (tenant, &request.name), commit, StoreError::is_outcome_unknown).await,
+        let recording = match part {
+            BucketPart::Body(_) => Recording::default(),
+            _ => self.core.record_change(author, HistoryName::new(tenant, request.name.clone()), Detail::None).await,
         };
+        let created = self.core.change_by(author, |catalog| catalog.create_bucket(request.clone())).await;
+        recording.end(&created);
         created.map(|found| Arc::new(found.into()))
+    }
+
+    /// The name under which the history has a bucket, even one in the trash.
+    pub(crate) async fn history_name(&self, id: BucketId) -> StoreResult<HistoryName> {
+        match self.settings.bucket_by_id(&self.core, id).await? {
+            Some(bucket) => Ok(bucket.into()),
+            None => Ok(self.stored_bucket(id).await?.ok_or(StoreError::NoSuchBucket)?.into()),
+        }
+    }
+
+    /// Begins to record a change of a bucket.
+    pub(crate) async fn record_change<'a>(&self, author: &'a Author, id: BucketId, detail: Detail) -> StoreResult<Recording<'a>> {
+        if self.core.history().is_none() || !author.records_settings() {
+            return Ok(Recording::default());
+        }
+        Ok(self.core.record_change(author, self.history_name(id).await?, detail).await)
+    }
+
+    /// Begins to record the deletion of these targets.
+    async fn record_deletions<'a>(&self, author: &'a Author, id: BucketId, of: &[DeleteTarget]) -> StoreResult<Recording<'a>> {
+        if self.core.history().is_none() {
+            return Ok(Recording::default());
+        }
+        Ok(self.core.record_deletions(author, self.history_name(id).await?, of.iter().map(Into::into).collect()).await)
     }
 
     /// Commits a change of a bucket, and records it in the history. This gateway's next request sees it (R3).
@@ -302,13 +338,14 @@ impl Store {
         &'a self,
         author: &'a Author,
         bucket: BucketId,
+        detail: Detail,
         change: impl FnMut(Commits<'a>) -> CatalogFuture<'a, T>,
     ) -> StoreResult<T> {
-        let commit = async {
-            let _changing = self.settings.changing(Subject::Bucket(bucket));
-            self.core.change_by(author, change).await
-        };
-        self.record_change(author, bucket, commit).await
+        let recording = self.record_change(author, bucket, detail).await?;
+        let _changing = self.settings.changing(Subject::Bucket(bucket));
+        let changed = self.core.change_by(author, change).await;
+        recording.end(&changed);
+        changed
     }
 
     async fn configure(&self, author: &Author, bucket: BucketId, setting: BucketSetting) -> StoreResult<()> {
@@ -325,14 +362,16 @@ impl Store {
             }
         }
         let request = catalog::ConfigureBucket { bucket, setting };
-        self.change_bucket(author, bucket, |catalog| catalog.configure_bucket(request.clone())).await.map(drop)
+        let detail = Detail::of_setting(&request.setting);
+        self.change_bucket(author, bucket, detail, |catalog| catalog.configure_bucket(request.clone())).await.map(drop)
     }
 
     async fn delete_one(&self, author: &Author, mut request: DeleteVersion) -> StoreResult<Deleted> {
         let (_room, unmarked) = self.admit_markers(author, request.bucket, std::slice::from_mut(&mut request.target)).await?;
-        let commit = self.core.change_by(author, |catalog| catalog.delete_version(request.clone()));
-        let targets = (request.bucket, std::slice::from_ref(&request.target));
-        match self.record_deletions(author, targets, commit, |deleted| vec![Ok(deleted.clone())]).await {
+        let recording = self.record_deletions(author, request.bucket, std::slice::from_ref(&request.target)).await?;
+        let deleted = self.core.change_by(author, |catalog| catalog.delete_version(request.clone())).await;
+        recording.end_with(&deleted, |deleted, announced| announced.into_iter().map(|one| one.done(deleted)).collect());
+        match deleted {
             Err(StoreError::NoSuchKey) if !unmarked.is_empty() => Ok(NOT_MARKED),
             deleted => deleted,
         }
@@ -356,7 +395,10 @@ impl Store {
                 }
                 Ok(deleted.into_iter().map(|result| result.map_err(store_error)).collect::<Vec<_>>())
             };
-            results.extend(self.record_deletions(author, (bucket, targets), commit, Clone::clone).await?);
+            let recording = self.record_deletions(author, bucket, targets).await?;
+            let deleted = commit.await;
+            recording.end_each(&deleted);
+            results.extend(deleted?);
         }
         for position in unmarked {
             if results[position] == Err(StoreError::NoSuchKey) {
@@ -406,7 +448,7 @@ impl ObjectStore for Store {
     fn delete_bucket<'a>(&'a self, author: &'a Author, bucket: BucketId) -> BoxFuture<'a, StoreResult<()>> {
         Box::pin(async move {
             let request = catalog::DeleteBucket { bucket, abort_uploads: true };
-            self.change_bucket(author, bucket, |catalog| catalog.delete_bucket(request)).await
+            self.change_bucket(author, bucket, Detail::Deleted, |catalog| catalog.delete_bucket(request)).await
         })
     }
 
@@ -454,7 +496,8 @@ impl ObjectStore for Store {
     ) -> BoxFuture<'a, StoreResult<()>> {
         Box::pin(async move {
             let request = catalog::SetVersioning { bucket, versioning };
-            self.change_bucket(author, bucket, |catalog| catalog.set_versioning(request)).await.map(drop)
+            let detail = Detail::Setting("versioning".to_owned());
+            self.change_bucket(author, bucket, detail, |catalog| catalog.set_versioning(request)).await.map(drop)
         })
     }
 

@@ -3,17 +3,17 @@
 use std::time::Duration;
 
 use cairn_catalog::{
-    Catalog, CatalogError, CatalogResult, ChangeVersion, DeleteTarget, DeleteVersions, ListEntry, ListScope, ListUploads,
-    ListVersions, VersionPosition, WriteCondition,
+    Catalog, CatalogError, CatalogResult, ChangeVersion, DeleteBucket, DeleteTarget, DeleteVersions, ListEntry, ListScope,
+    ListUploads, ListVersions, VersionPosition, WriteCondition,
 };
 use cairn_jobs::{Context, Counter};
 use cairn_replica::catalog_port::with_timeout;
 use cairn_types::BucketId;
 use cairn_types::records::{LockRefusal, VersionChange};
 
-use crate::api::StoreResult;
-use crate::error::store_error;
-use crate::store::Store;
+use crate::api::Author;
+use crate::core::Core;
+use crate::history::{Detail, HistoryName};
 
 /// The page size for uploads.
 const UPLOADS_AT_ONCE: u32 = 100;
@@ -34,30 +34,49 @@ pub enum Purged {
     All,
 }
 
-pub(super) struct Purge<'a> {
-    pub catalog: &'a dyn Catalog,
-    pub context: &'a Context,
-    pub deadline: Duration,
+struct Purge<'a> {
+    core: &'a Core,
+    author: &'a Author,
+    name: HistoryName,
+    catalog: &'a dyn Catalog,
+    context: &'a Context,
+    deadline: Duration,
     /// Whether it bypasses governance retentions and removes legal holds.
-    pub lifts_locks: bool,
+    lifts_locks: bool,
 }
 
-impl Store {
+impl Core {
     /// Deletes the uploads and some of the versions of a bucket, for a job.
     pub(crate) async fn purge(
         &self,
+        author: &Author,
         context: &Context,
         bucket: BucketId,
         after: Option<VersionPosition>,
         lifts_locks: bool,
-    ) -> StoreResult<Purged> {
-        let purge = Purge { catalog: &*self.core.catalog, context, deadline: self.core.config.catalog_deadline, lifts_locks };
-        purge.turn(bucket, after).await.map_err(store_error)
+    ) -> CatalogResult<Purged> {
+        let name = self.stored_name(bucket).await?;
+        let deadline = self.config.catalog_deadline;
+        Purge { core: self, author, name, catalog: &*self.catalog, context, deadline, lifts_locks }.turn(bucket, after).await
+    }
+
+    /// Deletes an empty bucket from the trash.
+    pub(crate) async fn delete_purged(&self, author: &Author, bucket: BucketId) -> CatalogResult<()> {
+        let recording = self.record_change(author, self.stored_name(bucket).await?, Detail::InTrash).await;
+        let request = DeleteBucket { bucket, abort_uploads: true };
+        let deleted = with_timeout(self.config.catalog_deadline, self.catalog.delete_bucket(request)).await;
+        recording.end(&deleted);
+        deleted
+    }
+
+    async fn stored_name(&self, bucket: BucketId) -> CatalogResult<HistoryName> {
+        let found = with_timeout(self.config.catalog_deadline, self.catalog.bucket(bucket)).await?;
+        found.map(Into::into).ok_or(CatalogError::NoSuchBucket)
     }
 }
 
 impl Purge<'_> {
-    pub(super) async fn turn(&self, bucket: BucketId, mut after: Option<VersionPosition>) -> CatalogResult<Purged> {
+    async fn turn(&self, bucket: BucketId, mut after: Option<VersionPosition>) -> CatalogResult<Purged> {
         self.abort_uploads(bucket).await?;
         let limit = u32::try_from(self.catalog.limits().delete_count_max).unwrap_or(u32::MAX).max(1);
         let (mut pages, mut has_retained) = (0, false);
@@ -119,8 +138,11 @@ impl Purge<'_> {
             return Ok(Vec::new());
         }
         let request = DeleteVersions { bucket, targets: targets.clone() };
-        let outcomes = with_timeout(self.deadline, self.catalog.delete_versions(request)).await?;
-        Ok(targets.into_iter().zip(outcomes).filter_map(|(target, outcome)| Some((target, outcome.err()?))).collect())
+        let announced = targets.iter().map(Into::into).collect();
+        let recording = self.core.record_deletions(self.author, self.name.clone(), announced).await;
+        let outcomes = with_timeout(self.deadline, self.catalog.delete_versions(request)).await;
+        recording.end_each(&outcomes);
+        Ok(targets.into_iter().zip(outcomes?).filter_map(|(target, outcome)| Some((target, outcome.err()?))).collect())
     }
 
     async fn lift_holds(&self, bucket: BucketId, locked: Vec<(DeleteTarget, CatalogError)>) -> CatalogResult<Vec<DeleteTarget>> {

@@ -7,31 +7,33 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_catalog::{Catalog, CatalogError, CatalogResult, DeleteBucket, FoundBucket, ListBuckets, VersionPosition};
+use cairn_catalog::{CatalogError, CatalogResult, FoundBucket, ListBuckets, VersionPosition};
 use cairn_jobs::{Context, Job, Registration, Round};
 use cairn_replica::catalog_port::with_timeout;
 use cairn_types::{BucketId, TenantId};
 
-use super::purge::{Purge, Purged, VERSIONS_PURGED};
+use super::purge::{Purged, VERSIONS_PURGED};
+use crate::api::Author;
 use crate::core::Core;
 
 /// The page size for buckets.
 const BUCKETS_AT_ONCE: u32 = 100;
 
 pub(crate) fn job(core: &Arc<Core>) -> Registration {
-    let (catalog, config, deadline) = (Arc::clone(&core.catalog), core.config.trash.clone(), core.config.catalog_deadline);
+    let core = Arc::clone(core);
+    let interval = core.config.trash.check_interval;
     let create = move |context| Trash {
-        catalog: Arc::clone(&catalog),
+        core: Arc::clone(&core),
         context,
-        keep_for: config.keep_for,
-        deadline,
+        keep_for: core.config.trash.keep_for,
+        deadline: core.config.catalog_deadline,
         unfinished: BTreeMap::new(),
     };
-    Registration::new("trash", config.check_interval, create).lease("trash").progress(VERSIONS_PURGED).pausable()
+    Registration::new("trash", interval, create).lease("trash").progress(VERSIONS_PURGED).pausable()
 }
 
 struct Trash {
-    catalog: Arc<dyn Catalog>,
+    core: Arc<Core>,
     context: Arc<Context>,
     keep_for: Duration,
     deadline: Duration,
@@ -42,7 +44,7 @@ struct Trash {
 impl Job for Trash {
     fn round(&mut self) -> Round<'_> {
         Box::pin(async {
-            if !self.context.has_lease().await? {
+            if !self.core.wait_for_history().await || !self.context.has_lease().await? {
                 return Ok(false);
             }
             let outcome = self.purge_expired().await;
@@ -62,15 +64,15 @@ impl Trash {
     async fn purge_expired(&mut self) -> CatalogResult<()> {
         let mut positions = std::mem::take(&mut self.unfinished);
         // After a rollback, the trash may hold buckets that had been restored (P5).
-        if with_timeout(self.deadline, self.catalog.generations()).await?.has_unreviewed_loss() {
+        if with_timeout(self.deadline, self.core.catalog.generations()).await?.has_unreviewed_loss() {
             return Ok(());
         }
-        let now = with_timeout(self.deadline, self.catalog.time()).await?;
+        let now = with_timeout(self.deadline, self.core.catalog.time()).await?;
         let (mut after, mut outcome) = (None, Ok(()));
         loop {
             let request =
                 ListBuckets { tenant: TenantId::TRASH, prefix: String::new(), after, limit: BUCKETS_AT_ONCE, with_owners: false };
-            let page = with_timeout(self.deadline, self.catalog.list_buckets(request)).await?;
+            let page = with_timeout(self.deadline, self.core.catalog.list_buckets(request)).await?;
             for bucket in &page.entries {
                 if self.context.should_stop() {
                     return outcome;
@@ -92,13 +94,12 @@ impl Trash {
 
     async fn remove(&mut self, bucket: &FoundBucket, after: Option<VersionPosition>) -> CatalogResult<()> {
         // This comes first, so that a partly deleted bucket cannot be restored.
-        match with_timeout(self.deadline, self.catalog.mark_bucket_for_purge(bucket.id)).await {
+        match with_timeout(self.deadline, self.core.catalog.mark_bucket_for_purge(bucket.id)).await {
             Ok(()) => {}
             Err(CatalogError::NotFound(_) | CatalogError::NoSuchBucket) => return Ok(()),
             Err(error) => return Err(error),
         }
-        let purge = Purge { catalog: &*self.catalog, context: &self.context, deadline: self.deadline, lifts_locks: false };
-        match purge.turn(bucket.id, after).await? {
+        match self.core.purge(Author::TRASH, &self.context, bucket.id, after, false).await? {
             Purged::Until(next) => {
                 self.unfinished.insert(bucket.id, next);
                 return Ok(());
@@ -109,8 +110,7 @@ impl Trash {
             }
             Purged::All => {}
         }
-        let request = DeleteBucket { bucket: bucket.id, abort_uploads: true };
-        match with_timeout(self.deadline, self.catalog.delete_bucket(request)).await {
+        match self.core.delete_purged(Author::TRASH, bucket.id).await {
             Ok(()) => {
                 let (name, trash_id) = (bucket.record.trashed.as_ref().map(|trashed| trashed.name.as_str()), &bucket.record.name);
                 tracing::info!(

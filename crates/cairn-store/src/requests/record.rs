@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_catalog::NullVersion;
 use cairn_types::{AccountId, TenantId, VersionId, WallTime};
 
 use super::waits::Waits;
@@ -148,11 +149,16 @@ pub struct Deletion {
 }
 
 impl Deletion {
+    pub(crate) fn done(self, deleted: &Deleted) -> Self {
+        Self { outcome: DeletionOutcome::Done(deleted.clone()), ..self }
+    }
+
     /// The name of its outcome in logs and traces.
     #[must_use]
     pub fn result(&self) -> &'static str {
         match &self.outcome {
             DeletionOutcome::Done(Deleted { changed: false, .. }) => "not-found",
+            DeletionOutcome::Done(deleted) if deleted.null_version == NullVersion::Replaced => "deleted",
             DeletionOutcome::Done(Deleted { is_delete_marker: true, .. }) if self.version_id.is_none() => "marker-added",
             DeletionOutcome::Done(Deleted { is_delete_marker: true, .. }) => "marker-removed",
             DeletionOutcome::Done(_) => "deleted",

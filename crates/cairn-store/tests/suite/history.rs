@@ -1,13 +1,15 @@
-//! What the bucket history reports after a gateway has stopped.
+//! What the bucket history reports after a gateway has stopped, or has other settings.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_catalog::notes::HISTORY;
 use cairn_catalog::prelude::*;
 use cairn_store::history::{Gap, History, HistoryConfig, HistoryQuery, Selection};
 use cairn_store::{Databases, Store};
 use cairn_types::{StoreFormat, WallTime};
-use tokio::time::timeout;
+use serde_json::Value;
+use tokio::time::{sleep, timeout};
 
 use crate::common::faulty_catalog::Fault;
 use crate::common::{World, sample};
@@ -15,7 +17,11 @@ use crate::common::{World, sample};
 const SECOND: Duration = Duration::from_secs(1);
 
 async fn start_history(world: &World, store: &Arc<Store>) -> Arc<History> {
-    let config = HistoryConfig { retention: Duration::from_hours(24), tenant_bytes_max: 1 << 20 };
+    start_with(world, store, Duration::from_hours(24)).await
+}
+
+async fn start_with(world: &World, store: &Arc<Store>, retention: Duration) -> Arc<History> {
+    let config = HistoryConfig { retention, tenant_bytes_max: 1 << 20 };
     let history = History::start(&Databases::new(store, []), world.clock.clone(), config);
     history.register().await;
     history
@@ -30,11 +36,14 @@ async fn serving() -> (World, Arc<History>) {
     (world, history)
 }
 
-async fn next_gateway_reports_a_gap(world: &World) -> bool {
+fn query(world: &World) -> HistoryQuery {
     let (tenant, bucket) = (world.bucket.tenant, world.bucket.name.clone());
-    let query = HistoryQuery { tenant, bucket, selection: Selection::All, since: WallTime::default(), from: None, limit: 10 };
+    HistoryQuery { tenant, bucket, selection: Selection::All, since: WallTime::default(), from: None, limit: 10 }
+}
+
+async fn next_gateway_reports_a_gap(world: &World) -> bool {
     let store = world.another_gateway();
-    let coverage = start_history(world, &store).await.settle(&query).await.unwrap();
+    let coverage = start_history(world, &store).await.settle(&query(world)).await.unwrap();
     coverage.gaps.iter().any(|gap| matches!(gap, Gap::Silent(_)))
 }
 
@@ -58,4 +67,51 @@ async fn no_deletion_follows_a_clean_stop() {
     assert!(timeout(SECOND, Box::pin(world.delete("key", None))).await.is_err(), "the deletion has ended");
     world.get("key").await.unwrap();
     assert!(!next_gateway_reports_a_gap(&world).await);
+}
+
+/// H2
+#[tokio::test(start_paused = true)]
+async fn a_longer_retention_does_not_claim_what_was_pruned() {
+    let world = World::new().await;
+    world.catalog.raise_format(StoreFormat::CURRENT).await.unwrap();
+    let short = start_with(&world, &world.store, 10 * SECOND).await;
+    world.put("key", &sample(100, 1)).await.unwrap();
+    world.delete("key", None).await.unwrap();
+    short.settle(&query(&world)).await.unwrap();
+    let deleted = short.page(&query(&world)).await.unwrap().changes[0].entry.time;
+    sleep(30 * SECOND).await;
+    short.close().await;
+
+    let store = world.another_gateway();
+    let long = start_history(&world, &store).await;
+    assert!(long.page(&query(&world)).await.unwrap().changes.is_empty());
+    assert!(long.settle(&query(&world)).await.unwrap().since > deleted);
+}
+
+/// The gaps after the note's text was changed behind a running gateway. `change` gets the text of a minute ago, and today's.
+async fn gaps_after(change: fn(Value, Value) -> Value) -> Vec<Gap> {
+    let (world, history) = serving().await;
+    let notes = world.store.note_access();
+    let earlier = HISTORY.json::<Value>().load(notes).await.unwrap().1.unwrap();
+    sleep(60 * SECOND).await;
+    HISTORY.json().update(notes, |text| Some(change(earlier.clone(), text?))).await.unwrap();
+    sleep(60 * SECOND).await;
+    history.settle(&query(&world)).await.unwrap().gaps
+}
+
+/// H2, P5
+#[tokio::test(start_paused = true)]
+async fn a_rollback_of_the_catalog_is_a_gap() {
+    assert_eq!(gaps_after(|_, text| text).await, []);
+    assert!(matches!(gaps_after(|earlier, _| earlier).await[..], [Gap::Lost { .. }]));
+}
+
+/// H2
+#[tokio::test(start_paused = true)]
+async fn a_save_by_release_0_5_is_a_gap() {
+    let gaps = gaps_after(|_, mut text| {
+        text.as_object_mut().unwrap().remove("older_until");
+        text
+    });
+    assert!(matches!(gaps.await[..], [Gap::OlderRelease(_)]));
 }

@@ -30,8 +30,8 @@ pub enum Effect {
     MarkerAdded,
     /// It deleted a delete marker.
     MarkerRemoved,
-    /// It created, configured or deleted the bucket.
-    BucketChanged,
+    /// It created, configured or deleted the bucket. In an entry with a key, a rewind restored that version.
+    Changed,
     /// Its commit was sent, and the gateway did not learn the outcome.
     Unknown,
 }
@@ -54,7 +54,7 @@ pub struct HistoryEntry {
 /// Changes that one caller made to one bucket with one operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HistoryRecord {
-    /// The name of the operation in the S3 API or the admin API, or of the job.
+    /// The name of the operation in the S3 API or the admin API, or of the job. A detail may follow after a space (ADR 85).
     pub operation: String,
     /// Who made them.
     pub caller: Caller,
@@ -132,7 +132,7 @@ impl Field for HistoryRecord {
     }
 }
 
-numbered!(Effect, "an effect" { 1 => Deleted, 2 => MarkerAdded, 3 => MarkerRemoved, 4 => BucketChanged, 5 => Unknown });
+numbered!(Effect, "an effect" { 1 => Deleted, 2 => MarkerAdded, 3 => MarkerRemoved, 4 => Changed, 5 => Unknown });
 fields!(Caller { name, access_key_id, session, address });
 fields!(DroppedRecord { caller, count, first, last });
 record!(HistoryRecord, "history");

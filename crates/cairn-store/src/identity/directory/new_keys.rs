@@ -15,6 +15,7 @@ use crate::administration::{
 };
 use crate::api::{Author, StoreError};
 use crate::entities::Refusal;
+use crate::history::Detail;
 use crate::store::Store;
 
 const GRANTS_MAX: usize = 100;
@@ -134,7 +135,7 @@ impl Directory {
         let details =
             KeyDetails { own_buckets, scope, expires_wall: expires.map(|ends| ends.wall), origin, ..KeyDetails::default() };
         let new = NewAccessKey { account, grants, expires: expires.map(|ends| ends.catalog), description, details };
-        let key = store.import_access_key(author, new, &credentials).await.map_err(|error| match error {
+        let key = self.grant(author, new, &credentials).await.map_err(|error| match error {
             AdministrationError::Store(StoreError::OutcomeUnknown(why)) => Refusal::OutcomeUnknown.because(format!(
                 "The key {} may or may not have been created ({why}). Check `cairn admin key list`, and revoke it if it exists.",
                 credentials.access_key_id
@@ -169,12 +170,46 @@ impl Directory {
         let credentials =
             Credentials { access_key_id: role_id(tenant.name.as_str(), &name), ..Credentials::generate(&*store.core.random) };
         let new = NewAccessKey { account, grants, expires: None, description, details };
-        let key = store.import_access_key(author, new, &credentials).await.map_err(|error| match error {
+        let key = self.grant(author, new, &credentials).await.map_err(|error| match error {
             AdministrationError::Exists(_) => Refusal::Exists
                 .because(format!("the role {name} already exists; to change it, delete it first. Nothing was changed.")),
             other => other,
         })?;
         Ok(CreatedKey { key, credentials, tenant, buckets })
+    }
+
+    /// Stores a key or a role, and records that in the history of each bucket that it names. The console opens a bucket to an
+    /// administrator with such a key, which is gone soon afterwards (ADR 77).
+    async fn grant(&self, author: &Author, new: NewAccessKey, credentials: &Credentials) -> AdministrationResult<AccessKeyInfo> {
+        let mut holder = match &new.details.role {
+            Some(role) => format!("the role {}", role.name),
+            None => format!("the key {}", credentials.access_key_id),
+        };
+        // A root key belongs to the store (K4).
+        if new.grants.iter().any(|grant| grant.scope == GrantScope::Store) {
+            "a root key".clone_into(&mut holder);
+        } else if !new.description.is_empty() {
+            holder.extend([": ", &new.description]);
+        }
+        let mut changes = Vec::new();
+        for grant in &new.grants {
+            let GrantScope::Bucket(bucket) = grant.scope else { continue };
+            let access = match grant.access {
+                Access::Read => "read",
+                Access::Write => "write",
+                Access::Administer => "full",
+            };
+            changes.push((self.store.history_name(bucket).await?, Detail::Access(format!("{access} access for {holder}"))));
+        }
+        let mut recordings = Vec::new();
+        for (name, detail) in changes {
+            recordings.push(self.store.core.record_change(author, name, detail).await);
+        }
+        let key = self.store.import_access_key(author, new, credentials).await;
+        for recording in recordings {
+            recording.end(&key);
+        }
+        key
     }
 
     /// Adds a key of another product, whose permissions an import has translated. Errors: [`AdministrationError::Exists`].

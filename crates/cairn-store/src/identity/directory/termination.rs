@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cairn_catalog::embedded::log::rules::{Rule, holds};
-use cairn_catalog::{CatalogError, DeleteBucket, ListBuckets, VersionPosition};
+use cairn_catalog::{CatalogError, ListBuckets, VersionPosition};
 use cairn_jobs::{Context, Job, Registration, Round};
 use cairn_types::codec::Record as _;
 use cairn_types::records::{
@@ -171,7 +171,8 @@ async fn delete_buckets(
                 Some(after) => after,
                 None => disconnect(directory, bucket).await.map(|()| None)?,
             };
-            Ok(match directory.databases.get(bucket.database())?.purge(context, bucket, after, lifts_locks).await? {
+            let core = &directory.databases.get(bucket.database())?.core;
+            Ok(match core.purge(Author::TERMINATION, context, bucket, after, lifts_locks).await? {
                 Purged::Until(next) => Some(Some(next)),
                 Purged::Retained => Some(None),
                 Purged::All => (!delete_if_empty(directory, bucket, trashed.contains(&bucket)).await?).then_some(None),
@@ -235,7 +236,7 @@ async fn disconnect(directory: &Directory, bucket: BucketId) -> AdministrationRe
 /// Returns whether the bucket is gone.
 async fn delete_if_empty(directory: &Directory, bucket: BucketId, is_in_trash: bool) -> AdministrationResult<bool> {
     if is_in_trash {
-        return match directory.store.core.catalog.delete_bucket(DeleteBucket { bucket, abort_uploads: true }).await {
+        return match directory.store.core.delete_purged(Author::TERMINATION, bucket).await {
             Ok(()) | Err(CatalogError::NoSuchBucket) => Ok(true),
             Err(CatalogError::BucketNotEmpty) => Ok(false),
             Err(error) => Err(error.into()),

@@ -10,6 +10,7 @@ use super::{Actor, Directory, PAGE, selected_tenant};
 use crate::administration::{AdministrationError, AdministrationResult, Tenant, TrashedBucket};
 use crate::api::{Author, Bucket, BucketConfigChange, Page, StoreError};
 use crate::entities::Refusal;
+use crate::history::{CommitError, Detail, HistoryName};
 use crate::metering::{Addition, SizeLimit};
 
 /// The number of a tenant's buckets in the trash at which only a store administrator can add more.
@@ -36,8 +37,10 @@ fn unknown(id: &str) -> AdministrationError {
     Refusal::Missing.because(format!("there is no bucket {id:?} in the trash; use an ID from `cairn admin trash list`"))
 }
 
-fn is_unknown(error: &AdministrationError) -> bool {
-    matches!(error, AdministrationError::Store(error) if error.is_outcome_unknown())
+impl CommitError for AdministrationError {
+    fn may_have_committed(&self) -> bool {
+        matches!(self, Self::Store(error) if error.is_outcome_unknown())
+    }
 }
 
 /// A bucket without data needs no room for any.
@@ -94,10 +97,7 @@ impl Directory {
         if is_withheld {
             self.set_terms(author, bucket.id, TrashRecord { is_withheld, ..TrashRecord::default() }).await?;
         }
-        let outcome = self
-            .store
-            .record_named(author, (bucket.tenant, &bucket.name), self.store.trash_bucket(author, bucket.id), is_unknown)
-            .await;
+        let outcome = self.store.trash_bucket(author, bucket.id).await;
         if is_withheld
             && matches!(outcome, Err(AdministrationError::Store(StoreError::ObjectLock(_) | StoreError::BucketState(_))))
         {
@@ -116,11 +116,10 @@ impl Directory {
     /// Ends a bucket's time in the trash, so that its contents are deleted.
     pub async fn purge_bucket(&self, author: &Author, id: &str) -> AdministrationResult<()> {
         let found = self.find_in_trash(id).await?;
-        match self
-            .store
-            .record_named(author, (found.tenant, &found.name), self.store.expire_trashed_bucket(author, found.id), is_unknown)
-            .await
-        {
+        let recording = self.store.core.record_change(author, HistoryName::new(found.tenant, found.name), Detail::None).await;
+        let outcome = self.store.expire_trashed_bucket(author, found.id).await;
+        recording.end(&outcome);
+        match outcome {
             Err(AdministrationError::NotFound(_)) => Err(unknown(id)),
             outcome => outcome,
         }
@@ -157,14 +156,7 @@ impl Directory {
         }
         // No request reaches a bucket in the trash, so it is private before it is reachable again (A3).
         self.make_private(&author.as_step(), bucket).await?;
-        let new_name = name.clone().unwrap_or_else(|| trashed.name.clone());
-        let restored = self.store.record_named(
-            author,
-            (trashed.tenant, &new_name),
-            self.store.restore_bucket(author, bucket, name),
-            is_unknown,
-        );
-        let restored = restored.await.map_err(|error| match error {
+        let restored = self.commit_restore(author, &trashed, name).await.map_err(|error| match error {
             AdministrationError::NotFound("bucket") => unknown(id),
             AdministrationError::NotFound(_) => {
                 Refusal::Missing.because("the bucket cannot be restored, because its tenant was deleted")
@@ -178,6 +170,30 @@ impl Directory {
             self.set_terms(author, bucket, terms).await?;
         }
         Ok(restored)
+    }
+
+    /// The history is kept by name, so the entry under each of two names points to the other.
+    async fn commit_restore(
+        &self,
+        author: &Author,
+        trashed: &TrashedBucket,
+        name: Option<BucketName>,
+    ) -> AdministrationResult<Bucket> {
+        let record = |name: &BucketName, detail| {
+            self.store.core.record_change(author, HistoryName::new(trashed.tenant, name.clone()), detail)
+        };
+        let recordings = match &name {
+            Some(new) if *new != trashed.name => vec![
+                record(&trashed.name, Detail::RestoredAs(new.to_string())).await,
+                record(new, Detail::RestoredFrom(trashed.name.to_string())).await,
+            ],
+            _ => vec![record(&trashed.name, Detail::None).await],
+        };
+        let restored = self.store.restore_bucket(author, trashed.id, name).await;
+        for recording in recordings {
+            recording.end(&restored);
+        }
+        restored
     }
 
     async fn find_in_trash(&self, id: &str) -> AdministrationResult<TrashedBucket> {
