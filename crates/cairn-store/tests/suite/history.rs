@@ -76,7 +76,7 @@ async fn a_longer_retention_does_not_claim_what_was_pruned() {
     world.catalog.raise_format(StoreFormat::CURRENT).await.unwrap();
     let short = start_with(&world, &world.store, 10 * SECOND).await;
     world.put("key", &sample(100, 1)).await.unwrap();
-    world.delete("key", None).await.unwrap();
+    world.delete("key", None).await;
     short.settle(&query(&world)).await.unwrap();
     let deleted = short.page(&query(&world)).await.unwrap().changes[0].entry.time;
     sleep(30 * SECOND).await;

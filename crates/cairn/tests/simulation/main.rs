@@ -8,6 +8,7 @@
 
 mod body;
 mod copies;
+mod deletions;
 mod delivery;
 mod healing;
 mod history;

@@ -124,7 +124,7 @@ impl Backend for Faulty {
     }
 }
 
-struct WithoutTokens;
+pub struct WithoutTokens;
 
 impl Gateway for WithoutTokens {
     fn has_primaries(&self) -> bool {
