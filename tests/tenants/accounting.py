@@ -88,11 +88,14 @@ class Forwarder(http.server.BaseHTTPRequestHandler):
 
 
 class Console:
-    """The session of an access key. It sends the requests that the pages send."""
+    """The session of an access key, or of an administrator's link. It sends the requests that the pages send."""
 
-    def __init__(self, address: str, key: Credentials) -> None:
+    def __init__(self, address: str, key: Credentials | str) -> None:
         self.address, self.headers = address, {"Origin": f"http://{address}"}
-        response = self.send("POST", "/sign-in", {"key": key.access_key, "secret": key.secret_key})
+        if isinstance(key, str):
+            response = self.send("POST", "/admin/sign-in", {"link": key.split("#")[1]})
+        else:
+            response = self.send("POST", "/sign-in", {"key": key.access_key, "secret": key.secret_key})
         assert response.status == 200, response
         self.headers |= {
             "Cookie": response.headers["Set-Cookie"].split(";")[0],
