@@ -1,7 +1,7 @@
 //! The revisions that make a change conditional (R4).
 //!
-//! A revision is a digest of a setting's value, so nothing is stored for it. Cairn's own clients compute it from a response, which
-//! can be an item of a list. The inputs of each digest must therefore stay the same in all releases.
+//! A revision is a digest of a setting's value, so nothing is stored for it. Cairn's own clients compute it from a response,
+//! which can be an item of a list. The inputs of each digest must therefore stay the same in all releases.
 
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -8,7 +8,7 @@ use super::S3Call;
 use crate::error::S3Result;
 
 /// An extension of a request about a bucket's settings, so no client can set it. A read returns this state of the bucket or a
-/// later one. A change fails with `PreconditionFailed` unless the bucket is still in this state. It does not affect authorization.
+/// later one. A change fails with `PreconditionFailed` unless the bucket is still in this state. Authorization ignores it.
 #[derive(Debug, Clone)]
 pub struct AsOf(pub Arc<Bucket>);
 

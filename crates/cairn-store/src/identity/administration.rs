@@ -3,7 +3,6 @@
 //! Secrets are encrypted before they reach the catalog (K1) and are returned only once, when they are created. Listings never
 //! include them (invariant 7).
 
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use cairn_catalog as catalog;
@@ -25,7 +24,7 @@ pub use super::temporary::{ROLE_ID_PREFIX, role_id};
 use crate::api::{Author, Bucket, SecretAccessKey, StoreError, StoreResult, retry_on_conflict};
 use crate::error::store_error;
 use crate::history::Detail;
-use crate::secrets::{KeyRing, MasterKeyId, SecretError};
+use crate::secrets::SecretError;
 use crate::store::{InvalidateOnDrop, Store};
 
 /// The minimum length of an imported secret, in characters. AWS's secrets have 40; other S3 services allow 8.
@@ -319,7 +318,7 @@ impl Store {
         Ok(self.core.with_retries(|catalog| change(author.commits(catalog))).await?)
     }
 
-    async fn change_key<'a, T>(
+    pub(super) async fn change_key<'a, T>(
         &'a self,
         author: &'a Author,
         id: &str,
@@ -580,7 +579,7 @@ impl Store {
         Ok(self.stored_key(access_key_id).await?.map(access_key))
     }
 
-    async fn stored_key(&self, access_key_id: &str) -> StoreResult<Option<catalog::FoundAccessKey>> {
+    pub(super) async fn stored_key(&self, access_key_id: &str) -> StoreResult<Option<catalog::FoundAccessKey>> {
         let name = catalog::AccessKeyName { access_key_id: access_key_id.to_owned() };
         self.core.query(|catalog| catalog.access_key(name.clone())).await
     }
@@ -716,61 +715,6 @@ impl Store {
         match self.find_account(|found| found.tenant == tenant && found.name == name).await? {
             Some(found) => Ok(found),
             None => self.create_account(author, tenant, name).await,
-        }
-    }
-
-    // -- the master key ---------------------------------------------------------------------------------------------------------
-
-    /// The id of the master key that encrypts new secrets.
-    #[must_use]
-    pub fn master_key_id(&self) -> MasterKeyId {
-        self.settings.key_ring().current().id()
-    }
-
-    /// Switches to another master key. New secrets use the ring's current key, and its former keys still decrypt. Call
-    /// [`Store::reseal_access_keys`] next, and drop the former keys once that has succeeded.
-    pub fn set_keys(&self, keys: KeyRing) {
-        self.settings.set_key_ring(keys);
-    }
-
-    /// Re-encrypts every secret under the current master key; idempotent. Errors: [`AdministrationError::Secret`] if one cannot
-    /// be decrypted. The secrets before it stay re-encrypted.
-    pub async fn reseal_access_keys(&self) -> AdministrationResult<Resealed> {
-        const PAGE: u32 = 256;
-        let mut done = Resealed::default();
-        let mut after = None;
-        loop {
-            let request = catalog::ListAccessKeys { of: KeysOf::Store, after: after.take(), limit: PAGE };
-            let page = self.core.query(|catalog| catalog.list_access_keys(request.clone())).await?;
-            after = page.entries.last().map(|last| last.access_key_id.clone());
-            for key in page.entries {
-                match retry_on_conflict(|| self.reseal(&key.access_key_id)).await? {
-                    ControlFlow::Continue(()) => done.resealed += 1,
-                    ControlFlow::Break(()) => done.current += 1,
-                }
-            }
-            if !page.is_truncated {
-                return Ok(done);
-            }
-        }
-    }
-
-    async fn reseal(&self, access_key_id: &str) -> AdministrationResult<Option<ControlFlow<()>>> {
-        let _guard = self.changing_secrets.lock().await;
-        let keys = self.settings.key_ring();
-        // Read again, because the secret may have changed since the listing.
-        let found = self.stored_key(access_key_id).await?;
-        let Some(found) = found.filter(|found| keys.is_outdated(&found.record.sealed_secret)) else {
-            return Ok(Some(ControlFlow::Break(())));
-        };
-        let secret = keys.open(&found.record.sealed_secret, access_key_id)?;
-        let sealed_secret = Some(keys.seal(&secret, access_key_id, &*self.core.random)?);
-        let request = catalog::UpdateAccessKey { sealed_secret, ..catalog::UpdateAccessKey::derived_from(&found) };
-        match self.change_key(Author::SETUP, &request.access_key_id, |catalog| catalog.update_access_key(request.clone())).await {
-            // Revoked meanwhile.
-            Ok(_) | Err(AdministrationError::NotFound(_)) => Ok(Some(ControlFlow::Continue(()))),
-            Err(AdministrationError::Store(StoreError::PreconditionFailed)) => Ok(None),
-            Err(error) => Err(error),
         }
     }
 

@@ -8,6 +8,7 @@ pub mod key_shares;
 pub(crate) mod local_changes;
 mod owners;
 mod principals;
+mod resealing;
 mod root_keys;
 pub mod secrets;
 pub(crate) mod settings_cache;
