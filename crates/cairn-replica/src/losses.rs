@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_catalog::embedded::log::rules::{Rule, holds};
 use cairn_catalog::notes::LOSSES;
+use cairn_mutation::{Rule, holds};
 use cairn_types::{BlobId, ChunkId, SessionId};
 
 use crate::catalog_port::{Blob, PortResult, ZoneSet};

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cairn_catalog::embedded::log::rules::{Rule, holds};
 use cairn_catalog::notes::{Note, SURVEY};
+use cairn_mutation::{Rule, holds};
 use cairn_types::{BlobId, CatalogTime, Incarnation, ZoneIndex};
 pub use cairn_zone::CopyState;
 use serde::{Deserialize, Serialize};

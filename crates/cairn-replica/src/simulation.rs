@@ -38,7 +38,7 @@ mod world;
 mod zone;
 
 use cairn_catalog::SessionView;
-use cairn_catalog::embedded::log::rules::{Rule, disable_rule};
+use cairn_mutation::{Rule, disable_rule};
 use cairn_testkit::sim_environment::simulate;
 use cairn_types::records::SessionRecord;
 use cairn_types::{CatalogTime, SessionId};

@@ -11,13 +11,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_catalog::embedded::log::rules::{Rule, holds};
 use cairn_catalog::state::tables::{
     CURRENT, INLINE, NONCURRENT, PARTS, UPLOADS, inline_key, part_key, read_current_key, read_noncurrent_key, read_part_key,
     read_upload_key,
 };
 use cairn_catalog::state::{extents_of, upload_id};
 use cairn_catalog::{CatalogError, CatalogResult, FoundBlob, ImportRows, ImportedRow, InlineBody, ListRows};
+use cairn_mutation::{Rule, holds};
 use cairn_replica::catalog_port::{Blob, PortError, with_timeout};
 pub use cairn_replica::redundancy::{Amount, Condition, CopyState, Figures, KnownLoss, Losses, LostBody, LostRows, Verdict};
 use cairn_types::codec::Record as _;

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cairn_disk::{Environment, Executor};
+use cairn_mutation::{Rule, holds};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{CatalogTime, Incarnation, Now, SessionId, StoreFormat, WallTime, ZoneIndex};
 use futures::future::BoxFuture;
@@ -26,7 +27,6 @@ use super::keyvalue::{KeyValue, KeyValueEngine, KeyValueError, Snapshot, Table, 
 use super::log::events::Keys;
 use super::log::outline::Change;
 use super::log::replicated::{Replicated, Settings, StartError, ZoneLocation};
-use super::log::rules::{Rule, holds};
 use super::log::sequencer::{Context, Machine, Unavailable};
 use super::log::writes::encoded_length;
 use crate::state::{Command, Outcome, Overlay, Query, QueryResult, run_query, sequence};

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use cairn_mutation::{Rule, holds};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::records::{BlobContent, BlobRecord, Extent, InlineId, Layout, PendingDeletion, Replica, ZoneRecord, ZoneSet};
 use cairn_types::{BlobId, Incarnation, SessionId, ZoneIndex};
@@ -17,7 +18,6 @@ use super::tables::{
     part_key, pending_deletion_key, zone_key,
 };
 use super::transaction::Transaction;
-use crate::embedded::log::rules::{Rule, holds};
 use crate::{
     AddLocators, AddLocatorsBatch, AddOutcome, CatalogError, CatalogResult, ClearLocators, ClearLocatorsBatch, ConfirmDeletions,
     IncompletePosition, Limits, MoveLocator, MoveLocatorsBatch, NewBlob, NewContent, PendingDeletionPosition,

@@ -1,11 +1,11 @@
 //! Changes a blob's layout, or the placement of its shards (rules B9 and B10).
 
+use cairn_mutation::{Rule, holds};
 use cairn_types::records::{BlobRecord, PendingDeletion, ZoneSet};
 
 use super::blobs::{blob, incarnations, write_blob};
 use super::sessions::{check_open, has_unreviewed_loss};
 use super::transaction::Transaction;
-use crate::embedded::log::rules::{Rule, holds};
 use crate::{CatalogError, CatalogResult, ConvertBlob};
 
 /// See [`crate::ChunkCatalog::convert_blob`].

@@ -5,6 +5,7 @@ pub(super) mod scan;
 use std::ops::Bound;
 
 use bytes::Bytes;
+use cairn_mutation::{Rule, holds};
 use cairn_types::codec::Record;
 use cairn_types::lifecycle::{Action, Moment, Standing};
 use cairn_types::records::{
@@ -24,7 +25,6 @@ use super::tables::{
 use super::transaction::Transaction;
 use super::versions::{Stored, add_delete_marker, current, null_pointer, remove_current, remove_noncurrent, row_id};
 use super::{WRITES_SOFT_MAX, subscribers, uploads};
-use crate::embedded::log::rules::{Rule, holds};
 use crate::{
     ApplyLifecycle, CatalogError, CatalogResult, Deleted, Expired, LifecycleApplied, LifecycleBucket, LifecycleBuckets,
     LifecycleScan, LifecycleTarget, ListAfter, Page, UploadName,

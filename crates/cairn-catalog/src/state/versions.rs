@@ -11,6 +11,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use cairn_mutation::{Rule, holds};
 use cairn_types::codec::Record;
 use cairn_types::records::{
     AbandonedRecord, AclRecord, Body, BucketRecord, Event, Extent, LegalHold, ManifestId, ManifestRecord, MarkerRecord,
@@ -31,7 +32,6 @@ use super::tables::{
     foreign_id_key, noncurrent_key, number_value, owner_key, read_noncurrent_key, read_number, retained_key, rows_of_key,
 };
 use super::transaction::Transaction;
-use crate::embedded::log::rules::{Rule, holds};
 use crate::{
     CatalogError, CatalogResult, ChangeVersion, Changed, CopyVersion, DeleteTarget, DeleteVersion, DeleteVersions, Deleted,
     NullVersion, PutVersion, SourceVersion, VersionAttributes, WriteCondition, Written,

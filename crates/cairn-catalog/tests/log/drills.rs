@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use cairn_catalog::embedded::log::replicated::StartError;
-use cairn_catalog::embedded::log::rules::{Rule, disable_rule};
 use cairn_catalog::embedded::log::supervisor::ZonePhase;
+use cairn_mutation::{Rule, disable_rule};
 use cairn_testkit::sim_environment::simulate;
 
 use crate::faults::{all_vote, crash_with_geneva_ahead, new_store, recovers, some_appends, start, start_voting};

@@ -7,9 +7,9 @@ use std::time::Duration;
 use cairn_catalog::embedded::log::choose::examine;
 use cairn_catalog::embedded::log::decide::Refusal;
 use cairn_catalog::embedded::log::replicated::StartError;
-use cairn_catalog::embedded::log::rules::Rule;
 use cairn_catalog::embedded::log::supervisor::ZonePhase;
 use cairn_disk::zone_directory::{ZoneDirectory, diverged};
+use cairn_mutation::Rule;
 use cairn_testkit::sim_environment::{environment, simulate};
 use rand::Rng;
 

@@ -1,7 +1,7 @@
 //! Disables each rule once. If no seed failed, the simulation would prove nothing about that rule. L2, L5, L6, L7 and L9 have
 //! their own scenarios in `drills`.
 
-use cairn_catalog::embedded::log::rules::{Rule, disable_rule};
+use cairn_mutation::{Rule, disable_rule};
 
 use crate::world::World;
 

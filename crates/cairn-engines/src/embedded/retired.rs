@@ -11,11 +11,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use cairn_catalog::embedded::log::rules::{Rule, holds};
 use cairn_catalog::embedded::log::supervisor::{ZonePhase, ZoneStatus};
 use cairn_disk::zone_directory::{self, Inspection};
 use cairn_disk::{Disk, Environment};
 use cairn_jobs::{Context, Job, JobError, Round};
+use cairn_mutation::{Rule, holds};
 use cairn_replica::Replicator;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{StoreId, ZoneIndex, ZoneName};

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog::embedded::log::replicated::Replicated;
-use cairn_catalog::embedded::log::rules::{Rule, holds};
 use cairn_catalog::embedded::log::supervisor::ZoneStatus;
 use cairn_catalog::embedded::machine::CatalogMachine;
 use cairn_disk::Environment;
 use cairn_disk::zone_directory::{Access, ZoneDirectory};
 use cairn_jobs::{Context, Job, JobError, Round};
+use cairn_mutation::{Rule, holds};
 use cairn_replica::CorruptionReport;
 use cairn_types::{Incarnation, ZoneIndex, ZoneName};
 use cairn_zone::embedded::{ChangedFile, EmbeddedZone, Opened, Opening, Progress, Settings};

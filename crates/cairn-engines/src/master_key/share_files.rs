@@ -5,8 +5,8 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use cairn_catalog::embedded::log::rules::{Rule, holds};
 use cairn_disk::{Disk, zone_directory};
+use cairn_mutation::{Rule, holds};
 use cairn_store::key_shares::{KeyShare, ShareError, read_shares, recover, remove_share};
 use cairn_store::secrets::MasterKey;
 use cairn_types::ZoneIndex;

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::embedded::keyvalue::Snapshot;
-use cairn_catalog::embedded::log::rules::{Rule, holds};
 use cairn_catalog::notes::{BACKUP_RUN, LAST_BACKUP, Note};
 use cairn_catalog::state::tables;
 use cairn_catalog::{Catalog, CatalogResult};
 use cairn_disk::{Environment, LockGuard};
 use cairn_jobs::Run;
+use cairn_mutation::{Rule, holds};
 use cairn_replica::Hold;
 use cairn_replica::redundancy::{KnownLoss, Losses};
 use cairn_replica::transfer::{TransferError, read_current};

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::embedded::keyvalue::Snapshot;
-use cairn_catalog::embedded::log::rules::{Rule, holds};
 use cairn_catalog::state::{Table, tables};
 use cairn_catalog::{CatalogError, CatalogResult, InlineBody, ListRows};
+use cairn_mutation::{Rule, holds};
 use cairn_store::Store;
 use cairn_store::api::StoreError;
 use cairn_store::encryption::master_keys_of_row;

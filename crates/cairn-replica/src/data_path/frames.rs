@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_catalog::embedded::log::rules::{Rule, holds};
+use cairn_mutation::{Rule, holds};
 use cairn_types::frame::{FRAME_DATA_LENGTH, FrameError};
 
 use super::copy::{self, CopyError};

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
-use cairn_catalog::embedded::log::rules::{Rule, holds};
 use cairn_catalog::notes::CORRUPT_COPIES;
 use cairn_jobs::{Context, Job, Registration, Round};
+use cairn_mutation::{Rule, holds};
 use cairn_types::{BlobId, ChunkId, Incarnation, Locator, ZoneIndex};
 use futures::future::BoxFuture;
 use tokio::time::Instant;

@@ -9,8 +9,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_catalog::embedded::log::rules::{Rule, holds};
 use cairn_jobs::{Context, Counter, Job, RateUnit, Registration, RisingRateLimiter, Round};
+use cairn_mutation::{Rule, holds};
 use cairn_types::{BlobId, ChunkId, Incarnation, Locator, ZoneIndex};
 use cairn_zone::ZoneError;
 

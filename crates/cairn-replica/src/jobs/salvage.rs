@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_catalog::embedded::log::rules::{Rule, holds};
+use cairn_mutation::{Rule, holds};
 use cairn_types::{ChunkId, Incarnation, ZoneIndex};
 use cairn_zone::Found;
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cairn_catalog::embedded::log::rules::{Rule, holds};
+use cairn_mutation::{Rule, holds};
 use cairn_types::ZoneIndex;
 use cairn_types::ids::ZONE_COUNT;
 use futures::future::BoxFuture;

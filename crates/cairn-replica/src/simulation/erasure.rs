@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_catalog::embedded::log::rules::{Rule, disable_rule};
 use cairn_jobs::Manual;
+use cairn_mutation::{Rule, disable_rule};
 use cairn_types::{BlobId, ZoneIndex};
 
 use super::catalog::GRACE;

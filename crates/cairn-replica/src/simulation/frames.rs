@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cairn_catalog::embedded::log::rules::{Rule, disable_rule};
+use cairn_mutation::{Rule, disable_rule};
 use cairn_types::frame::FRAME_DATA_LENGTH;
 
 use super::checker::{Ledger, body, check_quiet};

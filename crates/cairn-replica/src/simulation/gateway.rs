@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_catalog::embedded::log::rules::Rule;
 use cairn_jobs::Runner;
+use cairn_mutation::Rule;
 use cairn_types::{ChunkId, Incarnation, Locator, SessionId};
 use cairn_zone::{Capabilities, Page, Placed, Usage, Zone, ZoneError};
 use futures::future::BoxFuture;

@@ -12,11 +12,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_catalog::embedded::log::rules::{Rule, holds};
 use cairn_catalog::state::tables::{self, ABANDONED, CURRENT, INLINE, Migration, NONCURRENT, PARTS, read_due_key, read_part_key};
 use cairn_catalog::state::{Table, extents_of};
 use cairn_catalog::{CatalogError, CatalogFuture, CatalogResult, InlineBody, ListRows, with_timeout};
 use cairn_jobs::{Context, Counter, Job, JobError, Registration, Round};
+use cairn_mutation::{Rule, holds};
 use cairn_types::codec::Record as _;
 use cairn_types::records::{BlobRecord, Extent, InlineId, ManifestId, PartRecord, VersionRow};
 use cairn_types::{BlobId, ChunkId, StoreFormat};

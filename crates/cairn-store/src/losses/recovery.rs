@@ -8,9 +8,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_catalog::embedded::log::rules::{Rule, holds};
 use cairn_catalog::{FoundExtents, InlineBody};
 use cairn_jobs::{Context, Counter, Job, JobError, Registration, Round};
+use cairn_mutation::{Rule, holds};
 use cairn_replica::recovery::{Candidate, Selection};
 use cairn_types::frame::FRAME_DATA_LENGTH;
 use cairn_types::ids::ZONE_COUNT;

@@ -3,10 +3,10 @@
 
 use cairn_catalog::embedded::log::choose::examine;
 use cairn_catalog::embedded::log::replicated::StartError;
-use cairn_catalog::embedded::log::rules::{Rule, disable_rule};
 use cairn_catalog::embedded::machine::CatalogMachine;
 use cairn_disk::zone_directory::diverged;
 use cairn_engines::embedded::Engines;
+use cairn_mutation::{Rule, disable_rule};
 use cairn_testkit::sim_environment::simulate;
 use rand::Rng;
 

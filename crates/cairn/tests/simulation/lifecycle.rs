@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_catalog::embedded::log::rules::{Rule, disable_rule};
 use cairn_catalog::state::{Command, Outcome, Query, QueryResult};
 use cairn_catalog::{
     Backend, BackendCatalog, BucketSetting, Catalog, CatalogFuture, CatalogResult, ChangeVersion, ConfigureBucket, CreateUpload,
@@ -19,6 +18,7 @@ use cairn_catalog::{
 };
 use cairn_disk::Clock;
 use cairn_engines::embedded::Engines;
+use cairn_mutation::{Rule, disable_rule};
 use cairn_store::{LifecycleConfig, Store, StoreParts};
 use cairn_testkit::catalog_conformance::{attributes, key};
 use cairn_testkit::sim_disk::SimDisk;

@@ -19,7 +19,7 @@ mod site;
 
 use std::time::Duration;
 
-use cairn_catalog::embedded::log::rules::Rule;
+use cairn_mutation::Rule;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;

@@ -12,11 +12,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_catalog::embedded::log::rules::{Rule, disable_rule};
 use cairn_catalog::state::{Command, Outcome, Query, QueryResult};
 use cairn_catalog::{Backend, BackendCatalog, Catalog, CatalogFuture, Fence, Generations, Limits, ListBlobs, SharedRequester};
 use cairn_disk::Clock as _;
 use cairn_engines::embedded::Engines;
+use cairn_mutation::{Rule, disable_rule};
 use cairn_store::api::{Author, RetentionMode};
 use cairn_store::directory::{Directory, Gateway, TerminationOrder};
 use cairn_store::metering::Metering;

@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use cairn_disk::preallocation::STEPS;
+use cairn_mutation::{Rule, holds};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 
 use super::ended::Ended;
-use super::rules::{Rule, holds};
 use super::spares::Spares;
 use super::worker::LogWorker;
 use super::writes;

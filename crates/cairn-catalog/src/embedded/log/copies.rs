@@ -9,11 +9,11 @@ use std::sync::{Arc, Weak};
 
 use cairn_disk::OpenMode;
 use cairn_disk::zone_directory::ZoneDirectory;
+use cairn_mutation::{Rule, holds};
 use cairn_types::ZoneIndex;
 use cairn_types::ids::ZONE_COUNT;
 use parking_lot::Mutex;
 
-use super::rules::{Rule, holds};
 use crate::embedded::keyvalue::KeyValue;
 
 /// The empty file in a `checkpoint-N` directory that marks it as corrupt.

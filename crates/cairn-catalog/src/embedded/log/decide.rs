@@ -2,13 +2,13 @@
 //! can be tested.
 
 use cairn_disk::zone_directory::{Identity, Keep, ZoneState};
+use cairn_mutation::{Rule, holds};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{StoreId, ZoneIndex, ZoneName};
 
 use super::divergence::{History, Logs, Resolution};
 pub use super::found::{Found, Member};
 use super::found::{missing_data, rank};
-use super::rules::{Rule, holds};
 
 /// What happens to a zone once the store is serving.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,13 +4,13 @@
 //! such logs, because the original's zones never promised the copy's epochs. See docs/adr/0034-diverged-histories.md.
 
 use cairn_disk::zone_directory::Keep;
+use cairn_mutation::{Rule, holds};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{ZoneIndex, ZoneName};
 
 use super::batch::{Position, ZoneMark};
 use super::found::{Found, Member, missing_data, rank};
 use super::outline::{Change, Includes};
-use super::rules::{Rule, holds};
 
 /// Zones that agree with each other.
 #[derive(Debug, Clone, PartialEq, Eq)]

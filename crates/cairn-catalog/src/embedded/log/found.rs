@@ -3,11 +3,11 @@
 use std::fmt::Display;
 
 use cairn_disk::zone_directory::{Identity, ZoneState};
+use cairn_mutation::{Rule, holds};
 use cairn_types::ZoneIndex;
 
 use super::batch::{Marks, Position, ZoneMark};
 use super::outline::Outline;
-use super::rules::{Rule, holds};
 
 /// What startup found at a zone's path.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -9,6 +9,7 @@ use std::sync::atomic::AtomicU64;
 
 use cairn_disk::Environment;
 use cairn_disk::zone_directory::{self, Identity, Inspection, ZoneDirectory, ZoneLock, ZoneState};
+use cairn_mutation::{Rule, holds};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{StoreId, ZoneIndex, ZoneName};
 use tokio::sync::watch;
@@ -16,7 +17,6 @@ use tokio::sync::watch;
 use super::decide::{Found, Member};
 use super::mounts::MountPoints;
 use super::outline::FindChange;
-use super::rules::{Rule, holds};
 use super::zone_log::{LogFound, LogSettings, OpenError, ZoneLog};
 
 /// A zone's path, and what is needed to open it.

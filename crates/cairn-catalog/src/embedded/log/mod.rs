@@ -15,7 +15,6 @@ mod location;
 mod mounts;
 pub mod outline;
 pub mod replicated;
-pub mod rules;
 pub mod sequencer;
 mod spares;
 mod start;

@@ -22,6 +22,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_disk::{Clock, Environment};
+use cairn_mutation::{Rule, holds};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{Incarnation, StoreId, ZoneIndex};
 use tokio::sync::{mpsc, oneshot};
@@ -33,7 +34,6 @@ use super::catalog_time::CatalogTime;
 use super::ended::Ended;
 pub use super::events::{Context, Machine, SequencerSettings, Unavailable};
 use super::events::{CopyFrom, Copyable, Event, History, IncarnationState, Linked, Linking, Reply, Shared};
-use super::rules::{Rule, holds};
 use super::watchdog::{Done, Evaluate, Evaluated, Slot, Work, watch};
 use super::worker::{LogWorker, Report};
 use super::zone_log::Base;

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use cairn_disk::zone_directory::{Identity, Inspection, ZoneDirectory, ZoneLock, ZoneState};
 use cairn_disk::{Environment, Executor};
+use cairn_mutation::{Rule, holds};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{Incarnation, StoreFormat, StoreId, ZoneIndex};
 use futures::future::BoxFuture;
@@ -18,7 +19,6 @@ use tokio::sync::oneshot;
 use super::decide::majority;
 use super::found::{Found, rank};
 use super::location::{Location, Probed};
-use super::rules::{Rule, holds};
 use super::zone_log::{Base, LogFound, ZoneLog};
 
 pub(super) type Locks = [Option<Arc<ZoneLock>>; ZONE_COUNT];

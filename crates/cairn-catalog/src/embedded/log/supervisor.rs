@@ -16,6 +16,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use cairn_disk::zone_directory::{self, Identity, Inspection, Keep, ZoneDirectory, ZoneLock, ZoneState};
+use cairn_mutation::{Rule, holds};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{Backoff, Incarnation, StoreId};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -33,7 +34,6 @@ use super::events::{Event, History, Linked, Linking, Machine, Reply, Shared};
 use super::found::{Found, behind_mark};
 use super::location::{Location, Probed};
 use super::mounts;
-use super::rules::{Rule, holds};
 use super::worker::{LogWorker, Report};
 use super::zone_log::{OpenError, ZoneLog};
 use crate::embedded::keyvalue::{KeyValue, KeyValueEngine, KeyValueError};

@@ -20,6 +20,7 @@ use bytes::Bytes;
 use cairn_disk::preallocation::{Preallocation, extend};
 use cairn_disk::zone_directory::ZoneDirectory;
 use cairn_disk::{Disk, File, OpenMode};
+use cairn_mutation::{Rule, holds};
 use cairn_types::StoreId;
 
 use super::batch::{
@@ -27,7 +28,6 @@ use super::batch::{
     frame_length,
 };
 use super::outline::{FindChange, Outline, any_write};
-use super::rules::{Rule, holds};
 use super::spares::Spares;
 
 /// The file system's block size in bytes.

@@ -203,7 +203,7 @@ fn synced_batches_survive_crashes_and_stale_frames_never_return() {
 
 #[test]
 fn a_missing_sync_is_noticed() {
-    use super::super::rules::{Rule, disable_rule};
+    use cairn_mutation::{Rule, disable_rule};
     disable_rule(Some(Rule::Sync));
     let failed = (0..40).filter(|seed| simulate(run(*seed, 12)).is_err()).count();
     disable_rule(None);

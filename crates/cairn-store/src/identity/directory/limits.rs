@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cairn_catalog::embedded::log::rules::{Rule, holds};
+use cairn_mutation::{Rule, holds};
 use cairn_types::TenantId;
 use cairn_types::records::{RateLimitRecord, Suspension, TenantLimitsRecord, Termination};
 

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use cairn_catalog::embedded::log::rules::{Rule, holds};
 use cairn_catalog::{CatalogError, ListBuckets, VersionPosition};
 use cairn_jobs::{Context, Job, Registration, Round};
+use cairn_mutation::{Rule, holds};
 use cairn_types::codec::Record as _;
 use cairn_types::records::{
     DomainRecord, EntityKind, ImportRecord, KeyRecord, NotificationRecord, PublicBlockRecord, ReplicationRecord, Suspension,

@@ -4,8 +4,8 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use cairn_catalog::embedded::log::rules::{Rule, disable_rule};
 use cairn_maintenance::audit::{AuditOptions, Audits};
+use cairn_mutation::{Rule, disable_rule};
 use cairn_testkit::sim_disk::Operation;
 use cairn_testkit::sim_environment::simulate;
 use cairn_types::WallTime;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use cairn_catalog::embedded::log::rules::{Rule, disable_rule};
+use cairn_mutation::{Rule, disable_rule};
 use cairn_store::jobs::scrub::SCRUB_SCANS;
 use cairn_testkit::sim_environment::simulate;
 use tokio::time::{Instant, sleep};

@@ -1,4 +1,4 @@
-//! Lets a test disable a protocol rule, to prove that the simulation detects its absence. Without the `mutation` feature every
+//! Lets a test disable a protocol rule, to prove that the simulation detects its absence. Without the `switches` feature every
 //! rule holds and this compiles to nothing.
 
 /// A rule of docs/protocol.md that a test can disable.
@@ -114,7 +114,7 @@ pub enum Rule {
     SyncNames,
 }
 
-#[cfg(feature = "mutation")]
+#[cfg(feature = "switches")]
 mod switch {
     use std::cell::Cell;
 
@@ -125,6 +125,7 @@ mod switch {
     }
 
     /// Whether the rule is enabled on this thread.
+    #[must_use]
     pub fn holds(rule: Rule) -> bool {
         OUT.get() != Some(rule)
     }
@@ -135,12 +136,13 @@ mod switch {
     }
 }
 
-#[cfg(feature = "mutation")]
+#[cfg(feature = "switches")]
 pub use switch::{disable_rule, holds};
 
 /// Always true: rules cannot be disabled in this build.
-#[cfg(not(feature = "mutation"))]
+#[cfg(not(feature = "switches"))]
 #[inline]
+#[must_use]
 pub fn holds(_rule: Rule) -> bool {
     true
 }
