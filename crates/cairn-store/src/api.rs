@@ -22,14 +22,7 @@
 //! Requests identify buckets by [`BucketId`], which is never reused. An authorization for one bucket therefore never applies to a
 //! later bucket of the same name.
 
-mod alias;
-mod body;
-mod buckets;
-mod content;
 mod credentials;
-mod error;
-mod multipart;
-mod objects;
 mod settings;
 mod update;
 
@@ -41,32 +34,9 @@ use futures::future::BoxFuture;
 
 use crate::encryption::KeyService;
 
-pub use cairn_catalog::{
-    BucketSetting, ChangeStoreSetting, ChangeVersion, Changed, DeleteTarget, DeleteVersion, Deleted, ExpectedVersion, FoundPart,
-    FoundUpload, FoundUploadPart, ListBuckets, ListEntry, ListObjects, ListParts, ListPosition, ListScope, ListUploads,
-    ListVersions, ListedObject, ListedRow, ListedVersion, ObjectPage, Page, SettingCondition, SourceVersion, UploadName,
-    UploadPage, UploadPosition, UploadState, VersionPage, VersionPosition, Written,
-};
-pub use cairn_catalog::{Party, Submitter};
-pub use cairn_types::WriteCondition;
-pub use cairn_types::records::{
-    Access, BucketConfig, BucketConfigChange, BucketTagsRecord, CorsMethod, CorsRecord, CorsRule, DefaultRetention, Event, Grant,
-    GrantScope, Kind, LegalHold, LockConfiguration, LockRefusal, ObjectLock, ObjectOwnership, PublicAccessBlock, Quota,
-    Retention, RetentionMode, RetentionPeriod, StorageClass, Tags, UploadAttributes, VersionChange, Versioning,
-};
-
 pub use crate::author::Author;
-pub use alias::alias_bucket_id;
-pub use body::{BodyFailed, Digests, ObjectBody, ObjectBodyExt};
-pub use buckets::{Bucket, CreateBucket};
-pub(crate) use content::range_error;
-pub use content::{EncryptedContent, ObjectContent, ObjectReader, OpenObject};
-pub use credentials::{
-    AccessKey, CredentialService, EndedKey, KeyLookup, LastUse, NewSession, SecretAccessKey, TemporaryCredentials, TokenRefusal,
-};
-pub use error::{KeyRefusal, StoreError, StoreResult};
-pub use multipart::{CompleteUpload, CopyPart, CreateUpload, UploadPart};
-pub use objects::{CopyObject, FoundParts, GetObject, ObjectHead, ObjectPart, ObjectParts, PutObject};
+pub use crate::model::*;
+pub use credentials::CredentialService;
 pub use settings::StoreSettings;
 pub use update::{retry_on_conflict, unless_conflict, update_bucket};
 

@@ -1,5 +1,8 @@
 //! The store's limits and intervals. Every limit is explicit, and the defaults suit one machine.
 
+mod classes;
+mod lifecycle;
+
 use std::time::Duration;
 
 use cairn_replica::collector::CollectorConfig;
@@ -13,9 +16,9 @@ use cairn_replica::scrub::ScrubConfig;
 use cairn_replica::session::SessionConfig;
 use cairn_replica::zones::ZonesConfig;
 
-use crate::LifecycleConfig;
+pub use self::classes::{ClassesConfig, Layouts};
+pub use self::lifecycle::LifecycleConfig;
 use crate::requests::Views;
-use crate::storage_classes::ClassesConfig;
 
 /// The configuration of a store.
 #[derive(Debug, Clone)]

@@ -4,7 +4,7 @@ use cairn_catalog::CatalogError;
 use cairn_replica::{ReadError, WriteError};
 use cairn_types::codec::DecodeError;
 
-use crate::api::StoreError;
+use crate::model::StoreError;
 
 /// Converts a catalog's error.
 #[must_use]

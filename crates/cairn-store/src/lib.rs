@@ -3,6 +3,8 @@
 //! [`Store`] implements [`api::ObjectStore`] on any [`cairn_catalog::Catalog`] and any three [`cairn_zone::Zone`]s. The replica
 //! layer's background jobs keep three copies of all data and remove orphaned chunks.
 //!
+//! - `model`: the types of requests and responses. Like `error`, `requests` and `config`, it does not know [`Store`].
+//! - `author`: who makes a change.
 //! - `objects`: verified writes with one commit each, verified reads, and the trash.
 //! - `identity`: the records of tenants, accounts and keys ([`administration`]), the rules for them ([`directory`]) and for users
 //!   ([`entities`]), suspensions ([`standing`]), the settings cache (R3), and the encryption of secrets (K1, [`secrets`],
@@ -32,6 +34,7 @@ pub mod jobs;
 pub mod log_gaps;
 pub mod losses;
 pub mod metering;
+mod model;
 mod objects;
 pub mod requests;
 pub mod sharding;
@@ -40,10 +43,10 @@ pub mod storage_classes;
 mod store;
 mod upgrade;
 
-pub use config::StoreConfig;
+pub use config::{LifecycleConfig, StoreConfig};
 pub use databases::Databases;
 pub use identity::{administration, directory, entities, key_shares, secrets, standing};
 pub use objects::import::StagedBody;
-pub use objects::lifecycle::{LifecycleConfig, LifecycleStatus};
+pub use objects::lifecycle::LifecycleStatus;
 pub use objects::rewind::{Rewind, RewindAction, RewindStep, restoring_copy};
 pub use store::{ConfigValidator, Store, StoreParts, StoreStatus};

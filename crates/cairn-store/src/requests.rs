@@ -12,7 +12,7 @@ use std::time::Duration;
 pub use self::record::{
     Caller, CopySource, Deletion, DeletionOutcome, Ending, Exchange, Failure, Identity, Origin, RequestRecord, Signature,
 };
-use crate::api::Bucket;
+use crate::model::Bucket;
 
 /// More than there are kinds of view.
 const VIEWS_MAX: usize = 8;

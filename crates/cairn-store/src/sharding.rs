@@ -12,13 +12,10 @@
 //! - A name without a body belongs to a deleted bucket and can be reused. A missing body is trusted only if its database has lost
 //!   no commits (P5).
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_catalog::state::tables;
-use cairn_catalog::{self as catalog, BucketPart, CatalogError, ListRows};
-use cairn_types::codec::Record;
+use cairn_catalog::{self as catalog, BucketPart};
 use cairn_types::records::BucketRecord;
 use cairn_types::{BucketId, TenantId, UploadId};
 use futures::future::BoxFuture;
@@ -31,12 +28,10 @@ use crate::api::{
     ObjectBody, ObjectHead, ObjectPage, ObjectParts, ObjectStore, OpenObject, Page, PutObject, StoreError, StoreResult, Tags,
     UploadName, UploadPage, UploadPart, UploadState, VersionPage, Versioning, Written,
 };
-use crate::databases::Databases;
+use crate::databases::{Databases, buckets_of};
 use crate::encryption::KeyService;
 use crate::store::Store;
 
-/// The page size for bucket records.
-const ROWS_PAGE: u32 = 1000;
 /// Completes what a gateway left between the two commits of a bucket.
 const RECONCILIATION: &Author = &Author::job("Reconciliation", "reconciliation");
 
@@ -246,25 +241,6 @@ async fn delete_name(author: Author, first: Arc<Store>, id: BucketId) -> StoreRe
     match first.delete_bucket(&author, id).await {
         Ok(()) | Err(StoreError::NoSuchBucket) => Ok(()),
         Err(error) => Err(error),
-    }
-}
-
-/// All bucket records in a catalog, with or without a name.
-pub(crate) async fn buckets_of(store: &Store) -> StoreResult<BTreeMap<BucketId, BucketRecord>> {
-    let corrupt = |error: CatalogError| StoreError::Corrupt(error.to_string());
-    let mut found = BTreeMap::new();
-    let mut after = None;
-    loop {
-        let request = ListRows { table: tables::BUCKETS, after: after.clone(), limit: ROWS_PAGE };
-        let page = store.core.query(|catalog| catalog.rows(request.clone())).await?;
-        for (key, value) in &page.rows {
-            let id = BucketId(tables::read_number(key).map_err(corrupt)?);
-            found.insert(id, BucketRecord::decode(value).map_err(|error| StoreError::Corrupt(error.to_string()))?);
-        }
-        after = page.rows.last().map(|(key, _)| key.clone());
-        if !page.is_truncated {
-            return Ok(found);
-        }
     }
 }
 

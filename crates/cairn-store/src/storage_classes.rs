@@ -15,72 +15,18 @@ pub use cairn_replica::jobs::conversion::DISKS_NEEDED;
 use cairn_types::CatalogTime;
 use cairn_types::codec::Record as _;
 use cairn_types::ids::ZONE_COUNT;
-use cairn_types::records::{KindChange, Layout, OfStore, Registered, StorageClass, StorageClassRecord};
+use cairn_types::records::{KindChange, OfStore, Registered, StorageClass, StorageClassRecord};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::api::{Author, StoreError, StoreResult};
+pub use crate::config::{ClassesConfig, Layouts};
 use crate::core::Core;
 use crate::store::Store;
 pub(crate) use scan::job;
 
 /// The number of storage classes.
 const CLASSES: usize = StorageClass::ALL.len();
-
-/// The default layouts, and the limits of the scan.
-#[derive(Debug, Clone)]
-pub struct ClassesConfig {
-    /// The layouts of the classes that no administrator has set.
-    pub defaults: Layouts,
-    /// Smaller blobs stay replicated, because nine small shards cost more I/O than they save space.
-    pub blob_bytes_min: u64,
-    /// Versions per page.
-    pub page: u32,
-    /// The shortest pause between two scans.
-    pub pause_min: Duration,
-    /// The same in a store without any layout, whose scans only count the classes of each bucket for the usage history.
-    pub count_pause_min: Duration,
-    /// How often the settings are read.
-    pub check_interval: Duration,
-}
-
-impl Default for ClassesConfig {
-    fn default() -> Self {
-        let (pause_min, check_interval) = (Duration::from_secs(20), Duration::from_secs(5));
-        Self {
-            defaults: Layouts::default(),
-            blob_bytes_min: 1 << 20,
-            page: 500,
-            pause_min,
-            count_pause_min: Duration::from_mins(10),
-            check_interval,
-        }
-    }
-}
-
-/// The layouts of all classes. Each field has one bit for each class.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Layouts {
-    erasure_coded: u8,
-    shared_disks: u8,
-}
-
-impl Layouts {
-    /// The layout of a class.
-    #[must_use]
-    pub fn get(self, class: StorageClass) -> StorageClassRecord {
-        let has = |bits: u8| bits >> class as u8 & 1 == 1;
-        let layout = if has(self.erasure_coded) { Layout::ErasureCoded } else { Layout::ThreeCopies };
-        StorageClassRecord { layout, accepts_shared_disks: has(self.shared_disks) }
-    }
-
-    /// Changes the layout of a class.
-    pub fn set(&mut self, class: StorageClass, record: StorageClassRecord) {
-        let with = |bits: u8, is_set: bool| bits & !(1 << class as u8) | u8::from(is_set) << class as u8;
-        self.erasure_coded = with(self.erasure_coded, record.layout == Layout::ErasureCoded);
-        self.shared_disks = with(self.shared_disks, record.accepts_shared_disks);
-    }
-}
 
 /// What one class stores. The versions that share a blob share its physical bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,8 +7,6 @@
 //! Data keys, salts and nonces come from aws-lc's generator, which reseeds itself, and not from the environment's, which is
 //! seeded once. No decision depends on their values, so the simulation stays deterministic.
 
-mod data_key;
-pub(crate) mod frames;
 pub(crate) mod key_cache;
 pub(crate) mod managed_keys;
 mod master_keys;
@@ -21,17 +19,9 @@ pub use frames::EncryptingBody;
 pub use managed_keys::{KEY_VERSIONS_MAX, NamedKey, is_key_name};
 pub use master_keys::{MasterKeyUse, MasterKeys, master_keys_in_use, master_keys_of_row, migrated_setting};
 
-pub use crate::api::KeyRefusal;
 use crate::api::StoreResult;
-
-/// Describes a body that yields ciphertext.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct BodyEncryption {
-    /// The plaintext bytes that have been read so far.
-    pub length: u64,
-    /// The salt of the body's frame key.
-    pub salt: Salt,
-}
+pub use crate::model::{BodyEncryption, KeyRefusal};
+pub(crate) use crate::model::{data_key, frames};
 
 /// Returns the encryption attribute of a version or upload; `None` for plaintext. An unreadable one is an error (C3).
 pub fn record_of(metadata: &cairn_types::ObjectMetadata) -> StoreResult<Option<&ObjectEncryptionRecord>> {

@@ -14,7 +14,7 @@ use cairn_types::{BucketId, StoreFormat, TenantId, WallTime};
 
 use super::{Metering, SizeLimit};
 use crate::api::StoreResult;
-use crate::sharding::buckets_of;
+use crate::databases::buckets_of;
 use crate::store::Store;
 
 const INTERVAL: Duration = Duration::from_secs(30);

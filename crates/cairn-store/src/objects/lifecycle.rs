@@ -21,6 +21,7 @@ use cairn_types::{BucketId, CatalogTime, TenantId, WallTime};
 use tokio::time::Instant;
 
 use crate::api::{Author, Bucket, StoreResult};
+use crate::config::LifecycleConfig;
 use crate::core::Core;
 use crate::requests::{Deletion, DeletionOutcome};
 use crate::store::Store;
@@ -31,46 +32,6 @@ const BUCKETS_AT_ONCE: u32 = 500;
 const ROWS_PER_ACTION: u64 = 20;
 /// The most commits for one bucket before the next bucket gets its turn.
 const BATCHES_PER_TURN: usize = 16;
-
-/// The schedule and the limits of the lifecycle job.
-#[derive(Debug, Clone)]
-pub struct LifecycleConfig {
-    /// The length of a day in the rules.
-    pub day: Day,
-    /// The interval between checks for due passes, for each page of buckets with rules. Every gateway checks, so a fixed interval
-    /// would make the catalog's load grow with the buckets.
-    pub check_interval: Duration,
-    /// How long after start-up the job leaves alone the rules that were stored earlier (E4). A restored catalog may have lost
-    /// their removal, and the administrator can record the restore only through a running gateway.
-    pub start_delay: Duration,
-    /// The rate limit.
-    pub actions_per_second: u64,
-    /// The most rows that one scan examines.
-    pub rows_max: u32,
-    /// The most actions in one commit. Clients' commits wait behind it, so it is small.
-    pub actions_max: u32,
-}
-
-impl LifecycleConfig {
-    /// The defaults for a day of this length. The intervals shrink with it.
-    #[must_use]
-    pub fn with_day(day: Day) -> Self {
-        Self {
-            day,
-            check_interval: (day.length() / 10).clamp(Duration::from_millis(50), Duration::from_secs(10)),
-            start_delay: day.length() / 96,
-            actions_per_second: 1000,
-            rows_max: 600,
-            actions_max: 32,
-        }
-    }
-}
-
-impl Default for LifecycleConfig {
-    fn default() -> Self {
-        Self::with_day(Day::REAL)
-    }
-}
 
 /// The counters of the lifecycle job.
 pub mod counters {

@@ -10,7 +10,7 @@ use cairn_catalog::NullVersion;
 use cairn_types::{AccountId, TenantId, VersionId, WallTime};
 
 use super::waits::Waits;
-use crate::api::{AccessKey, Bucket, Deleted};
+use crate::model::{AccessKey, Bucket, Deleted};
 
 /// A request of a client, or a batch of deletions that the store has made by itself.
 #[derive(Debug, Clone, Default)]

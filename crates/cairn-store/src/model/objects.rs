@@ -4,7 +4,7 @@ use cairn_catalog::{FoundPart, FoundVersion, Page, SourceVersion};
 use cairn_types::records::{Event, ObjectLock, StorageClass, Tags, VersionRecord, Versioning};
 use cairn_types::{BucketId, Checksum, ETag, ObjectKey, ObjectMetadata, VersionId, WallTime, WriteCondition};
 
-/// See [`super::ObjectStore::put_object`].
+/// See [`crate::api::ObjectStore::put_object`].
 #[derive(Debug, Clone)]
 pub struct PutObject {
     /// How the version is announced.
@@ -25,7 +25,7 @@ pub struct PutObject {
     pub storage_class: StorageClass,
 }
 
-/// See [`super::ObjectStore::get_object`] and [`super::ObjectStore::head_object`].
+/// See [`crate::api::ObjectStore::get_object`] and [`crate::api::ObjectStore::head_object`].
 #[derive(Debug, Clone)]
 pub struct GetObject {
     /// The bucket.
@@ -88,7 +88,7 @@ impl From<FoundVersion> for ObjectHead {
     }
 }
 
-/// See [`super::ObjectStore::object_parts`].
+/// See [`crate::api::ObjectStore::object_parts`].
 #[derive(Debug, Clone)]
 pub struct ObjectParts {
     /// The bucket.
@@ -103,7 +103,7 @@ pub struct ObjectParts {
     pub limit: u32,
 }
 
-/// The result of [`super::ObjectStore::object_parts`].
+/// The result of [`crate::api::ObjectStore::object_parts`].
 #[derive(Debug, Clone)]
 pub struct FoundParts {
     /// The version.
@@ -125,7 +125,7 @@ pub struct ObjectPart {
     pub checksum: Option<Checksum>,
 }
 
-/// See [`super::ObjectStore::copy_object`].
+/// See [`crate::api::ObjectStore::copy_object`].
 #[derive(Debug, Clone)]
 pub struct CopyObject {
     /// The source, which may have the same key as the destination.

@@ -8,7 +8,7 @@ use cairn_types::{AccountId, BucketId, ObjectKey, WriteCondition};
 
 use super::Digests;
 
-/// See [`super::ObjectStore::create_upload`].
+/// See [`crate::api::ObjectStore::create_upload`].
 #[derive(Debug, Clone)]
 pub struct CreateUpload {
     /// The bucket.
@@ -21,7 +21,7 @@ pub struct CreateUpload {
     pub attributes: UploadAttributes,
 }
 
-/// See [`super::ObjectStore::upload_part`].
+/// See [`crate::api::ObjectStore::upload_part`].
 #[derive(Debug, Clone)]
 pub struct UploadPart {
     /// The upload.
@@ -30,7 +30,7 @@ pub struct UploadPart {
     pub part_number: u32,
 }
 
-/// See [`super::ObjectStore::copy_part`].
+/// See [`crate::api::ObjectStore::copy_part`].
 #[derive(Debug, Clone)]
 pub struct CopyPart {
     /// The upload.
@@ -45,7 +45,7 @@ pub struct CopyPart {
     pub digests: Digests,
 }
 
-/// See [`super::ObjectStore::complete_upload`].
+/// See [`crate::api::ObjectStore::complete_upload`].
 #[derive(Debug, Clone)]
 pub struct CompleteUpload {
     /// The upload.

@@ -4,9 +4,17 @@ use std::future::{Future, poll_fn};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use cairn_types::records::Salt;
 use cairn_types::{Checksum, ETag};
 
-use crate::encryption::BodyEncryption;
+/// Describes a body that yields ciphertext.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BodyEncryption {
+    /// The plaintext bytes that have been read so far.
+    pub length: u64,
+    /// The salt of the body's frame key.
+    pub salt: Salt,
+}
 
 /// An incoming body that is hashed as it is read. Nothing is read ahead, so a slow store applies backpressure to the client.
 pub trait ObjectBody: Send {

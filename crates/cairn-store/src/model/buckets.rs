@@ -72,7 +72,7 @@ impl From<FoundBucket> for Bucket {
     }
 }
 
-/// See [`super::ObjectStore::create_bucket`].
+/// See [`crate::api::ObjectStore::create_bucket`].
 #[derive(Debug, Clone)]
 pub struct CreateBucket {
     /// The tenant, within which the name is unique.

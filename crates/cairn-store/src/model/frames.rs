@@ -15,13 +15,14 @@ use aws_lc_rs::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
 use bytes::{Bytes, BytesMut};
 use cairn_disk::ReadBuffers;
 use cairn_types::records::{
-    ENCRYPTED_FRAME_DATA_LENGTH as DATA_LENGTH, ENCRYPTED_FRAME_TAG_LENGTH as TAG_LENGTH, encrypted_frame_count, encrypted_length,
+    ENCRYPTED_FRAME_DATA_LENGTH as DATA_LENGTH, ENCRYPTED_FRAME_TAG_LENGTH as TAG_LENGTH, Salt, encrypted_frame_count,
+    encrypted_length,
 };
 use futures::stream::{self, BoxStream, StreamExt};
 
+use super::data_key::DataKey;
 pub(crate) use super::data_key::WHOLE_OBJECT;
-use super::{BodyEncryption, DataKey, Salt};
-use crate::api::{BodyFailed, Digests, ObjectBody, StoreError, StoreResult};
+use super::{BodyEncryption, BodyFailed, Digests, ObjectBody, StoreError, StoreResult};
 
 const STORED_LENGTH: u64 = (DATA_LENGTH + TAG_LENGTH) as u64;
 

@@ -11,13 +11,13 @@ use bytes::Bytes;
 use cairn_types::codec::Field;
 use cairn_types::records::KindChange;
 use cairn_types::records::SealedSecret;
+use cairn_types::records::{EncryptionMode, ObjectEncryptionRecord, Salt};
 use cairn_types::{Checksum, ETag, ObjectMetadata};
 use futures::future::BoxFuture;
 use zeroize::Zeroizing;
 
 use super::frames::{EncryptingBody, FrameKey};
-use super::{EncryptionMode, ObjectEncryptionRecord, Salt};
-use crate::api::{Digests, KeyRefusal, ObjectBody, StoreError, StoreResult};
+use super::{Digests, KeyRefusal, ObjectBody, StoreError, StoreResult};
 
 /// The size of every key in bytes.
 pub const KEY_LENGTH: usize = 32;
@@ -44,10 +44,10 @@ impl CustomerKey {
 }
 
 /// The key schedule of a wrapping key.
-pub(super) struct WrappingCipher(LessSafeKey);
+pub(crate) struct WrappingCipher(LessSafeKey);
 
 impl WrappingCipher {
-    pub(super) fn new(key: &[u8; KEY_LENGTH]) -> StoreResult<Self> {
+    pub(crate) fn new(key: &[u8; KEY_LENGTH]) -> StoreResult<Self> {
         cipher(&AES_256_GCM_SIV, key).map(Self)
     }
 }
@@ -198,7 +198,7 @@ impl DataKey {
     }
 
     /// Returns a body's digests as they must be stored (C1).
-    pub(super) fn seal_digests(&self, digests: Digests) -> StoreResult<Digests> {
+    pub(crate) fn seal_digests(&self, digests: Digests) -> StoreResult<Digests> {
         if !self.seals_digests {
             return Ok(digests);
         }
@@ -229,7 +229,7 @@ impl DataKey {
         context.sign()
     }
 
-    pub(super) fn wrap_with(&self, cipher: &WrappingCipher, mode: &EncryptionMode) -> StoreResult<Bytes> {
+    pub(crate) fn wrap_with(&self, cipher: &WrappingCipher, mode: &EncryptionMode) -> StoreResult<Bytes> {
         let nonce: [u8; NONCE_LEN] = random()?;
         let mut key = self.key.clone();
         let tag = cipher
@@ -240,7 +240,7 @@ impl DataKey {
     }
 
     /// Returns `None` if the wrapping key is wrong or the record was altered.
-    pub(super) fn unwrap_with(cipher: &WrappingCipher, record: &ObjectEncryptionRecord) -> Option<Self> {
+    pub(crate) fn unwrap_with(cipher: &WrappingCipher, record: &ObjectEncryptionRecord) -> Option<Self> {
         let (nonce, sealed) = record.wrapped_key.split_first_chunk::<NONCE_LEN>()?;
         let mut sealed = Zeroizing::new(sealed.to_vec());
         let opened = cipher.0.open_in_place(Nonce::assume_unique_for_key(*nonce), associated_data(&record.mode), &mut sealed);
@@ -264,11 +264,11 @@ fn cipher(algorithm: &'static Algorithm, key: &[u8]) -> StoreResult<LessSafeKey>
     UnboundKey::new(algorithm, key).map(LessSafeKey::new).map_err(cipher_failure)
 }
 
-pub(super) fn cipher_failure(_: aws_lc_rs::error::Unspecified) -> StoreError {
+pub(crate) fn cipher_failure(_: aws_lc_rs::error::Unspecified) -> StoreError {
     StoreError::Internal("the cryptographic library reported a failure".to_owned())
 }
 
-pub(super) fn random<const LENGTH: usize>() -> StoreResult<[u8; LENGTH]> {
+pub(crate) fn random<const LENGTH: usize>() -> StoreResult<[u8; LENGTH]> {
     let mut bytes = [0; LENGTH];
     aws_lc_rs::rand::fill(&mut bytes).map_err(cipher_failure)?;
     Ok(bytes)

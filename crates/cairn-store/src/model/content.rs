@@ -5,8 +5,8 @@ use std::ops::Range;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt};
 
+use super::data_key::DataKey;
 use super::{ObjectHead, StoreError, StoreResult};
-use crate::encryption::DataKey;
 
 /// A version that is open for reading.
 pub struct OpenObject {
