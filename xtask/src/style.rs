@@ -1,6 +1,5 @@
 //! Automated checks of the project's own style rules.
 
-mod directory;
 mod layers;
 mod pages;
 mod profiles;
@@ -38,7 +37,6 @@ const CHECKS: &[Check] = &[
     ("every crate inherits the workspace's lints, which forbid unsafe code", missing_lints),
     ("the profile of the packages optimizes every crate", |tree| profiles::unoptimized(&tree.sources)),
     ("tasks and threads start through cairn-jobs", |tree| tasks::bare_spawns(&tree.sources)),
-    ("the APIs reach tenants, keys, people and the trash only through their rules", |tree| directory::bypasses(&tree.sources)),
     ("every file of Python tests is in a suite", |tree| suites::files_without_suite(&tree.sources)),
     ("a cited rule exists", |tree| rules::unknown(&tree.sources)),
     ("every rule is cited by a test or listed as untested", |tree| rules::untested(&tree.sources)),

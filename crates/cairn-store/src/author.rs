@@ -62,8 +62,6 @@ impl Author {
     pub const TERMINATION: &Self = &Self::job("Termination", "termination");
     /// Purges the buckets whose time in the trash has ended.
     pub const TRASH: &Self = &Self::job("Trash", "trash");
-    /// Prepares the data of a test or a benchmark.
-    pub const TEST: &Self = &Self::job("Test", "test");
 
     /// Work that the store does on its own. It is exempt from limits, unless [`Self::within_limits`] follows.
     #[must_use]

@@ -41,6 +41,8 @@ pub mod sharding;
 pub mod storage;
 pub mod storage_classes;
 mod store;
+#[cfg(feature = "test-support")]
+pub mod test_support;
 mod upgrade;
 
 pub use config::{LifecycleConfig, StoreConfig};

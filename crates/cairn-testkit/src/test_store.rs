@@ -9,6 +9,7 @@ use cairn_disk::{Clock, Random};
 use cairn_store::administration::{Credentials, NewAccessKey};
 use cairn_store::api::Author;
 use cairn_store::secrets::{KeyRing, MasterKey};
+use cairn_store::test_support::Unchecked as _;
 use cairn_store::{Store, StoreConfig, StoreParts};
 use cairn_types::records::{Access, Grant, GrantScope, KeyDetails};
 use cairn_types::{AccountId, Incarnation, StoreFormat, TenantId, ZoneIndex};

@@ -5,6 +5,7 @@ use cairn_engines::clustered::record_master_key;
 use cairn_store::Store;
 use cairn_store::administration::AdministrationError;
 use cairn_store::api::{Author, StoreError};
+use cairn_store::directory::tenant_by_id;
 use cairn_store::secrets::SecretError;
 use cairn_types::TenantId;
 
@@ -33,7 +34,7 @@ pub async fn select_master_key(store: &Store) -> Result<(), ServeError> {
 
 /// Turns encryption on if the store is new. A store is new until its first tenant exists, so a crash cannot skip this.
 pub async fn enable_if_new(store: &Store) -> Result<(), ServeError> {
-    if store.tenant(TenantId::DEFAULT).await.map_err(failed)?.is_none() {
+    if tenant_by_id(store, TenantId::DEFAULT).await.map_err(failed)?.is_none() {
         store.encrypt_new_objects(Author::SETUP, true).await.map_err(|error| failed(error.into()))?;
     }
     Ok(())

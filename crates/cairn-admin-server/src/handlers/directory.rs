@@ -3,7 +3,6 @@
 use cairn_store::administration as administered;
 use cairn_store::api::Page;
 pub use cairn_store::directory::{TenantNames, default_account, find_account, find_tenant, has_format_4, selected_tenant};
-use cairn_types::records::TenantLimitsRecord;
 use cairn_types::{AccountId, TenantId};
 
 use crate::Database;
@@ -55,7 +54,8 @@ pub fn list<T, U>(page: Page<T>, position: impl Fn(&T) -> String, view: impl FnM
     List { items: page.entries.into_iter().map(view).collect(), next }
 }
 
-fn tenant(found: administered::Tenant, limits: Option<&TenantLimitsRecord>) -> Tenant {
+#[allow(clippy::disallowed_types, reason = "the directory has read the record")]
+fn tenant(found: administered::Tenant, limits: Option<&cairn_types::records::TenantLimitsRecord>) -> Tenant {
     Tenant {
         name: found.name.to_string(),
         uid: found.uid,

@@ -29,6 +29,7 @@ pub struct Person {
 
 impl Person {
     /// Whether a removal or a later sign-on has ended the session (K4).
+    #[allow(clippy::disallowed_types, reason = "the directory has read the record")]
     pub fn has_ended(&self, record: &cairn_types::records::PersonRecord) -> bool {
         // The record of a person from before store format 4 does not say whether they administer the store.
         let is_demoted = self.is_store_administrator && !record.is_store_administrator && record.last_sign_on.is_some();

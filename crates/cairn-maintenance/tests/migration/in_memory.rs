@@ -15,6 +15,7 @@ use cairn_store::administration::{Credentials, NewAccessKey};
 use cairn_store::api::{Author, StoreError};
 use cairn_store::encryption::EncryptionMode;
 use cairn_store::secrets::{KeyRing, MasterKey};
+use cairn_store::test_support::Unchecked as _;
 use cairn_store::{Store, StoreConfig, StoreParts};
 use cairn_testkit::catalog_invariants::violations;
 use cairn_testkit::faulty_zone::{Fault, Operation, Rule};

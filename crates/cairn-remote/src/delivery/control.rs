@@ -6,6 +6,7 @@ use cairn_admin_api::{QueuePosition, Verification};
 use cairn_catalog::{ListSetAside, QueueUpdate, ScanVersions, SetAsideChange, UpdateQueue};
 use cairn_s3_wire::text::date;
 use cairn_store::api::{Author, Bucket, BucketConfigChange, BucketSetting, Page, StoreError, update_bucket};
+use cairn_store::directory::tenant_by_id;
 use cairn_types::records::{
     Candidate, Purpose, QueueRecord, RemoteRecord, ReplicaRecord, ReplicationRecord, ReplicationStatus, VersionRow,
 };
@@ -122,7 +123,7 @@ impl Remotes {
             }
             if old.allows(queue.tenant, destination.as_deref()) && !new.allows(queue.tenant, destination.as_deref()) {
                 let purpose = destination.map_or("send events".to_owned(), |bucket| format!("replicate to {bucket}"));
-                let tenant = self.store(0)?.tenant(queue.tenant).await.ok().flatten();
+                let tenant = tenant_by_id(self.store(0)?, queue.tenant).await.ok().flatten();
                 let tenant = tenant.map(|tenant| format!(" of the tenant {}", tenant.name)).unwrap_or_default();
                 lost.push(format!("the bucket {}{tenant} may no longer {purpose}", queue.bucket_name));
             }

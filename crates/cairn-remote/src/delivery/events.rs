@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use cairn_catalog::Change;
 use cairn_s3_wire::text::{date, percent};
+use cairn_store::directory::tenant_by_id;
 use cairn_types::records::{Purpose, QueueRecord, Subscription};
 use cairn_types::{VersionId, WallTime};
 use futures::future::join_all;
@@ -60,7 +61,8 @@ impl<'a> Notifier<'a> {
         // The bucket may have been restored from the trash under another name.
         let bucket = worker.remotes.objects.bucket_by_id(queue.bucket).await?;
         let bucket = bucket.as_ref().map_or(&queue.bucket_name, |bucket| &bucket.name).to_string();
-        let tenant = worker.remotes.store(0)?.tenant(queue.tenant).await.map_err(|error| RemoteError::Busy(error.to_string()))?;
+        let tenant =
+            tenant_by_id(worker.remotes.store(0)?, queue.tenant).await.map_err(|error| RemoteError::Busy(error.to_string()))?;
         let described = json!({
             "name": bucket,
             "ownerIdentity": { "principalId": queue.owner.to_string() },

@@ -8,6 +8,7 @@ use cairn_store::api::{
     Author, Bucket, BucketConfigChange, BucketSetting, CreateBucket, ObjectOwnership, StoreError, StoreSettings as _, Tags,
     Versioning, update_bucket,
 };
+use cairn_store::directory::bucket_by_name;
 use cairn_store::encryption::DefaultEncryption;
 use cairn_types::records::{ImportPhase, ImportProgress, ImportRecord};
 use cairn_types::{AccountId, BucketId, BucketName, ObjectKey, TenantId, WallTime};
@@ -78,7 +79,7 @@ impl Imports {
 
     /// The import that has created a destination's bucket. It fails if the bucket exists for another reason.
     pub(crate) async fn existing(&self, to: &Destination) -> RemoteResult<Option<BucketId>> {
-        let found = self.store(0)?.find_bucket(to.tenant, &to.name).await;
+        let found = bucket_by_name(self.store(0)?, to.tenant, &to.name).await;
         let Some(entry) = found.map_err(|error| StoreError::Unavailable(error.to_string()))? else { return Ok(None) };
         let problem = match self.stored(entry.id).await?.map(|(_, record)| record) {
             Some(record) if record.phase == ImportPhase::Cancelled => "is still being deleted; try again soon",

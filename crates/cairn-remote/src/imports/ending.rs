@@ -6,6 +6,7 @@ use cairn_admin_api as api;
 use cairn_s3_wire::text::date;
 use cairn_store::administration::AdministrationError;
 use cairn_store::api::{Author, StoreError};
+use cairn_store::directory::trash_cancelled_import;
 use cairn_types::BucketId;
 use cairn_types::records::ImportPhase;
 
@@ -104,7 +105,7 @@ impl Imports {
 
     /// Moves the copy to the trash. Returns `false` if the trash cannot take it, and the source still has the bucket.
     async fn trash(&self, author: &Author, id: BucketId) -> RemoteResult<bool> {
-        match self.store(0)?.trash_bucket(author, id).await {
+        match trash_cancelled_import(self.store(0)?, author, id).await {
             Ok(_) => Ok(true),
             Err(AdministrationError::Store(StoreError::BucketState(why))) => match self.source_fault(id).await? {
                 None => Ok(false),

@@ -10,6 +10,7 @@ use cairn_store::api::{
     Author, Bucket, BucketConfigChange, CreateBucket, DeleteTarget, DeleteVersion, GetObject, ListedRow, ObjectHead,
     ObjectOwnership, ObjectStore as _, StoreError, StoreResult, Tags, Versioning, WriteCondition,
 };
+use cairn_store::directory::bucket_by_name;
 use cairn_store::restoring_copy;
 use cairn_store::sharding::ShardedStore;
 use cairn_types::records::{ImportPhase, ImportRecord, ImportedKeyRecord, PolicyRecord};
@@ -28,7 +29,7 @@ fn bucket_name(imported: BucketId) -> StoreResult<BucketName> {
 
 /// The bucket that has the name for an import's removed copies. A client may have created it.
 async fn find(remotes: &Remotes, imported: &Bucket) -> StoreResult<Option<Bucket>> {
-    let entry = remotes.store(0)?.find_bucket(imported.tenant, &bucket_name(imported.id)?).await;
+    let entry = bucket_by_name(remotes.store(0)?, imported.tenant, &bucket_name(imported.id)?).await;
     let Some(entry) = entry.map_err(|error| StoreError::Unavailable(error.to_string()))? else { return Ok(None) };
     Ok(remotes.store(entry.id.database())?.stored_bucket(entry.id).await?.map(Bucket::from))
 }

@@ -9,6 +9,7 @@ use cairn_catalog::notes::{IMPORT, LEFT_OUT_BUCKETS, Note};
 use cairn_s3_wire::text::date;
 use cairn_store::Store;
 use cairn_store::api::{StoreError, StoreSettings as _};
+use cairn_store::directory::tenant_by_id;
 use cairn_types::records::{ImportPass, ImportPhase, ImportProgress, PausedJobRecord};
 use cairn_types::{BucketId, TenantId};
 use serde::{Deserialize, Serialize};
@@ -223,7 +224,7 @@ impl Imports {
             Err(StoreError::NoSuchBucket) => return Ok(None),
             usage => usage?,
         };
-        let tenant = self.store(0)?.tenant(bucket.tenant).await.map_err(unavailable)?;
+        let tenant = tenant_by_id(self.store(0)?, bucket.tenant).await.map_err(unavailable)?;
         let is_switched = record.switched.is_some();
         let finished = progress.finished.filter(|pass| (pass.phase != ImportPhase::Copying) == is_switched);
         let is_answered = finished.as_ref().is_some_and(|pass| {

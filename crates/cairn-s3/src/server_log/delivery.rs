@@ -9,12 +9,12 @@ use cairn_disk::Environment;
 use cairn_jobs::{Context, Counter, Job, Registration, Round};
 use cairn_store::Store;
 use cairn_store::api::{
-    Author, Bucket, Event, ObjectLock, ObjectStore, PutObject, Retention, StorageClass, StoreError, StoreResult,
-    StoreSettings as _, WriteCondition,
+    Author, Bucket, Event, ObjectLock, ObjectStore, PutObject, Retention, StorageClass, StoreError, StoreResult, WriteCondition,
 };
+use cairn_store::directory::termination_of;
 use cairn_store::log_gaps::{Cause, Gap, Gaps};
 use cairn_store::metering::{Metering, RequestKind};
-use cairn_types::records::{LogKeyFormat, TenantLimitsRecord};
+use cairn_types::records::LogKeyFormat;
 use cairn_types::{BucketId, ChecksumAlgorithm, ObjectMetadata, WallTime};
 use futures::future::FusedFuture as _;
 use futures::stream::FuturesUnordered;
@@ -261,8 +261,7 @@ impl ServerLogs {
         metering: Option<&Arc<Metering>>,
         Sealed { batch, key }: &Sealed,
     ) -> StoreResult<bool> {
-        let limits = objects.setting::<TenantLimitsRecord>(&TenantLimitsRecord::name(batch.source.tenant)).await?;
-        let termination = limits.and_then(|limits| limits.termination);
+        let termination = termination_of(objects, batch.source.tenant).await?;
         // A new object could be locked, and would keep the tenant from being deleted (M7).
         if termination.is_some_and(|termination| termination.has_begun) {
             return Ok(false);

@@ -10,6 +10,7 @@ use cairn_disk::Environment;
 use cairn_s3::{Config, Handshake, HandshakeResult, Limits, Protocol, S3Service, Server};
 use cairn_store::Store;
 use cairn_store::api::{Author, Bucket, Grant, ObjectStore as _};
+use cairn_store::test_support::Unchecked as _;
 use cairn_testkit::s3_client::{S3Client, S3Request, TestResponse, http2, path};
 use cairn_testkit::test_store::{self, ACCOUNT, SECRET, TestStore};
 use cairn_types::records::KeyDetails;

@@ -2,6 +2,7 @@
 
 use crate::common::{Fixture, bucket, object, refused};
 use cairn_store::api::{Access, Author, Grant, GrantScope};
+use cairn_store::test_support::Unchecked as _;
 use cairn_testkit::s3_client::{Checksum, S3Request, TestResponse};
 
 fn prefixes(response: &TestResponse) -> Vec<String> {

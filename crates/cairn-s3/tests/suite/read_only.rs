@@ -183,6 +183,7 @@ async fn read_only_key_cannot_write() {
 /// Moves unused keys to another tenant without their account. No command allows that, so it rewrites their rows.
 async fn forge_tenant(fixture: &Fixture, ids: [&'static str; 2], tenant: TenantId) {
     for id in ids {
+        #[allow(clippy::disallowed_methods, reason = "the test needs a row that the store would not write")]
         let key = fixture.catalog.access_key(AccessKeyName { access_key_id: id.to_owned() }).await.unwrap().unwrap();
         let value = Some(AccessKeyRecord { tenant, ..key.record }.encode());
         let rows = vec![ImportedRow::Plain { table: ACCESS_KEYS, key: id.into(), value }];

@@ -1,4 +1,4 @@
-//! The records of tenants, accounts and access keys, as methods of [`Store`]. The APIs use them through [`crate::directory`].
+//! The records of tenants, accounts and access keys, as private methods of [`Store`]. Other crates use [`crate::directory`].
 //!
 //! Secrets are encrypted before they reach the catalog (K1) and are returned only once, when they are created. Listings never
 //! include them (invariant 7).
@@ -331,7 +331,12 @@ impl Store {
     // -- tenants ----------------------------------------------------------------------------------------------------------------
 
     /// Creates a tenant. A store's first tenant is its default. Errors: [`AdministrationError::Exists`].
-    pub async fn create_tenant(&self, author: &Author, name: TenantName, uid: Option<String>) -> AdministrationResult<Tenant> {
+    pub(crate) async fn create_tenant(
+        &self,
+        author: &Author,
+        name: TenantName,
+        uid: Option<String>,
+    ) -> AdministrationResult<Tenant> {
         let request = catalog::CreateTenant { name, uid };
         self.administer(author, |catalog| catalog.create_tenant(request.clone())).await.map(tenant)
     }
@@ -360,23 +365,23 @@ impl Store {
 
     /// Deletes a tenant that has no accounts and no buckets. Errors: [`AdministrationError::NotFound`],
     /// [`AdministrationError::InUse`].
-    pub async fn delete_tenant(&self, author: &Author, tenant: TenantId) -> AdministrationResult<()> {
+    pub(crate) async fn delete_tenant(&self, author: &Author, tenant: TenantId) -> AdministrationResult<()> {
         self.administer(author, |catalog| catalog.delete_tenant(tenant)).await
     }
 
     /// Returns a tenant by name.
-    pub async fn tenant_by_name(&self, name: &str) -> AdministrationResult<Option<Tenant>> {
+    pub(crate) async fn tenant_by_name(&self, name: &str) -> AdministrationResult<Option<Tenant>> {
         let found = self.core.query(|catalog| catalog.tenant_by_name(name.to_owned())).await;
         Ok(found?.map(tenant))
     }
 
     /// Returns a tenant by id.
-    pub async fn tenant(&self, id: TenantId) -> AdministrationResult<Option<Tenant>> {
+    pub(crate) async fn tenant(&self, id: TenantId) -> AdministrationResult<Option<Tenant>> {
         Ok(self.core.query(|catalog| catalog.tenant(id)).await?.map(tenant))
     }
 
     /// Lists tenants by id.
-    pub async fn list_tenants(&self, after: Option<TenantId>, limit: u32) -> AdministrationResult<Page<Tenant>> {
+    pub(crate) async fn list_tenants(&self, after: Option<TenantId>, limit: u32) -> AdministrationResult<Page<Tenant>> {
         let request = catalog::ListAfter { after, limit };
         let page = self.core.query(|catalog| catalog.list_tenants(request.clone())).await?;
         Ok(page.map(tenant))
@@ -386,7 +391,7 @@ impl Store {
 
     /// Creates an account with a random id. Errors: [`AdministrationError::NotFound`] (the tenant),
     /// [`AdministrationError::Invalid`] (the name is the number of an account).
-    pub async fn create_account(&self, author: &Author, tenant: TenantId, name: &str) -> AdministrationResult<Account> {
+    pub(crate) async fn create_account(&self, author: &Author, tenant: TenantId, name: &str) -> AdministrationResult<Account> {
         if let Some(number) = AccountNumber::parse(name)
             && self.account_by_number(number).await?.is_some()
         {
@@ -444,7 +449,7 @@ impl Store {
 
     /// Creates or returns a tenant's unique account of this name. Its id is derived from both, so concurrent gateways create only
     /// one. If the number of that id is taken, the account gets a random id and is found by its name.
-    pub async fn ensure_own_account(&self, tenant: &Tenant, name: &str) -> AdministrationResult<Account> {
+    pub(crate) async fn ensure_own_account(&self, tenant: &Tenant, name: &str) -> AdministrationResult<Account> {
         let id = own_account_id(tenant, name);
         if self.is_number_taken(id).await? {
             return self.find_or_create_account(Author::SETUP, tenant.id, name).await;
@@ -458,12 +463,12 @@ impl Store {
 
     /// Deletes an account that has no keys and no buckets. Errors: [`AdministrationError::NotFound`],
     /// [`AdministrationError::InUse`].
-    pub async fn delete_account(&self, author: &Author, account: AccountId) -> AdministrationResult<()> {
+    pub(crate) async fn delete_account(&self, author: &Author, account: AccountId) -> AdministrationResult<()> {
         self.administer(author, |catalog| catalog.delete_account(account)).await
     }
 
     /// Returns an account by id.
-    pub async fn account(&self, id: AccountId) -> AdministrationResult<Option<Account>> {
+    pub(crate) async fn account(&self, id: AccountId) -> AdministrationResult<Option<Account>> {
         Ok(self.core.query(|catalog| catalog.account(id)).await?.map(account))
     }
 
@@ -476,17 +481,9 @@ impl Store {
 
     // -- access keys ------------------------------------------------------------------------------------------------------------
 
-    /// Creates a key and returns its new credentials, which cannot be retrieved later. Errors: [`AdministrationError::NotFound`]
-    /// (the account).
-    pub async fn create_access_key(&self, author: &Author, key: NewAccessKey) -> AdministrationResult<Credentials> {
-        let credentials = Credentials::generate(&*self.core.random);
-        self.import_access_key(author, key, &credentials).await?;
-        Ok(credentials)
-    }
-
     /// Creates a key from existing credentials. Errors: [`AdministrationError::NotFound`] (the account),
     /// [`AdministrationError::Exists`].
-    pub async fn import_access_key(
+    pub(crate) async fn import_access_key(
         &self,
         author: &Author,
         key: NewAccessKey,
@@ -524,7 +521,7 @@ impl Store {
     }
 
     /// Changes a key's permissions, state or expiry. Errors: [`AdministrationError::NotFound`].
-    pub async fn update_access_key(
+    pub(crate) async fn update_access_key(
         &self,
         author: &Author,
         access_key_id: &str,
@@ -569,13 +566,13 @@ impl Store {
     }
 
     /// Revokes a key on all gateways within a second (R3). Errors: [`AdministrationError::NotFound`].
-    pub async fn revoke_access_key(&self, author: &Author, access_key_id: &str) -> AdministrationResult<()> {
+    pub(crate) async fn revoke_access_key(&self, author: &Author, access_key_id: &str) -> AdministrationResult<()> {
         let name = catalog::AccessKeyName { access_key_id: access_key_id.to_owned() };
         self.change_key(author, access_key_id, |catalog| catalog.delete_access_key(name.clone())).await
     }
 
     /// Returns a key without its secret.
-    pub async fn access_key_info(&self, access_key_id: &str) -> AdministrationResult<Option<AccessKeyInfo>> {
+    pub(crate) async fn access_key_info(&self, access_key_id: &str) -> AdministrationResult<Option<AccessKeyInfo>> {
         Ok(self.stored_key(access_key_id).await?.map(access_key))
     }
 
@@ -585,7 +582,7 @@ impl Store {
     }
 
     /// Lists the keys of one account, of one user or of all, by id and without secrets.
-    pub async fn list_access_keys(
+    pub(crate) async fn list_access_keys(
         &self,
         of: KeysOf,
         after: Option<String>,
@@ -598,7 +595,7 @@ impl Store {
 
     /// Lists a tenant's keys by id, from the indexes of its accounts. It needs a primary. Returns `None` for a tenant with too
     /// many accounts to query each one.
-    pub async fn list_tenant_keys(
+    pub(crate) async fn list_tenant_keys(
         &self,
         tenant: TenantId,
         after: Option<String>,
@@ -721,14 +718,14 @@ impl Store {
     // -- buckets ----------------------------------------------------------------------------------------------------------------
 
     /// Returns a bucket by name, bypassing the cache.
-    pub async fn find_bucket(&self, tenant: TenantId, name: &BucketName) -> AdministrationResult<Option<Bucket>> {
+    pub(crate) async fn find_bucket(&self, tenant: TenantId, name: &BucketName) -> AdministrationResult<Option<Bucket>> {
         let found = self.core.query(|catalog| catalog.bucket_by_name(tenant, name.clone())).await?;
         Ok(found.map(Bucket::from))
     }
 
     /// Moves a bucket to the trash with its contents. Errors: [`AdministrationError::NotFound`], and [`StoreError::ObjectLock`]
     /// while a version may be locked.
-    pub async fn trash_bucket(&self, author: &Author, bucket: BucketId) -> AdministrationResult<TrashedBucket> {
+    pub(crate) async fn trash_bucket(&self, author: &Author, bucket: BucketId) -> AdministrationResult<TrashedBucket> {
         let recording = self.record_change(author, bucket, Detail::Trashed).await?;
         let found = self.administer(author, |catalog| catalog.trash_bucket(bucket)).await;
         recording.end(&found);
@@ -737,7 +734,7 @@ impl Store {
 
     /// Restores a bucket from the trash, under its former name or a new one. Errors: [`AdministrationError::NotFound`],
     /// [`StoreError::BucketExists`].
-    pub async fn restore_bucket(
+    pub(crate) async fn restore_bucket(
         &self,
         author: &Author,
         bucket: BucketId,
@@ -759,7 +756,7 @@ impl Store {
     }
 
     /// Lists the restorable buckets in the trash. `after` is the previous entry's name in the trash.
-    pub async fn trash(&self, after: Option<String>, limit: u32) -> AdministrationResult<Page<TrashedBucket>> {
+    pub(crate) async fn trash(&self, after: Option<String>, limit: u32) -> AdministrationResult<Page<TrashedBucket>> {
         let mut request =
             catalog::ListBuckets { tenant: TenantId::TRASH, prefix: String::new(), after, limit, with_owners: true };
         loop {

@@ -9,6 +9,7 @@ use cairn_catalog::OpenSession;
 use cairn_catalog::prelude::*;
 use cairn_catalog::state::Command;
 use cairn_store::api::{Author, ObjectStore, StoreError};
+use cairn_store::test_support::Unchecked as _;
 use cairn_types::TenantId;
 use tokio::time::Instant;
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::common::{Body, End, KIB, MIB, World, new_bucket, quick, read, sample};
 use cairn_store::api::{Author, ObjectStore, StoreError, WriteCondition};
 use cairn_store::jobs::repair::COPIES_REPAIRED;
+use cairn_store::test_support::Unchecked as _;
 use cairn_testkit::faulty_zone::{Fault, Operation, Rule};
 use cairn_types::TenantId;
 use cairn_zone::ZoneError;

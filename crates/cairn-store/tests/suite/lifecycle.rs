@@ -7,6 +7,7 @@ use cairn_catalog::prelude::*;
 use cairn_catalog::state::Command;
 use cairn_store::api::{Author, BucketConfigChange, ObjectStore, PutObject};
 use cairn_store::jobs::lifecycle::{BUCKETS, DELETED, EXAMINED, FAILURES, LAG_SECONDS};
+use cairn_store::test_support::Unchecked as _;
 use cairn_store::{LifecycleConfig, StoreConfig};
 use cairn_types::records::{LifecycleCursor, LifecycleRecord, LifecycleRule, Schedule};
 use cairn_types::{BucketId, StoreFormat, WallTime};

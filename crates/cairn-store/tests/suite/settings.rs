@@ -12,6 +12,7 @@ use cairn_store::administration::{AccessKeyChange, AdministrationError, Credenti
 use cairn_store::api::{Author, ListBuckets, ObjectStore, StoreError};
 use cairn_store::api::{SettingCondition, StoreSettings};
 use cairn_store::secrets::{KeyRing, MasterKey, SecretError};
+use cairn_store::test_support::Unchecked as _;
 use cairn_testkit::catalog_conformance::upgrade::{Motto, put_motto};
 use cairn_testkit::sim_environment::SimRandom;
 use cairn_types::records::{Access, Grant, GrantScope, KeyDetails};

@@ -257,3 +257,22 @@ async fn the_keys_of_users_do_not_count_towards_those_of_their_account() {
     assert!(matches!(create(Reach::Tenant).await, Err(AdministrationError::Refused(Refusal::InUse, _))));
     create(Reach::Store).await.unwrap();
 }
+
+/// M5: the author decides, and not the task that runs the write.
+#[tokio::test(start_paused = true)]
+async fn a_limit_follows_its_author_into_another_task() {
+    let provider = Provider::new().await;
+    provider.directory.limit_retention(Author::TEST, &provider.acme, Some(1)).await.unwrap();
+    let until = WallTime::default().after(provider.world.clock.wall() + Duration::from_hours(72));
+    let lock =
+        Some(ObjectLock { retention: Some(Retention { mode: RetentionMode::Governance, until }), ..ObjectLock::default() });
+    let too_long = Some(StoreError::ObjectLock(LockRefusal::TooLong { days_max: 1 }));
+    let administrator = |confined_by| Author::administrator("Test", confined_by, "ann".to_owned(), None);
+    let of_tenant = administrator(Some(provider.metering.clone()));
+    for (author, expected) in [(of_tenant.as_step(), too_long.clone()), (of_tenant, too_long), (administrator(None), None)] {
+        let store = provider.world.store.clone();
+        let request = PutObject { bucket: provider.bucket, lock, ..provider.world.put_request("key") };
+        let put = tokio::spawn(async move { store.put_object(&author, request, &mut Body::new(&sample(10, 1))).await });
+        assert_eq!(put.await.unwrap().err(), expected);
+    }
+}

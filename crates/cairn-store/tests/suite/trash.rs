@@ -10,6 +10,7 @@ use cairn_catalog::prelude::*;
 use cairn_catalog::state::Command;
 use cairn_store::administration::AdministrationError;
 use cairn_store::api::{Author, ChangeVersion, CreateBucket, ObjectStore, PutObject, StoreError};
+use cairn_store::test_support::Unchecked as _;
 use cairn_types::records::{LockConfiguration, LockRefusal, Retention, RetentionMode, VersionChange};
 use cairn_types::{BucketId, TenantId, WallTime};
 use parking_lot::Mutex;

@@ -10,6 +10,7 @@ use cairn_engines::embedded::{EngineSettings, Engines};
 use cairn_s3_wire::client::{ListingKind, ListingPage, Request};
 use cairn_s3_wire::xml;
 use cairn_store::api::Author;
+use cairn_store::test_support::Unchecked as _;
 use cairn_store::{Store, StoreConfig, StoreParts};
 use cairn_testkit::sim_disk::{Operation, SimDisk};
 use cairn_testkit::sim_engine::SimEngine;

@@ -11,6 +11,7 @@ use cairn_disk::{Clock as _, Environment};
 use cairn_store::administration::{AccessKeyChange, AdministrationError, Credentials};
 use cairn_store::api::{Author, StoreError};
 use cairn_store::secrets::{KeyRing, MasterKey};
+use cairn_store::test_support::Unchecked as _;
 use cairn_testkit::s3_client::S3Request;
 use cairn_types::records::{KeyDetails, KeyScopeRecord};
 use cairn_types::{AccountId, StoreFormat, TenantId, WallTime};
@@ -276,6 +277,7 @@ async fn a_new_account_never_gets_a_number_that_is_in_use() {
     twin.0[24..].copy_from_slice(&derived.number().to_string().parse::<u64>().unwrap().to_be_bytes());
     assert_eq!(twin.number(), derived.number());
     for (id, name) in [(twin, "twin".to_owned()), (AccountId([1; 32]), derived.number().to_string())] {
+        #[allow(clippy::disallowed_methods, reason = "the test needs a row that the store would not write")]
         world.catalog.create_account(cairn_catalog::CreateAccount { id, tenant: tenant.id, name }).await.unwrap();
         let own = world.store.ensure_own_account(&tenant, "own").await.unwrap();
         assert_ne!(own.id.number(), derived.number());

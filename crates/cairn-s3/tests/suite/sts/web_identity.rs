@@ -3,6 +3,7 @@
 use cairn_disk::Clock as _;
 use cairn_s3::sts::{Issuer, IssuerConfig};
 use cairn_store::api::{Author, ObjectStore as _};
+use cairn_store::test_support::Unchecked as _;
 use serde_json::{Value, json};
 
 use super::world::{MockIssuer, ROLE, SUBJECT, Signer, TokenSigner, World, base64url, hmac_sha256, signing_input};

@@ -13,6 +13,7 @@ use cairn_s3::sts::{Issuer, IssuerConfig};
 use cairn_s3::{Config, S3Service, Server};
 use cairn_store::administration::{Credentials, NewAccessKey, role_id};
 use cairn_store::api::Author;
+use cairn_store::test_support::Unchecked as _;
 use cairn_store::{Store, StoreConfig};
 use cairn_testkit::s3_client::{S3Client, S3Request, TestResponse, encode};
 use cairn_testkit::test_store::TestStore;

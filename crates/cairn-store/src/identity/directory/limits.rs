@@ -10,7 +10,7 @@ use cairn_types::records::{RateLimitRecord, Suspension, TenantLimitsRecord, Term
 use super::tenants::check_not_default;
 use super::{Directory, has_format_4};
 use crate::administration::{AdministrationError, AdministrationResult, Tenant};
-use crate::api::{Author, RetentionPeriod, StoreError, StoreResult};
+use crate::api::{Author, ObjectStore, RetentionPeriod, StoreError, StoreResult, StoreSettings as _};
 use crate::entities::Refusal;
 
 /// An administrator's order to delete a tenant. A later one replaces it.
@@ -28,6 +28,11 @@ pub struct TerminationOrder {
 
 fn being_deleted() -> AdministrationError {
     Refusal::InUse.because("the tenant's grace period has ended, and its deletion has begun. Nothing was changed.")
+}
+
+/// A tenant's termination, within the staleness limit of rule R3.
+pub async fn termination_of(objects: &dyn ObjectStore, tenant: TenantId) -> StoreResult<Option<Termination>> {
+    Ok(objects.setting::<TenantLimitsRecord>(&TenantLimitsRecord::name(tenant)).await?.and_then(|limits| limits.termination))
 }
 
 impl Directory {

@@ -25,12 +25,12 @@ use futures::future::BoxFuture;
 pub use self::accounts::{default_account, find_account};
 pub use self::admission::Demand;
 pub use self::keys::{KeyFilter, KeyName, KeyPage};
-pub use self::limits::TerminationOrder;
+pub use self::limits::{TerminationOrder, termination_of};
 pub use self::new_keys::{CreatedKey, KeyRequest, NamedGrant, NamedScope};
 pub use self::people::{Person, RemovedPerson};
 pub use self::sign_ons::{SignOn, session_grants};
 pub use self::tenants::{TenantNames, find_tenant, selected_tenant};
-pub use self::trash::{DeletedBy, trash_id};
+pub use self::trash::{DeletedBy, trash_cancelled_import, trash_id};
 use super::administration::{AdministrationResult, Tenant};
 use super::entities::Refusal;
 use crate::api::{Bucket, ListBuckets, ObjectStore, StoreResult};
@@ -159,6 +159,16 @@ impl Directory {
 /// Whether the store has users, people and the creators of keys (U1).
 pub async fn has_format_4(store: &Store) -> AdministrationResult<bool> {
     Ok(store.format_status().await?.format >= StoreFormat::V4)
+}
+
+/// Returns a tenant, if it exists.
+pub async fn tenant_by_id(store: &Store, id: TenantId) -> AdministrationResult<Option<Tenant>> {
+    store.tenant(id).await
+}
+
+/// Returns the first database's record of a bucket, if it exists. It bypasses the cache.
+pub async fn bucket_by_name(store: &Store, tenant: TenantId, name: &BucketName) -> AdministrationResult<Option<Bucket>> {
+    store.find_bucket(tenant, name).await
 }
 
 /// Finds a tenant's bucket by name.

@@ -12,6 +12,7 @@ use crate::api::{Author, Bucket, BucketConfigChange, Page, StoreError};
 use crate::entities::Refusal;
 use crate::history::{CommitError, Detail, HistoryName};
 use crate::metering::{Addition, SizeLimit};
+use crate::store::Store;
 
 /// The number of a tenant's buckets in the trash at which only a store administrator can add more.
 const CONFINED_BUCKETS_MAX: usize = 1000;
@@ -46,6 +47,11 @@ impl CommitError for AdministrationError {
 /// A bucket without data needs no room for any.
 fn addition(size: Size) -> Addition {
     Addition { data: Some(size.data).filter(|data| *data > 0), metadata: size.metadata }
+}
+
+/// Moves the copy of a cancelled import to the trash. Unlike [`Directory::trash_bucket`], it sets no terms (M6).
+pub async fn trash_cancelled_import(store: &Store, author: &Author, bucket: BucketId) -> AdministrationResult<TrashedBucket> {
+    store.trash_bucket(author, bucket).await
 }
 
 impl Directory {
