@@ -75,6 +75,8 @@ pub const STEPS: &[Step] = &[
             "crates/cairn-zone/src/seaweedfs/",
             "crates/cairn-store/src/encryption/",
             "crates/cairn-store/src/losses",
+            "crates/cairn-store/src/model/data_key.rs",
+            "crates/cairn-store/src/model/frames.rs",
             "crates/cairn-store/src/sharding.rs",
             "xtask/src/lab/suite/databases.rs",
             "xtask/src/lab/suite/encryption.rs",
