@@ -114,7 +114,7 @@ impl Queue {
 
 /// The queue of each source bucket.
 pub(super) struct Queues {
-    queues: BTreeMap<BucketId, Queue>,
+    by_bucket: BTreeMap<BucketId, Queue>,
     /// The gaps that the catalog lacks.
     pub unsaved: Gaps,
     /// The losses that no log object mentions yet.
@@ -126,11 +126,11 @@ pub(super) struct Queues {
 
 impl Queues {
     pub fn new(bytes_max: usize) -> Self {
-        Self { queues: BTreeMap::new(), unsaved: Gaps::default(), unmarked: Gaps::default(), bytes: 0, bytes_max }
+        Self { by_bucket: BTreeMap::new(), unsaved: Gaps::default(), unmarked: Gaps::default(), bytes: 0, bytes_max }
     }
 
     pub fn add(&mut self, source: &Arc<Bucket>, time: WallTime, lines: &Lines, counts: &LineCounts) {
-        let (queue, day) = (self.queues.entry(source.id).or_default(), WallTime(time.0 - time.0 % DAY_MS));
+        let (queue, day) = (self.by_bucket.entry(source.id).or_default(), WallTime(time.0 - time.0 % DAY_MS));
         if lines.denied.is_some_and(|denied| !queue.spend(denied, lines.text.len(), Instant::now())) {
             return counts.capped.add(lines.count);
         }
@@ -164,7 +164,7 @@ impl Queues {
 
     /// A bucket whose target fails must not cost the others their lines.
     fn drop_newest_of_longest(&mut self, now: WallTime) -> Option<u64> {
-        let queue = self.queues.values_mut().max_by_key(|queue| queue.bytes)?;
+        let queue = self.by_bucket.values_mut().max_by_key(|queue| queue.bytes)?;
         let (bytes, gap) = match queue.open.pop() {
             Some(batch) => (batch.text.len(), batch.gap(Cause::ServiceUnavailable, now)),
             None => queue
@@ -199,7 +199,7 @@ impl Queues {
 
     /// Removes every sealed batch.
     pub fn take_sealed(&mut self) -> Vec<Arc<Sealed>> {
-        let mut all: Vec<_> = self.queues.values().flat_map(|queue| &queue.sealed).cloned().collect();
+        let mut all: Vec<_> = self.by_bucket.values().flat_map(|queue| &queue.sealed).cloned().collect();
         all.retain(|sealed| self.remove(sealed));
         all
     }
@@ -207,12 +207,12 @@ impl Queues {
     /// Seals the batches that are full or at least this old. Returns the buckets that have one to write now.
     pub fn seal(&mut self, age: Duration, key_of: impl Fn(&Batch) -> String) -> Vec<BucketId> {
         let now = Instant::now();
-        self.queues.retain(|_, queue| queue.bytes > 0 || queue.spent.iter().flatten().any(|until| *until > now));
+        self.by_bucket.retain(|_, queue| queue.bytes > 0 || queue.spent.iter().flatten().any(|until| *until > now));
         // Many buckets can fill the memory before any has a full batch.
-        let open: usize = self.queues.values().flat_map(|queue| &queue.open).map(|batch| batch.text.len()).sum();
+        let open: usize = self.by_bucket.values().flat_map(|queue| &queue.open).map(|batch| batch.text.len()).sum();
         let age = if open > self.bytes_max / 2 { Duration::ZERO } else { age };
         let mut due = Vec::new();
-        for (id, queue) in &mut self.queues {
+        for (id, queue) in &mut self.by_bucket {
             let is_ready = |batch: &mut Batch| batch.text.len() >= OBJECT_BYTES || now - batch.opened >= age;
             for batch in queue.open.extract_if(.., is_ready) {
                 queue.sealed.push_back(Arc::new(Sealed { key: key_of(&batch), batch }));
@@ -224,12 +224,12 @@ impl Queues {
 
     /// A bucket's oldest sealed batch. It stays in the queue until [`Queues::remove`].
     pub fn first(&self, bucket: BucketId) -> Option<Arc<Sealed>> {
-        self.queues.get(&bucket)?.sealed.front().cloned()
+        self.by_bucket.get(&bucket)?.sealed.front().cloned()
     }
 
     /// Removes a first batch, and returns whether it was still there.
     pub fn remove(&mut self, sealed: &Arc<Sealed>) -> bool {
-        let Some(queue) = self.queues.get_mut(&sealed.batch.source.id) else { return false };
+        let Some(queue) = self.by_bucket.get_mut(&sealed.batch.source.id) else { return false };
         let is_there = queue.sealed.front().is_some_and(|first| Arc::ptr_eq(first, sealed));
         if is_there {
             queue.sealed.pop_front();
@@ -240,17 +240,17 @@ impl Queues {
     }
 
     pub fn postpone(&mut self, bucket: BucketId, delay: Duration) {
-        self.queues.entry(bucket).or_default().retry = Some(Instant::now() + delay);
+        self.by_bucket.entry(bucket).or_default().retry = Some(Instant::now() + delay);
     }
 
     /// Ends every delay.
     pub fn hurry(&mut self) {
-        self.queues.values_mut().for_each(|queue| queue.retry = None);
+        self.by_bucket.values_mut().for_each(|queue| queue.retry = None);
     }
 
     /// The number of lines, and the age of the oldest.
     pub fn waiting(&self) -> (u64, Duration) {
-        let batches = self.queues.values().flat_map(|queue| {
+        let batches = self.by_bucket.values().flat_map(|queue| {
             let sealed = queue.sealed.iter().map(|sealed| (sealed.batch.lines, sealed.batch.opened));
             sealed.chain(queue.open.iter().map(|batch| (batch.lines, batch.opened)))
         });
