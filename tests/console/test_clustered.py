@@ -56,6 +56,21 @@ def sso_gateways() -> tuple[Gateway, Gateway, str]:
     return first, second, f"https://{address}"
 
 
+def test_a_root_key_that_new_variables_do_not_end_is_reported() -> None:
+    first = gateways()[0]
+    new = first.key("--root")
+    options = ["--config=cairn.toml", "--console-listen=127.0.0.1:0"]
+    # The second gateway has only a new secret, which a clustered store ignores.
+    for key, warning in [(new["key"], "was replaced, but still works"), (ROOT["key"], "still works with its stored secret")]:
+        variables = {"CAIRN_ROOT_ACCESS_KEY_ID": key, "CAIRN_ROOT_SECRET_ACCESS_KEY": new["secret"]}
+        gateway = Gateway("rotated", *options, sandbox=STORE, **variables)
+        for text in [gateway.output(), gateway.run("status").stdout, gateway.administrator().send("/admin").text]:
+            assert f"{ROOT['key']} {warning}" in text and f"cairn admin key delete {ROOT['key']} --" in text
+        gateway.stop()
+    assert "root key" not in first.run("status").stdout
+    first.admin("key", "delete", new["key"])
+
+
 class Clustered(BrowserTest):
     @property
     def gateway(self) -> Gateway:

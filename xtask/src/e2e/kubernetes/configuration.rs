@@ -36,6 +36,7 @@ pub fn access(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()
     suite.check("a block keeps a bucket private, and the condition's command lifts it", |suite| block(fixture, suite))?;
     suite.check("a user with a prefix reaches only that prefix", |suite| prefix(fixture, suite))?;
     suite.check("lifecycle and encryption are applied and removed", |suite| archive(fixture, suite))?;
+    suite.check("the condition names rules without effect", |suite| futile(fixture, suite))?;
     suite.check("retained, restored and adopted buckets are private and expire nothing", |suite| released(fixture, suite))?;
     suite.check("a recreated namespace does not inherit the public URL", |suite| recreated(fixture, suite))
 }
@@ -276,6 +277,21 @@ fn block(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     }
     blocked.touch(suite, "unblocked")?;
     blocked.expect(suite, &object, ORIGIN, 200).map(drop)
+}
+
+fn futile(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    let futile = Subject::new(fixture, suite, "futile")?;
+    let spec = json!({
+        "lifecycle": [{ "prefix": "", "expireDays": 30 }, { "prefix": "audit/", "expireDays": 365 }],
+        "cors": [{ "allowedOrigins": ["https://app.example/"], "allowedMethods": ["GET"] }],
+    });
+    let found = futile.apply(suite, &spec, "Applied")?;
+    for warning in ["365 days has no effect", "can never match"] {
+        ensure!(message(&found, "Configured").contains(warning), "{found}");
+    }
+    let found = futile.apply(suite, &json!({}), "Applied")?;
+    ensure!(message(&found, "Configured").is_empty(), "{found}");
+    Ok(())
 }
 
 fn prefix(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
