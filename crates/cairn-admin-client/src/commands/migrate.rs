@@ -130,7 +130,9 @@ pub fn text(migration: &Migration) -> String {
              This store is now read-only and serves reads until you stop it. Writes were frozen for {} s at most.\n",
             seconds(migration.stood_still_ms)
         ),
-        MigrationState::Stopped => "The migration is stopped. Run `cairn admin migrate start` to resume it.\n".to_owned(),
+        MigrationState::Stopped => {
+            "The migration is stopped. Run `cairn admin migrate start --to FILE` to resume it.\n".to_owned()
+        }
         MigrationState::Failed => "The migration failed. This store serves as before.\n".to_owned(),
     };
     let _ = writeln!(
