@@ -114,6 +114,7 @@ impl Zone {
 /// The status of a zone.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
+#[allow(clippy::struct_excessive_bools, reason = "independent fields of the API")]
 pub struct Zone {
     /// The zone's name.
     pub name: String,

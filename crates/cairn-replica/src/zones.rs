@@ -542,6 +542,10 @@ impl Zones {
         }
     }
 
+    pub(crate) fn are_two_read_only(&self) -> bool {
+        self.members.iter().filter(|member| member.zone.is_read_only()).count() >= 2
+    }
+
     /// Whether any zone does not know yet what it holds (B17).
     pub(crate) fn is_any_opening(&self) -> bool {
         self.members.iter().any(|member| member.zone.opening().is_some())

@@ -265,7 +265,13 @@ pub(crate) fn clustered_store_config(primary_wait: Duration) -> StoreConfig {
 fn start_error(locations: &[ZoneLocation; ZONE_COUNT], read_only: Vec<&Path>, error: &StartError) -> ServeError {
     ServeError(match error {
         StartError::Refused(refusal) if refusal.histories.is_empty() && !read_only.is_empty() => {
-            format!("{refusal}\n{}", data_directory::copy_steps(read_only, "--zone or in the configuration file"))
+            // The refusal calls a zone unreadable if it cannot be locked.
+            let found = if read_only.len() == ZONE_COUNT {
+                "All three zones are read-only. Nothing was changed.".to_owned()
+            } else {
+                refusal.to_string()
+            };
+            format!("{found}\n{}", data_directory::copy_steps(read_only, "--zone or in the configuration file"))
         }
         StartError::Refused(refusal) if refusal.histories.is_empty() => {
             format!("{refusal}\nFor each zone that is missing, mount its disk or put its directory back. Then start Cairn again.")

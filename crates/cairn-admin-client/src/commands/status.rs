@@ -117,6 +117,8 @@ fn percent_full(zone: &Zone) -> Option<u64> {
 fn zone(zone: &Zone) -> Vec<String> {
     let state = match zone {
         _ if zone.is_healthy() => "healthy",
+        Zone { is_read_only: true, .. } => "READ-ONLY",
+        Zone { opening: Some(_), phase: ZonePhase::Voting, .. } | Zone { phase: ZonePhase::Opening, .. } => "opening",
         Zone { rebuild: Some(_), .. } | Zone { phase: ZonePhase::Rebuilding { .. }, .. } => "rebuilding",
         Zone { is_full: true, .. } => "FULL",
         _ if zone.phase.is_online() => "UNHEALTHY",

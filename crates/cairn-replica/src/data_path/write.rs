@@ -50,7 +50,7 @@ pub enum WriteError {
     #[error("fewer than two zones have space for this write")]
     NoSpace,
     /// Fewer than two zones acknowledged the write in time.
-    #[error("fewer than two zones stored the data in time: the others are offline, full or too slow")]
+    #[error("fewer than two zones stored the data in time: the others are offline, read-only, full or too slow")]
     Unavailable,
 }
 
@@ -410,7 +410,11 @@ async fn write_chunk(
     let mut placement = Placement::new(config, quorum, zones.now(), admitted.admissions);
     let mut writes: PendingWrites<'_> = FuturesUnordered::new();
     loop {
-        let step = placement.step(zones.now());
+        let mut step = placement.step(zones.now());
+        // Only an administrator can make them writable, so the client does not wait for the deadline (L14).
+        if step.verdict == Verdict::Open && zones.are_two_read_only() {
+            step.verdict = Verdict::TimedOut;
+        }
         for zone in step.send {
             blob.change(|progress| progress.sent(ordinal, zone, zones.now()));
             let (session, pieces) = (blob.session.id(), chunk.pieces.clone());

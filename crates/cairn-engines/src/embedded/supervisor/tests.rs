@@ -28,7 +28,9 @@ fn l14_reads_stay_current_while_one_disk_after_another_turns_read_only() {
             running.put("second").await;
             for zone in &order[1..] {
                 running.disk.make_read_only(&path(*zone));
+                let began = Instant::now();
                 assert!(running.try_put("refused").await.is_err());
+                assert!(began.elapsed() < Duration::from_secs(10), "it waited for its deadline");
                 assert_readable(&running, "second").await;
                 settle().await;
                 assert_readable(&running, "first").await;

@@ -81,10 +81,14 @@ impl Inner {
             let failure =
                 worked.err().map(|error| self.with_bad_sector_found(error)).inspect(|error| self.record_corruption(error));
             self.check_free_space(failure.as_ref());
-            self.background.lock().failure = failure.as_ref().map(Failure::from);
+            let earlier = std::mem::replace(&mut self.background.lock().failure, failure.as_ref().map(Failure::from));
             self.changed.notify_all();
             if let Some(error) = failure {
-                tracing::error!(directory = %self.directory.display(), %error, "the key-value store cannot flush or compact");
+                // A store on a read-only disk stays open, and fails every second (L14).
+                let is_read_only = matches!(&error, KeyValueError::Io { source, .. } if cairn_disk::forbids_writes(source));
+                if earlier.is_none() || !is_read_only {
+                    tracing::error!(directory = %self.directory.display(), %error, "the key-value store cannot flush or compact");
+                }
                 self.wait_to_retry(pause);
                 pause = BACKOFF.after(pause);
                 self.background.lock().wanted = true;
