@@ -150,7 +150,8 @@ class Logs(Trail):
                 expected += reads
             finish.result()
         self.gateway.stop()
-        self.serve("cairn serve --data target", self.gateway.port)
+        self.output("mv new source; mv target new")
+        self.embedded(self.gateway.port)
         found = Counter(line.request_id for line in self.lines(acme.s3))
         self.assertEqual({found[name] for name in expected}, {1})
 
