@@ -147,7 +147,8 @@ impl Default for StoreConfig {
             lease_silence_max: Duration::from_secs(10),
             replicator: ReplicatorConfig::default(),
             zones: ZonesConfig::default(),
-            session: SessionConfig::default(),
+            // A heartbeat gets half of this. On busy disks it needs the whole deadline of a commit.
+            session: SessionConfig { silence_max: Duration::from_secs(20), ..SessionConfig::default() },
             runs_jobs: true,
             has_history: false,
             repair: RepairConfig::default(),
