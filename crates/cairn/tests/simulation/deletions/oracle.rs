@@ -95,7 +95,8 @@ impl Watched {
             _ if commit.is_of_client => CLIENT,
             _ if self.name.tenant != TenantId::DEFAULT => "termination",
             _ if self.is_in_trash => "trash",
-            _ if self.name.bucket.as_str().starts_with(super::IMPORTED) => "import",
+            // This includes the bucket in which the import keeps what it removes.
+            _ if self.name.bucket.as_str().starts_with("import") => "import",
             _ => ADMINISTRATOR,
         }
     }
@@ -116,7 +117,8 @@ impl Watched {
         let mut events = Vec::new();
         for old in self.rows.iter().filter(|row| !rows.contains(row)) {
             let successor = added.iter().find(|new| new.key == old.key && new.id == old.id);
-            let is_overwritten = successor.is_some_and(|new| !new.is_marker || (old.is_marker && old.id == VersionId::Null));
+            // Only a client overwrites a marker with a marker. A job removes the first one by its ID.
+            let is_overwritten = successor.is_some_and(|new| !new.is_marker || (old.is_marker && commit.is_of_client));
             if !is_overwritten {
                 events.push(event(old, if old.is_marker { Effect::MarkerRemoved } else { Effect::Deleted }));
             }
