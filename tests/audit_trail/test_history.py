@@ -39,6 +39,18 @@ class History(Trail):
         self.assertIn("No deletion of this key", asked.run("bucket history photos --key 2027/dog.jpg").stdout)
         self.refused("bucket history fotos", "has no bucket fotos")
 
+    def test_text_that_looks_like_a_command_is_shown_as_it_is(self) -> None:
+        self.embedded()
+        text = "todo: cairn admin zone wait"
+        self.s3.create_bucket(Bucket="photos")
+        self.put(text, bucket="photos")
+        self.s3.delete_object(Bucket="photos", Key=text)
+        key = self.gateway.admin(f"key create --bucket photos --description '{text}'")["accessKeyId"]
+        for command in ["bucket history photos --prefix todo", "key list", f"key show {key}"]:
+            shown = self.gateway.run(command).stdout
+            self.assertIn(text, shown)
+            self.assertNotIn("--data", shown)
+
     def test_who_deleted_an_object(self) -> None:
         self.embedded()
         self.find_mc_rm(self.gateway)

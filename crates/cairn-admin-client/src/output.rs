@@ -26,7 +26,7 @@ impl Output {
         self.verbatim(value, || if self == Self::Text { complete(&text()) } else { text() })
     }
 
-    /// Prints a result whose text is a document.
+    /// Prints a result whose text is a document, or has users' text and suggests no command.
     pub fn verbatim(self, value: &impl Serialize, text: impl FnOnce() -> String) -> Result<(), Failure> {
         let printed = match self {
             Self::Text | Self::Csv => text(),
@@ -51,6 +51,12 @@ impl Output {
     pub fn list<T: Serialize>(self, items: Vec<T>, text: impl FnOnce(&[T]) -> String) -> Result<(), Failure> {
         let list = List { items, next: None };
         self.result(&list, || text(&list.items))
+    }
+
+    /// Like [`Self::list`], for items with users' text, such as a key or a description. That text can look like a command.
+    pub fn verbatim_list<T: Serialize>(self, items: Vec<T>, text: impl FnOnce(&[T]) -> String) -> Result<(), Failure> {
+        let list = List { items, next: None };
+        self.verbatim(&list, || text(&list.items))
     }
 
     /// Prints a note to standard error, except in JSON format.

@@ -48,7 +48,7 @@ pub(super) async fn run(client: &Client, output: Output, arguments: HistoryArgum
         filter.after.clone_from(&all.next);
     }
     all.items.sort_by(|first, second| second.time.cmp(&first.time));
-    output.result(&all, || render(&all, &filter))
+    output.verbatim(&all, || render(&all, &filter))
 }
 
 fn cells(item: &HistoryItem) -> Vec<String> {

@@ -264,7 +264,7 @@ pub async fn run(client: &Client, output: Output, command: KeyCommand) -> Client
         }
         KeyCommand::List { tenant, account, bucket, user } => {
             let filter = KeyFilter { tenant, account, bucket, user, ..KeyFilter::default() };
-            output.list(client.list(endpoints::ListKeys(filter)).await?, render::keys)
+            output.verbatim_list(client.list(endpoints::ListKeys(filter)).await?, render::keys)
         }
         KeyCommand::Show(key) => show(client, output, key).await,
         KeyCommand::Narrow { key, buckets, whole_tenant: _, readonly } => {
@@ -309,7 +309,7 @@ async fn show(client: &Client, output: Output, KeyArguments { id, tenant }: KeyA
         .time("Last used", key.last_used.as_deref(), "not recorded")
         .add("Note", &key.description)
         .optional("Policy", key.scope.policy.as_ref());
-    output.result(key, || facts.text())
+    output.verbatim(key, || facts.text())
 }
 
 fn state(key: &Key) -> &'static str {

@@ -30,7 +30,7 @@ pub enum LossCommand {
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: LossCommand) -> ClientResult<()> {
     let LossCommand::Accept { confirmation } = command else {
-        return output.list(client.list(endpoints::ListLosses(Page::default())).await?, objects);
+        return output.verbatim_list(client.list(endpoints::ListLosses(Page::default())).await?, objects);
     };
     let result = client.call(endpoints::AcceptLosses(AcceptLosses { confirm: confirmation.apply })).await?;
     output.result(&result, || match (amount(result.lost), result.done) {

@@ -91,7 +91,7 @@ pub async fn run(client: &Client, output: Output, command: RoleCommand) -> Clien
         RoleCommand::List { tenant, bucket } => {
             let mut items = client.list(endpoints::ListRoles(RoleFilter { tenant, bucket, ..RoleFilter::default() })).await?;
             items.sort_by(|one, other| one.arn.cmp(&other.arn));
-            output.list(items, render::roles)
+            output.verbatim_list(items, render::roles)
         }
         RoleCommand::Show { name, tenant } => show(client, output, &name, tenant).await,
         RoleCommand::Delete { name, tenant } => {
@@ -118,5 +118,5 @@ async fn show(client: &Client, output: Output, name: &str, tenant: Option<String
         .time("Last used", role.last_used.as_deref(), "not recorded")
         .add("Note", &role.description)
         .optional("Policy", role.scope.policy.as_ref());
-    output.result(role, || facts.text())
+    output.verbatim(role, || facts.text())
 }

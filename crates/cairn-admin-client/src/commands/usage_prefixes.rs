@@ -51,7 +51,7 @@ pub async fn run(
     let mut prefixes: Vec<_> = sums.into_values().collect();
     prefixes.sort_by_key(|sum| Reverse(sum.object_bytes + sum.noncurrent_bytes));
     let report = Report { tenant: bucket.tenant, bucket: bucket.name, usage: bucket.usage, prefixes };
-    output.result(&report, || text(&report, filter.prefix.as_deref().unwrap_or_default()))
+    output.verbatim(&report, || text(&report, filter.prefix.as_deref().unwrap_or_default()))
 }
 
 fn text(Report { bucket, usage, prefixes, .. }: &Report, parent: &str) -> String {

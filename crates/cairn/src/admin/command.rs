@@ -291,7 +291,7 @@ fn only_local(command: &str) -> Failure {
 
 async fn dispatch(options: AdminOptions, output: Output) -> ClientResult<ExitCode> {
     if matches!(options.command, AdminCommand::Openapi) {
-        return output.result(&openapi::document(), openapi::text).map(|()| ExitCode::SUCCESS);
+        return output.verbatim(&openapi::document(), openapi::text).map(|()| ExitCode::SUCCESS);
     }
     let client = client(&options.common)?;
     let AdminOptions { common: CommonOptions { data, admin_endpoint, .. }, command, file_zones, .. } = options;
