@@ -64,7 +64,8 @@ def test_a_root_key_that_new_variables_do_not_end_is_reported() -> None:
     for key, warning in [(new["key"], "was replaced, but still works"), (ROOT["key"], "still works with its stored secret")]:
         variables = {"CAIRN_ROOT_ACCESS_KEY_ID": key, "CAIRN_ROOT_SECRET_ACCESS_KEY": new["secret"]}
         gateway = Gateway("rotated", *options, sandbox=STORE, **variables)
-        for text in [gateway.output(), gateway.run("status").stdout, gateway.administrator().send("/admin").text]:
+        log = gateway.wait_for_log("cairn admin key delete")
+        for text in [log, gateway.run("status").stdout, gateway.administrator().send("/admin").text]:
             assert f"{ROOT['key']} {warning}" in text and f"cairn admin key delete {ROOT['key']} --" in text
         gateway.stop()
     assert "root key" not in first.run("status").stdout
@@ -149,7 +150,8 @@ class People(PersonTest):
         _, other, second = sso_gateways()
         self.page.route("**/sso/finish", lambda route: route.fulfill(response=route.fetch(url=f"{second}/sso/finish")))
         self.sign_on("lead", "/admin/keys")
-        self.assertEqual([False, True], ["console: authenticated" in each.output() for each in [self.gateway, other]])
+        other.wait_for_log("console: authenticated")
+        self.assertNotIn("console: authenticated", self.gateway.output())
         key = self.create_key("*", "administer")
         self.assertIn(key[0], self.send("/admin/keys", url=second).text)
         self.assertEqual(200, self.send("/buckets/results", url=second).status)

@@ -83,7 +83,7 @@ class Administration(BrowserTest):
         self.assertEqual(200, session.send("/buckets/results").status)
         self.save("Revoke", self.row("<b>reports</b>"), confirm=True)
         eventually("the session has ended", lambda: session.send("/buckets/results").status == 303)
-        self.assertRegex(gateway.output(), "console:uid .*revokeKey")
+        gateway.wait_for_log("console:uid .*revokeKey")
 
         self.page.goto("/admin/buckets?tenant=research")
         self.sees("Kubernetes: research/results")

@@ -29,7 +29,7 @@ class TemporaryKeys(unittest.TestCase):
         self.assertEqual({"message": "Opened for reading."}, json.loads(session.send(f"{url}/open", {}).text))
         [key] = keys_of(gateway, "opened")
         self.assertEqual([{"scope": "bucket", "bucket": "opened", "access": "read"}], key["grants"])
-        self.assertRegex(gateway.output(), f"console:uid .*createKey.*{key['accessKeyId']}.*opened")
+        gateway.wait_for_log(f"console:uid .*createKey.*{key['accessKeyId']}.*opened")
         self.assertEqual("content", session.send(content).text)
         for path in [content.replace("=a", "=denied"), content.replace("opened", "unopened"), content.replace("default", "x")]:
             self.assertEqual(403, session.send(path).status, path)

@@ -63,12 +63,11 @@ class People(PersonTest):
         self.save("Revoke", self.row(key[0]), confirm=True)
         self.assertIn("InvalidAccessKeyId", aws(self.gateway, key, "s3", "ls", "s3://results").stderr)
 
-        log = self.gateway.output()
         for pattern in ["PutObject.*access_key_id=.?writer@example.org~", 'person="writer@example.org~.*revokeKey']:
-            self.assertRegex(log, pattern)
+            self.gateway.wait_for_log(pattern)
         eventually("the sign-on is counted", lambda: sign_ons(self.gateway)["succeeded"] > 0)
         for secret in [key[1], deployment()[0].secret]:
-            self.assertNotIn(secret, log)
+            self.assertNotIn(secret, self.gateway.output())
 
     def test_a_reader_gets_no_more_than_reading_and_their_own_keys(self) -> None:
         others = self.gateway.key("--tenant=lab", "--bucket=results")["key"]
@@ -126,7 +125,7 @@ class People(PersonTest):
         self.sign_on("on-call")
         self.sees("Is my data safe?")
         self.assertEqual(200, self.send("/admin/tenants/quota?id=shop", {"buckets": "5"}).status)
-        self.assertRegex(self.gateway.output(), 'person="on-call~.*setTenantQuota')
+        self.gateway.wait_for_log('person="on-call~.*setTenantQuota')
         self.assertEqual(303, self.send("/buckets/results").status)
 
     def test_no_role_a_cancelled_login_and_a_foreign_response_open_nothing(self) -> None:
@@ -160,7 +159,7 @@ class People(PersonTest):
         provider.register(gateway)
         self.log_in("reader", gateway.url)
         self.sees("did not confirm the sign-in")
-        self.assertIn("invalid_client", gateway.output())
+        gateway.wait_for_log("invalid_client")
         provider.process.kill()
         provider.process.wait()
         started = json.loads(fetch(f"{gateway.url}/sso/start", {}, {"origin": gateway.url}).text)

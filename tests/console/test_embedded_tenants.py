@@ -117,7 +117,7 @@ class Tenants(BrowserTest):
         self.assertNotIn(ROOT["key"], json.dumps(call("GET", "/v1/keys?limit=1", tenant="default")))
         self.assertEqual(404, call("DELETE", f"/v1/keys/{ROOT['key']}", tenant="default")[0])
         self.assertEqual(404, call("GET", "/v1/usage?from=today", tenant="missing")[0])
-        self.assertRegex(self.gateway.output(), 'administration: forbidden.*token="ci@own".*setQuota')
+        self.gateway.wait_for_log('administration: forbidden.*token="ci@own".*setQuota')
 
     def test_a_tenant_administrator_works_within_the_quota(self) -> None:
         self.page.goto("/admin")

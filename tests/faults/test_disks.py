@@ -34,7 +34,7 @@ class Disks(Faults):
         current = store.zones["lucerne"] / "checkpoint-0/tree/current"
         current.unlink()
         current.mkdir()
-        self.assertIn("the zone with the newest log cannot join", store.start().gateway.output())
+        store.start().gateway.wait_for_log("the zone with the newest log cannot join")
         store.put("later", size=SMALL)
         self.assertEqual(store.unreadable(), [])
 

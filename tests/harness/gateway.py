@@ -84,6 +84,11 @@ class Gateway:
         """What this process has logged. The file also has the output of earlier gateways with the same name."""
         return self.log.read_bytes()[self.log_start :].decode(errors="replace")
 
+    def wait_for_log(self, pattern: str) -> str:
+        """Returns the output once it matches. A thread writes the log, so a line can follow the response to its request."""
+        eventually(f"{self.name} has logged {pattern}", lambda: re.search(pattern, self.output()))
+        return self.output()
+
     def announced(self, words: str) -> str:
         """The URL that follows these words in the banner."""
         found = re.search(rf"{words} at (\S+)", self.output())

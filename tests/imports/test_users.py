@@ -272,7 +272,6 @@ class ImportUsers(unittest.TestCase):
 
     def test_no_output_has_a_secret(self) -> None:
         text = self.execute("cairn", "admin", "import", "users", "users.zip")
-        log = self.gateway.output()
+        log = self.gateway.wait_for_log("key imported")
         self.assertIn("--root-user", text)
-        self.assertIn("key imported", log)
         self.assertNotIn(secret(""), text + log + json.dumps(self.report))

@@ -158,7 +158,7 @@ class Traces(Provider):
                 send(mangled, Referer=url, Cookie="a=hunter2", **{"X-Api-Key": "hunter2", "User-Agent": 'a"\tb\xc2\x9b2J'})
         Caller(self.gateway, {"accessKeyId": acme.key[1], "secretAccessKey": acme.id}).read()
 
-        views = [trace.text() for trace in traces] + [self.gateway.output()]
+        views = [trace.text() for trace in traces] + [self.gateway.wait_for_log("log=deletion .* key=file result=deleted")]
         for view in views:
             self.assertEqual([secret for secret in hidden if secret in view], [])
             self.assertTrue(view.replace("\n", "").isprintable(), view)
@@ -273,7 +273,7 @@ class Traces(Provider):
         acme.s3.put_bucket_lifecycle_configuration(Bucket="data", LifecycleConfiguration={"Rules": [rule]})
         output = trace.process.communicate(timeout=120)[0].decode()
         self.assertRegex(output, r" - Lifecycle data tenant=acme .*\n    deleted: file")
-        self.assertRegex(self.gateway.output(), "log=deletion operation=Lifecycle bucket=data key=file .*origin=Lifecycle")
+        self.gateway.wait_for_log("log=deletion operation=Lifecycle bucket=data key=file .*origin=Lifecycle")
 
     @pytest.mark.extended
     def test_without_the_catalog_a_trace_shows_its_own_gateway_and_warns(self) -> None:

@@ -86,7 +86,7 @@ class Users(Provider):
             self.assertEqual(outcome(limited.iam.create_access_key), "AccessDenied")
         listed = {key["accessKeyId"]: key for key in self.gateway.admin("key list --user own --tenant acme")["items"]}
         self.assertEqual((len(listed), listed[own.id]["createdBy"]), (3, f"key {self.acme.id}"))
-        self.assertRegex(self.gateway.output(), "IAM: done.*CreateAccessKey.*" + own.id)
+        self.gateway.wait_for_log("IAM: done.*CreateAccessKey.*" + own.id)
 
     def principals(self) -> None:
         self.acme.s3.create_bucket(Bucket="homes")

@@ -92,7 +92,7 @@ async fn corruption_is_repaired_and_one_audit_runs_at_a_time() {
     let again = service.run("audit --no-wait");
     assert!(again.code == 0 && again.error.contains("An audit is already running"), "{again:?}");
     assert_eq!(service.json("audit --stop")["state"], "stopped");
-    assert!(service.log().contains("start an audit"), "the audit log has the request");
+    service.wait_for_log("start an audit");
 
     // If the first audit found the corruption, repair has already replaced the copy.
     let outcome = service.run("audit --settle-seconds 20");

@@ -23,7 +23,7 @@ fn make_changes(service: &Service) -> String {
 fn each_input_is_a_json_field() {
     let service = Service::start_with(&["--log-format", "json"], &[]);
     let generated = make_changes(&service);
-    let log = service.log();
+    let log = service.wait_for_log(&generated);
     let entries =
         log.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()).filter(|entry| entry["action"].is_string());
     let entries: Vec<Value> = entries.collect();
@@ -49,8 +49,8 @@ fn each_input_is_a_json_field() {
 #[test]
 fn the_text_log_has_no_debug_output_and_no_forged_line() {
     let service = Service::start();
-    make_changes(&service);
-    let log = service.log();
+    let generated = make_changes(&service);
+    let log = service.wait_for_log(&generated);
     assert_contains(&log, &[r#"action="set a bucket's quota" tenant="default" bucket="photos" max_objects=5 max_bytes=1024"#]);
     for unwanted in ["Some(", "None", " { ", "\nbreak", SECRET] {
         assert!(!log.contains(unwanted), "{unwanted:?} in {log}");
@@ -73,7 +73,7 @@ async fn changes_to_buckets_through_s3_are_recorded_at_any_log_level() {
     ] {
         assert_eq!(status(&client, &request).await, expected, "{request:?}");
     }
-    let log = service.log();
+    let log = service.wait_for_log(r#""DeleteBucket""#);
     let entries: Vec<Value> = log.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let operations: Vec<_> = entries.iter().filter_map(|entry| entry["operation"].as_str()).collect();
     assert_eq!(operations, ["createKey", "CreateBucket", "DeleteBucketPolicy", "DeleteBucket"], "{log}");

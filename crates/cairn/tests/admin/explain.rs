@@ -44,8 +44,12 @@ async fn a_policy_on_the_address_gets_a_warning_behind_a_proxy_that_names_no_cli
         succeed(&service.root, S3Request::new("PUT", path("assets", ""))).await;
         let office = json!({"IpAddress": {"aws:SourceIp": "203.0.113.0/24"}});
         set_policy(&service, json!([statement("Allow", "*", &office)])).await;
+        let warning = "Statement 1 tests aws:SourceIp";
+        if is_expected {
+            service.wait_for_log(warning);
+        }
         for text in [service.text("bucket show assets"), service.text("access explain assets/logo"), service.log()] {
-            assert_eq!(text.contains("Statement 1 tests aws:SourceIp"), is_expected, "{text}");
+            assert_eq!(text.contains(warning), is_expected, "{text}");
         }
     }
 }

@@ -31,7 +31,7 @@ fn a_pause_survives_a_crash_and_mistakes_change_nothing() {
     assert!(service.text("job pause Compaction").contains("Paused the job compaction"));
     assert!(service.text("job pause compaction").contains("already paused"));
     wait_until_paused(&service, "compaction");
-    assert!(service.log().contains(r#"action="pause a job" job="compaction""#), "{}", service.log());
+    service.wait_for_log(r#"action="pause a job" job="compaction""#);
 
     let service = service.kill_and_restart();
     wait_until_paused(&service, "compaction");

@@ -237,11 +237,11 @@ async fn keys_are_imported_shown_and_logged_without_their_secrets() {
     assert_eq!(service.run("key import --access-key-id OLD/5 --secret-access-key long-enough").code, 1);
 
     let made = service.key("--bucket mine");
-    let shown = service.text("key list") + &service.text("key list --output json") + &service.log();
+    let log = service.wait_for_log(&made.access_key_id);
+    let shown = service.text("key list") + &service.text("key list --output json") + &log;
     for secret in SECRETS.into_iter().chain([&*made.secret_access_key, &*service.root.secret_access_key]) {
         assert!(!shown.contains(secret), "{secret} in {shown}");
     }
-    let log = service.log();
     let uid = rustix::process::geteuid().as_raw();
     assert!(
         log.contains(&format!("administration: done uid={uid} ")) && log.contains("import a key") && log.contains("OLD2"),
@@ -271,7 +271,7 @@ async fn another_user_may_not_administer() {
     assert_eq!((outcome.code, outcome.output.as_str()), (1, ""));
     assert_eq!(outcome.error, "cairn: user 65534 may not administer this gateway: only user 0 and root may\n");
     assert_eq!(service.json("key list")["items"].as_array().unwrap().len(), 1);
-    assert!(service.log().contains("refused uid=65534"));
+    service.wait_for_log("refused uid=65534");
 }
 
 // K2: who may administer.

@@ -193,7 +193,8 @@ async fn every_route_requires_credentials() {
     assert_eq!(fixture.run("zone status").code, 0, "{}", fixture.run("zone status").error);
     assert_eq!(fixture.run_with_certificate("zone status", &fixture.client).code, 0);
     assert_eq!(state(&fixture), before);
-    let log = fixture.service.log();
+    fixture.service.wait_for_log("the token is not valid");
+    let log = fixture.service.wait_for_log_count("administration: refused", 10);
     let refused = log.matches("administration: refused").count();
     assert!((10..statuses.len()).contains(&refused), "{refused} of {} failures are in the log", statuses.len());
     assert!(log.contains("from=127.0.0.1:") && log.contains("the token is not valid"), "{log}");
@@ -308,9 +309,13 @@ async fn commands_behave_the_same_over_the_network_and_the_socket() {
     let served = fixture.send(None, &request("GET", "/v1/openapi.json", &bearer(TOKEN), "")).await.unwrap();
     assert_eq!((served.status, served.header("content-type")), (200, Some("application/json")));
     assert_eq!(serde_json::from_str::<Value>(&served.text()).unwrap(), document);
+    for (who, expected) in [("token=\"operator\"", 10), ("certificate=\"", 6), ("uid=", 6)] {
+        let changes = |log: &str| log.lines().filter(|line| line.contains("administration: done") && line.contains(who)).count();
+        let complete_log = async || Some(fixture.service.log()).filter(|log| changes(log) >= expected);
+        let log = crate::service::eventually("the changes are logged", complete_log).await;
+        assert_eq!(changes(&log), expected, "{who} in {log}");
+    }
     let log = fixture.service.log();
-    let changes = |who: &str| log.lines().filter(|line| line.contains("administration: done") && line.contains(who)).count();
-    assert_eq!((changes("token=\"operator\""), changes("certificate=\""), changes("uid=")), (10, 6, 6), "{log}");
     assert!(!log.contains("imported-secret") && !log.contains(&TOKEN[..16]), "{log}");
 }
 

@@ -131,6 +131,24 @@ impl Service {
         std::fs::read_to_string(self.directory.path().join("log")).unwrap()
     }
 
+    /// Returns the log once it has this text. A thread writes the log, so a line can follow the response to its request.
+    pub fn wait_for_log(&self, text: &str) -> String {
+        self.wait_for_log_count(text, 1)
+    }
+
+    /// Returns the log once it has this text at least `count` times.
+    pub fn wait_for_log_count(&self, text: &str, count: usize) -> String {
+        let end = tokio::time::Instant::now() + Duration::from_secs(30);
+        loop {
+            let log = self.log();
+            if log.ends_with('\n') && log.matches(text).count() >= count {
+                return log;
+            }
+            assert!(tokio::time::Instant::now() < end, "expected {count} of {text:?} within 30 s in:\n{log}");
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+
     /// Builds a `cairn admin` command for this gateway from arguments separated by spaces.
     pub fn command(&self, line: &str) -> Command {
         let mut command = cairn(&self.data);

@@ -18,5 +18,7 @@ fn a_new_store_is_finalized_and_finalizing_is_idempotent() {
         assert_eq!(service.json(&format!("upgrade {command}")), expected, "{command}");
     }
     assert!(service.text("upgrade status").ends_with("The upgrade is finalized.\n"));
-    assert_eq!(service.log().matches(r#"operation="finalizeUpgrade""#).count(), 2, "{}", service.log());
+    let entry = r#"operation="finalizeUpgrade""#;
+    let log = service.wait_for_log_count(entry, 2);
+    assert_eq!(log.matches(entry).count(), 2, "{log}");
 }

@@ -3,7 +3,7 @@
 use cairn_testkit::s3_client::{S3Request, path};
 use serde_json::{Value, json};
 
-use crate::common::{assert_contains, create_bucket};
+use crate::common::create_bucket;
 use crate::operations::Fixture;
 use crate::service::{Service, status};
 
@@ -63,5 +63,5 @@ async fn a_quota_takes_the_units_that_cairn_prints_and_kubernetes_quantities() {
     service.assert_fails("bucket set-quota photos --size large", 2, &["--size", "512MiB"]);
     let started = service.json("audit --no-wait --mebibytes-per-second 1GiB --settle-seconds 1m");
     assert!(started["state"].is_string(), "{started}");
-    assert_contains(&service.log(), &["bytes_per_second=1073741824 settle_seconds=60"]);
+    service.wait_for_log("bytes_per_second=1073741824 settle_seconds=60");
 }

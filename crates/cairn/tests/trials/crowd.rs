@@ -197,7 +197,9 @@ async fn a_burst_of_ten_times_the_capacity_gets_slow_down() {
     assert_other_listeners_respond(&service).await;
     let slowed_down = async || service.metric("cairn_s3_requests_slowed_down_total", &[]).await == BURST as u64;
     eventually("all are counted", slowed_down).await;
-    let warnings = home.log().matches("rejecting requests with SlowDown").count();
+    let warning = "rejecting requests with SlowDown";
+    eventually("the overload is logged", async || home.log().contains(warning)).await;
+    let warnings = home.log().matches(warning).count();
     assert!((1..BURST / 10).contains(&warnings), "the log has {warnings} overload warnings");
     for (mut halves, bytes) in held {
         halves.writer.write_all(&bytes[bytes.len() - 1..]).await.unwrap();
