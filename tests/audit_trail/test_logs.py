@@ -139,6 +139,7 @@ class Logs(Trail):
         (self.directory / "target.toml").write_text(f'data = "{self.directory}/target"\n')
         self.admin(f"migrate start --to {self.directory}/target.toml")
         self.admin("migrate wait")
+        (self.directory / "target.toml").write_text(f'data = "{self.directory}/unrelated"\n')
         # Each has its response while the source still accepts writes.
         expected = [request_id(acme.s3.head_bucket(Bucket="data"))]
         with ThreadPoolExecutor() as pool:
@@ -150,6 +151,7 @@ class Logs(Trail):
                 expected += reads
             finish.result()
         self.gateway.stop()
+        self.assertFalse((self.directory / "unrelated").exists(), "only the start of a migration reads its configuration")
         self.output("mv new source; mv target new")
         self.embedded(self.gateway.port)
         found = Counter(line.request_id for line in self.lines(acme.s3))
@@ -233,7 +235,7 @@ class Logs(Trail):
         lose_one(2)
         self.assertEqual(keys_in(self.s3), [])
         self.assertIn("The target bucket was deleted", self.admin("bucket config get data logging"))
-        self.assertRegex(self.gateway.output(), "refuses server access logs.*data.*logs")
+        self.gateway.wait_for_log("refuses server access logs.*data.*logs")
 
         document = json.dumps({"LoggingEnabled": {"TargetBucket": "logs", "TargetPrefix": ""}})
         self.output('echo "$DOCUMENT" | cairn admin --data new bucket config set data logging -', DOCUMENT=document)

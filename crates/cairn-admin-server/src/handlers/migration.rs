@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use crate::error::{ApiError, ApiResult};
 use crate::router::Routes;
-use crate::{Admin, Database, Destination, LoadDestination};
+use crate::{Admin, Database, Destination};
 use cairn_admin_api::{self as api, FailureCode, MigrationState, NewMigration, endpoints};
 
 /// How long the destination store may take to finish its uploads and close its session.
@@ -27,7 +27,6 @@ const LOGS_AFTER_MAX: std::time::Duration = std::time::Duration::from_secs(30);
 /// One migration, from opening the destination to closing it.
 pub struct Migration {
     configuration: PathBuf,
-    load_destination: LoadDestination,
     logs: Arc<ServerLogs>,
     run: Run,
     /// Alive while the destination is open, and gone after a panic. It keeps the destination's directories locked.
@@ -64,10 +63,12 @@ pub fn start(admin: &Admin, database: &Database, request: NewMigration) -> ApiRe
     if !configuration.is_absolute() {
         return Err(ApiError::invalid("the configuration path must be absolute, because the gateway reads the file"));
     }
-    let destination = (admin.load_destination)(&configuration).map_err(ApiError::invalid)?;
+    let load = || (admin.load_destination)(&configuration).map_err(ApiError::invalid);
+    let destination = load()?;
+    // At the cutover, the file may be gone or describe another store.
+    let for_logs = load()?;
     let migration = Arc::new(Migration {
         configuration,
-        load_destination: admin.load_destination,
         logs: database.server_logs.clone(),
         run: Run::new("migration"),
         running: Mutex::default(),
@@ -75,7 +76,7 @@ pub fn start(admin: &Admin, database: &Database, request: NewMigration) -> ApiRe
         ending: watch::Sender::new(false),
     });
     let (store, name) = (database.store.clone(), database.backend.store().to_string());
-    cairn_jobs::spawn_bounded(migration.run.task(migration.clone().move_into(store, name, destination)));
+    cairn_jobs::spawn_bounded(migration.run.task(migration.clone().move_into(store, name, destination, for_logs)));
     *slot = Some(migration.clone());
     Ok(migration.shown())
 }
@@ -157,6 +158,7 @@ impl Migration {
         from: Arc<Store>,
         name: String,
         destination: Box<dyn Destination>,
+        for_logs: Box<dyn Destination>,
     ) -> Result<RunEnd, String> {
         let mut stop = self.run.stop_signal();
         // `open` waits for unreachable engines, so it must be cancellable.
@@ -201,7 +203,7 @@ impl Migration {
         engines.close().await;
         if is_done
             && self.logs.waiting() > 0
-            && let Err(error) = self.deliver_last_logs().await
+            && let Err(error) = self.deliver_last_logs(for_logs).await
         {
             tracing::error!(%error, lines = self.logs.waiting(), "cannot write server access logs to the migration's target");
         }
@@ -210,9 +212,8 @@ impl Migration {
 
     /// The frozen source cannot store the lines of its last requests. The destination is opened again for them, as a gateway
     /// would open it, because the session and the caches of the copy are older than the copied rows.
-    async fn deliver_last_logs(&self) -> Result<(), String> {
-        let opening = (self.load_destination)(&self.configuration)?.open();
-        let engines = tokio::time::timeout(LOGS_AFTER_MAX, opening).await.map_err(|_| "it did not open in time")??;
+    async fn deliver_last_logs(&self, destination: Box<dyn Destination>) -> Result<(), String> {
+        let engines = tokio::time::timeout(LOGS_AFTER_MAX, destination.open()).await.map_err(|_| "it did not open in time")??;
         let delivered = async {
             let store = engines.start_store().await?;
             let delivered = self.logs.hand_over(&store, LOGS_AFTER_MAX).await;
