@@ -367,3 +367,16 @@ tests:
         eval_time: 30m
         exp_samples:
           - {labels: '{alertname="CairnDown"}', value: 1}
+
+  - name: an unknown verdict alerts only after the check of the segments has stalled
+    interval: 1m
+    input_series:
+      - {series: 'cairn_data_state{job="cairn", state="unknown"}', values: 1+0x200}
+      - {series: 'cairn_zone_unchecked_segments{job="cairn", zone="a"}', values: 900-1x100 800+0x99}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="CairnDataStateUnknown", alertstate="firing"})
+        eval_time: 100m
+        exp_samples: []
+      - expr: count(ALERTS{alertname="CairnDataStateUnknown", alertstate="firing"})
+        eval_time: 200m
+        exp_samples: [{labels: '{}', value: 1}]

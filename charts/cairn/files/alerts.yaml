@@ -37,7 +37,9 @@ groups:
         labels: {severity: page}
         annotations: {summary: "Some data would be unreadable after the loss of one more zone."}
       - alert: CairnDataStateUnknown
-        expr: cairn_data_state{job="cairn", state="unknown"} == 1
+        expr: |
+          cairn_data_state{job="cairn", state="unknown"} == 1
+            unless on (namespace, job, instance) delta(cairn_zone_unchecked_segments{job="cairn"}[15m]) < 0
         for: 1h
         labels: {severity: warning}
         annotations: {summary: "The gateway does not know whether all data is readable."}

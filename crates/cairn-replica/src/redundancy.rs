@@ -251,14 +251,18 @@ impl Replicator {
         Verdict { reports: verdict.reports.max(reports).max(self.corruption_reports()), metadata, ..verdict }
     }
 
+    fn passes_for_intact(&self, zone: ZoneIndex, replica: &Replica) -> bool {
+        let state = self.copy_state(zone, replica);
+        state == CopyState::Present || (state == CopyState::Retired && self.zones.is_read_only(zone))
+    }
+
     /// The reported copies that their zones take for intact. `None` if they are too many to classify now.
     async fn reported_chunks(&self) -> PortResult<Option<CorruptChunks>> {
         // A report leaves memory only after the catalog has it.
         let unsaved = self.corruption.lock().unsaved();
         let (saved, more) = self.saved_reports(&[]).await?;
         let reports = unsaved.into_iter().chain(saved);
-        let reports: BTreeSet<_> =
-            reports.filter(|report| self.copy_state(report.zone, &report.replica()) == CopyState::Present).collect();
+        let reports: BTreeSet<_> = reports.filter(|report| self.passes_for_intact(report.zone, &report.replica())).collect();
         if more.is_some() || reports.len() > corrupt_copies::PAGE {
             return Ok(None);
         }

@@ -542,6 +542,10 @@ impl Zones {
         }
     }
 
+    pub(crate) fn is_read_only(&self, zone: ZoneIndex) -> bool {
+        self.member(zone).zone.is_read_only()
+    }
+
     pub(crate) fn are_two_read_only(&self) -> bool {
         self.members.iter().filter(|member| member.zone.is_read_only()).count() >= 2
     }

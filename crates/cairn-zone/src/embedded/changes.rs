@@ -102,7 +102,6 @@ pub(super) async fn find(shared: Arc<Shared>, from: u64, compares: bool) -> io::
                 && matches!(is_unchanged(&shared, &segment).await, Ok(false));
         }
         if is_changed && !segment.inner.lock().retired {
-            segment.inner.lock().check = Check::Failed;
             changed.push(ChangedFile { name, generation: segment.generation });
         }
     }

@@ -212,6 +212,10 @@ impl EmbeddedZone {
         let search = changes::find(self.shared.clone(), self.next_compared.load(Ordering::Relaxed), compares);
         let Ok(Ok((changed, next))) = self.shared.blocking(search).await else { return Vec::new() };
         self.next_compared.store(next, Ordering::Relaxed);
+        // The summary must not hide them from the next opening (B17).
+        for segment in changed.iter().filter_map(|file| self.shared.segment(file.generation)) {
+            segment.inner.lock().check = Check::Failed;
+        }
         changed
     }
 
