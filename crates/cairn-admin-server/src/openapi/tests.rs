@@ -108,6 +108,7 @@ fn only_requests_reject_unknown_fields() {
             "PreviewLifecycle",
             "TraceQuery",
             "NewBucket",
+            "NewJobRate",
             "PlannedSettings",
             "AdoptTenant",
             "TenantQuota",
