@@ -9,6 +9,7 @@ use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 
 use crate::Disk;
+use crate::blocking_queue::BlockingQueue;
 
 /// A component's access to the operating system.
 #[derive(Clone)]
@@ -31,7 +32,7 @@ impl Environment {
             disk: Arc::new(crate::RealDisk::new()),
             clock: Arc::new(SystemClock::new()),
             random: Arc::new(SystemRandom::new()),
-            executor: Arc::new(ThreadExecutor),
+            executor: Arc::new(ThreadExecutor::default()),
         }
     }
 }
@@ -124,8 +125,10 @@ impl Random for SystemRandom {
 }
 
 /// Runs workers on dedicated threads, and short jobs on tokio's blocking pool.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct ThreadExecutor;
+#[derive(Debug, Clone, Default)]
+pub struct ThreadExecutor {
+    blocking: BlockingQueue,
+}
 
 impl Executor for ThreadExecutor {
     fn spawn_worker(&self, name: &str, future: BoxFuture<'static, ()>) {
@@ -138,6 +141,8 @@ impl Executor for ThreadExecutor {
 
     fn spawn_blocking(&self, future: BoxFuture<'static, ()>) {
         let runtime = tokio::runtime::Handle::current();
-        tokio::task::spawn_blocking(move || runtime.block_on(future));
+        if let Some(runner) = self.blocking.push(Box::new(move || runtime.block_on(future))) {
+            tokio::task::spawn_blocking(move || runner.run());
+        }
     }
 }

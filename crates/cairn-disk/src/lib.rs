@@ -12,6 +12,7 @@
 //! The real implementation blocks inside its futures. Call it from workers started by [`Executor`], never from a task that serves
 //! requests.
 
+mod blocking_queue;
 mod environment;
 pub mod preallocation;
 mod read_buffers;

@@ -247,7 +247,7 @@ mod tests {
         LogFormat::Text.install();
         LogFormat::Text.start_queues().unwrap();
         let runtime = tokio::runtime::Runtime::new().unwrap();
-        let (executor, bug) = (cairn_disk::ThreadExecutor, async { panic!("a bug") });
+        let (executor, bug) = (cairn_disk::ThreadExecutor::default(), async { panic!("a bug") });
         runtime.block_on(async {
             match task {
                 "listener" => drop(cairn_jobs::spawn_essential::<()>("listener", bug)),

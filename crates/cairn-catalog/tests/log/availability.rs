@@ -122,7 +122,7 @@ async fn reads_leave_a_zone_that_hangs_while_nothing_is_written() {
 async fn catalog_with_faults(directory: &Path) -> (Arc<LogMachine>, [Arc<Faults>; 3]) {
     let machine = CatalogMachine::new(Limits::default());
     let (log, zone_faults) = open_with_faults(directory, real_timeouts(), ModelEngine::new(), machine).await;
-    let catalog = LogMachine::new(log, Limits::default(), WAIT_MAX, ReadSettings::default(), Arc::new(ThreadExecutor));
+    let catalog = LogMachine::new(log, Limits::default(), WAIT_MAX, ReadSettings::default(), Arc::new(ThreadExecutor::default()));
     (Arc::new(catalog.await.unwrap()), zone_faults)
 }
 
@@ -173,7 +173,8 @@ async fn scans_leave_zones_that_hang_and_block_few_threads() {
     let (log, zone_faults) = open_with_faults(directory.path(), settings(), ModelEngine::new(), machine).await;
     // Not the defaults, to show that the settings take effect.
     let reads = ReadSettings { hangs_after: Duration::from_millis(300), scans_max: 5, ..ReadSettings::default() };
-    let machine = LogMachine::new(log.clone(), Limits::default(), Duration::from_secs(4), reads, Arc::new(ThreadExecutor));
+    let machine =
+        LogMachine::new(log.clone(), Limits::default(), Duration::from_secs(4), reads, Arc::new(ThreadExecutor::default()));
     let catalog = Arc::new(LogCatalog::new(machine.await.unwrap()));
     let mut names: Vec<String> = (0..30).map(|number| format!("tenant-{number:02}")).collect();
     for name in &names {

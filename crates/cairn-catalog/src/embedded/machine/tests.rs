@@ -15,7 +15,7 @@ fn store(name: &str) -> Arc<dyn KeyValue> {
 }
 
 fn pool() -> ScanPool {
-    ScanPool::new(Arc::new(ThreadExecutor), ReadSettings::default())
+    ScanPool::new(Arc::new(ThreadExecutor::default()), ReadSettings::default())
 }
 
 async fn scan<T: Send + 'static>(
@@ -80,7 +80,7 @@ async fn cancelled_and_panicked_scans_release_their_permits() {
 #[tokio::test(flavor = "current_thread")]
 async fn a_scan_without_progress_is_hung() {
     let settings = ReadSettings { hangs_after: Duration::from_millis(100), scans_max: 1, ..ReadSettings::default() };
-    let (pool, state) = (ScanPool::new(Arc::new(ThreadExecutor), settings), store("one"));
+    let (pool, state) = (ScanPool::new(Arc::new(ThreadExecutor::default()), settings), store("one"));
     let progress = Arc::<super::permits::Progress>::default();
     let (release, released) = std::sync::mpsc::channel::<()>();
     let permits = pool.permits(&state);
