@@ -109,7 +109,8 @@ fn add_size(hours: &mut MeterRecord, day: &mut MeterRecord, sample: &SizeSample,
     let previous = match hours.sample {
         Some(previous) if previous.time > sample.time && !is_corrected(previous) => return,
         Some(previous) if Hour::of(previous.time) == hour => previous,
-        _ => mean,
+        _ if may_count => mean,
+        _ => return,
     };
     hours.sample = Some(*sample);
     let remaining = Hour::MILLISECONDS - (sample.time.0 - hour.start().0);
@@ -210,5 +211,7 @@ mod tests {
     fn a_clock_that_is_behind_changes_no_billed_hour() {
         let samples = [[0, 0, 100], [60, 60, 200], [70, 10, 900], [90, 90, 400]];
         assert_eq!(billed(&samples), [(0, 100), (1, 300)]);
+        let from_an_empty_hour = [[60, 60, 200], [120, 120, 300], [130, 10, 900], [180, 60, 900], [190, 180, 400]];
+        assert_eq!(billed(&from_an_empty_hour), [(0, 750), (1, 200), (2, 300), (3, 400)]);
     }
 }
