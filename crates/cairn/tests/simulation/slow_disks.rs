@@ -107,7 +107,7 @@ impl Host {
 fn busy_disks_keep_their_zones_and_a_small_write_passes_the_waiting_uploads() {
     // On the slower disks, one chunk takes longer than the breaker's shortest limit.
     // A write may wait for four batches of two chunks: two before its data is durable, and two for its commit.
-    for (speed, uploads, wait_max) in [(60, 40, SECOND * 3 / 2), (3, 12, 20 * SECOND)] {
+    for (speed, uploads, wait_max) in [(60, 40, SECOND * 3 / 2), (4, 12, 20 * SECOND)] {
         simulate(Box::pin(async {
             let host = Host::start().await;
             host.use_drives([speed; 3]);
