@@ -131,6 +131,10 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
             return Err(error);
         }
     };
+    // This start may have created the key.
+    if let Some(root) = &root {
+        admin.set_root_key(root.credentials.clone());
+    }
     let default_object_ownership = options.default_object_ownership.into();
     engines.serve(&store);
     let vault_check = master_key::monitor::start(&options.vault, engines.backend().file_keys, &admin, &store);

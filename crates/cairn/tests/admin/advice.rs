@@ -67,6 +67,14 @@ fn rules_without_effect_are_named_wherever_they_appear() {
 }
 
 #[test]
+fn the_start_that_creates_a_root_key_reports_the_replaced_one() {
+    let service = Service::start();
+    let old = service.root.access_key_id.clone();
+    let service = service.stop_and_restart(|data| std::fs::remove_file(data.join("root-credentials")).unwrap()).unwrap();
+    assert_contains(&service.banner, &[&format!("`cairn admin key delete {old} --data ")]);
+}
+
+#[test]
 fn a_replaced_root_key_is_reported_until_it_is_deleted() {
     let mut service = Service::start();
     let report =
