@@ -46,7 +46,8 @@ fn memory(budget: Budget, options: &ServeOptions) -> Finding {
     if warnings.is_empty() {
         return Finding::good("memory", format!("the memory budget is {budget}"));
     }
-    let remedy = "Give the gateway more memory, or lower the option (docs/operations/memory.md).";
+    let remedy = "Keep the budget between 256MiB and the available memory, and explicit sizes within half of it \
+                  (docs/operations/memory.md).";
     Finding::warning("memory", warnings.join("; "), "The gateway may run out of memory under load.", remedy)
 }
 
