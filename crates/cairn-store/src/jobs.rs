@@ -1,7 +1,7 @@
 //! The store's background jobs, and their control by administrators (ADR 38).
 //!
-//! A pause and a rate are store settings, which each gateway polls. A gateway that holds a job's lease reports the job's status in
-//! a catalog note, so that any gateway can list it. Nothing but that list depends on the note.
+//! A pause and a rate are store settings, which each gateway polls. A gateway that holds a job's lease reports the job's status
+//! in a catalog note, so that any gateway can list it. Nothing but that list depends on the note.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -221,8 +221,8 @@ impl Jobs {
         Ok(names)
     }
 
-    /// Sets a job's rate on all gateways, or returns it to their options. Returns whether that changed anything. The caller checks
-    /// that the job has a rate.
+    /// Sets a job's rate on all gateways, or returns it to their options. Returns whether that changed anything. The caller
+    /// checks that the job has a rate.
     pub async fn set_rate(&self, author: &Author, name: &str, per_second: Option<u64>) -> StoreResult<bool> {
         let change = per_second
             .map_or_else(KindChange::delete::<JobRateRecord>, |per_second| KindChange::put(&JobRateRecord { per_second }));

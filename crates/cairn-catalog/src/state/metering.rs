@@ -98,7 +98,7 @@ pub(super) fn add_sizes(transaction: &mut Transaction<'_>, samples: &[(MeteredBu
 
 /// The previous sample of the hour was counted until the hour's end. This one replaces it for the time that remains.
 ///
-/// After a clock was wrong, an hour can have a count whose sample is no longer known. The count is then also the hour's mean size.
+/// After a clock was wrong, an hour can have a count whose sample is no longer known. The count is then the hour's mean size.
 fn add_size(hours: &mut MeterRecord, day: &mut MeterRecord, sample: &SizeSample, now: Now) {
     let hour = Hour::of(sample.time);
     let counted = hours.periods.iter().find(|(own, _)| *own == hour.of_day()).map(|(_, meter)| *meter).unwrap_or_default();

@@ -12,7 +12,7 @@ const LAGGING_QUEUE_DELAY: Duration = Duration::from_secs(4);
 const LAGGING_BELOW: f64 = 0.6;
 /// The busy time over which a disk's speed is averaged.
 const SPEED_HORIZON: Duration = Duration::from_secs(2);
-/// A busy disk that completes nothing for this long is stalled, however slow the others are. The catalog's log has the same limit.
+/// A busy disk that completes nothing for this long is stalled, however slow the others are. The catalog's log uses it too.
 const STALL_AFTER_MAX: Duration = Duration::from_secs(10);
 
 /// Measures how fast a zone completes operations while it has any. Unlike latency, this does not grow with the queue.

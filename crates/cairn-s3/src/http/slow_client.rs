@@ -4,7 +4,7 @@
 //! the byte would take at the minimum rate. A client that keeps that rate never times out, and one that drips single bytes times
 //! out about as soon as a silent one. Time in which the gateway itself is busy does not count.
 //!
-//! The gateway sees a reader's progress only when the buffers between them have room again, which is about every 128 KiB. A reader
+//! The gateway sees a reader's progress only when the buffers between them have room again, about every 128 KiB. A reader
 //! may therefore save up more time than it starts with.
 
 use std::future::Future;
@@ -22,7 +22,7 @@ const READER_TIMEOUTS_MAX: u32 = 5;
 /// The bytes that the smallest buffers take, whether or not the client reads. They save up no time.
 const BUFFERED_BYTES_MIN: usize = 64 << 10;
 
-/// Limits the data that the kernel accepts and cannot send yet. Data in flight does not count, so distant clients keep their speed.
+/// Limits the data that the kernel accepts and cannot send yet. Data in flight does not count, so distance costs no speed.
 ///
 /// By default, Linux accepts 4 MiB and reports room only after a third of that has left. The limit also saves that memory.
 pub fn limit_unsent_bytes(stream: &TcpStream) {

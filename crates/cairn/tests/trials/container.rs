@@ -1,7 +1,7 @@
 //! Runs an embedded store with the least memory that the manual allows.
 //!
-//! The kernel enforces the limit where the test can create a cgroup. Elsewhere the gateway gets `--memory`. In both cases the test
-//! checks the peak resident memory. It leaves out the mapped code, which the kernel can evict, and which is larger
+//! The kernel enforces the limit where the test can create a cgroup. Elsewhere the gateway gets `--memory`. In both cases the
+//! test checks the peak resident memory. It leaves out the mapped code, which the kernel can evict, and which is larger
 //! in a build for tests.
 
 use std::path::PathBuf;

@@ -22,6 +22,7 @@ const FAILOVER_PATHS: &[&str] = &[
 const HOST_PATHS: &[&str] = &[
     "crates/cairn/src/cluster/",
     "packaging/",
+    "charts/cairn/files/log_queue.py",
     "docs/getting-started/three-datacentres.md",
     "docs/operations/hosts",
     "tests/hosts/",
