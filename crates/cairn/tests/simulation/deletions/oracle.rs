@@ -174,6 +174,9 @@ pub struct Excused {
 /// Checks that each event has its entry or falls in a gap, and that each entry of a key has its event.
 pub fn compare(events: &[Event], mut histories: BTreeMap<Name, Reported>) -> Result<Excused, String> {
     let mut excused = Excused::default();
+    // Two `null` markers of one moment look alike, and the exact entry belongs to the acknowledged one.
+    let mut events: Vec<_> = events.iter().collect();
+    events.sort_by_key(|event| event.is_unacknowledged);
     for event in events {
         let Reported { changes, coverage } = histories.get_mut(&event.name).unwrap();
         let is_about = |Change { caller, entry, .. }: &Change| {
