@@ -146,15 +146,22 @@ pub async fn set_ownership(
     bucket: &Bucket,
     ownership: ObjectOwnership,
 ) -> S3Result<()> {
-    if ownership == ObjectOwnership::BucketOwnerEnforced {
-        let config = store.bucket_config(bucket.id).await?;
-        // An unreadable ACL is no obstacle, because disabling ACLs only removes access.
-        let grants = config.get::<AclRecord>().ok().flatten().map_or(&[][..], |acl| &acl.grants);
-        if grants.iter().any(|grant| grant.grantee != Grantee::Account(bucket.owner)) {
-            return Err(S3Error::new(&code::INVALID_BUCKET_ACL_WITH_OBJECT_OWNERSHIP));
+    let change = || BucketConfigChange::put(&OwnershipRecord { ownership });
+    let outcome = if ownership == ObjectOwnership::BucketOwnerEnforced {
+        let settings = |Bucket { config, owner, .. }| {
+            // An unreadable ACL is no obstacle, because disabling ACLs only removes access.
+            let grants = config.get::<AclRecord>().ok().flatten().map_or(&[][..], |acl| &acl.grants);
+            let is_private = grants.iter().all(|grant| grant.grantee == Grantee::Account(owner));
+            std::future::ready(Ok(if is_private { vec![BucketSetting::Config(change())] } else { Vec::new() }))
+        };
+        match update_bucket(author, store, bucket.id, settings).await {
+            Ok(committed) if committed.is_empty() => return Err(S3Error::new(&code::INVALID_BUCKET_ACL_WITH_OBJECT_OWNERSHIP)),
+            outcome => outcome.map(drop),
         }
-    }
-    match store.change_bucket_config(author, bucket.id, BucketConfigChange::put(&OwnershipRecord { ownership })).await {
+    } else {
+        store.change_bucket_config(author, bucket.id, change()).await
+    };
+    match outcome {
         Err(StoreError::UpgradeRequired(_)) => Ok(store.set_object_ownership(author, bucket.id, ownership).await?),
         outcome => Ok(outcome?),
     }

@@ -8,7 +8,7 @@ use cairn_types::{BucketId, BucketName, TenantId};
 
 use super::{Actor, Directory, PAGE, selected_tenant};
 use crate::administration::{AdministrationError, AdministrationResult, Tenant, TrashedBucket};
-use crate::api::{Author, Bucket, BucketConfigChange, Page, StoreError};
+use crate::api::{Author, Bucket, BucketConfigChange, BucketSetting, Page, StoreError, update_bucket};
 use crate::entities::Refusal;
 use crate::history::{CommitError, Detail, HistoryName};
 use crate::metering::{Addition, SizeLimit};
@@ -47,6 +47,10 @@ impl CommitError for AdministrationError {
 /// A bucket without data needs no room for any.
 fn addition(size: Size) -> Addition {
     Addition { data: Some(size.data).filter(|data| *data > 0), metadata: size.metadata }
+}
+
+fn change_to(terms: TrashRecord) -> BucketConfigChange {
+    if terms == TrashRecord::default() { BucketConfigChange::delete::<TrashRecord>() } else { BucketConfigChange::put(&terms) }
 }
 
 /// Moves the copy of a cancelled import to the trash. Unlike [`Directory::trash_bucket`], it sets no terms (M6).
@@ -173,7 +177,7 @@ impl Directory {
             other => other,
         })?;
         if terms != trashed.terms {
-            self.set_terms(author, bucket, terms).await?;
+            self.set_restored_terms(author, &restored, terms).await?;
         }
         Ok(restored)
     }
@@ -209,10 +213,21 @@ impl Directory {
 
     /// Before format 4, a tenant's right to restore has no limits.
     async fn set_terms(&self, author: &Author, bucket: BucketId, terms: TrashRecord) -> AdministrationResult<()> {
-        let is_removed = terms == TrashRecord::default();
-        let change = if is_removed { BucketConfigChange::delete::<TrashRecord>() } else { BucketConfigChange::put(&terms) };
         // The terms only prepare a change that may yet fail, so the history leaves them out.
-        match self.objects.change_bucket_config(&author.as_step(), bucket, change).await {
+        match self.objects.change_bucket_config(&author.as_step(), bucket, change_to(terms)).await {
+            Err(StoreError::UpgradeRequired(_)) => Ok(()),
+            outcome => Ok(outcome.map(drop)?),
+        }
+    }
+
+    /// A store administrator may be deleting the bucket again, so one that has changed since its restore stays withheld (R4).
+    async fn set_restored_terms(&self, author: &Author, restored: &Bucket, terms: TrashRecord) -> AdministrationResult<()> {
+        let settings = |Bucket { config, revision, .. }| {
+            let stored = config.get::<TrashRecord>().ok().flatten();
+            let is_withheld = revision != restored.revision && stored.is_some_and(|stored| stored.is_withheld);
+            std::future::ready(Ok(vec![BucketSetting::Config(change_to(TrashRecord { is_withheld, ..terms }))]))
+        };
+        match update_bucket(&author.as_step(), &*self.objects, restored.id, settings).await {
             Err(StoreError::UpgradeRequired(_)) => Ok(()),
             outcome => Ok(outcome.map(drop)?),
         }
