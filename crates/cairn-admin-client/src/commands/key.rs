@@ -279,8 +279,12 @@ pub async fn run(client: &Client, output: Output, command: KeyCommand) -> Client
             // A caller who may not list these keys may not revoke them either.
             let of_root = KeyFilter { account: Some(ROOT.to_owned()), ..KeyFilter::default() };
             let keys = client.list(endpoints::ListKeys(of_root)).await.unwrap_or_default();
+            let key = keys.iter().find(|key| key.access_key_id == access_key_id && key.description == ROOT);
+            // No start registers a replaced key again. The gateway reports it only while it works.
+            let is_replaced = key.is_some()
+                && client.call(endpoints::GetRootKeys()).await.is_ok_and(|found| found.replaced.contains(&access_key_id));
             let done = client.call(endpoints::RevokeKey(access_key_id.clone(), owner)).await?;
-            if let Some(key) = keys.iter().find(|key| key.access_key_id == access_key_id) {
+            if let Some(key) = key.filter(|_| !is_replaced) {
                 warn_if_registered_at_start(output, key);
             }
             output.result(&done, || format!("Revoked the key {access_key_id}.\n"))

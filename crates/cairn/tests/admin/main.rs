@@ -362,7 +362,8 @@ async fn two_shares_recover_the_master_key_and_a_backup_restores_the_store() {
     assert_ne!(service.root.access_key_id, old);
     assert_eq!(names_of_buckets(&service.root).await, ["mine"]);
     assert!(service.text("key list").contains(&old));
-    service.text(&format!("key revoke {old}"));
+    let outcome = service.run(&format!("key revoke {old}"));
+    assert!(outcome.code == 0 && outcome.error.is_empty(), "{outcome:?}");
     assert!(!service.text("key list").contains(&old));
 }
 
