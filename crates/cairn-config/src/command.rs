@@ -3,9 +3,11 @@
 //! The author of a message cannot know how its reader reaches the store: the message may be stored, or cross the admin API. It
 //! therefore has only the command's own arguments, and the process that prints it adds the rest with [`complete`].
 //!
-//! A command stands between backticks, or it takes the rest of a line after a colon or an indentation.
+//! A command stands between backticks, or it takes the rest of a line after a colon or an indentation. A string in double
+//! quotes, as `{:?}` prints an object key, is a user's text and contains no command.
 
 use std::fmt::Write as _;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
@@ -51,6 +53,11 @@ impl Target {
         let mut text = String::with_capacity(message.len());
         for mut rest in message.split_inclusive('\n') {
             while let Some(Found { words, end }) = find(rest) {
+                if let Some(string) = first_string(rest).filter(|string| find(&rest[..string.start]).is_none()) {
+                    text += &rest[..string.end];
+                    rest = &rest[string.end..];
+                    continue;
+                }
                 text += &rest[..end];
                 text += &self.options(&words);
                 rest = &rest[end..];
@@ -90,6 +97,19 @@ impl Target {
         let tenant = self.tenant.as_ref().filter(|_| !has("--tenant") && self.takes_tenant.is_some_and(|takes| takes(words)));
         tenant.map(|tenant| option("--tenant", tenant)).unwrap_or_default() + &store
     }
+}
+
+/// The first string in double quotes, unless it starts or ends within a word.
+fn first_string(line: &str) -> Option<Range<usize>> {
+    let start = if line.starts_with('"') { 0 } else { line.find(" \"")? + 1 };
+    let mut is_escaped = false;
+    let length = line[start + 1..].bytes().position(|byte| {
+        let is_end = byte == b'"' && !is_escaped;
+        is_escaped = byte == b'\\' && !is_escaped;
+        is_end
+    })?;
+    let end = start + length + 2;
+    line[end..].chars().next().is_none_or(|next| " \n:;,.)".contains(next)).then_some(start..end)
 }
 
 /// A command in a line.
@@ -183,6 +203,9 @@ mod tests {
             "Run `cairn admin zone wait%` and `cairn status%`. It's safe.",
             "Next: cairn admin key create --bucket a%\nThen:\n  cairn backup status%\n",
             r"run: cairn admin bucket rewind a --prefix 'é'\''` --data `cairn status`' --apply%",
+            r#""a: cairn status"  null  see `cairn status%`"#,
+            r#"b: "é\" `cairn status` it's\\", "`cairn doctor`": run `cairn status%` for "c"."#,
+            r#"The prefix "a is odd: cairn admin bucket rewind a --prefix '"a'%"#,
             "`cairn serve` stops. See `cairn admin key --help`, `cairn admin migrate status --data SOURCE` and the cairn admin",
         ] {
             let expected = pattern.replace('%', r" --data '/it'\''s `here`'");

@@ -80,7 +80,7 @@ pub async fn run(client: &Client, output: Output, command: LifecycleCommand) -> 
         LifecycleCommand::Show(bucket) => {
             let BucketConfigDocument { document, warnings } = bucket_show::document(client, &bucket, "lifecycle").await?;
             let counts = if document.is_some() { Some(examine(client, output, &bucket, None).await?.counts) } else { None };
-            output.result(&serde_json::json!({ "document": document, "counts": counts, "warnings": warnings }), || {
+            output.verbatim(&serde_json::json!({ "document": document, "counts": counts, "warnings": warnings }), || {
                 let effect = counts.map(|counts| format!("\n{}", preview(&bucket.name, &counts))).unwrap_or_default();
                 listed("Rules", document.as_deref()) + &warned(&warnings) + &effect
             })
@@ -93,7 +93,7 @@ pub async fn run(client: &Client, output: Output, command: LifecycleCommand) -> 
         }
         LifecycleCommand::Preview { bucket, file } => {
             let total = examine(client, output, &bucket, file.as_deref().map(read_document).transpose()?).await?;
-            output.result(&total, || warned(&total.warnings) + &preview(&bucket.name, &total.counts))
+            output.verbatim(&total, || warned(&total.warnings) + &preview(&bucket.name, &total.counts))
         }
     }
 }
@@ -125,14 +125,14 @@ async fn set(client: &Client, output: Output, arguments: SetArguments) -> Client
         let kind = if file.is_none() && document.is_some() { "lifecycle-rules" } else { "lifecycle" };
         let set = set_document_if(client, revision.as_ref(), &bucket, kind, document).await?;
         let label = if set.warnings.is_empty() { "Rules in effect" } else { "Stored rules" };
-        return output.result(&set, || changed(label, set.document.as_deref()) + &warned(&set.warnings));
+        return output.verbatim(&set, || changed(label, set.document.as_deref()) + &warned(&set.warnings));
     }
     let rules = match file {
         Some(_) => listed("Rules to be replaced", before().await?.document.as_deref()),
         None => changed("Preview of the rules", document.as_deref()),
     };
     let total = if document.is_some() { examine(client, output, &bucket, document).await? } else { LifecyclePreview::default() };
-    output.result(&total, || {
+    output.verbatim(&total, || {
         let warnings = warned(&total.warnings);
         format!("{rules}{warnings}\n{}To proceed, repeat the command with --apply.\n", preview(&bucket.name, &total.counts))
     })

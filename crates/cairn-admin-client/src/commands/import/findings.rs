@@ -126,7 +126,7 @@ pub async fn check_policies(client: &Client, output: Output) -> ClientResult<()>
         let advice = "Put the suggested policy, or your own, with PutBucketPolicy. A changed policy is no longer listed";
         Failure::new(FailureCode::InUse, format!("{buckets} an imported policy that may allow more than on MinIO. {advice}."))
     });
-    output.list(found, |found| {
+    output.verbatim_list(found, |found| {
         let mut text = if found.is_empty() { "No imported policy needs a review.\n".to_owned() } else { String::new() };
         for bucket in found {
             let policy =
