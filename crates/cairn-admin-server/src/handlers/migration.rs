@@ -107,7 +107,8 @@ pub async fn finish(admin: &Admin) -> ApiResult<api::Migration> {
 
 pub fn stop(admin: &Admin) -> ApiResult<api::Migration> {
     let migration = present(admin)?;
-    if migration.state() == MigrationState::Done {
+    // After the cutover, the run continues until the destination has the last log lines.
+    if migration.report().is_some_and(|report| matches!(report.step, MigrationPhase::Done)) {
         return Err(ApiError::new(FailureCode::InUse, "the migration is already complete"));
     }
     migration.run.stop();
@@ -131,8 +132,12 @@ impl Migration {
         }
     }
 
+    fn report(&self) -> Option<MigrationReport> {
+        self.running.lock().upgrade().map(|running| running.report()).or_else(|| self.last.lock().clone())
+    }
+
     fn shown(&self) -> api::Migration {
-        let report = self.running.lock().upgrade().map(|running| running.report()).or_else(|| self.last.lock().clone());
+        let report = self.report();
         let problem = match self.run.end() {
             Some(RunEnd::Failed(problem)) => Some(problem),
             _ => report.as_ref().and_then(|report| report.problem.clone()),
@@ -201,11 +206,17 @@ impl Migration {
         store.stop(STOP_MAX).await;
         drop(store);
         engines.close().await;
+        let lines = self.logs.waiting();
         if is_done
-            && self.logs.waiting() > 0
+            && lines > 0
             && let Err(error) = self.deliver_last_logs(for_logs).await
         {
-            tracing::error!(%error, lines = self.logs.waiting(), "cannot write server access logs to the migration's target");
+            tracing::error!(%error, lines, "cannot write server access logs to the migration's target");
+            if let Some(report) = self.last.lock().as_mut() {
+                report.problem = Some(format!(
+                    "the destination may lack the last lines of server access logs ({lines} were waiting): {error}"
+                ));
+            }
         }
         outcome
     }
