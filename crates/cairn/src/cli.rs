@@ -246,7 +246,7 @@ pub struct ServeOptions {
     ///
     /// The default is the container's limit, or else the machine's memory. Sizes that are set explicitly keep their values.
     #[arg(id = "memory", long = "memory", env = "CAIRN_MEMORY", value_name = "SIZE")]
-    #[arg(value_parser = size_in(16 * MIB..=u64::MAX), help_heading = CACHES, hide_short_help = true)]
+    #[arg(value_parser = parse_memory, help_heading = CACHES, hide_short_help = true)]
     pub memory: Option<u64>,
     /// Memory for cached chunks of large objects, up to 64GiB
     ///
@@ -710,4 +710,13 @@ fn parse_domain(text: &str) -> Result<String, &'static str> {
 fn parse_history_retention(text: &str) -> Result<Duration, InvalidValue> {
     check_not_ambiguous(text)?;
     duration_in(Duration::from_secs(1)..=days(3650))(text)
+}
+
+/// A budget from 16 MiB up to the supported minimum only causes a warning.
+fn parse_memory(text: &str) -> Result<u64, String> {
+    match size(text).map_err(|error| error.to_string())? {
+        bytes if bytes >= 16 * MIB => Ok(bytes),
+        _ if text.contains(char::is_alphabetic) => Err("expected 256MiB or more".to_owned()),
+        _ => Err("expected 256MiB or more; add a unit such as MiB or GiB, because a bare number means bytes".to_owned()),
+    }
 }

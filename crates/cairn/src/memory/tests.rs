@@ -76,3 +76,13 @@ fn a_budget_that_cannot_be_kept_gets_a_warning() {
     assert!(warning(Budget::new(Some(STANDARD), Some(MINIMUM), MACHINE), "").ends_with("can get only 256 MiB"));
     assert!(warning(container(512), "--catalog-cache-size 384MiB").contains("--catalog-cache-size can take 384 MiB"));
 }
+
+#[test]
+fn a_budget_without_a_unit_is_refused_with_that_reason() {
+    for (value, lacks_unit) in [("512", true), ("1MiB", false)] {
+        let arguments = ["cairn", "serve", "--memory", value].map(Into::into);
+        let error = crate::config::parse(&arguments).unwrap_err().to_string();
+        assert!(error.contains("256MiB or more"), "{error}");
+        assert_eq!(error.contains("add a unit"), lacks_unit, "{error}");
+    }
+}
