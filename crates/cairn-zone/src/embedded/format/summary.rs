@@ -124,3 +124,35 @@ impl Sealed {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_encoding_is_frozen() {
+        let index = IndexHeader {
+            count: 7,
+            entries_crc: 8,
+            generation: 9,
+            nonce: 10,
+            base_position: 11,
+            last_sequence: 12,
+            offset: 13,
+            payload_bytes: 14,
+            session_max: SessionId(15),
+        };
+        let segments = vec![Sealed { slot: 6, index, live_count: 16, live_bytes: 17, live_record_bytes: 18 }];
+        let summary = Summary { zone: ZoneIndex(2), store: StoreId(3), incarnation: Incarnation(4), guard: 5, segments };
+        let parts: [&[u8]; 6] = [
+            b"CAIRNSUM",
+            b"\x01\0\x02\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x03\x04\0\0\0\0\0\0\0\x05\0\0\0",
+            b"\x06\0\0\0\x07\0\0\0\x08\0\0\0",
+            b"\x09\0\0\0\0\0\0\0\x0a\0\0\0\0\0\0\0\x0b\0\0\0\0\0\0\0\x0c\0\0\0\0\0\0\0\x0d\0\0\0\0\0\0\0",
+            b"\x0e\0\0\0\0\0\0\0\x0f\0\0\0\0\0\0\0\x10\0\0\0\0\0\0\0\x11\0\0\0\0\0\0\0\x12\0\0\0\0\0\0\0",
+            b"\x0b\xe5\x20\xfe",
+        ];
+        assert_eq!(summary.encode(), parts.concat());
+        assert_eq!(Summary::parse(&parts.concat()), Ok(summary));
+    }
+}
