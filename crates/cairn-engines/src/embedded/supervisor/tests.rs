@@ -17,6 +17,7 @@ async fn assert_readable(running: &Running, key: &str) {
     assert!(pieces.concat() == vec![7; 100_000], "{key} has other bytes");
 }
 
+/// L14.
 #[test]
 fn l14_reads_stay_current_while_one_disk_after_another_turns_read_only() {
     for order in [[0, 1, 2], [2, 0, 1], [1, 2, 0]] {
