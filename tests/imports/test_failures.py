@@ -86,7 +86,7 @@ class Failures(Importing):
         self.assertEqual(new.list_objects_v2(Bucket="data")["KeyCount"], 3)
 
         # I3: no 404 and no short listing.
-        self.refused("import switch old", "switch --force")
+        self.refused("import switch old", "switch old/data --force")
         lie, proxy.change = proxy.change, lambda target, body: body.replace(b"x", b"y", 1) if corrupt(target) else body
         self.refused("import wait old", "does not match its ETag")
         self.admin("job pause import")

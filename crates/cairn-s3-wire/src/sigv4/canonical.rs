@@ -37,16 +37,20 @@ pub struct Variant {
     /// The default port that was signed, if it differs from `Host`: `""`, `":80"` or `":443"`. SDKs omit a default port when they
     /// sign, while some HTTP clients send it and some proxies remove it.
     pub default_port: Option<&'static str>,
+    /// The value of a signed `Expect` header that did not arrive. A proxy such as nginx consumes `100-continue`, and curl signs
+    /// an empty value for a header that it suppresses.
+    pub absent_expect: &'static str,
 }
 
 impl Variant {
-    /// Returns the variants that could apply to a request, at most 24. The first is the standard one.
-    pub fn of(request: Signable<'_>) -> impl Iterator<Item = Self> {
+    /// Returns the variants that could apply to a request, at most 48. The first is the standard one.
+    pub fn of(request: Signable<'_>, signed_headers: &str) -> impl Iterator<Item = Self> {
         // The alternatives are computed lazily, so a request with a standard signature does not pay for them.
-        std::iter::once(Self::default()).chain(std::iter::once_with(move || Self::alternatives(request)).flatten())
+        std::iter::once(Self::default())
+            .chain(std::iter::once_with(move || Self::alternatives(request, signed_headers)).flatten())
     }
 
-    fn alternatives(request: Signable<'_>) -> Vec<Self> {
+    fn alternatives(request: Signable<'_>, signed_headers: &str) -> Vec<Self> {
         let any_value = |test: fn(&[u8]) -> bool| request.headers.values().any(|value| test(value.as_bytes()));
         let mut all = vec![Self::default()];
         if request.raw_path.as_bytes().windows(3).any(|window| window.eq_ignore_ascii_case(b"%2f")) {
@@ -57,6 +61,9 @@ impl Variant {
         }
         if any_value(|value| std::str::from_utf8(value).is_err()) {
             all.extend(all.clone().into_iter().map(|base| Self { signs_utf8: true, ..base }));
+        }
+        if !request.headers.contains_key("expect") && signed_headers.split(';').any(|name| name == "expect") {
+            all.extend(all.clone().into_iter().map(|base| Self { absent_expect: "100-continue", ..base }));
         }
         let host = request.headers.get(HOST).map(HeaderValue::as_bytes).unwrap_or_default();
         let ports: &[&str] = if without_default_port(host) != host {
@@ -136,9 +143,8 @@ fn write_query(out: &mut Vec<u8>, request: Signable<'_>) {
 }
 
 fn write_header_values(out: &mut Vec<u8>, headers: &HeaderMap, name: &str, variant: Variant) {
-    // A proxy such as nginx answers this header itself and removes it. It has only one value, which grants nothing.
-    if name == "expect" && !headers.contains_key(name) {
-        out.extend_from_slice(b"100-continue");
+    if name == "expect" {
+        out.extend_from_slice(variant.absent_expect.as_bytes());
     }
     for (index, value) in headers.get_all(name).iter().enumerate() {
         if index > 0 {

@@ -143,7 +143,8 @@ impl Authenticator {
             let canonical = canonical_request(request.signable(), authorization.signed_headers, payload_text, variant);
             (string_to_sign(timestamp, &authorization.scope, &canonical), canonical)
         };
-        if !Variant::of(request.signable()).any(|variant| signing_key.verify(&signed_texts(variant).0, &authorization.signature))
+        if !Variant::of(request.signable(), authorization.signed_headers)
+            .any(|variant| signing_key.verify(&signed_texts(variant).0, &authorization.signature))
         {
             let (to_sign, canonical) = signed_texts(Variant::default());
             let AuthorizationHeader { scope, signed_headers, signature } = authorization;

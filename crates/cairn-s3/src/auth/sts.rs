@@ -54,7 +54,7 @@ pub(crate) async fn authenticate_sts(
     let signing_key = SigningKey::for_service(key.secret.expose(), scope.date, scope.region, service);
     // `x-amz-content-sha256` is ignored. With an unsigned body, the session policy could be removed from a captured request.
     let payload = hex::encode(Sha256::of(body));
-    let is_valid = Variant::of(request.signable()).any(|variant| {
+    let is_valid = Variant::of(request.signable(), authorization.signed_headers).any(|variant| {
         let canonical = canonical_request(request.signable(), authorization.signed_headers, payload.as_bytes(), variant);
         signing_key.verify(&string_to_sign(&timestamp, &scope, &canonical), &authorization.signature)
     });
