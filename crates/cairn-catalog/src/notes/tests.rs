@@ -55,6 +55,7 @@ fn the_names_are_stable() {
         (TRACES, "traces-1"),
         (REWIND, "rewind-1-"),
         (HISTORY, "history-1"),
+        (ROOT_KEYS.kind, "root-keys-1"),
         (LOG_GAPS, "log-gaps-1"),
         (IMPORT, "import-1-"),
         (LEFT_OUT_BUCKETS, "left-out-1-"),

@@ -250,8 +250,12 @@ async fn commands_behave_the_same_over_the_network_and_the_socket() {
         done(&format!("account delete {account}"));
         done(&format!("account delete {account}"));
         done("account delete 12");
+        // A suggested command selects the store as the caller did.
+        let suggested = outcome[outcome.len() - 1].error.split_once("`cairn admin account list").unwrap().1;
+        let store = suggested.split_once('`').unwrap().0.to_owned();
+        assert!(store.starts_with(if transport == "s" { " --data " } else { " --admin-endpoint " }), "{store}");
         let values =
-            [format!("tenant-{transport}"), format!("team-{transport}"), format!("OLD-{transport}"), account, number, id];
+            [store, format!("tenant-{transport}"), format!("team-{transport}"), format!("OLD-{transport}"), account, number, id];
         let lines = outcome.iter().map(|outcome| (outcome.code, plain(&outcome.output, &values), plain(&outcome.error, &values)));
         printed.push(lines.collect::<Vec<_>>());
     }

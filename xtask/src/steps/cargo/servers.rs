@@ -70,7 +70,7 @@ fn programs_of(context: &Context<'_>, postgresql: &Tool) -> PathBuf {
 fn on_postgres(context: &mut Context<'_>, programs: &Path, suites: &[&str]) -> anyhow::Result<()> {
     let tools = context.workspace.tools();
     // One unit test needs PostgreSQL, because it reads the binary's private metrics.
-    let mut command = tests(context, &["--lib", "--test", "postgres"])?;
+    let mut command = tests(context, &["--lib", "--test", "postgres", "--test", "migration"])?;
     command
         .env("CAIRN_POSTGRES_PROGRAMS", programs)
         .env("CAIRN_PGBOUNCER_PROGRAM", provision::PGBOUNCER.program(&tools))
