@@ -131,8 +131,13 @@ fn selectors(text: &str) -> anyhow::Result<Vec<String>> {
         "cairn_catalog_stuck_",
     ];
     let starts = starts.filter(|(start, _)| !others.iter().any(|other| text[*start..].starts_with(other)));
-    let found = starts.map(|(start, _)| {
-        let selector = text[start..].split_inclusive('}').next().unwrap_or_default();
+    let all = starts.map(|(start, _)| text[start..].split_inclusive('}').next().unwrap_or_default());
+    // The release's operator and COSI driver export the metrics of their own logs.
+    let is_of_another_program = |selector: &str| {
+        selector.starts_with("cairn_log_")
+            && ["\"check-cairn-operator", "\"check-cairn-cosi"].iter().any(|job| selector.contains(job))
+    };
+    let found = all.filter(|selector| !is_of_another_program(selector)).map(|selector| {
         let matchers = selector.trim_start_matches(|character: char| character.is_ascii_alphanumeric() || character == '_');
         ensure!(matchers.starts_with('{') && matchers.contains("\"check-cairn-metrics\""), "no job matcher: {selector}");
         Ok(selector.to_owned())
