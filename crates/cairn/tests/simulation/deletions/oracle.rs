@@ -190,7 +190,10 @@ pub fn compare(events: &[Event], mut histories: BTreeMap<Name, Reported>) -> Res
         };
         let is_unknown = |change: &Change| is_about(change) && change.entry.effect == Effect::Unknown;
         let covers = |gap: &Gap| matches!(gap, Gap::Silent(saved) if *saved <= event.time);
-        if let Some(index) = changes.iter().position(is_exact) {
+        // A later entry may belong to the next `null` marker, which cannot take an entry from before its commit.
+        let earliest =
+            changes.iter().enumerate().filter(|(_, change)| is_exact(change)).min_by_key(|(_, change)| change.entry.time);
+        if let Some((index, _)) = earliest {
             changes.swap_remove(index);
         } else if event.is_unacknowledged && changes.iter().any(is_unknown) {
             excused.unknown += 1;
