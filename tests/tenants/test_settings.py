@@ -1,5 +1,6 @@
 """R4: of simultaneous changes to different parts of a setting, each succeeds and holds, whichever gateways serve them."""
 
+import contextlib
 import html
 import http.client
 import http.server
@@ -57,7 +58,9 @@ class Side:
             connection.sock.connect(f"/proc/self/fd/{directory}/admin.sock")
             os.close(directory)
             headers = {"cairn-if-revision": revision} if revision else {}
-            connection.request(method, path, None if body is None else json.dumps(body), headers)
+            # The gateway can refuse a header and close before the body is sent. Its response is still readable.
+            with contextlib.suppress(BrokenPipeError):
+                connection.request(method, path, None if body is None else json.dumps(body), headers)
             raw = connection.getresponse()
             response = Response(raw.status, raw.headers, raw.read())
         assert status in [None, response.status], (path, response)
