@@ -7,7 +7,7 @@
 //! - A warning during a commit makes its outcome unknown, even if it succeeds (P2). A server that stops waiting for its standbys
 //!   sends a localized warning and then reports success.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,16 +17,17 @@ use cairn_types::StoreFormat;
 use futures::StreamExt;
 use futures::future::poll_fn;
 use futures::stream::FuturesUnordered;
-use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 use tokio_postgres::config::{Host, SslMode, TargetSessionAttrs};
 use tokio_postgres::error::{Severity, SqlState};
+use tokio_postgres::types::ToSql;
 use tokio_postgres::{AsyncMessage, Client, Config, NoTls, Row, Statement};
 
 use super::failure::{Failure, announces_restart, describe};
 use super::settings::{Endpoint, PostgresSettings, Primary, Replication, ServerInstance};
+use super::statements::StatementCache;
 use crate::CatalogError;
 
 /// A connection without a lane. Dropping it closes the socket even with requests outstanding, because a hung server would keep
@@ -57,7 +58,7 @@ pub(super) type Link = Arc<RawConnection>;
 /// An open connection with its lane.
 pub(super) struct Connection {
     raw: RawConnection,
-    statements: Mutex<HashMap<String, Statement>>,
+    statements: StatementCache,
     /// The id of the row in `lanes` that records this connection's commits.
     pub lane: i64,
     /// The server. A primary restarts before it changes its timeline, which closes the connection.
@@ -267,7 +268,14 @@ impl Connection {
         if raw.has_warned() {
             return Err(Failure::Unreachable("the catalog database committed without its standbys".to_owned()));
         }
-        Ok(Self { raw, statements: Mutex::default(), lane, server: Arc::new(primary), last_number: 0, used: Instant::now() })
+        Ok(Self {
+            raw,
+            statements: StatementCache::default(),
+            lane,
+            server: Arc::new(primary),
+            last_number: 0,
+            used: Instant::now(),
+        })
     }
 
     /// Waits until the server has finished every request whose response was abandoned, and ends an open transaction.
@@ -296,7 +304,7 @@ impl Connection {
             return Err(Failure::Unreachable("the standby was restarted".to_owned()));
         }
         let server = Arc::new(Primary { endpoint: target.endpoint, instance });
-        Ok(Self { raw, statements: Mutex::default(), lane: 0, server, last_number: 0, used: Instant::now() })
+        Ok(Self { raw, statements: StatementCache::default(), lane: 0, server, last_number: 0, used: Instant::now() })
     }
 
     pub(super) fn client(&self) -> &Client {
@@ -333,12 +341,17 @@ impl Connection {
 
     /// Prepares a statement once per connection.
     pub(super) async fn statement(&self, text: &str) -> Result<Statement, tokio_postgres::Error> {
-        if let Some(statement) = self.statements.lock().get(text) {
-            return Ok(statement.clone());
-        }
-        let statement = self.raw.client.prepare(text).await?;
-        self.statements.lock().insert(text.to_owned(), statement.clone());
-        Ok(statement)
+        self.statements.prepare(self.client(), text).await
+    }
+
+    /// See [`StatementCache::prepare_all`].
+    pub(super) async fn prepare_all(&self, texts: BTreeSet<&str>) -> Result<(), tokio_postgres::Error> {
+        self.statements.prepare_all(self.client(), texts).await
+    }
+
+    /// See [`StatementCache::fetch`].
+    pub(super) async fn fetch(&self, text: &str, values: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>, tokio_postgres::Error> {
+        self.statements.fetch(self.client(), text, values).await
     }
 }
 

@@ -462,7 +462,7 @@ async fn begin(
     connection.has_warned();
     let (ids, are_shared) = locks.arguments();
     let fetches = Fetches::of(prefetched.points, prefetched.ranges, Purpose::Write, cache)?;
-    let statement = connection.statement("SELECT * FROM begin_commit($1, $2, $3, $4, $5, $6)").await?;
+    let statement = "SELECT * FROM begin_commit($1, $2, $3, $4, $5, $6)";
     let (session, session_lane) = session.unzip();
     let parameters = parameters![connection.lane, number, ids, are_shared, session, session_lane];
     let begin = if locks.are_zones_exclusive() { BEGIN_EXCLUSIVE } else { BEGIN_COMMIT };

@@ -34,6 +34,7 @@ mod rows;
 mod schema;
 mod sessions;
 mod settings;
+mod statements;
 mod timekeeper;
 mod tls;
 mod upkeep;

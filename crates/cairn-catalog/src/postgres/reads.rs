@@ -96,8 +96,7 @@ pub(super) async fn get_versions(connection: &Connection, requests: &[GetVersion
         let other = sequence.map(|sequence| noncurrent_key(bucket, name, sequence).to_vec());
         columns.extend([(bucket_key(bucket).to_vec(), current_key(bucket, name).to_vec(), other, *with_content)]);
     }
-    let statement = connection.statement(&GET_VERSIONS).await?;
-    let rows = connection.client().query(&statement, &[&columns.0, &columns.1, &columns.2, &columns.3]).await?;
+    let rows = connection.fetch(&GET_VERSIONS, &[&columns.0, &columns.1, &columns.2, &columns.3]).await?;
     Ok(requests.iter().zip(&rows).map(|(request, row)| found_version(request, row)).collect())
 }
 
@@ -142,7 +141,6 @@ async fn list_objects(
     let scope = &request.scope;
     let limit = scope.limit.min(page_max) as usize;
     let bucket = bucket_key(scope.bucket);
-    let exists = connection.statement("SELECT FROM buckets WHERE key = $1").await?;
     let head = current_key(scope.bucket, scope.prefix.as_bytes());
     let from = first_key(scope, request.after.as_ref()).filter(|_| limit > 0).map(|from| current_key(scope.bucket, &from));
     let head_bytes = head.as_ref();
@@ -154,23 +152,23 @@ async fn list_objects(
     let start = from.as_deref().unwrap_or_default();
     let (statement, parameters): (_, Vec<&(dyn ToSql + Sync)>) = if delimiter.is_empty() {
         let text = format!("SELECT false, {SUMMARY} FROM current_versions WHERE key >= $1 AND key < $2 ORDER BY key LIMIT $3");
-        (connection.statement(&text).await?, vec![&start, &to, &row_limit_i64])
+        (text, vec![&start, &to, &row_limit_i64])
     } else {
         let text = "SELECT * FROM list_folders($1, $2, $3, $4, $5)";
-        (connection.statement(text).await?, vec![&head_bytes, &delimiter, &start, &to, &row_limit])
+        (text.to_owned(), vec![&head_bytes, &delimiter, &start, &to, &row_limit])
     };
     let rows = async {
         match &from {
-            Some(_) => connection.client().query(&statement, &parameters).await,
+            Some(_) => connection.fetch(&statement, &parameters).await,
             None => Ok(Vec::new()),
         }
     };
     let known: [&(dyn ToSql + Sync); 1] = [&bucket.as_ref()];
-    let exists = connection.client().query_opt(&exists, &known);
+    let exists = connection.fetch("SELECT true FROM buckets WHERE key = $1", &known);
     // The bucket is checked after the rows. If it still exists, no row was removed with it.
     let (rows, exists) = futures::future::join(rows, exists).await;
     let rows = rows?;
-    if exists?.is_none() {
+    if exists?.is_empty() {
         return Err(CatalogError::NoSuchBucket.into());
     }
     let mut entries = Vec::with_capacity(rows.len());

@@ -209,12 +209,8 @@ impl Fetches {
         self
     }
 
-    pub(super) async fn prepare(&mut self, connection: &Connection) -> Result<Prepared, tokio_postgres::Error> {
-        let mut prepared = Vec::with_capacity(self.0.len());
-        for fetch in &mut self.0 {
-            prepared.push((connection.statement(&fetch.text).await?, std::mem::take(&mut fetch.parameters)));
-        }
-        Ok(Prepared(prepared))
+    fn sending<'a>(&'a self, connection: &'a Connection) -> Vec<Sending<'a>> {
+        self.0.iter().map(|fetch| fetching(connection, &fetch.text, &fetch.parameters)).collect()
     }
 
     /// Stores the fetched rows in the cache.
@@ -251,39 +247,41 @@ impl Prepared {
         Self(statements)
     }
 
-    /// Futures that send their statement when first polled, for [`in_order`].
-    pub(super) fn sending<'a>(
-        &'a self,
-        connection: &'a Connection,
-    ) -> Vec<BoxFuture<'a, Result<Vec<Row>, tokio_postgres::Error>>> {
+    pub(super) fn sending<'a>(&'a self, connection: &'a Connection) -> Vec<Sending<'a>> {
         let send = |(statement, parameters): &'a (Statement, Parameters)| -> BoxFuture<'a, _> {
-            Box::pin(async move {
-                let parameters: Vec<&(dyn ToSql + Sync)> = parameters.iter().map(|parameter| &**parameter as _).collect();
-                connection.client().query(statement, &parameters).await
-            })
+            Box::pin(async move { connection.client().query(statement, &borrowed(parameters)).await })
         };
         self.0.iter().map(send).collect()
     }
+}
+
+/// Sends its statement when first polled, for [`in_order`].
+type Sending<'a> = BoxFuture<'a, Result<Vec<Row>, tokio_postgres::Error>>;
+
+fn borrowed(parameters: &Parameters) -> Vec<&(dyn ToSql + Sync)> {
+    parameters.iter().map(|parameter| &**parameter as _).collect()
+}
+
+fn fetching<'a>(connection: &'a Connection, text: &'a str, parameters: &'a Parameters) -> Sending<'a> {
+    Box::pin(async move { connection.fetch(text, &borrowed(parameters)).await })
 }
 
 /// Pipelines `begin`, `first`, the fetches and `end`, in that order. Returns the rows of `first`.
 pub(super) async fn send(
     connection: &Connection,
     begin: &'static str,
-    first: Option<(Statement, Parameters)>,
-    mut fetches: Fetches,
+    first: Option<(&'static str, Parameters)>,
+    fetches: Fetches,
     end: Option<&'static str>,
     cache: &mut RowCache,
 ) -> Result<Vec<Row>, Failure> {
-    let first = Prepared::new(first.into_iter().collect());
-    let prepared = fetches.prepare(connection).await?;
     let run = |text: &'static str| -> BoxFuture<'_, _> {
         Box::pin(async move { connection.client().batch_execute(text).await.map(|()| Vec::new()) })
     };
     let mut sent = vec![run(begin)];
-    sent.extend(first.sending(connection));
+    sent.extend(first.as_ref().map(|(text, parameters)| fetching(connection, text, parameters)));
     let before = sent.len();
-    sent.extend(prepared.sending(connection));
+    sent.extend(fetches.sending(connection));
     sent.extend(end.map(run));
     // The first error is the cause; later statements fail only because of it.
     let mut responses = in_order(sent).await.into_iter().collect::<Result<Vec<_>, _>>()?;
@@ -298,9 +296,8 @@ pub(super) async fn fetch_missing(connection: &Connection, cache: &mut RowCache,
         Purpose::Read => cache.take_missing_of_query()?,
         Purpose::Write => cache.take_missing_of_command()?,
     };
-    let mut fetches = Fetches::of(points, ranges, purpose, cache)?;
-    let prepared = fetches.prepare(connection).await?;
-    let responses = in_order(prepared.sending(connection)).await.into_iter().collect::<Result<Vec<_>, _>>()?;
+    let fetches = Fetches::of(points, ranges, purpose, cache)?;
+    let responses = in_order(fetches.sending(connection)).await.into_iter().collect::<Result<Vec<_>, _>>()?;
     Ok(fetches.store(responses, cache)?)
 }
 

@@ -244,6 +244,7 @@ impl Statements {
     }
 
     pub(super) async fn prepare(self, connection: &Connection) -> Result<Prepared, Failure> {
+        connection.prepare_all(self.0.iter().map(|(text, _)| text.as_ref()).collect()).await?;
         let mut prepared = Vec::with_capacity(self.0.len());
         for (text, parameters) in self.0 {
             prepared.push((connection.statement(&text).await?, parameters));

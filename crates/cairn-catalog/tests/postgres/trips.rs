@@ -70,7 +70,7 @@ async fn operations_stay_within_their_round_trips() {
     let server = server();
     let settings = server.migrated("trips").await;
     let proxy = Proxy::far(server.socket(), Duration::from_millis(4));
-    let catalog = gateway(PostgresSettings { connection: proxy.connection(), ..settings });
+    let catalog = gateway(PostgresSettings { connection: proxy.connection(), ..settings.clone() });
     let (plain, session) = prepare(&catalog, Versioning::Unversioned).await;
     catalog.raise_format(cairn_types::StoreFormat::CURRENT).await.expect("the format of a new store");
     let mut trips = Trips { proxy, catalog: catalog.clone(), session, before: 0, problems: Vec::new() };
@@ -103,7 +103,29 @@ async fn operations_stay_within_their_round_trips() {
         .expect("heartbeat of a session", 2, async |trips, _| trips.catalog.heartbeat_session(session).await.expect("a response"))
         .await;
     trips.expect("the zones", 1, async |trips, _| trips.catalog.zones().await.expect("the zones")).await;
+    first_uses(&mut trips, &settings, plain).await;
     assert_eq!(trips.problems, Vec::<String>::new());
+}
+
+/// A request can get a connection of the pool that has never run its statements. Each attempt here has a new gateway.
+async fn first_uses(trips: &mut Trips, settings: &PostgresSettings, bucket: BucketId) {
+    for what in ["a read", "objects", "folders", "versions", "uploads"] {
+        let scope =
+            ListScope { bucket, prefix: String::new(), delimiter: (what != "objects").then(|| "/".to_owned()), limit: 100 };
+        let attempt = async |trips: &mut Trips, _| {
+            let catalog = gateway(PostgresSettings { connection: trips.proxy.connection(), ..settings.clone() });
+            catalog.zones().await.expect("an open connection");
+            let scope = scope.clone();
+            trips.begin();
+            match what {
+                "a read" => drop(current(&catalog, bucket, "blob").await),
+                "versions" => drop(catalog.list_versions(ListVersions { scope, after: None }).await.expect("a page")),
+                "uploads" => drop(catalog.list_uploads(ListUploads { scope, after: None }).await.expect("a page")),
+                _ => drop(catalog.list_objects(ListObjects { scope, after: None }).await.expect("a page")),
+            }
+        };
+        trips.expect(&format!("without prepared statements: {what}"), 1, attempt).await;
+    }
 }
 
 /// Repair and deletion fetch pages of blobs. From another datacentre, a round trip for each blob would stall them.
