@@ -291,9 +291,15 @@ pub struct Repair {
     /// The bytes that are left to copy, estimated from the sizes of the zones. Absent while no blob lacks a copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes_left: Option<u64>,
-    /// How long that takes at the recent rate of all gateways. Absent while this gateway copies nothing.
+    /// How long that takes at the recent rate of all gateways. Absent while that is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seconds_left: Option<u64>,
+    /// The rate of all gateways in the last 10 s, estimated from this gateway's share. Absent while it copies nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes_per_second: Option<u64>,
+    /// This gateway's current rate limit, summed over the catalog databases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit_bytes_per_second: Option<u64>,
 }
 
 impl Repair {

@@ -283,12 +283,12 @@ fn repair(repair: &Repair, all_online: bool) -> String {
     } else {
         let _ = writeln!(text, "Repair: all chunks have three copies, but some copies may be corrupt{copied}.");
     }
-    if let Some((left, seconds)) = repair.bytes_left.filter(|left| *left > 0).zip(repair.seconds_left) {
-        let _ = writeln!(text, "Repair: {} left, about {}.", bytes(left), span(seconds));
-    }
     if repair.damage_waiting > 0 {
         let waiting = count(repair.damage_waiting, "corrupt copy is", "corrupt copies are");
         let _ = writeln!(text, "Repair: {waiting} waiting to be rechecked and replaced.");
+    }
+    if let Some(pace) = repair_pace(repair) {
+        let _ = writeln!(text, "Repair: {pace}.");
     }
     if repair.copies_failed > 0 && repair.is_at_work() {
         let failed = count(repair.copies_failed, "copy", "copies");
@@ -299,6 +299,17 @@ fn repair(repair: &Repair, all_online: bool) -> String {
         let _ = writeln!(text, "Repair: {found} found since the gateway started, {} replaced.", number(repair.damage_cleared));
     }
     text + &lost_chunks(repair.chunks_without_copy)
+}
+
+/// The rate of repair and the time left. `None` if no copy is known to be missing.
+pub(crate) fn repair_pace(repair: &Repair) -> Option<String> {
+    let left = match (repair.bytes_left.filter(|left| *left > 0), repair.seconds_left) {
+        (Some(left), Some(seconds)) => format!("{} left, about {}", bytes(left), span(seconds)),
+        _ => "time left unknown".to_owned(),
+    };
+    let rate = repair.bytes_per_second.map_or_else(|| "rate unknown".to_owned(), |rate| format!("at {}/s", bytes(rate)));
+    let limit = repair.limit_bytes_per_second.map(|limit| format!(" (this gateway's limit is {}/s)", bytes(limit)));
+    (repair.rebuilding || repair.incomplete_blobs > 0).then(|| format!("{left}, {rate}{}", limit.unwrap_or_default()))
 }
 
 /// A warning about chunks that have no intact copy. Empty if there are none.

@@ -115,6 +115,13 @@ impl Context {
         }
     }
 
+    /// Changes the rate of [`Context::throttle`], unless an administrator has set one.
+    pub fn adapt_rate(&self, per_second: u64) {
+        if let Some(throttle) = &self.settings.throttle {
+            throttle.adapt(per_second);
+        }
+    }
+
     /// The rate that an administrator has set in place of the configured one.
     pub fn assigned_rate(&self) -> Option<u64> {
         self.activity.lock().assigned_rate

@@ -33,20 +33,20 @@ pub(crate) struct Throttle {
     per_second: u64,
     burst: u64,
     limiter: Mutex<RateLimiter>,
-    current: watch::Sender<u64>,
+    assigned: watch::Sender<Option<u64>>,
 }
 
 impl Throttle {
     pub fn new(per_second: u64, burst: u64) -> Self {
         let limiter = Mutex::new(RateLimiter::new(per_second, burst));
-        Self { origin: Instant::now(), per_second, burst, limiter, current: watch::Sender::new(per_second) }
+        Self { origin: Instant::now(), per_second, burst, limiter, assigned: watch::Sender::new(None) }
     }
 
     /// Replaces the rate, or restores the original one.
     pub fn assign(&self, per_second: Option<u64>) {
         let rate = per_second.unwrap_or(self.per_second);
-        self.current.send_if_modified(|current| {
-            let is_new = std::mem::replace(current, rate) != rate;
+        self.assigned.send_if_modified(|assigned| {
+            let is_new = std::mem::replace(assigned, per_second) != per_second;
             if is_new {
                 *self.limiter.lock() = RateLimiter::new(rate, per_second.map_or(self.burst, |rate| rate.min(self.burst)));
             }
@@ -54,16 +54,25 @@ impl Throttle {
         });
     }
 
+    /// Changes the rate unless one is assigned. It grants no new burst, so a job may call it often.
+    pub fn adapt(&self, per_second: u64) {
+        // The borrow excludes a concurrent assignment.
+        let assigned = self.assigned.borrow();
+        if assigned.is_none() {
+            self.limiter.lock().continue_at(self.origin.elapsed(), per_second);
+        }
+    }
+
     /// Waits until the rate allows this cost. A new rate also applies to those that wait already.
     pub async fn take(&self, cost: u64) {
-        let mut current = self.current.subscribe();
+        let mut assigned = self.assigned.subscribe();
         loop {
             let delay = self.limiter.lock().take(self.origin.elapsed(), cost);
             if delay.is_zero() {
                 // Even a timer of zero waits for the next millisecond, which would limit the job to 1,000 operations a second.
                 return tokio::task::yield_now().await;
             }
-            if tokio::time::timeout(delay, current.changed()).await.is_err() {
+            if tokio::time::timeout(delay, assigned.changed()).await.is_err() {
                 return;
             }
         }

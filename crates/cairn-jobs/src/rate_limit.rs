@@ -24,6 +24,12 @@ impl RateLimiter {
         (self.rate_per_second, self.burst) = (rate_per_second.max(1), rate_per_second);
     }
 
+    /// Changes the rate from now on, and keeps the burst and the tokens.
+    pub(crate) fn continue_at(&mut self, now: Duration, rate_per_second: u64) {
+        self.refill(now);
+        self.rate_per_second = rate_per_second.max(1);
+    }
+
     fn refill(&mut self, now: Duration) {
         let gained = now.saturating_sub(self.updated).as_nanos() * u128::from(self.rate_per_second) / 1_000_000_000;
         if gained > 0 {

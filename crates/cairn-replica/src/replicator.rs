@@ -21,6 +21,7 @@ use crate::data_path::progress::Straggler;
 use crate::data_path::read_plan::HedgeConfig;
 use crate::data_path::read_spread::ReadSpread;
 use crate::jobs::corruption_queue::{CorruptionQueue, CorruptionReport};
+use crate::jobs::repair::ClientLatency;
 use crate::jobs::salvage::Salvage;
 use crate::leaseholder::Gateway;
 use crate::losses::Losses;
@@ -68,6 +69,8 @@ pub struct ReplicatorConfig {
     pub queue_max: usize,
     /// The blobs in one page of a survey. A gateway computes the verdict at once if one page suffices.
     pub survey_page: usize,
+    /// Set if the stores of several catalog databases use the same disks, so that each one's repair yields to all clients.
+    pub shared_clients: Option<Arc<ClientLatency>>,
 }
 
 impl Default for ReplicatorConfig {
@@ -90,6 +93,7 @@ impl Default for ReplicatorConfig {
             straggler_batch_delay: Duration::from_millis(20),
             queue_max: 65_536,
             survey_page: 1_000,
+            shared_clients: None,
         }
     }
 }
@@ -175,6 +179,9 @@ pub struct Replicator {
     pub(crate) read_spread: ReadSpread,
     pub(crate) tasks: TaskGroup,
     pub(crate) counters: Counters,
+    pub(crate) clients: Arc<ClientLatency>,
+    /// Lets [`crate::repair::pace`] read its counters and set its rate.
+    pub(crate) repair_job: Mutex<Weak<Context>>,
     session: Arc<Mutex<Option<Arc<WriterSession>>>>,
     incarnations: Mutex<Incarnations>,
     hedge_credit: AtomicI64,
@@ -228,6 +235,8 @@ impl Replicator {
             large_reads: LargeReads::new(config.read_memory),
             chunk_cache: ChunkCache::new(config.chunk_cache_memory),
             downloads: Downloads::new(config.download_memory),
+            clients: config.shared_clients.clone().unwrap_or_default(),
+            repair_job: Mutex::default(),
             config,
             reads: AtomicU64::new(1),
             read_spread: ReadSpread::default(),
@@ -293,6 +302,12 @@ impl Replicator {
     #[must_use]
     pub fn zones(&self) -> &Arc<Zones> {
         &self.zones
+    }
+
+    /// The latency of clients, which paces repair.
+    #[must_use]
+    pub fn clients(&self) -> &ClientLatency {
+        &self.clients
     }
 
     /// The memory budget for uploads.

@@ -31,6 +31,7 @@ mod probes;
 mod quarantine;
 mod ranges;
 mod rate_limits;
+mod repair_pace;
 mod scale;
 mod sweeps;
 mod verdict;

@@ -2,6 +2,7 @@
 //! writes also update the zone's circuit breaker and latency statistics, even when they are cancelled.
 
 pub mod circuit_breaker;
+mod exemption;
 pub mod latency;
 mod pacing;
 mod write_queue;
@@ -127,6 +128,7 @@ struct ZoneStats {
     write: OperationStats,
     read: OperationStats,
     straggler_bytes: usize,
+    exempt_bytes: usize,
 }
 
 impl ZoneStats {
@@ -290,6 +292,7 @@ impl Zones {
                 write: OperationStats::new(&config.breaker),
                 read: OperationStats::new(&config.breaker),
                 straggler_bytes: 0,
+                exempt_bytes: 0,
             }),
             space: Mutex::new(None),
         });
@@ -344,7 +347,8 @@ impl Zones {
         }
         let is_stalled = self.are_writes_stalled(zone);
         let mut stats = member.stats.lock();
-        if stats.write.bytes > 0 && stats.write.bytes + bytes > self.config.write_bytes_max {
+        let pending = stats.write.bytes.saturating_sub(stats.exempt_bytes);
+        if pending > 0 && pending + bytes > self.config.write_bytes_max {
             return Admission::Skip;
         }
         stats.write.breaker.admit(self.now(), is_stalled)

@@ -93,6 +93,7 @@ impl Jobs {
             let control = move |_| Control { jobs: weak.clone(), next_report: Instant::now() };
             jobs.start(Registration::new("job-control", POLL_INTERVAL, control).cancellable());
             jobs.start(repair::job(replicator, config.repair.clone()));
+            jobs.start(repair::pace::job(replicator, config.repair.clone()));
             jobs.start(survey::job(replicator));
             jobs.start(corrupt_copies::job(replicator));
             jobs.start(crate::losses::census::job(core));

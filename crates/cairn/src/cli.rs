@@ -339,6 +339,8 @@ pub struct ServeOptions {
     pub garbage_moves_per_second: u64,
     /// Bytes per second that each gateway copies to restore missing copies or to drain a server, per catalog database; 1MiB to
     /// 64GiB
+    ///
+    /// Unless this option is set, repair exceeds the default while the latency of clients holds.
     #[arg(id = "repair.rate", long = "repair-rate", env = "CAIRN_REPAIR_RATE", value_name = "SIZE")]
     #[arg(default_value = format_size(RepairConfig::default().bytes_per_second), value_parser = configured_rate_in(MIB..=64 * GIB))]
     #[arg(help_heading = BACKGROUND, hide_short_help = true)]

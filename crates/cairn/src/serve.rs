@@ -310,6 +310,9 @@ fn store_config(engines: &Engines, preference: [ZoneIndex; ZONE_COUNT], options:
     config.scrub.bytes_per_second = options.scrub_rate;
     (config.scrub.period, config.scrub.pause) = (options.scrub_period, options.scrub_pause());
     (config.repair.bytes_per_second, config.quarantine.bytes_per_second) = (options.repair_rate, options.repair_rate);
+    config.repair.is_adaptive = !options.sources.is_set("repair.rate");
+    config.repair.memory_max /= databases;
+    config.replicator.shared_clients = Some(Arc::default());
     config.conversion.bytes_per_second = options.conversion_rate;
     for class in &options.erasure_coded_classes {
         let record = StorageClassRecord { layout: Layout::ErasureCoded, accepts_shared_disks: options.accept_shared_disks };

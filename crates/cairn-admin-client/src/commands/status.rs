@@ -80,6 +80,9 @@ pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
         .add("Data", safety(&status, has_weak_points))
         .add("Writes", status.reason.as_ref().map_or_else(|| "accepted".to_owned(), |reason| format!("REJECTED: {reason}")))
         .add("Zones", crate::render::table(&status.zones.iter().map(zone).collect::<Vec<_>>()));
+    if let Some(pace) = crate::render::repair_pace(&status.repair) {
+        facts.add("Repair", pace);
+    }
     let report = Report {
         safe: status.is_fully_replicated() && has_weak_points == Some(false),
         usage: facts.fetched("Stored", usage, stored).map(|found| found.usage),

@@ -122,6 +122,18 @@ fn rejected_writes_and_lost_chunks_are_reported() {
 }
 
 #[test]
+fn the_rate_and_the_time_left_are_shown_or_called_unknown() {
+    let mut store = status(Vec::new());
+    store.repair = Repair { incomplete_blobs: 2, bytes_left: Some(3 << 30), ..store.repair };
+    assert!(store_status(&store).contains("Repair: time left unknown, rate unknown.\n"));
+    store.repair.seconds_left = Some(600);
+    store.repair.bytes_per_second = Some(5 << 20);
+    store.repair.limit_bytes_per_second = Some(8 << 20);
+    let text = store_status(&store);
+    assert!(text.contains("3.0 GiB left, about 10 minutes, at 5.0 MiB/s (this gateway's limit is 8.0 MiB/s).\n"), "{text}");
+}
+
+#[test]
 fn corrupt_copies_count_as_pending_repair() {
     let mut waiting = status(Vec::new());
     waiting.repair = Repair { damage_found: 13, damage_waiting: 13, ..waiting.repair };

@@ -49,13 +49,18 @@ pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
         let percent = copied_bytes.saturating_mul(100).checked_div(total_bytes).unwrap_or(0).min(99);
         zone.rebuild = Some(api::Rebuild { copied_bytes, total_bytes, percent });
     }
+    let total = |counter| first.databases().map(|database| database.store.jobs().counts()[counter]).sum::<u64>();
+    status.repair.bytes_per_second = Some(total(repair::REPAIR_BYTES_PER_SECOND)).filter(|rate| *rate > 0);
+    status.repair.limit_bytes_per_second = Some(total(repair::REPAIR_LIMIT)).filter(|limit| *limit > 0);
     // Repair cannot finish while data is unreadable, so there is no estimate.
-    if status.repair.incomplete_blobs > 0
+    if (status.repair.incomplete_blobs > 0 || status.repair.rebuilding)
         && matches!(status.data_state(), DataState::Degraded | DataState::AtRisk | DataState::Unknown)
     {
         let bytes_left: u64 = status.zones.iter().filter_map(|zone| Some(total_bytes - zone.chunks?.bytes)).sum();
-        let rate: u64 = first.databases().map(|database| database.store.jobs().counts()[repair::REPAIR_BYTES_PER_SECOND]).sum();
-        (status.repair.bytes_left, status.repair.seconds_left) = (Some(bytes_left), bytes_left.checked_div(rate));
+        // The sizes do not show the work if one is unknown, or if all zones lack equally much.
+        let is_known = bytes_left > 0 && status.zones.iter().all(|zone| zone.chunks.is_some());
+        status.repair.bytes_left = Some(bytes_left);
+        status.repair.seconds_left = status.repair.bytes_per_second.filter(|_| is_known).map(|rate| bytes_left.div_ceil(rate));
     }
     Ok(status)
 }
@@ -250,6 +255,8 @@ fn repair(store: &Store, backlog: Option<Backlog>, chunks_without_copy: u64) -> 
         damage_cleared: counts[repair::CORRUPT_COPIES_CLEARED],
         bytes_left: None,
         seconds_left: None,
+        bytes_per_second: None,
+        limit_bytes_per_second: None,
     }
 }
 

@@ -40,6 +40,8 @@ pub const LOST_ROWS: Kind = Kind::new("lost-rows-1", 1, Discard, Retry(32));
 pub const CORRUPT_COPIES: Note<Bytes> = Kind::new("corrupt-copies-1", 1, Discard, Retry(32)).bytes();
 /// The last finished survey (B16).
 pub const SURVEY: Kind = Kind::new("survey-1", 1, Discard, Yield);
+/// The signals with which gateways adapt the rate of repair to their clients.
+pub const REPAIR_PACE: Kind = Kind::new("repair-pace-1", 1, Discard, Retry(4));
 /// The garbage collector's progress.
 pub const SWEEPS: Kind = Kind::new("sweeps-1", 1, Discard, Yield);
 /// The scrub's cursors and claims.

@@ -40,6 +40,7 @@ fn the_names_are_stable() {
         (CORRUPT_COPIES.kind, "corrupt-copies-1"),
         (SURVEY, "survey-1"),
         (SWEEPS, "sweeps-1"),
+        (REPAIR_PACE, "repair-pace-1"),
         (SCRUB, "scrub-2"),
         (SCRUB_BOOKMARK.kind, "scrub-1"),
         (VOLUME_INDEX, "volumes-1"),

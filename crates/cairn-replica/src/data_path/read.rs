@@ -35,6 +35,7 @@ use crate::data_path::read_plan::{self, Candidate, ReadAttempt, ReadStep};
 use crate::data_path::shard_read::{ShardRead, slice};
 use crate::data_path::sizing::{self, Pace, PaceMeter};
 use crate::jobs::corruption_queue::CorruptionReport;
+use crate::jobs::repair::ClientOperation;
 use crate::replicator::{Counters, Replicator};
 use crate::zones::circuit_breaker::Admission;
 use crate::zones::latency::Latency;
@@ -370,6 +371,7 @@ async fn fetch(
             fetched => break fetched,
         }
     };
+    replicator.clients.record(ClientOperation::Read(read.length()), began.elapsed());
     if began.elapsed() >= replicator.config.hedge.failover_after {
         replicator.large_reads.pause();
     }

@@ -30,6 +30,7 @@ use crate::data_path::budget::{MemoryPermit, UploadGuard};
 use crate::data_path::placement::{Placement, Response, Verdict};
 use crate::data_path::progress::{BlobProgress, CommitOutcome, Disposal, LateCopy, Straggler};
 use crate::data_path::sizing;
+use crate::jobs::repair::ClientOperation;
 use crate::replicator::{Counters, Replicator};
 use crate::writer_session::WriterSession;
 
@@ -400,6 +401,7 @@ async fn write_chunk(
 ) {
     let zones = &replicator.zones;
     let bytes = chunk.shape.stored_length() as usize;
+    let began = zones.now();
     let mut admitted = tokio::select! {
         biased;
         admitted = zones.admit_chunk(bytes) => admitted,
@@ -433,6 +435,7 @@ async fn write_chunk(
                 &replicator.counters.chunks_failed
             };
             Counters::add(counter, 1);
+            replicator.clients.record(ClientOperation::Write(bytes), zones.now().saturating_sub(began));
             break;
         }
         let wake = zones.instant(step.wake_at.unwrap_or_else(|| zones.now()));

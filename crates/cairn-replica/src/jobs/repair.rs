@@ -11,18 +11,23 @@
 //! that wrongly reports every chunk as missing therefore causes extra work but no data loss. If no copy is intact, it combines
 //! their good frames, and replaces them only with copies that it has read back.
 
+mod clients;
+mod control;
+pub mod pace;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_jobs::{Context, Counter, Job, RateUnit, Registration, Round};
-use cairn_types::frame::CHUNK_STORED_LENGTH_MAX;
 use cairn_types::{BlobId, ChunkId, SessionId, ZoneIndex};
 use cairn_zone::RetiredContents;
-use futures::stream::{self, StreamExt};
+use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::{Semaphore, mpsc};
 
+pub use self::clients::{ClientLatency, ClientOperation};
+use self::control::Concurrency;
 use crate::catalog_port::{
     AddLocators, AddOutcome, Blob, ClearLocators, Incarnations, IncompletePosition, Layout, MoveLocator, PerZone, PortResult,
     Replica, ZoneSet,
@@ -43,10 +48,13 @@ use crate::writer_session::WriterSession;
 pub struct RepairConfig {
     /// One gateway's rate limit in stored bytes that are read for copying.
     pub bytes_per_second: u64,
-    /// The number of chunks that are read concurrently. The job's memory is that many chunks of the largest size. Within it, more
-    /// blobs with smaller chunks are written at once, so that they share the disk's syncs.
+    /// Whether that is only the floor, above which [`pace`] raises the limit.
+    pub is_adaptive: bool,
+    /// The least number of chunks that are read concurrently. It grows with the disks of a zone.
     pub blobs_at_once: usize,
-    /// Blobs per page.
+    /// The most data bytes of the chunks in progress, however many disks there are.
+    pub memory_max: usize,
+    /// Blobs per page, with few disks and gateways.
     pub page: usize,
     /// The number of corruption reports that one round handles.
     pub reports_per_round: usize,
@@ -64,7 +72,9 @@ impl Default for RepairConfig {
     fn default() -> Self {
         Self {
             bytes_per_second: 64 * 1024 * 1024,
+            is_adaptive: true,
             blobs_at_once: 2,
+            memory_max: 256 * 1024 * 1024,
             page: 256,
             reports_per_round: 64,
             lost_pause: Duration::from_secs(60),
@@ -92,38 +102,42 @@ pub const CHUNKS_WITHOUT_COPY: Counter = Counter("chunks_without_copy");
 
 /// The recent rate of all gateways together, estimated from this gateway's share.
 pub const REPAIR_BYTES_PER_SECOND: Counter = Counter("repair_bytes_per_second");
+/// This gateway's current rate limit.
+pub const REPAIR_LIMIT: Counter = Counter("repair_limit_bytes_per_second");
+/// The gateways that share the work.
+const REPAIR_GATEWAYS: Counter = Counter("repair_gateways");
+/// The bytes that the rate limit has admitted.
+const BYTES_READ: Counter = Counter("repair_bytes_read");
 
 /// The maximum number of blobs whose first sighting is remembered. Further blobs are repaired without delay.
 const FIRST_SEEN_MAX: usize = 16_384;
 
-/// The time over which the rate is measured.
-const RATE_WINDOW: Duration = Duration::from_secs(10);
 /// The delay after a page that had only other gateways' blobs.
 const OTHERS_PAUSE: Duration = Duration::from_millis(50);
-/// The most blobs in progress, however small they are.
-const SMALL_BLOBS_AT_ONCE: usize = 64;
 /// How long a new copy waits for others to share its commit.
 const COMMIT_DELAY: Duration = Duration::from_millis(500);
 
 /// The repair job. Each gateway handles its own corruption reports and its share of the incomplete blobs.
 pub fn job(replicator: &Arc<Replicator>, config: RepairConfig) -> Registration {
     let (replicator, rate) = (Arc::clone(replicator), config.bytes_per_second);
-    let registration = Registration::new("repair", config.idle_pause, move |context| Repair {
-        context,
-        replicator: Arc::clone(&replicator),
-        config: config.clone(),
-        reads: Semaphore::new(config.blobs_at_once.max(1)),
-        from: None,
-        urgent_from: None,
-        member_count: 1,
-        rate_window: (Duration::ZERO, 0),
-        first_seen: BTreeMap::new(),
-        recheck: Recheck::default(),
+    let configured = (!config.is_adaptive).then_some(rate);
+    let registration = Registration::new("repair", config.idle_pause, move |context| {
+        *replicator.repair_job.lock() = Arc::downgrade(&context);
+        Repair {
+            context,
+            replicator: Arc::clone(&replicator),
+            config: config.clone(),
+            from: None,
+            urgent_from: None,
+            member_count: 1,
+            first_seen: BTreeMap::new(),
+            recheck: Recheck::default(),
+        }
     });
     registration
         .lease("repair")
         .rate_limit(rate, rate)
-        .adjustable(RateUnit::Bytes, Some(rate))
+        .adjustable(RateUnit::Bytes, configured)
         .progress(COPIES_REPAIRED)
         .pausable()
 }
@@ -132,15 +146,11 @@ struct Repair {
     context: Arc<Context>,
     replicator: Arc<Replicator>,
     config: RepairConfig,
-    /// Keeps the reads nearly sequential, and leaves the source's queue to clients.
-    reads: Semaphore,
     /// The cursor in the index of incomplete blobs.
     from: Option<IncompletePosition>,
     /// A second cursor, over the blobs that have only one copy.
     urgent_from: Option<IncompletePosition>,
     member_count: u64,
-    /// When the measurement of the rate began, and [`BYTES_REPAIRED`] at that time.
-    rate_window: (Duration, u64),
     /// When each recent incomplete blob was first seen.
     first_seen: BTreeMap<BlobId, Duration>,
     recheck: Recheck,
@@ -152,6 +162,17 @@ struct NewCopy {
     zone: ZoneIndex,
     replica: Replica,
     bytes: u64,
+}
+
+/// What the repairs of one page's chunks share.
+struct Copying<'a> {
+    session: &'a WriterSession,
+    incarnations: &'a Incarnations,
+    available: ZoneSet,
+    memory: Arc<MemoryBudget>,
+    /// Keeps the reads of each disk nearly sequential, and leaves its queue to clients.
+    reads: Semaphore,
+    written: mpsc::Sender<NewCopy>,
 }
 
 /// A pass over the known losses.
@@ -167,10 +188,7 @@ struct Recheck {
 
 impl Job for Repair {
     fn round(&mut self) -> Round<'_> {
-        Box::pin(async {
-            self.measure_rate();
-            Ok(self.repair_page().await?)
-        })
+        Box::pin(async { Ok(self.repair_page().await?) })
     }
 }
 
@@ -183,7 +201,8 @@ impl Repair {
             return Ok(false);
         };
         let more_reports = self.handle_reports(&session).await? | self.recheck_losses().await?;
-        let rebuilding = self.context.has_lease().await? && self.replicator.catalog.advance_rebuilds(self.config.page).await?;
+        let page_length = self.concurrency().page;
+        let rebuilding = self.context.has_lease().await? && self.replicator.catalog.advance_rebuilds(page_length).await?;
         let available = self.available(&incarnations);
         if available.is_empty() {
             return Ok(more_reports || rebuilding);
@@ -191,14 +210,14 @@ impl Repair {
         // A long pass over one zone's missing copies must not delay a blob that lacks another zone too.
         if let Some(IncompletePosition { missing, .. }) = self.from.filter(|from| from.missing.len() == 1) {
             let others = ZoneSet::ALL.difference(missing);
-            let mut page = self.replicator.catalog.incomplete(others, self.urgent_from.take(), self.config.page).await?;
+            let mut page = self.replicator.catalog.incomplete(others, self.urgent_from.take(), page_length).await?;
             page.blobs.retain(|blob| blob.content.missing(&incarnations).len() > 1);
             self.urgent_from = page.next.filter(|_| !page.blobs.is_empty());
             if self.repair_share(page.blobs, &session, &incarnations).await? > 0 {
                 return Ok(true);
             }
         }
-        let page = self.replicator.catalog.incomplete(available, self.from.take(), self.config.page).await?;
+        let page = self.replicator.catalog.incomplete(available, self.from.take(), page_length).await?;
         let made = self.repair_share(page.blobs, &session, &incarnations).await?;
         let more_pages = page.next.is_some();
         if !more_pages {
@@ -226,19 +245,17 @@ impl Repair {
         }
         let members = self.context.members().await?;
         self.member_count = members.count();
+        self.context.set(REPAIR_GATEWAYS, self.member_count);
         blobs.retain(|blob| members.owns(blob.id));
         blobs.sort_by_cached_key(|blob| blob.content.least_margin(incarnations));
         let job = &*self;
-        let memory = &MemoryBudget::new(self.config.blobs_at_once.max(1) * CHUNK_STORED_LENGTH_MAX);
+        let concurrency = self.concurrency();
         let (sender, written) = mpsc::channel(self.config.additions_max.max(1));
         let copying = async move {
-            let sender = &sender;
-            let repairs = stream::iter(blobs).map(|blob| async move {
-                let largest = blob.content.chunks.iter().map(|chunk| chunk.data_length).max().unwrap_or(0);
-                let _memory = memory.acquire(largest as usize).await;
-                job.repair_blob(&blob, session, incarnations, available, sender).await
-            });
-            repairs.buffer_unordered(SMALL_BLOBS_AT_ONCE).fold(0, |sum, made| async move { sum + made }).await
+            let memory = MemoryBudget::new(concurrency.memory);
+            let reads = Semaphore::new(concurrency.reads);
+            let shared = Copying { session, incarnations, available, memory, reads, written: sender };
+            job.repair_chunks(&blobs, &shared, concurrency.chunks).await
         };
         let (rewritten, registered) = futures::join!(copying, self.register_in_batches(session, written));
         Ok(rewritten + registered)
@@ -262,14 +279,9 @@ impl Repair {
         registered
     }
 
-    fn measure_rate(&mut self) {
-        let (now, (since, before)) = (self.replicator.zones.now(), self.rate_window);
-        let elapsed = now.saturating_sub(since);
-        if elapsed >= RATE_WINDOW {
-            let bytes = self.context.status().counts[BYTES_REPAIRED];
-            self.context.set(REPAIR_BYTES_PER_SECOND, (bytes - before) * self.member_count / elapsed.as_secs());
-            self.rate_window = (now, bytes);
-        }
+    fn concurrency(&self) -> Concurrency {
+        let disks = self.replicator.disk_counts().into_iter().max().unwrap_or(0);
+        Concurrency::new(&self.config, disks, self.member_count as usize)
     }
 
     /// The zones that can accept copies: online, healthy, and in the incarnation that the catalog knows.
@@ -293,50 +305,58 @@ impl Repair {
         self.config.settle.is_zero()
     }
 
-    /// Writes the blob's missing copies, one chunk at a time, and sends them to `written`. Returns the number of further copies,
-    /// which were made from good frames and are registered already.
-    async fn repair_blob(
-        &self,
-        blob: &Blob,
-        session: &Arc<WriterSession>,
-        incarnations: &Incarnations,
-        available: ZoneSet,
-        written: &mpsc::Sender<NewCopy>,
-    ) -> u64 {
+    /// Repairs up to `at_once` chunks concurrently, so that even one large blob uses many disks. Returns the sum of
+    /// [`Repair::repair_chunk`].
+    async fn repair_chunks(&self, blobs: &[Arc<Blob>], copying: &Copying<'_>, at_once: usize) -> u64 {
+        let mut running = FuturesUnordered::new();
         let mut referenced = 0;
-        let mut chunks: Vec<u32> = blob.content.ordinals().collect();
-        chunks.sort_by_cached_key(|chunk| blob.content.margin(*chunk, incarnations));
-        for chunk in chunks {
-            let mut targets = blob.content.vacant(chunk, incarnations);
-            targets.retain(|(_, zone)| available.contains(*zone));
-            if targets.is_empty() {
-                continue;
-            }
-            let reading = self.reads.acquire().await;
-            if self.context.should_stop() {
-                break;
-            }
-            let Some(restored) = self.restore(blob, &targets, ZoneSet::EMPTY).await else {
-                match self.restore_from_frames(blob, chunk).await {
-                    Ok(0) => self.context.add(REPAIRS_FAILED, targets.len() as u64),
-                    Ok(count) => referenced += count,
-                    Err(error) => self.context.record_error(format_args!("cannot repair a chunk or record its loss: {error}")),
+        for blob in blobs {
+            let mut chunks: Vec<u32> = blob.content.ordinals().collect();
+            chunks.sort_by_cached_key(|chunk| blob.content.margin(*chunk, copying.incarnations));
+            for chunk in chunks {
+                if running.len() >= at_once {
+                    referenced += running.next().await.unwrap_or(0);
                 }
-                continue;
-            };
-            drop(reading);
-            let mut disks = BTreeMap::new();
-            for ((ordinal, zone), pieces) in targets.into_iter().zip(restored) {
-                let used = disks.entry(zone).or_insert_with(|| self.replicator.disks_beside(&blob.content, ordinal, zone));
-                if let Some(copy) = self.write_copy(session, blob.chunk_id(ordinal), zone, pieces, used).await
-                    && self.may_replace_retired(blob, (ordinal, zone), &copy.replica).await
-                {
-                    // The receiver outlives this sender.
-                    let _ = written.send(copy).await;
-                }
+                running.push(self.repair_chunk(blob, chunk, copying));
             }
         }
-        referenced
+        running.fold(referenced, |sum, made| async move { sum + made }).await
+    }
+
+    /// Writes the chunk's missing copies, and sends them to `written`. Returns the number of further copies, which were made from
+    /// good frames and are registered already.
+    async fn repair_chunk(&self, blob: &Blob, chunk: u32, copying: &Copying<'_>) -> u64 {
+        let mut targets = blob.content.vacant(chunk, copying.incarnations);
+        targets.retain(|(_, zone)| copying.available.contains(*zone));
+        if targets.is_empty() {
+            return 0;
+        }
+        let length = blob.content.chunks.get(chunk as usize).map_or(0, |record| record.data_length);
+        let _memory = copying.memory.acquire(length as usize).await;
+        let reading = copying.reads.acquire().await;
+        if self.context.should_stop() {
+            return 0;
+        }
+        let Some(restored) = self.restore(blob, &targets, ZoneSet::EMPTY).await else {
+            match self.restore_from_frames(blob, chunk).await {
+                Ok(0) => self.context.add(REPAIRS_FAILED, targets.len() as u64),
+                Ok(count) => return count,
+                Err(error) => self.context.record_error(format_args!("cannot repair a chunk or record its loss: {error}")),
+            }
+            return 0;
+        };
+        drop(reading);
+        let mut disks = BTreeMap::new();
+        for ((ordinal, zone), pieces) in targets.into_iter().zip(restored) {
+            let used = disks.entry(zone).or_insert_with(|| self.replicator.disks_beside(&blob.content, ordinal, zone));
+            if let Some(copy) = self.write_copy(copying.session, blob.chunk_id(ordinal), zone, pieces, used).await
+                && self.may_replace_retired(blob, (ordinal, zone), &copy.replica).await
+            {
+                // The receiver outlives this sender.
+                let _ = copying.written.send(copy).await;
+            }
+        }
+        0
     }
 
     /// The stored form for each of these slots of one chunk, from verified copies or shards (B1). It reads no copy in the zones
@@ -345,7 +365,9 @@ impl Repair {
         let first = slots.first()?.0;
         let (stored, (layout, chunk)) = (blob.chunk(first)?, Layout::of_stored(first));
         let shape = blob.shape(stored).ok()?;
-        self.context.throttle(shape.stored_length() * layout.needed() as u64).await;
+        let cost = shape.stored_length() * layout.needed() as u64;
+        self.context.throttle(cost).await;
+        self.context.add(BYTES_READ, cost);
         let mut faults = Vec::new();
         let restored = if layout == Layout::ThreeCopies {
             let pieces = self.good_copy(blob, chunk, except, &mut faults).await;
@@ -422,7 +444,10 @@ impl Repair {
         pieces: Vec<Bytes>,
         used_disks: &mut Vec<String>,
     ) -> Option<NewCopy> {
-        let bytes = pieces.iter().map(|piece| piece.len() as u64).sum();
+        let bytes: u64 = pieces.iter().map(|piece| piece.len() as u64).sum();
+        // A zone does not count the writes of shards as pending.
+        let is_copy = Layout::of_stored(id.ordinal).0 == Layout::ThreeCopies;
+        let _exemption = is_copy.then(|| self.replicator.zones.exempt(zone, bytes as usize));
         match self.replicator.write_stored((zone, session.id(), id), pieces, used_disks, Spread::Preferred).await {
             Ok(replica) => Some(NewCopy { id, zone, replica, bytes }),
             Err(error) => {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_jobs::{Counter, Manual, Registration};
+use cairn_jobs::{Counter, Manual, Registration, Runner};
 use cairn_types::{Incarnation, ZoneIndex};
 use cairn_zone::{Usage, VolumeTask, Zone as _};
 use futures::future::join_all;
@@ -192,14 +192,23 @@ fn replace_zone(fixture: &Fixture) {
     fixture.catalog.retire(ZONE, Incarnation(state.incarnation));
 }
 
+fn slow_config() -> RepairConfig {
+    RepairConfig { bytes_per_second: 2 * BYTES as u64, is_adaptive: false, page: 30, ..RepairConfig::default() }
+}
+
 fn slow_repair(gateway: &Arc<Replicator>) -> Registration {
-    repair::job(gateway, RepairConfig { bytes_per_second: 2 * BYTES as u64, page: 30, ..RepairConfig::default() })
+    repair::job(gateway, slow_config())
 }
 
 #[tokio::test(start_paused = true)]
 async fn three_gateways_rebuild_a_zone_together() {
     let fixture = Fixture::filled(300, BYTES).await;
-    let jobs = fixture.in_each_zone(slow_repair).await;
+    let pacing = Runner::default();
+    let paced_repair = |gateway: &Arc<Replicator>| {
+        pacing.start(repair::pace::job(gateway, slow_config()));
+        slow_repair(gateway)
+    };
+    let jobs = fixture.in_each_zone(paced_repair).await;
     replace_zone(&fixture);
     let rate = std::cell::Cell::new(0);
     let is_done = || {

@@ -12,11 +12,14 @@ use parking_lot::Mutex;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
 
 /// The maximum chunk size. It is small, so that small bodies have many chunks.
 const CHUNK_BYTES_MAX: usize = 2_000;
 /// The number of volumes, which receive chunks in turn.
 pub(super) const VOLUMES: u32 = 4;
+/// A seek, and 4 MiB at 150 MiB/s.
+const DISK_TIME: Duration = Duration::from_millis(35);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Health {
@@ -77,6 +80,8 @@ pub(super) struct ZoneState {
     pub corrupts_writes: bool,
     /// The usage that the zone reports.
     pub usage: Usage,
+    /// If it has entries, each read and write first queues for one of these disks.
+    pub disks_busy_until: Vec<Instant>,
 }
 
 #[derive(Clone)]
@@ -158,6 +163,7 @@ impl SimZone {
                 distance: Duration::ZERO,
                 stalled_volumes: BTreeSet::new(),
                 corrupts_writes: false,
+                disks_busy_until: Vec::new(),
                 usage: Usage { free_bytes: Some(1 << 40), ..Usage::default() },
             })),
             health_changed: Arc::default(),
@@ -217,6 +223,18 @@ impl SimZone {
             _ => Fault::Good,
         };
         (fault, delay)
+    }
+
+    /// A read needs a random disk, and a write takes the one with the shortest queue.
+    async fn wait_for_disk(&self, is_write: bool) {
+        let done = {
+            let ZoneState { disks_busy_until: disks, random, .. } = &mut *self.state.lock();
+            let Some(shortest) = (0..disks.len()).min_by_key(|disk| disks[*disk]) else { return };
+            let disk = if is_write { shortest } else { random.random_range(0..disks.len()) };
+            disks[disk] = disks[disk].max(Instant::now()) + DISK_TIME;
+            disks[disk]
+        };
+        tokio::time::sleep_until(done).await;
     }
 
     async fn until_not(&self, health: Health) {
@@ -285,7 +303,8 @@ impl Zone for SimZone {
     /// Each volume has its own disk.
     fn disks(&self) -> Vec<String> {
         let state = self.state.lock();
-        (0..VOLUMES).filter(|volume| !state.quarantined_volumes.contains(volume)).map(|volume| volume.to_string()).collect()
+        let count = if state.disks_busy_until.is_empty() { VOLUMES } else { state.disks_busy_until.len() as u32 };
+        (0..count).filter(|volume| !state.quarantined_volumes.contains(volume)).map(|volume| volume.to_string()).collect()
     }
 
     fn disk_of(&self, locator: &Locator) -> Option<String> {
@@ -303,6 +322,7 @@ impl Zone for SimZone {
         Box::pin(async move {
             let bytes: Bytes = pieces.concat().into();
             assert!(bytes.len() <= self.chunk_bytes_max);
+            self.wait_for_disk(true).await;
             self.perform(move |state| {
                 if state.health == Health::Full {
                     return Err(ZoneError::Full("full".into()));
@@ -331,6 +351,7 @@ impl Zone for SimZone {
             if self.state.lock().stalled_volumes.contains(&volume_of(serial)) {
                 return std::future::pending().await;
             }
+            self.wait_for_disk(false).await;
             self.perform(move |state| {
                 if state.offline_volumes.contains(&volume_of(serial)) {
                     return Err(ZoneError::VolumeUnavailable("a server is off".into()));

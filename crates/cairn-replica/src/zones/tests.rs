@@ -38,6 +38,18 @@ impl Zone for Failing {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn uploads_do_not_skip_a_zone_because_of_repairs_writes() {
+    let engines = ZoneIndex::ALL.map(|_| Arc::new(MemoryZone::new(Incarnation(1))) as Arc<dyn Zone>);
+    let zones = Zones::new(engines, ZonesConfig { write_bytes_max: 100, ..ZonesConfig::default() });
+    let zone = ZoneIndex::ALL[0];
+    let exemption = zones.exempt(zone, 200);
+    let _running = zones.begin(zone, OperationKind::Write, 200);
+    assert_ne!(zones.admit_write(zone, 10), Admission::Skip);
+    drop(exemption);
+    assert_eq!(zones.admit_write(zone, 10), Admission::Skip);
+}
+
 /// One offline volume server must not trip the zone's circuit breaker, but an offline zone does. Unlike a missing copy, neither
 /// indicates corruption.
 #[tokio::test]

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cairn_catalog as catalog;
 use cairn_catalog::{BucketPart, CatalogError, CatalogFuture, Commits, FoundVersion, VersionAttributes};
+use cairn_replica::repair::ClientOperation;
 use cairn_types::records::{Body, Event};
 use cairn_types::{AccountId, BucketId, ObjectKey, TenantId, UploadId};
 use futures::future::BoxFuture;
@@ -78,13 +79,17 @@ impl Store {
                 condition: condition.clone(),
             })
         });
-        written.await.map_err(store_error)
+        let began = Instant::now();
+        let written = written.await;
+        self.core.replicator.clients().record(ClientOperation::Commit, began.elapsed());
+        written.map_err(store_error)
     }
 
     async fn get(&self, request: GetObject) -> StoreResult<OpenObject> {
         let began = Instant::now();
         let query = get_version(&request, true);
         let found = self.core.query(|catalog| catalog.get_version(query.clone())).await?;
+        self.core.replicator.clients().record(ClientOperation::Lookup, began.elapsed());
         self.open_version(request.bucket, request.key, found, began)
     }
 

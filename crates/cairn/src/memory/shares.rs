@@ -93,6 +93,7 @@ impl Budget {
         self.scale(&mut config.replicator.download_memory, 24 * MIB);
         // The least that decodes a whole chunk.
         self.scale(&mut config.replicator.read_memory, 12 * MIB);
+        self.scale(&mut config.repair.memory_max, 16 * MIB);
         self.shrink(&mut config.repair.blobs_at_once, 2);
         self.shrink(&mut config.conversion.blobs_at_once, 1);
         self.shrink(&mut config.replicator.copies_at_once, 2);

@@ -431,6 +431,8 @@ fn repair(text: &mut Exposition, repair: &api::Repair) {
     if let Some(seconds) = repair.seconds_left {
         text.single(&REPAIR_SECONDS_LEFT, seconds);
     }
+    text.single(&REPAIR_RATE, repair.bytes_per_second.unwrap_or(0));
+    text.single(&REPAIR_LIMIT, repair.limit_bytes_per_second.unwrap_or(0));
     text.family(&REPAIR_COPIES).sample(&["made"], repair.copies_made).sample(&["failed"], repair.copies_failed);
     text.single(&REPAIR_BYTES, repair.copied_bytes);
     text.single(&WITHOUT_COPY, repair.chunks_without_copy);

@@ -177,7 +177,11 @@ families! {
     REPAIR_INCOMPLETE = "cairn_repair_incomplete_blobs" Gauge []
         "Under-replicated blobs (fewer than three copies), counted up to 1,000.";
     REPAIR_SECONDS_LEFT = "cairn_repair_remaining_seconds" Gauge []
-        "Estimated time until all chunks have three copies; absent while this gateway copies nothing.";
+        "Estimated time until all chunks have three copies; absent while that is unknown.";
+    REPAIR_RATE = "cairn_repair_bytes_per_second" Gauge []
+        "Rate of repair on all gateways in the last 10 s, estimated from this gateway's share.";
+    REPAIR_LIMIT = "cairn_repair_limit_bytes_per_second" Gauge []
+        "This gateway's current rate limit for repair, summed over the catalog databases.";
     REPAIR_COPIES = "cairn_repair_copies_total" Counter ["result"] "Copy attempts by repair, by result: made or failed.";
     REPAIR_BYTES = "cairn_repair_copied_bytes_total" Counter [] "Stored bytes copied by repair.";
     WITHOUT_COPY = "cairn_chunks_without_copy" Gauge []

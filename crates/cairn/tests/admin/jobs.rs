@@ -55,6 +55,6 @@ fn a_rate_survives_a_crash_and_mistakes_change_nothing() {
     assert!(service.text("job list repair").contains("MiB/s (set)"));
     assert_eq!(service.json("job set repair --bandwidth default")["changed"], true);
     let rate = &service.json("job list repair")["items"][0]["rate"];
-    assert_eq!(*rate, serde_json::json!({"unit": "bytes", "configured": 64 << 20, "assigned": null}));
+    assert_eq!(*rate, serde_json::json!({"unit": "bytes", "configured": null, "assigned": null}));
     service.stop();
 }

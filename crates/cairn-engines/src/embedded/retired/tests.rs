@@ -137,6 +137,7 @@ impl Running {
         let engines = Engines::open(&environment, &locations, settings).await.expect("opening");
         let mut config = StoreConfig::default();
         config.repair.bytes_per_second = 10_000;
+        config.repair.is_adaptive = false;
         let store = Store::start(StoreParts {
             catalog: engines.catalog.clone(),
             zones: engines.zones(),

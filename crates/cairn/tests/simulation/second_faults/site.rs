@@ -406,7 +406,10 @@ impl Site {
         }
         match pace {
             Pace::Stalled => (config.repair.settle, config.scrub.bytes_per_second) = (Duration::from_hours(24), Some(1)),
-            Pace::Slow => config.repair.bytes_per_second = 16 << 10,
+            Pace::Slow => {
+                config.repair.bytes_per_second = 16 << 10;
+                config.repair.is_adaptive = false;
+            }
             Pace::Fast => {}
         }
         config

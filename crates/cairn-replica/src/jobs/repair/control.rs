@@ -1,0 +1,88 @@
+//! Decides the rate limit and the concurrency of repair (ADR 92). No I/O.
+
+use cairn_types::frame::CHUNK_STORED_LENGTH_MAX;
+
+use super::RepairConfig;
+
+/// Half of the requests that a gateway sends to one SeaweedFS zone at once. Clients keep the rest.
+const CHUNKS_MAX: usize = 128;
+/// Small chunks are written together even to one disk, so that they share its syncs.
+const CHUNKS_MIN: usize = 64;
+/// The memory that each further concurrent read requires.
+const READ_MEMORY: usize = 2 << 20;
+/// The concurrent reads of all gateways that one page of the configured length keeps busy.
+const READS_PER_PAGE: usize = 32;
+const PAGES_MAX: usize = 8;
+
+/// The state of the clients' latency, best first.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Pressure {
+    /// It is as usual, or there are no clients.
+    #[default]
+    None,
+    /// It was too high, and too few operations have been fast since.
+    Recovering,
+    /// It is too high, or unknown.
+    Slowed,
+}
+
+/// The next rate limit, after an interval in which repair has `used` this many bytes per second.
+pub(super) fn next_limit(limit: u64, used: u64, floor: u64, pressure: Pressure) -> u64 {
+    let wanted = match pressure {
+        Pressure::None => limit.saturating_add(limit / 4),
+        Pressure::Recovering => limit,
+        Pressure::Slowed => limit.min(used) / 2,
+    };
+    // Clients have not been tested against a limit that repair does not reach.
+    wanted.min(used.saturating_mul(2)).max(floor)
+}
+
+/// How much one gateway repairs at once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Concurrency {
+    pub reads: usize,
+    /// The chunks that are being read or written.
+    pub chunks: usize,
+    /// Their data bytes.
+    pub memory: usize,
+    /// The blobs per page. Each gateway repairs only its share of them.
+    pub page: usize,
+}
+
+impl Concurrency {
+    pub fn new(config: &RepairConfig, disks: usize, gateways: usize) -> Self {
+        let least = config.blobs_at_once.max(1);
+        let reads = (2 * disks).min(config.memory_max / READ_MEMORY).min(CHUNKS_MAX).max(least);
+        Self {
+            reads,
+            chunks: (2 * reads).clamp(CHUNKS_MIN, CHUNKS_MAX),
+            memory: (reads * CHUNK_STORED_LENGTH_MAX).min(config.memory_max).max(CHUNK_STORED_LENGTH_MAX),
+            page: config.page * (gateways * reads / READS_PER_PAGE).clamp(1, PAGES_MAX),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_limit_follows_the_clients_and_stays_above_the_floor() {
+        assert_eq!(next_limit(400, 400, 64, Pressure::None), 500);
+        assert_eq!(next_limit(400, 400, 64, Pressure::Recovering), 400);
+        assert_eq!(next_limit(400, 300, 64, Pressure::Slowed), 150);
+        assert_eq!(next_limit(100, 100, 64, Pressure::Slowed), 64);
+        assert_eq!(next_limit(400, 200, 64, Pressure::None), 400, "the disks are the limit");
+        assert_eq!(next_limit(400, 0, 64, Pressure::None), 64, "the next repair starts at the floor");
+        assert_eq!(next_limit(u64::MAX, u64::MAX, 64, Pressure::None), u64::MAX);
+    }
+
+    #[test]
+    fn concurrency_grows_with_the_disks_within_the_memory() {
+        let with = |memory_max, disks| Concurrency::new(&RepairConfig { memory_max, ..RepairConfig::default() }, disks, 3);
+        assert_eq!([0, 1, 12, 667].map(|disks| with(256 << 20, disks).reads), [2, 2, 24, 128]);
+        assert_eq!([0, 1, 12, 667].map(|disks| with(256 << 20, disks).memory >> 20), [16, 16, 192, 256]);
+        assert_eq!(with(256 << 20, 667).page, 2048);
+        assert_eq!(with(16 << 20, 667), Concurrency { reads: 8, chunks: 64, memory: 16 << 20, page: 256 });
+    }
+}
