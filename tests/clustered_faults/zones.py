@@ -98,10 +98,13 @@ class Store(Machine):
 
     def start(self, servers: int = 3, gateways: int = 1, is_sharded: bool = False) -> None:
         self.zones = [Zone(self, name, servers) for name in ZONES]
-        self.geneva, self.gland, self.lucerne = self.zones
         postgres = Postgres(self, "postgres")
         self.database = postgres.create("cairn")
         self.additional = postgres.create("second") if is_sharded else None
+        self.serve(gateways)
+
+    def serve(self, gateways: int) -> None:
+        self.geneva, self.gland, self.lucerne = self.zones
         self.environment["CAIRN_CHUNK_CACHE_SIZE"] = "0"
         self.metrics = {zone: self.free_address() for zone in ZONES[:gateways]}
         self.gateways = [self.start_gateway(zone) for zone in self.metrics]
