@@ -41,6 +41,12 @@ tests:
         values: 0+0x119 1+0x120
       - series: 'cairn_zone_takes_writes{job="cairn", zone="a"}'
         values: 1+0x119 0+0x120
+      - series: 'cairn_zone_takes_writes{job="cairn", zone="flapping"}'
+        values: 1+0x59 0 1+0x154 0 1 1 0 1 1 0 1+0x17
+      - series: 'cairn_zone_slow_disk{job="cairn", zone="a", disk="lasting", operation="write"}'
+        values: _x60 1+0x4 stale _x54 1+0x120
+      - series: 'cairn_zone_slow_disk{job="cairn", zone="a", disk="flapping", operation="read"}'
+        values: _x200 1+0x3 stale _x5 1+0x3 stale _x5 1+0x3 stale
       - series: 'cairn_zone_unsupported_servers{job="cairn", zone="a"}'
         values: 0+0x119 1+0x120
       - series: 'cairn_catalog_primary_held{job="cairn"}'
@@ -171,6 +177,8 @@ tests:
           - {labels: '{alertname="CairnDamageFound"}', value: 1}
           - {labels: '{alertname="CairnSpaceShort"}', value: 1}
           - {labels: '{alertname="CairnZoneTakesNoWrites"}', value: 1}
+          - {labels: '{alertname="CairnZoneFlapping"}', value: 1}
+          - {labels: '{alertname="CairnDiskSlowerThanPeers"}', value: 2}
           - {labels: '{alertname="CairnZoneReadOnly"}', value: 1}
           - {labels: '{alertname="CairnUnsupportedVolumeServer"}', value: 1}
           - {labels: '{alertname="CairnPrimaryHeld"}', value: 1}

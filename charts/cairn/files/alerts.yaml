@@ -76,6 +76,17 @@ groups:
         for: 10m
         labels: {severity: page}
         annotations: {summary: "Zone {{ $labels.zone }} is full, slow or offline; new objects get two copies."}
+      - alert: CairnZoneFlapping
+        expr: |
+          changes(cairn_zone_takes_writes{job="cairn"}[30m]) >= 6
+            or changes(cairn_zone_takes_reads{job="cairn"}[30m]) >= 6
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "Zone {{ $labels.zone }} was skipped as slow or failing three times in 30 minutes."}
+      - alert: CairnDiskSlowerThanPeers
+        expr: count_over_time((max by (namespace, job, zone, disk) (cairn_zone_slow_disk{job="cairn"}))[1h:1m]) >= 10
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.disk }} in zone {{ $labels.zone }} was slow for 10 of the last 60 minutes."}
       - alert: CairnZoneReadOnly
         expr: cairn_zone_read_only{job="cairn"} == 1
         for: 1m

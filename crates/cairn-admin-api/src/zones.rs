@@ -163,6 +163,23 @@ pub struct Zone {
     /// The SeaweedFS volumes that have lost data and are being verified.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub quarantined_volumes: Vec<u32>,
+    /// The disks that this gateway finds much slower than their peers. They do not make the zone unhealthy.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub slow_disks: Vec<SlowDisk>,
+}
+
+/// A disk that has been slow for at least 10 s.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct SlowDisk {
+    /// The address of a SeaweedFS volume server, or the directory of an embedded zone.
+    pub disk: String,
+    /// The requests that are slow: `write` or `read`.
+    pub operation: String,
+    /// How long its last slow request took at least, for up to 4 MiB.
+    pub time_ms: u64,
+    /// The median of the other disks.
+    pub usual_ms: u64,
 }
 
 /// The progress of a zone's opening.

@@ -164,6 +164,9 @@ pub fn store_status(status: &StoreStatus) -> String {
         for notice in &zone.notices {
             let _ = writeln!(text, "{}: {notice}.", zone.name);
         }
+        for slow in slow_disks(zone) {
+            let _ = writeln!(text, "{}: {slow}", zone.name);
+        }
         for progress in &zone.drains {
             let _ = writeln!(text, "{}: {}", zone.name, drain(progress));
         }
@@ -192,6 +195,23 @@ pub fn store_status(status: &StoreStatus) -> String {
         let _ = writeln!(text, "{notice}");
     }
     text + &next::steps(status)
+}
+
+/// Describes each slow disk of a zone, with the next step.
+pub fn slow_disks(zone: &Zone) -> impl Iterator<Item = String> {
+    zone.slow_disks.iter().map(|slow| {
+        let disk = &slow.disk;
+        let times =
+            format!("a {} took {} ms, against {} ms on the others", slow.operation, number(slow.time_ms), number(slow.usual_ms));
+        if *disk == zone.path {
+            return format!("the disk of {disk} is slow: {times}. Check it, and replace it if this persists.");
+        }
+        format!(
+            "the volume server {disk} is slow: {times}. Cairn avoids it until it recovers.\n\
+             Check its disk, or retire it with `cairn admin zone drain {} {disk}`.",
+            zone.name
+        )
+    })
 }
 
 /// Explains a difference of more than five minutes between catalog time and the gateway's clock.

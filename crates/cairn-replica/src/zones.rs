@@ -5,6 +5,7 @@ pub mod circuit_breaker;
 mod exemption;
 pub mod latency;
 mod pacing;
+mod slow_disks;
 mod write_queue;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_metrics::{Histogram, HistogramSnapshot};
 use cairn_types::{ChunkId, Incarnation, Locator, SessionId, ZoneIndex};
+use cairn_zone::disk_health::{DiskHealth, Operation, SLOW_AFTER, Timer};
 use cairn_zone::{Capabilities, CopyState, Page, Placed, ReadSize, RetiredContents, VolumeTask, Zone, ZoneError};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -41,6 +43,8 @@ pub struct ZonesConfig {
     pub straggler_bytes_max: usize,
     /// Whether each zone is one disk that only this gateway uses. Uploads are then paced, and reads are spread (ADR 88).
     pub are_local_disks: bool,
+    /// The zones' names, for the log.
+    pub names: PerZone<String>,
 }
 
 impl Default for ZonesConfig {
@@ -53,6 +57,7 @@ impl Default for ZonesConfig {
             write_bytes_max: 128 * 1024 * 1024,
             straggler_bytes_max: 48 * 1024 * 1024,
             are_local_disks: false,
+            names: ZoneIndex::ALL.map(|zone| zone.get().to_string()),
         }
     }
 }
@@ -82,6 +87,8 @@ struct OperationStats {
     abandoned: u64,
     /// The size of the largest write that failed for lack of space. Only a successful write of at least that size clears it.
     refused_bytes: Option<usize>,
+    /// The disks that hedged reads have overtaken since the last success.
+    overtaken_disks: BTreeSet<String>,
 }
 
 impl OperationStats {
@@ -98,6 +105,7 @@ impl OperationStats {
             failed: 0,
             abandoned: 0,
             refused_bytes: None,
+            overtaken_disks: BTreeSet::new(),
         }
     }
 
@@ -165,6 +173,8 @@ pub struct Zones {
     started: Instant,
     small_writes: Lane,
     large_writes: Lane,
+    /// Compares the zones with each other if they are local disks.
+    local_disks: Arc<DiskHealth>,
 }
 
 /// A zone's health, for status output.
@@ -204,6 +214,7 @@ struct Running<'a> {
     bytes: usize,
     sent: Duration,
     ended: bool,
+    local_write: Option<Timer>,
 }
 
 impl Running<'_> {
@@ -214,6 +225,9 @@ impl Running<'_> {
 
     fn end(mut self, error: Option<&ZoneError>) {
         self.ended = true;
+        if let Some(timer) = self.local_write.take() {
+            timer.end(error.is_none());
+        }
         let now = self.zones.now();
         let mut stats = self.zones.member(self.zone).stats.lock();
         let operations = stats.operations(self.kind);
@@ -223,6 +237,7 @@ impl Running<'_> {
                 operations.refused_bytes = operations.refused_bytes.filter(|refused| *refused > self.bytes);
                 let took = now.saturating_sub(self.sent);
                 operations.breaker.succeeded();
+                operations.overtaken_disks.clear();
                 operations.throughput.completed(now, operations.oldest(), self.bytes);
                 operations.latency_mut(self.bytes).record(took);
                 operations.times.observe_time(took);
@@ -296,7 +311,14 @@ impl Zones {
             }),
             space: Mutex::new(None),
         });
-        Arc::new(Self { members, config, started: Instant::now(), small_writes: Lane::default(), large_writes: Lane::default() })
+        Arc::new(Self {
+            members,
+            config,
+            started: Instant::now(),
+            small_writes: Lane::default(),
+            large_writes: Lane::default(),
+            local_disks: DiskHealth::new(SLOW_AFTER),
+        })
     }
 
     fn member(&self, zone: ZoneIndex) -> &Member {
@@ -335,7 +357,8 @@ impl Zones {
     }
 
     /// See [`ZonesConfig::are_local_disks`].
-    pub(crate) fn are_local_disks(&self) -> bool {
+    #[must_use]
+    pub fn are_local_disks(&self) -> bool {
         self.config.are_local_disks
     }
 
@@ -464,7 +487,9 @@ impl Zones {
         operations.next += 1;
         operations.bytes += bytes;
         operations.pending.insert(number, sent);
-        Running { zones: self, zone, kind, number, bytes, sent, ended: false }
+        let is_local_write = self.config.are_local_disks && kind == OperationKind::Write;
+        let local_write = is_local_write.then(|| self.local_disks.begin(self.name(zone), Operation::Write, bytes));
+        Running { zones: self, zone, kind, number, bytes, sent, ended: false, local_write }
     }
 
     /// Takes a share of the zone's straggler limit. Returns `None` if the limit is reached.
@@ -583,10 +608,13 @@ impl Zones {
         {
             return Ok(vec![deadline(self.config.read_deadline, retired.read(&replica.locator, offset, length)).await?]);
         }
-        let running = self.begin(zone, OperationKind::Read, length);
+        // A disk that is known to be slow says nothing about its zone.
+        let running = (!self.is_on_slow_disk(zone, replica)).then(|| self.begin(zone, OperationKind::Read, length));
         let read = self.member(zone).zone.read_pieces(&replica.locator, id, offset, length);
         let result = deadline(self.config.read_deadline, read).await;
-        running.end(result.as_ref().err());
+        if let Some(running) = running {
+            running.end(result.as_ref().err());
+        }
         result
     }
 

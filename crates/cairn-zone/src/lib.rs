@@ -4,15 +4,19 @@
 //! nothing about objects or other zones and does not inspect the bytes: the replica layer splits, verifies and repairs them (rule
 //! B1). Every engine passes the conformance suite in `cairn-testkit` and declares its limits in [`Capabilities`].
 
+pub mod disk_health;
 pub mod embedded;
 pub mod memory;
 pub mod seaweedfs;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_types::{ChunkId, Incarnation, Locator, SessionId};
 use futures::future::BoxFuture;
+
+use crate::disk_health::DiskHealth;
 
 /// What an engine supports. Callers and tests check this instead of silently skipping features.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -180,7 +184,8 @@ pub trait Zone: Send + Sync + 'static {
         self.write(session, id, pieces)
     }
 
-    /// The names of the independent disks that accept writes. An engine that cannot choose among disks has one. Does no I/O.
+    /// The names of the independent disks that accept writes, the best for the next write first and slow ones last. An engine
+    /// that cannot choose among disks has one. Does no I/O.
     fn disks(&self) -> Vec<String> {
         vec![String::new()]
     }
@@ -189,6 +194,11 @@ pub trait Zone: Send + Sync + 'static {
     fn disk_of(&self, locator: &Locator) -> Option<String> {
         let _ = locator;
         Some(String::new())
+    }
+
+    /// The request times of the zone's disks. `None` if the engine does not compare its disks.
+    fn disk_health(&self) -> Option<Arc<DiskHealth>> {
+        None
     }
 
     /// Like [`Zone::write`], to one of [`Zone::disks`].

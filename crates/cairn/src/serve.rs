@@ -111,7 +111,8 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     let opening = async {
         may_serve?;
         let keys = engines.keys().await?;
-        let config = store_config(&engines, preference, &options);
+        let mut config = store_config(&engines, preference, &options);
+        config.zones.names = zones.each_ref().map(|(name, _)| name.to_string());
         let (store, root) =
             open_store(&environment, &engines, &data.path, root, (&keys, &config), options.encrypt_new_store).await?;
         let services = Services::start(&environment, &engines, &store, (&keys, &config), &options);

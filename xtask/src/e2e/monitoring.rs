@@ -121,7 +121,7 @@ fn test_rules(suite: &mut Suite<'_, '_>, rules: &str, cases: &str) -> anyhow::Re
 /// The selectors of the gateway's metrics in `text`. Fails for one that is not limited to the release.
 fn selectors(text: &str) -> anyhow::Result<Vec<String>> {
     let starts = text.match_indices("cairn_").chain(text.match_indices("process_"));
-    // The scraped gateway is embedded, so it lacks these.
+    // The scraped gateway is embedded and has no slow disk, so it lacks these.
     let others = [
         "cairn_operator_",
         "cairn_cosi_",
@@ -129,6 +129,7 @@ fn selectors(text: &str) -> anyhow::Result<Vec<String>> {
         "cairn_catalog_backup_",
         "cairn_catalog_wal_",
         "cairn_catalog_stuck_",
+        "cairn_zone_slow_disk",
     ];
     let starts = starts.filter(|(start, _)| !others.iter().any(|other| text[*start..].starts_with(other)));
     let all = starts.map(|(start, _)| text[start..].split_inclusive('}').next().unwrap_or_default());

@@ -20,6 +20,7 @@ pub fn voting(name: &str, count: u64, bytes: u64) -> Zone {
         drains: Vec::new(),
         missing_volumes: Vec::new(),
         quarantined_volumes: Vec::new(),
+        slow_disks: Vec::new(),
     }
 }
 

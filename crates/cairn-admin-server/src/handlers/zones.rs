@@ -10,6 +10,7 @@ use cairn_store::jobs::repair;
 use cairn_types::ZoneIndex;
 use cairn_types::records::ZoneSet;
 use cairn_zone::Zone as _;
+use cairn_zone::disk_health::Operation;
 
 use super::{losses, space};
 use crate::error::ApiResult;
@@ -101,6 +102,11 @@ fn merge(all: &mut api::StoreStatus, number: usize, additional: api::StoreStatus
         zone.rebuild = zone.rebuild.or(other.rebuild);
         zone.missing_volumes.extend(other.missing_volumes);
         zone.quarantined_volumes.extend(other.quarantined_volumes);
+        for slow in other.slow_disks {
+            if !zone.slow_disks.iter().any(|known| known.disk == slow.disk && known.operation == slow.operation) {
+                zone.slow_disks.push(slow);
+            }
+        }
         merge_drains(&mut zone.drains, other.drains);
     }
     let lags = all.catalog_time_lag_seconds.into_iter().chain(additional.catalog_time_lag_seconds);
@@ -117,6 +123,17 @@ fn merge(all: &mut api::StoreStatus, number: usize, additional: api::StoreStatus
     repair.damage_found += other.damage_found;
     repair.damage_waiting += other.damage_waiting;
     repair.damage_cleared += other.damage_cleared;
+}
+
+fn slow_disks(database: &Database, zone: ZoneIndex, path: &str) -> Vec<api::SlowDisk> {
+    let zones = database.store.replicator().zones();
+    let described = zones.slow_disks(zone).into_iter().map(|slow| api::SlowDisk {
+        disk: if zones.are_local_disks() { path.to_owned() } else { slow.disk },
+        operation: if slow.operation == Operation::Write { "write" } else { "read" }.to_owned(),
+        time_ms: slow.time.as_millis() as u64,
+        usual_ms: slow.usual.as_millis() as u64,
+    });
+    described.collect()
 }
 
 async fn status_of(admin: &Admin, database: &Database, reason: Option<String>) -> api::StoreStatus {
@@ -156,6 +173,7 @@ async fn status_of(admin: &Admin, database: &Database, reason: Option<String>) -
             drains: database.backend.drains(index),
             missing_volumes,
             quarantined_volumes,
+            slow_disks: slow_disks(database, index, path),
         });
     }
     let verdict = database.store.replicator().verdict_within(CATALOG_TIMEOUT);

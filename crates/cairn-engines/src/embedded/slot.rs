@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_types::{ChunkId, Incarnation, Locator, SessionId};
+use cairn_zone::disk_health::DiskHealth;
 use cairn_zone::embedded::Progress;
 use cairn_zone::{
     Capabilities, CopyState, OpeningProgress, Page, Placed, ReadSize, RetiredContents, Usage, VolumeFinder, VolumeTask, Zone,
@@ -104,6 +105,10 @@ impl Zone for ZoneSlot {
 
     fn disk_of(&self, locator: &Locator) -> Option<String> {
         self.get().ok()?.disk_of(locator)
+    }
+
+    fn disk_health(&self) -> Option<Arc<DiskHealth>> {
+        self.get().ok()?.disk_health()
     }
 
     fn write_on<'a>(

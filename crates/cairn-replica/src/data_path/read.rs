@@ -570,7 +570,9 @@ async fn fetch_round(
                     Ok(stored) => match shape.verify_pieces(id, &span, &stored) {
                         Ok(slices) => {
                             for slower in attempt.sent_before(zone).iter().filter(|zone| !failed.contains(zone)) {
-                                zones.overtaken(*slower);
+                                if let Some(replica) = &chunk.replicas[slower.get()] {
+                                    zones.copy_overtaken(*slower, replica);
+                                }
                             }
                             return Ok(slices);
                         }
@@ -596,8 +598,8 @@ async fn fetch_round(
     }
 }
 
-/// The zones that have a copy, best first. Copies of retired incarnations come last (B2). A zone that is due for a probe
-/// gets a background read, which the client does not wait for.
+/// The zones that have a copy, best first. Copies of retired incarnations (B2) and on slow disks come last. A zone that is
+/// due for a probe gets a background read, which the client does not wait for.
 pub(super) fn rank<'a>(
     replicator: &Arc<Replicator>,
     preference: PerZone<ZoneIndex>,
@@ -606,7 +608,8 @@ pub(super) fn rank<'a>(
 ) -> Vec<ZoneIndex> {
     let mut candidates = Vec::new();
     for (zone, replica, id) in copies.filter(|(zone, replica, _)| replicator.is_source(*zone, replica)) {
-        let admission = if replicator.is_retired(zone, replica) { Admission::Skip } else { replicator.zones.admit_read(zone) };
+        let is_last = replicator.is_retired(zone, replica) || replicator.avoids_copy(zone, replica, id, span);
+        let admission = if is_last { Admission::Skip } else { replicator.zones.admit_read(zone) };
         if admission == Admission::Probe {
             probe(replicator, zone, replica.clone(), id, span.clone());
         }

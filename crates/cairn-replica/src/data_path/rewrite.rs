@@ -1,7 +1,5 @@
 //! Writes stored data again, in either layout (ADR 42). Conversion, repair, migration and recovery use this.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use cairn_erasure::{DATA_SHARDS, SHARDS};
 use cairn_types::frame::{ChunkEncoder, ChunkShape};
@@ -17,8 +15,6 @@ use crate::replicator::{DisabledRule, Replicator};
 
 /// The disks that a zone needs, so that no two shards of a chunk share one.
 pub const DISKS_NEEDED: usize = SHARDS / ZONE_COUNT;
-/// How long a gateway prefers the same disks. Each change of a disk costs a volume's assignment and verification.
-const DISK_TURN: Duration = Duration::from_secs(30);
 /// The most disks that one write tries.
 const DISK_ATTEMPTS_MAX: usize = 3;
 
@@ -66,7 +62,9 @@ impl Replicator {
     pub(crate) fn sources<'a>(&self, record: &'a ChunkRecord) -> Vec<(ZoneIndex, &'a Replica)> {
         let copies = self.config.preference.into_iter().filter_map(|zone| Some((zone, record.replicas[zone.get()].as_ref()?)));
         let mut copies: Vec<_> = copies.filter(|(zone, replica)| self.is_source(*zone, replica)).collect();
-        copies.sort_by_cached_key(|(zone, replica)| (!self.zones.serves_reads(*zone), self.is_retired(*zone, replica)));
+        copies.sort_by_cached_key(|(zone, replica)| {
+            (!self.zones.serves_reads(*zone), self.is_retired(*zone, replica), self.zones.is_on_slow_disk(*zone, replica))
+        });
         copies
     }
 
@@ -113,9 +111,6 @@ impl Replicator {
         let replica = |placed: Placed| Replica { incarnation: placed.incarnation, locator: placed.locator };
         if Layout::of_stored(id.ordinal).0 == Layout::ErasureCoded {
             let mut disks = self.zones.disks(zone);
-            let turn = (session.0 + self.zones.now().as_secs() / DISK_TURN.as_secs()).wrapping_mul(DISKS_NEEDED as u64);
-            let first = turn.checked_rem(disks.len() as u64).unwrap_or(0) as usize;
-            disks.rotate_left(first);
             disks.retain(|disk| !used.contains(disk));
             let mut error = ZoneError::Refused(format!("it has fewer than {DISKS_NEEDED} volume servers with free space"));
             for disk in disks.into_iter().take(DISK_ATTEMPTS_MAX) {

@@ -105,15 +105,21 @@ impl<'a> ShardRead<'a> {
         Layout::ErasureCoded.slots(self.chunk).into_iter().enumerate().filter_map(source).collect()
     }
 
-    /// Shards of retired incarnations come last (B2).
+    /// Shards of retired incarnations (B2) and on slow disks come last.
     fn is_healthy(self, source: &StoredShard<'_>) -> bool {
-        self.replicator.zones.serves_reads(source.zone) && !self.replicator.is_retired(source.zone, source.replica)
+        self.replicator.zones.serves_reads(source.zone)
+            && !self.replicator.is_retired(source.zone, source.replica)
+            && !self.replicator.zones.is_on_slow_disk(source.zone, source.replica)
     }
 
     /// The shards in the order in which they are tried. Decoding is cheaper than reading from another datacentre.
     fn order(self, wanted: &[usize], probe: &Span) -> Vec<StoredShard<'a>> {
         let mut sources = self.sources();
-        let first_in = |zone| sources.iter().find(|source| source.zone == zone);
+        let avoids = |source: &StoredShard<'_>| {
+            self.replicator.avoids_copy(source.zone, source.replica, self.blob.chunk_id(source.ordinal), probe)
+        };
+        let usable: Vec<_> = sources.iter().copied().filter(|source| !avoids(source)).collect();
+        let first_in = |zone| usable.iter().find(|source| source.zone == zone);
         let copies = ZoneIndex::ALL.into_iter().filter_map(first_in);
         let copies = copies.map(|source| (source.zone, source.replica, self.blob.chunk_id(source.ordinal)));
         let config = &self.replicator.config;
@@ -165,7 +171,7 @@ impl<'a> ShardRead<'a> {
                 break;
             }
             // A zone that is slow with one shard is probably slow with the others.
-            unsent.sort_by_key(|source| (!self.is_healthy(source), overdue.iter().any(|late| late.zone == source.zone)));
+            unsent.sort_by_cached_key(|source| (!self.is_healthy(source), overdue.iter().any(|late| late.zone == source.zone)));
             for source in unsent.drain(..target.saturating_sub(count + pending.len()).min(unsent.len())) {
                 let id = self.blob.chunk_id(source.ordinal);
                 reads.push(async move { (source, read_span(zones, source.zone, source.replica, id, shape, span).await) });
@@ -201,8 +207,8 @@ impl<'a> ShardRead<'a> {
             }
             target = DATA_SHARDS;
         }
-        for zone in ZoneIndex::ALL.into_iter().filter(|zone| overdue.iter().any(|source| source.zone == *zone)) {
-            zones.overtaken(zone);
+        for source in ZoneIndex::ALL.into_iter().filter_map(|zone| overdue.iter().find(|source| source.zone == zone)) {
+            zones.copy_overtaken(source.zone, source.replica);
         }
         complete(known, wanted, (range.end - range.start) as usize).ok_or(ReadError::Lost(self.chunk))
     }

@@ -120,7 +120,7 @@ pub(super) fn zones_configuration() -> ZonesConfig {
         batch_deadline: Duration::from_secs(8),
         write_bytes_max: 60_000,
         straggler_bytes_max: 15_000,
-        are_local_disks: false,
+        ..ZonesConfig::default()
     }
 }
 

@@ -27,12 +27,9 @@ const ATTEMPTS_MAX: usize = 5;
 /// One assignment books at most this fraction of a volume. A fast writer renews its assignments more often instead.
 const BOOKINGS_PER_VOLUME_MIN: u64 = 128;
 /// Consecutive writes go to one volume up to this size, so that they share its syncs. A volume server syncs up to 4 MiB at once.
-const TURN_BYTES: u64 = 2 << 20;
+pub const TURN_BYTES: u64 = 2 << 20;
 /// How many assigned volumes stay verified between probes. A master grows at most seven at once.
 const RECENT_MAX: usize = 8;
-
-/// How long after their expiry assignments count as idle.
-const IDLE_AFTER: Duration = Duration::from_secs(60);
 
 /// A volume to write to.
 #[derive(Debug, Clone)]
@@ -49,6 +46,12 @@ struct Ready {
     /// Booked bytes that have not been written yet.
     bytes_left: u64,
     until: Instant,
+}
+
+impl Ready {
+    fn is_fresh(&self, now: Instant) -> bool {
+        self.left > 0 && self.bytes_left > 0 && now < self.until
+    }
 }
 
 #[derive(Default)]
@@ -78,10 +81,9 @@ impl State {
     fn pick(&mut self, bytes: u64, now: Instant) -> Picked {
         for _ in 0..self.ready.len() {
             let Some(mut ready) = self.ready.pop_front() else { break };
-            let spent = ready.left == 0 || ready.bytes_left == 0;
+            let fresh = ready.is_fresh(now);
             ready.left = ready.left.saturating_sub(1);
             ready.bytes_left = ready.bytes_left.saturating_sub(bytes);
-            let fresh = !spent && now < ready.until;
             let assigned = ready.assigned.clone();
             self.turn_bytes += bytes;
             if fresh && self.turn_bytes < TURN_BYTES {
@@ -140,7 +142,7 @@ impl State {
     }
 }
 
-/// The current assignments of one zone.
+/// The current assignments of one zone or of one server.
 pub struct Assignments {
     pub masters: Arc<Masters>,
     /// If set, all volumes are on this server.
@@ -161,9 +163,22 @@ impl Assignments {
         Self { node: Some(node), settings: Settings { volumes_in_use: 1, ..self.settings }, ..self }
     }
 
-    /// Whether an assignment was renewed within about a minute.
-    pub fn is_in_use(&self) -> bool {
-        self.state.lock().ready.iter().any(|ready| ready.until.elapsed() < IDLE_AFTER)
+    pub fn is_on(&self, node: &Node) -> bool {
+        self.node.as_ref() == Some(node)
+    }
+
+    /// The volume that the next write gets.
+    pub fn current(&self) -> Option<Assigned> {
+        self.state.lock().ready.front().map(|ready| ready.assigned.clone())
+    }
+
+    /// Like [`Assignments::current`], after any renewal that a write of about `bytes` would start.
+    pub async fn refreshed(&self, bytes: u64) -> Option<Assigned> {
+        let _requesting = self.request.lock().await;
+        if !self.state.lock().ready.front().is_some_and(|ready| ready.is_fresh(Instant::now())) {
+            self.renew_or_drop(bytes).await;
+        }
+        self.current()
     }
 
     /// Returns a volume for one write of about `bytes`.
@@ -190,18 +205,7 @@ impl Assignments {
                     if let Ok(request) = self.request.clone().try_lock_owned() {
                         let assignments = self.clone();
                         cairn_jobs::spawn_bounded(async move {
-                            match assignments.renew(bytes).await {
-                                Ok(()) => {}
-                                Err(error @ AssignError::NoMaster(_)) => {
-                                    tracing::debug!(%error, "no master responds; keeping the current assignments");
-                                    assignments.extend();
-                                }
-                                // The leader knows that these volumes are full or unfit. Their servers would still accept writes.
-                                Err(error) => {
-                                    tracing::debug!(%error, "the master assigns no volume; dropping the current assignments");
-                                    assignments.state.lock().ready.clear();
-                                }
-                            }
+                            assignments.renew_or_drop(bytes).await;
                             drop(request);
                         });
                     }
@@ -224,6 +228,21 @@ impl Assignments {
 
     fn pick(&self, bytes: u64) -> Picked {
         self.state.lock().pick(bytes, Instant::now())
+    }
+
+    async fn renew_or_drop(&self, bytes: u64) {
+        match self.renew(bytes).await {
+            Ok(()) => {}
+            Err(error @ AssignError::NoMaster(_)) => {
+                tracing::debug!(%error, "no master responds; keeping the current assignments");
+                self.extend();
+            }
+            // The leader knows that these volumes are full or unfit. Their servers would still accept writes.
+            Err(error) => {
+                tracing::debug!(%error, "the master assigns no volume; dropping the current assignments");
+                self.state.lock().ready.clear();
+            }
+        }
     }
 
     /// Requests [`Settings::volumes_in_use`] assignments. One success is enough.

@@ -16,14 +16,16 @@ use super::access::Access;
 use super::assignments::Assignments;
 use super::connect::Failures;
 use super::copy_states::Observed;
+use super::disks::Disks;
 use super::format::{self, Fid};
 use super::grpc::{CallError, GrpcClient};
 use super::http_client::{HttpClient, HttpError, HttpRequest, HttpResponse, Pieces};
 use super::index::Scans;
-use super::masters::{Masters, Node, RetiredVolumes, Server};
+use super::masters::{Masters, RetiredVolumes, Server};
 use super::record::{ClusterRecord, ClusterRecordStore, RecordCache};
 use super::schedule::Schedule;
 use super::settings::{Cluster, Settings, SigningKeys};
+use super::timed_read::ContinuedReads;
 use super::token;
 use super::trust::Trust;
 use super::unsupported::{KindsInUse, UnsupportedServers};
@@ -32,6 +34,7 @@ use super::versions::Versions;
 use super::volumes::Volumes;
 use super::wire::{CopyFileRequest, GrpcRequest};
 use crate::ZoneError;
+use crate::disk_health::{DiskHealth, Operation};
 
 /// For this long after a volume server's response, its zone is considered online.
 const RECENT_RESPONSE: Duration = Duration::from_secs(5);
@@ -70,15 +73,17 @@ pub struct Core {
     pub probe_requested: Notify,
     /// Unreadable needles that listings have skipped.
     pub unreadable_needles: AtomicU64,
-    pub http: HttpClient,
+    pub http: Arc<HttpClient>,
     pub grpc: Arc<GrpcClient>,
     pub versions: Versions,
     pub unsupported: UnsupportedServers,
     pub kinds_in_use: KindsInUse,
     pub volumes: Volumes,
+    /// The assignments on servers that the master chooses.
     pub assignments: Arc<Assignments>,
-    /// The assignments for writes to a chosen server.
-    pub assignments_by_node: Mutex<HashMap<Node, Arc<Assignments>>>,
+    pub disks: Mutex<Disks>,
+    pub health: Arc<DiskHealth>,
+    pub continued_reads: ContinuedReads,
     pub scans: Scans,
     /// Which volumes the probes check. Locking it serializes the probes.
     pub schedule: tokio::sync::Mutex<Schedule>,
@@ -115,9 +120,11 @@ impl Core {
         // A random start keeps keys apart even if two processes wrongly share a session.
         let first_counter = environment.random.next_u64();
         Self {
-            http: HttpClient::new(cluster, &settings, failures.clone()),
+            http: Arc::new(HttpClient::new(cluster, &settings, failures.clone())),
             volumes: Volumes::new(masters.clone(), record_cache.clone(), settings.clone()),
-            assignments_by_node: Mutex::default(),
+            disks: Mutex::new(Disks::new(settings.clone(), first_counter)),
+            health: DiskHealth::new(settings.slow_after),
+            continued_reads: ContinuedReads::default(),
             assignments: Arc::new(Assignments::new(masters, settings.clone())),
             versions: Versions::new(cluster.skip_index_sync),
             unsupported: UnsupportedServers::default(),
@@ -210,8 +217,10 @@ impl Core {
 
     /// Calls a volume server.
     pub async fn call<C: GrpcRequest>(&self, server: &Server, call: &C) -> Result<C::Response, CallError> {
+        let began = Instant::now();
         let response = self.grpc.call(&server.grpc, call, self.settings.request_timeout).await;
         if matches!(response, Err(CallError::NoResponse(_))) {
+            self.health.timed_out(&server.http, began);
             self.record_failure(server);
         } else {
             self.record_response(server);
@@ -220,14 +229,14 @@ impl Core {
     }
 
     /// Records that a volume server failed to respond. It may return with less data than it had.
-    fn record_failure(&self, server: &Server) {
+    pub fn record_failure(&self, server: &Server) {
         self.last_response.lock().remove(&server.http);
         self.failures.add(&server.http);
         self.probe_requested.notify_one();
     }
 
     /// Records a response from a volume server.
-    fn record_response(&self, server: &Server) {
+    pub fn record_response(&self, server: &Server) {
         self.last_response.lock().insert(server.http.clone(), Instant::now());
     }
 
@@ -250,7 +259,16 @@ impl Core {
     ///
     /// A failed index sync appears only in SeaweedFS's log. A failed data sync is reported by `fsync=true`.
     pub async fn sync(&self, volume: u32, servers: &[Server]) -> Result<(), CallError> {
-        futures::future::try_join_all(servers.iter().map(|server| self.sync_one(volume, server))).await.map(drop)
+        let syncs = servers.iter().map(|server| async move {
+            // A replicated write waits for all its servers, so only the sync shows which of them is slow.
+            let timer = (servers.len() > 1).then(|| self.health.begin(&server.http, Operation::Write, 0));
+            let result = self.sync_one(volume, server).await;
+            if let Some(timer) = timer {
+                timer.end(result.is_ok());
+            }
+            result
+        });
+        futures::future::try_join_all(syncs).await.map(drop)
     }
 
     /// Schedules a background sync within `span`.

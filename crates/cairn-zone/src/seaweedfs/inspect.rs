@@ -22,7 +22,7 @@ impl Core {
         for server in servers {
             if let Some(kind) = self.inspect(server, volume).await?.filter(|kind| !self.kinds_in_use.contains(*kind)) {
                 self.unsupported.record(self.zone.0, server, Finding { kind, volume, is_recorded: false });
-                self.assignments.avoid_volume(volume);
+                self.avoid_volume(volume);
                 return Ok(Some(kind.describe(server)));
             }
         }

@@ -29,7 +29,7 @@ const LISTED_PER_SECOND: u32 = 20_000;
 /// The most volumes in one lookup.
 const LOOKUP_MAX: usize = 2_000;
 /// The fewest volumes to grow at once. With fewer writable volumes, the master's periodic check grows two more on its own.
-const GROWTH_MIN: usize = 3;
+pub const GROWTH_MIN: usize = 3;
 /// The most volumes to grow at once: SeaweedFS's default.
 const GROWTH_MAX: usize = 7;
 
@@ -67,6 +67,16 @@ pub struct Node {
     data_center: String,
     rack: String,
     id: String,
+}
+
+/// A server's space for one collection.
+#[derive(Debug)]
+pub struct Room {
+    pub node: Node,
+    pub free_slots: u64,
+    pub has_writable_volume: bool,
+    /// What fits in its free slots and writable volumes, and on its disks if the master knows them.
+    pub free_bytes: u64,
 }
 
 /// The message for a volume whose online `servers` are fewer than its required `copies`.
@@ -156,7 +166,7 @@ pub struct Masters {
     /// The volume size limit in the latest listing.
     volume_bytes_max: AtomicU64,
     /// The servers that had room for the collection in the latest listing.
-    nodes: Mutex<Vec<Node>>,
+    rooms: Mutex<Arc<[Room]>>,
     grpc: Arc<GrpcClient>,
     timeout: Duration,
     assign_timeout: Duration,
@@ -196,7 +206,7 @@ impl Masters {
             server_count: AtomicUsize::new(0),
             volume_count: AtomicU32::new(0),
             volume_bytes_max: AtomicU64::new(0),
-            nodes: Mutex::default(),
+            rooms: Mutex::default(),
             grpc,
             timeout: settings.master_timeout,
             assign_timeout: settings.assign_timeout,
@@ -232,7 +242,7 @@ impl Masters {
         let result = tokio::select! {
             biased;
             result = self.call_assign(bytes, node) => result,
-            true = found_full => Err(full()),
+            true = found_full, if node.is_none() => Err(full()),
         };
         match (result, node) {
             // A master grows no volume by itself while other servers have writable ones.
@@ -352,16 +362,20 @@ impl Masters {
     }
 
     fn record(&self, response: VolumeListResponse) -> Listing {
-        *self.nodes.lock() = nodes_with_room(&response, &self.assign);
+        let rooms = rooms(&response, &self.assign);
         let listing = listing(response, &self.assign.collection);
+        // A new leader's first list is empty (trap 21), and writes must continue on their servers.
+        if !listing.servers.is_empty() {
+            *self.rooms.lock() = rooms.into();
+        }
         self.server_count.store(listing.servers.len(), Ordering::Relaxed);
         self.volume_bytes_max.store(listing.volume_bytes_max, Ordering::Relaxed);
         listing
     }
 
-    /// The servers that had room in the latest listing, in a stable order.
-    pub fn nodes_with_room(&self) -> Vec<Node> {
-        self.nodes.lock().clone()
+    /// The servers that had room in the latest listing.
+    pub fn rooms(&self) -> Arc<[Room]> {
+        self.rooms.lock().clone()
     }
 
     /// The volume size limit, or 0 before the first listing.
@@ -420,25 +434,36 @@ pub(super) fn listing(response: VolumeListResponse, collection: &str) -> Listing
 }
 
 /// The servers that have a free slot or a writable volume for such assignments.
-fn nodes_with_room(response: &VolumeListResponse, assign: &AssignRequest) -> Vec<Node> {
+fn rooms(response: &VolumeListResponse, assign: &AssignRequest) -> Vec<Room> {
+    let volume_bytes_max = response.volume_size_limit_mb.saturating_mul(1 << 20);
     let is_writable = |found: &VolumeInformation| {
         found.collection == assign.collection && !found.read_only && found.size >> 20 < response.volume_size_limit_mb
     };
     // The default type has two names.
     let is_type = |name: &str| name.trim_start_matches("hdd") == assign.disk_type.trim_start_matches("hdd");
     let centers = response.topology_info.iter().flat_map(|topology| &topology.data_center_infos);
-    let mut nodes = Vec::new();
+    let mut rooms = Vec::new();
     for center in centers.filter(|center| assign.data_center.is_empty() || center.id == assign.data_center) {
         for (rack, node) in center.rack_infos.iter().flat_map(|rack| rack.data_node_infos.iter().map(move |node| (rack, node))) {
-            let mut disks = node.disk_infos.iter().filter(|(name, _)| is_type(name));
-            let has_room = disks.any(|(_, disk)| disk.free_volume_count > 0 || disk.volume_infos.iter().any(is_writable));
-            if let Some(Server { http, .. }) = server_of(node).filter(|_| has_room) {
-                nodes.push(Node { http, data_center: center.id.clone(), rack: rack.id.clone(), id: node.id.clone() });
+            let Some(Server { http, .. }) = server_of(node) else { continue };
+            let named = Node { http, data_center: center.id.clone(), rack: rack.id.clone(), id: node.id.clone() };
+            let mut room = Room { node: named, free_slots: 0, has_writable_volume: false, free_bytes: 0 };
+            for (_, disk) in node.disk_infos.iter().filter(|(name, _)| is_type(name)) {
+                let slots = u64::try_from(disk.free_volume_count).unwrap_or(0);
+                let writable = disk.volume_infos.iter().filter(|found| is_writable(found));
+                let left = writable.map(|found| volume_bytes_max.saturating_sub(found.size)).fold(0, u64::saturating_add);
+                let on_disk = if disk.disk_free_bytes > 0 { disk.disk_free_bytes } else { u64::MAX };
+                let fits = slots.saturating_mul(volume_bytes_max).saturating_add(left).min(on_disk);
+                room.free_slots = room.free_slots.saturating_add(slots);
+                room.has_writable_volume |= left > 0;
+                room.free_bytes = room.free_bytes.saturating_add(fits);
+            }
+            if room.free_slots > 0 || room.has_writable_volume {
+                rooms.push(room);
             }
         }
     }
-    nodes.sort();
-    nodes
+    rooms
 }
 
 fn server_of(node: &DataNodeInfo) -> Option<Server> {

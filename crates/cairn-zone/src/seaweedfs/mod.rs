@@ -13,6 +13,7 @@
 
 mod access;
 mod assignments;
+mod balancer;
 mod connect;
 mod copy_states;
 mod core;
@@ -35,6 +36,7 @@ mod retired;
 mod schedule;
 mod seal;
 mod settings;
+mod timed_read;
 mod token;
 mod trust;
 mod unsupported;
@@ -71,6 +73,7 @@ use self::core::Core;
 use self::format::NeedleAddress;
 use self::http_client::joined;
 use self::record::ClusterRecordStore;
+use crate::disk_health::DiskHealth;
 use crate::{Capabilities, CopyState, Page, Placed, ReadSize, Usage, VolumeFinder, VolumeTask, Zone, ZoneError};
 
 /// Parameters for opening a zone.
@@ -197,7 +200,7 @@ impl SeaweedZone {
         pieces: Vec<Bytes>,
         should_retry: impl FnMut(&str) -> bool + Send,
     ) -> Result<Placed, ZoneError> {
-        self.core.write(&self.core.assignments, session, id, pieces, should_retry).await
+        self.core.write(None, session, id, pieces, should_retry).await
     }
 }
 
@@ -227,6 +230,10 @@ impl Zone for SeaweedZone {
         self.core.disk_of(locator)
     }
 
+    fn disk_health(&self) -> Option<Arc<DiskHealth>> {
+        Some(self.core.health.clone())
+    }
+
     fn write_on<'a>(
         &'a self,
         disk: &'a str,
@@ -234,7 +241,7 @@ impl Zone for SeaweedZone {
         id: ChunkId,
         pieces: Vec<Bytes>,
     ) -> BoxFuture<'a, Result<Placed, ZoneError>> {
-        async move { self.core.write(&self.core.assignments_on(disk)?, session, id, pieces, |_| true).await }.boxed()
+        self.core.write(Some(disk), session, id, pieces, |_| true).boxed()
     }
 
     fn read<'a>(

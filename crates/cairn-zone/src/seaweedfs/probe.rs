@@ -26,6 +26,8 @@ use crate::ZoneError;
 const EARLY_PROBE_DELAY: Duration = Duration::from_secs(1);
 /// How many volumes are remembered as proofs of the cluster's identity.
 const PROOFS_MAX: usize = 64;
+/// A probe checks one volume at a time for this many servers, because each server can have a volume to seal.
+const SERVERS_PER_CHECK: usize = 4;
 
 /// The result of a probe. A volume that it did not check has the result of its last check.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -144,7 +146,11 @@ impl Core {
             }
             due = schedule.due(&recorded, self.in_use(began, is_sealer));
         }
-        let seen = self.check_volumes(&schedule, &recorded.record, &due, renewal, lists).await;
+        let (seen, suspects) = futures::join!(
+            self.check_volumes(&schedule, &recorded.record, &due, renewal, lists),
+            self.contact_other_servers(&schedule, &recorded.record, &due)
+        );
+        schedule.suspect_samples(suspects);
         if let Some(why) = unverified_reason(&seen, &schedule.listing, &recorded.record) {
             for (volume, seen) in seen {
                 let finding = if let VolumeResult::Unknown(why, _) = seen { Finding::Unavailable(why) } else { Finding::Missing };
@@ -212,7 +218,8 @@ impl Core {
             let found = (schedule.listing.volumes.get(&volume), is_listing_current);
             Some((volume, self.probe_volume(volume, record.volumes.get(&volume)?, found, renewal, unresponsive).await))
         };
-        let checks = stream::iter(due.iter().copied()).map(check).buffer_unordered(self.settings.parallelism.max(1));
+        let parallelism = self.settings.parallelism.max(schedule.listing.servers.len() / SERVERS_PER_CHECK).max(1);
+        let checks = stream::iter(due.iter().copied()).map(check).buffer_unordered(parallelism);
         let seen: Vec<(u32, VolumeResult)> = checks.collect::<Vec<_>>().await.into_iter().flatten().collect();
         let present: Vec<u32> = seen.iter().filter(|(_, seen)| seen.has_seal()).map(|(volume, _)| *volume).collect();
         if !present.is_empty() {
@@ -220,6 +227,16 @@ impl Core {
             *self.trust.proofs.lock() = present.iter().copied().step_by(present.len().div_ceil(PROOFS_MAX)).collect();
         }
         seen
+    }
+
+    /// Sends one request to each server whose sample is not `due`. That keeps a connection open, which shows when the server
+    /// restarts (L13). Returns the samples that are unavailable or have shrunk.
+    async fn contact_other_servers(&self, schedule: &Schedule, record: &ClusterRecord, due: &[u32]) -> Vec<u32> {
+        let checks = schedule.other_samples(record, due).into_iter().map(|(server, volume)| async move {
+            let recorded = record.volumes.get(&volume)?.mark;
+            self.mark(volume, &server).await.ok().is_none_or(|mark| mark.is_behind(recorded)).then_some(volume)
+        });
+        futures::future::join_all(checks).await.into_iter().flatten().collect()
     }
 
     fn unverified(&self, probed: ProbeResult, why: String) -> ProbeResult {

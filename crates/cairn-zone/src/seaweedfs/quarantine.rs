@@ -25,7 +25,7 @@ impl SeaweedZone {
         Box::pin(async move {
             self.core.record_cache.update(|record| record.declare_lost(volume)).await?;
             self.core.trust.distrust(volume);
-            self.core.assignments.avoid_volume(volume);
+            self.core.avoid_volume(volume);
             Ok(())
         })
     }

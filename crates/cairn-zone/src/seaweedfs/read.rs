@@ -64,7 +64,9 @@ impl Core {
             // Try the cached location first, then a fresh lookup.
             let servers = if turn == 0 { self.volumes.locate(volume).await? } else { self.volumes.look_up(volume).await? };
             contacted.extend(servers.iter().cloned());
-            for server in servers.iter() {
+            let mut ordered: Vec<&Server> = servers.iter().collect();
+            ordered.sort_by_cached_key(|server| self.health.is_avoided(&server.http));
+            for server in ordered {
                 match self.read_verified(server, address, offset, length).await {
                     ReadOutcome::Bytes(bytes) => return Ok(bytes),
                     ReadOutcome::Corrupt(why) => failed = ZoneError::Corrupt(why),
@@ -140,7 +142,7 @@ impl Core {
         }
         request.response_bytes_max = request.response_bytes_max.max(length);
         let Ok(permit) = self.permit().await else { return ReadOutcome::Offline("the zone is closed".to_owned()) };
-        let response = self.send(server, request).await;
+        let response = self.send_read(server, request, length).await;
         drop(permit);
         let response = match response {
             Ok(response) => response,

@@ -18,6 +18,8 @@ use super::trust::FailureCounts;
 const SUSPECTS_FACTOR: usize = 4;
 /// While a server is being drained, the zone is listed after this many probes, to find volumes that were moved to the server.
 const DRAIN_LISTING_PROBES: usize = 6;
+/// The servers whose sample a probe checks in full. The others get one request, and are checked in their turn.
+const SAMPLES_PER_PROBE: usize = 32;
 
 /// Why a volume was not verified at its last check.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,6 +45,8 @@ pub struct Schedule {
     pub always_renewed: Option<u32>,
     /// One volume of each server.
     samples: BTreeMap<Server, u32>,
+    /// The position of the first sample to check. `None` after a lapse, when all are checked.
+    next_sample: Option<usize>,
     is_listing_requested: bool,
     /// See [`VersionedRecord::reloads`].
     reloads: u64,
@@ -71,7 +75,9 @@ impl Schedule {
     /// Starts a probe. Returns whether this process may have missed changes, because no probe has just verified the cluster.
     pub fn begin(&mut self, now: Instant, age_max: Duration) -> bool {
         self.is_recovering = false;
-        self.verified.take().is_none_or(|verified| now - verified > age_max)
+        let has_lapsed = self.verified.take().is_none_or(|verified| now - verified > age_max);
+        self.next_sample = (!has_lapsed).then(|| (self.next_sample.unwrap_or(0) + SAMPLES_PER_PROBE) % self.samples.len().max(1));
+        has_lapsed
     }
 
     /// Ends a probe that has verified the cluster.
@@ -166,7 +172,11 @@ impl Schedule {
                 return false;
             };
             for server in &servers {
-                if self.samples.insert(server.clone(), self.samples.get(server).copied().unwrap_or(*volume)).is_none() {
+                if self.samples.insert(server.clone(), self.samples.get(server).copied().unwrap_or(*volume)).is_none()
+                    && !self.listing.servers.contains(server)
+                {
+                    // Only a listing shows how much room the server has.
+                    self.is_listing_requested = true;
                     self.listing.servers.push(server.clone());
                 }
             }
@@ -184,10 +194,27 @@ impl Schedule {
     pub fn due(&self, recorded: &VersionedRecord, in_use: Vec<u32>) -> Vec<u32> {
         let most = self.suspects_max();
         let mut due = BTreeSet::from_iter(in_use);
-        due.extend(self.always_renewed.iter().chain(self.samples.values()));
+        let sampled = self.next_sample.map_or(usize::MAX, |_| SAMPLES_PER_PROBE).min(self.samples.len());
+        due.extend(self.always_renewed);
+        due.extend(self.samples.values().cycle().skip(self.next_sample.unwrap_or(0)).take(sampled));
         due.extend(self.unchecked.iter().take(most).chain(self.backlog.iter().take(most)));
         due.extend(from_around(&self.findings, self.next_finding).take(most).chain(self.in_turn(recorded)));
         due.into_iter().filter(|volume| recorded.record.expected_volume(*volume).is_some()).collect()
+    }
+
+    /// The samples that are not `due` and have no finding.
+    pub fn other_samples(&self, record: &ClusterRecord, due: &[u32]) -> BTreeMap<Server, u32> {
+        let mut samples = self.samples.clone();
+        samples.retain(|_, volume| {
+            due.binary_search(volume).is_err() && !self.findings.contains_key(volume) && record.expected_volume(*volume).is_some()
+        });
+        samples
+    }
+
+    /// Schedules the samples that their servers did not report as recorded. They may have moved, so the zone is listed too.
+    pub fn suspect_samples(&mut self, volumes: Vec<u32>) {
+        self.is_listing_requested |= !volumes.is_empty();
+        self.backlog.extend(volumes);
     }
 
     /// The next volumes of the cycle. That is all of them while gateways can write without announcements.

@@ -6,6 +6,8 @@ mod fake;
 mod gateways;
 mod large;
 mod probes;
+mod servers;
+mod spread;
 mod unsupported;
 
 use std::collections::BTreeSet;

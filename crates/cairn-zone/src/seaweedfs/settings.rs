@@ -8,6 +8,7 @@ use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
 
 use super::unsupported::KindsInUse;
+use crate::disk_health::SLOW_AFTER;
 
 /// The configuration of one SeaweedFS cluster.
 #[derive(Debug, Clone)]
@@ -105,8 +106,11 @@ pub struct Settings {
     pub chunk_bytes_wanted: usize,
     /// When volume indexes are synced. Default: before a write is acknowledged.
     pub index_sync: IndexSync,
-    /// Volumes that take turns. Default 3. Each volume syncs one batch at a time, so large writes need several.
+    /// Volumes that take turns where the master chooses them, as in a zone with one server. Default 3. Each volume syncs one
+    /// batch at a time, so large writes need several. With 1, writes are not spread over the servers either.
     pub volumes_in_use: usize,
+    /// No faster write makes its server count as slow. Default [`SLOW_AFTER`].
+    pub slow_after: Duration,
     /// Maximum writes per assignment. Default 256, which keeps the master off the path of small writes.
     pub assign_count: u64,
     /// Maximum age of an assignment. Default 5 s, SeaweedFS's heartbeat interval, after which the master knows about an unfit
@@ -149,7 +153,7 @@ pub struct Settings {
     pub idle_for: Duration,
     /// Maximum deletions per call. Default 256.
     pub delete_count_max: usize,
-    /// Volumes that deletions and probes work on concurrently. Default 8.
+    /// Volumes that deletions and probes work on concurrently. Default 8. The probes of a zone with many servers use more.
     pub parallelism: usize,
     /// Needle headers that a listing reads concurrently. Default 16.
     pub listing_parallelism: usize,
@@ -169,6 +173,7 @@ impl Default for Settings {
             chunk_bytes_wanted: CHUNK_BYTES_WANTED,
             index_sync: IndexSync::BeforeConfirming,
             volumes_in_use: 3,
+            slow_after: SLOW_AFTER,
             assign_count: 256,
             assignment_age_max: Duration::from_secs(5),
             volume_growth_count: 0,

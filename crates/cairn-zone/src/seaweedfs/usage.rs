@@ -96,7 +96,10 @@ impl Core {
         let recorded = self.record_cache.seen();
         let listing = self.volumes.list(&recorded).await?;
         let servers: BTreeSet<&Server> = listing.volumes.values().flat_map(|volume| &volume.servers).collect();
-        let reported = try_join_all(servers.into_iter().map(|server| self.status(server))).await?;
+        let reported = try_join_all(servers.clone().into_iter().map(|server| self.status(server))).await?;
+        let free_of = |status: &Status| status.disk_statuses.iter().flatten().map(|disk| disk.free).reduce(u64::saturating_add);
+        self.disks.lock().reported_free_bytes =
+            servers.iter().zip(&reported).filter_map(|(server, status)| Some((server.http.clone(), free_of(status)?))).collect();
         let mut volumes: BTreeMap<u32, (u64, u64)> = BTreeMap::new();
         let disks = reported.iter().flat_map(|status| status.disk_statuses.iter().flatten());
         let reported_free_bytes = disks.map(|disk| disk.free).fold(0, u64::saturating_add);

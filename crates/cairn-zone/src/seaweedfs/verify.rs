@@ -113,7 +113,8 @@ impl Core {
         }
     }
 
-    fn trusted(&self, assigned: &Assigned, age_max: Duration) -> Option<FailureCounts> {
+    /// The failure counts of a volume's servers, if it may be written to without another verification.
+    pub fn trusted(&self, assigned: &Assigned, age_max: Duration) -> Option<FailureCounts> {
         // A verification that was running when the volume was quarantined or declared lost may have succeeded afterwards.
         let recorded = self.record_cache.seen();
         recorded.record.volumes.get(&assigned.volume).filter(|known| known.quarantine.is_none())?;

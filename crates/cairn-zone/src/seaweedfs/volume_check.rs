@@ -144,7 +144,7 @@ impl Core {
             // An older listing may call a volume read-only that takes writes again.
             let is_read_only = found.read_only && is_current;
             if sealing && !is_read_only {
-                verified = match self.reseal(volume, verified).await {
+                verified = match self.reseal_in_time(volume, verified).await {
                     VolumeResult::Verified(verified) => verified,
                     other => return other,
                 };
@@ -156,6 +156,15 @@ impl Core {
             verified.is_unsealed &= verified.mark.is_none();
         }
         VolumeResult::Verified(verified)
+    }
+
+    /// A seal takes five syncs. On a very slow server they would delay the probe until the whole zone stops taking writes.
+    async fn reseal_in_time(&self, volume: u32, verified: Box<Verified>) -> VolumeResult {
+        let Some(slow) = verified.servers.iter().find(|server| self.health.is_avoided(&server.http)) else {
+            return self.reseal(volume, verified).await;
+        };
+        let late = VolumeResult::Unknown(format!("{} is too slow to write a seal", slow.http), true);
+        tokio::time::timeout(self.settings.request_timeout * 5 / 4, self.reseal(volume, verified)).await.unwrap_or(late)
     }
 
     /// Seals a volume that has grown. Checks the recorded seal again after writing the new one: a volume that lost data before

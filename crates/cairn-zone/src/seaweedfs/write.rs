@@ -1,4 +1,6 @@
 //! Writes a chunk as a needle. Each attempt uses a new file ID, until one is durable in all replicas.
+//!
+//! An attempt that is overdue is hedged on another server, so that one slow disk does not delay its zone (ADR 91).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -6,17 +8,22 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_types::{ChunkId, SessionId};
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
 use http::{StatusCode, header};
 use tokio::time::Instant;
 
 use super::assignments::{Assigned, Assignments};
 use super::core::Core;
+use super::disks::Target;
 use super::format::{ChunkHeader, Fid, NeedleAddress};
 use super::http_client::Pieces;
 use super::masters::AssignError;
 use super::seal::Checked;
 use super::settings::IndexSync;
 use super::trust::FailureCounts;
+use crate::disk_health::Operation;
 use crate::{Placed, ZoneError};
 
 /// Backoff after an attempt that found no space or no server.
@@ -24,6 +31,22 @@ const BACKOFF: Duration = Duration::from_millis(100);
 /// The zone is full after this many consecutive "no space" responses. One is not enough: a master that knows no volume server yet
 /// responds the same way.
 const FULL_AFTER: u32 = 5;
+/// The most servers that one chunk is sent to at once.
+const HEDGED_MAX: usize = 3;
+/// A write leaves the choice to the master after this many servers. Only the master knows whether the zone is full.
+const SERVERS_TRIED_MAX: usize = 6;
+
+/// A chunk with its header.
+struct Needle {
+    session: SessionId,
+    data: Vec<Bytes>,
+    bytes: usize,
+    crc: u32,
+    /// No attempt outlasts it (S2).
+    deadline: Instant,
+}
+
+type Attempt = BoxFuture<'static, Result<Fid, Failed>>;
 
 /// Why an attempt failed.
 enum Failed {
@@ -42,10 +65,10 @@ fn retry(why: impl Into<String>, backoff: Duration) -> Failed {
 }
 
 impl Core {
-    /// Stores a chunk in a volume of these assignments. `should_retry` gets the cause of each attempt that could be retried.
+    /// Stores a chunk on this server, or on any. `should_retry` gets the cause of each attempt that could be retried.
     pub async fn write(
         self: &Arc<Self>,
-        assignments: &Arc<Assignments>,
+        server: Option<&str>,
         session: SessionId,
         id: ChunkId,
         pieces: Vec<Bytes>,
@@ -61,9 +84,15 @@ impl Core {
         let data: Vec<Bytes> = std::iter::once(header.encode()).chain(pieces).collect();
         let crc = cairn_types::crc::of_pieces(&data);
         let deadline = Instant::now() + self.settings.write_timeout;
+        let needle = Arc::new(Needle { session, bytes: data.iter().map(Bytes::len).sum(), data, crc, deadline });
+        let mut tried = Vec::new();
         let mut full = 0;
         loop {
-            let (why, backoff) = match tokio::time::timeout_at(deadline, self.attempt(assignments, session, &data, crc)).await {
+            let attempt = match server {
+                Some(server) => self.attempt_on(self.target_on(server, needle.bytes as u64)?, &needle),
+                None => self.attempt_anywhere(&needle, &mut tried).boxed(),
+            };
+            let (why, backoff) = match tokio::time::timeout_at(deadline, attempt).await {
                 Ok(Ok(fid)) => {
                     let locator = NeedleAddress { incarnation: self.incarnation, fid, length, id }.encode();
                     return Ok(Placed { locator, incarnation: self.incarnation });
@@ -86,14 +115,74 @@ impl Core {
         }
     }
 
-    async fn attempt(
-        self: &Arc<Self>,
-        assignments: &Arc<Assignments>,
-        session: SessionId,
-        data: &[Bytes],
-        crc: u32,
-    ) -> Result<Fid, Failed> {
-        let bytes: usize = data.iter().map(Bytes::len).sum();
+    /// Writes to the best server that the write has not `tried`, and also to the next whenever an attempt is overdue.
+    async fn attempt_anywhere(self: &Arc<Self>, needle: &Arc<Needle>, tried: &mut Vec<String>) -> Result<Fid, Failed> {
+        let mut attempts = FuturesUnordered::new();
+        let mut failure = None;
+        loop {
+            let may_add = attempts.len() < HEDGED_MAX && tried.len() < SERVERS_TRIED_MAX;
+            let target = may_add.then(|| self.choose_target(needle.bytes as u64, tried)).flatten();
+            let server = target.as_ref().map(|target| target.server.clone());
+            tried.extend(server.clone());
+            attempts.extend(target.map(|target| self.attempt_on(target, needle)));
+            let result = tokio::select! {
+                biased;
+                result = attempts.next() => result,
+                () = self.avoid_when_overdue(server, needle.bytes) => continue,
+            };
+            match result {
+                Some(Ok(fid)) => {
+                    self.discard(attempts, needle.deadline);
+                    return Ok(fid);
+                }
+                // One full server does not make the zone full.
+                Some(Err(Failed::Retry { full: true, .. })) => {}
+                Some(Err(failed)) => failure = Some(failed),
+                None => break,
+            }
+        }
+        match failure {
+            Some(failed) => Err(failed),
+            None => self.attempt(&self.assignments, needle).await,
+        }
+    }
+
+    /// Returns once a write that has just begun on this server is overdue. Without a server it never returns.
+    async fn avoid_when_overdue(&self, server: Option<String>, bytes: usize) {
+        let Some(server) = server else { return std::future::pending().await };
+        let began = Instant::now();
+        // Most writes end before this, and so never compare the servers.
+        tokio::time::sleep(self.settings.slow_after).await;
+        tokio::time::sleep_until(began + self.health.overdue_after(&server, Operation::Write, bytes)).await;
+        self.avoid_server(&server);
+    }
+
+    /// Lets the overtaken attempts end, and deletes their needles. If they were cancelled, a deletion could precede its write.
+    fn discard(self: &Arc<Self>, attempts: FuturesUnordered<Attempt>, deadline: Instant) {
+        for attempt in attempts {
+            let core = self.clone();
+            cairn_jobs::spawn_bounded(async move {
+                if let Ok(Ok(fid)) = tokio::time::timeout_at(deadline, attempt).await {
+                    let _ = core.remove(&[fid]).await;
+                }
+            });
+        }
+    }
+
+    fn attempt_on(self: &Arc<Self>, target: Target, needle: &Arc<Needle>) -> Attempt {
+        let core = self.clone();
+        let needle = needle.clone();
+        Box::pin(async move {
+            let result = core.attempt(&target.assignments, &needle).await;
+            if result.is_err() {
+                core.avoid_server(&target.server);
+            }
+            drop(target);
+            result
+        })
+    }
+
+    async fn attempt(self: &Arc<Self>, assignments: &Arc<Assignments>, needle: &Needle) -> Result<Fid, Failed> {
         // Do not even request a volume from an unverified cluster, because it would create some.
         if let Err(error) = self.may_write_anywhere() {
             return Err(if self.closed.load(Ordering::SeqCst) {
@@ -102,7 +191,7 @@ impl Core {
                 retry(error.to_string(), BACKOFF)
             });
         }
-        let assigned = assignments.take(bytes as u64).await.map_err(|error| match error {
+        let assigned = assignments.take(needle.bytes as u64).await.map_err(|error| match error {
             AssignError::Full(why) => Failed::Retry { why, backoff: BACKOFF, full: true },
             AssignError::Later(why) | AssignError::NoMaster(why) => retry(why, BACKOFF),
         })?;
@@ -117,8 +206,8 @@ impl Core {
         };
         // Never reuse a file ID. After a failed sync, SeaweedFS may compare a retry with the first attempt's unsynced bytes,
         // report it as unchanged, and so acknowledge data that is not on disk.
-        let leftover = UnacknowledgedNeedle { core: self, fid: self.new_fid(assigned.volume, session) };
-        self.put(assignments, leftover.fid, &assigned, data, crc).await?;
+        let leftover = UnacknowledgedNeedle { core: self, fid: self.new_fid(assigned.volume, needle.session) };
+        self.put(assignments, leftover.fid, &assigned, needle).await?;
         self.recheck_after_failure(assignments, leftover.fid, &assigned, &failures).await?;
         // The announcement may have expired if this process was paused.
         self.record_cache.announce(assigned.volume, &[]).await.map_err(|error| retry(error.to_string(), BACKOFF))?;
@@ -156,9 +245,9 @@ impl Core {
         assignments: &Assignments,
         fid: Fid,
         assigned: &Assigned,
-        data: &[Bytes],
-        crc: u32,
+        needle: &Needle,
     ) -> Result<(), Failed> {
+        let Needle { data, crc, .. } = needle;
         let Some(server) = assigned.servers.first() else {
             return Err(retry(format!("volume {} has no server", fid.volume), BACKOFF));
         };
@@ -167,6 +256,7 @@ impl Core {
         let no_forwarding = if skips_sync { "&type=replicate" } else { "" };
         let request = self.needle_write(server, fid, no_forwarding, Pieces::new(data.iter().cloned()));
         let permit = self.permit().await.map_err(Failed::Fatal)?;
+        let timer = (assigned.servers.len() == 1).then(|| self.health.begin(&server.http, Operation::Write, needle.bytes));
         let response = self.send(server, request).await;
         drop(permit);
         let response = response.map_err(|error| {
@@ -196,16 +286,20 @@ impl Core {
             return Err(retry(format!("{} stored different bytes than were sent (checksum {stored:?})", server.http), BACKOFF));
         }
         let is_synced = self.versions.record(&server.http, response.header(header::SERVER));
-        if skips_sync {
+        if skips_sync && !is_synced {
             // Older versions acknowledge `type=replicate` even without the volume, so a sync request would not be enough.
-            return if is_synced { Ok(()) } else { Err(retry(format!("{} was downgraded", server.http), Duration::ZERO)) };
+            return Err(retry(format!("{} was downgraded", server.http), Duration::ZERO));
         }
         match self.settings.index_sync {
+            _ if skips_sync => {}
             IndexSync::BeforeConfirming => self.sync(fid.volume, &assigned.servers).await.map_err(|error| {
                 assignments.avoid_volume(fid.volume);
                 retry(format!("the index of volume {} was not synced: {error}", fid.volume), Duration::ZERO)
             })?,
             IndexSync::Within(span) => self.sync_within(span, fid.volume, &assigned.servers),
+        }
+        if let Some(timer) = timer {
+            timer.end(true);
         }
         Ok(())
     }

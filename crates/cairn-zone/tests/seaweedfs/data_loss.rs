@@ -112,6 +112,9 @@ async fn a_rolled_back_server_takes_no_writes_and_the_others_continue() {
     weed.start_volume_server(0);
     weed.wait_for_volume_servers();
     probe_until(&subject, "all is there again", is_healthy).await;
+    // The gateway may have adopted another volume in the background, just before the server was killed.
+    let known = subject.record().await.volumes;
+    held.extend(known.iter().filter(|(_, known)| known.servers.contains(&on_first)).map(|(volume, _)| *volume));
     let mut later = Written(Vec::new());
     let mut round = 100;
     while later.0.iter().filter(|(_, locator, _)| held.contains(&volume_of(locator))).count() < 5 {

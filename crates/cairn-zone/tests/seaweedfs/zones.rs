@@ -21,9 +21,11 @@ static STORES: AtomicU64 = AtomicU64::new(1);
 
 /// Few volumes, and chunk sizes on both sides of 1 MiB, up to which SeaweedFS reads a needle whole.
 ///
-/// Keep the default timeouts. Shorter ones fail correct calls on a busy machine.
+/// Keep the default timeouts. Shorter ones fail correct calls on a busy machine. There, a hedged write would also leave a
+/// second needle for a moment.
 pub fn settings() -> Settings {
-    Settings { chunk_bytes_max: 1_500_000, volume_growth_count: 2, volumes_in_use: 2, ..Settings::default() }
+    let slow_after = Settings::default().request_timeout;
+    Settings { slow_after, chunk_bytes_max: 1_500_000, volume_growth_count: 2, volumes_in_use: 2, ..Settings::default() }
 }
 
 #[track_caller]

@@ -313,6 +313,12 @@ fn zones(text: &mut Exposition, first: &Database, status: &api::StoreStatus, sto
     for (index, zone) in zones.iter().enumerate() {
         samples.sample(&[&zone.name], total(stores, |status| status.zones[index].write_bytes));
     }
+    let mut samples = text.family(&ZONE_SLOW_DISK);
+    for zone in zones {
+        for slow in &zone.slow_disks {
+            samples.sample(&[&zone.name, &slow.disk, &slow.operation], 1_u64);
+        }
+    }
     let mut samples = text.family(&ZONE_UNSUPPORTED);
     for (index, zone) in ZoneIndex::ALL.into_iter().zip(zones) {
         samples.sample(&[&zone.name], first.backend.unsupported_servers(index) as u64);

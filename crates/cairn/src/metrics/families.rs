@@ -116,6 +116,8 @@ families! {
     ZONE_FAILED = "cairn_zone_operations_failed_total" Counter ["zone", "operation", "reason"]
         "Unsuccessful chunk writes and reads: an error or timeout (failed), or cancelled before the response (abandoned).";
     ZONE_UNANSWERED = "cairn_zone_unanswered_write_bytes" Gauge ["zone"] "Bytes of chunk writes in flight to the zone.";
+    ZONE_SLOW_DISK = "cairn_zone_slow_disk" Gauge ["zone", "disk", "operation"]
+        "1 for each volume server or local disk whose writes or reads are much slower than its peers'. Absent for the others.";
     ZONE_UNSUPPORTED = "cairn_zone_unsupported_servers" Gauge ["zone"]
         "SeaweedFS volume servers of an unsupported kind that the zone uses or has refused.";
     ZONE_VOLUMES = "cairn_zone_unhealthy_volumes" Gauge ["zone", "state"]

@@ -14,6 +14,7 @@ use cairn_testkit::sim_disk::{Drive, Operation, SimDisk};
 use cairn_testkit::sim_engine::SimEngine;
 use cairn_testkit::sim_environment::{SimClock, environment, simulate};
 use cairn_testkit::test_store::{FULL_ACCESS, add_key};
+use cairn_types::ZoneIndex;
 use cairn_types::records::KeyDetails;
 use futures::{StreamExt, stream};
 use http::Method;
@@ -160,6 +161,26 @@ fn a_very_slow_or_hung_disk_does_not_hold_up_uploads_and_gets_its_copies_later()
     for took in [run(20, false), run(10, false), run(75, true)] {
         assert!(took < healthy + SECOND * 3 / 4, "{took:?} instead of {healthy:?}");
     }
+}
+
+#[test]
+fn a_disk_far_behind_the_others_is_named_until_it_recovers() {
+    simulate(Box::pin(async {
+        let host = Host::start().await;
+        for (speeds, expected) in [([60, 1, 60], [0, 1, 0]), ([60, 40, 60], [0; 3]), ([1; 3], [0; 3])] {
+            let drive = |zone: usize| Drive::new(Duration::from_millis(8), speeds[zone] * UNIT as u32);
+            let faults = [0, 1, 2].map(|zone| host.disk.put_on_drive(&path(zone), drive(zone)));
+            for key in 0..10 {
+                host.send(Method::PUT, key..key + 1, 1, UNIT).await;
+                sleep(2 * SECOND).await;
+            }
+            let named = ZoneIndex::ALL.map(|zone| host.store.replicator().zones().slow_disks(zone).len());
+            assert_eq!(named, expected, "{speeds:?}");
+            for fault in faults {
+                host.disk.lift(fault);
+            }
+        }
+    }));
 }
 
 #[test]

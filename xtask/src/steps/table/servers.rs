@@ -8,7 +8,7 @@ use crate::provision::{
     BOTO3, CURL, DATA_LAKE, ETCD, GARAGE, KAFKA, KUBERNETES, MAVEN, MC, MINIO, NGINX, POSTGRESQL, RCLONE, RESTIC, SEAWEEDFS,
     Tool, VAULT,
 };
-use crate::provision::{HAPROXY, S3_LOG_PARSE, SIDECAR_BARMAN};
+use crate::provision::{HAPROXY, S3_LOG_PARSE, SIDECAR_BARMAN, STRACE};
 use crate::steps::{BENCHMARK, Load, SUITE, Step, Tier};
 
 const CLUSTER: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS];
@@ -158,6 +158,25 @@ pub const STEPS: &[Step] = &[
         cpu_seconds: 40,
         minutes_max: 15,
         run: |context| run(context, all(&["round_trips"], 1)),
+        ..SUITE
+    },
+    Step {
+        name: "many-disks",
+        what: "writes and rebuilds use all volume servers of a zone, and slow servers are avoided and named",
+        tier: Tier::Extended,
+        paths: &[
+            "tests/harness/",
+            "tests/many_disks/",
+            "tests/clustered_faults/zones.py",
+            "crates/cairn-replica/src/zones",
+            "crates/cairn-zone/src/disk_health.rs",
+            "crates/cairn-zone/src/seaweedfs/",
+        ],
+        needs: &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &STRACE],
+        seconds: 400,
+        cpu_seconds: 150,
+        minutes_max: 30,
+        run: |context| run(context, all(&["many_disks"], 1)),
         ..SUITE
     },
     Step {

@@ -41,6 +41,7 @@ pub fn of_zones(status: &StoreStatus) -> Vec<String> {
         let name = &zone.name;
         findings.extend(next::step_with(zone, status, "in `cairn admin zone status`").map(|step| format!("Zone {name} {step}")));
         findings.extend(zone.notices.iter().map(|notice| format!("Zone {name}: {notice}.")));
+        findings.extend(crate::render::slow_disks(zone).map(|slow| format!("Zone {name}: {slow}")));
         let nearly_full = percent_full(zone).filter(|percent| *percent >= NEARLY_FULL && !zone.is_full);
         findings
             .extend(nearly_full.map(|percent| format!("Zone {name} is {percent}% full. Add space, or see `cairn admin usage`.")));

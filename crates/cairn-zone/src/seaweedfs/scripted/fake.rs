@@ -28,6 +28,7 @@ use super::super::wire::{
     RackInfo, ReadNeedleBlobRequest, ReadNeedleBlobResponse, ReadVolumeFileStatusRequest, ReadVolumeFileStatusResponse,
     TopologyInfo, VolumeIdLocation, VolumeInformation, VolumeListRequest, VolumeListResponse, VolumeMarkReadonlyRequest,
 };
+use super::servers::Servers;
 
 /// The volume that the master assigns by default.
 pub const VOLUME: u32 = 3;
@@ -217,6 +218,7 @@ struct State {
     http_connections: watch::Sender<()>,
     listing_held: Mutex<Option<Arc<Semaphore>>>,
     listing_requested: Notify,
+    servers: Servers,
 }
 
 /// A scripted SeaweedFS cluster.
@@ -239,6 +241,7 @@ impl Fake {
         let shared = state.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = http.accept().await {
+                let _ = stream.set_nodelay(true);
                 let state = shared.clone();
                 let mut ended = state.http_connections.subscribe();
                 let service = service_fn(move |request| serve_http(state.clone(), request));
@@ -254,6 +257,7 @@ impl Fake {
         let shared = state.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = grpc.accept().await {
+                let _ = stream.set_nodelay(true);
                 let state = shared.clone();
                 let mut ended = state.connections.subscribe();
                 let service = service_fn(move |request| serve_grpc(state.clone(), request));
@@ -267,6 +271,10 @@ impl Fake {
             }
         });
         Self { grpc: grpc_address.to_string(), state }
+    }
+
+    pub fn servers(&self) -> &Servers {
+        &self.state.servers
     }
 
     /// The log lines with this prefix, without the prefix.
@@ -429,8 +437,8 @@ impl Fake {
 }
 
 impl State {
-    fn location(&self) -> Location {
-        Location { url: self.http.lock().clone(), grpc_port: self.grpc_port.load(Ordering::SeqCst) as u32 }
+    fn location(&self, volume: u32) -> Location {
+        Location { url: Servers::address(&self.http.lock(), volume), grpc_port: self.grpc_port.load(Ordering::SeqCst) as u32 }
     }
 
     fn note(&self, line: String) {
@@ -449,6 +457,7 @@ async fn body_of(body: &mut Incoming) -> Bytes {
 }
 
 async fn serve_http(state: Arc<State>, mut request: Request<Incoming>) -> Result<Response<Frames>, String> {
+    state.servers.requests.fetch_add(1, Ordering::SeqCst);
     let bytes = body_of(request.body_mut()).await;
     let path = request.uri().path().trim_start_matches('/').to_owned();
     if path == "healthz" {
@@ -460,6 +469,7 @@ async fn serve_http(state: Arc<State>, mut request: Request<Incoming>) -> Result
     }
     let (volume, fid) = path.split_once(',').ok_or("no file id")?;
     let volume: u32 = volume.parse().map_err(|_| "no volume")?;
+    drop(state.servers.hung.subscribe().wait_for(|hung| !hung.contains(&volume)).await);
     if request.method() == Method::PUT {
         return put(&state, volume, fid, &bytes, request.uri().query()).await;
     }
@@ -549,6 +559,7 @@ fn refusal(why: &str) -> Response<Frames> {
 }
 
 async fn serve_grpc(state: Arc<State>, mut request: Request<Incoming>) -> Result<Response<Frames>, Infallible> {
+    state.servers.requests.fetch_add(1, Ordering::SeqCst);
     let body = body_of(request.body_mut()).await;
     let message = body.get(5..).unwrap_or_default();
     if let Some(response) = inspection(&state, request.uri().path(), message) {
@@ -557,12 +568,12 @@ async fn serve_grpc(state: Arc<State>, mut request: Request<Incoming>) -> Result
     let response = match request.uri().path() {
         AssignRequest::PATH => {
             let request = AssignRequest::decode(message).expect("a message");
-            let volume = state.assigned.load(Ordering::SeqCst) as u32;
+            let volume = request.data_node.parse().unwrap_or(state.assigned.load(Ordering::SeqCst) as u32);
             state.note(format!("assign {volume}"));
             let made = || FakeVolume { collection: request.collection.clone(), ..FakeVolume::default() };
             state.volumes.lock().entry(volume).or_insert_with(made);
             let fid = format!("{volume},01aabbccdd");
-            Ok(AssignResponse { fid, count: request.count, location: Some(state.location()), ..Default::default() }
+            Ok(AssignResponse { fid, count: request.count, location: Some(state.location(volume)), ..Default::default() }
                 .encode_to_vec())
         }
         LookupVolumeRequest::PATH => {
@@ -654,12 +665,13 @@ fn inspection(state: &State, path: &str, message: &[u8]) -> Option<Response<Fram
 
 fn look_up(state: &State, id: &str, collection: &str) -> VolumeIdLocation {
     let volumes = state.volumes.lock();
-    let found = volumes.get(&id.parse().expect("a volume")).filter(|found| !found.unlisted);
+    let volume = id.parse().expect("a volume");
+    let found = volumes.get(&volume).filter(|found| !found.unlisted);
     // A master ignores shards if the given collection has normal volumes.
     let found = found.filter(|found| collection.is_empty() || (!found.erasure_coded && collection == found.collection));
     VolumeIdLocation {
         volume_or_file_id: id.to_owned(),
-        locations: Vec::from_iter(found.map(|_| state.location())),
+        locations: Vec::from_iter(found.map(|_| state.location(volume))),
         error: String::new(),
     }
 }
@@ -687,14 +699,14 @@ fn listing(state: &State, collection: &str) -> VolumeListResponse {
     let shards = |(volume, found): (&u32, &FakeVolume)| EcShardInformation { id: *volume, collection: found.collection.clone() };
     let ec_shard_infos = listed().filter(|(_, found)| found.erasure_coded).map(shards).collect();
     let disk = DiskInfo { volume_infos, ec_shard_infos, ..Default::default() };
-    let location = state.location();
+    let location = state.location(VOLUME);
     let node = DataNodeInfo {
         id: location.url,
         disk_infos: [(String::new(), disk)].into(),
         grpc_port: location.grpc_port,
         address: String::new(),
     };
-    let nodes = if state.without_servers.load(Ordering::SeqCst) { Vec::new() } else { vec![node] };
+    let nodes = if state.without_servers.load(Ordering::SeqCst) { Vec::new() } else { state.servers.nodes(node) };
     let center = DataCenterInfo { id: String::new(), rack_infos: vec![RackInfo { id: String::new(), data_node_infos: nodes }] };
     VolumeListResponse { topology_info: Some(TopologyInfo { data_center_infos: vec![center] }), volume_size_limit_mb: 1 }
 }
