@@ -385,6 +385,8 @@ pub struct ServeOptions {
     pub sources: Sources,
 }
 
+const DOCTOR: &str = "Checks";
+
 /// Options of `cairn doctor`.
 #[derive(Debug, Clone, Args)]
 pub struct DoctorOptions {
@@ -392,8 +394,20 @@ pub struct DoctorOptions {
     #[command(flatten)]
     pub serve: ServeOptions,
     /// Print the findings as JSON.
-    #[arg(long)]
+    #[arg(long, help_heading = DOCTOR)]
     pub json: bool,
+    /// Time each disk or volume server and the catalog, instead of the other checks
+    ///
+    /// The test marks the slow ones. It writes up to 20 MiB to each disk and removes it, and is safe while the store serves.
+    #[arg(long, help_heading = DOCTOR)]
+    pub hardware: bool,
+    /// With --hardware: test only this zone, this volume server (HOST:PORT), or "catalog"
+    #[arg(long, value_name = "NAME", requires = "hardware", help_heading = DOCTOR)]
+    pub only: Option<String>,
+    /// With --hardware: stop after this time, and report the rest as unknown; 10min by default
+    #[arg(long, value_name = "DURATION", requires = "hardware", help_heading = DOCTOR)]
+    #[arg(value_parser = duration_in(Duration::from_secs(1)..=days(1)))]
+    pub timeout: Option<Duration>,
 }
 
 /// Options that have no effect without another one: the first of each pair requires the second.

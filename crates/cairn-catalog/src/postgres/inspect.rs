@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::connection::RawConnection;
 use super::failure::{Failure, describe};
 use super::schema;
 use super::settings::PostgresSettings;
@@ -43,12 +44,16 @@ pub struct InactiveSlot {
     pub retained_bytes: Option<u64>,
 }
 
-/// Queries the first durable primary that is not known to have been replaced. Any error would also keep a gateway from serving.
-pub async fn inspect(settings: &PostgresSettings) -> CatalogResult<Inspected> {
-    let line = schema::open(settings).await.map_err(|failure| match failure {
+pub(super) async fn open_primary(settings: &PostgresSettings) -> CatalogResult<RawConnection> {
+    schema::open(settings).await.map_err(|failure| match failure {
         Failure::Rejected(error) => error,
         Failure::Retry(reason) | Failure::Unreachable(reason) | Failure::Unknown(reason) => CatalogError::Unavailable(reason),
-    })?;
+    })
+}
+
+/// Queries the first durable primary that is not known to have been replaced. Any error would also keep a gateway from serving.
+pub async fn inspect(settings: &PostgresSettings) -> CatalogResult<Inspected> {
+    let line = open_primary(settings).await?;
     let failed = |error: tokio_postgres::Error| CatalogError::Unavailable(describe(&error));
     // The usual advice for a missing standby would destroy the changes. A schema of 0.5.0 lacks the table.
     let holders = line.client().query_typed_one("SELECT string_agg(server, ' and ') FROM holds WHERE NOT is_accepted", &[]).await;

@@ -35,6 +35,7 @@ mod schema;
 mod sessions;
 mod settings;
 mod statements;
+mod test_commits;
 mod timekeeper;
 mod tls;
 mod upkeep;
@@ -54,6 +55,7 @@ pub use failover::witness::{EarlyFailover, Witness};
 pub use inspect::{InactiveSlot, Inspected, inspect};
 pub use schema::migrate;
 pub use settings::{ConnectionString, Endpoint, PostgresSettings, Primary, Replication, ServerInstance};
+pub use test_commits::TestCommits;
 pub use tls::TlsSettings;
 pub use upkeep::{HeldSnapshot, Upkeep};
 

@@ -1,9 +1,27 @@
-//! What `cairn doctor` learns about replication slots from a real server.
+//! What `cairn doctor` learns from a real server.
 
-use cairn_catalog::postgres::{InactiveSlot, inspect};
+use cairn_catalog::postgres::{InactiveSlot, TestCommits, inspect};
 
 use crate::common::until;
 use crate::server::Server;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "suite: postgres"]
+async fn a_test_commit_needs_no_schema_and_waits_for_the_standby() {
+    let server = Server::start();
+    let settings = server.settings("timed");
+    let client = server.connect().await;
+    let commits = TestCommits::open(&settings).await.expect("a connection");
+    commits.commit().await.expect("a commit");
+
+    server.set(&client, "synchronous_standby_names", "absent").await;
+    let waiting = "SELECT count(*) > 0 FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+    tokio::select! {
+        () = async { while commits.commit().await.is_ok() {} } => panic!("a commit failed"),
+        () = until("a commit waits", async || client.query_one(waiting, &[]).await.expect("the sessions").get(0)) => {}
+    }
+    assert!(TestCommits::open(&settings).await.is_err());
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: postgres"]

@@ -215,7 +215,7 @@ impl Masters {
     }
 
     /// Tries each master in turn, starting with the last one that responded, until the leader responds.
-    async fn call<C: GrpcRequest>(&self, call: &C, timeout: Duration) -> Result<C::Response, CallError> {
+    pub async fn call<C: GrpcRequest>(&self, call: &C, timeout: Duration) -> Result<C::Response, CallError> {
         let first = self.current.load(Ordering::Relaxed);
         let mut failed = CallError::NoResponse("no master is configured".to_owned());
         for turn in 0..self.addresses.len() {
@@ -466,7 +466,7 @@ fn rooms(response: &VolumeListResponse, assign: &AssignRequest) -> Vec<Room> {
     rooms
 }
 
-fn server_of(node: &DataNodeInfo) -> Option<Server> {
+pub fn server_of(node: &DataNodeInfo) -> Option<Server> {
     let address = if node.address.is_empty() { &node.id } else { &node.address };
     Server::new(address, node.grpc_port)
 }

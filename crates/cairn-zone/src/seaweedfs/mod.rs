@@ -23,6 +23,7 @@ mod drain;
 pub mod format;
 pub mod fuzz;
 mod grpc;
+pub mod hardware;
 mod http_client;
 mod index;
 mod inspect;

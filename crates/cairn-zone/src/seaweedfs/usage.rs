@@ -37,10 +37,10 @@ pub struct UsageCache {
 #[derive(Debug, serde::Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct VolumeStatus {
-    id: u32,
-    collection: String,
+    pub id: u32,
+    pub collection: String,
     /// Bytes of all needles in the index, including deleted ones.
-    size: u64,
+    pub size: u64,
     file_count: u64,
     delete_count: u64,
     deleted_byte_count: u64,

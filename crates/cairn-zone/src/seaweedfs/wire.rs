@@ -30,6 +30,7 @@ calls! {
     CollectionDeleteRequest => Empty, "/master_pb.Seaweed/CollectionDelete";
     BatchDeleteRequest => BatchDeleteResponse, "/volume_server_pb.VolumeServer/BatchDelete";
     CopyFileRequest => CopyFileResponse, "/volume_server_pb.VolumeServer/CopyFile";
+    DeleteCollectionRequest => Empty, "/volume_server_pb.VolumeServer/DeleteCollection";
     ReadNeedleBlobRequest => ReadNeedleBlobResponse, "/volume_server_pb.VolumeServer/ReadNeedleBlob";
     ReadVolumeFileStatusRequest => ReadVolumeFileStatusResponse, "/volume_server_pb.VolumeServer/ReadVolumeFileStatus";
     VolumeMarkReadonlyRequest => Empty, "/volume_server_pb.VolumeServer/VolumeMarkReadonly";
@@ -144,6 +145,13 @@ pub struct VolumeGrowRequest {
 pub struct CollectionDeleteRequest {
     #[prost(string, tag = "1")]
     pub name: String,
+}
+
+/// Deletes a collection's volumes on one server.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct DeleteCollectionRequest {
+    #[prost(string, tag = "1")]
+    pub collection: String,
 }
 
 /// A response without fields.

@@ -8,6 +8,7 @@ mod conformance;
 mod data_loss;
 mod durability;
 mod faults;
+mod hardware;
 mod throughput;
 mod unsupported;
 mod zones;

@@ -60,6 +60,7 @@ pub async fn all(options: &ServeOptions) -> Vec<Finding> {
     let budget = Budget::detect(options.memory);
     match Foundation::of(&data, options, budget) {
         Ok(Foundation::Clusters(settings)) => {
+            findings.extend(super::hardware::sweep(&environment, &settings).await);
             findings.extend(clusters::all(&environment, &settings).await);
             findings.extend(super::versions::of_host());
             findings.extend(super::tcp::windows());
@@ -95,12 +96,7 @@ pub async fn all(options: &ServeOptions) -> Vec<Finding> {
                 stopped = <[ZoneLocation; ZONE_COUNT]>::try_from(responding).ok();
             }
         }
-        Err(error) => findings.push(Finding::problem(
-            "zones",
-            error.0,
-            "`cairn serve` does not start with this configuration.",
-            "Fix the reported cause. docs/reference/configuration.md lists all settings.",
-        )),
+        Err(error) => findings.push(invalid_zones(error.0)),
     }
     findings.push(memory(budget, options));
     findings.extend(super::master_key::keys(&environment, options, stopped.as_ref()).await);
@@ -131,8 +127,17 @@ pub async fn all(options: &ServeOptions) -> Vec<Finding> {
     findings
 }
 
+pub(super) fn invalid_zones(found: String) -> Finding {
+    Finding::problem(
+        "zones",
+        found,
+        "`cairn serve` does not start with this configuration.",
+        "Fix the reported cause. docs/reference/configuration.md lists all settings.",
+    )
+}
+
 /// The path itself or its nearest existing ancestor.
-fn existing(path: &Path) -> PathBuf {
+pub(super) fn existing(path: &Path) -> PathBuf {
     path.ancestors().find(|path| path.is_dir()).unwrap_or(path).to_owned()
 }
 

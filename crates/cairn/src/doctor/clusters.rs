@@ -7,6 +7,7 @@ use cairn_catalog::postgres::{PostgresSettings, Replication, inspect};
 use cairn_disk::Environment;
 use cairn_engines::clustered::settings::{ClusteredSettings, ClusteredZone};
 use cairn_types::{BlobId, ChunkId, Incarnation, SessionId, StoreId, ZoneIndex};
+use cairn_zone::seaweedfs::hardware::{check_prefix, test_store};
 use cairn_zone::seaweedfs::record::MemoryRecordStore;
 use cairn_zone::seaweedfs::{Opening, SeaweedZone, Settings};
 use cairn_zone::{Zone, ZoneError};
@@ -33,9 +34,7 @@ pub async fn all(environment: &Environment, settings: &ClusteredSettings) -> Vec
         findings.extend(database(&additional.postgres).await);
     }
     // All three zones use one test store, so a second zone on the same cluster finds the first one's collection.
-    let mut id = [0; 16];
-    environment.random.fill(&mut id);
-    let store = StoreId(u128::from_be_bytes(id));
+    let store = test_store(environment);
     let mut opened = Vec::new();
     for (index, zone) in ZoneIndex::ALL.into_iter().zip(&settings.zones) {
         match tokio::time::timeout(TIMEOUT, open(environment, store, index, zone)).await {
@@ -59,7 +58,7 @@ pub async fn all(environment: &Environment, settings: &ClusteredSettings) -> Vec
                 "clusterLeft",
                 format!("Cannot remove the test data from a SeaweedFS cluster: {error}."),
                 "Empty volumes remain in a separate collection and occupy volume slots.",
-                "Remove the collection with SeaweedFS's collection.delete.",
+                "Run `cairn doctor` again in an hour, or remove the collection with SeaweedFS's collection.delete.",
             ));
         }
     }
@@ -172,8 +171,7 @@ async fn open(
     zone: &ClusteredZone,
 ) -> Result<SeaweedZone, ZoneError> {
     let mut cluster = zone.cluster.clone();
-    // With this prefix, leftovers of a killed doctor are not mistaken for a store.
-    cluster.collection_prefix = format!("{}-doctor", cluster.collection_prefix);
+    cluster.collection_prefix = check_prefix(&cluster);
     let opening = Opening {
         environment: environment.clone(),
         cluster,

@@ -23,10 +23,13 @@ pub struct SyncLatency {
     pub sync_longest: Duration,
 }
 
+pub fn unnamed_file(directory: &Path) -> io::Result<File> {
+    Ok(rustix::fs::open(directory, OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR)?.into())
+}
+
 /// Tests the disk under this directory. Fails with `Unsupported` if its file system has no unnamed files.
 pub fn measure(directory: &Path) -> io::Result<SyncLatency> {
-    let file: File =
-        rustix::fs::open(directory, OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR)?.into();
+    let file = unnamed_file(directory)?;
     let mut times = Vec::with_capacity(ROUNDS);
     for round in 0..ROUNDS {
         let block = [round as u8 ^ 0x5a; BLOCK_BYTES];

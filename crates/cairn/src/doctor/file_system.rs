@@ -90,6 +90,14 @@ impl Machine {
         members.iter().flat_map(|member| self.devices_below(&member.path(), layer + 1)).collect()
     }
 
+    /// Whether `O_DIRECT` is known to bypass the page cache here. Others, such as ZFS and tmpfs, can accept and ignore it. A loop
+    /// device reads through the cache of its file.
+    pub fn honours_direct_reads(&self, path: &Path) -> bool {
+        self.mount_of(path).is_some_and(|mount| {
+            matches!(mount.kind, "ext4" | "xfs") && !mount.options.contains("data=journal") && !mount.device.starts_with("7:")
+        })
+    }
+
     /// Whether a zone's file system keeps what Cairn has synced.
     pub fn durability(&self, zone: &ZoneLocation) -> Finding {
         let name = &zone.name;
@@ -205,6 +213,17 @@ mod tests {
         }
         let unknown = Machine { mounts: String::new(), ..machine }.durability(&zone("gland", "second"));
         assert_eq!(unknown.level, Level::Warning);
+    }
+
+    #[test]
+    fn only_a_local_disk_is_trusted_to_bypass_the_page_cache() {
+        let sysfs = tempfile::tempdir().unwrap();
+        let machine = machine(sysfs.path());
+        for (directory, expected) in
+            [("second", true), ("volume", true), ("in memory", false), ("loop", false), ("remote", false)]
+        {
+            assert_eq!(machine.honours_direct_reads(&zone("gland", directory).path), expected, "{directory}");
+        }
     }
 
     #[test]

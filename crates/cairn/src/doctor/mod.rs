@@ -12,6 +12,7 @@ mod clusters;
 mod disk;
 mod file_system;
 mod finding;
+mod hardware;
 mod headroom;
 mod master_key;
 mod patroni;
@@ -38,6 +39,8 @@ use crate::cli::DoctorOptions;
 struct Report<'a> {
     level: Level,
     findings: &'a [Finding],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hardware: Option<&'a hardware::Results>,
 }
 
 /// Replaces a process of root with one of the data directory's owner. What a gateway may read depends on its user.
@@ -74,12 +77,19 @@ pub fn run(options: &DoctorOptions) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    let findings = runtime.block_on(checks::all(&options.serve));
+    let hardware = options.hardware.then(|| runtime.block_on(hardware::run(options)));
+    let findings = match &hardware {
+        Some(results) => results.findings.clone(),
+        None => runtime.block_on(checks::all(&options.serve)),
+    };
+    // A hung disk may still hold a thread.
+    runtime.shutdown_background();
     let worst = findings.iter().map(|finding| finding.level).max().unwrap_or(Level::Good);
     let printed = if options.json {
-        serde_json::to_string_pretty(&Report { level: worst, findings: &findings }).map(|text| text + "\n").unwrap_or_default()
+        let report = Report { level: worst, findings: &findings, hardware: hardware.as_ref() };
+        serde_json::to_string_pretty(&report).map(|text| text + "\n").unwrap_or_default()
     } else {
-        cairn_config::command::complete(&text(&findings))
+        hardware.as_ref().map(hardware::Results::tables).unwrap_or_default() + &cairn_config::command::complete(&text(&findings))
     };
     // A closed pipe (`| head`) is not a failure.
     let _ = std::io::stdout().lock().write_all(printed.as_bytes());
@@ -144,7 +154,7 @@ WARNING  geneva and gland are on one disk.
 "
         );
         assert!(text(&findings[..1]).ends_with("\n\nAll checks passed.\n"));
-        let json = serde_json::to_value(Report { level: Level::Warning, findings: &findings }).unwrap();
+        let json = serde_json::to_value(Report { level: Level::Warning, findings: &findings, hardware: None }).unwrap();
         assert_eq!(json["findings"][1]["do"], "Give each a disk of its own.");
         assert_eq!((&json["level"], &json["findings"][0].get("do")), (&"warning".into(), &None));
     }

@@ -139,3 +139,27 @@ async fn what_would_keep_a_zone_offline_is_a_problem() {
     let (expected_text, _) = started.err().unwrap();
     assert!(expected_text.contains("needs two zones that can vote"), "{expected_text}");
 }
+
+#[tokio::test]
+async fn the_hardware_test_times_each_disk_before_the_first_start_and_beside_a_gateway() {
+    let root = tempfile::tempdir().unwrap();
+    let service = Service::start();
+    for data in [&root.path().join("data"), &service.data] {
+        let (code, report) = doctor(data, &["--hardware"]);
+        assert_eq!((code, levels(&report, "disks")), (3, vec!["warning"]), "{report:#}");
+        for (index, zone) in ["geneva", "gland", "lucerne"].into_iter().enumerate() {
+            let disk = &report["hardware"]["disks"][index];
+            assert_eq!(disk["zone"], zone);
+            for operation in ["smallWrite", "largeWrite", "smallRead", "largeRead"] {
+                assert!(disk["timings"][operation]["medianSeconds"].as_f64() > Some(0.0), "{disk:#}");
+            }
+        }
+        assert!(report["hardware"]["catalogs"][0]["timings"]["commit"]["samples"].as_u64() > Some(0), "{report:#}");
+    }
+    assert_eq!(std::fs::read_dir(root.path()).unwrap().count(), 0);
+
+    let (_, report) = doctor(&service.data, &["--hardware", "--only", "gland"]);
+    assert_eq!(report["hardware"]["disks"].as_array().unwrap().len(), 1);
+    let (code, report) = doctor(&service.data, &["--hardware", "--only", "glnad"]);
+    assert_eq!((code, levels(&report, "hardware")), (1, vec!["problem"]));
+}
