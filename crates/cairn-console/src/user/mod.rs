@@ -248,6 +248,12 @@ impl InBucket<'_> {
             && !matches!(self.decide(Some(&self.user.key), action, key), Decision::Deny(_))
     }
 
+    /// The same for one of many keys. It lets other requests run first, because a policy can make each decision costly.
+    async fn offers_after_yield(&self, action: Action, key: &str) -> bool {
+        tokio::task::yield_now().await;
+        self.offers(action, key)
+    }
+
     /// Returns the bucket if the key may perform an action on all of it.
     fn allowed(&self, action: Action) -> Option<&Bucket> {
         self.found.as_deref().filter(|_| self.decide(Some(&self.user.key), action, "").is_allowed())

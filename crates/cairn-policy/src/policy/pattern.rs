@@ -13,6 +13,8 @@ use super::{Input, spelling};
 
 /// The limit on the variables and `?` wildcards of one policy.
 const DYNAMIC_PIECES_MAX: usize = 256;
+/// The cost of converting text outside ASCII to lower case.
+const STEPS_PER_FOLDED_BYTE: usize = 4;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Pattern {
@@ -154,9 +156,12 @@ impl Pattern {
             return Ok(lower.eq(literal.chars().flat_map(char::to_lowercase)));
         }
         self.any_substitution(input, text.budget, |segments| {
-            let texts =
-                segments.iter().flatten().filter_map(|piece| if let Piece::Text(text) = piece { Some(text) } else { None });
-            Ok(lower.clone().eq(texts.flat_map(|text| text.chars()).flat_map(char::to_lowercase)))
+            let other: String = segments.iter().flatten().filter_map(Piece::literal).collect();
+            if text.value.is_ascii() && other.is_ascii() {
+                return Ok(text.value.eq_ignore_ascii_case(&other));
+            }
+            text.budget.spend(other.len().min(text.value.len()) * STEPS_PER_FOLDED_BYTE)?;
+            Ok(lower.clone().eq(other.chars().flat_map(char::to_lowercase)))
         })
     }
 
@@ -203,7 +208,7 @@ fn matches(segments: &[Vec<Piece<'_>>], text: &Text<'_>) -> Result<bool, Uncompu
     let mut position = text.value.len() - rest.len();
     let limit = position + between.len();
     for segment in middle.iter().filter(|segment| !segment.is_empty()) {
-        match text.find_end(segment.iter().flat_map(Piece::bytes), position)? {
+        match text.find_end(segment.iter().map(Piece::literal), position)? {
             Some(end) if end <= limit => position = end,
             _ => return Ok(false),
         }
@@ -213,10 +218,8 @@ fn matches(segments: &[Vec<Piece<'_>>], text: &Text<'_>) -> Result<bool, Uncompu
 
 impl Piece<'_> {
     /// Its part of the pattern of [`Text::find_end`]. Variables have been substituted.
-    fn bytes(&self) -> impl Iterator<Item = Option<u8>> {
-        let literal = if let Self::Text(literal) = self { literal.as_bytes() } else { &[] };
-        let count = if matches!(self, Self::Text(_)) { literal.len() } else { 1 };
-        (0..count).map(|at| literal.get(at).copied())
+    fn literal(&self) -> Option<&str> {
+        if let Self::Text(literal) = self { Some(literal) } else { None }
     }
 }
 

@@ -513,6 +513,9 @@ fn matching_has_a_limited_cost() {
             [100, length].map(|length| applies(&with_header("referer", &format!("{}b", "a".repeat(length))), &condition));
         assert_eq!(results, [(false, false), (true, false)]);
     }
+    let condition = json!({"StringEqualsIgnoreCase": {"aws:Referer": vec!["${aws:Referer}a"; 250]}});
+    let results = [100, 1500].map(|length| applies(&with_header("referer", &"É".repeat(length)), &condition));
+    assert_eq!(results, [(false, false), (true, false)]);
 }
 
 #[test]

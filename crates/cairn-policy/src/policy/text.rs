@@ -70,6 +70,10 @@ impl Index {
         index
     }
 
+    fn has_bytes_of(&self, literal: &str) -> bool {
+        literal.as_bytes().iter().all(|byte| self.row_of[usize::from(*byte)] != ABSENT)
+    }
+
     fn block(&self, row: u8, block: usize) -> u128 {
         self.rows[usize::from(row) * self.blocks + block]
     }
@@ -88,7 +92,11 @@ impl<'a> Text<'a> {
     }
 
     /// Returns the end of the first match that starts at `from` or later. `None` in the pattern stands for any character.
-    pub fn find_end(&self, pattern: impl Iterator<Item = Option<u8>>, from: usize) -> Result<Option<usize>, Uncomputable> {
+    pub fn find_end<'p>(
+        &self,
+        pattern: impl Iterator<Item = Option<&'p str>> + Clone,
+        from: usize,
+    ) -> Result<Option<usize>, Uncomputable> {
         if self.value.len() > SEARCHED_BYTES_MAX {
             return Err(Uncomputable);
         }
@@ -96,13 +104,18 @@ impl<'a> Text<'a> {
             self.budget.spend(self.value.len())?;
         }
         let index = self.index.get_or_init(|| Index::new(self.value));
-        let mut steps = Vec::new();
-        for byte in pattern {
-            let row = byte.map_or(FIRST_BYTES, |byte| index.row_of[usize::from(byte)]);
-            if row == ABSENT || from + steps.len() == self.value.len() {
-                return Ok(None);
+        // A variable can make a pattern long. These checks spend no steps, so they must be much cheaper than the search.
+        let length: usize = pattern.clone().map(|piece| piece.map_or(1, str::len)).sum();
+        if from + length > self.value.len() || !pattern.clone().flatten().all(|literal| index.has_bytes_of(literal)) {
+            return Ok(None);
+        }
+        let mut steps = Vec::with_capacity(length);
+        let step = |row| Step { row, shifted_out: 0, overflowed: false };
+        for piece in pattern {
+            match piece {
+                Some(literal) => steps.extend(literal.bytes().map(|byte| step(index.row_of[usize::from(byte)]))),
+                None => steps.push(step(FIRST_BYTES)),
             }
-            steps.push(Step { row, shifted_out: 0, overflowed: false });
         }
         let mut starts = u128::MAX << (from % BLOCK_BYTES);
         for block in from / BLOCK_BYTES..index.blocks {

@@ -18,6 +18,7 @@
 //!
 //! An admitted write waits again for its turn to commit, in the catalog's commit queue (M8).
 
+mod time_slice;
 mod turnstile;
 
 use std::collections::btree_map::Entry;
@@ -32,6 +33,7 @@ use cairn_store::requests::waits::{Wait, during};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+pub(crate) use self::time_slice::TimeSlice;
 use self::turnstile::Turnstiles;
 use super::sources::SourceAddress;
 

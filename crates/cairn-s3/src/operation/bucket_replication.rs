@@ -14,6 +14,7 @@ use super::{ConfigDocument, S3Call};
 use crate::auth::authorizer::Action;
 use crate::error::{S3Error, S3Result, code};
 use crate::feature;
+use crate::http::admission::TimeSlice;
 use crate::http::response::{self, S3Response};
 use crate::xml::documents;
 use crate::xml::reader::Element;
@@ -51,10 +52,12 @@ pub(super) async fn put(call: &mut S3Call<'_>, bucket: &Bucket) -> S3Result<S3Re
     // Replication uses the tenant's KMS keys, which only the tenant's own access keys may use (C6).
     call.key_in(bucket).ok_or_else(|| denied("only an access key of the bucket's tenant can configure replication"))?;
     let every_key = Values { key_is_prefix: true, ..Values::default() };
+    let mut slice = TimeSlice::new(call.permit);
     for rule in &record.rules {
         let prefix = rule.filter.prefix.as_deref().unwrap_or_default();
         // Only a bucket with Object Lock has the last two.
         for action in READS.into_iter().take(if bucket.lock.is_some() { 5 } else { 3 }) {
+            slice.yield_if_ended().await;
             if !call.decide(&call.access_request(action, Some(bucket), Some(prefix)), Some(&every_key)).is_allowed() {
                 let message = format!("Access Denied. A replication rule needs {action} on every possible key under {prefix:?}.");
                 return Err(S3Error::with_message(&code::ACCESS_DENIED, message));

@@ -10,6 +10,7 @@ use super::{S3Call, object_lock};
 use crate::auth::authorizer::Action;
 use crate::checksum::headers::DeclaredDigests;
 use crate::error::{S3Error, S3Result, code};
+use crate::http::admission::TimeSlice;
 use crate::http::condition::{parse_etag, size_condition, time_condition};
 use crate::http::response::{self, S3Response};
 use crate::xml::documents;
@@ -18,8 +19,6 @@ use crate::xml::writer::XmlWriter;
 
 /// AWS's limit on the number of objects per request.
 pub const OBJECTS_MAX: usize = 1000;
-/// The number of entries that are authorized before other requests get the thread. A large policy makes each one costly.
-const DECISIONS_PER_TURN: usize = 16;
 
 /// A parsed `Delete` document.
 #[derive(Debug)]
@@ -55,10 +54,9 @@ pub(super) async fn run(call: &mut S3Call<'_>, bucket: &Bucket, deletions: &mut 
     let DeleteRequest { is_quiet, targets } = parse_delete(&document)?;
     let mut allowed = Vec::with_capacity(targets.len());
     let mut names = Vec::with_capacity(targets.len());
-    for (index, entry) in targets.into_iter().enumerate() {
-        if index % DECISIONS_PER_TURN == DECISIONS_PER_TURN - 1 {
-            tokio::task::yield_now().await;
-        }
+    let mut slice = TimeSlice::new(call.permit);
+    for entry in targets {
+        slice.yield_if_ended().await;
         let outcome = match entry.target {
             Ok(target) if target.version_id.is_some_and(|id| !bucket.accepts(id)) => Err(S3Error::new(&code::NO_SUCH_VERSION)),
             Ok(target) => authorize_entry(call, bucket, target, entry.version_id.clone()).await,

@@ -214,7 +214,7 @@ pub async fn step(bucket: &InBucket<'_>, operation: &str) -> Outcome<impl Values
         (_, Some(destination)) => Box::pin(destination.plan(&mut step)).await?,
         (Operation::Restore, _) => undo::restore(&mut step).await?,
         (Operation::Empty, _) if applies => step.empty().await?,
-        (Operation::Zip, _) => step.entries().await?.into_iter().map(|entry| archived(bucket, entry)).collect(),
+        (Operation::Zip, _) => archived(bucket, step.entries().await?).await,
         _ => step.entries().await?.into_iter().map(Task::remove).collect(),
     };
     let outcomes = if applies {
@@ -253,13 +253,17 @@ fn select(bucket: &InBucket<'_>, operation: Operation) -> Outcome<Selection> {
     Ok(selection)
 }
 
-fn archived(bucket: &InBucket<'_>, entry: Entry) -> Task {
-    let change = if bucket.offers(Action::GetObject, &entry.key) {
-        Change::Nothing
-    } else {
-        Change::Refused(StatusCode::FORBIDDEN, "Your key cannot read it.")
-    };
-    Task { entry, effect: Effect::Changed, change }
+async fn archived(bucket: &InBucket<'_>, entries: Vec<Entry>) -> Vec<Task> {
+    let mut tasks = Vec::new();
+    for entry in entries {
+        let change = if bucket.offers_after_yield(Action::GetObject, &entry.key).await {
+            Change::Nothing
+        } else {
+            Change::Refused(StatusCode::FORBIDDEN, "Your key cannot read it.")
+        };
+        tasks.push(Task { entry, effect: Effect::Changed, change });
+    }
+    tasks
 }
 
 fn report(step: Step<'_>, operation: Operation, destination: Option<&transfer::Destination<'_>>) -> Outcome<impl Values + use<>> {

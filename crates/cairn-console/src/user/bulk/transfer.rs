@@ -124,10 +124,12 @@ impl<'a> Destination<'a> {
 
     /// The room that the previewed tasks need. Only a key that may write to the destination learns about its quotas.
     pub async fn space(&self, step: &Step<'_>) -> Outcome<Option<impl Values + use<>>> {
-        if !step.selection.items.iter().any(|item| self.bucket.offers(Action::PutObject, &self.new_key(&item.key))) {
-            return Ok(None);
+        for item in &step.selection.items {
+            if self.bucket.offers_after_yield(Action::PutObject, &self.new_key(&item.key)).await {
+                return step.progress.space.check((!self.keeps_source).then_some(step.bucket), &self.bucket).await;
+            }
         }
-        step.progress.space.check((!self.keeps_source).then_some(step.bucket), &self.bucket).await
+        Ok(None)
     }
 }
 

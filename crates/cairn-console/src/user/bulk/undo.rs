@@ -26,17 +26,21 @@ fn time(bucket: &InBucket<'_>, field: &'static str) -> Outcome<Option<u64>> {
 pub async fn restore(step: &mut Step<'_>) -> Outcome<Vec<Task>> {
     let (bucket, since) = (step.bucket, time(step.bucket, "since")?.unwrap_or(0) / 1000);
     let histories = step.selection.histories(bucket, &mut step.progress.cursor, step.limit, |row| !row.is_marker()).await?;
-    let task = |History { newest, wanted, depth }| match wanted.filter(|_| newest.is_marker() && seconds(&newest) >= since) {
-        None => Task::none(newest, Effect::Unchanged),
-        Some(entry) => {
-            // Unlike a copy, the uncovered version needs no quota and has its ACL. A write can take over the ID `null`.
-            let is_removable = depth == 1 && newest.version.as_deref() != Some("null");
-            let uncovers = is_removable && bucket.offers(Action::DeleteObjectVersion, &entry.key);
-            let change = if uncovers { Change::DeleteVersion(newest.version) } else { Change::Copy(newest.key, Existing::None) };
-            Task { entry, effect: Effect::Changed, change }
-        }
-    };
-    Ok(histories.into_iter().map(task).collect())
+    let mut tasks = Vec::new();
+    for History { newest, wanted, depth } in histories {
+        tasks.push(match wanted.filter(|_| newest.is_marker() && seconds(&newest) >= since) {
+            None => Task::none(newest, Effect::Unchanged),
+            Some(entry) => {
+                // Unlike a copy, the uncovered version needs no quota and has its ACL. A write can take over the ID `null`.
+                let is_removable = depth == 1 && newest.version.as_deref() != Some("null");
+                let uncovers = is_removable && bucket.offers_after_yield(Action::DeleteObjectVersion, &entry.key).await;
+                let change =
+                    if uncovers { Change::DeleteVersion(newest.version) } else { Change::Copy(newest.key, Existing::None) };
+                Task { entry, effect: Effect::Changed, change }
+            }
+        });
+    }
+    Ok(tasks)
 }
 
 /// Gives each key of a folder the version that it had at the time in the field `time`, or a delete marker. With `only_starts`, it

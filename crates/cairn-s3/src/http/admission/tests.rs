@@ -273,3 +273,15 @@ async fn a_party_leaves_capacity_to_the_others_behind_the_same_address() {
     drop(flood);
     assert_eq!((admission.running(), admission.waiting(), admission.state.lock().held.len()), (0, 0, 0));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_loop_yields_after_each_costly_item_and_not_after_cheap_ones() {
+    let permit = admitted(try_admit(&admission(1, 100, 2), 1, 0).1);
+    let mut slice = TimeSlice::new(&permit);
+    for cost_ms in [0, 1, 0, 0, 1, 1] {
+        tokio::time::advance(Duration::from_millis(cost_ms)).await;
+        let other = tokio::spawn(async {});
+        slice.yield_if_ended().await;
+        assert_eq!(other.is_finished(), cost_ms > 0);
+    }
+}
