@@ -4,9 +4,8 @@
 //! any chunk is read (R3, S4). The cache only saves reads from the zones.
 //!
 //! A frame is admitted on its second miss, so data that is read once is never copied. A read of only a part of it admits it on
-//! the third, because a scan in unaligned ranges touches it twice. A long read admits it on the fourth, because filling the cache
-//! nearly doubles such a read's CPU time. Each entry has its own allocation. It therefore keeps no larger buffer alive, and the
-//! memory limit holds.
+//! the third, because a scan in unaligned ranges touches it twice. Each entry has its own allocation. It therefore keeps no larger
+//! buffer alive, and the memory limit holds.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::Range;
@@ -21,8 +20,6 @@ use quick_cache::{OptionsBuilder, Weighter};
 const FRAME: u64 = FRAME_DATA_LENGTH as u64;
 /// The number of misses that are remembered, at four bytes each. This covers the last 4 GiB of reads.
 const MISSED: usize = 1 << 16;
-/// A longer read of a blob is a long read.
-const SHORT_READ_BYTES_MAX: u64 = 1 << 20;
 /// The bits of a fingerprint that count the earlier misses.
 const COUNT_BITS: u32 = 0b11;
 /// Independent of the number of cores, so that simulations are reproducible.
@@ -84,12 +81,12 @@ impl ChunkCache {
     }
 
     /// Records a miss of each frame that a range touches, and returns the whole frames that are now to be cached. `chunk_length`
-    /// is the data length of the chunk, and `read_length` that of the read to which the range belongs.
-    pub fn record_misses(&self, id: ChunkId, chunk_length: u64, read_length: u64, data: &Range<u64>) -> Vec<Range<u64>> {
+    /// is the data length of the chunk.
+    pub fn record_misses(&self, id: ChunkId, chunk_length: u64, data: &Range<u64>) -> Vec<Range<u64>> {
         let frames = (data.start / FRAME..data.end.div_ceil(FRAME)).map(|at| at * FRAME..((at + 1) * FRAME).min(chunk_length));
         let is_admitted = |frame: &Range<u64>| {
             let is_partial = frame.start < data.start || frame.end > data.end;
-            let misses_needed = if read_length > SHORT_READ_BYTES_MAX { 4 } else { 2 + u32::from(is_partial) };
+            let misses_needed = 2 + u32::from(is_partial);
             let key = key_of(id, frame);
             self.count_miss(key, misses_needed) && !self.frames.contains_key(&key)
         };
@@ -153,10 +150,10 @@ mod tests {
         wanted.chunks(50_000).map(|piece| wanted.slice_ref(piece)).collect()
     }
 
-    /// Misses a range of a chunk in a read of this length.
-    fn miss(cache: &ChunkCache, id: ChunkId, data: &Bytes, read_length: u64, range: &Range<u64>) {
+    /// Misses a range of a chunk.
+    fn miss(cache: &ChunkCache, id: ChunkId, data: &Bytes, range: &Range<u64>) {
         let length = data.len() as u64;
-        cache.insert(id, &cache.record_misses(id, length, read_length, range), 0, &cut(data, &(0..length)));
+        cache.insert(id, &cache.record_misses(id, length, range), 0, &cut(data, &(0..length)));
     }
 
     #[test]
@@ -166,17 +163,17 @@ mod tests {
         let data = bytes(length);
         let whole = 0..length;
         assert!(cache.leading(chunk(1), &whole).is_empty());
-        miss(&cache, chunk(1), &data, length, &whole);
+        miss(&cache, chunk(1), &data, &whole);
         assert!(cache.leading(chunk(1), &whole).is_empty(), "data that is read once is not cached");
         // This range starts inside the first frame and ends inside the last, so it contains two complete frames.
-        miss(&cache, chunk(1), &data, length, &(10..length - 1));
+        miss(&cache, chunk(1), &data, &(10..length - 1));
         assert!(cache.leading(chunk(1), &whole).is_empty(), "the first frame is not there");
         for range in [FRAME..3 * FRAME, FRAME + 7..3 * FRAME - 7, FRAME..length] {
             let found = cache.leading(chunk(1), &range).concat();
             let end = range.end.min(3 * FRAME);
             assert!(found == data[range.start as usize..end as usize], "{range:?}: {} bytes", found.len());
         }
-        miss(&cache, chunk(1), &data, length, &whole);
+        miss(&cache, chunk(1), &data, &whole);
         assert_eq!(cache.leading(chunk(1), &whole).concat(), data, "with the short last one");
         assert!(cache.leading(chunk(2), &whole).is_empty());
     }
@@ -185,18 +182,9 @@ mod tests {
     fn a_scan_in_unaligned_ranges_caches_nothing() {
         let (cache, data) = (ChunkCache::new(10 << 20).unwrap(), bytes(1_000_000));
         for start in (0..10).map(|number| number * 100_000) {
-            miss(&cache, chunk(1), &data, 100_000, &(start..start + 100_000));
+            miss(&cache, chunk(1), &data, &(start..start + 100_000));
         }
         assert!(cache.frames.is_empty());
-    }
-
-    #[test]
-    fn a_long_read_is_cached_on_the_fourth() {
-        let (cache, data) = (ChunkCache::new(10 << 20).unwrap(), bytes(FRAME));
-        for reads in 1..=4 {
-            miss(&cache, chunk(1), &data, 10 << 20, &(0..FRAME));
-            assert_eq!(cache.leading(chunk(1), &(0..FRAME)).is_empty(), reads < 4);
-        }
     }
 
     #[test]
@@ -206,7 +194,7 @@ mod tests {
         let data = bytes(FRAME);
         for number in 0..400 {
             for _ in 0..2 {
-                miss(&cache, chunk(number), &data, FRAME, &(0..FRAME));
+                miss(&cache, chunk(number), &data, &(0..FRAME));
             }
             assert!(cache.frames.weight() <= memory as u64);
         }

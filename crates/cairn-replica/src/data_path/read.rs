@@ -33,6 +33,7 @@ use crate::data_path::budget::MemoryPermit;
 use crate::data_path::copy::indicates_bad_copy;
 use crate::data_path::read_plan::{self, Candidate, ReadAttempt, ReadStep};
 use crate::data_path::shard_read::{ShardRead, slice};
+pub use crate::data_path::sizing::Delivered;
 use crate::data_path::sizing::{self, Pace, PaceMeter};
 use crate::jobs::corruption_queue::CorruptionReport;
 use crate::jobs::repair::ClientOperation;
@@ -173,6 +174,13 @@ impl Replicator {
 }
 
 impl BlobReader {
+    /// Continues a download whose client is still receiving an earlier part.
+    #[must_use]
+    pub fn continuing(self, earlier: Delivered) -> Self {
+        let meter = PaceMeter::continuing(earlier);
+        Self { meter, fetched: if meter.pace == Pace::Fast { earlier.bytes } else { 0 }, ..self }
+    }
+
     /// The next verified bytes. Returns `None` at the end and after an error.
     pub async fn next(&mut self) -> Option<Result<Bytes, ReadError>> {
         loop {
@@ -353,9 +361,11 @@ async fn fetch(
         return Ok(Fetched { slices, changed: None });
     }
     let (blob, id) = (&request.blob, request.blob.chunk_id(piece.ordinal));
-    let admitted = replicator.chunk_cache.as_ref().zip(blob.content.chunks.get(piece.ordinal as usize)).map(|(cache, chunk)| {
-        cache.record_misses(id, chunk.data_length.into(), request.range.end - request.range.start, &piece.data)
-    });
+    let admitted = replicator
+        .chunk_cache
+        .as_ref()
+        .zip(blob.content.chunks.get(piece.ordinal as usize))
+        .map(|(cache, chunk)| cache.record_misses(id, chunk.data_length.into(), &piece.data));
     let mut admitted = admitted.unwrap_or_default();
     let cover = |data: Range<u64>, frame: &Range<u64>| data.start.min(frame.start)..data.end.max(frame.end);
     let mut read = Piece { ordinal: piece.ordinal, data: admitted.iter().fold(piece.data.clone(), cover) };
@@ -525,6 +535,7 @@ async fn fetch_round(
     let mut reads: PendingReads<'_> = FuturesUnordered::new();
     let config = &replicator.config.hedge;
     let mut hedge_after = config.after_max;
+    let delay = if piece.length() > sizing::SMALL_READ_MAX { read_plan::hedge_large_after } else { read_plan::hedge_after };
     let mut hedge_denied = false;
     let mut all_corrupt = true;
     let mut failed: Vec<ZoneIndex> = Vec::new();
@@ -549,7 +560,7 @@ async fn fetch_round(
                 attempt.sent(zones.now());
                 let bytes = span.stored_length();
                 let next = attempt.upcoming().map(|next| zones.with_read_latency(next, bytes, Clone::clone)).unwrap_or_default();
-                hedge_after = zones.with_read_latency(zone, bytes, |current| read_plan::hedge_after(config, current, &next));
+                hedge_after = zones.with_read_latency(zone, bytes, |current| delay(config, current, &next));
                 let replica = chunk.replicas.get(zone.get()).cloned().flatten();
                 let span = &span;
                 reads.push(Box::pin(async move {

@@ -88,6 +88,14 @@ pub fn hedge_after(config: &HedgeConfig, current: &Latency, next: &Latency) -> D
         .map_or(config.after_max, |high| high.clamp(config.after_min, config.after_max))
 }
 
+/// The same for a large piece. A second read of it is costly, and on a busy gateway it delays the first. It is therefore for a
+/// stalled disk, and not for the usual tail.
+#[must_use]
+pub fn hedge_large_after(config: &HedgeConfig, current: &Latency, next: &Latency) -> Duration {
+    let high = [current, next].into_iter().filter_map(|recent| known_percentile(recent, config.percent)).min();
+    high.map_or(config.after_max, |high| (high * 3).max(config.after_min).min(config.failover_after))
+}
+
 /// The delay before a shard is decoded from five others: twice the median of its own zone, plus the high percentile of the
 /// slowest other zone. A stalled disk does not raise that median, and a distant zone is not mistaken for a slow one.
 #[must_use]

@@ -61,6 +61,15 @@ pub enum Pace {
     Fast,
 }
 
+/// The parts that a client has received lately, and how long that took.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Delivered {
+    /// Their length.
+    pub bytes: u64,
+    /// The time from the start of the first to the end of the last.
+    pub elapsed: Duration,
+}
+
 /// Derives a client's pace from the time that fetched pieces wait for it.
 #[derive(Debug, Clone, Copy)]
 pub struct PaceMeter {
@@ -68,6 +77,8 @@ pub struct PaceMeter {
     pub pace: Pace,
     /// The bytes taken since a piece last waited too long.
     prompt_bytes: u64,
+    /// The next pieces that say nothing about the pace, because they wait for the end of an earlier part.
+    early_pieces: u8,
 }
 
 impl PaceMeter {
@@ -78,13 +89,27 @@ impl PaceMeter {
     /// For a read of `length` bytes.
     #[must_use]
     pub fn new(length: u64) -> Self {
-        Self { pace: if length <= SMALL_READ_MAX as u64 { Pace::Brief } else { Pace::Unknown }, prompt_bytes: 0 }
+        Self { pace: if length <= SMALL_READ_MAX as u64 { Pace::Brief } else { Pace::Unknown }, prompt_bytes: 0, early_pieces: 0 }
+    }
+
+    /// For a part that is read ahead.
+    #[must_use]
+    pub fn continuing(earlier: Delivered) -> Self {
+        let mut meter = Self::new(u64::MAX);
+        if earlier.bytes > 0 {
+            meter.took(earlier.bytes, earlier.elapsed);
+        }
+        Self { early_pieces: 2, ..meter }
     }
 
     /// Records that the client took a piece, which had been ready for `waited`.
     pub fn took(&mut self, bytes: u64, waited: Duration) {
+        if self.early_pieces > 0 {
+            self.early_pieces -= 1;
+            return;
+        }
         if waited > Self::WAIT_PER_MIB_MAX * bytes.div_ceil(1 << 20) as u32 {
-            *self = Self { pace: Pace::Slow, prompt_bytes: 0 };
+            *self = Self { pace: Pace::Slow, prompt_bytes: 0, early_pieces: 0 };
             return;
         }
         self.prompt_bytes += bytes;

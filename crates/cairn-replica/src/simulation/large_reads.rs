@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::checker::body;
 use super::drivers::{Fixture, read_to_end};
 use super::zone::{Health, SimZone, parse, volume_of};
-use crate::data_path::read::{BlobReader, ReadError};
+use crate::data_path::read::{BlobReader, Delivered, ReadError};
 use crate::replicator::ReplicatorConfig;
 use crate::zones::ZonesConfig;
 
@@ -55,6 +55,23 @@ async fn the_zones_preference_decides_the_number_of_requests() {
         assert_eq!((pieces(&fixture, ALL).await, fixture.operations()), (all, [all, 0, 0]), "{size:?}");
         assert_eq!(pieces(&fixture, 1..ALL.end - 1).await, inner, "{size:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_part_that_is_read_ahead_continues_at_the_pace_of_its_client() {
+    let fixture = stored(ReadSize::Large).await;
+    let pieces = async |bytes, seconds| {
+        let before = fixture.replicator.reads.load(Ordering::Relaxed);
+        let mut reader = reader(&fixture, &ALL).await.continuing(Delivered { bytes, elapsed: Duration::from_secs(seconds) });
+        let first = reader.next().await.unwrap().unwrap();
+        // The client receives the rest of the earlier part.
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        assert!(read_to_end(reader).await.unwrap() == BODY[first.len()..]);
+        fixture.replicator.reads.load(Ordering::Relaxed) - before
+    };
+    assert_eq!(pieces(0, 0).await, 5, "the wait does not make the client slow");
+    assert!(pieces(16 << 20, 1).await < 5);
+    assert!(pieces(16 << 20, 60).await > 8);
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use cairn_catalog::{FoundContent, FoundExtents};
+use cairn_replica::read::Delivered;
 use cairn_types::records::{Extent, encrypted_length};
 use futures::stream::{self, StreamExt, TryStreamExt};
 
@@ -65,19 +66,19 @@ impl ObjectReader for (Arc<Unlocked>, FoundContent) {
         match content {
             FoundContent::Manifest(id, count) => {
                 let (parts, core) = (version.parts(id, count, length), version.core.clone());
-                parts.stream(core, range, move |part, within| Box::pin(unlocked.clone().part(part, within)))
+                parts.stream(core, range, move |part, within, earlier| Box::pin(unlocked.clone().part(part, within, earlier)))
             }
             _ if range.is_empty() => stream::empty().boxed(),
-            content => stream::once(unlocked.body(WHOLE_OBJECT, length, content, range)).try_flatten().boxed(),
+            content => stream::once(unlocked.body(WHOLE_OBJECT, length, content, range, None)).try_flatten().boxed(),
         }
     }
 }
 
 impl Unlocked {
-    async fn part(self: Arc<Self>, part: Arc<Part>, within: Range<u64>) -> StoreResult<Pieces> {
+    async fn part(self: Arc<Self>, part: Arc<Part>, within: Range<u64>, earlier: Option<Delivered>) -> StoreResult<Pieces> {
         let Part { span, salt, content } = &*part;
         let salt = salt.filter(|_| stored_length(content) == encrypted_length(span.length)).ok_or_else(mismatch)?;
-        self.body((span.number, salt), span.length, FoundContent::Extents(content.clone()), within).await
+        self.body((span.number, salt), span.length, FoundContent::Extents(content.clone()), within, earlier).await
     }
 
     /// Streams a range of a whole object or of one part. `name` is its part number and salt.
@@ -87,13 +88,14 @@ impl Unlocked {
         length: u64,
         content: FoundContent,
         within: Range<u64>,
+        earlier: Option<Delivered>,
     ) -> StoreResult<Pieces> {
         let Encrypted { version, has_customer_key, .. } = &self.encrypted;
         if let (FoundContent::Extents(found), true) = (&content, has_customer_key) {
             // The read reloads the blob records if this changes them (B13).
             Box::pin(crate::losses::recover_with_key(&version.core, found, name, &self.key)).await?;
         }
-        let ciphertext = version.clone().open(encrypted_length(length), content);
+        let ciphertext = Version { earlier, ..version.clone() }.open(encrypted_length(length), content);
         Ok(frames::decrypt(self.key.frame_key(name)?, length, within, |stored| ciphertext.stream(stored)))
     }
 }

@@ -98,7 +98,14 @@ impl Store {
         let content = found.content.take().ok_or_else(|| StoreError::Internal("the catalog returned no content".to_owned()))?;
         let head = ObjectHead::from(found);
         let name = SourceVersion { bucket, key, version_id: head.version_id, sequence: head.sequence };
-        let version = read::Version { core: self.core.clone(), name, last_modified: head.last_modified, etag: head.etag, began };
+        let version = read::Version {
+            core: self.core.clone(),
+            name,
+            last_modified: head.last_modified,
+            etag: head.etag,
+            began,
+            earlier: None,
+        };
         let content = decrypt::open(version, &head, content)?;
         Ok(OpenObject { head, content })
     }

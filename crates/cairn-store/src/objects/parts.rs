@@ -1,6 +1,7 @@
 //! Streams a version that was uploaded in parts, whether or not it is encrypted.
 //!
-//! Parts are fetched a page at a time, so memory does not grow with the object. While one part is read, the next one starts.
+//! Parts are fetched a page at a time, so memory does not grow with the object. While one part is read, the next one starts. Its
+//! pieces are large from the first if the client has kept up.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -9,6 +10,7 @@ use std::time::Duration;
 
 use cairn_catalog::{FoundExtents, ManifestPage, ManifestParts, ManifestPosition};
 use cairn_jobs::OwnedTask;
+use cairn_replica::read::Delivered;
 use cairn_types::records::{Extent, ManifestId, PartSpan};
 use cairn_types::{ETag, WallTime};
 use futures::future::BoxFuture;
@@ -121,9 +123,18 @@ impl Parts {
         self,
         core: Arc<Core>,
         range: Range<u64>,
-        open: impl Fn(Arc<Part>, Range<u64>) -> BoxFuture<'static, StoreResult<Pieces>> + Send + 'static,
+        open: impl Fn(Arc<Part>, Range<u64>, Option<Delivered>) -> BoxFuture<'static, StoreResult<Pieces>> + Send + 'static,
     ) -> Pieces {
-        let reader = Reader { core, parts: self, range, page: VecDeque::new(), open, ahead: None };
+        let reader = Reader {
+            core,
+            parts: self,
+            range,
+            page: VecDeque::new(),
+            open,
+            ahead: None,
+            last_opened: 0,
+            starts: VecDeque::new(),
+        };
         let parts = stream::try_unfold(reader, |mut reader| async move {
             StoreResult::Ok(reader.next().await?.map(|pieces| (pieces, reader)))
         });
@@ -144,9 +155,19 @@ struct Reader<Open> {
     open: Open,
     /// The next part, whose first piece is being read.
     ahead: Option<OwnedTask<StoreResult<Pieces>>>,
+    /// The offset at which the latest part was opened.
+    last_opened: u64,
+    /// The current part and the two before it. Two of the smallest parts exceed what socket buffers hold.
+    starts: VecDeque<Start>,
 }
 
-impl<Open: Fn(Arc<Part>, Range<u64>) -> BoxFuture<'static, StoreResult<Pieces>>> Reader<Open> {
+/// When the client began to receive a part.
+struct Start {
+    offset: u64,
+    at: Instant,
+}
+
+impl<Open: Fn(Arc<Part>, Range<u64>, Option<Delivered>) -> BoxFuture<'static, StoreResult<Pieces>>> Reader<Open> {
     async fn next(&mut self) -> StoreResult<Option<Pieces>> {
         let pieces = if let Some(mut ahead) = self.ahead.take() {
             during(Wait::Zones, &mut ahead.0)
@@ -159,11 +180,12 @@ impl<Open: Fn(Arc<Part>, Range<u64>) -> BoxFuture<'static, StoreResult<Pieces>>>
                 self.page = self.parts.page(&self.core, &self.range).await?;
             }
             let part = self.page.pop_front().ok_or_else(mismatch)?;
-            self.open(part)?.await?
+            self.open(part, None)?.await?
         };
+        let earlier = self.begin_part();
         let following = self.page.pop_front().or_else(|| self.core.parts.get(self.parts.name, self.range.start));
         if let Some(part) = following.filter(|_| !self.range.is_empty()) {
-            let opening = self.open(part)?;
+            let opening = self.open(part, Some(earlier))?;
             self.ahead = Some(OwnedTask(cairn_jobs::spawn_bounded(async {
                 let (first, rest) = opening.await?.into_future().await;
                 Ok(stream::iter(first).chain(rest).boxed())
@@ -172,14 +194,22 @@ impl<Open: Fn(Arc<Part>, Range<u64>) -> BoxFuture<'static, StoreResult<Pieces>>>
         Ok(Some(pieces))
     }
 
+    /// Records that the client has reached the latest part, and returns what it has received just before.
+    fn begin_part(&mut self) -> Delivered {
+        self.starts.push_front(Start { offset: self.last_opened, at: Instant::now() });
+        self.starts.truncate(3);
+        let since = |start: &Start| Delivered { bytes: self.last_opened - start.offset, elapsed: start.at.elapsed() };
+        self.starts.back().map(since).unwrap_or_default()
+    }
+
     /// Opens what a part holds of the range, and removes that from the range.
-    fn open(&mut self, part: Arc<Part>) -> StoreResult<BoxFuture<'static, StoreResult<Pieces>>> {
+    fn open(&mut self, part: Arc<Part>, earlier: Option<Delivered>) -> StoreResult<BoxFuture<'static, StoreResult<Pieces>>> {
         let (offset, end) = (part.span.offset, self.range.end.min(part.end()));
         if !(offset..end).contains(&self.range.start) {
             return Err(mismatch());
         }
         let within = self.range.start - offset..end - offset;
-        self.range.start = end;
-        Ok((self.open)(part, within))
+        self.last_opened = std::mem::replace(&mut self.range.start, end);
+        Ok((self.open)(part, within, earlier))
     }
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cairn_catalog::{FoundContent, FoundExtents, SourceVersion};
 use cairn_replica::catalog_port::{Blob, with_timeout};
-use cairn_replica::read::Recheck;
+use cairn_replica::read::{Delivered, Recheck};
 use cairn_replica::{BlobReader, ReadError, ReadRequest};
 use cairn_types::records::{BlobRecord, Extent, ManifestId};
 use cairn_types::{BlobId, ETag, WallTime};
@@ -35,6 +35,8 @@ pub(super) struct Version {
     pub last_modified: WallTime,
     pub etag: ETag,
     pub began: Instant,
+    /// Set for a part that is read ahead.
+    pub earlier: Option<Delivered>,
 }
 
 /// See [`ObjectReader`].
@@ -58,9 +60,9 @@ impl Version {
     }
 
     fn read_extents(self, FoundExtents { extents, blobs, inline }: FoundExtents, range: Range<u64>) -> Pieces {
-        let Self { core, name, began, .. } = self;
+        let Self { core, name, began, earlier, .. } = self;
         let (recheck, Range { start: position, end }) = (recheck(&core, name), range);
-        let mut reading = Reading { core, recheck, began, position, end, segments: VecDeque::new(), current: None };
+        let mut reading = Reading { core, recheck, began, earlier, position, end, segments: VecDeque::new(), current: None };
         if let Err(error) = reading.queue(&extents, &port_blobs(blobs), inline) {
             return stream::iter([Err(error)]).boxed();
         }
@@ -87,8 +89,9 @@ impl ObjectReader for VersionReader {
             FoundContent::Inline(bytes) => ObjectContent::Inline(bytes).stream(range),
             FoundContent::Extents(extents) => version.read_extents(extents, range),
             FoundContent::Manifest(id, count) => {
-                version.parts(id, count, length).stream(version.core.clone(), range, move |part, within| {
-                    let pieces = part.salt.is_none().then(|| version.clone().read_extents(part.content.clone(), within));
+                version.parts(id, count, length).stream(version.core.clone(), range, move |part, within, earlier| {
+                    let version = Version { earlier, ..version.clone() };
+                    let pieces = part.salt.is_none().then(|| version.read_extents(part.content.clone(), within));
                     Box::pin(std::future::ready(pieces.ok_or_else(mismatch)))
                 })
             }
@@ -128,6 +131,7 @@ struct Reading {
     core: Arc<Core>,
     recheck: Recheck,
     began: Instant,
+    earlier: Option<Delivered>,
     /// The offset of the next byte, and the end of the range.
     position: u64,
     end: u64,
@@ -169,7 +173,10 @@ impl Reading {
     }
 
     fn begin(&mut self, blob: Arc<Blob>, range: Range<u64>) -> StoreResult<()> {
-        let reader = self.reader(&blob, &range)?;
+        let mut reader = self.reader(&blob, &range)?;
+        if let Some(earlier) = self.earlier.take() {
+            reader = reader.continuing(earlier);
+        }
         self.current = Some(Current { blob, range, reader, retries: None });
         Ok(())
     }
