@@ -7,7 +7,8 @@ use crate::Secret;
 
 crate::endpoint::endpoints! {
     /// Start a backup of an embedded store. Poll `GET /v1/backup`. Admin socket only.
-    StartBackup body(NewBackup) -> Backup = post("/v1/backup", "start a backup").fails(&[Exists]).socket_only();
+    StartBackup body(NewBackup) -> Backup = post("/v1/backup", "start a backup").fails(&[Exists]).socket_only()
+            .locking(&[crate::Lock::MasterKeys, crate::Lock::Directory]);
 
     /// Get the running or most recent backup.
     GetBackup -> Backup = get("/v1/backup").fails(&[NotFound]);
@@ -17,7 +18,8 @@ crate::endpoint::endpoints! {
 
     /// Get the secret master keys of an embedded store. Admin socket only.
     ExportMasterKeys body(Empty) -> ExportedMasterKeys
-        = post("/v1/encryption/export-master-keys", "export the master keys").fails(&[InUse]).socket_only();
+        = post("/v1/encryption/export-master-keys", "export the master keys").fails(&[InUse]).socket_only()
+            .locking(&[crate::Lock::MasterKeys]);
 }
 
 /// A request to back up an embedded store.

@@ -37,11 +37,13 @@ crate::endpoint::endpoints! {
 
     /// Send the events that are set aside again.
     RetryEvents path(name: BUCKET) query(InTenant) body(EventSelection) -> ResolvedEvents
-        = post("/v1/buckets/{name}/events/retry", "retry rejected events").fails(&[NotFound]);
+        = post("/v1/buckets/{name}/events/retry", "retry rejected events").fails(&[NotFound])
+            .locking(&[crate::Lock::Bulk]);
 
     /// Drop the rejected event of a key, and send its later ones. Without a key, drop all events that are set aside.
     DiscardEvents path(name: BUCKET) query(InTenant) body(EventSelection) -> ResolvedEvents
-        = post("/v1/buckets/{name}/events/discard", "discard rejected events").fails(&[NotFound]);
+        = post("/v1/buckets/{name}/events/discard", "discard rejected events").fails(&[NotFound])
+            .locking(&[crate::Lock::Bulk]);
 
     /// List the versions that could not be replicated. A page can be empty.
     ListReplicationFailures path(name: BUCKET) query(BucketFilter) -> List<ReplicationFailure>
@@ -49,7 +51,8 @@ crate::endpoint::endpoints! {
 
     /// Preview or apply one step of returning a bucket to an earlier time.
     RewindBucket path(name: BUCKET) query(InTenant) body(RewindBucket) -> Rewind
-        = post("/v1/buckets/{name}/rewind", "rewind a bucket").fails(&[NotFound, InUse]).for_tenant(Selector::Query);
+        = post("/v1/buckets/{name}/rewind", "rewind a bucket").fails(&[NotFound, InUse]).for_tenant(Selector::Query)
+            .locking(&[crate::Lock::Bulk]);
 }
 
 /// The changes of one bucket that wait for one remote.

@@ -8,7 +8,8 @@ use crate::Amount;
 crate::endpoint::endpoints! {
     /// Move all chunks off a SeaweedFS volume server, or cancel that.
     DrainServer path(name: ZONE) body(DrainServer) -> DrainedServer
-        = post("/v1/zones/{name}/drain", "drain a volume server").fails(&[NotFound, InUse]);
+        = post("/v1/zones/{name}/drain", "drain a volume server").fails(&[NotFound, InUse])
+            .locking(&[crate::Lock::Zones]);
 }
 
 /// A request to move all chunks off a volume server.

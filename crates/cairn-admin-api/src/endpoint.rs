@@ -103,10 +103,23 @@ pub struct Operation {
     pub is_socket_only: bool,
     /// The response waits until no gateway can still have the removed bucket in its cache. The next mutation does not wait.
     pub removes_bucket: bool,
-    /// The mutation waits for a remote, so it runs beside the others.
-    pub is_concurrent: bool,
+    /// What the mutation holds while it runs, in the order of [`Lock`].
+    pub locks: &'static [Lock],
     /// The mutation accepts a precondition: the revision from the operation with this ID (R4).
     pub revision_from: Option<&'static str>,
+}
+
+/// A group of mutations that a gateway runs one at a time. Slow ones have their own, so that they delay no others (ADR 96).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Lock {
+    /// The removal of a zone's disks, which is safe only if no other has happened since its check.
+    Zones,
+    /// Work on many keys or events of a bucket.
+    Bulk,
+    /// Changes of the master keys, which read every key record, and the operations that need them unchanged.
+    MasterKeys,
+    /// All other changes. Its holder must not scan objects or blobs.
+    Directory,
 }
 
 /// Declares an endpoint that changes nothing.
@@ -124,7 +137,7 @@ pub(crate) const fn get(path: &'static str) -> Operation {
         body_bytes_max: BODY_BYTES_MAX,
         is_socket_only: false,
         removes_bucket: false,
-        is_concurrent: false,
+        locks: &[Lock::Directory],
         revision_from: None,
     }
 }
@@ -170,7 +183,11 @@ impl Operation {
     }
 
     pub(crate) const fn concurrent(self) -> Self {
-        Self { is_concurrent: true, ..self }
+        self.locking(&[])
+    }
+
+    pub(crate) const fn locking(self, locks: &'static [Lock]) -> Self {
+        Self { locks, ..self }
     }
 
     pub(crate) const fn conditional_on(self, read: &'static str) -> Self {

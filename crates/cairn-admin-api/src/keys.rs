@@ -28,11 +28,13 @@ crate::endpoint::endpoints! {
 
     /// Disable an access key with its temporary credentials, or enable it again. It takes effect within a second.
     SetKeyState path(access_key_id: ACCESS_KEY) query(KeyOwner) body(KeyState) -> Key
-        = post("/v1/keys/{accessKeyId}/state", "enable or disable a key").fails(&[NotFound, InUse]).for_member(Selector::Query);
+        = post("/v1/keys/{accessKeyId}/state", "enable or disable a key").fails(&[NotFound, InUse]).for_member(Selector::Query)
+            .concurrent();
 
     /// Revoke an access key. It stops working within a second.
     RevokeKey path(access_key_id: ACCESS_KEY) query(KeyOwner) -> Empty
-        = delete("/v1/keys/{accessKeyId}", "revoke a key").fails(&[NotFound]).for_member(Selector::Query);
+        = delete("/v1/keys/{accessKeyId}", "revoke a key").fails(&[NotFound]).for_member(Selector::Query)
+            .concurrent();
 
     /// List roles, ordered by ID.
     ListRoles query(RoleFilter) -> List<Role> = get("/v1/roles").fails(&[NotFound]);

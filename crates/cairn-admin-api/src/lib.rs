@@ -50,7 +50,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub use self::endpoint::{BODY_BYTES_MAX, Endpoint, Inputs, Message, Method, Needs, Operation, Selector};
+pub use self::endpoint::{BODY_BYTES_MAX, Endpoint, Inputs, Lock, Message, Method, Needs, Operation, Selector};
 pub use self::parameters::*;
 pub use self::revision::{IF_REVISION_HEADER, REVISION_HEADER, Revision, Setting};
 

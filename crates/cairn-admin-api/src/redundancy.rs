@@ -10,7 +10,8 @@ crate::endpoint::endpoints! {
     ListLosses query(Page) -> List<LostObject> = get("/v1/losses");
 
     /// Accept the data that is lost now, so that the store can be healthy. No version is deleted.
-    AcceptLosses body(AcceptLosses) -> AcceptedLosses = post("/v1/losses/accept", "accept losses");
+    AcceptLosses body(AcceptLosses) -> AcceptedLosses = post("/v1/losses/accept", "accept losses")
+            .concurrent();
 
     /// Check whether the store could survive the loss of a zone, if all are healthy.
     GetWeakPoints -> WeakPoints = get("/v1/weak-points");

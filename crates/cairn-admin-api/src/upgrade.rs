@@ -8,7 +8,8 @@ crate::endpoint::endpoints! {
     GetUpgrade -> UpgradeStatus = get("/v1/upgrade");
 
     /// Lock out older gateways and switch to the latest format. This cannot be undone.
-    FinalizeUpgrade body(Empty) -> UpgradeStatus = post("/v1/upgrade/finalize", "finalize an upgrade");
+    FinalizeUpgrade body(Empty) -> UpgradeStatus = post("/v1/upgrade/finalize", "finalize an upgrade")
+            .locking(&[crate::Lock::MasterKeys, crate::Lock::Directory]);
 }
 
 /// The store's format, and whether the upgrade to this gateway's version is finalized.

@@ -16,11 +16,13 @@ crate::endpoint::endpoints! {
 
     /// Rebuild a zone whose SeaweedFS cluster is permanently lost. It refuses to leave a chunk unreadable.
     ReplaceZone path(name: ZONE) body(ReplaceZone) -> ZoneReplacement
-        = post("/v1/zones/{name}/replace", "replace a zone").fails(&[NotFound, InUse]);
+        = post("/v1/zones/{name}/replace", "replace a zone").fails(&[NotFound, InUse])
+            .locking(&[crate::Lock::Zones]);
 
     /// Declare missing SeaweedFS volumes permanently lost. Repair restores their chunks.
     GiveUpVolumes path(name: ZONE) body(GiveUpVolumes) -> LostVolumes
-        = post("/v1/zones/{name}/give-up-volumes", "give up volumes").fails(&[NotFound, InUse]);
+        = post("/v1/zones/{name}/give-up-volumes", "give up volumes").fails(&[NotFound, InUse])
+            .locking(&[crate::Lock::Zones]);
 
     /// Get the PostgreSQL servers, and whether the catalog may have lost acknowledged writes.
     GetCatalog -> CatalogStatus = get("/v1/catalog");

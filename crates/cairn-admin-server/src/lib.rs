@@ -21,6 +21,7 @@ pub mod fuzz;
 mod handlers;
 mod health;
 mod listeners;
+mod locks;
 pub mod network;
 pub mod openapi;
 mod precondition;
@@ -156,6 +157,7 @@ pub struct Admin {
     root_key: OnceLock<handlers::root_keys::Configured>,
     tracer: OnceLock<Arc<trace::Tracer>>,
     log_check: OnceLock<fn() -> Option<String>>,
+    locks: locks::Locks,
     slow_count: parking_lot::Mutex<Option<handlers::impact::Count>>,
 }
 
@@ -172,6 +174,7 @@ impl Admin {
             vault: OnceLock::new(),
             migration: parking_lot::Mutex::default(),
             log_check: OnceLock::new(),
+            locks: locks::Locks::default(),
             slow_count: parking_lot::Mutex::default(),
             load_destination,
             backups: Backups::default(),

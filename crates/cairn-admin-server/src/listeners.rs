@@ -63,7 +63,7 @@ impl Listeners {
             let _ = running.await;
         }
         if let Ok(database) = self.admin.database()
-            && tokio::time::timeout(CHANGE_TIMEOUT, database.directory.lock()).await.is_err()
+            && tokio::time::timeout(CHANGE_TIMEOUT, self.admin.locks.take(database, crate::locks::Locks::ALL)).await.is_err()
         {
             tracing::warn!("shut down during an admin change; check whether it took effect");
         }

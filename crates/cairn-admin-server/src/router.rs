@@ -1,7 +1,7 @@
 //! Routes authenticated requests with axum, and collects the OpenAPI document from the same routes with aide.
 //!
-//! Mutations run to completion even if the client disconnects, and are recorded in the audit log. They run one at a time, unless
-//! their operation is concurrent.
+//! Mutations run to completion even if the client disconnects, and are recorded in the audit log. Those that declare the
+//! same lock run one at a time.
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -166,7 +166,7 @@ async fn serve(operation: Operation, prepare: &Prepare, request: Request<Body>) 
     let entry = Entry::new(&operation, action, caller, inputs);
     let mutation = async move {
         let database = admin.database()?;
-        let mutation_guard = if operation.is_concurrent { None } else { Some(database.directory.lock().await) };
+        let mutation_guard = admin.locks.take(database, operation.locks).await;
         let outcome = work.await;
         entry.log(outcome.as_ref().map(|done| done.access_key_id.clone()));
         drop(mutation_guard);

@@ -23,6 +23,7 @@
 //! later bucket of the same name.
 
 mod credentials;
+mod refusal;
 mod settings;
 mod update;
 
@@ -37,6 +38,7 @@ use crate::encryption::KeyService;
 pub use crate::author::Author;
 pub use crate::model::*;
 pub use credentials::CredentialService;
+pub use refusal::too_many_uploads;
 pub use settings::StoreSettings;
 pub use update::{retry_on_conflict, unless_conflict, update_bucket};
 

@@ -40,7 +40,7 @@ const BATCH: usize = 64;
 const REJOIN_WAIT: Duration = Duration::from_secs(5);
 
 /// The tables that the scan reads, in its order.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Stage {
     /// The current versions.
     #[default]

@@ -254,6 +254,9 @@ pub async fn delete(author: &Author, database: &Database, name: &str, removal: &
     let found = find_for_removal(database, name, removal).await?;
     match database.objects.delete_bucket(author, found.id).await {
         Err(StoreError::BucketNotEmpty) => {
+            if let Some(cause) = cairn_store::api::too_many_uploads(&*database.objects, found.id).await {
+                return Err(ApiError::new(FailureCode::InUse, format!("the bucket is not empty. {cause} Nothing was changed.")));
+            }
             let message = "the bucket has objects, versions or delete markers; delete those first. Nothing was changed.";
             Err(ApiError::new(FailureCode::InUse, message))
         }

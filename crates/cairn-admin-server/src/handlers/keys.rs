@@ -106,6 +106,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         })
         .on(async |context, endpoints::SetKeyState(id, query, body)| {
             let database = context.database()?;
+            // Disabling is urgent, and is one commit that depends on no other record.
+            let _guard = if body.enabled { Some(database.directory.lock().await) } else { None };
             let key = database
                 .directory
                 .set_key_state(&context.author, name(&id, &query), body.enabled, &context.caller.actor())

@@ -425,3 +425,6 @@ pub struct ConfirmedSettings {
     /// The catalog time at that instant, or slightly later.
     pub time: CatalogTime,
 }
+
+/// The most uploads that the deletion of a bucket aborts, because it is one commit.
+pub const UPLOADS_ABORTED_MAX: usize = 1000;

@@ -36,6 +36,12 @@ pub const LAST_BACKUP: Note<u64> = Kind::new("backup", 1, Discard, Retry(usize::
 pub const LOSSES: Note<Bytes> = Kind::new("losses", 1, Refuse, Retry(32)).bytes();
 /// The rows of the catalog that cannot be read (B15).
 pub const LOST_ROWS: Kind = Kind::new("lost-rows-1", 1, Discard, Retry(32));
+/// The position of the job `losses`, and the rows that need the known losses.
+pub const CENSUS: Kind = Kind::new("census-1", 1, Discard, Yield);
+/// The position of the job `recovery`.
+pub const RECOVERY: Kind = Kind::new("recovery-1", 1, Discard, Yield);
+/// For each zone, and for `loss accept`, the latest long preview. The entries of the latter are blobs that had lost chunks.
+pub const PREVIEW: Kind = Kind::new("preview-1-", 1, Discard, Retry(8));
 /// Its entries are the corrupt copies that await repair (B15). Its text is empty.
 pub const CORRUPT_COPIES: Note<Bytes> = Kind::new("corrupt-copies-1", 1, Discard, Retry(32)).bytes();
 /// The last finished survey (B16).

@@ -36,6 +36,9 @@ fn the_names_are_stable() {
     ];
     let disposable = [
         (LAST_BACKUP.kind, "backup"),
+        (CENSUS, "census-1"),
+        (RECOVERY, "recovery-1"),
+        (PREVIEW, "preview-1-"),
         (LOST_ROWS, "lost-rows-1"),
         (CORRUPT_COPIES.kind, "corrupt-copies-1"),
         (SURVEY, "survey-1"),

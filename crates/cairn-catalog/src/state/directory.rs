@@ -15,6 +15,7 @@ use super::tables::{
 use super::transaction::Transaction;
 use super::uploads::abandon;
 use super::{bucket_config, entities};
+use crate::UPLOADS_ABORTED_MAX;
 use crate::{
     AccessKeyName, AdoptTenant, BucketPart, BucketSetting, CatalogError, CatalogResult, ConfigureBucket, CreateAccessKey,
     CreateAccount, CreateBucket, CreateTenant, DeleteBucket, FoundAccessKey, FoundAccount, FoundBucket, FoundTenant, KeysOf,
@@ -31,8 +32,6 @@ const ACCESS_KEY_ID_LENGTH_MAX: usize = 128;
 const TEXT_LENGTH_MAX: usize = 1024;
 /// The maximum number of grants of one key.
 const GRANTS_MAX: usize = 10_000;
-/// The maximum number of open uploads that deleting a bucket aborts. A command must fit in one batch of the log.
-const UPLOADS_ABORTED_MAX: usize = 1000;
 
 fn check_text(text: &str) -> CatalogResult<()> {
     if text.len() <= TEXT_LENGTH_MAX {

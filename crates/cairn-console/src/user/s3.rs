@@ -151,6 +151,9 @@ impl From<ErrorResponse> for Problem {
     fn from(ErrorResponse { status, code, message, .. }: ErrorResponse) -> Self {
         let message = match (&*code, &*message, status) {
             (_, "" | "Access Denied", StatusCode::FORBIDDEN) => "Access denied: your key is not allowed to do this.",
+            ("BucketNotEmpty", cause, _) if cause.contains("multipart uploads") => {
+                "The bucket has too many incomplete uploads. Empty it first, in its settings."
+            }
             ("BucketNotEmpty", ..) => "The bucket is not empty. Empty it first, in its settings.",
             ("BucketAlreadyOwnedByYou" | "BucketAlreadyExists", ..) => "A bucket with this name exists. Choose another name.",
             ("PreconditionFailed", ..) => "This name exists already. Nothing was replaced.",

@@ -17,12 +17,15 @@ use cairn_types::{BlobId, BucketId, ChunkId, VersionId};
 use futures::stream::{self, TryStreamExt};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::{DAMAGED_LISTED_MAX, DamagedVersion, ObjectFindings};
 
 /// The page size for versions.
 const VERSIONS_PAGE: u32 = 500;
+/// The concurrent lookups in PostgreSQL, whose backend combines them into four statements.
+const SHARED_LOOKUPS: usize = 128;
 /// The page size for parts.
 const PARTS_PAGE: u32 = 64;
 /// The page size for buckets.
@@ -165,11 +168,14 @@ impl Scan<'_> {
             }
         }
         let checks = stream::iter(listed.iter().map(Ok).collect::<Vec<_>>());
-        checks.try_for_each_concurrent(self.config.at_once, |version| self.version(bucket, record, version)).await?;
+        let lookups = if self.storage.catalog().is_shared() { SHARED_LOOKUPS } else { self.config.at_once };
+        // Each query for parts takes a connection that clients need too.
+        let manifests = Semaphore::new(self.config.at_once);
+        checks.try_for_each_concurrent(lookups, |version| self.version(bucket, record, version, &manifests)).await?;
         Ok(listed.pop().filter(|_| page.is_truncated))
     }
 
-    async fn version(&self, bucket: BucketId, record: &BucketRecord, listed: &ListedVersion) -> CatalogResult<()> {
+    async fn version(&self, bucket: BucketId, record: &BucketRecord, listed: &ListedVersion, manifests: &Semaphore) -> CatalogResult<()> {
         let ListedRow::Version(summary) = &listed.row else { return Ok(()) };
         let request =
             GetVersion { bucket, key: listed.key.clone(), version_id: Some(summary.id), part_number: None, with_content: true };
@@ -202,7 +208,7 @@ impl Scan<'_> {
                 loss = worst_loss(&extents, &extents.blobs, self.lost);
                 stored_bytes(&extents, &extents.blobs)
             }
-            Some(FoundContent::Manifest(manifest, _)) => match self.manifest(manifest, &mut loss).await {
+            Some(FoundContent::Manifest(manifest, _)) => match self.manifest(manifest, &mut loss, manifests).await {
                 Ok(stored_bytes) => stored_bytes,
                 // The manifest's last version was deleted meanwhile.
                 Err(CatalogError::NoSuchVersion) => return Ok(()),
@@ -232,7 +238,8 @@ impl Scan<'_> {
     }
 
     /// The number of stored bytes in a manifest's parts, or the first problem. `loss` receives the parts' worst loss.
-    async fn manifest(&self, manifest: ManifestId, loss: &mut Option<Loss>) -> CatalogResult<Result<u64, String>> {
+    async fn manifest(&self, manifest: ManifestId, loss: &mut Option<Loss>, permits: &Semaphore) -> CatalogResult<Result<u64, String>> {
+let _permit = permits.acquire().await;
         let (mut bytes, mut ordinal) = (0, 0);
         loop {
             let from = ManifestPosition::Ordinal(ordinal);

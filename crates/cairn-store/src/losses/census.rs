@@ -6,26 +6,29 @@
 //! A scan is not a snapshot, and a row can move behind its cursor. A row that two scans both find existed for all the time
 //! between them. If such rows have as many extents of a blob as its reference count at that time, there were no others. A new
 //! extent is always a part of one that a version has, so a chunk that none of them needs is never needed again.
+//!
+//! The job remembers a row that needs each loss. While these rows exist, it reads only them (ADR 96).
 
-use std::collections::{BTreeMap, BTreeSet};
+mod progress;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use cairn_catalog::state::tables::{self, ABANDONED, CURRENT, INLINE, Migration, NONCURRENT, PARTS, read_due_key, read_part_key};
-use cairn_catalog::state::{Table, extents_of};
+use cairn_catalog::notes::NoteAccess;
+use cairn_catalog::state::Table;
+use cairn_catalog::state::tables::{ABANDONED, PARTS};
 use cairn_catalog::{CatalogError, CatalogFuture, CatalogResult, InlineBody, ListRows, with_timeout};
 use cairn_jobs::{Context, Counter, Job, JobError, Registration, Round};
 use cairn_mutation::{Rule, holds};
-use cairn_types::codec::Record as _;
-use cairn_types::records::{BlobRecord, Extent, InlineId, ManifestId, PartRecord, VersionRow};
-use cairn_types::{BlobId, ChunkId, StoreFormat};
+use cairn_types::StoreFormat;
+use cairn_types::records::{Extent, InlineId};
 use tokio::time::Instant;
 
+use self::progress::{NOTE, Outcome, Phase, Progress, Running, SCANNED, extents_in};
 use super::{BATCH, Condition, KnownLoss, Losses, LostBody, LostRows, PAGE};
 use crate::core::Core;
 
-/// Rows that were read.
+/// Rows that scans have read.
 const ROWS_EXAMINED: Counter = Counter("rows_examined");
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The delay between pages, which leaves catalog capacity for clients.
@@ -34,137 +37,168 @@ const PAGE_PAUSE: Duration = Duration::from_millis(10);
 const PAUSE_FACTOR: u32 = 9;
 /// How often the known losses are read while none needs a census, and the shortest pause.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
+/// How long a round scans before it saves its position.
+const ROUND: Duration = Duration::from_secs(5);
+/// Larger progress stays in memory.
+const SAVED_BYTES_MAX: usize = 2 << 20;
 
-/// The job cannot be paused, because the verdict depends on it.
 pub(crate) fn job(core: &Arc<Core>) -> Registration {
     let core = Arc::clone(core);
-    let create = move |context| Census { context, core: Arc::clone(&core), next: Instant::now(), next_check: Instant::now() };
-    Registration::new("losses", INTERVAL, create).lease("losses").progress(ROWS_EXAMINED).cancellable()
+    let create = move |context| Census {
+        reader: Reader { context, core: Arc::clone(&core) },
+        progress: Progress::default(),
+        revision: None,
+        busy: Duration::ZERO,
+        next: Instant::now(),
+        next_check: Instant::now(),
+    };
+    Registration::new("losses", INTERVAL, create).lease("losses").progress(ROWS_EXAMINED).pausable().cancellable()
 }
 
 struct Census {
-    context: Arc<Context>,
-    core: Arc<Core>,
+    reader: Reader,
+    progress: Progress,
+    /// The revision of the note that `progress` continues.
+    revision: Option<u64>,
+    /// The time that the current census has worked on this gateway.
+    busy: Duration,
     /// The end of the pause after the last census.
     next: Instant,
     /// The end of the pause after the last one that checked all rows.
     next_check: Instant,
 }
 
-/// Identifies an extent, wherever its row moves.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct ExtentId {
-    /// The upload or manifest of a part, and `None` for a version.
-    owner: Option<ManifestId>,
-    sequence: u64,
-    index: usize,
-}
-
-/// A range of a blob, and whether a read can still ask for it.
-#[derive(Clone, Copy)]
-struct Reference {
-    offset: u64,
-    length: u64,
-    is_live: bool,
-}
-
-/// What a scan looks for.
-struct Wanted {
-    /// The blobs that have lost chunks.
-    blobs: BTreeSet<BlobId>,
-    /// The inline bodies that may be lost.
-    bodies: BTreeSet<u64>,
-}
-
-/// What a scan has found of that.
-#[derive(Default)]
-struct Found {
-    references: BTreeMap<BlobId, BTreeMap<ExtentId, Reference>>,
-    /// The inline bodies that are needed, with their lengths.
-    bodies: BTreeMap<u64, u32>,
-}
-
-impl Found {
-    /// The lost chunks of a blob that no extent of this scan needs.
-    fn unneeded(&self, id: BlobId, blob: &BlobRecord, losses: &Losses) -> Vec<ChunkId> {
-        let references = self.references.get(&id).into_iter().flat_map(BTreeMap::values).filter(|reference| reference.is_live);
-        let chunks = references.flat_map(|reference| blob.content.chunks_within(reference.offset, reference.length));
-        let needed: BTreeSet<u32> = chunks.map(|(chunk, _)| chunk).collect();
-        let lost = losses.range(ChunkId { blob: id, ordinal: 0 }..=ChunkId { blob: id, ordinal: u32::MAX });
-        lost.map(|(chunk, _)| *chunk).filter(|chunk| !needed.contains(&chunk.ordinal)).collect()
-    }
-
-    /// The number of a blob's extents that a later scan has found too.
-    fn lasting(&self, later: &Self, id: BlobId) -> u64 {
-        let (Some(before), Some(after)) = (self.references.get(&id), later.references.get(&id)) else { return 0 };
-        before.keys().filter(|extent| after.contains_key(extent)).count() as u64
-    }
-}
-
-/// The result of a census.
-struct Outcome {
-    unneeded: Vec<ChunkId>,
-    /// The inline bodies that cannot be read.
-    lost: BTreeMap<u64, LostBody>,
-    /// The known ones that are readable again, or that nothing needs any more.
-    ended: Vec<u64>,
+/// What is known to be lost at the start of a round.
+struct Known {
+    rows: LostRows,
+    losses: Losses,
 }
 
 impl Job for Census {
     fn round(&mut self) -> Round<'_> {
-        Box::pin(async { self.step().await.map(|()| false) })
+        Box::pin(self.step())
     }
 }
 
 impl Census {
-    async fn query<T>(&self, query: CatalogFuture<'_, T>) -> CatalogResult<T> {
-        with_timeout(self.core.config.catalog_deadline, query).await
-    }
-
-    /// Takes a census if one is due.
-    async fn step(&mut self) -> Result<(), JobError> {
-        let replicator = Arc::clone(&self.core.replicator);
-        let (rows, began) = (replicator.save_suspicions().await?, Instant::now());
+    /// Continues a census, or starts one that is due. Returns whether it is unfinished.
+    async fn step(&mut self) -> Result<bool, JobError> {
+        let replicator = Arc::clone(&self.reader.core.replicator);
+        let rows = replicator.save_suspicions().await?;
+        let began = Instant::now();
         let is_suspect = rows.suspicions > 0 || rows.has_others || replicator.has_only_corrupt_catalogs();
         let checks_all = is_suspect && began >= self.next_check;
-        if (!checks_all && began < self.next) || !self.context.has_lease().await? {
-            return Ok(());
+        if (!checks_all && began < self.next) || !self.reader.context.has_lease().await? {
+            return Ok(false);
         }
-        let mut losses = replicator.losses().await?;
-        losses.retain(|_, loss| *loss != KnownLoss::Unneeded && holds(Rule::B15Unneeded));
-        if checks_all || !losses.is_empty() || !rows.bodies.is_empty() {
-            self.take_and_save(&rows, losses, checks_all).await?;
+        let known = Known { rows, losses: self.reader.losses().await? };
+        if checks_all || !known.losses.is_empty() || !known.rows.bodies.is_empty() {
+            if self.work(&known, checks_all).await? {
+                self.busy += began.elapsed();
+                self.next = began;
+                return Ok(true);
+            }
+        } else if self.revision.is_none() || self.progress != Progress::default() {
+            let stored = self.load().await?;
+            self.progress = Progress::default();
+            self.save(&stored).await;
         }
-        self.next = Instant::now() + (began.elapsed() * PAUSE_FACTOR).max(PAUSE_MIN);
+        let busy = std::mem::take(&mut self.busy) + began.elapsed();
+        self.next = Instant::now() + (busy * PAUSE_FACTOR).max(PAUSE_MIN);
         if checks_all {
             self.next_check = self.next;
         }
-        Ok(())
+        Ok(false)
     }
 
-    async fn take_and_save(&self, before: &LostRows, mut losses: Losses, checks_all: bool) -> Result<(), JobError> {
-        let (catalog, replicator) = (&self.core.catalog, &self.core.replicator);
-        // Release 0.4.0 would take an unneeded chunk for a loss that is not accepted (U1).
-        if self.query(catalog.format_status()).await?.format < StoreFormat::V5 {
-            losses.retain(|_, loss| *loss != KnownLoss::Accepted);
+    /// Returns the saved progress, and continues from it if another gateway has saved it.
+    async fn load(&mut self) -> CatalogResult<Progress> {
+        let (revision, stored) = match NOTE.load(self.reader.notes()).await {
+            // The census must still report the corruption.
+            Err(CatalogError::Corrupt(_)) => return Ok(Progress::default()),
+            loaded => loaded?,
+        };
+        let stored = stored.unwrap_or_default();
+        if self.revision.replace(revision) != Some(revision) {
+            self.progress = stored.clone();
         }
-        let generation = self.query(catalog.zones()).await?.generation;
-        let outcome = self.corruption_as_none(self.take(before, &losses, checks_all).await)?;
-        let are_others_readable = !checks_all || self.corruption_as_none(self.read_other_tables().await)?.is_some();
-        // The rows of a restored catalog may need anything again (P5).
-        if self.query(catalog.zones()).await?.generation != generation {
-            return Ok(());
-        }
-        let save = |rows: &mut LostRows| {
-            if checks_all {
-                (rows.suspicions, rows.has_others) = (rows.suspicions.saturating_sub(before.suspicions), false);
+        Ok(stored)
+    }
+
+    /// Returns whether the note needed no change, or was saved.
+    async fn save(&mut self, stored: &Progress) -> bool {
+        let empty = Progress::default();
+        let fits = serde_json::to_vec(&self.progress).is_ok_and(|text| text.len() <= SAVED_BYTES_MAX);
+        let progress = if fits { &self.progress } else { &empty };
+        let Some(revision) = self.revision.filter(|_| progress != stored) else { return true };
+        let saved = NOTE.save(self.reader.notes(), revision, progress).await;
+        let is_saved = saved.inspect_err(|error| self.reader.context.record_error(error)).unwrap_or(false);
+        self.revision = Some(revision + u64::from(is_saved));
+        is_saved
+    }
+
+    /// Works for one round. Returns whether the census is unfinished.
+    async fn work(&mut self, known: &Known, checks_all: bool) -> Result<bool, JobError> {
+        let stored = self.load().await?;
+        let generation = self.reader.generation().await?;
+        self.progress.running.take_if(|running| running.generation != generation || running.suspicions.is_some() != checks_all);
+        let running = if let Some(running) = &mut self.progress.running {
+            running
+        } else {
+            let new = Running {
+                generation,
+                suspicions: checks_all.then_some(known.rows.suspicions),
+                blobs: known.losses.keys().map(|chunk| chunk.blob).collect(),
+                bodies: known.rows.bodies.keys().copied().collect(),
+                ..Running::default()
+            };
+            let outcome = if checks_all { Ok(None) } else { self.reader.check_owners(new.clone(), &self.progress, known).await };
+            self.progress.running.insert(match outcome {
+                Ok(Some(outcome)) => Running { phase: Phase::Others, outcome, ..new },
+                Ok(None) | Err(CatalogError::Corrupt(_)) => new,
+                Err(error) => return Err(error.into()),
+            })
+        };
+        match self.reader.scan(running, known).await {
+            Ok(true) => {}
+            Ok(false) => {
+                self.save(&stored).await;
+                return Ok(true);
             }
-            rows.has_others |= outcome.is_none() || !are_others_readable;
-            let Some(Outcome { lost, ended, .. }) = outcome.as_ref().filter(|_| holds(Rule::B15Inline)) else { return };
-            for id in ended {
+            Err(error @ CatalogError::Corrupt(_)) => {
+                self.reader.context.record_error(error);
+                if running.phase != Phase::Others {
+                    running.outcome = Outcome::default();
+                }
+                running.outcome.has_others = true;
+            }
+            Err(error) => return Err(error.into()),
+        }
+        let is_restored = self.reader.generation().await? != generation;
+        let Some(mut finished) = self.progress.running.take().filter(|_| !is_restored) else { return Ok(false) };
+        self.progress.owners = std::mem::take(&mut finished.outcome.owners);
+        // A census that stays in the note would settle its suspicions a second time.
+        if self.save(&stored).await || stored.running.is_none() {
+            self.apply(finished, &known.rows).await?;
+        }
+        Ok(false)
+    }
+
+    async fn apply(&self, Running { suspicions, outcome, .. }: Running, before: &LostRows) -> Result<(), JobError> {
+        let replicator = &self.reader.core.replicator;
+        let save = |rows: &mut LostRows| {
+            if let Some(settled) = suspicions {
+                rows.suspicions = rows.suspicions.saturating_sub(settled);
+                rows.has_others = false;
+            }
+            rows.has_others |= outcome.has_others;
+            if !holds(Rule::B15Inline) {
+                return;
+            }
+            for id in &outcome.ended {
                 rows.bodies.remove(id);
             }
-            for (id, body) in lost {
+            for (id, body) in &outcome.lost {
                 match rows.bodies.get(id).map(|known| known.condition) {
                     Some(Condition::Accepted) => {}
                     None if rows.bodies.len() >= LostRows::BODIES_MAX => rows.has_others = true,
@@ -176,49 +210,138 @@ impl Census {
         if before.bodies.keys().any(|id| !after.bodies.contains_key(id)) || (before.has_others && !after.has_others) {
             replicator.lost_row_deleted();
         }
-        let unneeded = outcome.map(|outcome| outcome.unneeded).unwrap_or_default();
-        Ok(replicator.change_losses(unneeded.into_iter().map(|id| (id, Some(KnownLoss::Unneeded))).collect()).await?)
+        if outcome.unneeded.is_empty() {
+            return Ok(());
+        }
+        // A chunk may have been recovered during the scans.
+        let losses = self.reader.losses().await?;
+        let unneeded = outcome.unneeded.into_iter().flat_map(|unneeded| unneeded.chunks).filter(|id| losses.contains_key(id));
+        let changes = unneeded.map(|id| (id, Some(KnownLoss::Unneeded))).collect();
+        Ok(replicator.change_losses(changes).await?)
+    }
+}
+
+/// The queries of a census.
+struct Reader {
+    context: Arc<Context>,
+    core: Arc<Core>,
+}
+
+impl Reader {
+    async fn query<T>(&self, query: CatalogFuture<'_, T>) -> CatalogResult<T> {
+        with_timeout(self.core.config.catalog_deadline, query).await.inspect(|_| self.context.record_progress())
     }
 
-    fn corruption_as_none<T>(&self, result: CatalogResult<T>) -> CatalogResult<Option<T>> {
-        match result {
-            Err(error @ CatalogError::Corrupt(_)) => {
-                self.context.record_error(error);
-                Ok(None)
-            }
-            result => result.map(Some),
-        }
+    fn notes(&self) -> NoteAccess<'_> {
+        NoteAccess(&*self.core.catalog, self.core.config.catalog_deadline)
     }
 
-    async fn take(&self, known: &LostRows, losses: &Losses, checks_all: bool) -> CatalogResult<Outcome> {
-        let blobs = losses.keys().map(|chunk| chunk.blob).collect();
-        let mut wanted = Wanted { blobs, bodies: known.bodies.keys().copied().collect() };
-        let first = self.scan(&wanted, checks_all).await?;
-        let (mut lost, mut ended) = (BTreeMap::new(), Vec::new());
-        for (id, bytes) in &first.bodies {
-            match self.probe(InlineId(*id)).await? {
-                Some(condition) => lost.extend([(*id, LostBody { bytes: *bytes, condition })]),
-                None => ended.push(*id),
+    async fn generation(&self) -> CatalogResult<u64> {
+        Ok(self.query(self.core.catalog.zones()).await?.generation)
+    }
+
+    /// The lost chunks that may become unneeded.
+    async fn losses(&self) -> Result<Losses, JobError> {
+        let mut losses = self.core.replicator.losses().await?;
+        losses.retain(|_, loss| *loss != KnownLoss::Unneeded && holds(Rule::B15Unneeded));
+        // Release 0.4.0 would take an unneeded chunk for a loss that is not accepted (U1).
+        if !losses.is_empty() && self.query(self.core.catalog.format_status()).await?.format < StoreFormat::V5 {
+            losses.retain(|_, loss| *loss != KnownLoss::Accepted);
+        }
+        Ok(losses)
+    }
+
+    /// The outcome of a census, if the remembered rows still need every loss.
+    async fn check_owners(&self, mut running: Running, progress: &Progress, known: &Known) -> CatalogResult<Option<Outcome>> {
+        let has_parts = progress.owners.iter().any(|row| SCANNED.get(row.table) == Some(&PARTS));
+        while has_parts && running.table() == Some(ABANDONED) {
+            self.read_page(&mut running, ABANDONED).await?;
+        }
+        for row in &progress.owners {
+            let Some(request) = row.request() else { continue };
+            for (key, value) in self.query(self.core.catalog.rows(request)).await?.rows {
+                running.add(row.table, &key, &value)?;
             }
         }
-        let mut candidates = Vec::new();
-        for some in wanted.blobs.iter().copied().collect::<Vec<_>>().chunks(BATCH) {
+        let outcome = self.evaluate(&running, &known.losses).await?;
+        Ok(outcome.is_conclusive(&running.first, &known.rows.bodies).then_some(outcome))
+    }
+
+    /// Reads pages for one round. Returns whether the census has finished. A cancellation loses at most one page.
+    async fn scan(&self, running: &mut Running, known: &Known) -> CatalogResult<bool> {
+        let deadline = Instant::now() + ROUND;
+        while Instant::now() < deadline {
+            match (running.table(), running.phase) {
+                (Some(table), _) => self.read_page(running, table).await?,
+                (None, Phase::First) => {
+                    running.outcome = self.evaluate(running, &known.losses).await?;
+                    let is_conclusive = running.outcome.is_conclusive(&running.first, &known.rows.bodies);
+                    running.enter(if is_conclusive { Phase::Others } else { Phase::Second });
+                }
+                (None, Phase::Second) => {
+                    running.confirm();
+                    running.enter(Phase::Others);
+                }
+                (None, Phase::Others) => return Ok(true),
+            }
+        }
+        Ok(false)
+    }
+
+    async fn read_page(&self, running: &mut Running, table: Table) -> CatalogResult<()> {
+        if running.after.is_some() {
+            tokio::time::sleep(PAGE_PAUSE).await;
+        }
+        let request = ListRows { table, after: running.after.clone().map(Into::into), limit: PAGE };
+        let page = self.query(self.core.catalog.rows(request)).await?;
+        if running.phase == Phase::First && running.suspicions.is_some() {
+            let mut bodies = Vec::new();
+            for (key, value) in &page.rows {
+                for (_, extent) in extents_in(table, key, value)? {
+                    if let Extent::Inline { id, .. } = extent {
+                        bodies.push(id);
+                    }
+                }
+            }
+            running.bodies.extend(self.unreadable(&bodies).await?);
+        }
+        if running.phase != Phase::Others {
+            for (key, value) in &page.rows {
+                running.add(running.table, key, value)?;
+            }
+        }
+        self.context.advance(ROWS_EXAMINED, page.rows.len() as u64);
+        running.after = page.rows.last().filter(|_| page.is_truncated).map(|(last, _)| last.to_vec());
+        running.table += usize::from(running.after.is_none());
+        Ok(())
+    }
+
+    /// The outcome of the first scan.
+    async fn evaluate(&self, running: &Running, losses: &Losses) -> CatalogResult<Outcome> {
+        let mut outcome = Outcome::default();
+        for (id, body) in &running.first.bodies {
+            if let Some(condition) = self.probe(InlineId(*id)).await? {
+                outcome.lost.insert(*id, LostBody { bytes: body.bytes, condition });
+                outcome.owners.insert(body.row.clone());
+            } else {
+                outcome.ended.push(*id);
+            }
+        }
+        for some in running.blobs.iter().copied().collect::<Vec<_>>().chunks(BATCH) {
             for (id, blob) in self.query(self.core.catalog.blobs(some.to_vec())).await?.into_iter().flatten() {
-                let chunks = first.unneeded(id, &blob, losses);
-                candidates.extend((blob.references > 0 && !chunks.is_empty()).then_some((id, blob.references, chunks)));
+                outcome.add_blob(&running.first, id, &blob, losses);
             }
         }
-        // A body is also absent if its version was deleted meanwhile, and unseen if its version has moved.
-        let is_unchanged = lost.keys().eq(known.bodies.keys());
-        if is_unchanged && candidates.is_empty() {
-            return Ok(Outcome { unneeded: Vec::new(), lost, ended });
+        Ok(outcome)
+    }
+
+    /// Those of the inline bodies that cannot be read.
+    async fn unreadable(&self, bodies: &[InlineId]) -> CatalogResult<Vec<u64>> {
+        let mut unreadable = Vec::new();
+        for id in bodies {
+            unreadable.extend(self.probe(*id).await?.map(|_| id.0));
         }
-        wanted.bodies.extend(lost.keys());
-        let second = self.scan(&wanted, false).await?;
-        lost.retain(|id, _| second.bodies.contains_key(id));
-        ended.extend(known.bodies.keys().filter(|id| !first.bodies.contains_key(id) && !second.bodies.contains_key(id)));
-        candidates.retain(|(id, references, _)| first.lasting(&second, *id) == *references);
-        Ok(Outcome { unneeded: candidates.into_iter().flat_map(|(.., chunks)| chunks).collect(), lost, ended })
+        Ok(unreadable)
     }
 
     /// The condition of an inline body that cannot be read.
@@ -229,83 +352,5 @@ impl Census {
             Ok(InlineBody::Absent) | Err(CatalogError::Corrupt(_)) => Ok(Some(Condition::Lost)),
             Err(error) => Err(error),
         }
-    }
-
-    /// Reads the extents of all versions and parts. With `probes`, it also finds every inline body that cannot be read.
-    async fn scan(&self, wanted: &Wanted, probes: bool) -> CatalogResult<Found> {
-        // The parts of an aborted upload or a deleted object keep their references until they are reaped.
-        let (mut abandoned, mut found) = (BTreeSet::new(), Found::default());
-        let mut pages = Pages::of(ABANDONED);
-        while let Some(rows) = pages.next(self).await? {
-            for (key, _) in rows {
-                abandoned.insert(read_due_key(&key)?.1);
-            }
-        }
-        for table in [CURRENT, NONCURRENT, PARTS] {
-            let mut pages = Pages::of(table);
-            while let Some(rows) = pages.next(self).await? {
-                for (key, value) in rows {
-                    for (name, extent) in extents_in(table, &key, &value)? {
-                        let is_live = name.owner.is_none_or(|owner| !abandoned.contains(&owner));
-                        match extent {
-                            Extent::Blob { id, offset, length } if wanted.blobs.contains(&id) => {
-                                found.references.entry(id).or_default().insert(name, Reference { offset, length, is_live });
-                            }
-                            Extent::Inline { id, length } if is_live => {
-                                let is_wanted = wanted.bodies.contains(&id.0) || (probes && self.probe(id).await?.is_some());
-                                found.bodies.extend(is_wanted.then_some((id.0, length as u32)));
-                            }
-                            _ => {}
-                        }
-                    }
-                }
-            }
-        }
-        Ok(found)
-    }
-
-    /// Reads the tables that [`Census::scan`] leaves out.
-    async fn read_other_tables(&self) -> CatalogResult<()> {
-        for spec in tables::ALL {
-            if spec.migration == Migration::Copied && ![ABANDONED, CURRENT, NONCURRENT, PARTS, INLINE].contains(&spec.table) {
-                let mut pages = Pages::of(spec.table);
-                while pages.next(self).await?.is_some() {}
-            }
-        }
-        Ok(())
-    }
-}
-
-/// The extents of a version's or a part's row.
-fn extents_in(table: Table, key: &Bytes, value: &Bytes) -> CatalogResult<Vec<(ExtentId, Extent)>> {
-    let (owner, sequence, extents) = if table == PARTS {
-        let part = PartRecord::decode(value)?;
-        (Some(read_part_key(key)?.0), part.sequence, part.extents)
-    } else if let VersionRow::Version(version) = VersionRow::decode(value)? {
-        (None, version.summary.sequence, extents_of(version.details.body, version.summary.length))
-    } else {
-        return Ok(Vec::new());
-    };
-    Ok(extents.into_iter().enumerate().map(|(index, extent)| (ExtentId { owner, sequence, index }, extent)).collect())
-}
-
-/// The request for a table's next page. `None` after the last one.
-struct Pages(Option<ListRows>);
-
-impl Pages {
-    fn of(table: Table) -> Self {
-        Self(Some(ListRows { table, after: None, limit: PAGE }))
-    }
-
-    async fn next(&mut self, census: &Census) -> CatalogResult<Option<Vec<(Bytes, Bytes)>>> {
-        let Some(request) = self.0.take() else { return Ok(None) };
-        if request.after.is_some() {
-            tokio::time::sleep(PAGE_PAUSE).await;
-        }
-        let page = census.query(census.core.catalog.rows(request.clone())).await?;
-        census.context.advance(ROWS_EXAMINED, page.rows.len() as u64);
-        self.0 =
-            page.rows.last().filter(|_| page.is_truncated).map(|(last, _)| ListRows { after: Some(last.clone()), ..request });
-        Ok(Some(page.rows))
     }
 }

@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_catalog::notes::{Note, NoteAccess, RECOVERY};
 use cairn_catalog::{FoundExtents, InlineBody};
 use cairn_jobs::{Context, Counter, Job, JobError, Registration, Round};
 use cairn_mutation::{Rule, holds};
@@ -16,10 +17,11 @@ use cairn_types::frame::FRAME_DATA_LENGTH;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{ChunkId, ETag};
 use md5::{Digest as _, Md5};
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{Cursor, Figures, Losses, Piece, StoredBody, UnreadableVersion, by_id, pieces, unavailable};
+use super::{Cursor, Figures, Losses, Piece, Stage, StoredBody, UnreadableVersion, by_id, pieces, unavailable};
 use crate::api::StoreResult;
 use crate::core::Core;
 use crate::encryption::frames::FrameKey;
@@ -38,13 +40,23 @@ const PAGE_PAUSE: Duration = Duration::from_millis(10);
 /// The pause before a pass is repeated although nothing has changed. It doubles each time.
 const RETRY_MIN: Duration = Duration::from_secs(10);
 const RETRY_MAX: Duration = Duration::from_hours(6);
+/// How often a pass saves its position.
+const SAVE_INTERVAL: Duration = Duration::from_secs(5);
+const NOTE: Note<Option<Bookmark>> = RECOVERY.json();
+
+/// Where the first pass after a restart begins. The following passes cover the rows before it.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Bookmark {
+    stage: Stage,
+    after: Option<Vec<u8>>,
+}
 
 /// What a pass began with: the candidates, and the number of unreadable chunks.
 type Inputs = (([Option<u64>; ZONE_COUNT], usize), u64);
 
 pub(crate) fn job(store: &Arc<Store>) -> Registration {
     let store = Arc::downgrade(store);
-    let create = move |context| Recovery { context, store: store.clone(), running: None, last: None };
+    let create = move |context| Recovery { context, store: store.clone(), running: None, last: None, saved: Instant::now(), has_failed: false };
     Registration::new("recovery", INTERVAL, create).busy_delay(PAGE_PAUSE).progress(CHUNKS_ADOPTED).pausable().cancellable()
 }
 
@@ -54,6 +66,9 @@ struct Recovery {
     running: Option<(Cursor, Losses)>,
     /// The inputs of the last pass, when it is repeated, and the pause before that.
     last: Option<(Inputs, Instant, Duration)>,
+    saved: Instant,
+    /// Whether the last pass skipped a version because of an error.
+    has_failed: bool,
 }
 
 impl Job for Recovery {
@@ -65,31 +80,46 @@ impl Job for Recovery {
 impl Recovery {
     async fn step(&mut self) -> Result<bool, JobError> {
         let Some(store) = self.store.upgrade() else { return Ok(false) };
+        let notes = NoteAccess(&*store.core.catalog, store.core.config.catalog_deadline);
+        let is_first = self.last.is_none();
         if self.running.is_none() && self.is_due(&store).await {
-            self.running = Some((Cursor::default(), store.replicator().losses().await?));
+            let bookmark = if is_first { NOTE.load(notes).await?.1.flatten() } else { None };
+            let cursor = bookmark.map(|Bookmark { stage, after }| Cursor { stage, after: after.map(Bytes::from) });
+            self.running = Some((cursor.unwrap_or_default(), store.replicator().losses().await?));
+            self.saved = Instant::now();
+            self.has_failed = false;
         }
-        let Some((cursor, losses)) = self.running.take() else { return Ok(false) };
-        let (versions, next) = store.unreadable_versions(cursor, &losses).await?;
+        let Some((cursor, losses)) = &self.running else { return Ok(false) };
+        let (versions, next) = store.unreadable_versions(cursor.clone(), losses).await?;
         for version in &versions {
             // One version must not keep the others from being recovered.
-            if let Err(error) = self.recover(&store, version, &losses).await {
+            if let Err(error) = self.recover(&store, version, losses).await {
+ self.has_failed = true;
                 self.context.record_error(format_args!("cannot recover a version in bucket {}: {error}", version.bucket.0));
             }
         }
         self.context.advance(PAGES_EXAMINED, 1);
-        self.running = next.map(|next| (next, losses));
+        let bookmark = next.clone().map(|Cursor { stage, after }| Bookmark { stage, after: after.map(Vec::from) });
+        self.running = next.zip(self.running.take().map(|(_, losses)| losses));
+        if bookmark.is_none() || self.saved.elapsed() >= SAVE_INTERVAL {
+            self.saved = Instant::now();
+            NOTE.update(notes, move |stored| (stored.flatten() != bookmark).then(|| bookmark.clone())).await?;
+        }
         Ok(self.running.is_some())
     }
 
-    /// A pass is due if there are candidates and unreadable chunks, and either has changed or the pause has ended.
+    /// A pass is due if there are candidates and unreadable chunks, and either has changed or the pause has ended. For
+    /// accepted losses, the repetitions end when the pause has reached its limit.
     async fn is_due(&mut self, store: &Store) -> bool {
         let Some(candidates) = store.replicator().candidates_signature() else { return false };
         let verdict = store.replicator().verdict().await;
         let Figures { unreadable, accepted, .. } = verdict.figures.unwrap_or_default();
         let inputs = (candidates, (unreadable.chunks + accepted.chunks).max(verdict.known_lost));
+        let is_settled = verdict.unreadable_chunks() == 0 && !self.has_failed;
         let pause = match self.last {
             _ if inputs.1 == 0 => return false,
             Some((last, until, _)) if last == inputs && Instant::now() < until => return false,
+            Some((last, _, pause)) if last == inputs && is_settled && pause == RETRY_MAX => return false,
             Some((last, _, pause)) if last == inputs => (pause * 2).min(RETRY_MAX),
             _ => RETRY_MIN,
         };
@@ -226,5 +256,13 @@ impl Proof {
             Self::Plaintext(digest, etag) => ETag::of_bytes(digest.finalize().into()) == etag,
             Self::Ciphertext(key, index, last) => key.open(&last, index, true).is_ok(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[tokio::test]
+    async fn the_note_is_stable() {
+        cairn_testkit::notes::assert_stable(|| super::NOTE, "recovery-1", r#"{"stage":"Noncurrent","after":[1]}"#).await;
     }
 }

@@ -1,0 +1,257 @@
+//! What a census has found so far, in the form that the catalog stores. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use cairn_catalog::notes::{CENSUS, Note};
+use cairn_catalog::state::tables::{self, ABANDONED, CURRENT, INLINE, Migration, NONCURRENT, PARTS, read_due_key, read_part_key};
+use cairn_catalog::state::{Table, extents_of};
+use cairn_catalog::{CatalogResult, ListRows};
+use cairn_types::codec::Record as _;
+use cairn_types::records::{BlobRecord, Extent, PartRecord, VersionRow};
+use cairn_types::{BlobId, ChunkId};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::losses::{Losses, LostBody};
+
+pub(super) const NOTE: Note<Progress> = CENSUS.json();
+/// The tables of a scan for references. The parts of an abandoned upload or manifest keep theirs until they are reaped.
+pub(super) const SCANNED: [Table; 4] = [ABANDONED, CURRENT, NONCURRENT, PARTS];
+
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Progress {
+    /// For each loss, a row that needed it. They only prevent scans, and never end a loss.
+    pub owners: BTreeSet<RowName>,
+    pub running: Option<Running>,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct RowName {
+    /// An index of [`SCANNED`].
+    pub table: usize,
+    pub key: Vec<u8>,
+}
+
+impl RowName {
+    /// The request whose page starts with this row, if it exists. Keys are UTF-8, or end in a number of a fixed length, so none
+    /// lies between the position and the row.
+    pub fn request(&self) -> Option<ListRows> {
+        let mut after = self.key.clone();
+        if let Some(lower) = after.pop()?.checked_sub(1) {
+            after.extend([lower, u8::MAX]);
+        }
+        Some(ListRows { table: *SCANNED.get(self.table)?, after: Some(after.into()), limit: 1 })
+    }
+}
+
+/// A census that has not finished.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Running {
+    /// The rows of a restored catalog may need anything again (P5).
+    pub generation: u64,
+    /// If it checks all rows, the number of suspicions that this settles.
+    pub suspicions: Option<u64>,
+    pub phase: Phase,
+    /// An index of the phase's tables.
+    pub table: usize,
+    pub after: Option<Vec<u8>>,
+    /// The blobs that have lost chunks.
+    pub blobs: BTreeSet<BlobId>,
+    /// The inline bodies that may be lost.
+    pub bodies: BTreeSet<u64>,
+    pub first: Found,
+    pub second: Found,
+    pub outcome: Outcome,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Phase {
+    #[default]
+    First,
+    /// Confirms the outcome of the first scan.
+    Second,
+    /// Reads the remaining tables, if the census checks all rows.
+    Others,
+}
+
+impl Running {
+    /// The table of the next page. `None` at the end of a phase.
+    pub fn table(&self) -> Option<Table> {
+        if self.phase != Phase::Others {
+            return SCANNED.get(self.table).copied();
+        }
+        self.suspicions?;
+        let copied = tables::ALL.iter().filter(|spec| spec.migration == Migration::Copied).map(|spec| spec.table);
+        copied.filter(|table| *table != INLINE && !SCANNED.contains(table)).nth(self.table)
+    }
+
+    pub fn enter(&mut self, phase: Phase) {
+        self.phase = phase;
+        self.table = 0;
+    }
+
+    /// Adds a row of one of the [`SCANNED`] tables to the current scan.
+    pub fn add(&mut self, table: usize, key: &Bytes, value: &Bytes) -> CatalogResult<()> {
+        let found = if self.phase == Phase::First { &mut self.first } else { &mut self.second };
+        if SCANNED[table] == ABANDONED {
+            found.abandoned.insert(read_due_key(key)?.1.0);
+        }
+        for (name, extent) in extents_in(SCANNED[table], key, value)? {
+            let is_live = name.owner.is_none_or(|owner| !found.abandoned.contains(&owner));
+            let row = || RowName { table, key: key.to_vec() };
+            match extent {
+                Extent::Blob { id, offset, length } if self.blobs.contains(&id) => {
+                    found.references.insert((id, name), Reference { offset, length, live_row: is_live.then(row) });
+                }
+                Extent::Inline { id, length } if is_live && self.bodies.contains(&id.0) => {
+                    found.bodies.insert(id.0, NeededBody { bytes: length as u32, row: row() });
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Keeps the part of the outcome that the second scan has confirmed.
+    pub fn confirm(&mut self) {
+        let Self { first, second, outcome, bodies, .. } = self;
+        // A body is also absent if its version was deleted meanwhile, and unseen if its version has moved.
+        outcome.lost.retain(|id, _| second.bodies.contains_key(id));
+        outcome.ended.extend(bodies.iter().filter(|id| !first.bodies.contains_key(id) && !second.bodies.contains_key(id)));
+        outcome.unneeded.retain(|unneeded| {
+            let lasting = first.references_to(unneeded.blob).filter(|(name, _)| second.references.contains_key(name));
+            lasting.count() as u64 == unneeded.references
+        });
+    }
+}
+
+/// Identifies an extent, wherever its row moves.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct ExtentId {
+    /// The upload or manifest of a part, and `None` for a version.
+    owner: Option<u64>,
+    sequence: u64,
+    index: usize,
+}
+
+/// A range of a blob.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Reference {
+    offset: u64,
+    length: u64,
+    /// `None` if no read can request the range any more.
+    live_row: Option<RowName>,
+}
+
+type References = BTreeMap<(BlobId, ExtentId), Reference>;
+
+/// The keys of a JSON object can only be strings.
+fn to_pairs<S: Serializer>(references: &References, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(references)
+}
+
+fn from_pairs<'de, D: Deserializer<'de>>(deserializer: D) -> Result<References, D::Error> {
+    Vec::deserialize(deserializer).map(References::from_iter)
+}
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct NeededBody {
+    pub bytes: u32,
+    pub row: RowName,
+}
+
+/// What one scan has found.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Found {
+    abandoned: BTreeSet<u64>,
+    #[serde(serialize_with = "to_pairs", deserialize_with = "from_pairs")]
+    references: References,
+    pub bodies: BTreeMap<u64, NeededBody>,
+}
+
+impl Found {
+    fn references_to(&self, blob: BlobId) -> impl Iterator<Item = (&(BlobId, ExtentId), &Reference)> {
+        self.references.range((blob, ExtentId::default())..).take_while(move |((other, _), _)| *other == blob)
+    }
+}
+
+/// The lost chunks of a blob that no extent of the first scan needs.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Unneeded {
+    blob: BlobId,
+    /// The blob's reference count between the two scans.
+    references: u64,
+    pub chunks: BTreeSet<ChunkId>,
+}
+
+/// The result of a census.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Outcome {
+    pub unneeded: Vec<Unneeded>,
+    /// The inline bodies that cannot be read.
+    pub lost: BTreeMap<u64, LostBody>,
+    /// The known ones that are readable again, or that nothing needs any more.
+    pub ended: Vec<u64>,
+    pub owners: BTreeSet<RowName>,
+    /// Whether a row other than an inline body is unreadable.
+    pub has_others: bool,
+}
+
+impl Outcome {
+    /// Finds an owner for each lost chunk of a blob, and records those without one.
+    pub fn add_blob(&mut self, found: &Found, id: BlobId, blob: &BlobRecord, losses: &Losses) {
+        let lost = losses.range(ChunkId { blob: id, ordinal: 0 }..=ChunkId { blob: id, ordinal: u32::MAX });
+        let mut chunks: BTreeSet<ChunkId> = lost.map(|(chunk, _)| *chunk).collect();
+        for (_, reference) in found.references_to(id) {
+            let Some(row) = &reference.live_row else { continue };
+            for (ordinal, _) in blob.content.chunks_within(reference.offset, reference.length) {
+                if chunks.remove(&ChunkId { blob: id, ordinal }) {
+                    self.owners.insert(row.clone());
+                }
+            }
+        }
+        if blob.references > 0 && !chunks.is_empty() {
+            self.unneeded.push(Unneeded { blob: id, references: blob.references, chunks });
+        }
+    }
+
+    /// Whether it has no new lost body, and a row for every known loss. It then needs no confirmation.
+    pub fn is_conclusive(&self, found: &Found, known: &BTreeMap<u64, LostBody>) -> bool {
+        self.unneeded.is_empty()
+            && self.lost.keys().all(|id| known.contains_key(id))
+            && known.keys().all(|id| found.bodies.contains_key(id))
+    }
+}
+
+/// The extents of a version's or a part's row. Other rows have none.
+pub(super) fn extents_in(table: Table, key: &Bytes, value: &Bytes) -> CatalogResult<Vec<(ExtentId, Extent)>> {
+    let (owner, sequence, extents) = if table == PARTS {
+        let part = PartRecord::decode(value)?;
+        (Some(read_part_key(key)?.0.0), part.sequence, part.extents)
+    } else if [CURRENT, NONCURRENT].contains(&table)
+        && let VersionRow::Version(version) = VersionRow::decode(value)?
+    {
+        (None, version.summary.sequence, extents_of(version.details.body, version.summary.length))
+    } else {
+        return Ok(Vec::new());
+    };
+    Ok(extents.into_iter().enumerate().map(|(index, extent)| (ExtentId { owner, sequence, index }, extent)).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_note_is_stable() {
+        let text = concat!(
+            r#"{"owners":[{"table":1,"key":[2]}],"running":{"generation":1,"suspicions":2,"phase":"Second","table":3,"#,
+            r#""after":[4],"blobs":[{"session":1,"counter":2}],"bodies":[5],"first":{"abandoned":[6],"references":"#,
+            r#"[[[{"session":1,"counter":2},{"owner":6,"sequence":7,"index":0}],{"offset":0,"length":8,"live_row":null}]],"#,
+            r#""bodies":{"5":{"bytes":9,"row":{"table":1,"key":[2]}}}},"second":{"abandoned":[],"references":[],"bodies":{}},"#,
+            r#""outcome":{"unneeded":[{"blob":{"session":1,"counter":2},"references":1,"chunks":[]}],"lost":{},"ended":[5],"#,
+            r#""owners":[],"has_others":false}}}"#
+        );
+        cairn_testkit::notes::assert_stable(|| NOTE, "census-1", text).await;
+    }
+}
