@@ -7,6 +7,7 @@ use std::process::Command;
 use anyhow::Context as _;
 
 use super::fresh_directory;
+use super::release::upgrade::RELEASES;
 use crate::history::Report;
 use crate::process;
 use crate::provision::{BOTO3, DATA_LAKE, KAFKA, MINIO, NGINX, POSTGRESQL, SEAWEEDFS, SIDECAR_BARMAN, STRACE};
@@ -38,9 +39,21 @@ pub fn run(context: &mut Context<'_>, tests: Selection<'_>) -> anyhow::Result<()
 
 /// Runs tests that use `cairn-load`. The step `build` compiles only its unit tests.
 pub fn run_with_load(context: &mut Context<'_>, tests: Selection<'_>) -> anyhow::Result<()> {
-    let profile = if context.released { "--profile=release" } else { "--profile=dev" };
-    context.run(&mut context.workspace.cargo(&["build", "--locked", profile, "--package", "cairn-load"]))?;
+    build_load(context)?;
     run(context, tests)
+}
+
+fn build_load(context: &mut Context<'_>) -> anyhow::Result<()> {
+    let profile = if context.released { "--profile=release" } else { "--profile=dev" };
+    context.run(&mut context.workspace.cargo(&["build", "--locked", profile, "--package", "cairn-load"]))
+}
+
+/// Runs tests that use `cairn-load` and the binary of this release.
+pub fn run_beside(context: &mut Context<'_>, release: &str, tests: Selection<'_>) -> anyhow::Result<()> {
+    let release = RELEASES.into_iter().find(|known| known.version == release).context("there is no such release")?;
+    let variable = format!("CAIRN_TEST_RELEASED_BINARY={}", release.binary(context)?.display());
+    build_load(context)?;
+    run_under(context, &["env", &variable], tests)
 }
 
 /// Runs tests that mount a tmpfs. They skip if an ordinary user may not create a user namespace.

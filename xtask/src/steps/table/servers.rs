@@ -3,7 +3,7 @@
 //! A directory's `test_*.py` files belong to its default suite, apart from the tests with the marker `extended`. Any other file
 //! with tests is named here. Most tests wait for the gateway's timers, so a suite has more workers than the machine has cores.
 
-use crate::e2e::own_servers::{all, extended, run, run_with_history, run_with_load, run_with_mounts, unmarked};
+use crate::e2e::own_servers::{all, extended, run, run_beside, run_with_history, run_with_load, run_with_mounts, unmarked};
 use crate::provision::{
     BOTO3, CURL, DATA_LAKE, ETCD, GARAGE, KAFKA, KUBERNETES, MAVEN, MC, MINIO, NGINX, POSTGRESQL, RCLONE, RESTIC, SEAWEEDFS,
     Tool, VAULT,
@@ -331,6 +331,14 @@ pub const STEPS: &[Step] = &[
         what: "measures the rate of erasure-coded reads beside MinIO's, and of conversion beside PUTs",
         needs: &[&BOTO3, &MINIO, &CURL],
         run: |context| run_with_load(context, all(&["scale/erasure_benchmark.py"], 1)),
+        ..BENCHMARK
+    },
+    Step {
+        name: "commit-benchmark",
+        what: "measures the CPU time and the space that a 4 KiB PUT costs the PostgreSQL primary, beside release 0.5.0",
+        needs: CLUSTER,
+        minutes_max: 40,
+        run: |context| run_beside(context, "0.5.0", all(&["scale/commit_benchmark.py"], 1)),
         ..BENCHMARK
     },
     Step {
