@@ -2,8 +2,8 @@
 //!
 //! The fast path restates the commit rules in SQL, so it would silently skip a new effect. To prevent that:
 //!
-//! - A kind that is not listed here, a new record format and a new variant are declined at run time. `check_fast_path` in
-//!   `schema/0007_format_3.sql` tests the stored rows under the command's locks, and relies on no cache.
+//! - A kind that is not listed here, a new record format and a new variant are declined at run time. The SQL functions
+//!   `check_fast_path` and `put_version_2` test the stored rows under the command's locks, and rely on no cache.
 //! - A new field, column or table is a compile error here or in `fast_path`, because no pattern there or here uses `..`. Ignore
 //!   it only if it has no effect on a PUT, a copy, a DELETE or an UploadPart. Otherwise decline the commands that use it.
 //!
@@ -41,6 +41,9 @@ pub(super) const BUCKET_KINDS: &[u8] = &[
     subscribers::NOTIFICATIONS,
     subscribers::REPLICATION,
 ];
+
+/// A value that sorts after every bucket record of a format that the fast path knows, and before all newer ones.
+pub(super) const UNKNOWN_BUCKET: &[u8] = &[3];
 
 /// The extended attributes that a commit only stores.
 pub(super) const VERSION_KINDS: &[u8] = &[
@@ -80,6 +83,11 @@ pub(super) fn affects_commits(setting: &BucketSetting) -> bool {
         // Writes in flight may exceed a quota (ADR 19).
         BucketSetting::Quota(_) | BucketSetting::PublicAccessBlock(_) | BucketSetting::ObjectOwnership(_) => false,
     }
+}
+
+/// Whether the fast path may store a new version with this metadata.
+pub(super) fn allows_metadata(metadata: &cairn_types::ObjectMetadata) -> bool {
+    metadata.attributes.numbers().all(|kind| VERSION_KINDS.contains(&kind))
 }
 
 /// Whether the fast path may commit this new blob.

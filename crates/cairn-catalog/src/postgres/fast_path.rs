@@ -23,7 +23,7 @@ use super::rows::{Parameters, parameters, usage_stripe};
 use super::sessions::Sessions;
 use crate::state::blobs::{RELEASE_AT_ONCE_EXTENTS_MAX, is_encrypted, new_record};
 use crate::state::tables::{
-    BUCKETS, blob_key, bucket_key, current_key, noncurrent_key, part_key, rows_of_key, session_key, upload_key,
+    BUCKETS, blob_key, bucket_config_key, bucket_key, current_key, noncurrent_key, part_key, rows_of_key, session_key, upload_key,
 };
 use crate::state::upgrade::newest_kind;
 use crate::state::uploads::read_upload_id;
@@ -88,6 +88,12 @@ impl JudgedBuckets {
     }
 }
 
+enum Call {
+    /// The parameters of `put_version_2` from the bucket's key on. That function makes its own checks.
+    Put(Parameters),
+    Checked(Box<FunctionCall>),
+}
+
 /// A call of an SQL function, and what `check_fast_path` checks before it. A key that does not apply is empty.
 #[derive(Default)]
 struct FunctionCall {
@@ -104,6 +110,63 @@ struct FunctionCall {
     is_encrypted: bool,
     /// The change that `log_change` adds after the function: the key, and for a new version its event and ETag.
     change: Option<(ObjectKey, Option<(Event, ETag)>)>,
+}
+
+impl FunctionCall {
+    /// Returns the statement's text. Adds its parameters to `all`, which has the lane, the number, the stripe and the locks.
+    fn statement(self, all: &mut Parameters, format: i64, requester: Option<Vec<u8>>) -> String {
+        let FunctionCall { function, parameters, bucket_key, target, source, upload_key, new_attributes, is_encrypted, change } =
+            self;
+        all.extend(parameters![allow_list::BUCKET_KINDS, allow_list::VERSION_KINDS, format]);
+        all.extend(parameters![
+            bucket_key.clone(),
+            target.0,
+            target.1,
+            source.0,
+            source.1,
+            upload_key,
+            new_attributes,
+            is_encrypted
+        ]);
+        let checked = all.len();
+        all.extend(parameters);
+        let (check, rest) = (placeholders(4, checked), placeholders(checked + 1, all.len()));
+        // As an argument, the check runs first. It takes the locks and returns an empty list of them.
+        let check = format!("check_fast_path({check})");
+        let mut text = format!("SELECT r.* FROM {function}($1, $2, $3, {check}, '{{}}', {rest}) r");
+        if let Some((key, version)) = change {
+            all.extend(parameters![signed(key.as_bytes().len() as u64)]);
+            // $9 to $11 are the keys of the bucket and the target, and $15 has the new attributes.
+            let key_bytes = all.len();
+            // A version has more text than its key, and a delete marker does not. Before format 4, no text is counted.
+            let replaced = if version.is_some() {
+                String::new()
+            } else {
+                format!(
+                    ", t.bytes > ${key_bytes} AS {HAS_REPLACED}, \
+                     CASE WHEN r.kept = 2 AND t.bytes IS NULL THEN other_case('the null version is unknown') END"
+                )
+            };
+            text = format!(
+                "SELECT r.*{replaced} FROM replaced_text({check}, $9, $10, $11, ${key_bytes}) t, \
+                 LATERAL {function}($1, $2, $3, t.locks, '{{}}', {rest}) r, \
+                 LATERAL count_text(r.status, r.kept, $3, $9, ${key_bytes}, $15, t.bytes)"
+            );
+            let (event, etag) = version.map(|(event, etag)| (event as i32, etag)).unzip();
+            all.extend(parameters![bucket_key, key.as_bytes().to_vec(), event, [encode(&key), encode(&etag)].concat()]);
+            let mut rest = placeholders(all.len() - 3, all.len());
+            if let Some(requester) = requester {
+                all.extend(parameters![requester]);
+                rest = format!("{rest} || coalesce((SELECT ${}::bytea FROM meta WHERE {HAS_FORMAT_4}), '')", all.len());
+            }
+            text = format!("{text}, LATERAL log_change(r.status, r.sequence, r.wall_ms, r.kept, r.length, {rest})");
+        }
+        text
+    }
+}
+
+fn placeholders(from: usize, to: usize) -> String {
+    (from..=to).map(|index| format!("${index}")).collect::<Vec<_>>().join(", ")
 }
 
 /// The data of a new version or part.
@@ -170,59 +233,21 @@ impl FastPath<'_> {
         connection: &PooledConnection,
         command: &Command,
         caller: &Caller,
-        call: FunctionCall,
+        call: Call,
         number: i64,
     ) -> Result<Option<Row>, Failure> {
-        let FunctionCall { function, parameters, bucket_key, target, source, upload_key, new_attributes, is_encrypted, change } =
-            call;
         let (ids, are_shared) = Locks::of(command, self.lock_seed).arguments();
         let format = i64::from(newest_kind(command).map_or(StoreFormat::V1, |kind| kind.since).0);
-        let mut all = parameters![connection.lane, number, usage_stripe(connection.lane)];
-        all.extend(parameters![ids, are_shared, allow_list::BUCKET_KINDS, allow_list::VERSION_KINDS, format]);
-        all.extend(parameters![
-            bucket_key.clone(),
-            target.0,
-            target.1,
-            source.0,
-            source.1,
-            upload_key,
-            new_attributes,
-            is_encrypted
-        ]);
-        let checked = all.len();
-        all.extend(parameters);
-        let placeholders = |from, to| (from..=to).map(|index: usize| format!("${index}")).collect::<Vec<_>>().join(", ");
-        let (check, rest) = (placeholders(4, checked), placeholders(checked + 1, all.len()));
-        // As an argument, the check runs first. It takes the locks and returns an empty list of them.
-        let check = format!("check_fast_path({check})");
-        let mut text = format!("SELECT r.* FROM {function}($1, $2, $3, {check}, '{{}}', {rest}) r");
-        if let Some((key, version)) = change {
-            all.extend(parameters![signed(key.as_bytes().len() as u64)]);
-            // $9 to $11 are the keys of the bucket and the target, and $15 has the new attributes.
-            let key_bytes = all.len();
-            // A version has more text than its key, and a delete marker does not. Before format 4, no text is counted.
-            let replaced = if version.is_some() {
-                String::new()
-            } else {
-                format!(
-                    ", t.bytes > ${key_bytes} AS {HAS_REPLACED}, \
-                     CASE WHEN r.kept = 2 AND t.bytes IS NULL THEN other_case('the null version is unknown') END"
-                )
-            };
-            text = format!(
-                "SELECT r.*{replaced} FROM replaced_text({check}, $9, $10, $11, ${key_bytes}) t, \
-                 LATERAL {function}($1, $2, $3, t.locks, '{{}}', {rest}) r, \
-                 LATERAL count_text(r.status, r.kept, $3, $9, ${key_bytes}, $15, t.bytes)"
-            );
-            let (event, etag) = version.map(|(event, etag)| (event as i32, etag)).unzip();
-            all.extend(parameters![bucket_key, key.as_bytes().to_vec(), event, [encode(&key), encode(&etag)].concat()]);
-            let mut rest = placeholders(all.len() - 3, all.len());
-            if let Some(requester) = &caller.requester {
-                all.extend(parameters![encode(&Some(Requester::clone(requester)))]);
-                rest = format!("{rest} || coalesce((SELECT ${}::bytea FROM meta WHERE {HAS_FORMAT_4}), '')", all.len());
+        let requester = caller.requester.as_ref().map(|requester| encode(&Some(Requester::clone(requester))));
+        let mut all = parameters![connection.lane, number, usage_stripe(connection.lane), ids, are_shared];
+        let text = match call {
+            Call::Put(parameters) => {
+                all.extend(parameters![format, requester.unwrap_or_default()]);
+                all.extend(parameters);
+                format!("SELECT * FROM put_version_2({})", placeholders(1, all.len()))
             }
-            text = format!("{text}, LATERAL log_change(r.status, r.sequence, r.wall_ms, r.kept, r.length, {rest})");
-        }
+            Call::Checked(call) => call.statement(&mut all, format, requester),
+        };
         let statement = connection.statement(&text).await?;
         let all: Vec<&(dyn tokio_postgres::types::ToSql + Sync)> = all.iter().map(|parameter| &**parameter as _).collect();
         connection.has_warned();
@@ -235,18 +260,10 @@ impl FastPath<'_> {
     }
 
     /// Translates a command. This and the following methods return `None` to decline it. Their patterns must name every field.
-    fn call(&self, command: &Command) -> Option<FunctionCall> {
-        match command {
-            Command::PutVersion(PutVersion { event, session, bucket, key, content, attributes, condition }) => {
-                let call =
-                    FunctionCall { is_encrypted: content.encryption().is_some(), ..self.key_call(*bucket, key, condition)? };
-                self.version_call(call, *session, (*event, attributes), self.content(*session, content)?, None)
-            }
-            Command::CopyVersion(CopyVersion { session, source, bucket, key, attributes, condition }) => {
-                let is_encrypted = is_encrypted(&attributes.metadata).ok()?;
-                let call = FunctionCall { is_encrypted, ..self.key_call(*bucket, key, condition)? };
-                self.version_call(call, *session, (Event::Copy, attributes), Content::default(), Some(source))
-            }
+    fn call(&self, command: &Command) -> Option<Call> {
+        let call = match command {
+            Command::PutVersion(request) => return self.put_parameters(request).map(Call::Put),
+            Command::CopyVersion(request) => self.copy_call(request),
             // Only the deletion of a named version can bypass a retention.
             Command::DeleteVersion(DeleteVersion {
                 bucket,
@@ -254,7 +271,8 @@ impl FastPath<'_> {
             }) => Some(FunctionCall { function: "delete_key", ..self.key_call(*bucket, key, condition)? }),
             Command::PutPart(request) => self.part_call(request),
             _ => None,
-        }
+        };
+        call.map(Box::new).map(Call::Checked)
     }
 
     /// The start of a call that writes or deletes a key.
@@ -277,36 +295,56 @@ impl FastPath<'_> {
         Some(FunctionCall { parameters, bucket_key, target, change: Some((key.clone(), None)), ..FunctionCall::default() })
     }
 
-    /// Completes a call of `put_version`, with new content or with the source of a copy.
-    fn version_call(
-        &self,
-        mut call: FunctionCall,
-        session: SessionId,
-        (event, version): (Event, &VersionAttributes),
-        content: Content,
-        source: Option<&SourceVersion>,
-    ) -> Option<FunctionCall> {
+    /// The parameters with which a PUT and a copy describe their new version. `kind` is that of `put_version`.
+    fn version(&self, session: SessionId, version: &VersionAttributes, kind: i16, content: Content) -> Option<Parameters> {
         let VersionAttributes { etag, checksum, metadata, tags, storage_class, lock: None } = version else { return None };
-        let (attributes, checksum) = (attributes(metadata, tags), checksum.as_ref().map(encode));
         let Content { length, inline, extents, incarnations, blobs } = content;
+        let checksum = checksum.as_ref().map(encode);
         let extents = (!extents.is_empty()).then(|| encode(&extents));
-        let mut kind: i16 = if extents.is_some() { 2 } else { (!inline.is_empty()).into() };
-        let mut from = parameters![Vec::<u8>::new(), Vec::<u8>::new(), 0_i64, false];
-        if let Some(&SourceVersion { bucket, ref key, version_id: id, sequence }) = source {
-            let (key, has_id) = (key.as_bytes(), id != VersionId::Null);
-            if has_id && id != version_id(bucket, key, sequence) {
-                return None;
-            }
-            kind = 3;
-            call.source = (current_key(bucket, key).to_vec(), noncurrent_key(bucket, key, sequence).to_vec());
-            from = parameters![call.source.0.clone(), rows_of_key(bucket, key).to_vec(), signed(sequence), has_id];
+        let mut all = self.session(session);
+        all.extend(parameters![encode(etag), checksum, enum_number(storage_class), attributes(metadata, tags)]);
+        all.extend(parameters![kind, inline, incarnations, blobs.0, blobs.1, blobs.2, extents, signed(length)]);
+        Some(all)
+    }
+
+    fn put_parameters(&self, request: &PutVersion) -> Option<Parameters> {
+        let PutVersion { event, session, bucket, key, content, attributes: version, condition } = request;
+        // The data must match its encryption attribute (C1, C3).
+        if !allow_list::allows_metadata(&version.metadata)
+            || is_encrypted(&version.metadata).ok()? != content.encryption().is_some()
+        {
+            return None;
         }
-        call.parameters.extend(self.session(session));
-        call.parameters.extend(parameters![encode(etag), checksum, enum_number(storage_class), attributes.clone()]);
-        call.parameters.extend(parameters![kind, inline, incarnations, blobs.0, blobs.1, blobs.2, extents, signed(length)]);
-        call.parameters.extend(from);
-        let change = call.change.map(|(key, _)| (key, Some((event, *etag))));
-        Some(FunctionCall { function: "put_version", new_attributes: Some(attributes), change, ..call })
+        let content = self.content(*session, content)?;
+        let kind = if content.extents.is_empty() { (!content.inline.is_empty()).into() } else { 2 };
+        let known_config: Vec<_> =
+            allow_list::BUCKET_KINDS.iter().map(|kind| bucket_config_key(*bucket, *kind).to_vec()).collect();
+        let mut all = self.key_call(*bucket, key, condition)?.parameters;
+        all.extend(self.version(*session, version, kind, content)?);
+        all.extend(parameters![known_config, allow_list::UNKNOWN_BUCKET, allow_list::VERSION_KINDS]);
+        all.extend(parameters![key.as_bytes().to_vec(), *event as i32, [encode(key), encode(&Some(version.etag))].concat()]);
+        Some(all)
+    }
+
+    fn copy_call(&self, request: &CopyVersion) -> Option<FunctionCall> {
+        let CopyVersion { session, source, bucket, key, attributes: version, condition } = request;
+        let mut call = FunctionCall {
+            function: "put_version",
+            new_attributes: Some(attributes(&version.metadata, &version.tags)),
+            is_encrypted: is_encrypted(&version.metadata).ok()?,
+            change: Some((key.clone(), Some((Event::Copy, version.etag)))),
+            ..self.key_call(*bucket, key, condition)?
+        };
+        let &SourceVersion { bucket, ref key, version_id: id, sequence } = source;
+        let key = key.as_bytes();
+        let has_id = id != VersionId::Null;
+        if has_id && id != version_id(bucket, key, sequence) {
+            return None;
+        }
+        call.source = (current_key(bucket, key).to_vec(), noncurrent_key(bucket, key, sequence).to_vec());
+        call.parameters.extend(self.version(*session, version, 3, Content::default())?);
+        call.parameters.extend(parameters![call.source.0.clone(), rows_of_key(bucket, key).to_vec(), signed(sequence), has_id]);
+        Some(call)
     }
 
     fn part_call(&self, request: &PutPart) -> Option<FunctionCall> {

@@ -133,6 +133,11 @@ impl PostgresMachine {
         super::backups::Backups(&self.inner.pool)
     }
 
+    /// The vacuum thresholds, and the merge of usage rows.
+    pub fn housekeeping(&self) -> super::Housekeeping<'_> {
+        super::housekeeping::Housekeeping(&self.inner.pool)
+    }
+
     /// The groups of servers that writes and a failover need. It takes a few seconds if a server does not respond.
     pub async fn quorums(&self) -> CatalogResult<Vec<super::Quorum>> {
         super::failover::members::quorums(&self.inner.pool).await

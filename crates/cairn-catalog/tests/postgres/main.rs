@@ -13,6 +13,7 @@ mod failover;
 mod fast_path;
 mod fence;
 mod gateways;
+mod housekeeping;
 mod inspect;
 mod patroni;
 mod plans;

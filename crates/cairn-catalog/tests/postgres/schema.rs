@@ -176,6 +176,7 @@ async fn needs_no_superuser() {
     }
     assert!(names(&catalog, bucket).await.contains("a"));
     catalog.reap(Reap { limit: 10 }).await.expect("a round");
+    catalog.machine().housekeeping().set_vacuum_parameters().await.expect("a round");
     catalog.machine().expire_lanes().await.expect("a round");
     catalog.machine().note_restored().await.expect("a note");
     assert!(catalog.machine().has_unreviewed_loss().await.expect("a response"));

@@ -5,6 +5,7 @@
 //! cluster that has proved to belong to its zone.
 
 mod cluster_record;
+mod housekeeping;
 mod identity;
 mod membership;
 mod ownership;
@@ -154,6 +155,7 @@ impl Engines {
         let (jobs, incarnations) = (Runner::default(), watch::Sender::new(incarnations_of(&view)));
         let poll = IncarnationPoll { catalog: catalog.clone(), incarnations: incarnations.clone() };
         jobs.start(Registration::new("incarnations", INCARNATION_POLL_INTERVAL, move |_| poll.clone()).cancellable());
+        jobs.start(housekeeping::job(catalog.clone()));
         jobs.start(wal_switch::job(catalog.clone()));
         let states = ZoneIndex::ALL.map(|_| Arc::new(ClusterState::new(settings.is_backup_test)));
         let slot = || ZoneSlot::new(chunks.chunk_bytes_max, Some(seaweedfs::volume_of));

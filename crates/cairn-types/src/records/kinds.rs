@@ -215,6 +215,11 @@ impl<Scope> KindMap<Scope> {
         self.entries.is_empty()
     }
 
+    /// The kind number of each record.
+    pub fn numbers(&self) -> impl Iterator<Item = u8> {
+        self.entries.iter().map(|entry| entry.number)
+    }
+
     /// Of the kinds that were added with [`KindMap::apply`], the one that needs the newest store format.
     #[must_use]
     pub fn newest_added_kind(&self) -> Option<Kind> {

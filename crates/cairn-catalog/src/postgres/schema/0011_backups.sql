@@ -97,7 +97,7 @@ BEGIN
             sum(pg_stat_get_tuples_inserted(c.oid) + pg_stat_get_tuples_updated(c.oid) + pg_stat_get_tuples_deleted(c.oid)))
         INTO seen.changes FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
         WHERE n.nspname = current_schema AND c.relkind = 'r' AND c.relname NOT IN ('backup_report', 'clock', 'demands',
-            'lanes', 'leases', 'meters', 'note_entries', 'notes', 'receipts', 'sessions', 'wal_switch');
+            'lanes', 'leases', 'meters', 'note_entries', 'notes', 'receipts', 'sessions', 'usage_deltas', 'wal_switch');
     IF seen.changes IS DISTINCT FROM stored.changes OR NOT current_setting('track_counts')::boolean THEN
         seen.changed := moment;
     END IF;
