@@ -85,11 +85,14 @@ pub enum DataState {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Verdict {
-    /// The worst state of any data.
+    /// The worst state of any data. Without `figures`, it is `unknown` unless data was found to be at risk or unreadable.
     pub state: DataState,
     /// How much data is in each state. Absent while that is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub figures: Option<Figures>,
+    /// What has been found so far, while `figures` is absent. More data may be affected, and its state may be worse.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub found: Option<Figures>,
     /// The age of the figures in seconds.
     pub age_seconds: u64,
     /// The state of the catalog, which holds all metadata and the small objects. Absent if it is healthy. PostgreSQL's standbys

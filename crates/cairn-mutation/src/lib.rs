@@ -52,6 +52,8 @@ pub enum Rule {
     B15,
     /// After a fault, the verdict covers all blobs.
     B16,
+    /// The evidence of a fault is discarded when the fault ends.
+    B16Recurrence,
     /// The verdict covers the zones' copies of the catalog.
     B16Catalog,
     /// The verdict covers the shares of the master keys.

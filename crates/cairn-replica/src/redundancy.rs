@@ -3,6 +3,8 @@
 //! It also covers the catalog's rows and the shares of the master keys. It reads blob records and no chunks.
 //! [`crate::jobs::survey`] computes it where one page of blobs does not suffice.
 
+pub(crate) mod evidence;
+pub(crate) mod faults;
 mod figures;
 mod lost_rows;
 mod metadata;
@@ -12,12 +14,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cairn_catalog::notes::{Note, SURVEY};
-use cairn_mutation::{Rule, holds};
-use cairn_types::{BlobId, CatalogTime, Incarnation, ZoneIndex};
+use cairn_types::{BlobId, CatalogTime, ZoneIndex};
 pub use cairn_zone::CopyState;
 use serde::{Deserialize, Serialize};
 
+use self::evidence::{Evidence, Survey};
 pub use self::figures::{Amount, Condition, Figures};
 pub use self::lost_rows::{LostBody, LostRows};
 pub use self::metadata::{MetadataCopies, ZoneMetadata};
@@ -27,14 +28,14 @@ use crate::losses::FIRST;
 pub use crate::losses::{KnownLoss, Losses};
 use crate::replicator::Replicator;
 
-pub(crate) const SURVEY_NOTE: Note<Survey> = SURVEY.json();
-
 /// The health of the data in one catalog database.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Verdict {
     /// `None` while they are unknown: an opening, a survey or a check of the rows has not finished since the last fault.
     pub figures: Option<Figures>,
-    /// The time since their computation began.
+    /// What has been found under the current faults, for the time while the figures are unknown. More data may be affected.
+    pub found: Figures,
+    /// The time since the computation of the figures began.
     pub age: Duration,
     /// A lower bound of the unreadable chunks, for the time while the figures are unknown.
     pub known_lost: u64,
@@ -72,44 +73,12 @@ impl Verdict {
     /// The chunks that are known to be unreadable, apart from accepted losses.
     #[must_use]
     pub fn unreadable_chunks(&self) -> u64 {
-        self.figures.map_or(self.known_lost, |figures| figures.unreadable.chunks)
+        self.figures.map_or(self.known_lost.max(self.found.unreadable.chunks), |figures| figures.unreadable.chunks)
     }
 }
 
-/// What can make a copy unusable without a change to its blob's record.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Faults {
-    generation: u64,
-    zones: Vec<ZoneFaults>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct ZoneFaults {
-    incarnation: Incarnation,
-    /// The zone is offline, or its rebuild cursor exists.
-    is_absent: bool,
-    /// See [`cairn_zone::Zone::fault_signature`].
-    signature: Option<u64>,
-}
-
-/// A finished scan of the blobs.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Survey {
-    /// The faults during the whole scan.
-    pub faults: Faults,
-    pub figures: Figures,
-    /// The number of blobs that it read.
-    pub blobs: u64,
-    /// Whether every chunk that is not healthy is a known loss, or is in the index of incomplete blobs.
-    pub is_indexed: bool,
-    /// The revision of the known losses when it began.
-    pub losses_revision: u64,
-    /// In catalog time.
-    pub began: u64,
-}
-
 /// Where a scan continues.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Position {
     /// It reads all blobs, after this one.
     All(Option<BlobId>),
@@ -119,13 +88,11 @@ pub(crate) enum Position {
     Lost(BlobId),
 }
 
-impl Position {
-    /// The start of a scan that finds every chunk that is not healthy.
-    pub(crate) fn first(faults: &Faults, last: Option<&Survey>) -> Self {
-        let is_cleared = last.is_some_and(|last| last.is_indexed && last.faults == *faults);
-        let has_fault = |zone: &ZoneFaults| zone.is_absent || (zone.signature.is_some() && !is_cleared);
-        if faults.zones.iter().any(has_fault) && holds(Rule::B16) { Self::All(None) } else { Self::Incomplete(None) }
-    }
+/// The start of a scan.
+pub(crate) struct FirstPage {
+    blobs: Vec<Arc<Blob>>,
+    /// Whether the scan has no other page.
+    pub is_complete: bool,
 }
 
 impl Replicator {
@@ -152,7 +119,7 @@ impl Replicator {
     }
 
     /// Like [`Replicator::condition`], with the states that `assumed` gives to some copies.
-    fn condition_with(
+    pub(crate) fn condition_with(
         &self,
         blob: &Blob,
         chunk: u32,
@@ -167,26 +134,21 @@ impl Replicator {
         Condition::of(&copies, blob.content.layout.needed(), losses.get(&blob.chunk_id(chunk)).copied())
     }
 
-    pub(crate) fn add_blob(&self, figures: &mut Figures, blob: &Blob, losses: &Losses) {
-        for (chunk, record) in (0..).zip(&blob.content.chunks) {
-            figures.add(self.condition(blob, chunk, losses), record.data_length);
+    /// The figures of some blobs, with the copies in the zones `trusted` taken for present.
+    fn figures_of(&self, blobs: &[Arc<Blob>], losses: &Losses, trusted: ZoneSet) -> Figures {
+        let mut figures = Figures::default();
+        for blob in blobs {
+            for (chunk, record) in (0..).zip(&blob.content.chunks) {
+                let assumed = |zone, _: &Replica| trusted.contains(zone).then_some(CopyState::Present);
+                figures.add(self.condition_with(blob, chunk, losses, assumed), record.data_length);
+            }
         }
+        figures
     }
 
-    pub(crate) async fn faults(&self) -> PortResult<Faults> {
-        let view = self.catalog.call(self.catalog.catalog.zones()).await?;
-        self.learn_incarnations(view.incarnations());
-        let zones = ZoneIndex::ALL.into_iter().zip(&view.zones).map(|(zone, record)| ZoneFaults {
-            incarnation: record.incarnation,
-            is_absent: record.rebuild.is_some() || self.zones.incarnation(zone) != Some(record.incarnation),
-            signature: self.zones.fault_signature(zone),
-        });
-        Ok(Faults { generation: view.generation, zones: zones.collect() })
-    }
-
-    /// The revision of the note, and its survey.
-    pub(crate) async fn last_survey(&self) -> PortResult<(u64, Option<Survey>)> {
-        Ok(SURVEY_NOTE.load(self.catalog.notes()).await?)
+    /// The start of a scan that finds every chunk that is not healthy.
+    pub(crate) async fn first_position(&self) -> PortResult<Position> {
+        Ok(self.evidence().await?.first_position())
     }
 
     /// One page of a scan, and the position of the next.
@@ -218,19 +180,14 @@ impl Replicator {
         }
     }
 
-    /// The figures, if the scan from `first` has only one page.
-    pub(crate) async fn figures_at_once(&self, first: Position, losses: &Losses) -> PortResult<Option<Figures>> {
+    pub(crate) async fn first_page(&self, first: Position, losses: &Losses) -> PortResult<FirstPage> {
         let (mut blobs, mut next) = self.scan_page(first, losses).await?;
         if let Some(lost @ Position::Lost(_)) = next {
             let more;
             (more, next) = self.scan_page(lost, losses).await?;
             blobs.extend(more);
         }
-        let mut figures = Figures::default();
-        for blob in &blobs {
-            self.add_blob(&mut figures, blob, losses);
-        }
-        Ok(next.is_none().then_some(figures))
+        Ok(FirstPage { blobs, is_complete: next.is_none() })
     }
 
     /// The verdict. It is unknown if the catalog does not respond.
@@ -271,50 +228,77 @@ impl Replicator {
 
     /// Adds the chunks with corrupt copies, which count as unverified until repair has read them again.
     fn add_reported(&self, verdict: &mut Verdict, chunks: &CorruptChunks, losses: &Losses) {
+        let mut found = Figures::default();
         for (id, (blob, reports)) in chunks.iter().filter(|(id, _)| !losses.contains_key(id)) {
             verdict.reports += reports.len() as u64;
             let assumed = |zone: ZoneIndex, replica: &Replica| {
                 let is_reported = reports.iter().any(|report| report.zone == zone && report.locator == replica.locator);
                 is_reported.then_some(CopyState::Unverified)
             };
-            if let (Some(figures), Some(record)) = (&mut verdict.figures, blob.content.chunks.get(id.ordinal as usize)) {
-                let actual = self.condition_with(blob, id.ordinal, losses, assumed);
+            let Some(record) = blob.content.chunks.get(id.ordinal as usize) else { continue };
+            let actual = self.condition_with(blob, id.ordinal, losses, assumed);
+            found.add(actual, record.data_length);
+            if let Some(figures) = &mut verdict.figures {
                 figures.worsen(self.condition(blob, id.ordinal, losses), actual, record.data_length);
             }
         }
+        verdict.found = verdict.found.max(found);
+    }
+
+    /// Adds the findings of the surveys, and their figures if those are complete and agree with what else is known.
+    async fn add_surveys(&self, verdict: &mut Verdict, evidence: &mut Evidence) -> PortResult<()> {
+        let (now, revision) = futures::try_join!(self.catalog.time(), self.losses_revision())?;
+        evidence.expire(now);
+        verdict.found = evidence.current.iter().chain(&evidence.refresh).map(Survey::figures).fold(verdict.found, Figures::max);
+        let Some(survey) = evidence.current.as_ref().filter(|survey| survey.is_finished()) else { return Ok(()) };
+        let figures = survey.figures();
+        // A survey without a finding does not explain why one page no longer suffices, and an older one misses the newest losses.
+        let has_all_losses = figures.unreadable.chunks > 0 || (survey.losses_revision == revision && verdict.known_lost == 0);
+        if has_all_losses && (verdict.has_losses || !figures.is_healthy()) && verdict.found.worst() <= figures.worst() {
+            verdict.figures = Some(figures);
+            verdict.age = now.since(CatalogTime(survey.began));
+        }
+        Ok(())
     }
 
     async fn compute_verdict(&self) -> PortResult<Verdict> {
-        let page = self.config.survey_page;
         // A report ends when its blob is incomplete or lost, so the reports are read before both.
         let reported = self.reported_chunks().await?;
         let suspicions = self.suspicions.lock().clone();
-        let (faults, (_, last), (losses, more), rows) =
-            futures::try_join!(self.faults(), self.last_survey(), self.loss_page(FIRST, page), self.lost_rows())?;
+        let (mut evidence, (losses, more), rows) =
+            futures::try_join!(self.evidence(), self.loss_page(FIRST, self.config.survey_page), self.lost_rows())?;
         let known_lost = losses.values().filter(|loss| !loss.is_settled()).count() as u64;
-        let first = Position::first(&faults, last.as_ref());
-        let last = last.filter(|last| last.faults == faults && last.blobs > page as u64);
-        let is_large = more.is_some() || (last.is_some() && matches!(first, Position::All(_)));
         let mut verdict = Verdict { known_lost, has_losses: !losses.is_empty(), ..Verdict::default() };
-        if !is_large {
-            verdict.figures = self.figures_at_once(first, &losses).await?;
+        let mut sample = Vec::new();
+        if more.is_none() {
+            // The incomplete blobs with the fewest copies come first, so their first page shows what an older survey has missed.
+            let is_large = evidence.is_large && evidence.current.is_some();
+            let first = if is_large { Position::Incomplete(None) } else { evidence.first_position() };
+            let page = self.first_page(first, &losses).await?;
+            verdict.found = self.figures_of(&page.blobs, &losses, ZoneSet::EMPTY);
+            verdict.figures = (page.is_complete && first == evidence.first_position()).then_some(verdict.found);
+            sample = page.blobs;
         }
-        // A survey without a finding does not explain why one page no longer suffices, and an older one misses the newest losses.
-        let revision = if last.is_some() { self.losses_revision().await? } else { 0 };
-        let explains = |last: &Survey| match last.figures {
-            figures if figures.is_healthy() => !losses.is_empty() && last.losses_revision == revision && known_lost == 0,
-            figures => figures.unreadable.chunks > 0 || (last.losses_revision == revision && known_lost == 0),
-        };
-        if let Some(last) = last.filter(|last| verdict.figures.is_none() && explains(last)) {
-            (verdict.figures, verdict.age) = (Some(last.figures), self.catalog.time().await?.since(CatalogTime(last.began)));
+        if verdict.figures.is_none() {
+            self.add_surveys(&mut verdict, &mut evidence).await?;
+        }
+        if let Some(chunks) = &reported {
+            self.add_reported(&mut verdict, chunks, &losses);
+        }
+        verdict.found = verdict.found.max(verdict.figures.unwrap_or_default());
+        let opening: ZoneSet = ZoneIndex::ALL.into_iter().filter(|zone| self.zones.opening(*zone).is_some()).collect();
+        if !opening.is_empty() {
+            // B17: an opening zone proves no copy, but it may have them all.
+            let certain = self.figures_of(&sample, &losses, opening);
+            verdict.found = if self.is_starting_normally() { certain } else { certain.max(verdict.found.at_most_at_risk()) };
         }
         // An opening that has ended before this check has changed the faults.
-        if self.zones.is_any_opening() || self.faults().await? != faults {
-            verdict.figures = None;
+        let has_changed = self.faults().await? != evidence.faults;
+        if has_changed {
+            verdict.found = Figures::default();
         }
-        match reported {
-            Some(chunks) => self.add_reported(&mut verdict, &chunks, &losses),
-            None => verdict.figures = None,
+        if has_changed || !opening.is_empty() || reported.is_none() {
+            verdict.figures = None;
         }
         rows.add_to(&mut verdict, &suspicions);
         Ok(verdict)
@@ -353,8 +337,8 @@ impl Replicator {
 
     /// Accepts every chunk that is lost now, and returns their amount. A dry run only counts them.
     pub async fn accept_losses(&self, is_dry_run: bool) -> PortResult<Amount> {
-        let (faults, (_, last), losses) = futures::try_join!(self.faults(), self.last_survey(), self.losses())?;
-        let (mut next, mut accepted) = (Some(Position::first(&faults, last.as_ref())), Figures::default());
+        let (first, losses) = futures::try_join!(self.first_position(), self.losses())?;
+        let (mut next, mut accepted) = (Some(first), Figures::default());
         while let Some(from) = next {
             let (blobs, mut changes);
             ((blobs, next), changes) = (self.scan_page(from, &losses).await?, Vec::new());
@@ -399,20 +383,5 @@ impl Replicator {
             }
         }
         Ok(good > blob.content.layout.needed())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn the_note_is_stable() {
-        let text = concat!(
-            r#"{"faults":{"generation":1,"zones":[{"incarnation":2,"is_absent":true,"signature":3}]},"#,
-            r#""figures":{"unreadable":{"chunks":1,"bytes":2},"at_risk":{"chunks":1,"bytes":2},"degraded":{"chunks":1,"#,
-            r#""bytes":2},"accepted":{"chunks":1,"bytes":2}},"blobs":4,"is_indexed":true,"losses_revision":5,"began":6}"#
-        );
-        cairn_testkit::notes::assert_stable(|| SURVEY_NOTE, "survey-1", text).await;
     }
 }

@@ -26,6 +26,7 @@ use crate::jobs::salvage::Salvage;
 use crate::leaseholder::Gateway;
 use crate::losses::Losses;
 use crate::redundancy::ZoneMetadata;
+use crate::redundancy::faults::FaultWatch;
 use crate::tasks::TaskGroup;
 use crate::writer_session::WriterSession;
 use crate::zones::Zones;
@@ -199,6 +200,9 @@ pub struct Replicator {
     pub(crate) shared_disk_noted: Mutex<Option<Duration>>,
     /// The unreadable chunks in the last verdict.
     pub(crate) last_unreadable: AtomicU64,
+    pub(crate) fault_watch: Mutex<FaultWatch>,
+    /// Held while the ends of faults are reported, so that each restarts a survey only once.
+    pub(crate) fault_report: tokio::sync::Mutex<()>,
     pub(crate) salvage: Salvage,
     /// The expiry of each [`crate::Hold`].
     pub(crate) holds: Mutex<Vec<Weak<tokio::time::Instant>>>,
@@ -254,6 +258,8 @@ impl Replicator {
             local_losses: Mutex::default(),
             shared_disk_noted: Mutex::default(),
             last_unreadable: AtomicU64::new(0),
+            fault_watch: Mutex::default(),
+            fault_report: tokio::sync::Mutex::default(),
             salvage: Salvage::default(),
             holds: Mutex::default(),
             queues: Runner::default(),

@@ -27,6 +27,7 @@ mod gateway;
 mod large_reads;
 mod leases;
 mod link;
+mod outages;
 mod probes;
 mod quarantine;
 mod ranges;

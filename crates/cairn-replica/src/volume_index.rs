@@ -5,18 +5,23 @@
 //! once had, a copy in that volume.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::{Buf as _, Bytes};
+use cairn_catalog::ListBlobs;
 use cairn_catalog::notes::{Note, VOLUME_INDEX};
 use cairn_types::{BlobId, Incarnation, SessionId, ZoneIndex};
+use futures::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog_port::{BlobCatalog, PortResult, Replica};
+use crate::catalog_port::{Blob, BlobCatalog, PortResult, Replica};
 
 /// The number of consecutive blob IDs in a group. It is stored and never changes.
 const GROUP: u64 = 256;
 /// Entries per page.
 const PAGE: u32 = 2_000;
+/// How many volumes' entries are read at once.
+const VOLUMES_AT_ONCE: usize = 4;
 
 pub(crate) const NOTE: Note<Progress> = VOLUME_INDEX.json();
 
@@ -29,6 +34,63 @@ pub(crate) struct Progress {
     pub prune_from: Vec<u8>,
     /// When the last removal ended, or indexing began.
     pub pruned: Option<u64>,
+    /// The indexed blobs of closed sessions beyond an open one. Release 0.5.0 drops this field, which only repeats work.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ahead: Vec<Span>,
+}
+
+impl Progress {
+    pub fn coverage(&self) -> Coverage {
+        Coverage(self.indexed.map(|last| Span { after: None, last }).into_iter().chain(self.ahead.iter().copied()).collect())
+    }
+
+    /// Records that these blobs are indexed.
+    pub fn cover(&mut self, span: Span) {
+        let mut spans = self.coverage().0;
+        spans.push(span);
+        spans.sort_by_key(|span| span.after);
+        spans.dedup_by(|later, earlier| {
+            let is_joined = later.after <= Some(earlier.last);
+            if is_joined {
+                earlier.last = earlier.last.max(later.last);
+            }
+            is_joined
+        });
+        self.indexed = spans.first().filter(|span| span.after.is_none()).map(|span| span.last);
+        spans.retain(|span| span.after.is_some());
+        self.ahead = spans;
+    }
+}
+
+/// A range of blob IDs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Span {
+    pub after: Option<BlobId>,
+    pub last: BlobId,
+}
+
+/// The indexed blobs, as sorted spans with gaps between them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Coverage(Vec<Span>);
+
+impl Coverage {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn contains(&self, blob: BlobId) -> bool {
+        self.0.iter().any(|span| span.after < Some(blob) && blob <= span.last)
+    }
+
+    /// The first span that has a blob after this one.
+    pub fn next_span(&self, after: Option<BlobId>) -> Option<Span> {
+        self.0.iter().copied().find(|span| Some(span.last) > after)
+    }
+
+    /// Advances a scan's position to just before the next blob that is not indexed.
+    pub fn skip(&self, after: Option<BlobId>) -> Option<BlobId> {
+        self.next_span(after).filter(|span| span.after <= after).map(|span| span.last).or(after)
+    }
 }
 
 /// The first ID of a blob's group.
@@ -65,8 +127,8 @@ pub(crate) fn decode_key(mut key: &[u8]) -> Option<(ZoneIndex, Incarnation, Blob
 #[derive(Debug, Default)]
 pub(crate) struct Candidates {
     groups: BTreeSet<BlobId>,
-    /// Every later blob is a candidate.
-    indexed: Option<BlobId>,
+    /// Every other blob is a candidate.
+    indexed: Coverage,
 }
 
 impl Candidates {
@@ -76,8 +138,29 @@ impl Candidates {
             counter: after.counter.saturating_add(1),
             ..after
         });
-        let before_group = self.groups.range(group_of(next)..).next().map_or(self.indexed, |group| predecessor(*group));
-        after.max(before_group.min(self.indexed))
+        let before_gap = self.indexed.skip(after);
+        let before_group = self.groups.range(group_of(next)..).next().map_or(before_gap, |group| predecessor(*group));
+        after.max(before_group.min(before_gap))
+    }
+
+    /// Whether the index covered all these blobs when the candidates were read.
+    pub fn covers(&self, blobs: &Coverage) -> bool {
+        blobs.0.iter().all(|span| self.indexed.skip(span.after) >= Some(span.last))
+    }
+
+    /// Each of `all` must cover `indexed`.
+    pub fn union(all: Vec<Self>, indexed: Coverage) -> Self {
+        Self { groups: all.into_iter().flat_map(|candidates| candidates.groups).collect(), indexed }
+    }
+
+    /// What remains of the index's groups after a position.
+    pub fn groups_after(&self, after: Option<BlobId>) -> impl Iterator<Item = Span> {
+        let first = after.map_or(BlobId { session: SessionId(0), counter: 0 }, group_of);
+        let rest = move |group: &BlobId| Span {
+            after: predecessor(*group).max(after),
+            last: BlobId { counter: group.counter + (GROUP - 1), ..*group },
+        };
+        self.groups.range(first..).map(rest).filter(|span| span.after < Some(span.last))
     }
 }
 
@@ -95,17 +178,44 @@ impl BlobCatalog {
     /// Covers every copy in these volumes that was registered before the call.
     pub(crate) async fn candidates(&self, zone: ZoneIndex, incarnation: Incarnation, volumes: &[u32]) -> PortResult<Candidates> {
         // The position is read first, so the entries that are read afterwards cover at least the blobs up to it.
-        let indexed = NOTE.load(self.notes()).await?.1.and_then(|progress| progress.indexed);
+        let indexed = self.indexed().await?;
         let mut groups = BTreeSet::new();
-        for volume in volumes.iter().filter(|_| indexed.is_some()) {
-            let (prefix, mut next) = (prefix(zone, incarnation, *volume), Some(Bytes::new()));
-            while let Some(from) = next {
-                let found = NOTE.entries(self.notes(), &prefix, &from, PAGE).await?;
-                groups.extend(found.page.entries.iter().filter_map(|(key, _)| Some(decode_key(key)?.2)));
-                next = found.next;
+        if !indexed.is_empty() {
+            for some in volumes.chunks(VOLUMES_AT_ONCE) {
+                let reads: Vec<_> = some.iter().map(|volume| self.groups(prefix(zone, incarnation, *volume))).collect();
+                groups.extend(try_join_all(reads).await?.concat());
             }
         }
         Ok(Candidates { groups, indexed })
+    }
+
+    async fn groups(&self, prefix: Vec<u8>) -> PortResult<Vec<BlobId>> {
+        let mut groups = Vec::new();
+        let mut next = Some(Bytes::new());
+        while let Some(from) = next {
+            let found = NOTE.entries(self.notes(), &prefix, &from, PAGE).await?;
+            groups.extend(found.page.entries.iter().filter_map(|(key, _)| Some(decode_key(key)?.2)));
+            next = found.next;
+        }
+        Ok(groups)
+    }
+
+    pub(crate) async fn indexed(&self) -> PortResult<Coverage> {
+        Ok(NOTE.load(self.notes()).await?.1.unwrap_or_default().coverage())
+    }
+
+    /// The blobs of a group that are not pending deletion.
+    pub(crate) async fn blobs_of_group(&self, group: Span) -> PortResult<Vec<Arc<Blob>>> {
+        let mut blobs = Vec::new();
+        let mut after = group.after;
+        loop {
+            let page = self.call(self.catalog.blob_page(ListBlobs { after, limit: GROUP as u32 })).await?;
+            blobs.extend(page.blobs.into_iter().filter(|(id, _)| *id <= group.last).map(Blob::new));
+            after = page.next.filter(|next| *next < group.last);
+            if after.is_none() {
+                return Ok(blobs);
+            }
+        }
     }
 }
 
@@ -116,13 +226,20 @@ mod tests {
     #[test]
     fn a_scan_skips_to_the_next_group_and_then_to_the_blobs_that_are_not_indexed() {
         let id = |session, counter| BlobId { session: SessionId(session), counter };
-        let candidates = Candidates { groups: [id(2, 0), id(2, 512), id(9, 0)].into(), indexed: Some(id(5, 70)) };
+        let mut progress = Progress::default();
+        for (after, last) in [(Some(id(7, 0)), id(9, 900)), (Some(id(3, 0)), id(5, 70)), (None, id(3, 0))] {
+            progress.cover(Span { after, last });
+        }
+        assert_eq!((progress.indexed, progress.ahead.len()), (Some(id(5, 70)), 1));
+        let candidates = Candidates { groups: [id(2, 0), id(2, 512), id(9, 0)].into(), indexed: progress.coverage() };
         for (after, skipped) in [
             (None, id(1, u64::MAX)),
             (Some(id(2, 254)), id(2, 254)),
             (Some(id(2, 255)), id(2, 511)),
             (Some(id(2, 767)), id(5, 70)),
             (Some(id(6, 3)), id(6, 3)),
+            (Some(id(7, 0)), id(8, u64::MAX)),
+            (Some(id(9, 255)), id(9, 900)),
         ] {
             assert_eq!(candidates.skip(after), Some(skipped), "{after:?}");
         }

@@ -38,6 +38,11 @@ impl WriterSession {
         BlobId { session: self.id, counter: self.next.fetch_add(1, Ordering::Relaxed) }
     }
 
+    /// The number of blob IDs that it has allocated.
+    pub(crate) fn blobs(&self) -> u64 {
+        self.next.load(Ordering::Relaxed) - 1
+    }
+
     pub(crate) fn mark_closed(&self) {
         self.open.store(false, Ordering::Relaxed);
     }

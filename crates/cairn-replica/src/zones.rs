@@ -579,9 +579,14 @@ impl Zones {
         self.members.iter().filter(|member| member.zone.is_read_only()).count() >= 2
     }
 
-    /// Whether any zone does not know yet what it holds (B17).
-    pub(crate) fn is_any_opening(&self) -> bool {
-        self.members.iter().any(|member| member.zone.opening().is_some())
+    /// See [`Zone::opening`].
+    pub(crate) fn opening(&self, zone: ZoneIndex) -> Option<cairn_zone::OpeningProgress> {
+        self.member(zone).zone.opening()
+    }
+
+    /// See [`Zone::volume_faults`].
+    pub(crate) fn volume_faults(&self, zone: ZoneIndex) -> Option<cairn_zone::VolumeFaults> {
+        self.member(zone).zone.volume_faults()
     }
 
     /// See [`Zone::fault_signature`].

@@ -95,6 +95,7 @@ impl Jobs {
             jobs.start(repair::job(replicator, config.repair.clone()));
             jobs.start(repair::pace::job(replicator, config.repair.clone()));
             jobs.start(survey::job(replicator));
+            jobs.start(survey::watch_job(replicator));
             jobs.start(corrupt_copies::job(replicator));
             jobs.start(crate::losses::census::job(core));
             jobs.start(deletion::job(replicator, config.deletion.clone()));

@@ -9,7 +9,7 @@ pub mod embedded;
 pub mod memory;
 pub mod seaweedfs;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -126,6 +126,9 @@ pub enum CopyState {
     /// It does not exist.
     Missing,
 }
+
+/// The state of the copies in each volume where it is not [`CopyState::Present`].
+pub type VolumeFaults = BTreeMap<u32, CopyState>;
 
 /// A copy in a zone's retired contents that has a chunk's ID. It may hold another history's data (B13).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -271,6 +274,11 @@ pub trait Zone: Send + Sync + 'static {
     /// `None` if every referenced copy is known to be [`CopyState::Present`]. Otherwise a value that changes whenever the state
     /// of such a copy may have changed. Gateways that see the same faults return the same value. Does no I/O.
     fn fault_signature(&self) -> Option<u64> {
+        None
+    }
+
+    /// The faults behind [`Zone::fault_signature`]. `None` if the zone has no volumes, or is offline. Does no I/O.
+    fn volume_faults(&self) -> Option<VolumeFaults> {
         None
     }
 

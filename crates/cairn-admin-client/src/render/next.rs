@@ -46,6 +46,7 @@ pub fn step_with(zone: &Zone, status: &StoreStatus, shown: &str) -> Option<Strin
     let (wait, is_needed) = match state {
         DataState::Unreadable => ("", true),
         DataState::Unknown if status.verdict.is_some() => ("", false),
+        DataState::AtRisk if figures.is_none() => ("", false),
         _ => (" No action is needed.", false),
     };
     let hardware = if zone.phase == ZonePhase::Serving { "volume servers" } else { "disk" };
@@ -175,7 +176,7 @@ mod tests {
         let advice = |zone: Zone, state| {
             let figures = Some(Figures { degraded: Amount { chunks: 1, bytes: 5 << 20 }, ..Figures::default() });
             steps(&StoreStatus {
-                verdict: Some(Verdict { state, figures, age_seconds: 0, catalog: None, master_key: None }),
+                verdict: Some(Verdict { state, figures, found: None, age_seconds: 0, catalog: None, master_key: None }),
                 ..status(vec![zone])
             })
         };

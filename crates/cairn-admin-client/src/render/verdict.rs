@@ -1,6 +1,6 @@
 //! The verdict on the stored data, in the words that `zone status`, `doctor` and the console share.
 
-use cairn_admin_api::{Amount, DataState, Verdict};
+use cairn_admin_api::{Amount, DataState, Figures, Verdict};
 
 use super::{bytes, count, span};
 
@@ -34,21 +34,28 @@ fn metadata(verdict: &Verdict) -> impl Iterator<Item = String> {
     catalog.into_iter().chain(master_key).map(str::to_owned)
 }
 
-/// The figures and the metadata, one sentence for each that is not healthy.
-pub fn sentences(verdict: &Verdict) -> Vec<String> {
-    let Some(figures) = verdict.figures else {
-        let unknown = "The figures are unknown until the catalog responds, the zones have opened, and the jobs survey and losses \
-                       have read the records.";
-        return std::iter::once(unknown.to_owned()).chain(metadata(verdict)).collect();
-    };
+fn amounts(figures: Figures, qualifier: &str) -> Vec<String> {
     let all = [
         ("Cannot be read", figures.unreadable),
         ("Unreadable if one more zone fails", figures.at_risk),
         ("Lacks a copy or a shard", figures.degraded),
         ("Accepted as lost", figures.accepted),
     ];
-    let mut sentences: Vec<String> =
-        all.into_iter().filter(|(_, some)| some.chunks > 0).map(|(what, some)| format!("{what}: {}.", amount(some))).collect();
+    all.into_iter()
+        .filter(|(_, some)| some.chunks > 0)
+        .map(|(what, some)| format!("{what}: {qualifier}{}.", amount(some)))
+        .collect()
+}
+
+/// The figures and the metadata, one sentence for each that is not healthy.
+pub fn sentences(verdict: &Verdict) -> Vec<String> {
+    let Some(figures) = verdict.figures else {
+        let unknown = "The figures are unknown until the catalog responds, the zones have opened, and the jobs survey and losses \
+                       have read the records.";
+        let found = amounts(verdict.found.unwrap_or_default(), "at least ");
+        return found.into_iter().chain([unknown.to_owned()]).chain(metadata(verdict)).collect();
+    };
+    let mut sentences = amounts(figures, "");
     sentences.extend(metadata(verdict));
     if sentences.is_empty() && verdict.state == DataState::Healthy {
         sentences.push("Every chunk has all its copies or shards.".to_owned());
@@ -65,16 +72,20 @@ pub fn sentences(verdict: &Verdict) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use cairn_admin_api::Figures;
-
     use super::*;
 
     #[test]
     fn b16_the_figures_have_their_age_or_are_unknown() {
         let some = |chunks| Amount { chunks, bytes: chunks << 20 };
         let figures = Figures { unreadable: some(1), at_risk: some(2), degraded: some(5), accepted: some(0) };
-        let verdict =
-            Verdict { state: DataState::Unreadable, figures: Some(figures), age_seconds: 600, catalog: None, master_key: None };
+        let verdict = Verdict {
+            state: DataState::Unreadable,
+            figures: Some(figures),
+            found: None,
+            age_seconds: 600,
+            catalog: None,
+            master_key: None,
+        };
         let expected = [
             "Cannot be read: 1.0 MiB in 1 chunk.",
             "Unreadable if one more zone fails: 2.0 MiB in 2 chunks.",
@@ -83,6 +94,9 @@ mod tests {
         ];
         assert_eq!(sentences(&verdict), expected);
         assert!(sentences(&Verdict { figures: None, ..verdict })[0].starts_with("The figures are unknown"));
+        let partial = sentences(&Verdict { figures: None, found: Some(figures), ..verdict });
+        assert_eq!(partial[1], "Unreadable if one more zone fails: at least 2.0 MiB in 2 chunks.");
+        assert!(partial[3].starts_with("The figures are unknown"));
         let at_risk = Some(DataState::AtRisk);
         let metadata =
             Verdict { figures: Some(Figures::default()), age_seconds: 0, catalog: at_risk, master_key: at_risk, ..verdict };

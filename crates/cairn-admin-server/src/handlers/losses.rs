@@ -35,10 +35,19 @@ pub fn figures(Figures { unreadable, at_risk, degraded, accepted }: Figures) -> 
     api::Figures { unreadable, at_risk, degraded, accepted }
 }
 
+/// What is unknown must not hide a known risk (B16).
+fn worse(one: DataState, other: DataState) -> DataState {
+    match one.max(other) {
+        DataState::Unknown if one.min(other) == DataState::AtRisk => DataState::AtRisk,
+        worst => worst,
+    }
+}
+
 /// The API's form of one database's verdict.
 pub fn verdict(verdict: &Verdict) -> api::Verdict {
     let chunks = match verdict.figures {
         _ if verdict.unreadable_chunks() > 0 => DataState::Unreadable,
+        None if verdict.found.at_risk.chunks > 0 => DataState::AtRisk,
         None => DataState::Unknown,
         Some(figures) if figures.at_risk.chunks > 0 => DataState::AtRisk,
         Some(_) if verdict.is_healthy() => DataState::Healthy,
@@ -50,8 +59,9 @@ pub fn verdict(verdict: &Verdict) -> api::Verdict {
         Condition::AtRisk => Some(DataState::AtRisk),
         Condition::Unavailable | Condition::Lost => Some(DataState::Unreadable),
     });
-    let state = catalog.max(master_key).map_or(chunks, |worst| worst.max(chunks));
-    api::Verdict { state, figures: verdict.figures.map(figures), age_seconds: verdict.age.as_secs(), catalog, master_key }
+    let state = catalog.max(master_key).map_or(chunks, |metadata| worse(metadata, chunks));
+    let found = (verdict.figures.is_none() && !verdict.found.is_healthy()).then(|| figures(verdict.found));
+    api::Verdict { state, figures: verdict.figures.map(figures), found, age_seconds: verdict.age.as_secs(), catalog, master_key }
 }
 
 /// What the verdict knows of a zone's catalog and key shares, if they are not intact.
@@ -68,9 +78,12 @@ pub fn zone_notices(verdict: &Verdict, zone: ZoneIndex) -> Vec<String> {
 
 /// The verdict on two databases together.
 pub fn merge(one: api::Verdict, other: api::Verdict) -> api::Verdict {
+    let figures = one.figures.zip(other.figures).map(|(one, other)| one + other);
+    let found = one.figures.or(one.found).unwrap_or_default() + other.figures.or(other.found).unwrap_or_default();
     api::Verdict {
-        state: one.state.max(other.state),
-        figures: one.figures.zip(other.figures).map(|(one, other)| one + other),
+        state: worse(one.state, other.state),
+        figures,
+        found: (figures.is_none() && found != api::Figures::default()).then_some(found),
         age_seconds: one.age_seconds.max(other.age_seconds),
         catalog: one.catalog.max(other.catalog),
         master_key: one.master_key.max(other.master_key),
@@ -169,4 +182,24 @@ async fn accept(first: &Database, AcceptLosses { confirm }: AcceptLosses) -> Api
         lost = lost + amount(database.store.accept_losses(!confirm).await?);
     }
     Ok(AcceptedLosses { done: confirm, lost })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn b16_partial_figures_show_a_risk_and_never_its_absence() {
+        let one = Amount { chunks: 1, bytes: 1 };
+        let partial = |found| verdict(&Verdict { found, ..Verdict::default() });
+        let degraded = partial(Figures { degraded: one, ..Figures::default() });
+        let at_risk = partial(Figures { degraded: one, at_risk: one, ..Figures::default() });
+        let unreadable = partial(Figures { unreadable: one, ..Figures::default() });
+        assert_eq!(
+            [degraded.state, at_risk.state, unreadable.state],
+            [DataState::Unknown, DataState::AtRisk, DataState::Unreadable]
+        );
+        let both = merge(degraded, at_risk);
+        assert_eq!((both.state, both.figures, both.found.unwrap().degraded.chunks), (DataState::AtRisk, None, 2));
+    }
 }

@@ -54,6 +54,8 @@ fn of_data(status: &StoreStatus, stopped: &Zone) -> Vec<String> {
     }
     // The verdict counts no copy in such a zone, so whatever it calls readable is readable without it.
     let is_offline = matches!(stopped.phase, ZonePhase::Away { .. } | ZonePhase::Refused { .. } | ZonePhase::Unreachable { .. });
+    // Partial figures do not show that all data is readable.
+    let is_complete = status.verdict.is_none_or(|verdict| verdict.figures.is_some());
     // A zone that lacks its key share is not healthy, so only that zone passes the checks above.
     let is_only_a_share = status.verdict.is_some_and(|verdict| {
         verdict.master_key == Some(DataState::AtRisk)
@@ -65,7 +67,7 @@ fn of_data(status: &StoreStatus, stopped: &Zone) -> Vec<String> {
             DataState::Healthy => None,
             // Repair may be waiting for the maintenance.
             DataState::Degraded if !stopped.is_healthy() => None,
-            DataState::AtRisk if (is_offline && !stopped.is_read_only) || is_only_a_share => None,
+            DataState::AtRisk if (is_offline && !stopped.is_read_only && is_complete) || is_only_a_share => None,
             DataState::Degraded => Some("Repair has not finished."),
             DataState::AtRisk => Some("The loss of a zone would make some data unreadable."),
             DataState::Unknown => Some("The state of the data is not known yet."),

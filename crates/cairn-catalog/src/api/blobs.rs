@@ -208,7 +208,7 @@ pub struct ListIncomplete {
 }
 
 /// A position in the index of under-replicated blobs, which is listed by missing zones, most first, and then by blob.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct IncompletePosition {
     /// The zones that do not have the blob.
     pub missing: ZoneSet,

@@ -44,8 +44,8 @@ pub const RECOVERY: Kind = Kind::new("recovery-1", 1, Discard, Yield);
 pub const PREVIEW: Kind = Kind::new("preview-1-", 1, Discard, Retry(8));
 /// Its entries are the corrupt copies that await repair (B15). Its text is empty.
 pub const CORRUPT_COPIES: Note<Bytes> = Kind::new("corrupt-copies-1", 1, Discard, Retry(32)).bytes();
-/// The last finished survey (B16).
-pub const SURVEY: Kind = Kind::new("survey-1", 1, Discard, Yield);
+/// The positions and results of the surveys (B16). Release 0.5.0 uses `survey-1`.
+pub const SURVEY: Kind = Kind::new("survey-2", 2, Discard, Retry(32));
 /// The signals with which gateways adapt the rate of repair to their clients.
 pub const REPAIR_PACE: Kind = Kind::new("repair-pace-1", 1, Discard, Retry(4));
 /// The garbage collector's progress.

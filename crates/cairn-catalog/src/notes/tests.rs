@@ -41,7 +41,7 @@ fn the_names_are_stable() {
         (PREVIEW, "preview-1-"),
         (LOST_ROWS, "lost-rows-1"),
         (CORRUPT_COPIES.kind, "corrupt-copies-1"),
-        (SURVEY, "survey-1"),
+        (SURVEY, "survey-2"),
         (SWEEPS, "sweeps-1"),
         (REPAIR_PACE, "repair-pace-1"),
         (SCRUB, "scrub-2"),

@@ -174,6 +174,10 @@ impl Zone for ZoneSlot {
         self.get().ok()?.fault_signature()
     }
 
+    fn volume_faults(&self) -> Option<cairn_zone::VolumeFaults> {
+        self.get().ok()?.volume_faults()
+    }
+
     fn opening(&self) -> Option<OpeningProgress> {
         let before_serving = self.opening.read().as_ref().map(|progress| progress.get());
         before_serving.or_else(|| self.get().ok()?.opening())

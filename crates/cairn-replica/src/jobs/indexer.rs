@@ -1,7 +1,7 @@
 //! Builds the [index of blobs by volume](crate::volume_index) after the PUTs, and removes its obsolete entries (B8).
 //!
-//! The job never passes an open session, so no blob can appear behind it. A copy that is registered later gets its entry in the
-//! commit that registers it. An entry is obsolete once its group has no blob left, because a closed session adds none.
+//! The job skips open sessions, so no blob can appear in what it has covered. A copy that is registered later gets its entry in
+//! the commit that registers it. An entry is obsolete once its group has no blob left, because a closed session adds none.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::catalog_port::{BlobCatalog, PortResult, SessionView};
 use crate::replicator::Replicator;
-use crate::volume_index::{NOTE, Progress, decode_key, group_of, predecessor};
+use crate::volume_index::{NOTE, Progress, Span, decode_key, group_of, predecessor};
 
 /// Limits and timing of the index job.
 #[derive(Debug, Clone)]
@@ -79,6 +79,21 @@ impl Job for Indexer {
     }
 }
 
+/// The first blobs of closed sessions that are not indexed.
+fn next_gap(progress: &Progress, view: &SessionView) -> Option<Span> {
+    let indexed = progress.coverage();
+    let mut after = None;
+    for session in view.open_ids().filter(|open| *open <= view.newest).chain([SessionId(view.newest.0 + 1)]) {
+        after = indexed.skip(after);
+        if let Some(last) = predecessor(BlobId { session, counter: 0 }).filter(|last| Some(*last) > after) {
+            let covered = indexed.next_span(after).and_then(|span| span.after);
+            return Some(Span { after, last: covered.map_or(last, |covered| covered.min(last)) });
+        }
+        after = after.max(Some(BlobId { session, counter: u64::MAX }));
+    }
+    None
+}
+
 impl Indexer {
     /// Commits one page. Returns whether there was one.
     async fn step(&self) -> PortResult<bool> {
@@ -103,22 +118,24 @@ impl Indexer {
     }
 
     async fn index_page(&self, progress: &mut Progress, view: &SessionView) -> PortResult<Option<Step>> {
-        let first_open = view.open_ids().next().unwrap_or(SessionId(view.newest.0 + 1));
-        let last = predecessor(BlobId { session: first_open, counter: 0 });
-        if progress.indexed >= last {
-            return Ok(None);
-        }
-        let page = self.catalog.blobs(progress.indexed, self.config.page).await?;
-        let (mut keys, mut count) = (BTreeSet::new(), 0);
-        for blob in page.blobs.iter().take_while(|blob| Some(blob.id) <= last) {
+        let Some(Span { after, last }) = next_gap(progress, view) else { return Ok(None) };
+        let page = self.catalog.blobs(after, self.config.page).await?;
+        let mut keys = BTreeSet::new();
+        let mut count = 0;
+        let mut reached = None;
+        for blob in page.blobs.iter().take_while(|blob| blob.id <= last) {
             if keys.len() >= ENTRIES_MAX {
                 break;
             }
             keys.extend(blob.content.replicas().filter_map(|(_, zone, replica)| self.catalog.index_key(blob.id, zone, replica)));
-            (progress.indexed, count) = (Some(blob.id), count + 1);
+            reached = Some(blob.id);
+            count += 1;
         }
-        if page.blobs.get(count).map_or(page.next.is_none(), |next| Some(next.id) > last) {
-            progress.indexed = last;
+        if page.blobs.get(count).map_or(page.next.is_none(), |next| next.id > last) {
+            reached = Some(last);
+        }
+        if let Some(last) = reached {
+            progress.cover(Span { after, last });
         }
         Ok(Some((keys.into_iter().map(|key| (key, Some(Bytes::new()))).collect(), (BLOBS_INDEXED, count as u64))))
     }

@@ -19,6 +19,11 @@ use crate::catalog_port::{BlobCatalog, PortError, PortResult};
 use crate::replicator::Replicator;
 use crate::writer_session::WriterSession;
 
+/// A session with this many blobs is rotated early. Until it closes, the scan of any volume must read them all (B8).
+pub(crate) const BUSY_BLOBS: u64 = 50_000;
+/// The lowest age for that, because each rotation moves the leases.
+const BUSY_AGE_MIN: Duration = Duration::from_mins(5);
+
 /// Timing of heartbeats and session rotation.
 #[derive(Debug, Clone)]
 pub struct SessionConfig {
@@ -196,7 +201,9 @@ impl SessionSupervisor {
         let Some(kept) = current else { return true };
         let after = self.config.replace_after_quarantine;
         let may_have_written = quarantined_volumes.values().any(|met| Instant::now() >= rotation_time(*met, kept.opened, after));
-        may_have_written || kept.opened.elapsed() >= self.config.replace_after
+        let is_busy =
+            self.replicator.has_volumes() && kept.session.blobs() >= BUSY_BLOBS && kept.opened.elapsed() >= BUSY_AGE_MIN;
+        may_have_written || is_busy || kept.opened.elapsed() >= self.config.replace_after
     }
 
     async fn open_if_due(&self) -> PortResult<()> {

@@ -1,128 +1,235 @@
 //! Computes the figures of the verdict where one page of blobs does not suffice, and reports missing copies to repair (B16).
 //!
-//! A scan restarts when the faults change. It reads no chunks, so it also finds a missing segment file soon after startup.
+//! It reads no chunks, so it also finds a missing segment file soon after startup. It saves its positions and results
+//! in a note, so that any gateway can continue it.
 
+mod reader;
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_jobs::{Context, Counter, Job, Registration, Round};
-use cairn_types::CatalogTime;
+use futures::future::BoxFuture;
 
-use crate::catalog_port::{Blob, Layout, PortResult};
+use self::reader::Reader;
+use crate::catalog_port::PortResult;
 use crate::losses::FIRST;
-use crate::redundancy::{CopyState, Faults, Losses, Position, SURVEY_NOTE, Survey};
+use crate::redundancy::Losses;
+use crate::redundancy::evidence::{Evidence, NOTE, PassId, Survey};
+use crate::redundancy::faults::FaultSet;
 use crate::replicator::Replicator;
 
-/// Blobs that were classified.
+/// Blobs that were read.
 pub const BLOBS_SURVEYED: Counter = Counter("blobs_surveyed");
 /// How often the job checks whether a scan is needed.
 const INTERVAL: Duration = Duration::from_secs(2);
+/// How often each gateway compares the faults with those that it saw last.
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay between pages, which leaves catalog capacity for clients.
 const PAGE_PAUSE: Duration = Duration::from_millis(10);
-/// While the faults stay the same, the pause after a scan is this multiple of its duration.
-const PAUSE_FACTOR: u32 = 4;
+/// While the faults stay the same, the pause after a survey is this multiple of its duration.
+const PAUSE_FACTOR: u64 = 4;
 /// The shortest such pause.
-const PAUSE_MIN: Duration = Duration::from_secs(5);
+const PAUSE_MIN_MS: u64 = 5_000;
+/// The most pages that a restart or a pause repeats.
+const PAGES_PER_SAVE: u32 = 16;
+/// Slow pages are saved after this long.
+const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The survey job. It cannot be paused, because the verdict depends on it.
+/// The survey job. Release 0.5.0 has another note, so it needs its own lease during an upgrade.
 pub fn job(replicator: &Arc<Replicator>) -> Registration {
     let replicator = Arc::clone(replicator);
-    let create = move |context| Surveyor { context, replicator: Arc::clone(&replicator), running: None, rest: None };
-    Registration::new("survey", INTERVAL, create).lease("survey").busy_delay(PAGE_PAUSE).progress(BLOBS_SURVEYED).cancellable()
+    let create = move |context| Surveyor { context, replicator: Arc::clone(&replicator), running: None };
+    let registration = Registration::new("survey", INTERVAL, create).lease("survey-2");
+    registration.busy_delay(PAGE_PAUSE).progress(BLOBS_SURVEYED).pausable().cancellable()
+}
+
+/// The job that discards the evidence of a fault when it ends. It runs on every gateway, also while the survey is paused.
+pub fn watch_job(replicator: &Arc<Replicator>) -> Registration {
+    let replicator = Arc::clone(replicator);
+    Registration::new("fault-watch", WATCH_INTERVAL, move |_| Watcher(Arc::clone(&replicator))).cancellable()
+}
+
+struct Watcher(Arc<Replicator>);
+
+impl Job for Watcher {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(async {
+            // Without the catalog's incarnations, every zone would seem to have failed.
+            if self.0.fault_watch.lock().unreported.has_started {
+                self.0.refresh_incarnations().await?;
+            }
+            self.0.observe_faults();
+            self.0.report_changes().await?;
+            Ok(false)
+        })
+    }
 }
 
 struct Surveyor {
     context: Arc<Context>,
     replicator: Arc<Replicator>,
     running: Option<Scan>,
-    /// The faults of the last scan, and the end of the pause after it.
-    rest: Option<(Faults, Duration)>,
 }
 
+/// The evidence with the progress that is not saved yet. Dropping it only repeats that work.
 struct Scan {
+    revision: u64,
+    evidence: Evidence,
     survey: Survey,
-    position: Position,
+    is_refresh: bool,
     losses: Losses,
+    readers: BTreeMap<PassId, Reader>,
+    /// The passes take turns, so that a long one does not delay the findings of a new fault.
+    last_pass: Option<PassId>,
+    last_page: Duration,
+    last_save: Duration,
+    unsaved_pages: u32,
 }
 
 impl Job for Surveyor {
     fn round(&mut self) -> Round<'_> {
         Box::pin(async { Ok(self.step().await?) })
     }
+
+    fn stop(&mut self) -> BoxFuture<'_, ()> {
+        self.running = None;
+        Box::pin(std::future::ready(()))
+    }
 }
 
 impl Surveyor {
-    /// Classifies one page, if a scan is needed. Returns whether more work is ready.
+    /// Classifies one page, if a survey is needed. Returns whether more work is ready.
     async fn step(&mut self) -> PortResult<bool> {
+        let running = self.running.take();
         if !self.context.has_lease().await? {
-            self.running = None;
             return Ok(false);
         }
-        let (replicator, faults) = (Arc::clone(&self.replicator), self.replicator.faults().await?);
-        if self.running.as_ref().is_none_or(|scan| scan.survey.faults != faults) {
-            self.running = self.begin(faults.clone()).await?;
+        let running = if running.is_some() { running } else { self.resume().await? };
+        let Some(mut scan) = running else { return Ok(false) };
+        let replicator = &*self.replicator;
+        let worst = scan.survey.figures().worst();
+        let unfinished = || scan.survey.passes().filter(|(_, pass)| pass.next.is_some()).map(|(id, _)| id);
+        let Some(id) = unfinished().find(|id| Some(*id) > scan.last_pass).or_else(|| unfinished().next()) else {
+            return Ok(false);
+        };
+        let reader = match scan.readers.entry(id) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => new.insert(Reader::new(replicator, &scan.evidence, &scan.survey, id).await?),
+        };
+        let mut pass = scan.survey.pass_mut(id).clone();
+        let is_unchanged = replicator.observe_faults() == scan.evidence.faults.observed;
+        if is_unchanged {
+            let read = reader.advance(replicator, &mut pass, &scan.losses).await?;
+            self.context.advance(BLOBS_SURVEYED, read as u64);
         }
-        let Some(scan) = &mut self.running else { return Ok(false) };
-        let (blobs, next) = replicator.scan_page(scan.position, &scan.losses).await?;
-        for blob in &blobs {
-            replicator.add_blob(&mut scan.survey.figures, blob, &scan.losses);
-            scan.survey.is_indexed &= check_copies(&replicator, blob, &scan.losses).await;
-        }
-        scan.survey.blobs += blobs.len() as u64;
-        self.context.advance(BLOBS_SURVEYED, blobs.len() as u64);
-        if let Some(next) = next {
-            scan.position = next;
+        if !is_unchanged || replicator.faults().await? != scan.evidence.faults || replicator.has_unreported_changes() {
+            // This page may mix two states. The earlier ones do not.
+            scan.save(replicator).await?;
             return Ok(true);
         }
-        let Some(Scan { survey, .. }) = self.running.take() else { return Ok(false) };
-        let (fresh, (revision, _), now) =
-            futures::try_join!(replicator.faults(), replicator.last_survey(), replicator.catalog.time())?;
-        if fresh != faults {
-            return Ok(true);
+        let now = replicator.zones.now();
+        pass.spent_ms += now.saturating_sub(scan.last_page).as_millis() as u64;
+        *scan.survey.pass_mut(id) = pass;
+        scan.last_pass = Some(id);
+        scan.last_page = now;
+        scan.unsaved_pages += 1;
+        if scan.survey.is_finished() {
+            return Ok(!scan.save(replicator).await?);
         }
-        SURVEY_NOTE.save(replicator.catalog.notes(), revision, &survey).await?;
-        let pause = (now.since(CatalogTime(survey.began)) * PAUSE_FACTOR).max(PAUSE_MIN);
-        self.rest = Some((faults, replicator.zones.now() + pause));
-        Ok(false)
+        let has_news = scan.survey.figures().worst() > worst;
+        let is_due = has_news || scan.unsaved_pages >= PAGES_PER_SAVE || now >= scan.last_save + SAVE_INTERVAL;
+        if !is_due || scan.save(replicator).await? {
+            self.running = Some(scan);
+        }
+        Ok(true)
     }
 
-    /// Starts a scan, unless the last one is recent or every gateway can compute the figures at once.
-    async fn begin(&self, faults: Faults) -> PortResult<Option<Scan>> {
-        let replicator = &self.replicator;
-        if self.rest.as_ref().is_some_and(|(last, until)| *last == faults && replicator.zones.now() < *until) {
-            return Ok(None);
+    /// Continues or starts a survey, unless the last one is recent or every gateway can compute the figures at once.
+    async fn resume(&self) -> PortResult<Option<Scan>> {
+        let replicator = &*self.replicator;
+        let catalog = &replicator.catalog;
+        let page = replicator.config.survey_page;
+        let faults = replicator.faults().await?;
+        replicator.report_changes().await?;
+        let (revision, stored) = NOTE.load(catalog.notes()).await?;
+        let mut evidence = stored.unwrap_or_else(|| Evidence::new(faults.clone()));
+        evidence.adapt(&faults);
+        let has_survey = evidence.current.is_some();
+        if has_survey {
+            let now = catalog.time().await?;
+            evidence.expire(now);
+            if evidence.current.as_ref().is_some_and(|survey| survey.is_finished() && Some(now.0) < survey.refresh_at) {
+                return Ok(None);
+            }
         }
-        let position = Position::first(&faults, replicator.last_survey().await?.1.as_ref());
-        if !matches!(position, Position::All(_))
-            && let (losses, None) = replicator.loss_page(FIRST, replicator.config.survey_page).await?
-            && replicator.figures_at_once(position, &losses).await?.is_some()
+        if !evidence.has_faults()
+            && let (losses, None) = replicator.loss_page(FIRST, page).await?
+            && replicator.first_page(evidence.first_position(), &losses).await?.is_complete
         {
+            if has_survey {
+                NOTE.save(catalog.notes(), revision, &Evidence { current: None, refresh: None, ..evidence }).await?;
+            }
             return Ok(None);
         }
-        let (began, losses_revision) = futures::try_join!(replicator.catalog.time(), replicator.losses_revision())?;
-        let survey = Survey { faults, began: began.0, losses_revision, is_indexed: true, ..Survey::default() };
-        Ok(Some(Scan { survey, position, losses: replicator.losses().await? }))
+        let is_refresh = evidence.current.as_ref().is_some_and(Survey::is_finished);
+        let survey = match if is_refresh { evidence.refresh.take() } else { evidence.current.take() } {
+            Some(survey) if !survey.is_void => survey,
+            void => {
+                evidence.refresh = None;
+                evidence.is_large = catalog.blobs(None, page).await?.next.is_some();
+                let (now, losses, indexed) = futures::try_join!(catalog.time(), replicator.losses_revision(), catalog.indexed())?;
+                let faults = if evidence.has_faults() { faults.observed } else { FaultSet::new() };
+                void.unwrap_or_default().successor(now, losses, indexed, &faults)
+            }
+        };
+        let losses = replicator.losses().await?;
+        let now = replicator.zones.now();
+        let mut scan = Scan {
+            revision,
+            evidence,
+            survey,
+            is_refresh,
+            losses,
+            readers: BTreeMap::new(),
+            last_pass: None,
+            last_page: now,
+            last_save: now,
+            unsaved_pages: 0,
+        };
+        // Saved before the first page, so that a gateway that sees a fault end finds the survey.
+        Ok(scan.save(replicator).await?.then_some(scan))
     }
 }
 
-/// Reports the missing copies that the record counts. Returns whether all copies that it counts are present.
-async fn check_copies(replicator: &Replicator, blob: &Blob, losses: &Losses) -> bool {
-    let (mut are_present, mut missing) = (true, Vec::new());
-    for (ordinal, zone, replica) in blob.content.replicas() {
-        if replicator.is_retired(zone, replica) || losses.contains_key(&blob.chunk_id(Layout::of_stored(ordinal).1)) {
-            continue;
+impl Scan {
+    /// Returns `false` if the note has changed since it was loaded.
+    async fn save(&mut self, replicator: &Replicator) -> PortResult<bool> {
+        let evidence = &mut self.evidence;
+        evidence.saved = replicator.catalog.time().await?.0;
+        let mut survey = self.survey.clone();
+        if survey.is_finished() {
+            let spent: u64 = survey.passes().map(|(_, pass)| pass.spent_ms).sum();
+            survey.refresh_at.get_or_insert(evidence.saved + (spent * PAUSE_FACTOR).max(PAUSE_MIN_MS));
+            let is_harmless = survey.passes().all(|(_, pass)| !pass.has_unusable_copy);
+            // A survey under cleared faults has read only the incomplete blobs, so it cannot stand once they are in doubt again.
+            survey.is_void = evidence.is_cleared && !is_harmless;
+            evidence.is_cleared = is_harmless && !evidence.faults.is_empty() && !evidence.faults.has_absent_zone();
+            if self.is_refresh || evidence.is_cleared {
+                evidence.refresh = None;
+            }
+            evidence.current = Some(survey);
+        } else if self.is_refresh {
+            evidence.refresh = Some(survey);
+        } else {
+            evidence.current = Some(survey);
         }
-        let (state, report) = (replicator.copy_state(zone, replica), blob.report(ordinal, zone, replica));
-        are_present &= state == CopyState::Present;
-        // The quarantine job empties the volumes that were declared lost.
-        if state == CopyState::Missing && !replicator.has_volumes() && replicator.corruption.lock().would_queue(&report) {
-            missing.push(report);
-        }
+        let is_saved = NOTE.save(replicator.catalog.notes(), self.revision, evidence).await?;
+        self.revision += 1;
+        self.last_save = replicator.zones.now();
+        self.unsaved_pages = 0;
+        Ok(is_saved)
     }
-    if !missing.is_empty()
-        && let Ok(fresh) = replicator.catalog.blob(blob.id).await
-    {
-        replicator.report_if_referenced(fresh.as_deref(), missing);
-    }
-    are_present
 }

@@ -104,6 +104,41 @@ impl Figures {
         }
     }
 
+    fn combine(self, other: Self, each: fn(u64, u64) -> u64) -> Self {
+        let both =
+            |one: Amount, other: Amount| Amount { chunks: each(one.chunks, other.chunks), bytes: each(one.bytes, other.bytes) };
+        Self {
+            unreadable: both(self.unreadable, other.unreadable),
+            at_risk: both(self.at_risk, other.at_risk),
+            degraded: both(self.degraded, other.degraded),
+            accepted: both(self.accepted, other.accepted),
+        }
+    }
+
+    /// The best lower bound that two lower bounds give.
+    pub(crate) fn max(self, other: Self) -> Self {
+        self.combine(other, u64::max)
+    }
+
+    /// Counts some chunks as `new` instead of `old`. Partial figures may not contain `old` yet.
+    pub(crate) fn replace(self, old: Self, new: Self) -> Self {
+        let sum = self.combine(old, u64::saturating_sub).combine(new, u64::saturating_add);
+        sum.max(Self { degraded: sum.at_risk, ..sum })
+    }
+
+    /// Counts the unreadable chunks as at risk.
+    pub(crate) fn at_most_at_risk(self) -> Self {
+        let old = Self { unreadable: self.unreadable, ..Self::default() };
+        self.replace(old, Self { at_risk: self.unreadable, degraded: self.unreadable, ..Self::default() })
+    }
+
+    /// The worst condition, apart from accepted losses. All unreadable chunks count as unavailable.
+    pub(crate) fn worst(&self) -> Condition {
+        let classes =
+            [(self.unreadable, Condition::Unavailable), (self.at_risk, Condition::AtRisk), (self.degraded, Condition::Degraded)];
+        classes.into_iter().find(|(amount, _)| amount.chunks > 0).map_or(Condition::Healthy, |(_, condition)| condition)
+    }
+
     /// Whether nothing is unreadable or awaits repair, apart from accepted losses.
     #[must_use]
     pub fn is_healthy(&self) -> bool {

@@ -242,8 +242,8 @@ impl SimCatalog {
         immediately(self.state.sessions())
     }
 
-    /// The last indexed blob, and the keys of the index by volume.
-    pub fn volume_index(&self) -> (Option<BlobId>, std::collections::BTreeSet<bytes::Bytes>) {
+    /// The indexed blobs, and the keys of the index by volume.
+    pub fn volume_index(&self) -> (crate::volume_index::Coverage, std::collections::BTreeSet<bytes::Bytes>) {
         let (mut keys, mut from) = (std::collections::BTreeSet::new(), bytes::Bytes::new());
         loop {
             let catalog: &dyn cairn_catalog::Catalog = &*self.state;
@@ -251,7 +251,7 @@ impl SimCatalog {
             keys.extend(found.page.entries.iter().map(|(key, _)| key.clone()));
             match found.next {
                 Some(next) => from = next,
-                None => return (found.value.unwrap_or_default().indexed, keys),
+                None => return (found.value.unwrap_or_default().coverage(), keys),
             }
         }
     }

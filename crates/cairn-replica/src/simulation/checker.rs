@@ -209,7 +209,7 @@ pub(super) fn check_quiet(zones: &[SimZone; 3], catalog: &SimCatalog, ledger: &m
     }
 }
 
-/// The live blobs behind the cursor of the index by volume that have a current copy without an entry (B8).
+/// The live blobs that the index by volume covers, and that have a current copy without an entry (B8).
 pub(super) fn unindexed_blobs(catalog: &SimCatalog) -> Vec<BlobId> {
     let ((indexed, keys), incarnations) = (catalog.volume_index(), catalog.zones().incarnations());
     let is_indexed = |id: BlobId, row: &BlobRecord| {
@@ -218,6 +218,6 @@ pub(super) fn unindexed_blobs(catalog: &SimCatalog) -> Vec<BlobId> {
         let mut copies = copies.filter_map(|(zone, replica)| Some((zone, replica?)));
         copies.all(|(zone, replica)| keys.contains(&key(id, zone, replica.incarnation, volume_of(parse(&replica.locator).1))))
     };
-    let blobs = catalog.blobs().into_iter().filter(|(id, row)| Some(*id) <= indexed && row.pending_deletion.is_none());
+    let blobs = catalog.blobs().into_iter().filter(|(id, row)| indexed.contains(*id) && row.pending_deletion.is_none());
     blobs.filter(|(id, row)| !is_indexed(*id, row)).map(|(id, _)| id).collect()
 }

@@ -28,14 +28,14 @@ const VOLUME: u32 = 2;
 const BYTES: usize = 1_000;
 
 impl Fixture {
-    async fn put_all(&self, objects: std::ops::Range<u64>) {
+    pub(super) async fn put_all(&self, objects: std::ops::Range<u64>) {
         for object in objects {
             self.put(object, BYTES).await.unwrap();
         }
         sleep(Duration::from_secs(1)).await;
     }
 
-    async fn index(&self) {
+    pub(super) async fn index(&self) {
         let indexer = self.job(indexer::job, IndexerConfig::default());
         while indexer.tick().await.unwrap() {
             self.port.heartbeat(self.session()).await.unwrap();
@@ -108,7 +108,7 @@ async fn the_repair_of_a_volume_costs_the_same_in_a_store_ten_times_larger() {
 
 /// B8: an upload that is still running commits a blob with an older ID than those of closed sessions.
 #[tokio::test(start_paused = true)]
-async fn the_index_does_not_pass_an_open_session() {
+async fn the_index_skips_an_open_session() {
     let fixture = Fixture::new(configuration()).await;
     let (upload, first) = (fixture.store(7, BYTES).await.unwrap(), fixture.session());
     fixture.open_session(&fixture.replicator).await;
@@ -117,10 +117,12 @@ async fn the_index_does_not_pass_an_open_session() {
     fixture.index().await;
     fixture.catalog.commit(first, 7, upload.contents(), |_| {}).await.unwrap();
     upload.committed();
-    assert_eq!((unindexed_blobs(&fixture.catalog), fixture.catalog.volume_index().1.len()), (Vec::new(), 0));
+    assert_eq!(unindexed_blobs(&fixture.catalog), []);
+    let indexed = fixture.catalog.volume_index().0;
+    assert!(fixture.catalog.blobs().into_keys().all(|blob| indexed.contains(blob) == (blob.session != first)), "{indexed:?}");
     fixture.port.close_session(first).await.unwrap();
     fixture.index().await;
-    assert!(fixture.catalog.volume_index().0 >= fixture.catalog.blobs().into_keys().last());
+    assert!(fixture.catalog.volume_index().0.skip(None) >= fixture.catalog.blobs().into_keys().last());
     assert_eq!(unindexed_blobs(&fixture.catalog), []);
 }
 

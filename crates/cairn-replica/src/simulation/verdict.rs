@@ -19,13 +19,13 @@ use crate::zones::Zones;
 
 const OBJECTS: u64 = 10;
 /// One chunk.
-const LENGTH: usize = 1_000;
+pub(super) const LENGTH: usize = 1_000;
 
-fn amount(chunks: u64) -> Amount {
+pub(super) fn amount(chunks: u64) -> Amount {
     Amount { chunks, bytes: chunks * LENGTH as u64 }
 }
 
-fn config() -> ReplicatorConfig {
+pub(super) fn config() -> ReplicatorConfig {
     ReplicatorConfig { survey_page: 3, ..configuration() }
 }
 
@@ -40,7 +40,7 @@ async fn store() -> (Fixture, Manual) {
 }
 
 /// Another gateway of the same store.
-fn other_gateway(fixture: &Fixture) -> Arc<Replicator> {
+pub(super) fn other_gateway(fixture: &Fixture) -> Arc<Replicator> {
     let zones = fixture.zones.clone().map(|zone| Arc::new(zone) as Arc<dyn Zone>);
     Replicator::start(Zones::new(zones, zones_configuration()), Arc::clone(&fixture.port), config())
 }
@@ -71,6 +71,7 @@ async fn b16_the_figures_are_unknown_after_each_fault_until_a_survey_has_ended()
     for (zone, expected) in fixture.zones.iter().zip(expected) {
         job.tick().await.unwrap();
         zone.set_health(Health::Offline);
+        other.report_changes().await.unwrap();
         assert_eq!(other.verdict().await.figures, None);
         assert!(job.tick().await.unwrap());
         assert_eq!(other.verdict().await.figures, None, "one page is done");
@@ -103,6 +104,7 @@ async fn b15_every_gateway_reports_a_loss_until_it_is_accepted_or_deleted() {
         fixture.corrupt_copies(zone);
     }
     let other = other_gateway(&fixture);
+    other.report_changes().await.unwrap();
     // No repair job runs, so the reads themselves must record the losses.
     for (objects, lost) in [(0..2, 2), (2..5, 5)] {
         for object in objects {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use cairn_types::{ChunkId, Incarnation, Locator, SessionId};
-use cairn_zone::{Capabilities, Found, Page, Placed, ReadSize, Usage, VolumeTask, Zone, ZoneError};
+use cairn_zone::{Capabilities, CopyState, Found, Page, Placed, ReadSize, Usage, VolumeFaults, VolumeTask, Zone, ZoneError};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use rand::{Rng, SeedableRng};
@@ -65,6 +65,8 @@ pub(super) struct ZoneState {
     pub lost_copies: BTreeSet<u64>,
     /// Volumes whose servers are offline while the zone is online.
     pub offline_volumes: BTreeSet<u32>,
+    /// What the probes report.
+    pub volume_faults: VolumeFaults,
     /// The zone has an unreadable file, so it cannot confirm that any copy is missing.
     pub has_unreadable_file: bool,
     random: ChaCha8Rng,
@@ -155,6 +157,7 @@ impl SimZone {
                 tasks: BTreeMap::new(),
                 lost_copies: BTreeSet::new(),
                 offline_volumes: BTreeSet::new(),
+                volume_faults: VolumeFaults::new(),
                 has_unreadable_file: false,
                 random: ChaCha8Rng::seed_from_u64(seed),
                 operations: 0,
@@ -440,6 +443,14 @@ impl Zone for SimZone {
 
     fn read_size(&self) -> ReadSize {
         self.state.lock().read_size
+    }
+
+    fn copy_state(&self, locator: &Locator) -> CopyState {
+        self.state.lock().volume_faults.get(&volume_of(parse(locator).1)).copied().unwrap_or(CopyState::Present)
+    }
+
+    fn volume_faults(&self) -> Option<VolumeFaults> {
+        Some(self.state.lock().volume_faults.clone())
     }
 
     fn quarantined_volumes(&self) -> BTreeSet<u32> {

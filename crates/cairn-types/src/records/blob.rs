@@ -7,7 +7,7 @@ use crate::time::CatalogTime;
 use bytes::Bytes;
 
 /// A set of zones.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, serde::Serialize, serde::Deserialize)]
 pub struct ZoneSet(u8);
 
 impl ZoneSet {

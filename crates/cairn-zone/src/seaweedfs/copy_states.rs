@@ -10,7 +10,7 @@ use super::core::Core;
 use super::format::NeedleAddress;
 use super::record::{ClusterRecord, VersionedRecord};
 use super::seal::Sealed;
-use crate::{CopyState, VolumeTask};
+use crate::{CopyState, VolumeFaults, VolumeTask};
 
 /// The results of the latest probes.
 #[derive(Debug, Default)]
@@ -65,19 +65,22 @@ impl Core {
 
     /// See [`crate::Zone::fault_signature`].
     pub fn fault_signature(&self) -> Option<u64> {
+        let Some(faults) = self.volume_faults() else { return Some(signature([self.incarnation.0])) };
+        let values = faults.iter().map(|(volume, state)| u64::from(*volume) << 8 | *state as u64);
+        (!faults.is_empty()).then(|| signature(values.chain([self.incarnation.0])))
+    }
+
+    /// See [`crate::Zone::volume_faults`].
+    pub fn volume_faults(&self) -> Option<VolumeFaults> {
         let (seen, observed) = (self.record_cache.seen(), self.observed.read());
         if !observed.is_online {
-            return Some(signature([self.incarnation.0]));
+            return None;
         }
         let suspects: BTreeSet<u32> =
             seen.closed_volumes.iter().chain(&observed.unavailable).chain(&observed.unverified).copied().collect();
         let recorded = suspects.into_iter().filter(|volume| seen.record.volumes.contains_key(volume));
-        let faults: Vec<u64> = recorded
-            .map(|volume| (volume, observed.state(&seen.record, volume)))
-            .filter(|(_, state)| *state != CopyState::Present)
-            .map(|(volume, state)| u64::from(volume) << 8 | state as u64)
-            .collect();
-        (!faults.is_empty()).then(|| signature(faults.into_iter().chain([self.incarnation.0])))
+        let states = recorded.map(|volume| (volume, observed.state(&seen.record, volume)));
+        Some(states.filter(|(_, state)| *state != CopyState::Present).collect())
     }
 
     /// See [`crate::Zone::volume_task`].

@@ -289,6 +289,10 @@ impl Zone for SeaweedZone {
         self.core.fault_signature()
     }
 
+    fn volume_faults(&self) -> Option<crate::VolumeFaults> {
+        self.core.volume_faults()
+    }
+
     fn volume_finder(&self) -> Option<VolumeFinder> {
         Some(volume_of)
     }

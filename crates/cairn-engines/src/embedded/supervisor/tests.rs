@@ -67,6 +67,13 @@ fn b17_the_verdict_is_unknown_while_a_zone_opens() {
         settle().await;
         assert_eq!(running.engines.slots[1].opening(), Some(OpeningProgress { checked: 0, total: 1 }));
         assert_eq!(running.store.replicator().verdict().await.figures, None);
+        assert_eq!(running.store.replicator().verdict().await.found.at_risk.chunks, 0);
+        let second = running.disk.fail(&path(2).join("segments"), &[Operation::Sync], std::io::ErrorKind::Other, 1);
+        assert!(running.try_put("refused").await.is_err());
+        settle().await;
+        let verdict = running.store.replicator().verdict().await;
+        assert_eq!((verdict.figures, verdict.found.at_risk.chunks), (None, 2), "the opening hides a risk");
+        running.disk.lift(second);
         running.disk.lift(hang);
         settle().await;
         assert!(running.store.replicator().verdict().await.is_healthy());

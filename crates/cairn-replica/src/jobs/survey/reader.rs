@@ -1,0 +1,167 @@
+//! Reads and classifies the blobs of one pass of a survey (B8, B16).
+
+use std::sync::Arc;
+
+use cairn_types::{BlobId, ZoneIndex};
+use futures::future::try_join_all;
+
+use crate::catalog_port::{Blob, IncompletePosition, Layout, PortResult, Replica};
+use crate::redundancy::evidence::{Evidence, Pass, PassId, Survey};
+use crate::redundancy::faults::FaultSet;
+use crate::redundancy::{CopyState, Losses, Position};
+use crate::replicator::Replicator;
+use crate::volume_index::{Candidates, Coverage};
+
+/// How many groups of the index are read at once. The groups of a volume are scattered, so each takes a query.
+const GROUPS_AT_ONCE: usize = 4;
+
+/// The blobs that a pass reads in ID order.
+enum Scope {
+    Nothing,
+    Volumes(Candidates),
+    Everything,
+}
+
+pub(super) struct Reader {
+    id: PassId,
+    indexed: Coverage,
+    scope: Scope,
+    /// The faults that the pass accounts for.
+    own: FaultSet,
+    /// The outages of the layers above it, whose copies it takes for present.
+    above: FaultSet,
+}
+
+struct Page {
+    blobs: Vec<Arc<Blob>>,
+    next: Option<Position>,
+}
+
+impl Reader {
+    pub async fn new(replicator: &Replicator, evidence: &Evidence, survey: &Survey, id: PassId) -> PortResult<Self> {
+        let faults = &evidence.faults;
+        let layers = |first: usize| survey.layers[first..].iter().flat_map(|layer| &layer.outages).copied().collect::<FaultSet>();
+        let (own, above) = match id {
+            _ if !evidence.has_faults() => (FaultSet::new(), FaultSet::new()),
+            PassId::Base => (&faults.observed - &layers(0), layers(0)),
+            PassId::Layer(index) => (survey.layers[index].outages.clone(), layers(index + 1)),
+            PassId::Recent => (faults.observed.clone(), FaultSet::new()),
+        };
+        let needs_all = id == PassId::Recent || (id == PassId::Base && faults.recorded.is_rebuilding);
+        let scope = if evidence.has_faults() && (needs_all || own.iter().any(|fault| fault.volume.is_none())) {
+            Scope::Everything
+        } else if own.is_empty() {
+            Scope::Nothing
+        } else {
+            let of_zone = async |zone: ZoneIndex| {
+                let volumes: Vec<u32> = own.iter().filter(|fault| fault.zone == zone).filter_map(|fault| fault.volume).collect();
+                replicator.catalog.candidates(zone, faults.recorded.incarnations[zone.get()], &volumes).await
+            };
+            let all = try_join_all(ZoneIndex::ALL.map(of_zone)).await?;
+            // A migration resets the index.
+            if all.iter().all(|candidates| candidates.covers(&survey.indexed)) {
+                Scope::Volumes(Candidates::union(all, survey.indexed.clone()))
+            } else {
+                Scope::Everything
+            }
+        };
+        Ok(Self { id, indexed: survey.indexed.clone(), scope, own, above })
+    }
+
+    /// Classifies one page, and returns the number of blobs that it read.
+    pub async fn advance(&self, replicator: &Replicator, pass: &mut Pass, losses: &Losses) -> PortResult<usize> {
+        let Some(from) = pass.next else { return Ok(0) };
+        let is_in_order = matches!(from, Position::All(_));
+        let page = self.read(replicator, from, losses).await?;
+        let end = pass.origin.filter(|_| pass.has_wrapped && is_in_order);
+        for blob in &page.blobs {
+            // A blob that loses its locator in a volume meanwhile becomes incomplete, and those are read later.
+            let is_affected = || blob.content.replicas().any(|(_, zone, copy)| replicator.is_affected(&self.own, zone, copy));
+            let is_its_turn = !matches!(self.scope, Scope::Volumes(_)) || is_affected() == is_in_order;
+            let is_own = self.indexed.contains(blob.id) != (self.id == PassId::Recent);
+            if is_its_turn && is_own && end.is_none_or(|end| blob.id <= end) {
+                self.classify(replicator, pass, blob, losses);
+                pass.has_unusable_copy |= !self.check_copies(replicator, blob, losses).await;
+            }
+        }
+        pass.next = page.next.filter(|next| !matches!(next, Position::All(after) if end.is_some() && *after >= end));
+        if is_in_order && pass.next.is_none() {
+            let has_blobs = self.id == PassId::Recent || (self.id == PassId::Base && !self.indexed.is_empty());
+            if pass.origin.is_some() && !pass.has_wrapped {
+                pass.has_wrapped = true;
+                pass.next = Some(Position::All(None));
+            } else if has_blobs && !matches!(self.scope, Scope::Everything) {
+                pass.next = Some(Position::Incomplete(None));
+            }
+        }
+        Ok(page.blobs.len())
+    }
+
+    async fn read(&self, replicator: &Replicator, from: Position, losses: &Losses) -> PortResult<Page> {
+        let is_recent = self.id == PassId::Recent;
+        let from = match (from, &self.scope) {
+            (Position::All(_), Scope::Nothing) => None,
+            (Position::All(after), Scope::Volumes(candidates)) => return read_groups(replicator, candidates, after).await,
+            (Position::All(after), _) if is_recent => Some(Position::All(self.indexed.skip(after))),
+            (Position::All(after), _) => self.indexed.next_span(after).map(|span| Position::All(after.max(span.after))),
+            (Position::Incomplete(Some(from)), _) if is_recent => {
+                let blob = self.indexed.next_span(Some(from.blob)).filter(|span| span.after < Some(from.blob));
+                Some(Position::Incomplete(Some(IncompletePosition { blob: blob.map_or(from.blob, |span| span.last), ..from })))
+            }
+            _ => Some(from),
+        };
+        let Some(from) = from else { return Ok(Page { blobs: Vec::new(), next: None }) };
+        let (blobs, next) = replicator.scan_page(from, losses).await?;
+        Ok(Page { blobs, next })
+    }
+
+    fn classify(&self, replicator: &Replicator, pass: &mut Pass, blob: &Blob, losses: &Losses) {
+        let without =
+            |faults: &FaultSet, zone, copy: &Replica| replicator.is_affected(faults, zone, copy).then_some(CopyState::Present);
+        for (chunk, record) in (0..).zip(&blob.content.chunks) {
+            let condition = replicator.condition_with(blob, chunk, losses, |zone, copy| without(&self.above, zone, copy));
+            if matches!(self.id, PassId::Layer(_)) {
+                let assumed = |zone, copy: &Replica| without(&self.above, zone, copy).or_else(|| without(&self.own, zone, copy));
+                let below = replicator.condition_with(blob, chunk, losses, assumed);
+                if below == condition {
+                    continue;
+                }
+                pass.replaced.add(below, record.data_length);
+            }
+            pass.added.add(condition, record.data_length);
+        }
+    }
+
+    /// Reports the missing copies that the record counts. Returns whether all copies that it counts are present.
+    async fn check_copies(&self, replicator: &Replicator, blob: &Blob, losses: &Losses) -> bool {
+        let mut are_present = true;
+        let mut missing = Vec::new();
+        for (ordinal, zone, replica) in blob.content.replicas() {
+            let is_lost = losses.contains_key(&blob.chunk_id(Layout::of_stored(ordinal).1));
+            if is_lost || replicator.is_retired(zone, replica) || replicator.is_affected(&self.above, zone, replica) {
+                continue;
+            }
+            let state = replicator.copy_state(zone, replica);
+            are_present &= state == CopyState::Present;
+            // The quarantine job empties the volumes that were declared lost.
+            if state == CopyState::Missing && !replicator.has_volumes() {
+                let report = blob.report(ordinal, zone, replica);
+                missing.extend(replicator.corruption.lock().would_queue(&report).then_some(report));
+            }
+        }
+        if !missing.is_empty()
+            && let Ok(fresh) = replicator.catalog.blob(blob.id).await
+        {
+            replicator.report_if_referenced(fresh.as_deref(), missing);
+        }
+        are_present
+    }
+}
+
+/// Reads the next groups that the index names.
+async fn read_groups(replicator: &Replicator, candidates: &Candidates, after: Option<BlobId>) -> PortResult<Page> {
+    let groups: Vec<_> = candidates.groups_after(after).take(GROUPS_AT_ONCE).collect();
+    let reads: Vec<_> = groups.iter().map(|group| replicator.catalog.blobs_of_group(*group)).collect();
+    let blobs = try_join_all(reads).await?.concat();
+    Ok(Page { blobs, next: groups.get(GROUPS_AT_ONCE - 1).map(|group| Position::All(Some(group.last))) })
+}
