@@ -21,6 +21,8 @@ tests:
         values: 0+0x59 9+0x9 0+0x49 9+0x120
       - series: 'cairn_data_state{job="cairn", state="unknown"}'
         values: 0+0x59 1+0x29 0+0x29 1+0x120
+      - series: 'cairn_zone_unhealthy_volumes{job="cairn", zone="a", state="missing"}'
+        values: 0+0x59 2+0x9 0+0x49 2+0x120
       - series: 'cairn_zone_state{job="cairn", zone="a", state="serving"}'
         values: 1+0x119 0+0x120
       - series: 'cairn_zone_state{job="cairn", zone="a", state="voting"}'
@@ -172,6 +174,7 @@ tests:
           - {labels: '{alertname="CairnZoneNotVoting"}', value: 1}
           - {labels: '{alertname="CairnZoneLostItsMemory"}', value: 1}
           - {labels: '{alertname="CairnDataAtRisk"}', value: 1}
+          - {labels: '{alertname="CairnVolumesUnhealthy"}', value: 1}
           - {labels: '{alertname="CairnDataStateUnknown"}', value: 1}
           - {labels: '{alertname="CairnRepairStuck"}', value: 1}
           - {labels: '{alertname="CairnDamageFound"}', value: 1}
@@ -236,6 +239,21 @@ tests:
       - expr: count by (alertname) (ALERTS{alertname=~"CairnData.*", alertstate="firing"})
         eval_time: 1h
         exp_samples: [{labels: '{alertname="CairnDataWithoutCopy"}', value: 1}]
+  - name: partial figures raise an alert, and only complete ones clear it
+    interval: 1m
+    input_series:
+      - {series: 'cairn_data_state{job="cairn", state="unknown"}', values: 1+0x9 0+0x19 1+0x29 0+0x20}
+      - {series: 'cairn_data_state{job="cairn", state="at_risk"}', values: 0+0x9 1+0x9 0+0x60}
+      - {series: 'cairn_data_state{job="cairn", state="unreadable"}', values: 0+0x19 1+0x9 0+0x50}
+      - {series: 'cairn_data_bytes{job="cairn", condition="at_risk"}', values: _x60 0+0x20}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertname=~"CairnData(AtRisk|WithoutCopy)"})', eval_time: 5m, exp_samples: []}
+      - expr: count by (alertname) (ALERTS{alertname=~"CairnData.*", alertstate="firing"})
+        eval_time: 55m
+        exp_samples:
+          - {labels: '{alertname="CairnDataAtRisk"}', value: 1}
+          - {labels: '{alertname="CairnDataWithoutCopy"}', value: 1}
+      - {expr: 'count(ALERTS{alertname=~"CairnData.*"})', eval_time: 65m, exp_samples: []}
   - name: an overdue deletion raises an alert, and one that is a month away does not
     interval: 1m
     input_series:

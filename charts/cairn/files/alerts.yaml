@@ -23,19 +23,31 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "Vault is unreachable, sealed or denies access. A gateway that stops cannot start again."}
       - alert: CairnDataWithoutCopy
-        # Only the state covers the catalog and the key shares of an embedded store.
+        # Only the state covers the catalog and the key shares of an embedded store. In this rule and the next, the last term
+        # keeps an active alert until the figures are complete.
         expr: |
           cairn_chunks_without_copy{job="cairn"} > 0
             or max without (state) (cairn_data_state{job="cairn", state="unreadable"}) == 1
+            or (max without (state) (cairn_data_state{job="cairn"})
+              and on (namespace, job, instance) ALERTS{alertname="CairnDataWithoutCopy"}
+              unless on (namespace, job, instance) cairn_data_bytes{job="cairn"})
         labels: {severity: page}
         annotations: {summary: "Some data has no valid copy. Bring offline zones back and delete nothing."}
       - alert: CairnDataAtRisk
         expr: |
           max by (namespace, job) (cairn_data_bytes{job="cairn", condition="at_risk"}) > 0
             or max by (namespace, job) (cairn_data_state{job="cairn", state="at_risk"}) == 1
+            or (max by (namespace, job) (cairn_data_state{job="cairn"})
+              and on (namespace, job) ALERTS{alertname="CairnDataAtRisk"}
+              unless on (namespace, job) cairn_data_bytes{job="cairn"})
         for: 15m
         labels: {severity: page}
         annotations: {summary: "Some data would be unreadable after the loss of one more zone."}
+      - alert: CairnVolumesUnhealthy
+        expr: max by (namespace, job, zone, state) (cairn_zone_unhealthy_volumes{job="cairn"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "Zone {{ $labels.zone }} has {{ $labels.state }} SeaweedFS volumes."}
       - alert: CairnDataStateUnknown
         expr: |
           cairn_data_state{job="cairn", state="unknown"} == 1
