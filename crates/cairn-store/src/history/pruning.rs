@@ -1,15 +1,15 @@
 //! Applies the history's limits on age and size (H3).
 //!
 //! A tenant's rows are read when it has got a quarter of its limit, and reduced to the other three quarters. All tenants are
-//! read 30 times in the retention period.
+//! read 30 times in the retention period, in pages that span tenants.
 
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_catalog::CatalogResult;
 use cairn_catalog::notes::EntryChanges;
+use cairn_catalog::{CatalogResult, ListAfter};
 use cairn_jobs::{Context, Counter, Job, JobError, Registration, Round};
 use cairn_replica::catalog_port::with_timeout;
 use cairn_types::codec::Record as _;
@@ -109,13 +109,58 @@ fn summarize(summaries: &mut BTreeMap<Bytes, DroppedRecord>, tenant: TenantId, r
 
 /// The job is cancellable, because each commit stores the summaries of the rows that it deletes.
 pub(super) fn job(history: Weak<History>) -> Registration {
-    let create = move |context| Pruning { history: history.clone(), context };
+    let create = move |context| Pruning { history: history.clone(), context, next: None };
     Registration::new("history-pruning", INTERVAL, create).lease("history-pruning").progress(ROWS_REMOVED).cancellable()
 }
 
 struct Pruning {
     history: Weak<History>,
     context: Arc<Context>,
+    /// A copy of [`Head::next_pruned`], which a gateway of release 0.5.0 drops when it saves.
+    next: Option<u64>,
+}
+
+/// A tenant's rows that have not expired.
+#[derive(Default)]
+struct Kept {
+    rows: Vec<Stored>,
+    summaries: BTreeMap<Bytes, DroppedRecord>,
+}
+
+impl Kept {
+    /// Adds a row unless it is unreadable or too old, and returns whether it did.
+    fn add(&mut self, key: &Bytes, value: &Bytes, is_recent: impl Fn(WallTime) -> bool) -> bool {
+        if matches!(rows::split(key), Some((_, Section::Dropped))) {
+            let summary = DroppedRecord::decode(value).ok().filter(|summary| is_recent(summary.last));
+            summary.map(|summary| self.summaries.insert(key.clone(), summary)).is_some()
+        } else {
+            Stored::of(key, value).filter(|row| is_recent(row.summary.last)).map(|row| self.rows.push(row)).is_some()
+        }
+    }
+}
+
+/// Returns those of these tenants that no longer exist.
+async fn deleted_among(history: &History, mut tenants: BTreeSet<TenantId>) -> CatalogResult<BTreeSet<TenantId>> {
+    let mut next = tenants.first().copied();
+    while let Some(first) = next {
+        let limit = if tenants.last() == Some(&first) { 1 } else { PAGE };
+        let request = ListAfter { after: first.0.checked_sub(1).map(TenantId), limit };
+        let page = with_timeout(history.core.config.catalog_deadline, history.core.catalog.list_tenants(request)).await?;
+        for found in &page.entries {
+            tenants.remove(&found.id);
+        }
+        next = page.entries.last().filter(|_| page.is_truncated).and_then(|last| tenants.range(last.id..).next().copied());
+    }
+    Ok(tenants)
+}
+
+/// Subtracts the bytes that tenants had got before they were pruned.
+fn settle<'a>(mut head: Head, pruned: impl IntoIterator<Item = (&'a u64, &'a u64)>) -> Head {
+    for (tenant, bytes) in pruned {
+        let rest = head.added.remove(tenant).unwrap_or(0).saturating_sub(*bytes);
+        head.added.extend((rest > 0).then_some((*tenant, rest)));
+    }
+    head
 }
 
 impl Job for Pruning {
@@ -125,77 +170,90 @@ impl Job for Pruning {
 }
 
 impl Pruning {
-    async fn prune_due(&self) -> Result<bool, JobError> {
+    async fn prune_due(&mut self) -> Result<bool, JobError> {
         let Some(history) = self.history.upgrade() else { return Ok(false) };
+        let remembered = self.next.take();
         if !self.context.has_lease().await? {
             return Ok(false);
         }
-        let (notes, now) = (history.core.notes(), history.now().0);
-        let (_, Some(head)) = NOTE.load(notes).await? else { return Ok(false) };
-        if Duration::from_millis(now.abs_diff(head.pruned)) < history.config.retention / 30 {
-            for (tenant, _) in head.added.iter().filter(|(_, bytes)| **bytes >= history.config.tenant_bytes_max / 4) {
-                self.prune(&history, TenantId(*tenant)).await?;
-            }
+        let notes = history.core.notes();
+        let now = history.now().0;
+        let (_, Some(Head { added, pruned, next_pruned, .. })) = NOTE.load(notes).await? else { return Ok(false) };
+        let (full, others): (BTreeMap<_, _>, BTreeMap<_, _>) =
+            added.into_iter().partition(|(_, bytes)| *bytes >= history.config.tenant_bytes_max / 4);
+        for (tenant, bytes) in &full {
+            self.prune(&history, &tenant.to_be_bytes(), *tenant).await?;
+            NOTE.update(notes, |head| Some(settle(head?, [(tenant, bytes)]))).await?;
+        }
+        if Duration::from_millis(now.abs_diff(pruned)) < history.config.retention / 30 {
             return Ok(false);
         }
-        let mut from = Some(0_u64);
-        while let Some(start) = from.map(u64::to_be_bytes) {
-            let first = NOTE.entries(notes, &[], &start, 1).await?.page.entries.pop();
-            let Some(tenant) = first.and_then(|(key, _)| rows::tenant_of(&key)) else { break };
-            self.prune(&history, tenant).await?;
-            from = tenant.0.checked_add(1);
-        }
-        NOTE.update(notes, |head| head.map(|head| Head { pruned: now, ..head })).await?;
-        Ok(false)
+        let first = next_pruned.or(remembered).unwrap_or(0);
+        let next = self.prune(&history, &[], first).await?;
+        let advance = |head: Option<Head>| {
+            let head = settle(head?, others.range(first..next.unwrap_or(u64::MAX)));
+            Some(Head { next_pruned: next, pruned: if next.is_none() { now } else { head.pruned }, ..head })
+        };
+        NOTE.update(notes, advance).await?;
+        self.next = next;
+        Ok(next.is_some())
     }
 
-    async fn prune(&self, history: &History, tenant: TenantId) -> CatalogResult<()> {
-        let (core, notes) = (&history.core, history.core.notes());
-        let deadline = core.config.catalog_deadline;
-        let is_deleted = with_timeout(deadline, core.catalog.tenant(tenant)).await?.is_none();
+    /// Reads the rows with `prefix` from the tenant `first` on, until a page completes a tenant. Prunes the completed tenants,
+    /// and returns the next one.
+    async fn prune(&self, history: &History, prefix: &[u8], first: u64) -> CatalogResult<Option<u64>> {
+        let core = &history.core;
         // A row is old only if both clocks say so (T1).
-        let now = history.now().min(WallTime(with_timeout(deadline, core.catalog.time()).await?.0));
-        let is_kept = |last: WallTime| !is_deleted && now.since(last) <= history.config.retention;
-
-        let (mut kept, mut summaries, mut added) = (Vec::new(), BTreeMap::new(), None);
-        let mut from = Some(Bytes::new());
-        while let Some(start) = from {
-            let found = NOTE.entries(notes, &tenant.0.to_be_bytes(), &start, PAGE).await?;
-            added = added.or(Some(found.value.and_then(|head| head.added.get(&tenant.0).copied()).unwrap_or(0)));
-            let mut old = EntryChanges::new();
-            let mut since = now.before(history.config.retention);
-            for (key, value) in found.page.entries {
-                let stays = if matches!(rows::split(&key), Some((_, Section::Dropped))) {
-                    let summary = DroppedRecord::decode(&value).ok().filter(|summary| is_kept(summary.last));
-                    summary.map(|summary| summaries.insert(key.clone(), summary)).is_some()
-                } else {
-                    Stored::of(&key, &value).filter(|row| is_kept(row.summary.last)).map(|row| kept.push(row)).is_some()
-                };
-                if !stays {
-                    // An unreadable row goes before its time.
-                    let row = Position::of_key(&key).filter(|_| matches!(rows::split(&key), Some((_, Section::Changes))));
-                    since = since.max(WallTime(row.map_or(0, |row| row.time.0.saturating_add(1))));
-                    old.push((key, None));
-                }
+        let now = history.now().min(WallTime(with_timeout(core.config.catalog_deadline, core.catalog.time()).await?.0));
+        let mut kept = BTreeMap::new();
+        let mut from = Bytes::copy_from_slice(&first.to_be_bytes());
+        let next = loop {
+            let found = NOTE.entries(core.notes(), prefix, &from, PAGE).await?;
+            self.expire(history, found.page.entries, now, &mut kept).await?;
+            match found.next {
+                None => break None,
+                Some(_) if kept.len() > 1 => break kept.pop_last().map(|(unfinished, _)| unfinished.0),
+                Some(next) => from = next,
             }
-            self.commit(history, old, Some(since).filter(|_| !is_deleted)).await?;
-            from = found.next;
-        }
-
-        for selected in select(&kept, history.config.tenant_bytes_max / 4 * 3).chunks(COMMIT_ROWS) {
-            let mut changes = BTreeMap::new();
-            for row in selected.iter().map(|index| &kept[*index]) {
-                changes.extend([summarize(&mut summaries, tenant, row), (row.key.clone(), None)]);
-            }
-            self.commit(history, changes.into_iter().collect(), None).await?;
-        }
-        let settle = |head: Option<Head>| {
-            let mut head = head?;
-            let rest = head.added.remove(&tenant.0)?.saturating_sub(added?);
-            head.added.extend((rest > 0).then_some((tenant.0, rest)));
-            Some(head)
         };
-        NOTE.update(notes, settle).await.map(drop)
+        for (tenant, Kept { rows, mut summaries }) in kept {
+            for selected in select(&rows, history.config.tenant_bytes_max / 4 * 3).chunks(COMMIT_ROWS) {
+                let mut changes = BTreeMap::new();
+                for row in selected.iter().map(|index| &rows[*index]) {
+                    changes.extend([summarize(&mut summaries, tenant, row), (row.key.clone(), None)]);
+                }
+                self.commit(history, changes.into_iter().collect(), None).await?;
+            }
+        }
+        Ok(next)
+    }
+
+    /// Deletes the rows of a page that are too old or whose tenant was deleted, and adds the others to `kept`.
+    async fn expire(
+        &self,
+        history: &History,
+        page: Vec<(Bytes, Bytes)>,
+        now: WallTime,
+        kept: &mut BTreeMap<TenantId, Kept>,
+    ) -> CatalogResult<()> {
+        let retention = history.config.retention;
+        let tenants = page.iter().filter_map(|(key, _)| rows::tenant_of(key)).collect();
+        let deleted = deleted_among(history, tenants).await?;
+        let mut old = EntryChanges::new();
+        let mut since = None;
+        for (key, value) in page {
+            let Some(tenant) = rows::tenant_of(&key) else { continue };
+            let own = kept.entry(tenant).or_default();
+            if deleted.contains(&tenant) {
+                old.push((key, None));
+            } else if !own.add(&key, &value, |last| now.since(last) <= retention) {
+                // An unreadable row goes before its time.
+                let row = Position::of_key(&key).filter(|_| matches!(rows::split(&key), Some((_, Section::Changes))));
+                since = since.max(Some(now.before(retention))).max(row.map(|row| WallTime(row.time.0.saturating_add(1))));
+                old.push((key, None));
+            }
+        }
+        self.commit(history, old, since).await
     }
 
     /// `since` becomes the start of the history, so that a longer retention does not claim the time of the deleted rows (H2).

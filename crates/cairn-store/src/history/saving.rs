@@ -40,6 +40,9 @@ pub(super) const OVERHEAD_BYTES: usize = 128;
 const ROW_BYTES: usize = 48 << 10;
 /// The most crashed gateways, and the most losses, that the note lists.
 const GAPS_MAX: usize = 50;
+/// A gateway reports a tenant's new bytes once they are one part in this many of its limit. Every commit rewrites the note's
+/// text, which therefore must not list all tenants.
+const REPORTED_SHARE: u64 = 64;
 
 const ENTRIES_SAVED: Counter = Counter("history_entries_saved");
 /// Entries that did not fit in memory.
@@ -58,10 +61,13 @@ pub(super) struct Head {
     pub writers: BTreeMap<u64, Writer>,
     /// The periods in which a gateway had no memory for its entries, or whose entries the catalog has lost.
     pub losses: Vec<Period>,
-    /// The bytes that each tenant has got since its last pruning.
+    /// The bytes that each tenant has got since its last pruning, as far as the gateways have reported them.
     pub added: BTreeMap<u64, u64>,
     /// When all tenants were last pruned.
     pub pruned: u64,
+    /// The tenant at which the pruning of all tenants continues.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_pruned: Option<u64>,
     /// Until when a gateway of release 0.5.0, which records less, may have served. Such a gateway drops this field when it saves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub older_until: Option<u64>,
@@ -160,6 +166,8 @@ pub(super) struct Saver {
     rows: VecDeque<Row>,
     loss: Option<Period>,
     last_row: u64,
+    /// The saved bytes of each tenant that [`Head::added`] lacks.
+    unreported: BTreeMap<u64, u64>,
     /// The last [`Writer::saved`] of this gateway that the catalog has acknowledged.
     reported: Option<u64>,
     acknowledged: u64,
@@ -316,14 +324,20 @@ impl History {
         let (now, is_finalized, loss) = (self.now().0, saver.format >= Some(StoreFormat::V5), saver.loss);
         let catalog = with_timeout(self.core.config.catalog_deadline, self.core.catalog.time()).await?;
         let clocks = Now { catalog, wall: self.now() };
+        let mut added = BTreeMap::new();
+        for row in &rows {
+            let earlier = saver.unreported.get(&row.tenant.0).copied().unwrap_or(0);
+            *added.entry(row.tenant.0).or_insert(earlier) += row.bytes() as u64;
+        }
+        let is_reported = |bytes: u64| bytes >= self.config.tenant_bytes_max / REPORTED_SHARE;
         let update = |head: Option<Head>| {
             let mut head = head.unwrap_or_else(|| Head { is_finalized, ..Head::new(now) });
             head.older_until.get_or_insert(now);
             if is_finalized && !head.is_finalized {
                 (head.since, head.is_finalized) = (now, true);
             }
-            for row in &rows {
-                *head.added.entry(row.tenant.0).or_default() += row.bytes() as u64;
+            for (tenant, bytes) in added.iter().filter(|(_, bytes)| is_reported(**bytes)) {
+                *head.added.entry(*tenant).or_default() += bytes;
             }
             head.losses.extend(loss);
             head.losses.dedup();
@@ -337,6 +351,7 @@ impl History {
         let count = rows.len();
         saver.saved += saver.rows.drain(..count).map(|row| row.entries as u64).sum::<u64>();
         saver.loss = None;
+        saver.unreported.extend(added.into_iter().map(|(tenant, bytes)| (tenant, if is_reported(bytes) { 0 } else { bytes })));
         Ok(())
     }
 }
