@@ -2,14 +2,14 @@
 //!
 //! The job holds no state that matters: the catalog stores each bucket's cursor, and the commit decides every action (E1).
 
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use bytes::Bytes;
 use cairn_catalog::{
     ApplyLifecycle, Catalog, CatalogError, CatalogResult, Expired, LifecycleApplied, LifecycleBucket, LifecycleBuckets,
-    LifecycleTarget, ListAfter, ListStoreSettings, ScanLifecycle,
+    LifecycleTarget, ListAfter, ListStoreSettings, Page, ScanLifecycle,
 };
 use cairn_jobs::{Context, Job, JobError, RateUnit, Registration, Round};
 use cairn_replica::catalog_port::with_timeout;
@@ -28,6 +28,10 @@ use crate::store::Store;
 
 /// The page size for buckets.
 const BUCKETS_AT_ONCE: u32 = 500;
+/// The page size for the tenants' limits.
+const LIMITS_AT_ONCE: u32 = 1000;
+/// With due buckets of more tenants than this, a check reads the limits of all tenants in pages.
+const SINGLE_LOOKUPS_MAX: usize = 8;
 /// Examining this many rows counts as one action against the rate limit.
 const ROWS_PER_ACTION: u64 = 20;
 /// The most commits for one bucket before the next bucket gets its turn.
@@ -96,6 +100,13 @@ struct Lifecycle {
     idle_until: Instant,
 }
 
+/// A bucket whose pass is due.
+struct LateBucket {
+    bucket: LifecycleBucket,
+    late: Duration,
+    must_wait: bool,
+}
+
 impl Job for Lifecycle {
     fn round(&mut self) -> Round<'_> {
         Box::pin(self.take_turns())
@@ -158,8 +169,10 @@ impl Lifecycle {
     /// Every gateway runs this, so that the lag is reported even if no gateway holds the lease. It also returns the number of
     /// pages that it read.
     async fn due_buckets(&self) -> CatalogResult<(VecDeque<(BucketId, LifecycleProgress)>, u32)> {
-        let (mut due, mut after, mut buckets, mut lag) = (VecDeque::new(), None, 0, Duration::ZERO);
-        let (mut pages, mut suspended) = (0, BTreeMap::new());
+        let mut late_buckets = Vec::new();
+        let mut after = None;
+        let mut buckets = 0;
+        let mut pages = 0;
         loop {
             pages += 1;
             let listing = self.catalog.lifecycle_buckets(ListAfter { after, limit: BUCKETS_AT_ONCE });
@@ -170,34 +183,60 @@ impl Lifecycle {
             for bucket in page.entries.into_iter().filter(|bucket| bucket.record.trashed.is_none()) {
                 buckets += 1;
                 if let Some(late) = overdue(&bucket, self.config.day, now) {
-                    let tenant = bucket.record.tenant;
-                    if let Entry::Vacant(entry) = suspended.entry(tenant) {
-                        entry.insert(self.is_suspended(tenant).await?);
-                    }
-                    if suspended[&tenant] {
-                        continue;
-                    }
-                    lag = lag.max(late);
                     let must_wait = is_paused || (is_starting && bucket.progress.configured <= first_time);
-                    due.extend((!must_wait).then_some((bucket.id, bucket.progress)));
+                    late_buckets.push(LateBucket { bucket, late, must_wait });
                 }
             }
             if !page.is_truncated {
-                self.context.set(counters::BUCKETS, buckets);
-                self.context.set(counters::LAG_SECONDS, lag.as_secs());
-                return Ok((due, pages));
+                break;
             }
         }
+        let tenants = late_buckets.iter().map(|found| found.bucket.record.tenant).collect();
+        let suspended = self.suspended(tenants).await?;
+        late_buckets.retain(|found| !suspended.contains(&found.bucket.record.tenant));
+        self.context.set(counters::BUCKETS, buckets);
+        self.context.set(counters::LAG_SECONDS, late_buckets.iter().map(|found| found.late.as_secs()).max().unwrap_or(0));
+        let due = late_buckets.into_iter().filter(|found| !found.must_wait);
+        Ok((due.map(|found| (found.bucket.id, found.bucket.progress)).collect(), pages))
+    }
+
+    /// Returns at least those of these tenants that are suspended.
+    async fn suspended(&self, tenants: BTreeSet<TenantId>) -> CatalogResult<BTreeSet<TenantId>> {
+        let mut suspended = BTreeSet::new();
+        if tenants.len() <= SINGLE_LOOKUPS_MAX {
+            for tenant in tenants {
+                suspended.extend(self.is_suspended(tenant).await?.then_some(tenant));
+            }
+            return Ok(suspended);
+        }
+        let mut after = None;
+        loop {
+            let page = self.limits(String::new(), after, LIMITS_AT_ONCE).await?;
+            for (name, value) in &page.entries {
+                if TenantLimitsRecord::decode(value)?.suspension.is_some() {
+                    suspended.extend(name.parse().ok().map(TenantId));
+                }
+            }
+            if !page.is_truncated {
+                return Ok(suspended);
+            }
+            after = page.entries.last().map(|(name, _)| name.clone());
+        }
+    }
+
+    /// Reads a page of the tenants' limits.
+    async fn limits(&self, prefix: String, after: Option<String>, limit: u32) -> CatalogResult<Page<(String, Bytes)>> {
+        let first = self.core.upgrade().and_then(|core| core.first_catalog().cloned());
+        let first = first.ok_or_else(|| CatalogError::Unavailable("the first catalog database is not open".into()))?;
+        let kind = <TenantLimitsRecord as Registered<OfStore>>::KIND.number;
+        with_timeout(self.deadline, first.list_store_settings(ListStoreSettings { kind, prefix, after, limit })).await
     }
 
     /// A suspended tenant can neither change its rules nor replace what they expire (M4).
     async fn is_suspended(&self, tenant: TenantId) -> CatalogResult<bool> {
-        let first = self.core.upgrade().and_then(|core| core.first_catalog().cloned());
-        let first = first.ok_or_else(|| CatalogError::Unavailable("the first catalog database is not open".into()))?;
-        let (kind, name) = (<TenantLimitsRecord as Registered<OfStore>>::KIND.number, TenantLimitsRecord::name(tenant));
+        let name = TenantLimitsRecord::name(tenant);
         // The name sorts before all others that start with it.
-        let request = ListStoreSettings { kind, prefix: name.clone(), after: None, limit: 1 };
-        let found = with_timeout(self.deadline, first.list_store_settings(request)).await?.entries.pop();
+        let found = self.limits(name.clone(), None, 1).await?.entries.pop();
         let limits =
             found.filter(|(found, _)| *found == name).map(|(_, value)| TenantLimitsRecord::decode(&value)).transpose()?;
         Ok(limits.is_some_and(|limits| limits.suspension.is_some()))
