@@ -19,6 +19,7 @@ use futures::future::BoxFuture;
 use http::header::{ALLOW, SERVER};
 use http::{HeaderValue, Request, StatusCode, Uri};
 use tower_service::Service;
+use tracing::Instrument as _;
 
 use crate::audit_log::Entry;
 use crate::caller::Caller;
@@ -69,7 +70,9 @@ async fn route(mut request: Request<Body>) -> ApiResult<Response> {
     // A malformed query is a bad request on any path.
     request::parse_query(query)?;
     *request.uri_mut() = format!("{path}?{query}").parse().map_err(|error| ApiError::invalid(format!("invalid URL: {error}")))?;
-    let Ok(response) = API.0.clone().call(request).await;
+    let span = tracing::trace_span!(target: cairn_types::STATEMENT_LOG, "admin", method = %request.method(), path = %path);
+    let Ok(response) = API.0.clone().call(request).instrument(span.clone()).await;
+    tracing::trace!(target: cairn_types::STATEMENT_LOG, parent: &span, "a request has ended");
     Ok(response)
 }
 

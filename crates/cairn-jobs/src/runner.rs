@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use cairn_types::{Backoff, ZoneIndex};
+use cairn_types::{Backoff, STATEMENT_LOG, ZoneIndex};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
+use tracing::Instrument as _;
 
 use crate::{Context, Job, Leaseholder, Registration, catch_panic, spawn_essential};
 
@@ -136,11 +137,13 @@ async fn run_rounds(context: &Context, job: &mut dyn Job) {
     let mut retry_delay = Duration::ZERO;
     while !context.should_stop() {
         context.begin_round();
-        let round = job.round();
+        let span = tracing::trace_span!(target: STATEMENT_LOG, parent: None, "job", job = settings.name);
+        let round = job.round().instrument(span.clone());
         let Some(result) = (if settings.is_cancellable { context.unless_stopped(round).await } else { Some(round.await) }) else {
             break;
         };
         context.end_round(&result);
+        tracing::trace!(target: STATEMENT_LOG, parent: &span, is_idle = matches!(result, Ok(false)), "a round has ended");
         let backoff = Backoff { min: RETRY_DELAY_MIN, max: settings.interval };
         retry_delay = if result.is_ok() { Duration::ZERO } else { backoff.after(retry_delay) };
         match result {

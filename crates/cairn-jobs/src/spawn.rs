@@ -6,6 +6,7 @@ use std::sync::OnceLock;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::task::{JoinError, JoinHandle};
+use tracing::Instrument as _;
 
 type EndProcess = Box<dyn Fn(&str) + Send + Sync>;
 
@@ -24,7 +25,7 @@ pub fn spawn_bounded<T: Send + 'static>(work: impl Future<Output = T> + Send + '
 
 /// Tokio's task code is compiled once for each type of future, so all tasks with the same output share one type.
 fn spawn_boxed<T: Send + 'static>(work: BoxFuture<'static, T>) -> JoinHandle<T> {
-    tokio::spawn(work)
+    tokio::spawn(work.in_current_span())
 }
 
 /// Bounded tasks that end with their owner.

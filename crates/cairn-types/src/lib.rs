@@ -31,3 +31,6 @@ pub use version_id::ForeignId;
 
 /// The log target of the audit log, which is written at every log level.
 pub const AUDIT_LOG: &str = "cairn_audit";
+
+/// The log target that attributes each statement on the catalog's rows to a job or an admin request, at the level `trace`.
+pub const STATEMENT_LOG: &str = "cairn_statements";

@@ -351,7 +351,9 @@ impl Connection {
 
     /// See [`StatementCache::fetch`].
     pub(super) async fn fetch(&self, text: &str, values: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>, tokio_postgres::Error> {
-        self.statements.fetch(self.client(), text, values).await
+        let rows = self.statements.fetch(self.client(), text, values).await?;
+        tracing::trace!(target: cairn_types::STATEMENT_LOG, rows = rows.len(), text, "a statement has run");
+        Ok(rows)
     }
 }
 
