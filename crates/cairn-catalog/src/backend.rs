@@ -373,6 +373,7 @@ impl<Machine: Backend> DirectoryCatalog for BackendCatalog<Machine> {
         tenant_by_name = TenantByName(name: String) -> Option<FoundTenant>;
         list_tenants = ListTenants(request: ListAfter<TenantId>) -> Page<FoundTenant>;
         account = Account(account: AccountId) -> Option<FoundAccount>;
+        tenant_accounts = TenantAccounts(tenant: TenantId, request: ListAfter<AccountId>) -> Page<FoundAccount>;
         list_accounts = ListAccounts(request: ListAfter<AccountId>) -> Page<FoundAccount>;
         entities = Entities(request: crate::FindEntities) -> Page<crate::FoundEntity>;
         access_key = AccessKey(name: AccessKeyName) -> Option<FoundAccessKey>;

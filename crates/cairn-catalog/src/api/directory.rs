@@ -51,6 +51,8 @@ pub trait DirectoryCatalog {
     fn account(&self, account: AccountId) -> CatalogFuture<'_, Option<FoundAccount>>;
     /// Lists accounts by id.
     fn list_accounts(&self, request: ListAfter<AccountId>) -> CatalogFuture<'_, Page<FoundAccount>>;
+    /// Lists one tenant's accounts by id, and reads no others.
+    fn tenant_accounts(&self, tenant: TenantId, request: ListAfter<AccountId>) -> CatalogFuture<'_, Page<FoundAccount>>;
 
     /// Creates, replaces or deletes a user, a group or a managed policy. Errors: `PreconditionFailed` (it or a target of its
     /// links has changed), `Exists` (its name), `InUse`, `QuotaExceeded`, `NotFound` (the account).

@@ -76,6 +76,7 @@ impl Queries {
             Query::AccessKey(_)
             | Query::ListAccessKeys(_)
             | Query::Account(_)
+            | Query::TenantAccounts(_)
             | Query::Entities(_)
             | Query::Tenant(_)
             | Query::Bucket(_)

@@ -170,6 +170,7 @@ operations! {
     TenantByName(String) -> Option<FoundTenant>;
     ListTenants(ListAfter<TenantId>) -> Page<FoundTenant>;
     Account(AccountId) -> Option<FoundAccount>;
+    TenantAccounts((TenantId, ListAfter<AccountId>)) -> Page<FoundAccount>;
     ListAccounts(ListAfter<AccountId>) -> Page<FoundAccount>;
     Entities(FindEntities) -> Page<FoundEntity>;
     AccessKey(AccessKeyName) -> Option<FoundAccessKey>;
@@ -349,6 +350,9 @@ pub fn run_query(reader: &dyn StateReader, limits: &Limits, now: CatalogTime, qu
         Query::TenantByName(name) => QueryResult::TenantByName(directory::tenant_by_name(reader, &name)?),
         Query::ListTenants(request) => QueryResult::ListTenants(directory::list_tenants(reader, &request)?),
         Query::Account(account) => QueryResult::Account(directory::account(reader, account)?),
+        Query::TenantAccounts((tenant, request)) => {
+            QueryResult::TenantAccounts(directory::tenant_accounts(reader, tenant, &request)?)
+        }
         Query::ListAccounts(request) => QueryResult::ListAccounts(directory::list_accounts(reader, &request)?),
         Query::Entities(request) => QueryResult::Entities(entities::select(reader, request)?),
         Query::AccessKey(name) => QueryResult::AccessKey(directory::access_key(reader, &name.access_key_id)?),

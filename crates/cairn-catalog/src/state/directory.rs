@@ -179,6 +179,22 @@ pub(super) fn list_accounts(
     })
 }
 
+pub(super) fn tenant_accounts(
+    reader: &(impl StateReader + ?Sized),
+    tenant: TenantId,
+    request: &ListAfter<AccountId>,
+) -> CatalogResult<Page<FoundAccount>> {
+    let after = request.after.map(|after| tenant_account_key(tenant, after));
+    let ids = page(reader, TENANT_ACCOUNTS, &tenant_key(tenant), after.as_deref(), request.limit, |key, _| {
+        let id = key.last_chunk().ok_or_else(|| CatalogError::Corrupt("invalid account id".to_owned()))?;
+        Ok(Some(AccountId(*id)))
+    })?;
+    // Every account is read before an error is returned, so that the round trips to PostgreSQL do not grow with the page.
+    let entries: Vec<_> = ids.entries.into_iter().map(|id| account(reader, id)).collect();
+    let entries = entries.into_iter().filter_map(Result::transpose).collect::<CatalogResult<_>>()?;
+    Ok(Page { entries, is_truncated: ids.is_truncated })
+}
+
 pub(super) fn create_account(transaction: &mut Transaction<'_>, request: CreateAccount) -> CatalogResult<FoundAccount> {
     let CreateAccount { id, tenant: scope, name } = request;
     check_text(&name)?;

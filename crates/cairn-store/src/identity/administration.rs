@@ -308,6 +308,11 @@ fn own_account_id(tenant: &Tenant, name: &str) -> AccountId {
     AccountId(Sha256::digest(text.as_bytes()).into())
 }
 
+/// Whether another account has the number of `id`, as its number or as its name. In one tenant, a policy would match both.
+fn has_number_of(other: &Account, id: AccountId) -> bool {
+    other.id != id && (other.id.number() == id.number() || AccountNumber::parse(&other.name) == Some(id.number()))
+}
+
 impl Store {
     async fn administer<'a, T>(
         &'a self,
@@ -390,16 +395,15 @@ impl Store {
     // -- accounts ---------------------------------------------------------------------------------------------------------------
 
     /// Creates an account with a random id. Errors: [`AdministrationError::NotFound`] (the tenant),
-    /// [`AdministrationError::Invalid`] (the name is the number of an account).
+    /// [`AdministrationError::Invalid`] (the name is the number of another account of the tenant).
     pub(crate) async fn create_account(&self, author: &Author, tenant: TenantId, name: &str) -> AdministrationResult<Account> {
-        if let Some(number) = AccountNumber::parse(name)
-            && self.account_by_number(number).await?.is_some()
-        {
+        let others = self.accounts_where(Some(tenant), |_| true).await?;
+        if others.iter().any(|other| AccountNumber::parse(name) == Some(other.id.number())) {
             return Err(AdministrationError::Invalid(format!("{name} is the number of another account; choose another name")));
         }
         let mut id = AccountId([0; 32]);
         self.core.random.fill(&mut id.0);
-        while self.is_number_taken(id).await? {
+        while others.iter().any(|other| has_number_of(other, id)) {
             self.core.random.fill(&mut id.0);
         }
         self.create_account_with_id(author, id, tenant, name).await
@@ -417,26 +421,20 @@ impl Store {
         self.administer(author, |catalog| catalog.create_account(request.clone())).await.map(account)
     }
 
-    /// Whether another account has the number of `id`, as its number or as its name. A policy would match both (ADR 37).
-    async fn is_number_taken(&self, id: AccountId) -> AdministrationResult<bool> {
-        let number = Some(id.number());
-        let has_number = |other: &Account| Some(other.id.number()) == number || AccountNumber::parse(&other.name) == number;
-        Ok(self.find_account(|other| other.id != id && has_number(other)).await?.is_some())
-    }
-
-    /// Returns the account with this number. It scans all accounts.
-    pub(super) async fn account_by_number(&self, number: AccountNumber) -> AdministrationResult<Option<Account>> {
-        self.find_account(|found| found.id.number() == number).await
-    }
-
-    async fn find_account(&self, is_wanted: impl Fn(&Account) -> bool) -> AdministrationResult<Option<Account>> {
+    /// Searches a tenant's accounts, or those of all tenants.
+    pub(super) async fn accounts_where(
+        &self,
+        tenant: Option<TenantId>,
+        is_wanted: impl Fn(&Account) -> bool,
+    ) -> StoreResult<Vec<Account>> {
         const PAGE: u32 = 1000;
+        let mut found = Vec::new();
         let mut after = None;
         loop {
-            let page = self.list_accounts(after, PAGE).await?;
+            let page = self.list_accounts(tenant, after, PAGE).await?;
             after = page.entries.last().map(|last| last.id);
-            let found = page.entries.into_iter().find(&is_wanted);
-            if found.is_some() || !page.is_truncated {
+            found.extend(page.entries.into_iter().filter(&is_wanted));
+            if !page.is_truncated {
                 return Ok(found);
             }
         }
@@ -451,7 +449,7 @@ impl Store {
     /// one. If the number of that id is taken, the account gets a random id and is found by its name.
     pub(crate) async fn ensure_own_account(&self, tenant: &Tenant, name: &str) -> AdministrationResult<Account> {
         let id = own_account_id(tenant, name);
-        if self.is_number_taken(id).await? {
+        if !self.accounts_where(Some(tenant.id), |other| has_number_of(other, id)).await?.is_empty() {
             return self.find_or_create_account(Author::SETUP, tenant.id, name).await;
         }
         let request = catalog::CreateAccount { id, tenant: tenant.id, name: name.to_owned() };
@@ -472,10 +470,18 @@ impl Store {
         Ok(self.core.query(|catalog| catalog.account(id)).await?.map(account))
     }
 
-    /// Lists accounts by id.
-    pub(super) async fn list_accounts(&self, after: Option<AccountId>, limit: u32) -> AdministrationResult<Page<Account>> {
+    /// Lists a tenant's accounts by id, or those of all tenants.
+    pub(super) async fn list_accounts(
+        &self,
+        tenant: Option<TenantId>,
+        after: Option<AccountId>,
+        limit: u32,
+    ) -> StoreResult<Page<Account>> {
         let request = catalog::ListAfter { after, limit };
-        let page = self.core.query(|catalog| catalog.list_accounts(request.clone())).await?;
+        let page = match tenant {
+            Some(tenant) => self.core.query(|catalog| catalog.tenant_accounts(tenant, request.clone())).await?,
+            None => self.core.query(|catalog| catalog.list_accounts(request.clone())).await?,
+        };
         Ok(page.map(account))
     }
 
@@ -709,7 +715,7 @@ impl Store {
 
     /// Returns a tenant's account of this name, and creates it if there is none.
     async fn find_or_create_account(&self, author: &Author, tenant: TenantId, name: &str) -> AdministrationResult<Account> {
-        match self.find_account(|found| found.tenant == tenant && found.name == name).await? {
+        match self.accounts_where(Some(tenant), |found| found.name == name).await?.into_iter().next() {
             Some(found) => Ok(found),
             None => self.create_account(author, tenant, name).await,
         }

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cairn_catalog::{FoundAccount, ListAfter, StoreSettingName};
+use cairn_catalog::StoreSettingName;
 use cairn_policy::{Authority, KeyFacts, Named, Policy, PolicyKind, Scope, Session, User};
 use cairn_types::codec::Record as _;
 use cairn_types::records::{EntityKind, EntityRecord, OfStore, PolicyRecord, Registered, ReleasedNamesRecord};
 use cairn_types::{AccountId, AccountNumber, StoreFormat};
 
-use super::administration::AdministrationResult;
+use super::administration::{Account, AdministrationResult};
 use super::entities::{Entities, Entity};
 use super::temporary::role_id;
 use crate::api::{BucketConfig, StoreError, StoreResult};
@@ -60,27 +60,14 @@ impl Entities<'_> {
             return Ok(false);
         }
         let name = self.tenant_name().await?;
-        let has_name = |found: &FoundAccount| found.record.name == name || AccountNumber::parse(&name) == Some(found.id.number());
+        let has_name = |found: &Account| found.name == name || AccountNumber::parse(&name) == Some(found.id.number());
         let is_named = policy.named().any(|named| named == Named::Account(Some(&name)));
-        Ok(is_named && !self.all_accounts().await?.iter().any(has_name))
+        Ok(is_named && self.store.accounts_where(Some(self.tenant), has_name).await?.is_empty())
     }
 
     pub(super) async fn tenant_name(&self) -> StoreResult<String> {
         let found = self.store.core.query(|catalog| catalog.tenant(self.tenant)).await?;
         Ok(found.map(|found| found.record.name.to_string()).unwrap_or_default())
-    }
-
-    /// It scans the accounts of all tenants.
-    async fn all_accounts(&self) -> StoreResult<Vec<FoundAccount>> {
-        let (mut all, mut after) = (Vec::new(), None);
-        loop {
-            let page = self.store.core.query(|catalog| catalog.list_accounts(ListAfter { after, limit: PAGE })).await?;
-            after = page.entries.last().map(|last| last.id);
-            all.extend(page.entries.into_iter().filter(|found| found.record.tenant == self.tenant));
-            if !page.is_truncated {
-                return Ok(all);
-            }
-        }
     }
 
     /// Returns a sentence for each principal of a bucket's policy that matches no client, or a user who has been renamed.
@@ -95,7 +82,8 @@ impl Entities<'_> {
         clients.extend(self.keys_named(&named, &tenant_name).await?);
         let mut account_names = BTreeMap::new();
         if named.iter().any(|named| matches!(named, Named::Account(_))) {
-            account_names.extend(self.all_accounts().await?.into_iter().map(|found| (found.id, found.record.name)));
+            let accounts = self.store.accounts_where(Some(self.tenant), |_| true).await?;
+            account_names.extend(accounts.into_iter().map(|found| (found.id, found.name)));
             clients.extend(account_names.keys().copied().map(Client::of));
         } else {
             let ids: BTreeSet<_> = clients.iter().map(|client| client.account).collect();

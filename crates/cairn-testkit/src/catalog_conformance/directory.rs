@@ -37,6 +37,9 @@ pub async fn makes_and_removes_tenants_and_accounts(world: &World<'_>) {
     assert_eq!((page.entries[0].id, page.is_truncated), (world.account, true));
     let page = catalog.list_accounts(ListAfter { after: Some(world.account), limit: 1 }).await.unwrap();
     assert_eq!((page.entries[0].id, page.is_truncated), (account, false));
+    let own = |after| catalog.tenant_accounts(tenant.id, ListAfter { after, limit: 1 });
+    assert_eq!(own(None).await.unwrap(), page);
+    assert!(own(Some(account)).await.unwrap().entries.is_empty());
     expect_error(catalog.delete_account(world.account).await, &CatalogError::InUse("account"));
     catalog.delete_account(account).await.unwrap();
     expect_error(catalog.delete_account(account).await, &CatalogError::NotFound("account"));

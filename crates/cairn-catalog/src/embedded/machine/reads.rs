@@ -82,6 +82,7 @@ pub(super) fn is_point_read(query: &Query) -> bool {
         | Query::ListStoreSettings(_)
         | Query::ListTenants(_)
         | Query::ListAccounts(_)
+        | Query::TenantAccounts(_)
         | Query::Entities(_)
         | Query::ListAccessKeys(_)
         | Query::ListBuckets(_)

@@ -2,7 +2,7 @@
 
 use cairn_types::{AccountId, AccountNumber, TenantId};
 
-use super::{Directory, PAGE, check_line, find_tenant, selected_tenant};
+use super::{Directory, check_line, find_tenant, selected_tenant};
 use crate::administration::{Account, AdministrationError, AdministrationResult, Tenant};
 use crate::api::Author;
 use crate::entities::Refusal;
@@ -15,20 +15,7 @@ const NAME_LENGTH_MAX: usize = 128;
 /// Returns a tenant's accounts with this name. There can be several, because only [`Directory::create_account`] checks for
 /// duplicates, not the catalog.
 async fn accounts_by_name(store: &Store, tenant: TenantId, name: &str) -> AdministrationResult<Vec<Account>> {
-    accounts_where(store, |account| account.tenant == tenant && account.name == name).await
-}
-
-pub(super) async fn accounts_where(store: &Store, is_wanted: impl Fn(&Account) -> bool) -> AdministrationResult<Vec<Account>> {
-    let mut found = Vec::new();
-    let mut after = None;
-    loop {
-        let page = store.list_accounts(after, PAGE).await?;
-        after = page.entries.last().map(|last| last.id);
-        found.extend(page.entries.into_iter().filter(&is_wanted));
-        if !page.is_truncated {
-            return Ok(found);
-        }
-    }
+    Ok(store.accounts_where(Some(tenant), |account| account.name == name).await?)
 }
 
 /// Finds a tenant's account by canonical ID, number or name.
@@ -40,7 +27,7 @@ pub async fn find_account(store: &Store, tenant: &Tenant, text: &str) -> Adminis
         return store.account(id).await?.filter(|found| found.tenant == tenant.id).ok_or_else(missing);
     }
     if let Some(number) = AccountNumber::parse(text)
-        && let Some(found) = store.account_by_number(number).await?.filter(|found| found.tenant == tenant.id)
+        && let Some(found) = store.accounts_where(Some(tenant.id), |account| account.id.number() == number).await?.pop()
     {
         return Ok(found);
     }
@@ -74,7 +61,7 @@ async fn existing_default_account(store: &Store, tenant: &Tenant) -> Administrat
 }
 
 impl Directory {
-    /// Returns those of a page of accounts that belong to the tenant, and where the next page starts.
+    /// Returns a page of one tenant's accounts or of all, and where the next page starts.
     pub async fn list_accounts(
         &self,
         tenant: Option<&str>,
@@ -82,9 +69,8 @@ impl Directory {
         limit: u32,
     ) -> AdministrationResult<(Vec<Account>, Option<AccountId>)> {
         let only = selected_tenant(&self.store, tenant).await?.map(|tenant| tenant.id);
-        let mut page = self.store.list_accounts(after, limit).await?;
+        let page = self.store.list_accounts(only, after, limit).await?;
         let next = page.entries.last().filter(|_| page.is_truncated).map(|last| last.id);
-        page.entries.retain(|found| only.is_none_or(|only| only == found.tenant));
         Ok((page.entries, next))
     }
 
@@ -106,11 +92,15 @@ impl Directory {
         Ok((self.store.create_account(author, tenant.id, name).await?, tenant))
     }
 
-    /// Deletes the account with this canonical ID or number.
+    /// Deletes the account with this canonical ID or number. A number does not name its tenant, so it needs a scan.
     pub async fn delete_account(&self, author: &Author, id: &str) -> AdministrationResult<()> {
         let parsed = match (AccountId::parse(id), AccountNumber::parse(id)) {
             (Some(id), _) => id,
-            (_, Some(number)) => self.store.account_by_number(number).await?.ok_or(AdministrationError::NotFound("account"))?.id,
+            (_, Some(number)) => match &self.store.accounts_where(None, |account| account.id.number() == number).await?[..] {
+                [] => return Err(AdministrationError::NotFound("account")),
+                [found] => found.id,
+                _ => return Err(Refusal::Invalid.because(format!("several accounts have the number {id}; use the ID of one"))),
+            },
             _ => {
                 return Err(
                     Refusal::Invalid.because("an account ID must be 64 hexadecimal digits, or the account's number of 12 digits")

@@ -6,7 +6,6 @@ use cairn_types::TenantId;
 use cairn_types::codec::Record as _;
 use cairn_types::records::{PeopleRecordedRecord, PersonRecord};
 
-use super::accounts::accounts_where;
 use super::keys::is_root;
 use super::{Actor, Directory, selected_tenant};
 use crate::administration::{AccessKeyInfo, AdministrationResult};
@@ -173,7 +172,7 @@ impl Directory {
         if store.setting::<PeopleRecordedRecord>("").await?.is_some() {
             return Ok(());
         }
-        let mut accounts = accounts_where(store, |account| is_person(&account.name)).await?;
+        let mut accounts = store.accounts_where(None, |account| is_person(&account.name)).await?;
         // Of two accounts with one hash, the oldest counts.
         accounts.sort_by_key(|account| account.created_ms);
         for account in accounts {

@@ -6,7 +6,6 @@
 use cairn_types::records::{Access, Grant, GrantScope, KeyDetails, KeyOrigin, KeyOwner, PersonRecord};
 use cairn_types::{AUDIT_LOG, AccountId, TenantId, WallTime};
 
-use super::accounts::accounts_where;
 use super::{Directory, find_tenant, has_format_4, people};
 use crate::administration::{AdministrationError, AdministrationResult, Credentials, NewAccessKey, Tenant};
 use crate::api::Author;
@@ -35,7 +34,7 @@ pub fn session_grants(access: Access) -> Vec<Grant> {
 async fn established_id(store: &Store, tenant: TenantId, id: String) -> AdministrationResult<String> {
     // An account with exactly this name is not enough: concurrent first sign-ins under two names create two. The oldest counts.
     let suffix = &id[id.rfind('~').unwrap_or(0)..];
-    let accounts = accounts_where(store, |account| account.tenant == tenant && account.name.ends_with(suffix)).await?;
+    let accounts = store.accounts_where(Some(tenant), |account| account.name.ends_with(suffix)).await?;
     Ok(accounts.into_iter().min_by_key(|account| account.created_ms).map_or(id, |account| account.name))
 }
 

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use cairn_types::TenantId;
 use cairn_types::records::{EntityKind, RemoteGrant, RemoteRecord, TenantName};
 
-use super::accounts::accounts_where;
 use super::{Directory, PAGE, check_line};
 use crate::administration::{Account, AdministrationError, AdministrationResult, Tenant};
 use crate::api::{Author, ListBuckets, Page, StoreError};
@@ -158,7 +157,7 @@ impl Directory {
         let (store, name) = (&self.store, found.name.as_str());
         check_not_default(found)?;
         let in_use = |what: &str| Refusal::InUse.because(format!("the tenant {name:?} {what}"));
-        let accounts = accounts_where(store, |account| account.tenant == found.id).await?;
+        let accounts = store.accounts_where(Some(found.id), |_| true).await?;
         if let Some(possession) = self.first_possession(found, &accounts).await? {
             return Err(in_use(&format!("still has {possession}. Nothing was changed.")));
         }
