@@ -175,7 +175,13 @@ impl Scan<'_> {
         Ok(listed.pop().filter(|_| page.is_truncated))
     }
 
-    async fn version(&self, bucket: BucketId, record: &BucketRecord, listed: &ListedVersion, manifests: &Semaphore) -> CatalogResult<()> {
+    async fn version(
+        &self,
+        bucket: BucketId,
+        record: &BucketRecord,
+        listed: &ListedVersion,
+        manifests: &Semaphore,
+    ) -> CatalogResult<()> {
         let ListedRow::Version(summary) = &listed.row else { return Ok(()) };
         let request =
             GetVersion { bucket, key: listed.key.clone(), version_id: Some(summary.id), part_number: None, with_content: true };
@@ -238,8 +244,13 @@ impl Scan<'_> {
     }
 
     /// The number of stored bytes in a manifest's parts, or the first problem. `loss` receives the parts' worst loss.
-    async fn manifest(&self, manifest: ManifestId, loss: &mut Option<Loss>, permits: &Semaphore) -> CatalogResult<Result<u64, String>> {
-let _permit = permits.acquire().await;
+    async fn manifest(
+        &self,
+        manifest: ManifestId,
+        loss: &mut Option<Loss>,
+        permits: &Semaphore,
+    ) -> CatalogResult<Result<u64, String>> {
+        let _permit = permits.acquire().await;
         let (mut bytes, mut ordinal) = (0, 0);
         loop {
             let from = ManifestPosition::Ordinal(ordinal);

@@ -12,8 +12,13 @@ pub(super) async fn run(call: &S3Call<'_>, bucket: &Bucket) -> S3Result<S3Respon
     if matches!(deleted, Ok(()) | Err(StoreError::NoSuchBucket)) {
         call.store().wait_for_cache_expiry().await;
     }
-    if deleted == Err(StoreError::BucketNotEmpty) && let Some(cause) = too_many_uploads(call.store(), bucket.id).await {
-        return Err(S3Error::with_message(&code::BUCKET_NOT_EMPTY, format!("The bucket you tried to delete is not empty. {cause}")));
+    if deleted == Err(StoreError::BucketNotEmpty)
+        && let Some(cause) = too_many_uploads(call.store(), bucket.id).await
+    {
+        return Err(S3Error::with_message(
+            &code::BUCKET_NOT_EMPTY,
+            format!("The bucket you tried to delete is not empty. {cause}"),
+        ));
     }
     deleted.map_err(|error| match error {
         StoreError::BucketNotEmpty if bucket.versioning != Versioning::Unversioned => S3Error::with_message(

@@ -56,7 +56,14 @@ type Inputs = (([Option<u64>; ZONE_COUNT], usize), u64);
 
 pub(crate) fn job(store: &Arc<Store>) -> Registration {
     let store = Arc::downgrade(store);
-    let create = move |context| Recovery { context, store: store.clone(), running: None, last: None, saved: Instant::now(), has_failed: false };
+    let create = move |context| Recovery {
+        context,
+        store: store.clone(),
+        running: None,
+        last: None,
+        saved: Instant::now(),
+        has_failed: false,
+    };
     Registration::new("recovery", INTERVAL, create).busy_delay(PAGE_PAUSE).progress(CHUNKS_ADOPTED).pausable().cancellable()
 }
 
@@ -94,7 +101,7 @@ impl Recovery {
         for version in &versions {
             // One version must not keep the others from being recovered.
             if let Err(error) = self.recover(&store, version, losses).await {
- self.has_failed = true;
+                self.has_failed = true;
                 self.context.record_error(format_args!("cannot recover a version in bucket {}: {error}", version.bucket.0));
             }
         }
