@@ -20,6 +20,9 @@ crate::endpoint::endpoints! {
 /// The notice of an embedded zone in whose catalog corruption was found. Released clients compare it, so it never changes.
 pub const CORRUPT_CATALOG_NOTICE: &str = "its copy of the catalog is corrupt";
 
+/// The start of the message of `Unavailable` while a request's scan continues. Clients compare it, so it never changes.
+pub const STILL_COUNTING: &str = "the gateway is still counting";
+
 /// Some chunks of object data.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]

@@ -158,7 +158,6 @@ pub struct Admin {
     tracer: OnceLock<Arc<trace::Tracer>>,
     log_check: OnceLock<fn() -> Option<String>>,
     locks: locks::Locks,
-    slow_count: parking_lot::Mutex<Option<handlers::impact::Count>>,
 }
 
 impl Admin {
@@ -175,7 +174,6 @@ impl Admin {
             migration: parking_lot::Mutex::default(),
             log_check: OnceLock::new(),
             locks: locks::Locks::default(),
-            slow_count: parking_lot::Mutex::default(),
             load_destination,
             backups: Backups::default(),
             oidc_issuers: OnceLock::new(),

@@ -29,6 +29,7 @@ mod hold;
 pub mod jobs;
 mod leaseholder;
 mod losses;
+pub mod previews;
 pub mod recovery;
 pub mod redundancy;
 pub mod replicator;

@@ -304,57 +304,6 @@ impl Replicator {
         Ok(verdict)
     }
 
-    /// The figures of the chunks that have a copy in these volumes of a zone, as if those copies were missing. `None` selects the
-    /// whole zone.
-    pub async fn figures_without(&self, zone: ZoneIndex, volumes: Option<&[u32]>) -> PortResult<Figures> {
-        let (incarnation, losses) = (self.refresh_incarnations().await?[zone.get()], self.losses().await?);
-        let is_excluded = |own: ZoneIndex, replica: &Replica| {
-            let is_in = |volumes: &[u32]| self.catalog.volume_of(replica).is_some_and(|volume| volumes.contains(&volume));
-            own == zone && replica.incarnation == incarnation && volumes.is_none_or(is_in)
-        };
-        let candidates = match volumes {
-            Some(volumes) => self.catalog.candidates(zone, incarnation, volumes).await?,
-            None => crate::volume_index::Candidates::default(),
-        };
-        let (mut figures, mut after) = (Figures::default(), None);
-        loop {
-            let page = self.catalog.blobs(candidates.skip(after), self.config.survey_page).await?;
-            for blob in &page.blobs {
-                for (chunk, record) in (0..).zip(&blob.content.chunks) {
-                    let is_hit = |(ordinal, own)| blob.content.replica(ordinal, own).is_some_and(|copy| is_excluded(own, copy));
-                    if blob.content.layout.slots(chunk).into_iter().any(is_hit) {
-                        let assumed = |own, replica: &Replica| is_excluded(own, replica).then_some(CopyState::Missing);
-                        figures.add(self.condition_with(blob, chunk, &losses, assumed), record.data_length);
-                    }
-                }
-            }
-            after = page.next;
-            if after.is_none() {
-                return Ok(figures);
-            }
-        }
-    }
-
-    /// Accepts every chunk that is lost now, and returns their amount. A dry run only counts them.
-    pub async fn accept_losses(&self, is_dry_run: bool) -> PortResult<Amount> {
-        let (first, losses) = futures::try_join!(self.first_position(), self.losses())?;
-        let (mut next, mut accepted) = (Some(first), Figures::default());
-        while let Some(from) = next {
-            let (blobs, mut changes);
-            ((blobs, next), changes) = (self.scan_page(from, &losses).await?, Vec::new());
-            for blob in blobs {
-                for (chunk, record) in (0..).zip(&blob.content.chunks) {
-                    if self.condition(&blob, chunk, &losses) == Condition::Lost {
-                        accepted.add(Condition::Accepted, record.data_length);
-                        changes.extend((!is_dry_run).then_some((blob.chunk_id(chunk), Some(KnownLoss::Accepted))));
-                    }
-                }
-            }
-            self.change_losses(changes).await?;
-        }
-        Ok(accepted.accepted)
-    }
-
     /// Whether every referenced chunk has all its current copies, and no backup reads deleted blobs (B14, S5).
     pub async fn needs_no_retired_copy(&self) -> bool {
         let verdict = self.verdict().await;

@@ -70,6 +70,8 @@ pub struct ReplicatorConfig {
     pub queue_max: usize,
     /// The blobs in one page of a survey. A gateway computes the verdict at once if one page suffices.
     pub survey_page: usize,
+    /// After this many blobs, the caller of a preview leaves the rest to a job.
+    pub preview_blobs: u64,
     /// Set if the stores of several catalog databases use the same disks, so that each one's repair yields to all clients.
     pub shared_clients: Option<Arc<ClientLatency>>,
 }
@@ -94,6 +96,7 @@ impl Default for ReplicatorConfig {
             straggler_batch_delay: Duration::from_millis(20),
             queue_max: 65_536,
             survey_page: 1_000,
+            preview_blobs: 16_000,
             shared_clients: None,
         }
     }
@@ -196,6 +199,7 @@ pub struct Replicator {
     pub(crate) metadata: OnceLock<Arc<dyn ZoneMetadata>>,
     /// The known losses that the catalog does not store (B15).
     pub(crate) local_losses: Mutex<Losses>,
+    pub(crate) previews: crate::previews::Previews,
     /// When this gateway last recorded that a shard may share a disk.
     pub(crate) shared_disk_noted: Mutex<Option<Duration>>,
     /// The unreadable chunks in the last verdict.
@@ -256,6 +260,7 @@ impl Replicator {
             suspicions: Mutex::default(),
             metadata: OnceLock::new(),
             local_losses: Mutex::default(),
+            previews: crate::previews::Previews::default(),
             shared_disk_noted: Mutex::default(),
             last_unreadable: AtomicU64::new(0),
             fault_watch: Mutex::default(),

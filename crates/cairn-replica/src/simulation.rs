@@ -28,6 +28,7 @@ mod large_reads;
 mod leases;
 mod link;
 mod outages;
+mod previews;
 mod probes;
 mod quarantine;
 mod ranges;

@@ -98,6 +98,7 @@ impl Jobs {
             jobs.start(survey::watch_job(replicator));
             jobs.start(corrupt_copies::job(replicator));
             jobs.start(crate::losses::census::job(core));
+            jobs.start(cairn_replica::previews::job(replicator));
             jobs.start(deletion::job(replicator, config.deletion.clone()));
             jobs.start(collector::job(replicator, config.collector.clone()));
             jobs.start(compact::job(replicator, config.compaction.clone()));

@@ -19,6 +19,7 @@ use cairn_catalog::state::{extents_of, upload_id};
 use cairn_catalog::{CatalogError, CatalogResult, FoundBlob, ImportRows, ImportedRow, InlineBody, ListRows};
 use cairn_mutation::{Rule, holds};
 use cairn_replica::catalog_port::{Blob, PortError, with_timeout};
+use cairn_replica::previews::LostBlobs;
 pub use cairn_replica::redundancy::{Amount, Condition, CopyState, Figures, KnownLoss, Losses, LostBody, LostRows, Verdict};
 use cairn_types::codec::Record as _;
 use cairn_types::records::{Body, Extent, InlineId, ManifestId, PartRecord, Salt, UploadRecord, VersionRow};
@@ -261,8 +262,18 @@ impl Store {
 
     /// Accepts every chunk and inline body that is lost now, and returns their amount. A dry run only counts them.
     pub async fn accept_losses(&self, is_dry_run: bool) -> StoreResult<Amount> {
+        self.accept_found(self.find_losses().await?, is_dry_run).await
+    }
+
+    /// See [`cairn_replica::Replicator::find_losses`].
+    pub async fn find_losses(&self) -> StoreResult<LostBlobs> {
+        self.core.replicator.find_losses().await.map_err(unavailable)
+    }
+
+    /// The part of [`Store::accept_losses`] after the scan. It checks each loss again.
+    pub async fn accept_found(&self, found: LostBlobs, is_dry_run: bool) -> StoreResult<Amount> {
         let (core, replicator) = (&self.core, &self.core.replicator);
-        let mut amount = replicator.accept_losses(is_dry_run).await.map_err(unavailable)?;
+        let mut amount = replicator.accept_found(found, is_dry_run).await.map_err(unavailable)?;
         let (mut accepted, mut deletions, deadline) = (Vec::new(), Vec::new(), Instant::now() + REJOIN_WAIT);
         for (id, body) in replicator.lost_rows().await.map_err(unavailable)?.bodies {
             // The note may be out of date, and the deletion below is final.

@@ -1,6 +1,6 @@
 //! `cairn admin loss`.
 
-use cairn_admin_api::{AcceptLosses, LossState, LostObject, Page, endpoints};
+use cairn_admin_api::{AcceptLosses, LossState, LostObject, Page, STILL_COUNTING, endpoints};
 use clap::Subcommand;
 
 use crate::arguments::Confirmation;
@@ -8,6 +8,9 @@ use crate::output::Output;
 use crate::render::verdict::amount;
 use crate::render::{bytes, printable, row, table_of};
 use crate::{Client, ClientResult};
+
+const WAITING: &str = "Waiting for the scan, which can take hours in a large store. `cairn admin job list` shows the progress \
+                       of the job previews. The scan continues if you interrupt this command.";
 
 /// The subcommands of `cairn admin loss`.
 #[derive(Debug, Clone, Subcommand)]
@@ -32,7 +35,18 @@ pub async fn run(client: &Client, output: Output, command: LossCommand) -> Clien
     let LossCommand::Accept { confirmation } = command else {
         return output.verbatim_list(client.list(endpoints::ListLosses(Page::default())).await?, objects);
     };
-    let result = client.call(endpoints::AcceptLosses(AcceptLosses { confirm: confirmation.apply })).await?;
+    let mut notice = Some(WAITING);
+    let result = loop {
+        // The gateway waits before it responds, so this loop needs no delay.
+        match client.call(endpoints::AcceptLosses(AcceptLosses { confirm: confirmation.apply })).await {
+            Err(failure) if failure.message.starts_with(STILL_COUNTING) => {
+                if let Some(notice) = notice.take() {
+                    output.remark(notice);
+                }
+            }
+            result => break result?,
+        }
+    };
     output.result(&result, || match (amount(result.lost), result.done) {
         _ if result.lost.chunks == 0 => {
             "There is no new loss to accept. Data that only waits for an offline zone or server is not lost.\n".to_owned()

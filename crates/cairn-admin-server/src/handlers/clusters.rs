@@ -246,6 +246,10 @@ pub async fn replace(admin: &Admin, first: &Database, name: &str, request: Repla
         }
     }
     for (database, _) in losses.iter().filter(|_| request.confirm) {
+        // The zone may have returned during the count.
+        check_outage(admin, database, name).await?;
+    }
+    for (database, _) in losses.iter().filter(|_| request.confirm) {
         // Without figures, the commit itself checks that the other zones are complete.
         let spares_last_copies = impact.is_none() && !request.accept_data_loss;
         let retire = RetireIncarnation { zone, incarnation: Incarnation(next), spares_last_copies };

@@ -1,78 +1,21 @@
 //! Counts the data that the loss of a zone or of some volumes would affect, before a command declares that loss (ADR 50).
 
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use cairn_admin_api::{Amount, FailureCode, Figures};
+use cairn_admin_api::{Amount, FailureCode, Figures, STILL_COUNTING};
 use cairn_catalog::ListIncomplete;
-use cairn_jobs::{Run, RunEnd};
-use cairn_store::Store;
 use cairn_types::ZoneIndex;
 use cairn_types::records::ZoneSet;
 use cairn_zone::Zone as _;
-use tokio::time::Instant;
 
 use crate::error::{ApiError, ApiResult};
 use crate::{Admin, Database, Mode};
 
-/// How long a request waits for the probes, and then for a count. Other changes wait meanwhile.
+/// How long a request waits for the probes, and then for a count. The count continues without it.
 pub const WAIT_MAX: Duration = Duration::from_secs(20);
-/// How long the result of a slower count stays valid, unless a zone's faults change.
-const VALID_FOR: Duration = Duration::from_mins(10);
 
 /// What one catalog database would lose in a zone: these volumes, or all.
 pub type Loss<'a> = (&'a Database, Option<Vec<u32>>);
-
-/// What a count depends on.
-#[derive(Clone, PartialEq, Eq)]
-struct Inputs {
-    zone: ZoneIndex,
-    databases: Vec<DatabaseInputs>,
-}
-
-#[derive(Clone, PartialEq, Eq)]
-struct DatabaseInputs {
-    volumes: Option<Vec<u32>>,
-    incarnations: Vec<u64>,
-    fault_signatures: Vec<Option<u64>>,
-}
-
-/// A count that has outlasted its request. A repeated request continues to wait for it.
-pub struct Count {
-    inputs: Inputs,
-    run: Run,
-    /// The result, and when it was ready.
-    figures: Arc<OnceLock<(Instant, Figures)>>,
-}
-
-impl Drop for Count {
-    fn drop(&mut self) {
-        self.run.stop();
-    }
-}
-
-impl Count {
-    fn start(inputs: Inputs, stores: Vec<Arc<Store>>) -> Self {
-        let (run, figures) = (Run::new("count of the affected data"), Arc::new(OnceLock::new()));
-        let Inputs { zone, databases } = inputs.clone();
-        let result = Arc::clone(&figures);
-        let mut stop = run.stop_signal();
-        let count = async move {
-            let mut sum = Figures::default();
-            for (store, DatabaseInputs { volumes, .. }) in stores.iter().zip(databases) {
-                let figures = tokio::select! {
-                    _ = stop.wait_for(|stop| *stop) => return Ok(RunEnd::Stopped),
-                    figures = store.figures_without(zone, volumes.as_deref()) => figures.map_err(|error| error.to_string())?,
-                };
-                sum = sum + super::losses::figures(figures);
-            }
-            result.get_or_init(|| (Instant::now(), sum));
-            Ok(RunEnd::Done)
-        };
-        cairn_jobs::spawn_bounded(run.task(count));
-        Self { inputs, run, figures }
-    }
-}
 
 /// Probes every cluster, so that a decision covers the failures of the last seconds.
 pub async fn refresh(first: &Database) -> ApiResult<()> {
@@ -86,27 +29,26 @@ pub async fn refresh(first: &Database) -> ApiResult<()> {
 }
 
 /// The figures of the data that has a copy in what is lost. `None` if the count needs more time.
-async fn count(admin: &Admin, zone: ZoneIndex, losses: &[Loss<'_>]) -> ApiResult<Option<Figures>> {
-    let inputs_of = |(database, volumes): &Loss<'_>| DatabaseInputs {
-        volumes: volumes.clone(),
-        incarnations: ZoneIndex::ALL.map(|zone| database.backend.incarnation(zone)).to_vec(),
-        fault_signatures: database.backend.slots.iter().map(|slot| slot.fault_signature()).collect(),
-    };
-    let inputs = Inputs { zone, databases: losses.iter().map(inputs_of).collect() };
-    let is_valid =
-        |count: &Count| count.inputs == inputs && count.figures.get().is_none_or(|(ended, _)| ended.elapsed() < VALID_FOR);
-    let earlier = admin.slow_count.lock().take().filter(is_valid);
-    let is_slow = earlier.is_some();
-    let stores = || losses.iter().map(|(database, _)| Arc::clone(&database.store)).collect();
-    let count = earlier.unwrap_or_else(|| Count::start(inputs, stores()));
-    if let Some(RunEnd::Failed(cause)) = count.run.wait(WAIT_MAX).await {
-        return Err(ApiError::unavailable(cause));
-    }
-    let figures = count.figures.get().map(|(_, figures)| *figures);
-    if is_slow || figures.is_none() {
-        *admin.slow_count.lock() = Some(count);
-    }
-    Ok(figures)
+async fn count(zone: ZoneIndex, losses: &[Loss<'_>]) -> ApiResult<Option<Figures>> {
+    let counts: Vec<_> =
+        losses.iter().map(|(database, volumes)| database.store.figures_without(zone, volumes.as_deref())).collect();
+    let Ok(counts) = tokio::time::timeout(WAIT_MAX, futures::future::try_join_all(counts)).await else { return Ok(None) };
+    Ok(Some(counts?.into_iter().fold(Figures::default(), |sum, figures| sum + super::losses::figures(figures))))
+}
+
+/// The error of a request whose scan continues in the background. Every client takes it for a failure, and may repeat it.
+pub fn still_counting(first: &Database, subject: &str) -> ApiError {
+    ApiError::unavailable(if first.store.replicator().are_previews_paused() {
+        format!(
+            "the job previews is paused, so the gateway cannot finish counting {subject}. Nothing was changed. Run \
+             `cairn admin job resume previews`, and repeat the command"
+        )
+    } else {
+        format!(
+            "{STILL_COUNTING} {subject}. Nothing was changed. Repeat the command in a few minutes. `cairn admin job list` shows \
+             the progress of the job previews"
+        )
+    })
 }
 
 /// Whether the other two zones hold all their copies, so that nothing depends on this one.
@@ -124,7 +66,7 @@ async fn is_redundant(zone: ZoneIndex, database: &Database) -> bool {
 
 /// Refuses a loss that would leave a chunk unreadable, unless that `is_accepted`. Returns the figures, if they are known.
 pub async fn check(admin: &Admin, zone: ZoneIndex, losses: &[Loss<'_>], is_accepted: bool) -> ApiResult<Option<Figures>> {
-    let figures = count(admin, zone, losses).await?;
+    let figures = count(zone, losses).await?;
     match figures {
         _ if is_accepted => {}
         Some(Figures { unreadable, .. }) if unreadable.chunks > 0 => {
@@ -139,10 +81,7 @@ pub async fn check(admin: &Admin, zone: ZoneIndex, losses: &[Loss<'_>], is_accep
         None => {
             for (database, _) in losses {
                 if !is_redundant(zone, database).await {
-                    return Err(ApiError::unavailable(
-                        "the gateway is still counting the data that would be lost. Nothing was changed. Repeat the command on \
-                         this gateway in a few minutes",
-                    ));
+                    return Err(still_counting(admin.database()?, "the data that would be lost"));
                 }
             }
         }

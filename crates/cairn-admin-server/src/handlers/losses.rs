@@ -8,9 +8,10 @@ use cairn_store::losses::{Amount, Condition, CopyState, Cursor, Figures, Holder,
 use cairn_types::{BucketId, ZoneIndex};
 use tokio::time::Instant;
 
-use crate::Database;
+use super::impact;
 use crate::error::{ApiError, ApiResult};
 use crate::router::Routes;
+use crate::{Admin, Database};
 
 /// A request for a page of lost objects scans for about this long.
 const SCAN_TIME: Duration = Duration::from_secs(2);
@@ -22,7 +23,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             Ok(cairn_admin_api::WeakPoints { reasons: check().await })
         })
         .on(async |context, endpoints::ListLosses(query)| list(context.database()?, query.after.as_deref(), query.limit.0).await)
-        .on(async |context, endpoints::AcceptLosses(body)| accept(context.database()?, body).await)
+        .on(async |context, endpoints::AcceptLosses(body)| accept(&context.admin, context.database()?, body).await)
 }
 
 fn amount(Amount { chunks, bytes }: Amount) -> api::Amount {
@@ -176,10 +177,14 @@ async fn bucket_names(database: &Database, bucket: BucketId) -> ApiResult<Bucket
     Ok(Some((tenant, name.to_string(), trash_id)))
 }
 
-async fn accept(first: &Database, AcceptLosses { confirm }: AcceptLosses) -> ApiResult<AcceptedLosses> {
+async fn accept(admin: &Admin, first: &Database, AcceptLosses { confirm }: AcceptLosses) -> ApiResult<AcceptedLosses> {
+    let scans: Vec<_> = first.databases().map(|database| database.store.find_losses()).collect();
+    let found = tokio::time::timeout(impact::WAIT_MAX, futures::future::try_join_all(scans)).await;
+    let found = found.map_err(|_| impact::still_counting(first, "the lost data"))??;
+    let _guards = admin.locks.take(first, if confirm { &[api::Lock::Zones] } else { &[] }).await;
     let mut lost = api::Amount::default();
-    for database in first.databases() {
-        lost = lost + amount(database.store.accept_losses(!confirm).await?);
+    for (database, found) in first.databases().zip(found) {
+        lost = lost + amount(database.store.accept_found(found, !confirm).await?);
     }
     Ok(AcceptedLosses { done: confirm, lost })
 }

@@ -36,6 +36,26 @@ fn every_declared_endpoint_has_a_handler() {
     assert_eq!(declared, routed);
 }
 
+#[test]
+fn locks_are_taken_in_one_order_and_scans_leave_the_directory_unlocked() {
+    for Operation { name, locks, .. } in endpoints::OPERATIONS.concat() {
+        assert!(crate::locks::Locks::ALL.iter().filter(|lock| locks.contains(lock)).eq(locks), "{name}");
+    }
+    for urgent in [endpoints::SetKeyState::OPERATION, endpoints::RevokeKey::OPERATION, endpoints::DisableKmsKey::OPERATION] {
+        assert!(urgent.locks.is_empty(), "{}", urgent.name);
+    }
+    for scan in [
+        endpoints::AcceptLosses::OPERATION,
+        endpoints::ReplaceZone::OPERATION,
+        endpoints::GiveUpVolumes::OPERATION,
+        endpoints::DrainServer::OPERATION,
+        endpoints::RewindBucket::OPERATION,
+        endpoints::RotateMasterKey::OPERATION,
+    ] {
+        assert!(!scan.locks.contains(&cairn_admin_api::Lock::Directory), "{}", scan.name);
+    }
+}
+
 #[tokio::test]
 async fn paths_and_queries_are_decoded_once() {
     let echo = async |_, endpoints::GetTenant(name)| Err(ApiError::not_found(name));

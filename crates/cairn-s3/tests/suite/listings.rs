@@ -308,3 +308,17 @@ async fn delete_objects_deletes_in_bulk() {
     let large = delete(&format!("<Delete>{}</Delete>", " ".repeat(3 << 20)));
     assert_eq!(fixture.outcome(&large).await, refused(400, "MaxMessageLengthExceeded"));
 }
+
+#[tokio::test]
+async fn a_refused_deletion_names_the_uploads_if_they_are_too_many() {
+    let fixture = Fixture::start().await;
+    let mut last = String::new();
+    for _ in 0..1001 {
+        last = fixture.send(&object("POST", "k").query("uploads", "")).await.elements("UploadId").concat();
+    }
+    let refusal = fixture.send(&bucket("DELETE")).await;
+    assert_eq!(refusal.elements("Code"), ["BucketNotEmpty"]);
+    assert!(refusal.element("Message").unwrap().contains("more than 1000 incomplete multipart uploads"));
+    assert_eq!(fixture.send(&object("DELETE", "k").query("uploadId", last)).await.status, 204);
+    assert_eq!(fixture.send(&bucket("DELETE")).await.status, 204);
+}

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::prelude::*;
-use cairn_catalog::state::tables::INLINE;
+use cairn_catalog::state::tables::{CURRENT, INLINE, current_key};
 use cairn_catalog::{ImportRows, ImportedRow, ListRows};
 use cairn_store::Store;
 use cairn_store::api::{Author, CopyPart, Digests, ObjectStore};
@@ -13,6 +13,7 @@ use cairn_store::losses::{Amount, Condition, Cursor, Figures, Holder, KnownLoss}
 use cairn_types::{SessionId, StoreFormat};
 use tokio::time::sleep;
 
+use crate::common::faulty_catalog::Fault;
 use crate::common::{KIB, MIB, World, md5, sample};
 
 /// Enough for the jobs to notice a change.
@@ -93,6 +94,54 @@ async fn b15_a_chunk_is_lost_exactly_while_a_version_needs_it() {
     world.delete("excerpt", None).await;
     sleep(Duration::from_mins(15)).await;
     assert_eq!(known_losses(&world).await, []);
+}
+
+fn rows_examined(world: &World) -> u64 {
+    world.store.jobs().counts()[cairn_jobs::Counter("rows_examined")]
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_accepted_loss_causes_no_scan_even_after_a_restart() {
+    let mut world = with_excerpt(StoreFormat::CURRENT).await;
+    assert_eq!(world.store.accept_losses(false).await.unwrap().chunks, 1);
+    assert!(rows_examined(&world) > 0);
+    world.restart();
+    sleep(Duration::from_mins(5)).await;
+    assert_eq!(rows_examined(&world), 0);
+    world.delete("z", None).await;
+    sleep(SETTLE).await;
+    assert_eq!(known_losses(&world).await, [KnownLoss::Unneeded]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_census_can_be_paused_and_continues_after_a_restart() {
+    const ROWS: u64 = 25_000;
+    let mut world = with_excerpt(StoreFormat::CURRENT).await;
+    world.store.jobs().set_paused(Author::TEST, "storage-classes", true).await.unwrap();
+    world.put("a", &Bytes::new()).await.unwrap();
+    let (_, empty) = world.catalog.rows(ListRows { table: CURRENT, after: None, limit: 1 }).await.unwrap().rows.remove(0);
+    for page in 0..ROWS / 500 {
+        let keys = (0..500).map(|number| current_key(world.bucket.id, format!("m{page}-{number}").as_bytes()));
+        let rows = keys.map(|key| ImportedRow::Plain { table: CURRENT, key, value: Some(empty.clone()) }).collect();
+        world.catalog.import_rows(ImportRows { session: world.store.status().session.unwrap(), rows }).await.unwrap();
+    }
+    world.faults.on_queries(Fault::Late);
+    world.delete("z", None).await;
+    for _ in 0..600 {
+        if rows_examined(&world) < ROWS {
+            sleep(Duration::from_millis(100)).await;
+        }
+    }
+    world.store.jobs().set_paused(Author::TEST, "losses", true).await.unwrap();
+    world.faults.heal();
+    sleep(SETTLE).await;
+    assert_eq!(known_losses(&world).await, [KnownLoss::Lost]);
+
+    world.restart();
+    world.store.jobs().set_paused(Author::TEST, "losses", false).await.unwrap();
+    sleep(Duration::from_mins(5)).await;
+    assert_eq!(known_losses(&world).await, [KnownLoss::Unneeded]);
+    assert!(rows_examined(&world) < ROWS * 3 / 2, "the first of the two scans was nearly finished");
 }
 
 /// U1: release 0.4.0 knows only lost and accepted chunks.

@@ -1,0 +1,233 @@
+//! Decides which blobs a preview reads, and when its result covers the current faults. No I/O.
+//!
+//! A change of the faults never restarts a pass. A fault that did not last for the whole pass gets a further one instead, which
+//! reads only the blobs that it touches.
+
+use std::collections::BTreeSet;
+
+use cairn_types::{BlobId, ZoneIndex};
+use serde::{Deserialize, Serialize};
+
+use crate::catalog_port::Incarnations;
+use crate::redundancy::{Amount, Figures};
+
+/// After this many passes, a preview continues only if its result could otherwise permit a loss of data.
+const PASSES_MAX: u32 = 3;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Question {
+    /// Which blobs have lost chunks?
+    Lost,
+    /// What is left without these volumes, or without the whole zone?
+    Without { zone: ZoneIndex, volumes: Option<Vec<u32>> },
+}
+
+/// A part of a zone with unusable copies that their records may still count.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Fault {
+    pub zone: ZoneIndex,
+    /// `None` for any part.
+    pub volume: Option<u32>,
+    /// See [`cairn_zone::Zone::fault_signature`]. Only if the zone cannot name the volumes.
+    pub signature: Option<u64>,
+}
+
+/// A preview starts again when this changes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Epoch {
+    pub generation: u64,
+    pub incarnations: Incarnations,
+}
+
+/// Some blobs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Source {
+    All,
+    Volumes(ZoneIndex, BTreeSet<u32>),
+    Incomplete,
+    KnownLosses,
+}
+
+/// Where a source continues.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Cursor {
+    pub blob: BlobId,
+    /// The zones of a position in the index of incomplete blobs.
+    pub missing: u8,
+}
+
+/// The state of a preview, as the catalog stores it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Plan {
+    pub question: Question,
+    pub epoch: Epoch,
+    /// The number of the current pass, from 1.
+    pub pass: u32,
+    /// What that pass reads. A blob counts in the first source that has it.
+    pub sources: Vec<Source>,
+    /// An index of `sources`.
+    pub stage: usize,
+    pub cursor: Option<Cursor>,
+    /// The faults that have lasted since the pass began.
+    pub lasting: BTreeSet<Fault>,
+    /// All faults since then.
+    pub seen: BTreeSet<Fault>,
+    /// The unreadable data is from the current pass, and the rest from the first.
+    pub figures: Figures,
+    /// The records that all passes have read.
+    pub blobs: u64,
+    /// In catalog time.
+    pub began: u64,
+    /// In catalog time.
+    pub expires: u64,
+}
+
+impl Question {
+    /// All blobs that can matter.
+    fn scope(&self) -> Source {
+        match self {
+            Self::Without { zone, volumes: Some(volumes) } => Source::Volumes(*zone, volumes.iter().copied().collect()),
+            _ => Source::All,
+        }
+    }
+
+    /// The blobs that can be unreadable because of these faults or their own records. Repair moves blobs from each source to the
+    /// following ones.
+    fn sources(&self, faults: &BTreeSet<Fault>) -> Vec<Source> {
+        if faults.iter().any(|fault| fault.volume.is_none()) {
+            return vec![self.scope()];
+        }
+        let of_zone = |zone| {
+            let volumes: BTreeSet<u32> =
+                faults.iter().filter(|fault| fault.zone == zone).filter_map(|fault| fault.volume).collect();
+            (!volumes.is_empty()).then_some(Source::Volumes(zone, volumes))
+        };
+        ZoneIndex::ALL.into_iter().filter_map(of_zone).chain([Source::Incomplete, Source::KnownLosses]).collect()
+    }
+}
+
+impl Plan {
+    pub fn new(question: Question, epoch: Epoch, faults: &BTreeSet<Fault>, now: u64) -> Self {
+        Self {
+            sources: if question == Question::Lost { question.sources(faults) } else { vec![question.scope()] },
+            question,
+            epoch,
+            pass: 1,
+            stage: 0,
+            cursor: None,
+            lasting: faults.clone(),
+            seen: faults.clone(),
+            figures: Figures::default(),
+            blobs: 0,
+            began: now,
+            expires: u64::MAX,
+        }
+    }
+
+    pub fn is_finished(&self) -> bool {
+        self.stage >= self.sources.len()
+    }
+
+    /// Moves past a page that was classified under these faults. The records may have changed behind a pass that `is_long`.
+    pub fn advance(&mut self, next: Option<Cursor>, faults: &BTreeSet<Fault>, is_long: bool) {
+        self.lasting.retain(|fault| faults.contains(fault));
+        self.seen.extend(faults);
+        self.cursor = next;
+        self.stage += usize::from(next.is_none());
+        if !self.is_finished() {
+            return;
+        }
+        // A loss that is missed stays unaccepted, and unreadable data makes the command refuse.
+        let can_permit_loss = self.question != Question::Lost && self.figures.unreadable.chunks == 0;
+        if can_permit_loss && is_long && self.pass == 1 {
+            self.begin_pass(faults);
+        } else if can_permit_loss || self.pass < PASSES_MAX {
+            self.reopen_if_outdated(faults);
+        } else {
+            self.lasting.clone_from(faults);
+            self.seen.clone_from(faults);
+        }
+    }
+
+    /// Begins a further pass if the finished one does not cover these faults.
+    pub fn reopen_if_outdated(&mut self, faults: &BTreeSet<Fault>) {
+        let may_be_readable = self.figures.unreadable.chunks > 0 && !self.seen.is_subset(faults);
+        if self.is_finished() && (may_be_readable || !faults.is_subset(&self.lasting)) {
+            self.begin_pass(faults);
+        }
+    }
+
+    fn begin_pass(&mut self, faults: &BTreeSet<Fault>) {
+        if self.figures.unreadable.chunks > 0 {
+            self.lasting.clear();
+        }
+        self.sources = self.question.sources(&(faults - &self.lasting));
+        self.figures.unreadable = Amount::default();
+        self.lasting.clone_from(faults);
+        self.seen.clone_from(faults);
+        self.pass += 1;
+        self.stage = 0;
+        self.expires = u64::MAX;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_types::Incarnation;
+
+    use super::*;
+
+    fn faults(volumes: &[u32]) -> BTreeSet<Fault> {
+        volumes.iter().map(|volume| Fault { zone: ZoneIndex(1), volume: Some(*volume), signature: None }).collect()
+    }
+
+    fn plan(question: Question) -> Plan {
+        Plan::new(question, Epoch { generation: 0, incarnations: [Incarnation(1); 3] }, &faults(&[1, 2]), 0)
+    }
+
+    fn finish_pass(plan: &mut Plan, volumes: &[u32]) {
+        for _ in plan.stage..plan.sources.len() {
+            plan.advance(None, &faults(volumes), true);
+        }
+    }
+
+    #[test]
+    fn a_further_pass_reads_only_the_volumes_whose_fault_did_not_last() {
+        let mut plan = plan(Question::Without { zone: ZoneIndex(0), volumes: None });
+        let cursor = Some(Cursor { blob: crate::losses::FIRST.blob, missing: 0 });
+        plan.advance(cursor, &faults(&[1, 3]), true);
+        assert_eq!((plan.pass, plan.cursor), (1, cursor));
+        for new in [2, 4, 5, 6, 7] {
+            finish_pass(&mut plan, &[1, new]);
+            assert_eq!(plan.sources[plan.stage], Source::Volumes(ZoneIndex(1), [new].into()));
+        }
+        plan.figures.unreadable.chunks = 1;
+        finish_pass(&mut plan, &[1, 7]);
+        assert!(plan.is_finished());
+        plan.reopen_if_outdated(&faults(&[1]));
+        assert_eq!(plan.sources[plan.stage], Source::Volumes(ZoneIndex(1), [1].into()), "the chunk may be readable again");
+    }
+
+    #[test]
+    fn the_search_for_losses_ends_although_each_pass_meets_a_new_fault() {
+        let mut plan = plan(Question::Lost);
+        for new in 0..PASSES_MAX {
+            assert!(!plan.is_finished());
+            finish_pass(&mut plan, &[10 + new]);
+        }
+        assert!(plan.is_finished());
+    }
+
+    #[tokio::test]
+    async fn the_note_is_stable() {
+        let text = concat!(
+            r#"{"question":{"Without":{"zone":0,"volumes":[1]}},"epoch":{"generation":2,"incarnations":[1,1,1]},"pass":2,"#,
+            r#""sources":["All",{"Volumes":[1,[3]]},"Incomplete","KnownLosses"],"stage":2,"cursor":{"blob":{"session":4,"#,
+            r#""counter":5},"missing":6},"lasting":[{"zone":1,"volume":3,"signature":null}],"seen":[],"figures":{"unreadable":"#,
+            r#"{"chunks":1,"bytes":2},"at_risk":{"chunks":1,"bytes":2},"degraded":{"chunks":1,"bytes":2},"accepted":"#,
+            r#"{"chunks":1,"bytes":2}},"blobs":7,"began":8,"expires":9}"#
+        );
+        let question = Question::Without { zone: ZoneIndex(0), volumes: None };
+        cairn_testkit::notes::assert_stable(|| question.note(), "preview-1-0", text).await;
+    }
+}
