@@ -56,8 +56,8 @@ impl StatementCache {
 
     /// Runs a statement in one round trip, and sends it at the first poll.
     ///
-    /// The server may run the statement although its preparation fails. It must therefore not commit, and no COMMIT of changes may
-    /// follow it in the same pipeline (P2).
+    /// The server may run the statement although its preparation fails. It must therefore not commit, and no COMMIT of changes
+    /// may follow it in the same pipeline (P2).
     pub(super) async fn fetch(&self, client: &Client, text: &str, values: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>, Error> {
         if let Some(statement) = self.get(text) {
             return client.query(&statement, values).await;

@@ -4,8 +4,8 @@
 //! any chunk is read (R3, S4). The cache only saves reads from the zones.
 //!
 //! A frame is admitted on its second miss, so data that is read once is never copied. A read of only a part of it admits it on
-//! the third, because a scan in unaligned ranges touches it twice. Each entry has its own allocation. It therefore keeps no larger
-//! buffer alive, and the memory limit holds.
+//! the third, because a scan in unaligned ranges touches it twice. Each entry has its own allocation. It therefore keeps no
+//! larger buffer alive, and the memory limit holds.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::Range;
