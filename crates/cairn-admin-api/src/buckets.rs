@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 crate::endpoint::endpoints! {
     /// List a tenant's buckets with their usage, ordered by name.
-    ListBuckets query(BucketFilter) -> List<Bucket> = get("/v1/buckets").fails(&[NotFound]).for_tenant(Selector::Query);
+    ListBuckets query(BucketSearch) -> List<Bucket> = get("/v1/buckets").fails(&[NotFound]).for_tenant(Selector::Query);
 
     /// Get a bucket with its usage.
     GetBucket path(name: BUCKET) query(InTenant) -> Bucket
@@ -197,6 +197,9 @@ pub struct Bucket {
     /// The bucket's quota.
     #[serde(default)]
     pub quota: Quota,
+    /// Its rate limits. Absent if it has none, or if `problem` is set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rate: Option<crate::RateLimit>,
     /// Whether a public policy, prefix or bucket ACL is in effect. It is unknown, and `false`, if `problem` is set.
     #[serde(default)]
     pub public: bool,

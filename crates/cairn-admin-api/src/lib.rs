@@ -41,6 +41,7 @@ mod tenants;
 pub mod tokens;
 mod trace;
 mod upgrade;
+mod usage;
 mod warnings;
 mod zones;
 
@@ -72,7 +73,7 @@ macro_rules! resources {
 resources! {
     audit, backup, buckets, changes, console, drains, encryption, entities, explain, history, identity_imports, imports, jobs,
     keys, lifecycle, metering, migration, openapi, public_access, redundancy, remotes, storage_classes, tenants, trace, upgrade,
-    warnings, zones,
+    usage, warnings, zones,
 }
 
 /// The account that owns a tenant's keys and buckets unless another is specified.

@@ -131,6 +131,45 @@ impl BucketFilter {
     }
 }
 
+/// A page of tenants.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct TenantSearch {
+    /// Return only this tenant.
+    pub tenant: Option<String>,
+    /// Return only tenants whose names start with this text, ordered by name.
+    pub prefix: Option<String>,
+    /// `true` adds the limits and the size of each tenant.
+    pub with_limits: Option<String>,
+    /// The `next` value of the previous page.
+    pub after: Option<String>,
+    /// The maximum number of items in the page.
+    #[serde(default)]
+    pub limit: Limit,
+}
+
+/// A page of one tenant's buckets.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct BucketSearch {
+    /// The tenant's name. Defaults to the default tenant.
+    pub tenant: Option<String>,
+    /// Return only buckets whose names start with this text.
+    pub prefix: Option<String>,
+    /// The `next` value of the previous page.
+    pub after: Option<String>,
+    /// The maximum number of items in the page.
+    #[serde(default)]
+    pub limit: Limit,
+}
+
+impl BucketSearch {
+    /// The first page.
+    pub fn of(tenant: Option<String>) -> Self {
+        Self { tenant, ..Self::default() }
+    }
+}
+
 /// A page of access keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

@@ -4,8 +4,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 crate::endpoint::endpoints! {
-    /// List tenants in creation order.
-    ListTenants query(TenantFilter) -> List<Tenant> = get("/v1/tenants").fails(&[NotFound]).for_tenant(Selector::Query);
+    /// List tenants in creation order, or search them by name.
+    ListTenants query(TenantSearch) -> List<Tenant> = get("/v1/tenants").fails(&[NotFound]).for_tenant(Selector::Query);
 
     /// Get a tenant.
     GetTenant path(name: TENANT) -> Tenant = get("/v1/tenants/{name}").fails(&[NotFound]).for_tenant(Selector::Path);
@@ -82,6 +82,9 @@ pub struct Tenant {
     /// Present if it is to be deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub termination: Option<crate::Termination>,
+    /// Its limits and size, if `withLimits` asks for them. Absent while a catalog database with one of its buckets is unavailable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limits: Option<crate::TenantLimits>,
 }
 
 /// A request to create an account.

@@ -55,6 +55,10 @@ pub struct TracePage {
     pub warnings: Vec<String>,
     /// The cursor for the next query.
     pub cursor: String,
+    /// Set for a store administrator's summary whose first query is its last: the milliseconds that the totals stand for. The
+    /// other gateways count for a part of that time, and their totals are extrapolated. Absent if one of them cannot take part.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sample_ms: Option<u64>,
 }
 
 /// A request that has ended, or deletions that a lifecycle rule or a rewind has made. Its text is what the client sent.

@@ -8,10 +8,10 @@ use cairn_admin_api::{Endpoint as _, Operation};
 use cairn_store::directory::{Demand, Gateway};
 use futures::future::BoxFuture;
 
+use crate::Admin;
 use crate::caller::Caller;
 use crate::error::{ApiError, ApiResult};
 use crate::network::Tokens;
-use crate::{Admin, Database};
 
 /// The operations that are neither a plain read nor a plain change.
 const DEMANDS: [(&str, Demand); 14] = [
@@ -44,10 +44,6 @@ pub(crate) async fn check(admin: &Admin, caller: &Caller, tenant: &str, operatio
 }
 
 impl Gateway for Admin {
-    fn has_primaries(&self) -> bool {
-        self.database().is_ok_and(Database::has_primaries)
-    }
-
     fn token_hashes<'a>(&'a self, tenant: &'a str) -> BoxFuture<'a, Vec<[u8; 32]>> {
         Box::pin(async move {
             // A file without a token counts as unreadable, and must not prevent the deletion of a tenant.

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cairn_types::records::{AccessKeyRecord, MeterRecord, SizeSample};
 use cairn_types::records::{
     BucketRecord, ImportProgress, ImportedKeyRecord, LeaseRecord, QueueRecord, Size, UsageRecord, VersionRow,
 };
-use cairn_types::records::{MeterRecord, SizeSample};
 use cairn_types::{AccountId, BlobId, BucketId, BucketName, CatalogTime, ObjectKey, SessionId, StoreFormat, TenantId, UploadId};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 use tokio::time::Instant;
@@ -383,6 +383,11 @@ impl<Machine: Backend> DirectoryCatalog for BackendCatalog<Machine> {
         list_buckets = ListBuckets(request: ListBuckets) -> Page<FoundBucket>;
         usage = Usage(bucket: BucketId) -> UsageRecord;
         sizes = Sizes(buckets: Vec<BucketId>) -> Vec<Size>;
+        search_tenants = SearchTenants(request: SearchTenants) -> Page<FoundTenant>;
+        scan_access_keys = ScanAccessKeys(request: ListAfter<String>) -> Page<(String, AccessKeyRecord)>;
+        scan_buckets = ScanBuckets(request: ListAfter<BucketId>) -> Page<UsedBucket>;
+        bucket_ids = BucketIds(tenant: TenantId) -> Vec<BucketId>;
+        batch = Batch(queries: Vec<Query>) -> Vec<Option<QueryResult>>;
     }
 }
 

@@ -22,6 +22,7 @@
 
 pub mod api;
 mod author;
+mod batches;
 pub mod config;
 mod core;
 mod databases;

@@ -59,7 +59,6 @@ unchecked! {
     revoke_access_key(author: &Author, access_key_id: &str) -> ();
     access_key_info(access_key_id: &str) -> Option<AccessKeyInfo>;
     list_access_keys(of: KeysOf, after: Option<String>, limit: u32) -> Page<AccessKeyInfo>;
-    list_tenant_keys(tenant: TenantId, after: Option<String>, limit: u32) -> Option<Page<AccessKeyInfo>>;
     trash_bucket(author: &Author, bucket: BucketId) -> TrashedBucket;
     restore_bucket(author: &Author, bucket: BucketId, name: Option<BucketName>) -> Bucket;
     trash(after: Option<String>, limit: u32) -> Page<TrashedBucket>;

@@ -1,6 +1,6 @@
 //! `cairn admin account`.
 
-use cairn_admin_api::{Account, BucketFilter, Failure, KeyFilter, NewAccount, TenantFilter, endpoints};
+use cairn_admin_api::{Account, BucketSearch, Failure, KeyFilter, NewAccount, TenantFilter, endpoints};
 use clap::{Args, Subcommand};
 
 use super::{DEFAULT_TENANT, not_found};
@@ -87,7 +87,7 @@ async fn show(client: &Client, output: Output, account: Account) -> ClientResult
         .add("Number", &account.number)
         .add("ID", &account.id)
         .time("Created", Some(&account.created), "");
-    let buckets = client.list(endpoints::ListBuckets(BucketFilter::of(tenant.clone()))).await;
+    let buckets = client.list(endpoints::ListBuckets(BucketSearch::of(tenant.clone()))).await;
     facts.fetched("Buckets", buckets, |all| {
         names(all.iter().filter(|bucket| bucket.owner_id == account.id).map(|bucket| &bucket.name))
     });

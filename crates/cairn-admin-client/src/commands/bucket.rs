@@ -9,7 +9,7 @@ use crate::arguments::changes;
 use crate::output::Output;
 use crate::render::{self, bytes, count};
 use crate::{Client, ClientResult};
-use cairn_admin_api::{BucketFilter, Empty, FailureCode, NewBucket, endpoints};
+use cairn_admin_api::{BucketSearch, Empty, FailureCode, NewBucket, endpoints};
 
 /// The subcommands of `cairn admin bucket`.
 #[derive(Debug, Clone, Subcommand)]
@@ -79,7 +79,7 @@ pub enum BucketCommand {
 pub async fn run(client: &Client, output: Output, command: BucketCommand) -> ClientResult<()> {
     match command {
         BucketCommand::List { tenant } => {
-            output.list(client.list(endpoints::ListBuckets(BucketFilter::of(tenant))).await?, render::buckets)
+            output.list(client.list(endpoints::ListBuckets(BucketSearch::of(tenant))).await?, render::buckets)
         }
         BucketCommand::Create { bucket, account, settings } => {
             let documents = settings.validate(client, &bucket, true).await?;

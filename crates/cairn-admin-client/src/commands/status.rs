@@ -6,13 +6,13 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use cairn_admin_api::{
-    DataState, Failure, FailureCode, StoreStatus, TraceCounts, TraceQuery, TraceTotal, TraceTotalKind, UpgradeStatus, Usage,
-    Zone, ZonePhase, endpoints,
+    DataState, Failure, FailureCode, StoreStatus, TraceCounts, TracePage, TraceQuery, TraceTotal, TraceTotalKind, UpgradeStatus,
+    Usage, UsageSummary, Zone, ZonePhase, endpoints,
 };
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::usage::{self, UsageReport};
+use super::usage;
 use crate::output::Output;
 use crate::render::facts::Facts;
 use crate::render::{bytes, count, verdict};
@@ -59,21 +59,27 @@ async fn in_time<T>(part: impl Future<Output = ClientResult<T>>) -> ClientResult
 
 /// Runs the command.
 pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
-    let status = client.call(endpoints::GetZones()).await?;
-    let (weak_points, usage, traffic, upgrade, of_services, warnings) = tokio::join!(
-        in_time(client.call(endpoints::GetWeakPoints())),
-        in_time(usage::fetch(client, None)),
-        in_time(sample(client)),
-        in_time(client.call(endpoints::GetUpgrade())),
-        Box::pin(attention::of_services(client)),
-        in_time(client.call(endpoints::GetWarnings())),
-    );
+    let checks = async {
+        Ok(tokio::join!(
+            in_time(client.call(endpoints::GetWeakPoints())),
+            in_time(usage::summary(client)),
+            in_time(sample(client)),
+            in_time(client.call(endpoints::GetUpgrade())),
+            Box::pin(attention::of_services(client)),
+            in_time(client.call(endpoints::GetWarnings())),
+        ))
+    };
+    let (status, checks) = tokio::try_join!(client.call(endpoints::GetZones()), Box::pin(checks))?;
+    let (weak_points, usage, traffic, upgrade, of_services, warnings) = checks;
     let has_weak_points = weak_points.as_ref().ok().map(|found| !found.reasons.is_empty());
     let mut attention = attention::of_zones(&status);
     attention.extend(attention::of("the disks and the standbys", weak_points, |found| found.reasons));
-    attention.extend(of_services.into_iter().chain(usage.iter().flat_map(attention::of_quotas)));
+    attention.extend(of_services);
+    let of_overload = |traffic: &Traffic| attention::of_overload(traffic.counts, &traffic.totals);
+    attention.extend(attention::of("the load", traffic.as_ref().map_err(Clone::clone), of_overload));
+    attention.extend(attention::of("the upgrade", upgrade.as_ref().map_err(Clone::clone), |_| None));
+    attention.extend(attention::of("the buckets' quotas", usage.as_ref().map_err(Clone::clone), attention::of_quotas));
     attention.extend(attention::of("the logs and the tenants' quotas", warnings, |found| found.warnings));
-    attention.extend(traffic.iter().filter_map(|traffic| attention::of_overload(traffic.counts, &traffic.totals)));
 
     let mut facts = Facts::default();
     facts
@@ -140,34 +146,41 @@ fn zone(zone: &Zone) -> Vec<String> {
     vec![zone.name.clone(), state.to_owned(), space]
 }
 
-fn stored(report: &UsageReport) -> String {
-    let buckets = || report.tenants.iter().flat_map(|tenant| &tenant.buckets);
-    let at_least = if buckets().any(|bucket| bucket.problem.is_some()) { "at least " } else { "" };
-    let (objects, all) = (count(report.usage.objects, "object", "objects"), count(buckets().count() as u64, "bucket", "buckets"));
-    let mut parts = vec![format!("{at_least}{} in {objects} and {all}", bytes(report.usage.total_bytes))];
-    let largest = buckets().filter(|bucket| bucket.usage.total_bytes > 0).max_by_key(|bucket| bucket.usage.total_bytes);
-    parts.extend(largest.map(|bucket| {
-        format!("most in {} ({})", attention::name(&bucket.tenant, &bucket.name), bytes(bucket.usage.total_bytes))
-    }));
-    let trash: u64 = report.trash.iter().map(|bucket| bucket.total_bytes).sum();
+fn stored(summary: &UsageSummary) -> String {
+    let at_least = if summary.unknown_buckets > 0 { "at least " } else { "" };
+    let objects = count(summary.usage.objects, "object", "objects");
+    let buckets = count(summary.buckets, "bucket", "buckets");
+    let mut parts = vec![format!("{at_least}{} in {objects} and {buckets}", bytes(summary.usage.total_bytes))];
+    if let Some(bucket) = &summary.largest {
+        parts.push(format!("most in {} ({})", attention::name(&bucket.tenant, &bucket.name), bytes(bucket.total_bytes)));
+    }
+    let trash = summary.trash_bytes;
     parts.extend((trash > 0).then(|| format!("{} more in the trash", bytes(trash))));
     parts.join("; ")
 }
 
-/// Counts the requests of all gateways with a short trace. Its first page only lets them join.
+/// Counts the requests of all gateways with a short trace.
 async fn sample(client: &Client) -> ClientResult<Traffic> {
     let query = TraceQuery { summary: true, ..TraceQuery::default() };
+    let page = client.call(endpoints::TraceRequests(TraceQuery { last: true, ..query.clone() })).await?;
+    if let Some(sample_ms) = page.sample_ms {
+        return Ok(Traffic::of(page, sample_ms));
+    }
+    // Older gateways need one query to join a trace, and another to report.
     let cursor = Some(client.call(endpoints::TraceRequests(query.clone())).await?.cursor);
     let started = Instant::now();
     tokio::time::sleep(SAMPLE).await;
     let page = client.call(endpoints::TraceRequests(TraceQuery { cursor, last: true, ..query })).await?;
-    let mut counts = TraceCounts::default();
-    page.totals.iter().filter(|total| total.kind == TraceTotalKind::All).for_each(|total| counts += total.counts);
-    let sample_ms = started.elapsed().as_millis() as u64;
-    Ok(Traffic { sample_ms, gateways: page.gateways, counts, totals: page.totals, warnings: page.warnings })
+    Ok(Traffic::of(page, started.elapsed().as_millis() as u64))
 }
 
 impl Traffic {
+    fn of(page: TracePage, sample_ms: u64) -> Self {
+        let mut counts = TraceCounts::default();
+        page.totals.iter().filter(|total| total.kind == TraceTotalKind::All).for_each(|total| counts += total.counts);
+        Self { sample_ms, gateways: page.gateways, counts, totals: page.totals, warnings: page.warnings }
+    }
+
     fn text(&self) -> String {
         let rate = |total: u64| total.saturating_mul(1000).div_ceil(self.sample_ms.max(1));
         let TraceCounts { requests, errors, received_bytes, sent_bytes, .. } = self.counts;
@@ -219,6 +232,23 @@ mod tests {
         let finding = attention::of_overload(counts(70), &totals).unwrap();
         assert!(finding.starts_with("70 requests") && finding.contains("The tenant noisy sent 40 of them."), "{finding}");
         assert_eq!(attention::of_overload(counts(0), &[of_tenant(("other", 0))]), None, "other errors are the clients' own");
+    }
+
+    #[test]
+    fn quotas_that_could_not_be_checked_are_reported() {
+        let mut summary = UsageSummary::default();
+        for (name, objects) in [("roomy", 84), ("tight", 85), ("full", 100)] {
+            let quota = cairn_admin_api::Quota { objects: Some(100), bytes: None };
+            summary.add("acme", name, Usage { objects, ..Usage::default() }, quota);
+        }
+        summary.add_unknown(2);
+        let findings = attention::of_quotas(&summary);
+        let expected = ["The quotas of 2 buckets were not checked", "The bucket full of", "The bucket tight of"];
+        assert!(
+            findings.len() == 3 && findings.iter().zip(expected).all(|(text, start)| text.starts_with(start)),
+            "{findings:?}"
+        );
+        assert_eq!(stored(&summary), "at least 0 B in 269 objects and 5 buckets");
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use cairn_admin_api::{
     AdoptTenant, BlockLevel, Failure, FailureCode, KeyFilter, NewTenant, NewTenantState, RateLimit, RetentionLimit, SizeQuota,
-    TenantFilter, TenantLimits, TenantQuota, TenantState, endpoints,
+    TenantLimits, TenantQuota, TenantSearch, TenantState, endpoints,
 };
 use clap::{Args, Subcommand};
 
@@ -192,7 +192,7 @@ pub async fn run(client: &Client, output: Output, command: TenantCommand) -> Cli
             set_state(client, output, name, if read_only { TenantState::ReadOnly } else { TenantState::Suspended }).await
         }
         TenantCommand::Resume { name } => set_state(client, output, name, TenantState::Active).await,
-        TenantCommand::List => output.list(client.list(endpoints::ListTenants(TenantFilter::default())).await?, render::tenants),
+        TenantCommand::List => output.list(client.list(endpoints::ListTenants(TenantSearch::default())).await?, render::tenants),
         TenantCommand::Delete { name } => {
             let done = client.call(endpoints::DeleteTenant(name.clone())).await?;
             output.result(&done, || format!("Deleted the tenant {name}.\n"))

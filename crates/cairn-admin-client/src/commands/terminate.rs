@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use cairn_admin_api::{BucketFilter, Failure, KeyFilter, Locks, NewTermination, Retained, TenantFilter, Termination, endpoints};
+use cairn_admin_api::{
+    BucketFilter, BucketSearch, Failure, KeyFilter, Locks, NewTermination, Retained, TenantFilter, Termination, endpoints,
+};
 use cairn_config::value::{InvalidValue, check_not_ambiguous, duration_in, format_duration};
 use clap::Args;
 use serde::Serialize;
@@ -78,9 +80,12 @@ pub async fn run(client: &Client, output: Output, arguments: TerminateArguments)
 
 async fn contents(client: &Client, tenant: &str) -> ClientResult<Vec<Contents>> {
     let (filter, mut all) = (|| BucketFilter::of(Some(tenant.to_owned())), Vec::new());
-    for bucket in client.list(endpoints::ListBuckets(filter())).await? {
+    for bucket in client.list(endpoints::ListBuckets(BucketSearch::of(Some(tenant.to_owned())))).await? {
         let mut locks = Locks::default();
-        for part in client.list(endpoints::ListLocks(bucket.name.clone(), filter())).await? {
+        let may_have_locks = bucket.object_lock.is_some() || bucket.problem.is_some();
+        let parts =
+            if may_have_locks { client.list(endpoints::ListLocks(bucket.name.clone(), filter())).await? } else { Vec::new() };
+        for part in parts {
             locks.compliance.add(part.compliance);
             locks.governance.add(part.governance);
             locks.legal_holds += part.legal_holds;

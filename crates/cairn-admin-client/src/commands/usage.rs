@@ -1,11 +1,16 @@
 //! `cairn admin usage`: sums the usage of the buckets, per tenant and in total.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 
 use crate::output::Output;
 use crate::render::{bytes, count, count_and_size, number, row, table, unknown};
 use crate::{Client, ClientResult};
-use cairn_admin_api::{Bucket, BucketFilter, FailureCode, StorageClass, TenantFilter, TrashedBucket, Usage, endpoints};
+use cairn_admin_api::{
+    Bucket, BucketSearch, FailureCode, StorageClass, Tenant, TenantFilter, TenantSearch, TrashedBucket, Usage, UsageSummary,
+    endpoints,
+};
 
 /// The usage of one tenant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -43,9 +48,8 @@ pub async fn run(client: &Client, output: Output, tenant: Option<String>) -> Cli
     Ok(())
 }
 
-pub(super) async fn fetch(client: &Client, tenant: Option<String>) -> ClientResult<UsageReport> {
-    let mut trash = client.list(endpoints::ListTrash(TenantFilter::default())).await?;
-    trash.retain(|bucket| tenant.as_ref().is_none_or(|name| *name == bucket.tenant));
+async fn fetch(client: &Client, tenant: Option<String>) -> ClientResult<UsageReport> {
+    let trash = client.list(endpoints::ListTrash(TenantFilter::of(tenant.clone()))).await?;
     let mut storage_classes: Vec<StorageClass> = match tenant {
         Some(_) => Vec::new(),
         None => match client.list(endpoints::GetStorageClasses()).await {
@@ -57,31 +61,64 @@ pub(super) async fn fetch(client: &Client, tenant: Option<String>) -> ClientResu
         },
     };
     storage_classes.retain(|class| class.usage.is_some_and(|usage| usage.versions > 0));
-    let names = match tenant {
-        Some(name) => vec![name],
-        None => {
-            client.list(endpoints::ListTenants(TenantFilter::default())).await?.into_iter().map(|tenant| tenant.name).collect()
-        }
-    };
-    let mut tenants = Vec::new();
-    for tenant in names {
-        let buckets = client.list(endpoints::ListBuckets(BucketFilter::of(Some(tenant.clone())))).await?;
-        tenants.push(TenantUsage { usage: sum(buckets.iter().map(|bucket| &bucket.usage)), tenant, buckets });
-    }
+    let tenants = of_tenants(client, tenant).await?;
     Ok(UsageReport { usage: sum(tenants.iter().map(|tenant| &tenant.usage)), tenants, trash, storage_classes })
 }
 
+/// The buckets of one tenant, or of all in the order of their creation.
+pub(super) async fn of_tenants(client: &Client, tenant: Option<String>) -> ClientResult<Vec<TenantUsage>> {
+    let (tenants, buckets) = tokio::join!(
+        client.list(endpoints::ListTenants(TenantSearch { tenant: tenant.clone(), ..TenantSearch::default() })),
+        client.list(endpoints::ListAllBuckets(TenantFilter::of(tenant))),
+    );
+    let tenants = tenants?;
+    let buckets = match buckets {
+        // An older gateway lacks the route.
+        Err(failure) if failure.code == FailureCode::UnknownPath => {
+            let mut all = Vec::new();
+            for tenant in &tenants {
+                all.extend(client.list(endpoints::ListBuckets(BucketSearch::of(Some(tenant.name.clone())))).await?);
+            }
+            all
+        }
+        buckets => buckets?,
+    };
+    Ok(by_tenant(tenants, buckets))
+}
+
+/// Groups buckets in the order of these tenants.
+pub fn by_tenant(tenants: Vec<Tenant>, buckets: Vec<Bucket>) -> Vec<TenantUsage> {
+    let mut groups = BTreeMap::<String, Vec<Bucket>>::new();
+    for bucket in buckets {
+        groups.entry(bucket.tenant.clone()).or_default().push(bucket);
+    }
+    let group = |Tenant { name, .. }| {
+        let mut buckets = groups.remove(&name).unwrap_or_default();
+        buckets.sort_by(|one, other| one.name.cmp(&other.name));
+        TenantUsage { tenant: name, usage: sum(buckets.iter().map(|bucket| &bucket.usage)), buckets }
+    };
+    tenants.into_iter().map(group).collect()
+}
+
+/// The gateway's summary. For an older gateway, the client computes it.
+pub(super) async fn summary(client: &Client) -> ClientResult<UsageSummary> {
+    let report = match client.call(endpoints::GetUsageSummary()).await {
+        Err(failure) if failure.code == FailureCode::UnknownPath => fetch(client, None).await?,
+        summary => return summary,
+    };
+    let trash_bytes = report.trash.iter().map(|bucket| bucket.total_bytes).sum();
+    let mut summary = UsageSummary { trash_bytes, ..UsageSummary::default() };
+    for bucket in report.tenants.iter().flat_map(|tenant| &tenant.buckets) {
+        match bucket.problem {
+            None => summary.add(&bucket.tenant, &bucket.name, bucket.usage, bucket.quota),
+            Some(_) => summary.add_unknown(1),
+        }
+    }
+    Ok(summary)
+}
+
 fn sum<'a>(all: impl Iterator<Item = &'a Usage>) -> Usage {
-    all.fold(Usage::default(), |sum, usage| Usage {
-        objects: sum.objects + usage.objects,
-        object_bytes: sum.object_bytes + usage.object_bytes,
-        noncurrent_versions: sum.noncurrent_versions + usage.noncurrent_versions,
-        noncurrent_bytes: sum.noncurrent_bytes + usage.noncurrent_bytes,
-        delete_markers: sum.delete_markers + usage.delete_markers,
-        uploads: sum.uploads + usage.uploads,
-        part_bytes: sum.part_bytes + usage.part_bytes,
-        total_bytes: sum.total_bytes + usage.total_bytes,
-    })
+    all.fold(Usage::default(), Usage::plus)
 }
 
 fn line(tenant: &str, bucket: &str, usage: &Usage) -> Vec<String> {

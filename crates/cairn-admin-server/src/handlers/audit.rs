@@ -76,12 +76,13 @@ pub async fn get(admin: &Admin, database: &Database) -> ApiResult<api::Audit> {
     }
     all.paused = reports.iter().any(|report| report.end.is_none())
         && database.store.jobs().statuses().iter().any(|job| job.name == JOB_NAME && job.state == JobState::Paused);
-    let (mut tenants, until) = (TenantNames::default(), tokio::time::Instant::now() + NAMES_TIMEOUT);
-    for damaged in reports.into_iter().flat_map(|report| report.damaged).take(DAMAGED_LISTED_MAX) {
-        // The report must stay readable while the catalog is unavailable.
-        let tenant = tokio::time::timeout_at(until, tenants.name(&database.store, TenantId(damaged.tenant))).await;
+    let listed: Vec<_> = reports.into_iter().flat_map(|report| report.damaged).take(DAMAGED_LISTED_MAX).collect();
+    let tenants = TenantNames::read(&database.store, listed.iter().map(|damaged| TenantId(damaged.tenant)));
+    // The report must stay readable while the catalog is unavailable.
+    let tenants = tokio::time::timeout(NAMES_TIMEOUT, tenants).await.ok().and_then(Result::ok).unwrap_or_default();
+    for damaged in listed {
         all.damaged_objects.push(api::DamagedObject {
-            tenant: tenant.ok().and_then(Result::ok).unwrap_or_else(|| TenantNames::unknown(TenantId(damaged.tenant))),
+            tenant: tenants.known(TenantId(damaged.tenant)),
             bucket: damaged.bucket,
             trash_id: damaged.trash_id,
             key: damaged.key,

@@ -1,35 +1,33 @@
 //! Buckets, their settings and their usage.
 
-use cairn_catalog::ScanVersions;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use cairn_catalog::{FoundBucket, ScanVersions};
 use cairn_s3::auth::authorizer;
 use cairn_store::administration as administered;
 use cairn_store::api::{
-    self as stored, Author, BucketSetting, CreateBucket, ListBuckets, ObjectOwnership, StoreError, StoreSettings as _, Tags,
-    update_bucket,
+    self as stored, Author, BucketSetting, CreateBucket, ListBuckets, ObjectOwnership, StoreError, Tags, update_bucket,
 };
 pub use cairn_store::directory::find_bucket;
-use cairn_types::BucketName;
-use cairn_types::records::{LegalHold, MetadataQuotaRecord, OwnershipRecord, UsageRecord, VersionRow, WebsiteRecord};
+use cairn_types::records::{
+    LegalHold, MetadataQuotaRecord, OwnershipRecord, PublicAccessBlock, UsageRecord, VersionRow, WebsiteRecord,
+};
+use cairn_types::{BucketId, BucketName};
 
-use super::directory::{default_account, find_account, find_tenant, has_format_4, iso8601, wall_time};
+use super::directory::{TenantNames, default_account, find_account, find_tenant, has_format_4, iso8601, wall_time};
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
 use crate::request::RequestContext;
 use crate::router::Routes;
 use cairn_admin_api::{
-    Bucket, BucketFilter, BucketRemoval, DefaultRetention, Empty, FailureCode, List, Locks, NewBucket, ObjectLock, Quota,
-    Retained, RetentionMode, Revision, SetVersioning, Usage, Versioning, endpoints,
+    Bucket, BucketFilter, BucketRemoval, BucketSearch, DefaultRetention, Empty, FailureCode, List, Locks, NewBucket, ObjectLock,
+    Quota, Retained, RetentionMode, Revision, SetVersioning, Usage, Versioning, endpoints,
 };
-
-/// The largest page of buckets. It is small because each bucket's usage takes a separate read.
-const PAGE_MAX: u32 = 200;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
-        .on(async |context, endpoints::ListBuckets(query)| {
-            let BucketFilter { tenant, after, limit } = query;
-            list(context.database()?, tenant.as_deref(), after.as_deref(), limit.0).await
-        })
+        .on(async |context, endpoints::ListBuckets(query)| list(context.database()?, query).await)
         .on_read(async |context, endpoints::GetBucket(name, query)| {
             show(context.database()?, query.tenant.as_deref(), &name).await
         })
@@ -66,24 +64,19 @@ pub fn parse_new_name(name: &str) -> ApiResult<BucketName> {
     name.parse().map_err(|error: cairn_types::object::InvalidBucketName| ApiError::invalid(error.to_string()))
 }
 
-pub async fn list(database: &Database, tenant: Option<&str>, after: Option<&str>, limit: u32) -> ApiResult<List<Bucket>> {
-    let tenant = find_tenant(&database.store, tenant).await?;
-    let after = after.map(str::to_owned);
-    let request = ListBuckets { tenant: tenant.id, prefix: String::new(), after, limit: limit.min(PAGE_MAX), with_owners: true };
+pub async fn list(database: &Database, BucketSearch { tenant, prefix, after, limit }: BucketSearch) -> ApiResult<List<Bucket>> {
+    let tenant = find_tenant(&database.store, tenant.as_deref()).await?;
+    let request = ListBuckets { tenant: tenant.id, prefix: prefix.unwrap_or_default(), after, limit: limit.0, with_owners: true };
     let page = database.objects.list_buckets(request).await?;
     let next = if page.is_truncated { page.entries.last().map(|last| last.name.to_string()) } else { None };
-    let mut items = Vec::new();
-    for found in page.entries {
-        // A bucket that was deleted in the meantime is skipped.
-        items.extend(view(database, &tenant, &found).await?);
-    }
-    Ok(List { items, next })
+    let entries = page.entries.into_iter().map(Arc::unwrap_or_clone).collect();
+    Ok(List { items: views(database, &TenantNames::of(&tenant), entries).await?, next })
 }
 
 pub async fn get(database: &Database, tenant: Option<&str>, name: &str) -> ApiResult<Bucket> {
     let tenant = find_tenant(&database.store, tenant).await?;
     let found = find_bucket(&database.store, &tenant, name).await?;
-    view(database, &tenant, &found).await?.ok_or_else(|| ApiError::from(StoreError::NoSuchBucket))
+    view(database, &tenant, &found).await
 }
 
 /// Like [`get`], with the warnings about the bucket's policy and rules.
@@ -150,7 +143,7 @@ pub async fn create(author: &Author, database: &Database, request: NewBucket) ->
         ),
         other => other.into(),
     })?;
-    view(database, &tenant, &made).await?.ok_or_else(|| ApiError::from(StoreError::NoSuchBucket))
+    view(database, &tenant, &made).await
 }
 
 pub async fn set_versioning(
@@ -264,31 +257,78 @@ pub async fn delete(author: &Author, database: &Database, name: &str, removal: &
     }
 }
 
-/// Describes a bucket from the database that holds it. For a bucket in an additional database, the first database has only the
-/// name and the owner. Returns `None` if the bucket was deleted.
-async fn view(database: &Database, tenant: &administered::Tenant, entry: &stored::Bucket) -> ApiResult<Option<Bucket>> {
-    let lookup = async {
-        if entry.id.database() == 0 {
-            return Ok((entry.clone(), database.store.usage(entry.id).await?));
+async fn view(database: &Database, tenant: &administered::Tenant, entry: &stored::Bucket) -> ApiResult<Bucket> {
+    Ok(views(database, &TenantNames::of(tenant), vec![entry.clone()]).await?.pop().ok_or(StoreError::NoSuchBucket)?)
+}
+
+/// What one database has of some buckets.
+struct Contents {
+    usage: BTreeMap<BucketId, UsageRecord>,
+    /// Empty for the first database, whose entries have their settings.
+    settings: BTreeMap<BucketId, FoundBucket>,
+}
+
+async fn contents(database: &Database, number: usize, ids: Vec<BucketId>) -> (usize, Result<Contents, StoreError>) {
+    let read = async {
+        let store = database.stores.get(number)?;
+        let settings = if number == 0 { BTreeMap::new() } else { store.buckets_by_id(&ids).await? };
+        Ok(Contents { usage: store.usages(&ids).await?, settings })
+    };
+    (number, read.await)
+}
+
+/// Describes buckets from the databases that hold them. For a bucket in an additional database, the first database has only the
+/// name and the owner. A bucket that was deleted in the meantime is skipped.
+pub async fn views(database: &Database, names: &TenantNames, entries: Vec<stored::Bucket>) -> ApiResult<Vec<Bucket>> {
+    let tenants: Vec<_> = entries.iter().map(|entry| entry.tenant).collect();
+    let reads =
+        by_database(entries.iter().map(|entry| entry.id)).into_iter().map(|(number, ids)| contents(database, number, ids));
+    let reads = futures::future::join_all(reads);
+    let (reads, blocks) = tokio::join!(reads, database.directory.inherited_blocks(&tenants));
+    let mut reads = BTreeMap::from_iter(reads);
+    let blocks = blocks?;
+    let mut items = Vec::new();
+    for entry in entries {
+        let block = blocks[&entry.tenant];
+        match reads.get_mut(&entry.id.database()) {
+            Some(Ok(Contents { usage, settings })) if usage.contains_key(&entry.id) => {
+                let found = match settings.remove(&entry.id) {
+                    Some(body) => stored::Bucket { owner_name: entry.owner_name, ..body.into() },
+                    None => entry,
+                };
+                items.push(describe(database, names, &found, block, Ok(&usage[&found.id])));
+            }
+            Some(Err(error)) if entry.id.database() == 0 => return Err(error.clone().into()),
+            // An unavailable additional database affects only its own buckets.
+            Some(Err(error)) => items.push(describe(database, names, &entry, block, Err(error))),
+            _ => {}
         }
-        let found = stored::Bucket { owner_name: entry.owner_name.clone(), ..database.objects.current_bucket(entry.id).await? };
-        let usage = database.stores.get(found.id.database())?.usage(found.id).await?;
-        Ok((found, usage))
-    };
-    let (found, usage, problem) = match lookup.await {
-        Ok((found, usage)) => (found, usage, None),
-        Err(StoreError::NoSuchBucket) => return Ok(None),
-        // An unavailable additional database affects only its own buckets.
-        Err(error) if entry.id.database() != 0 => (entry.clone(), UsageRecord::default(), Some(error.to_string())),
-        Err(error) => return Err(error.into()),
-    };
-    let access = authorizer::bucket_facts(&found, database.objects.inherited_block(found.tenant).await?);
+    }
+    Ok(items)
+}
+
+/// Groups buckets by the number of their database.
+pub fn by_database(ids: impl Iterator<Item = BucketId>) -> BTreeMap<usize, Vec<BucketId>> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    ids.for_each(|id| groups.entry(id.database()).or_default().push(id));
+    groups
+}
+
+fn describe(
+    database: &Database,
+    names: &TenantNames,
+    found: &stored::Bucket,
+    inherited: PublicAccessBlock,
+    usage: Result<&UsageRecord, &StoreError>,
+) -> Bucket {
+    let problem = usage.err().map(ToString::to_string);
+    let access = authorizer::bucket_facts(found, inherited);
     // The name's record has another creation time than the bucket, and would give a wrong alias.
     let alias = problem.is_none().then(|| found.alias());
     let has_website = matches!(found.config.get::<WebsiteRecord>(), Ok(Some(_)));
-    Ok(Some(Bucket {
+    Bucket {
         name: found.name.to_string(),
-        tenant: tenant.name.to_string(),
+        tenant: names.known(found.tenant),
         owner: found.owner_name.to_string(),
         owner_id: found.owner.to_string(),
         versioning: match found.versioning {
@@ -296,28 +336,33 @@ async fn view(database: &Database, tenant: &administered::Tenant, entry: &stored
             stored::Versioning::Enabled => Versioning::Enabled,
             stored::Versioning::Suspended => Versioning::Suspended,
         },
-        object_lock: lock_of(&found),
-        quota: quota_of(&found),
+        object_lock: lock_of(found),
+        quota: quota_of(found),
+        rate: found.config.get().ok().flatten().copied().map(super::limits::view),
         // An unreadable record denies the requests that depend on it (A1).
         public: access.is_public() == Ok(true),
         objects_can_be_public: access.acls_enabled() == Ok(true) && !access.block.ignore_public_acls,
         created: iso8601(found.created_ms),
-        suggested_policy: cairn_remote::suggested_policy(&found),
+        suggested_policy: cairn_remote::suggested_policy(found),
         warnings: Vec::new(),
-        usage: Usage {
-            objects: usage.objects,
-            object_bytes: usage.object_bytes,
-            noncurrent_versions: usage.noncurrent_versions,
-            noncurrent_bytes: usage.noncurrent_bytes,
-            delete_markers: usage.delete_markers,
-            uploads: usage.uploads,
-            part_bytes: usage.part_bytes,
-            total_bytes: usage.total_bytes(),
-        },
+        usage: usage.map(usage_view).unwrap_or_default(),
         urls: alias.as_ref().map(|alias| database.endpoints.urls(alias, has_website)).unwrap_or_default(),
         alias,
         problem,
-    }))
+    }
+}
+
+pub fn usage_view(usage: &UsageRecord) -> Usage {
+    Usage {
+        objects: usage.objects,
+        object_bytes: usage.object_bytes,
+        noncurrent_versions: usage.noncurrent_versions,
+        noncurrent_bytes: usage.noncurrent_bytes,
+        delete_markers: usage.delete_markers,
+        uploads: usage.uploads,
+        part_bytes: usage.part_bytes,
+        total_bytes: usage.total_bytes(),
+    }
 }
 
 fn quota_of(bucket: &stored::Bucket) -> Quota {

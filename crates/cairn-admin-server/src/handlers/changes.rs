@@ -99,21 +99,23 @@ async fn queues(first: &Database, filter: &TenantFilter, hides_causes: bool) -> 
     let only = selected_tenant(&first.store, filter.tenant.as_deref()).await?.map(|tenant| tenant.id);
     let after = filter.after.as_deref().map(position).transpose()?.unwrap_or_default();
     let (mut found, mut next) = (Vec::new(), Some(after));
+    let limit = if only.is_some() { cairn_admin_api::LIST_LIMIT_MAX } else { filter.limit.0 };
     // A position is that of any tenant's queue, so a tenant's list has none.
     while let Some(after) = next {
-        let (page, rest) = first.imports.remotes().queues(after, filter.limit.0).await?;
-        found.extend(page.into_iter().filter(|queue| only.is_none_or(|only| only == queue.record.tenant)));
+        let (page, rest) = first.imports.remotes().queues_in(only, after, limit).await?;
+        found.extend(page);
         next = rest;
         if only.is_none() {
             break;
         }
     }
-    let (mut items, mut tenants) = (Vec::new(), TenantNames::default());
+    let tenants = TenantNames::read(&first.store, found.iter().map(|queue| queue.record.tenant)).await?;
+    let mut items = Vec::new();
     for QueueStatus { record, lag, is_in_trash, destination, prefixes, rejected, position, verified } in found {
         let (state, checks, replicates) = (&record.state, &record.state.checks, record.purpose == Purpose::Replication);
         let (markers, events) = if replicates { (checks.set_aside, 0) } else { (0, checks.set_aside) };
         items.push(Queue {
-            tenant: tenants.name(&first.store, record.tenant).await?,
+            tenant: tenants.known(record.tenant),
             bucket: record.bucket_name.to_string(),
             remote: record.remote.clone(),
             replicates,

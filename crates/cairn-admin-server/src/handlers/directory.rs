@@ -1,5 +1,7 @@
 //! Tenants and accounts.
 
+use cairn_catalog::SearchTenants;
+use cairn_store::Store;
 use cairn_store::administration as administered;
 use cairn_store::api::Page;
 pub use cairn_store::directory::{TenantNames, default_account, find_account, find_tenant, has_format_4, selected_tenant};
@@ -8,11 +10,11 @@ use cairn_types::{AccountId, TenantId};
 use crate::Database;
 use crate::error::{ApiError, ApiResult};
 use crate::router::Routes;
-use cairn_admin_api::{Account, Empty, List, NewTenant, Tenant, TenantFilter, endpoints};
+use cairn_admin_api::{Account, Empty, List, NewTenant, Tenant, TenantFilter, TenantSearch, endpoints};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
-        .on(async |context, endpoints::ListTenants(query)| list_tenants(context.database()?, &query).await)
+        .on(async |context, endpoints::ListTenants(query)| list_tenants(context.database()?, query).await)
         .on(async |context, endpoints::GetTenant(name)| {
             with_state(context.database()?, find_tenant(&context.database()?.store, Some(&name)).await?).await
         })
@@ -63,6 +65,7 @@ fn tenant(found: administered::Tenant, limits: Option<&cairn_types::records::Ten
         buckets_max: found.buckets_max,
         state: super::limits::state(limits.and_then(|limits| limits.suspension)),
         termination: limits.and_then(|limits| limits.termination).map(super::limits::termination),
+        limits: None,
     }
 }
 
@@ -71,19 +74,42 @@ async fn with_state(database: &Database, found: administered::Tenant) -> ApiResu
     Ok(tenant(found, Some(&limits)))
 }
 
-async fn list_tenants(database: &Database, filter: &TenantFilter) -> ApiResult<List<Tenant>> {
-    if let Some(only) = selected_tenant(&database.store, filter.tenant.as_deref()).await? {
-        return Ok(List { items: vec![with_state(database, only).await?], next: None });
-    }
-    let invalid = |_| ApiError::invalid("`after` must be the `next` value of a page of tenants");
-    let after = filter.after.as_deref().map(|text| text.parse().map(TenantId).map_err(invalid)).transpose()?;
-    let page = database.directory.list_tenants(after, filter.limit.0).await?;
-    let all_limits = database.directory.all_limits().await?;
-    let view = |found: administered::Tenant| {
-        let limits = all_limits.get(&found.id);
-        tenant(found, limits)
+async fn list_tenants(database: &Database, search: TenantSearch) -> ApiResult<List<Tenant>> {
+    let TenantSearch { tenant: only, prefix, with_limits, after, limit } = search;
+    let with_limits = with_limits.map(|text| cairn_config::value::boolean(&text)).transpose();
+    let with_limits = with_limits.map_err(|error| ApiError::invalid(format!("withLimits: {error}")))?.unwrap_or_default();
+    let is_by_name = prefix.is_some();
+    let page = if let Some(only) = selected_tenant(&database.store, only.as_deref()).await? {
+        let matches = only.name.as_str().starts_with(&prefix.unwrap_or_default());
+        Page { entries: matches.then_some(only).into_iter().collect(), is_truncated: false }
+    } else if let Some(prefix) = prefix {
+        database.directory.search_tenants(SearchTenants { prefix, after, limit: limit.0 }).await?
+    } else {
+        let invalid = |_| ApiError::invalid("`after` must be the `next` value of a page of tenants");
+        let after = after.map(|text| text.parse().map(TenantId).map_err(invalid)).transpose()?;
+        database.directory.list_tenants(after, limit.0).await?
     };
-    Ok(list(page, |last| last.id.0.to_string(), view))
+    let ids: Vec<_> = page.entries.iter().map(|found| found.id).collect();
+    let sized = if with_limits { ids.as_slice() } else { &[] };
+    let (limits, sizes) = tokio::try_join!(database.directory.limits_of(&ids), database.metering.tenant_sizes(sized))?;
+    let view = |found: administered::Tenant| {
+        let own = limits.get(&found.id).copied().unwrap_or_default();
+        let limits = sizes.get(&found.id).map(|size| super::limits::describe(&found, &own, *size));
+        Tenant { limits, ..tenant(found, Some(&own)) }
+    };
+    Ok(list(page, |last| if is_by_name { last.name.to_string() } else { last.id.0.to_string() }, view))
+}
+
+/// Replaces each `#ID` by the name of that tenant, unless it was deleted.
+pub async fn name_tenants(store: &Store, tenants: Vec<&mut String>) -> ApiResult<()> {
+    let ids: Vec<_> = tenants.iter().filter_map(|tenant| TenantNames::parse_unknown(tenant)).collect();
+    let names = TenantNames::read(store, ids).await?;
+    for tenant in tenants {
+        if let Some(id) = TenantNames::parse_unknown(tenant) {
+            *tenant = names.known(id);
+        }
+    }
+    Ok(())
 }
 
 fn account(found: administered::Account, tenant: String) -> Account {
@@ -100,9 +126,10 @@ async fn list_accounts(database: &Database, filter: &TenantFilter) -> ApiResult<
     let invalid = || ApiError::invalid("`after` must be the `next` value of a page of accounts");
     let after = filter.after.as_deref().map(|text| AccountId::parse(text).ok_or_else(invalid)).transpose()?;
     let (accounts, next) = database.directory.list_accounts(filter.tenant.as_deref(), after, filter.limit.0).await?;
-    let (mut names, mut items) = (TenantNames::default(), Vec::new());
+    let names = TenantNames::read(&database.store, accounts.iter().map(|found| found.tenant)).await?;
+    let mut items = Vec::new();
     for found in accounts {
-        let tenant = names.name(&database.store, found.tenant).await?;
+        let tenant = names.known(found.tenant);
         items.push(account(found, tenant));
     }
     Ok(List { items, next: next.map(|id| id.to_string()) })

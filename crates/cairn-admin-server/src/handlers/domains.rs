@@ -21,11 +21,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 pub async fn list(database: &Database, after: Option<String>, limit: u32) -> ApiResult<List<Domain>> {
     let page = database.store.list_settings::<DomainRecord>("", after, limit).await?;
     let next = if page.is_truncated { page.entries.last().map(|(name, _)| name.clone()) } else { None };
-    let mut items = Vec::new();
-    for (name, record) in page.entries {
-        items.push(view(database, name, record).await?);
-    }
-    Ok(List { items, next })
+    Ok(List { items: views(database, page.entries).await?, next })
 }
 
 /// Adding the same domain again succeeds.
@@ -73,15 +69,24 @@ fn parse_name(text: &str) -> ApiResult<String> {
 }
 
 async fn view(database: &Database, domain: String, record: DomainRecord) -> ApiResult<Domain> {
-    let DomainRecord { alias, is_website } = record;
-    let found = match alias_bucket_id(&alias) {
+    Ok(views(database, vec![(domain, record)]).await?.remove(0))
+}
+
+async fn views(database: &Database, all: Vec<(String, DomainRecord)>) -> ApiResult<Vec<Domain>> {
+    let groups = super::buckets::by_database(all.iter().filter_map(|(_, record)| alias_bucket_id(&record.alias)));
+    let mut buckets = std::collections::BTreeMap::new();
+    for (number, ids) in groups {
         // An unavailable additional database affects only its own buckets.
-        Some(id) => database.objects.bucket_by_id(id).await.ok().flatten().filter(|bucket| bucket.alias() == alias),
-        None => None,
+        let Ok(store) = database.stores.get(number) else { continue };
+        let found = store.buckets_by_id(&ids).await.unwrap_or_default().into_values();
+        let found = found.filter(|found| found.record.trashed.is_none()).map(cairn_store::api::Bucket::from);
+        buckets.extend(found.map(|bucket| (bucket.alias(), bucket)));
+    }
+    let names = crate::TenantNames::read(&database.store, buckets.values().map(|bucket| bucket.tenant)).await?;
+    let view = |(domain, DomainRecord { alias, is_website })| {
+        let found = buckets.get(&alias);
+        let tenant = found.and_then(|bucket| names.get(bucket.tenant)).map(str::to_owned);
+        Domain { domain, alias, bucket: found.map(|bucket| bucket.name.to_string()), tenant, website: is_website }
     };
-    let tenant = match &found {
-        Some(bucket) => database.directory.tenant(bucket.tenant).await?.map(|tenant| tenant.name.to_string()),
-        None => None,
-    };
-    Ok(Domain { domain, alias, bucket: found.map(|bucket| bucket.name.to_string()), tenant, website: is_website })
+    Ok(all.into_iter().map(view).collect())
 }

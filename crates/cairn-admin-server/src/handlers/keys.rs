@@ -32,16 +32,23 @@ impl Names {
         Self { tenants: TenantNames::of(&created.tenant), buckets }
     }
 
-    async fn bucket(&mut self, database: &Database, id: BucketId) -> ApiResult<Option<String>> {
-        if let Some(name) = self.buckets.get(&id) {
-            return Ok(name.clone());
+    /// Reads the names that these keys need, unless it has them.
+    pub(super) async fn read(&mut self, database: &Database, keys: &[AccessKeyInfo]) -> ApiResult<()> {
+        if keys.iter().any(|key| self.tenants.get(key.tenant).is_none()) {
+            self.tenants = TenantNames::read(&database.store, keys.iter().map(|key| key.tenant)).await?;
         }
-        let name = database.directory.bucket_name(id).await?;
-        self.buckets.insert(id, name.clone());
-        Ok(name)
+        let unread = |grant: &records::Grant| match grant.scope {
+            records::GrantScope::Bucket(id) if !self.buckets.contains_key(&id) => Some(id),
+            _ => None,
+        };
+        let ids: Vec<_> = keys.iter().flat_map(|key| &key.grants).filter_map(unread).collect();
+        let found = database.store.buckets_by_id(&ids).await?;
+        self.buckets.extend(ids.iter().map(|id| (*id, found.get(id).map(|bucket| bucket.record.name.to_string()))));
+        Ok(())
     }
 
     pub(super) async fn keys(&mut self, database: &Database, all: Vec<AccessKeyInfo>) -> ApiResult<Vec<Key>> {
+        self.read(database, &all).await?;
         let mut keys = Vec::new();
         for found in all {
             keys.push(self.key(database, found).await?);
@@ -50,12 +57,13 @@ impl Names {
     }
 
     pub(super) async fn key(&mut self, database: &Database, found: AccessKeyInfo) -> ApiResult<Key> {
+        self.read(database, std::slice::from_ref(&found)).await?;
         let mut grants = Vec::new();
         for grant in &found.grants {
             let (scope, bucket) = match grant.scope {
                 records::GrantScope::Store => (Scope::Store, None),
                 records::GrantScope::Tenant => (Scope::Tenant, None),
-                records::GrantScope::Bucket(id) => (Scope::Bucket, self.bucket(database, id).await?),
+                records::GrantScope::Bucket(id) => (Scope::Bucket, self.buckets.get(&id).cloned().flatten()),
             };
             grants.push(Grant { scope, bucket, access: shown_access(grant.access) });
         }
@@ -75,7 +83,7 @@ impl Names {
             own_buckets,
             scope: KeyScope { prefix, no_delete, allow_delete: deletable_prefix, policy },
             last_used: last_used.map(|time| iso8601(time.0)),
-            tenant: self.tenants.name(&database.store, found.tenant).await?,
+            tenant: self.tenants.known(found.tenant),
             access_key_id: found.access_key_id,
             account: found.account_name,
             account_id: found.account.to_string(),

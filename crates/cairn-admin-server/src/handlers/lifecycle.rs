@@ -40,14 +40,16 @@ fn invalid_position() -> ApiError {
 /// Bucket ids sort by database, so one id is a position in all of them.
 pub async fn list(first: &Database, after: Option<&str>, limit: u32) -> ApiResult<List<LifecycleStatus>> {
     let after = after.map(|id| id.parse().map(BucketId).map_err(|_| invalid_position())).transpose()?;
-    let (mut items, mut tenants, mut left) = (Vec::new(), TenantNames::default(), limit);
+    let mut items = Vec::new();
+    let mut left = limit;
     for database in first.databases().skip(after.map_or(0, BucketId::database)) {
         let status = database.store.lifecycle_status(after, left).await?;
         left = left.saturating_sub(status.buckets.len() as u32);
         let next = status.buckets.last().filter(|_| status.is_truncated || left == 0).map(|(last, _)| last.id.0.to_string());
+        let tenants = TenantNames::read(&first.store, status.buckets.iter().map(|(bucket, _)| bucket.record.tenant)).await?;
         for (bucket, lag) in status.buckets.into_iter().filter(|(bucket, _)| bucket.record.trashed.is_none()) {
             items.push(LifecycleStatus {
-                tenant: tenants.name(&first.store, bucket.record.tenant).await?,
+                tenant: tenants.known(bucket.record.tenant),
                 bucket: bucket.record.name.to_string(),
                 paused: status.is_paused,
                 lag_seconds: lag.map(|lag| lag.as_secs()),

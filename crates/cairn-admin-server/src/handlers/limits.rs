@@ -6,7 +6,7 @@ use cairn_admin_api::{self as api, NewTermination, RateLimit, Setting as _, Tena
 use cairn_store::administration::Tenant;
 use cairn_store::api::{Bucket, BucketConfigChange, BucketSetting, StoreError, update_bucket};
 use cairn_store::directory::TerminationOrder;
-use cairn_types::records::{RateLimitRecord, Suspension, Termination};
+use cairn_types::records::{RateLimitRecord, Size, Suspension, Termination};
 
 use super::buckets::find_with_settings;
 use super::directory::{find_tenant, iso8601};
@@ -73,14 +73,19 @@ fn record(RateLimit { requests_per_second: requests, bytes_per_second: bytes }: 
     Ok(RateLimitRecord { requests, bytes })
 }
 
-fn view(RateLimitRecord { requests, bytes }: RateLimitRecord) -> RateLimit {
+pub(super) fn view(RateLimitRecord { requests, bytes }: RateLimitRecord) -> RateLimit {
     RateLimit { requests_per_second: requests, bytes_per_second: bytes }
 }
 
 async fn of_tenant(database: &Database, tenant: &Tenant) -> ApiResult<TenantLimits> {
     let limits = database.directory.limits(tenant.id).await?;
     let size = database.metering.tenant_size(tenant.id).await?;
-    Ok(TenantLimits {
+    Ok(describe(tenant, &limits, size))
+}
+
+#[allow(clippy::disallowed_types, reason = "the directory has read the record")]
+pub(super) fn describe(tenant: &Tenant, limits: &cairn_types::records::TenantLimitsRecord, size: Size) -> TenantLimits {
+    TenantLimits {
         tenant: tenant.name.to_string(),
         rate: view(limits.rate),
         buckets_max: tenant.buckets_max,
@@ -90,7 +95,7 @@ async fn of_tenant(database: &Database, tenant: &Tenant) -> ApiResult<TenantLimi
         retention_days_max: limits.retention_days_max,
         termination: limits.termination.map(termination),
         state: state(limits.suspension),
-    })
+    }
 }
 
 pub(super) fn termination(Termination { due, lifts_locks, has_begun, .. }: Termination) -> api::Termination {

@@ -47,14 +47,9 @@ async fn history(database: &Database, filter: UsageFilter) -> ApiResult<UsageHis
         is_of_tenant && filter.bucket.as_ref().is_none_or(|name| *name == found.bucket) && !found.periods.is_empty()
     };
     let (from, to) = (query.hours.start.start(), query.hours.end.start());
-    let mut items: Vec<BucketUsage> = Vec::new();
-    for ((tenant, _), found) in page.entries.into_iter().filter(is_selected) {
-        let is_deleted = match items.last().filter(|last| last.tenant_id == tenant.0) {
-            Some(last) => last.tenant_deleted,
-            None => database.directory.tenant(tenant).await?.is_none(),
-        };
-        items.push(view(tenant, is_deleted, found));
-    }
+    let selected: Vec<_> = page.entries.into_iter().filter(is_selected).collect();
+    let names = TenantNames::read(&database.store, selected.iter().map(|((tenant, _), _)| *tenant)).await?;
+    let items = selected.into_iter().map(|((tenant, _), found)| view(tenant, names.get(tenant).is_none(), found)).collect();
     Ok(UsageHistory { from: iso8601(from.0), to: iso8601(to.0), complete: to.after(SETTLING) <= now, items, next })
 }
 

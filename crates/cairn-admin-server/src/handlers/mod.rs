@@ -36,6 +36,7 @@ pub mod space;
 pub mod storage_classes;
 pub mod trash;
 pub mod upgrade;
+pub mod usage;
 pub mod vault;
 pub mod warnings;
 pub mod zones;
@@ -78,6 +79,7 @@ pub fn routes() -> Routes {
         storage_classes::routes,
         trash::routes,
         upgrade::routes,
+        usage::routes,
         warnings::routes,
         zones::routes,
         crate::console::routes,

@@ -27,11 +27,12 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 
 async fn list(database: &Database, filter: TenantFilter) -> ApiResult<List<api::Person>> {
     let (people, next) = database.directory.list_people(filter.tenant.as_deref(), filter.after, filter.limit.0).await?;
-    let (mut names, mut items) = (TenantNames::default(), Vec::new());
+    let names = TenantNames::read(&database.store, people.iter().filter_map(|person| person.tenant)).await?;
+    let mut items = Vec::new();
     for Person { tenant, record } in people {
         items.push(api::Person {
             id: record.id,
-            tenant: if let Some(tenant) = tenant { Some(names.name(&database.store, tenant).await?) } else { None },
+            tenant: tenant.map(|tenant| names.known(tenant)),
             access: record.access.map(shown_access),
             store_administrator: record.is_store_administrator,
             last_sign_on: record.last_sign_on.map(|time| iso8601(time.0)),

@@ -233,9 +233,10 @@ async fn grants(database: &Database, allow: Vec<RemoteGrant>, is_s3: bool) -> Ap
 }
 
 async fn view(database: &Database, name: String, record: RemoteRecord) -> ApiResult<Remote> {
-    let (mut tenants, mut allow) = (TenantNames::default(), Vec::new());
+    let tenants = TenantNames::read(&database.store, record.grants.iter().filter_map(|grant| grant.tenant)).await?;
+    let mut allow = Vec::new();
     for records::RemoteGrant { tenant, bucket } in record.grants {
-        let tenant = if let Some(id) = tenant { tenants.name(&database.store, id).await? } else { "*".to_owned() };
+        let tenant = tenant.map_or_else(|| "*".to_owned(), |id| tenants.known(id));
         allow.push(RemoteGrant { tenant: Some(tenant), bucket });
     }
     let (kind, address, user) = match record.service {

@@ -48,6 +48,7 @@ async fn list(database: &Database, filter: RoleFilter) -> ApiResult<List<Role>> 
     let filter = KeyFilter { tenant, bucket, description, ..KeyFilter::default() };
     let page = database.directory.list_roles(&filter, after.as_deref(), limit.0).await?;
     let (mut names, mut items) = (Names::default(), Vec::new());
+    names.read(database, &page.keys).await?;
     for found in page.keys {
         items.extend(view(database, &mut names, found).await?);
     }

@@ -4,9 +4,10 @@ use cairn_store::administration::{AdministrationError, TrashedBucket as Found};
 use cairn_store::api::{Author, LockRefusal, StoreError};
 use cairn_store::directory::{DeletedBy, trash_id};
 use cairn_types::TenantId;
+use cairn_types::records::UsageRecord;
 
 use super::buckets::{self, find_for_removal};
-use super::directory::iso8601;
+use super::directory::{TenantNames, iso8601};
 use crate::Database;
 use crate::caller::Caller;
 use crate::error::{ApiError, ApiResult};
@@ -35,11 +36,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 async fn list(database: &Database, filter: TenantFilter) -> ApiResult<List<TrashedBucket>> {
     let page = database.directory.list_trash(filter.tenant.as_deref(), filter.after, filter.limit.0).await?;
     let next = page.entries.last().filter(|_| page.is_truncated).map(|last| trash_id(last.id));
-    let mut items = Vec::new();
-    for found in page.entries {
-        items.push(view(database, found).await?);
-    }
-    Ok(List { items, next })
+    Ok(List { items: views(database, page.entries).await?, next })
 }
 
 async fn put(
@@ -61,7 +58,7 @@ async fn put(
         Err(AdministrationError::Store(StoreError::ObjectLock(refusal))) => {
             Err(ApiError::new(FailureCode::Retained, retained(name, refusal)))
         }
-        outcome => view(database, outcome?).await,
+        outcome => Ok(views(database, vec![outcome?]).await?.pop().ok_or(StoreError::NoSuchBucket)?),
     }
 }
 
@@ -75,20 +72,27 @@ fn retained(name: &str, refusal: LockRefusal) -> String {
     }
 }
 
-async fn view(database: &Database, found: Found) -> ApiResult<TrashedBucket> {
+/// Skips a bucket that was purged in the meantime.
+async fn views(database: &Database, all: Vec<Found>) -> ApiResult<Vec<TrashedBucket>> {
+    let ids: Vec<_> = all.iter().map(|found| found.id).collect();
+    let usage = database.store.usages(&ids).await?;
+    let names = TenantNames::read(&database.store, all.iter().map(|found| found.tenant)).await?;
+    Ok(all.into_iter().filter_map(|found| usage.get(&found.id).map(|usage| view(database, &names, found, usage))).collect())
+}
+
+fn view(database: &Database, names: &TenantNames, found: Found, usage: &UsageRecord) -> TrashedBucket {
     let (store, tenants_period) = (&database.store, database.directory.tenants_period(&found));
     let Found { id, tenant, name, since, terms } = found;
-    let usage = store.usage(id).await?;
-    Ok(TrashedBucket {
+    TrashedBucket {
         id: trash_id(id),
         name: name.to_string(),
-        tenant: tenant_name(database, tenant).await?,
+        tenant: names.get(tenant).unwrap_or_default().to_owned(),
         deleted: iso8601(since.wall.0),
         expires: iso8601(since.wall.after(store.config().trash.keep_for).0),
         tenant_can_restore_until: (!terms.is_withheld).then(|| iso8601(since.wall.after(tenants_period).0)),
         objects: usage.objects,
         total_bytes: usage.total_bytes(),
-    })
+    }
 }
 
 /// Returns an empty name if the tenant was deleted.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cairn_admin_api::{Warnings, endpoints};
+use cairn_admin_api::{NEARLY_FULL, Warnings, endpoints};
 use cairn_store::directory::TenantNames;
 use cairn_store::metering::QuotaUse;
 
@@ -12,8 +12,6 @@ use crate::router::Routes;
 
 /// It is below the deadline of `cairn status`, so that a slow check does not hide the others.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(6);
-/// A quota needs attention from this percentage on.
-const NEARLY_FULL: u64 = 85;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(async |context, endpoints::GetWarnings()| {
@@ -35,10 +33,7 @@ async fn of_quotas(database: &Database) -> ApiResult<Vec<String>> {
     let mut quotas = database.metering.tenant_quotas().await?;
     quotas.retain(|quota| quota.percent >= NEARLY_FULL);
     quotas.sort_by_key(|quota| std::cmp::Reverse(quota.percent));
-    if quotas.is_empty() {
-        return Ok(Vec::new());
-    }
-    let names = TenantNames::all(&database.store).await?;
+    let names = TenantNames::read(&database.store, quotas.iter().map(|quota| quota.tenant)).await?;
     let describe = |QuotaUse { tenant, percent }| {
         let name = names.known(tenant);
         let effect = if percent < 100 { "" } else { ", so it can store neither objects nor logs" };
@@ -51,10 +46,7 @@ async fn of_quotas(database: &Database) -> ApiResult<Vec<String>> {
 
 async fn of_logs(database: &Database) -> ApiResult<Vec<String>> {
     let warnings = database.server_logs.warnings().await?;
-    if warnings.is_empty() {
-        return Ok(Vec::new());
-    }
-    let names = TenantNames::all(&database.store).await?;
+    let names = TenantNames::read(&database.store, warnings.iter().map(|warning| warning.bucket.tenant)).await?;
     let describe = |cairn_s3::server_log::Warning { bucket, text }| {
         format!("Bucket {} of the tenant {}: {text}", bucket.name, names.known(bucket.tenant))
     };

@@ -32,12 +32,16 @@ pub(super) struct Batch {
     pub requests: Vec<TracedRequest>,
     pub totals: Vec<TraceTotal>,
     pub dropped: u64,
+    /// The time from the start of the feed to the end of this batch. Releases up to 0.5.0 omit it.
+    #[serde(default)]
+    pub elapsed: std::time::Duration,
 }
 
 pub(super) struct Feed {
     pub filter: Filter,
     pub source: u64,
     gateway: String,
+    started: Instant,
     /// The only lock that requests take.
     open: Mutex<Open>,
     pub sealed: Mutex<Sealed>,
@@ -86,6 +90,7 @@ impl Feed {
             gateway: if filter.is_confined { format!("gateway-{:06x}", source >> 40) } else { gateway.to_owned() },
             filter,
             source,
+            started: Instant::now(),
             open: Mutex::new(Open { room, ..Open::default() }),
             sealed: Mutex::default(),
             lease: Mutex::new(Lease { renewed: Instant::now(), renewals: None, queried: None }),
@@ -156,6 +161,7 @@ impl Feed {
             requests: records.iter().map(|record| self.filter.show(record, &self.gateway)).collect(),
             totals: totals.into_iter().flat_map(|(kind, totals)| busiest(kind, totals, room / 4)).collect(),
             dropped,
+            elapsed: self.started.elapsed(),
         };
         if sealed.batches.len() == BATCHES_MAX {
             sealed.batches.pop_front();

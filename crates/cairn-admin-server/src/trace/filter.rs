@@ -19,6 +19,7 @@ const CHOICES_MAX: usize = 32;
 
 /// A validated query. Gateways share it as JSON.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[allow(clippy::struct_excessive_bools, reason = "gateways of older releases read these fields")]
 pub(crate) struct Filter {
     pub tenant: Option<u64>,
     /// Whether the reader administers only that tenant.
@@ -32,11 +33,15 @@ pub(crate) struct Filter {
     min_duration_ms: Option<u64>,
     pub has_headers: bool,
     pub is_summary: bool,
+    /// Whether it is a summary of a single query.
+    #[serde(default)]
+    pub is_sample: bool,
 }
 
 impl Filter {
     /// Validates a query whose tenant has been looked up.
     pub fn new(query: TraceQuery, tenant: Option<TenantId>, is_confined: bool) -> ApiResult<Self> {
+        let is_sample = query.summary && query.last && query.cursor.is_none() && !is_confined;
         let TraceQuery { bucket, prefix, key, access_key_id, operations, statuses, min_duration_ms, headers, summary, .. } =
             query;
         if [&bucket, &prefix, &key, &access_key_id].into_iter().flatten().any(|text| text.len() > ObjectKey::LENGTH_MAX) {
@@ -65,6 +70,7 @@ impl Filter {
             min_duration_ms,
             has_headers: headers,
             is_summary: summary,
+            is_sample,
         })
     }
 

@@ -7,6 +7,7 @@ mod feed;
 mod filter;
 mod reader;
 mod relay;
+mod sample;
 #[cfg(test)]
 mod tests;
 
@@ -21,7 +22,7 @@ use cairn_disk::Random;
 use cairn_jobs::{Job, Registration, Round};
 use cairn_store::Store;
 use cairn_store::api::alias_bucket_id;
-use cairn_store::directory::{TenantNames, selected_tenant};
+use cairn_store::directory::selected_tenant;
 use cairn_store::requests::{Outline, RequestRecord, View};
 use cairn_types::TenantId;
 use parking_lot::RwLock;
@@ -125,6 +126,15 @@ impl Tracer {
         let traces = relay.traces().await?;
         self.retain(|id, feed| traces.contains_key(id) || feed.is_queried_here());
         let (room, mut feeds, mut batches) = (RELAYED_ROOM / traces.len().max(1), Vec::new(), Vec::new());
+        let mut joins_sample = false;
+        for (id, listed) in &traces {
+            let is_new = !self.feeds.read().contains_key(id);
+            joins_sample |= is_new && listed.filter.is_sample && self.feed(id, &listed.filter, room).is_some();
+        }
+        // A sample ends before this gateway's next round.
+        if joins_sample {
+            tokio::time::sleep(sample::SPAN_MIN).await;
+        }
         for (id, listed) in &traces {
             let room = if listed.filter.is_confined { room.min(RELAYED_ROOM_OF_TENANT) } else { room };
             let Some(feed) = self.feed(id, &listed.filter, room) else { continue };
@@ -220,12 +230,5 @@ async fn name_tenants(store: &Store, page: &mut TracePage) {
     let (of_requests, of_totals) = (page.requests.iter_mut(), page.totals.iter_mut());
     let tenants: Vec<&mut String> =
         of_requests.filter_map(|it| it.tenant.as_mut()).chain(of_totals.filter_map(|it| it.tenant.as_mut())).collect();
-    let (mut names, deadline) = (TenantNames::default(), Instant::now() + LOOKUP_TIMEOUT);
-    for tenant in tenants {
-        let Some(id) = TenantNames::parse_unknown(tenant) else { continue };
-        if Instant::now() < deadline {
-            let _ = tokio::time::timeout_at(deadline, names.name(store, id)).await;
-        }
-        *tenant = names.known(id);
-    }
+    let _ = timeout(LOOKUP_TIMEOUT, crate::handlers::directory::name_tenants(store, tenants)).await;
 }

@@ -116,6 +116,7 @@ impl Tracer {
         match (&relay, is_first) {
             (Some(_), _) if is_first || is_last => tokio::time::sleep(INTERVAL + PAUSE).await,
             (_, false) => tokio::time::sleep(PAUSE).await,
+            (_, true) if filter.is_sample => tokio::time::sleep(INTERVAL).await,
             (_, true) => {}
         }
         feed.confirm(cursor.last_of(feed.source));
@@ -136,6 +137,9 @@ impl Tracer {
                 let _ = relay.end(&id).await;
             }
         }
+        if filter.is_sample {
+            page.sample_ms = super::sample::extrapolate(&mut batches);
+        }
         cursor.advance(batches, &mut page);
         Ok(page)
     }
@@ -151,6 +155,9 @@ async fn fetch(relay: &Relay<'_>, id: &str, filter: &Filter, cursor: &Cursor, ba
     };
     let (spent, new): (Vec<_>, Vec<_>) = found.into_iter().partition(is_spent);
     batches.extend(new);
+    if filter.is_sample {
+        return Ok(());
+    }
     relay.renew(id, filter, &spent).await.map(drop)
 }
 

@@ -144,3 +144,31 @@ fn the_note_is_stable() {
     );
     assert_eq!(serde_json::to_string(&serde_json::from_str::<relay::Traces>(text).unwrap()).unwrap(), text);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_sample_has_the_rate_of_all_gateways_whenever_their_rounds_start() {
+    let cluster = Cluster::start().await;
+    let filter = Filter::new(TraceQuery { summary: true, last: true, ..TraceQuery::default() }, None, false).unwrap();
+    for delay_ms in [1, 300, 700, 990] {
+        tokio::time::sleep(Duration::from_millis(delay_ms)).await;
+        let traffic = async {
+            for _ in 0..400 {
+                (0..3).for_each(|gateway| cluster.serve(gateway, 1, "key"));
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        let (page, ()) = tokio::join!(cluster.gateways[0].read(filter.clone(), None, true), traffic);
+        let page = page.unwrap();
+        let all = page.totals.iter().filter(|total| total.kind == TraceTotalKind::All);
+        let requests: u64 = all.map(|total| total.counts.requests).sum();
+        assert_eq!(page.sample_ms, Some(1500));
+        assert!(requests.abs_diff(900) < 20, "{requests} requests after {delay_ms} ms");
+        assert_eq!(cluster.stored_batches().await, 0);
+    }
+}
+
+#[test]
+fn a_sample_is_not_extrapolated_from_the_batch_of_an_older_gateway() {
+    let batch = r#"{"source": 1, "number": 1, "gateway": "a", "requests": [], "totals": [], "dropped": 0}"#;
+    assert_eq!(sample::extrapolate(&mut [serde_json::from_str(batch).unwrap()]), None);
+}

@@ -7,6 +7,7 @@ use cairn_types::records::{
 };
 use cairn_types::{AccountId, BucketId, BucketName, CatalogTime, TenantId, WallTime};
 
+use crate::state::{Query, QueryResult};
 use crate::{
     CatalogFuture, ChangeEntity, ChangeStoreSetting, FindEntities, FoundEntity, ListStoreSettings, Page, StoreSettingName,
 };
@@ -42,6 +43,8 @@ pub trait DirectoryCatalog {
     fn tenant_by_name(&self, name: String) -> CatalogFuture<'_, Option<FoundTenant>>;
     /// Lists tenants by id.
     fn list_tenants(&self, request: ListAfter<TenantId>) -> CatalogFuture<'_, Page<FoundTenant>>;
+    /// Lists tenants by name.
+    fn search_tenants(&self, request: SearchTenants) -> CatalogFuture<'_, Page<FoundTenant>>;
 
     /// Creates an account. Errors: `NotFound` (the tenant), `Exists`.
     fn create_account(&self, request: CreateAccount) -> CatalogFuture<'_, FoundAccount>;
@@ -70,6 +73,8 @@ pub trait DirectoryCatalog {
     fn access_key(&self, name: AccessKeyName) -> CatalogFuture<'_, Option<FoundAccessKey>>;
     /// Lists access keys by id.
     fn list_access_keys(&self, request: ListAccessKeys) -> CatalogFuture<'_, Page<FoundAccessKey>>;
+    /// Lists the ids and records of all access keys, without reading their owners.
+    fn scan_access_keys(&self, request: ListAfter<String>) -> CatalogFuture<'_, Page<(String, AccessKeyRecord)>>;
 
     /// Creates a bucket. Errors: `NotFound` (tenant or account), `BucketExists`, `QuotaExceeded` (the tenant's bucket limit).
     fn create_bucket(&self, request: CreateBucket) -> CatalogFuture<'_, FoundBucket>;
@@ -98,6 +103,35 @@ pub trait DirectoryCatalog {
 
     /// Returns [`UsageRecord::size`] for each bucket; nothing for one that does not exist.
     fn sizes(&self, buckets: Vec<BucketId>) -> CatalogFuture<'_, Vec<Size>>;
+    /// Lists the buckets of all tenants by id, including those in the trash.
+    fn scan_buckets(&self, request: ListAfter<BucketId>) -> CatalogFuture<'_, Page<UsedBucket>>;
+    /// Returns the ids of a tenant's buckets outside the trash.
+    fn bucket_ids(&self, tenant: TenantId) -> CatalogFuture<'_, Vec<BucketId>>;
+
+    /// Runs queries on one snapshot, in shared round trips (ADR 97). `None` stands for `NoSuchBucket`. Any other error fails all.
+    fn batch(&self, queries: Vec<Query>) -> CatalogFuture<'_, Vec<Option<QueryResult>>>;
+}
+
+/// See [`crate::DirectoryCatalog::search_tenants`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SearchTenants {
+    /// Lists only names with this prefix; empty for all.
+    pub prefix: String,
+    /// Lists only names after this one.
+    pub after: Option<String>,
+    /// The maximum number of tenants.
+    pub limit: u32,
+}
+
+/// A bucket with its usage.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UsedBucket {
+    /// The bucket's id.
+    pub id: BucketId,
+    /// The stored record.
+    pub record: BucketRecord,
+    /// Its usage in this database.
+    pub usage: UsageRecord,
 }
 
 /// See [`crate::DirectoryCatalog::create_tenant`].
@@ -260,6 +294,8 @@ pub struct ListAccessKeys {
 pub enum KeysOf {
     /// All keys.
     Store,
+    /// The keys of all accounts of one tenant.
+    Tenant(TenantId),
     /// The keys of one account.
     Account(AccountId),
     /// The keys of one user.

@@ -20,6 +20,7 @@ use crate::{
     ApplyLifecycle, GetVersion, ImportKey, ImportedContent, ImportedRow, LifecycleTarget, Limits, ListPosition, ListScope,
     ListUploads, ListVersions, ManifestPosition, MeteredBucket, NewContent, SourceVersion, UploadName, VersionPosition,
 };
+use crate::{EntitySelection, FindEntities, ListAccessKeys, ListAfter, ListStoreSettings, SearchTenants};
 
 /// The scope of a listing of versions or uploads.
 pub(super) fn scope_of(query: &Query) -> Option<&ListScope> {
@@ -27,6 +28,18 @@ pub(super) fn scope_of(query: &Query) -> Option<&ListScope> {
         Query::ListVersions(ListVersions { scope, .. }) | Query::ListUploads(ListUploads { scope, .. }) => Some(scope),
         _ => None,
     }
+}
+
+fn of_batch(queries: &[Query], limits: &Limits) -> Prefetch {
+    let mut all = Prefetch::default();
+    for Prefetch { points, ranges } in queries.iter().map(|query| of_query(query, limits)) {
+        all.points.extend(points);
+        all.ranges.extend(ranges);
+    }
+    // Fetching a range twice would duplicate its rows.
+    all.ranges.sort_by(|first, second| first.span.cmp(&second.span));
+    all.ranges.dedup_by(|first, second| first.span == second.span);
+    all
 }
 
 /// The rows that a page needs of each table. One extra row shows whether more follow.
@@ -73,6 +86,18 @@ impl Prefetch {
         for MissingRange { span, limit, .. } in ranges {
             let limit = match query {
                 Query::ListBuckets(request) if span.table == tables::BUCKET_NAMES => i64::from(request.limit) + 1,
+                Query::ListAccessKeys(_) if span.table == tables::TENANT_ACCOUNTS => limits.page_length_max.into(),
+                Query::ListTenants(ListAfter { limit, .. })
+                | Query::SearchTenants(SearchTenants { limit, .. })
+                | Query::ListAccounts(ListAfter { limit, .. })
+                | Query::ListAccessKeys(ListAccessKeys { limit, .. })
+                | Query::ScanAccessKeys(ListAfter { limit, .. })
+                | Query::ScanBuckets(ListAfter { limit, .. })
+                | Query::LifecycleBuckets(ListAfter { limit, .. })
+                | Query::Queues(ListAfter { limit, .. })
+                | Query::Imports(ListAfter { limit, .. })
+                | Query::Entities(FindEntities { selection: EntitySelection::Page { limit, .. }, .. })
+                | Query::ListStoreSettings(ListStoreSettings { limit, .. }) => i64::from(*limit) + 1,
                 _ => scope_of(query).map_or(limit, |scope| page_rows(scope, limits)),
             };
             match self.ranges.iter_mut().find(|known| known.span == span) {
@@ -555,6 +580,10 @@ pub(super) fn of_query(query: &Query, limits: &Limits) -> Prefetch {
             all.point(tables::USAGE, tables::bucket_key(*bucket));
         }
         Query::Sizes(buckets) => buckets.iter().for_each(|bucket| all.point(tables::USAGE, tables::bucket_key(*bucket))),
+        Query::BucketIds(tenant) => {
+            all.with_prefix(tables::BUCKET_NAMES, &tables::tenant_key(*tenant), limits.page_length_max.into())
+        }
+        Query::Batch(queries) => return of_batch(queries, limits),
         Query::Meters(request) => {
             let (prefix, after) = metering::range_of(request);
             let from = after.filter(|after| *after >= prefix).map_or(prefix.to_vec(), |after| [&after[..], &[0]].concat());

@@ -82,6 +82,7 @@ impl Queries {
             | Query::Bucket(_)
             | Query::BucketByName(_)
             | Query::ListBuckets(_)
+            | Query::Batch(_)
             | Query::StoreSetting(_) => Some(&self.directory_permits),
             _ => None,
         }

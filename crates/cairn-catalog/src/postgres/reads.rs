@@ -42,6 +42,9 @@ pub(super) fn access_for(query: &Query) -> Access {
         | Query::Rows(_)
         | Query::InlineBody(_)
         | Query::AssignedNumbers(()) => Access::ReadPrimary,
+        Query::Batch(queries) if queries.iter().any(|query| matches!(access_for(query), Access::ReadPrimary)) => {
+            Access::ReadPrimary
+        }
         _ => Access::Read,
     }
 }

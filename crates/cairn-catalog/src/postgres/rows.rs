@@ -146,6 +146,8 @@ enum FetchTarget {
     /// A number of [`tables::META`] that is not stored as a row.
     Number(Bytes),
     Range(MissingRange),
+    /// Several ranges of one table.
+    Ranges(Vec<MissingRange>),
 }
 
 /// A statement that fetches rows.
@@ -191,8 +193,17 @@ impl Fetches {
             let wanted: Vec<Vec<u8>> = keys.iter().map(|key| key.to_vec()).collect();
             fetches.push(Fetch { wanted: FetchTarget::Points(table, keys), layout, text, parameters: parameters![wanted] });
         }
+        let mut bounded: BTreeMap<&str, Vec<MissingRange>> = BTreeMap::new();
         for missing in ranges {
-            fetches.push(range(missing, purpose)?);
+            match layout(missing.span.table)? {
+                SqlShape::Plain(name) if purpose == Purpose::Read && missing.span.to.is_some() => {
+                    bounded.entry(name).or_default().push(missing);
+                }
+                _ => fetches.push(range(missing, purpose)?),
+            }
+        }
+        for (name, mut ranges) in bounded {
+            fetches.push(if ranges.len() == 1 { range(ranges.remove(0), purpose)? } else { several_ranges(name, ranges) });
         }
         Ok(Self(fetches))
     }
@@ -235,6 +246,13 @@ impl Fetches {
                 FetchTarget::Range(missing) => {
                     let rows = rows.iter().map(|row| read(fetch.layout, row)).collect::<CatalogResult<_>>()?;
                     cache.store_range(missing, rows);
+                }
+                FetchTarget::Ranges(ranges) => {
+                    let mut rows = rows.iter().peekable();
+                    for (place, missing) in (1..).zip(ranges) {
+                        let own = std::iter::from_fn(|| rows.next_if(|row| row.get::<_, i64>(2) == place));
+                        cache.store_range(missing, own.map(|row| read(fetch.layout, row)).collect::<CatalogResult<_>>()?);
+                    }
                 }
             }
         }
@@ -335,6 +353,20 @@ pub(super) async fn all_rows(connection: &Connection, table: Table) -> Result<Ve
         }
         fetch_missing(connection, &mut cache, Purpose::Read).await?;
     }
+}
+
+/// One statement for bounded ranges of a plain table, with an index seek for each.
+fn several_ranges(name: &'static str, ranges: Vec<MissingRange>) -> Fetch {
+    let text = format!(
+        "SELECT r.key, r.value, s.place FROM unnest($1::bytea[], $2::bytea[], $3::bigint[]) \
+             WITH ORDINALITY s (low, high, most, place), \
+         LATERAL (SELECT key, value FROM {name} WHERE key >= s.low AND key < s.high ORDER BY key LIMIT s.most) r \
+         ORDER BY s.place, r.key"
+    );
+    let low: Vec<_> = ranges.iter().map(|range| range.from.clone()).collect();
+    let high: Vec<_> = ranges.iter().map(|range| range.span.to.clone().unwrap_or_default()).collect();
+    let most: Vec<_> = ranges.iter().map(|range| range.limit).collect();
+    Fetch { wanted: FetchTarget::Ranges(ranges), layout: SqlShape::Plain(name), text, parameters: parameters![low, high, most] }
 }
 
 /// A statement that fetches rows of a range.

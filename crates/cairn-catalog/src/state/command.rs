@@ -1,8 +1,8 @@
 //! Commands and queries as values, and their dispatch.
 
 use bytes::Bytes;
+use cairn_types::records::{AccessKeyRecord, EntityId, InlineId, MeterRecord, Size, SizeSample};
 use cairn_types::records::{BucketRecord, ImportProgress, ImportedKeyRecord, LeaseRecord, QueueRecord, UsageRecord, VersionRow};
-use cairn_types::records::{EntityId, InlineId, MeterRecord, Size, SizeSample};
 use cairn_types::{
     AccountId, BlobId, BucketId, BucketName, CatalogTime, ObjectKey, SessionId, StoreFormat, TenantId, UploadId, WallTime,
 };
@@ -12,7 +12,7 @@ use super::reader::StateReader;
 use super::tables::{META_EPOCH, META_TIME};
 use super::transaction::{Transaction, meta};
 use super::{blobs, directory, listing, migration, notes, queries, sessions, store_settings, upgrade, uploads, versions, zones};
-use super::{changes, conversion, entities, history, imports, lifecycle, metering, set_aside};
+use super::{changes, conversion, entities, history, imports, inventory, lifecycle, metering, set_aside};
 use crate::{
     AccessKeyName, AddLocatorsBatch, AddOutcome, AdoptTenant, AdvanceRebuild, AssignedNumbers, BlobPage, CatalogError,
     CatalogResult, ChangeVersion, Changed, ChunkLocation, ClearLocatorsBatch, CloseSilentSessions, CompleteUpload,
@@ -27,7 +27,7 @@ use crate::{
 };
 use crate::{AddTraffic, ExchangeDemand, ListMeters, MeterKey, MeteredBucket};
 use crate::{ApplyLifecycle, LifecycleApplied, LifecycleBuckets, LifecycleScan, ScanLifecycle};
-use crate::{ChangeEntity, FindEntities, FoundEntity};
+use crate::{ChangeEntity, FindEntities, FoundEntity, SearchTenants, UsedBucket};
 use crate::{ChangeStoreSetting, ListStoreSettings, StoreSettingName};
 use crate::{ConvertBlob, ListNoteEntries, NoteEntries, SaveNoteEntries};
 use crate::{ImportKey, ImportedKeys, ListImportedKeys, SaveImport};
@@ -180,6 +180,11 @@ operations! {
     ListBuckets(ListBuckets) -> Page<FoundBucket>;
     Usage(BucketId) -> UsageRecord;
     Sizes(Vec<BucketId>) -> Vec<Size>;
+    SearchTenants(SearchTenants) -> Page<FoundTenant>;
+    ScanAccessKeys(ListAfter<String>) -> Page<(String, AccessKeyRecord)>;
+    ScanBuckets(ListAfter<BucketId>) -> Page<UsedBucket>;
+    BucketIds(TenantId) -> Vec<BucketId>;
+    Batch(Vec<Query>) -> Vec<Option<QueryResult>>;
     Meters(ListMeters) -> Page<(MeterKey, MeterRecord)>;
     Time(()) -> CatalogTime;
     Rows(ListRows) -> RowPage;
@@ -362,6 +367,16 @@ pub fn run_query(reader: &dyn StateReader, limits: &Limits, now: CatalogTime, qu
         Query::ListBuckets(request) => QueryResult::ListBuckets(directory::list_buckets(reader, &request)?),
         Query::Usage(bucket) => QueryResult::Usage(directory::usage(reader, bucket)?),
         Query::Sizes(buckets) => QueryResult::Sizes(directory::sizes(reader, &buckets)?),
+        Query::SearchTenants(request) => QueryResult::SearchTenants(inventory::search_tenants(reader, &request)?),
+        Query::ScanAccessKeys(request) => QueryResult::ScanAccessKeys(inventory::scan_access_keys(reader, &request)?),
+        Query::ScanBuckets(request) => QueryResult::ScanBuckets(inventory::scan_buckets(reader, &request)?),
+        Query::BucketIds(tenant) => QueryResult::BucketIds(inventory::bucket_ids(reader, tenant)?),
+        Query::Batch(queries) => {
+            QueryResult::Batch(inventory::read_all(queries, |query| match run_query(reader, limits, now, query) {
+                Err(CatalogError::NoSuchBucket) => Ok(None),
+                result => result.map(Some),
+            })?)
+        }
         Query::Meters(request) => QueryResult::Meters(metering::list(reader, page, &request)?),
         Query::Format(()) => QueryResult::Format(upgrade::format(reader)?),
         Query::Time(()) => QueryResult::Time(time()?),

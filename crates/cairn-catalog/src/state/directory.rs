@@ -14,12 +14,12 @@ use super::tables::{
 };
 use super::transaction::Transaction;
 use super::uploads::abandon;
-use super::{bucket_config, entities};
+use super::{bucket_config, entities, inventory};
 use crate::UPLOADS_ABORTED_MAX;
 use crate::{
     AccessKeyName, AdoptTenant, BucketPart, BucketSetting, CatalogError, CatalogResult, ConfigureBucket, CreateAccessKey,
-    CreateAccount, CreateBucket, CreateTenant, DeleteBucket, FoundAccessKey, FoundAccount, FoundBucket, FoundTenant, KeysOf,
-    LimitTenant, ListAccessKeys, ListAfter, ListBuckets, Page, RestoreBucket, SetVersioning, UpdateAccessKey,
+    CreateAccount, CreateBucket, CreateTenant, DeleteBucket, FoundAccessKey, FoundAccount, FoundBucket, FoundTenant, LimitTenant,
+    ListAccessKeys, ListAfter, ListBuckets, Page, RestoreBucket, SetVersioning, UpdateAccessKey,
 };
 use cairn_types::records::{
     AccessKeyRecord, AccountRecord, BucketConfig, BucketConfigChange, BucketRecord, BucketTagsRecord, GrantScope, LockRefusal,
@@ -259,21 +259,9 @@ pub(super) fn list_access_keys(
     reader: &(impl StateReader + ?Sized),
     request: &ListAccessKeys,
 ) -> CatalogResult<Page<FoundAccessKey>> {
-    let (table, prefix) = match request.of {
-        KeysOf::Store => (ACCESS_KEYS, Bytes::new()),
-        KeysOf::Account(account) => (ACCOUNT_KEYS, account_key(account)),
-        KeysOf::User(tenant, user) => (ENTITIES, entities::keys_of(tenant, user)),
-    };
-    let after = request.after.as_ref().map(|after| Key::of(&prefix).then(after.as_bytes()).bytes());
-    let rows = page(reader, table, &prefix, after.as_deref(), request.limit, |key, _| Ok(Some(key)))?;
-    let read = |key: &Bytes| {
-        let id = key.get(prefix.len()..).and_then(|id| std::str::from_utf8(id).ok());
-        read_access_key(reader, id.ok_or_else(|| CatalogError::Corrupt("invalid access key id".to_owned()))?, false)
-    };
-    // Every key is read before an error is returned, so that the round trips to PostgreSQL do not grow with the page.
-    let entries: Vec<_> = rows.entries.iter().map(read).collect();
-    let entries = entries.into_iter().filter_map(Result::transpose).collect::<CatalogResult<_>>()?;
-    Ok(Page { entries, is_truncated: rows.is_truncated })
+    let ids = inventory::key_ids(reader, request)?;
+    let found = inventory::read_all(ids.entries, |id| read_access_key(reader, &id, false))?;
+    Ok(Page { entries: found.into_iter().flatten().collect(), is_truncated: ids.is_truncated })
 }
 
 fn check_grants(transaction: &Transaction<'_>, grants: &[cairn_types::records::Grant]) -> CatalogResult<()> {

@@ -19,6 +19,7 @@ mod directory;
 mod entities;
 mod history;
 pub(crate) mod imports;
+mod inventory;
 mod keys;
 pub(crate) mod lifecycle;
 pub(crate) mod listing;

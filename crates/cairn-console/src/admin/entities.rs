@@ -1,8 +1,8 @@
 //! The pages of users, groups, managed policies and people.
 
 use cairn_admin_api::{
-    BucketFilter, CreatedKey, EntityChange, EntityRemoval, InTenant, NewKey, PersonScope, RemovedPerson, Setting as _,
-    TenantFilter, endpoints,
+    BucketFilter, CreatedKey, Entity, EntityChange, EntityRemoval, InTenant, NewKey, Person, PersonScope, RemovedPerson,
+    Setting as _, TenantFilter, endpoints,
 };
 use cairn_admin_client::commands::person::role;
 use cairn_admin_server::Authority;
@@ -27,8 +27,8 @@ impl Administrator<'_> {
     }
 
     pub(super) async fn entities(&self) -> Outcome<impl Values> {
-        let table = self.table(self.listing(&self.kind())).await?;
-        self.with_tenants(values! { kind: self.kind(), ..table }).await
+        let (rows, pager) = self.search(move || self.listing(&self.kind()), |entity: &Entity| entity.name.clone()).await?;
+        self.with_tenants(values! { kind: self.kind(), rows, ..pager }).await
     }
 
     pub(super) async fn entity(&self) -> Outcome<impl Values> {
@@ -82,7 +82,8 @@ impl Administrator<'_> {
 
     /// A store administrator sees the people of all tenants.
     pub(super) async fn people(&self) -> Outcome<impl Values> {
-        let (people, pager) = self.page(endpoints::ListPeople(TenantFilter::default())).await?;
+        let (people, pager) =
+            self.search(move || endpoints::ListPeople(TenantFilter::default()), |person: &Person| person.id.clone()).await?;
         let rows: Vec<_> = people.into_iter().map(|person| values! { role: role(&person), ..person }).collect();
         Ok(values! { rows, tenant: self.tenant(), is_everywhere: self.authority == Authority::Store, ..pager })
     }

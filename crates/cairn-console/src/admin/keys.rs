@@ -21,7 +21,12 @@ pub fn resource(key: &Key) -> Option<&str> {
 
 pub async fn page(administrator: &Administrator<'_>) -> Outcome<impl Values> {
     let filter = KeyFilter { tenant: Some(administrator.tenant().to_owned()), ..KeyFilter::default() };
-    let (keys, pager) = administrator.page(endpoints::ListKeys(filter)).await?;
+    let text = |key: &Key| {
+        let owner = key.user.as_ref().unwrap_or(&key.account);
+        let buckets: Vec<_> = key.grants.iter().filter_map(|grant| grant.bucket.as_deref()).collect();
+        format!("{}\n{}\n{owner}\n{}", key.access_key_id, key.description, buckets.join("\n"))
+    };
+    let (keys, pager) = administrator.search(move || endpoints::ListKeys(filter.clone()), text).await?;
     let bucket_names = bucket_names(administrator).await;
     administrator.with_tenants(values! { rows: keys.into_iter().map(row).collect::<Vec<_>>(), bucket_names, ..pager }).await
 }

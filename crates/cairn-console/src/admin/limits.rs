@@ -1,8 +1,8 @@
 //! The quota and the rate limits of a tenant, and the rate limits of its buckets.
 
-use cairn_admin_api::{InTenant, RateLimit, Setting as _, TenantLimits, endpoints};
+use cairn_admin_api::{RateLimit, Setting as _, TenantLimits, endpoints};
 
-use super::{Administrator, buckets_of, exact_size, size_with_unit};
+use super::{Administrator, exact_size, size_with_unit};
 use crate::reply::Outcome;
 use crate::user::rules;
 use crate::values::{Values, values};
@@ -11,12 +11,11 @@ use crate::visit::Fields;
 pub async fn page(administrator: &Administrator<'_>) -> Outcome<impl Values> {
     let tenant = administrator.tenant();
     let limits = administrator.call(endpoints::GetTenantLimits(tenant.to_owned())).await?;
-    let (buckets, pager) = administrator.page(buckets_of(tenant)).await?;
+    let (buckets, pager) = administrator.page(administrator.searched_buckets()).await?;
     let mut rows = Vec::new();
     for bucket in buckets {
-        let request = endpoints::GetBucketLimits(bucket.name.clone(), InTenant { tenant: Some(bucket.tenant) });
-        // An offline catalog database must not hide the buckets of the others.
-        rows.push(values! { name: bucket.name, rate: administrator.call(request).await.ok().map(describe) });
+        let rate = bucket.problem.is_none().then(|| describe(bucket.rate.unwrap_or_default()));
+        rows.push(values! { name: bucket.name, rate });
     }
     let (rate, quota_text) = (describe(limits.rate), limits.bytes_max.map(exact_size));
     let quota_revision = rules::revision(&quota_values(&limits));

@@ -21,7 +21,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use cairn_admin_api::{
-    BucketFilter, Endpoint, Failure, Inputs, LIST_LIMIT_MAX, List, Message, Operation, Page, Revision, TenantFilter, endpoints,
+    BucketSearch, Endpoint, Failure, Inputs, LIST_LIMIT_MAX, List, Message, Operation, Page, Revision, TenantFilter,
+    TenantSearch, endpoints,
 };
 use cairn_admin_server::Authority;
 use cairn_admin_server::console::Viewer;
@@ -36,6 +37,8 @@ use crate::values::{Values, values};
 use crate::visit::Visit;
 
 const PAGE_SIZE: u32 = 100;
+/// The pages that a search without an index reads, until it has a page of matches.
+const SEARCH_STEPS: [u32; 6] = [PAGE_SIZE, 900, 1000, 1000, 1000, 1000];
 
 /// An endpoint that returns a list in pages.
 trait Listing<T>: Endpoint<Response = List<T>> {}
@@ -163,7 +166,41 @@ impl<'a> Administrator<'a> {
     async fn page<T: Message>(&self, request: impl Listing<T>) -> Outcome<(Vec<T>, impl Values)> {
         let after = self.visit.fields.typed("after");
         let list = self.list(request, after, PAGE_SIZE).await?;
-        Ok((list.items, values! { next: list.next, after }))
+        Ok((list.items, self.pager(list.next)))
+    }
+
+    /// Like [`Self::page`], with only the items whose `text` contains the field `search`.
+    async fn search<T: Message, E: Listing<T>>(
+        &self,
+        request: impl Fn() -> E,
+        text: fn(&T) -> String,
+    ) -> Outcome<(Vec<T>, impl Values)> {
+        let wanted = self.searched().unwrap_or_default();
+        let mut next = self.visit.fields.typed("after").map(str::to_owned);
+        let mut matches = Vec::new();
+        for step in SEARCH_STEPS {
+            let list = self.list(request(), next.as_deref(), step).await?;
+            matches.extend(list.items.into_iter().filter(|item| text(item).to_lowercase().contains(&wanted)));
+            next = list.next;
+            if next.is_none() || matches.len() >= PAGE_SIZE as usize {
+                break;
+            }
+        }
+        Ok((matches, self.pager(next)))
+    }
+
+    fn pager(&self, next: Option<String>) -> impl Values {
+        let fields = &self.visit.fields;
+        values! { next, after: fields.typed("after"), search: fields.typed("search").unwrap_or_default() }
+    }
+
+    /// The field `search` in lower case, as the names of tenants and buckets are.
+    fn searched(&self) -> Option<String> {
+        self.visit.fields.typed("search").map(str::to_lowercase)
+    }
+
+    fn searched_buckets(&self) -> endpoints::ListBuckets {
+        endpoints::ListBuckets(BucketSearch { prefix: self.searched(), ..BucketSearch::of(Some(self.tenant().to_owned())) })
     }
 
     /// The values of a page that shows the items of a list as they are.
@@ -172,10 +209,16 @@ impl<'a> Administrator<'a> {
         Ok(values! { rows, ..pager })
     }
 
-    /// Adds the selected tenant, and those that the viewer can select.
+    /// Adds the selected tenant, and a page of those that the viewer can select. The field `find` has the start of their names.
     async fn with_tenants(&self, values: impl Values) -> Outcome<impl Values> {
-        let can_select = self.authority == Authority::Store;
-        let tenants = if can_select { self.all(endpoints::ListTenants(TenantFilter::default())).await? } else { Vec::new() };
+        let find = self.visit.fields.typed("find").unwrap_or_default();
+        let mut tenants = None;
+        if self.authority == Authority::Store {
+            let request = endpoints::ListTenants(TenantSearch { prefix: Some(find.to_lowercase()), ..TenantSearch::default() });
+            let List { items, next } = self.list(request, None, PAGE_SIZE).await?;
+            let names: Vec<_> = items.into_iter().map(|tenant| tenant.name).collect();
+            tenants = Some(values! { names, find, has_more: next.is_some() });
+        }
         Ok(values! { tenant: self.tenant(), tenants, ..values })
     }
 
@@ -189,7 +232,7 @@ impl<'a> Administrator<'a> {
 }
 
 fn buckets_of(tenant: &str) -> endpoints::ListBuckets {
-    endpoints::ListBuckets(BucketFilter { tenant: Some(tenant.to_owned()), ..BucketFilter::default() })
+    endpoints::ListBuckets(BucketSearch::of(Some(tenant.to_owned())))
 }
 
 /// Parses a size. The command line reads a bare number as bytes, but in a form it is a forgotten unit.

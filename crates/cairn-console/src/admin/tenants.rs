@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cairn_admin_api::{BucketUsage, TenantFilter, UsageFilter, UsagePeriod, csv, endpoints};
+use cairn_admin_api::{BucketUsage, TenantSearch, UsageFilter, UsagePeriod, csv, endpoints};
 use cairn_admin_client::commands::usage_history::CLASSES;
 use http::header::CONTENT_DISPOSITION;
 
@@ -14,13 +14,9 @@ use crate::values::{Values, values};
 const DAY_SECONDS: u64 = 24 * 3600;
 
 pub async fn page(administrator: &Administrator<'_>) -> Outcome<impl Values> {
-    let (tenants, pager) = administrator.page(endpoints::ListTenants(TenantFilter::default())).await?;
-    let mut rows = Vec::new();
-    for tenant in tenants {
-        // An offline catalog database must not hide the tenants of the others.
-        let limits = administrator.call(endpoints::GetTenantLimits(tenant.name.clone())).await.ok();
-        rows.push(values! { limits, ..tenant });
-    }
+    let search =
+        TenantSearch { prefix: administrator.searched(), with_limits: Some("true".to_owned()), ..TenantSearch::default() };
+    let (rows, pager) = administrator.page(endpoints::ListTenants(search)).await?;
     let [last_month, this_month] = months(administrator.visit.console.now());
     Ok(values! { rows, last_month, this_month, ..pager })
 }

@@ -1,11 +1,11 @@
 //! The buckets of a tenant with their usage and quotas, and the CSV export of the viewer's tenants.
 
 use cairn_admin_api::csv::{self, cell};
-use cairn_admin_api::{Bucket, Key, KeyFilter, List, Setting as _, TenantFilter, endpoints};
+use cairn_admin_api::{Bucket, Key, KeyFilter, List, Setting as _, TenantFilter, TenantSearch, endpoints};
 use cairn_admin_server::Authority;
 use http::header::CONTENT_DISPOSITION;
 
-use super::{Administrator, buckets_of, keys};
+use super::{Administrator, keys};
 use crate::reply::{self, Outcome, Problem, Reply};
 use crate::values::{Values, values};
 
@@ -15,7 +15,7 @@ const HEADER: &str = "tenant,bucket,owner,public,objects,object_bytes,noncurrent
                       upload_bytes,total_bytes,quota_objects,quota_bytes\r\n";
 
 pub async fn buckets(administrator: &Administrator<'_>) -> Outcome<impl Values> {
-    let (buckets, pager) = administrator.page(buckets_of(administrator.tenant())).await?;
+    let (buckets, pager) = administrator.page(administrator.searched_buckets()).await?;
     let operator_keys = operator_keys(administrator, administrator.tenant()).await?;
     let rows: Vec<_> = buckets.into_iter().map(|bucket| row(bucket, &operator_keys)).collect();
     administrator.with_tenants(values! { rows, ..pager }).await
@@ -36,7 +36,7 @@ pub fn row(bucket: Bucket, operator_keys: &[Key]) -> impl Values + use<> {
 /// The buckets by size, the largest first.
 pub async fn page(administrator: &Administrator<'_>) -> Outcome<impl Values> {
     let after = administrator.visit.fields.typed("after");
-    let List { items: mut rows, next } = administrator.list(buckets_of(administrator.tenant()), after, SORTED_MAX).await?;
+    let List { items: mut rows, next } = administrator.list(administrator.searched_buckets(), after, SORTED_MAX).await?;
     rows.sort_by_key(|bucket| std::cmp::Reverse(bucket.usage.total_bytes));
     let mut classes = Vec::new();
     if administrator.authority == Authority::Store {
@@ -44,15 +44,22 @@ pub async fn page(administrator: &Administrator<'_>) -> Outcome<impl Values> {
         classes = administrator.call(endpoints::GetStorageClasses()).await.map(|list| list.items).unwrap_or_default();
         classes.retain(|class| class.usage.is_some_and(|usage| usage.versions > 0));
     }
-    administrator.with_tenants(values! { rows, classes, after, next }).await
+    administrator.with_tenants(values! { rows, classes, ..administrator.pager(next) }).await
 }
 
 pub async fn export(administrator: &Administrator<'_>) -> Outcome {
     let mut text = [csv::BYTE_ORDER_MARK, HEADER].concat();
-    for tenant in administrator.all(endpoints::ListTenants(TenantFilter::default())).await? {
-        for bucket in administrator.all(buckets_of(&tenant.name)).await? {
+    let (tenants, buckets) = tokio::try_join!(
+        administrator.all(endpoints::ListTenants(TenantSearch::default())),
+        administrator.all(endpoints::ListAllBuckets(TenantFilter::default())),
+    )?;
+    for tenant in cairn_admin_client::commands::usage::by_tenant(tenants, buckets) {
+        for bucket in tenant.buckets {
             if let Some(problem) = &bucket.problem {
-                return Err(Problem::unavailable(format!("The usage of {}/{} is unknown: {problem}", tenant.name, bucket.name)));
+                return Err(Problem::unavailable(format!(
+                    "The usage of {}/{} is unknown: {problem}",
+                    bucket.tenant, bucket.name
+                )));
             }
             text += &line(&bucket);
         }

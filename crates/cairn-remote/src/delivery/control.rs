@@ -1,5 +1,6 @@
 //! Shows the queues to administrators, and has their operations on replication and on the queues of a remote.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cairn_admin_api::{QueuePosition, Verification};
@@ -10,7 +11,7 @@ use cairn_store::directory::tenant_by_id;
 use cairn_types::records::{
     Candidate, Purpose, QueueRecord, RemoteRecord, ReplicaRecord, ReplicationRecord, ReplicationStatus, VersionRow,
 };
-use cairn_types::{BucketId, ObjectKey, VersionId};
+use cairn_types::{BucketId, ObjectKey, TenantId, VersionId};
 
 use super::replication::verification_view;
 use super::worker::PAGE;
@@ -18,6 +19,8 @@ use crate::{RemoteError, RemoteResult, Remotes};
 
 /// The most rejected changes that a queue's status names.
 const EXAMPLES_MAX: usize = 10;
+/// The most queues whose first pages of changes a list holds in memory.
+const HEADS_AT_ONCE: usize = 32;
 
 /// A queue as administrators see it.
 pub struct QueueStatus {
@@ -50,20 +53,39 @@ impl Remotes {
     }
 
     /// Lists the queues after a position, which is a database and a queue's ID. Also returns the position of the next page.
-    pub async fn queues(
+    pub async fn queues(&self, after: (usize, u64), limit: u32) -> RemoteResult<(Vec<QueueStatus>, Option<(usize, u64)>)> {
+        self.queues_in(None, after, limit).await
+    }
+
+    /// Like [`Self::queues`]. With a tenant, it omits the other tenants' queues from the page.
+    pub async fn queues_in(
         &self,
+        tenant: Option<TenantId>,
         (database, after): (usize, u64),
         limit: u32,
     ) -> RemoteResult<(Vec<QueueStatus>, Option<(usize, u64)>)> {
         let store = self.store(database)?;
-        let page = store.queues(Some(after), limit.min(100)).await?;
+        let mut page = store.queues(Some(after), limit).await?;
         let next = match page.entries.last().filter(|_| page.is_truncated) {
             Some((last, _)) => Some((database, *last)),
             None => Some((database + 1, 0)).filter(|(next, _)| *next < self.databases.all().len()),
         };
+        page.entries.retain(|(_, queue)| tenant.is_none_or(|tenant| tenant == queue.tenant));
+        if page.entries.is_empty() {
+            return Ok((Vec::new(), next));
+        }
         let (mut all, time, sequence) = (Vec::new(), date::iso8601_string(self.now().0), store.last_sequence().await?);
-        for (id, _) in page.entries {
-            let head = store.changes(id, 0, PAGE).await?;
+        let ids: Vec<_> = page.entries.iter().map(|(id, _)| *id).collect();
+        let buckets: Vec<_> = page.entries.iter().map(|(_, queue)| queue.bucket).collect();
+        let (firsts, buckets) = futures::try_join!(store.queue_heads(&ids, 1), store.buckets_by_id(&buckets))?;
+        let waiting: Vec<_> = firsts.iter().filter(|(_, first)| !first.changes.is_empty()).map(|(id, _)| *id).collect();
+        let mut batches = waiting.chunks(HEADS_AT_ONCE).peekable();
+        let mut heads = BTreeMap::new();
+        for (id, first) in firsts {
+            if let Some(batch) = batches.next_if(|batch| batch[0] == id) {
+                heads = store.queue_heads(batch, PAGE).await?;
+            }
+            let head = heads.remove(&id).unwrap_or(first);
             let oldest = head.oldest();
             let Some(mut record) = head.queue.filter(|record| record.purpose != Purpose::Discarded) else { continue };
             let (state, length) = (&mut record.state, head.changes.len() as u64);
@@ -85,13 +107,14 @@ impl Remotes {
             let (verified, prefixes) = (state.checks.verified.map(verification_view), Vec::new());
             let mut status =
                 QueueStatus { record, lag, is_in_trash: false, destination: None, prefixes, rejected, position, verified };
-            if let Some((bucket, is_in_trash)) = self.stored_bucket(status.record.bucket).await? {
+            if let Some(bucket) = buckets.get(&status.record.bucket) {
                 if let Some(rules) = bucket.config.get::<ReplicationRecord>()?.filter(|rules| rules.queue == id) {
                     let remote = self.record(&rules.remote).await?;
                     status.destination = remote.map(|remote| format!("{}/{}", remote.service.address(), rules.bucket));
                     status.prefixes = rules.enabled().map(|rule| rule.filter.prefix.clone().unwrap_or_default()).collect();
                 }
-                (status.record.bucket_name, status.is_in_trash) = (bucket.name, is_in_trash);
+                status.record.bucket_name = bucket.record.name.clone();
+                status.is_in_trash = bucket.record.trashed.is_some();
             }
             all.push(status);
         }

@@ -207,12 +207,14 @@ impl Imports {
 
     /// Lists the imports that have not been closed.
     pub async fn list(&self, after: Option<BucketId>, limit: u32) -> RemoteResult<api::List<api::Import>> {
+        const VIEWS_AT_ONCE: usize = 16;
         let mut rest = self.all().await?.into_iter().filter(|(id, _)| after.is_none_or(|after| *id > after));
         let page: Vec<_> = rest.by_ref().take(limit as usize).collect();
         let next = rest.next().and(page.last()).map(|(id, _)| id.0.to_string());
         let mut items = Vec::new();
-        for (id, progress) in page {
-            items.extend(self.view(id, progress).await?.filter(|import| import.phase != api::ImportPhase::Closed));
+        for some in page.chunks(VIEWS_AT_ONCE) {
+            let views = futures::future::try_join_all(some.iter().map(|(id, progress)| self.view(*id, progress.clone())));
+            items.extend(views.await?.into_iter().flatten().filter(|import| import.phase != api::ImportPhase::Closed));
         }
         Ok(api::List { items, next })
     }

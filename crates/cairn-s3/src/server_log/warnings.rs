@@ -76,18 +76,24 @@ impl ServerLogs {
 
     /// One warning for each bucket whose logs are refused now, or have lost lines recently.
     pub async fn warnings(&self) -> StoreResult<Vec<Warning>> {
+        const CHECKS_AT_ONCE: usize = 16;
         let mut gaps = self.gaps().await?.0;
         gaps.sort_by_key(|gap| (gap.bucket, gap.lines));
+        let buckets: Vec<_> = gaps.chunk_by(|one, other| one.bucket == other.bucket).collect();
         let mut warnings = Vec::new();
-        for gaps in gaps.chunk_by(|one, other| one.bucket == other.bucket) {
-            let Some(bucket) = self.config.objects.bucket_by_id(gaps[0].bucket).await? else { continue };
-            let obstacle = self.obstacle(&bucket).await?;
-            let recent = gaps.iter().filter(|gap| gap.age(self.now()) < RECENT && (gap.lines > 0 || obstacle.is_none()));
-            let text = obstacle.map(stopped).into_iter().chain(recent.map(describe)).collect::<Vec<_>>().join(" ");
-            if !text.is_empty() {
-                warnings.push(Warning { bucket, text });
-            }
+        for some in buckets.chunks(CHECKS_AT_ONCE) {
+            let checks = futures::future::try_join_all(some.iter().map(|gaps| self.warning(gaps)));
+            warnings.extend(checks.await?.into_iter().flatten());
         }
         Ok(warnings)
+    }
+
+    /// The warning about the gaps of one bucket.
+    async fn warning(&self, gaps: &[Gap]) -> StoreResult<Option<Warning>> {
+        let Some(bucket) = self.config.objects.bucket_by_id(gaps[0].bucket).await? else { return Ok(None) };
+        let obstacle = self.obstacle(&bucket).await?;
+        let recent = gaps.iter().filter(|gap| gap.age(self.now()) < RECENT && (gap.lines > 0 || obstacle.is_none()));
+        let text = obstacle.map(stopped).into_iter().chain(recent.map(describe)).collect::<Vec<_>>().join(" ");
+        Ok((!text.is_empty()).then_some(Warning { bucket, text }))
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_catalog::state::{Table, tables};
-use cairn_catalog::{Catalog, CatalogFuture, CatalogResult, ListAccessKeys, ListStoreSettings};
+use cairn_catalog::{Catalog, CatalogFuture, CatalogResult, ListAfter, ListStoreSettings};
 use cairn_types::codec::{DecodeError, Record};
 use cairn_types::records::{AccessKeyRecord, KeyRecord, MasterKeyRecord, OfStore, Registered, StoreEncryptionRecord};
 
@@ -15,7 +15,7 @@ use crate::api::{Author, Kind, SettingCondition, StoreError, StoreResult, StoreS
 use crate::secrets::{KeyRing, MasterKey, MasterKeyId, SecretError, master_key_of};
 use crate::store::Store;
 
-const PAGE: u32 = 256;
+const PAGE: u32 = 2000;
 const KEYS: Kind = <KeyRecord as Registered<OfStore>>::KIND;
 const MASTER_KEY: Kind = <MasterKeyRecord as Registered<OfStore>>::KIND;
 
@@ -95,12 +95,10 @@ impl Scan {
         let mut found = ScanPage::default();
         match self {
             Self::AccessKeys(after) => {
-                let page = catalog
-                    .list_access_keys(ListAccessKeys { of: cairn_catalog::KeysOf::Store, after: after.clone(), limit: PAGE })
-                    .await?;
-                found.access_keys.extend(page.entries.iter().filter_map(|key| master_key_of(&key.record.sealed_secret)));
+                let page = catalog.scan_access_keys(ListAfter { after: after.clone(), limit: PAGE }).await?;
+                found.access_keys.extend(page.entries.iter().filter_map(|(_, key)| master_key_of(&key.sealed_secret)));
                 let last = page.entries.last().filter(|_| page.is_truncated);
-                found.next = Some(last.map_or(Self::KeyRecords(None), |last| Self::AccessKeys(Some(last.access_key_id.clone()))));
+                found.next = Some(last.map_or(Self::KeyRecords(None), |(id, _)| Self::AccessKeys(Some(id.clone()))));
             }
             Self::KeyRecords(after) => {
                 let request = ListStoreSettings { kind: KEYS.number, prefix: String::new(), after: after.clone(), limit: PAGE };

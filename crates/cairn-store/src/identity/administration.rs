@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use cairn_catalog as catalog;
 use cairn_catalog::CatalogError;
-use cairn_catalog::state::tables;
 use cairn_disk::Random;
 use cairn_policy::{Policy, PolicyKind, Scope};
 use cairn_types::records::{
@@ -259,7 +258,7 @@ fn text_of(random: &dyn Random, alphabet: &[u8], length: usize) -> String {
     text
 }
 
-fn tenant(found: catalog::FoundTenant) -> Tenant {
+pub(super) fn tenant(found: catalog::FoundTenant) -> Tenant {
     let catalog::FoundTenant { id, record } = found;
     Tenant { id, name: record.name, uid: record.uid, created_ms: record.created.wall.0, buckets_max: record.buckets_max }
 }
@@ -597,35 +596,6 @@ impl Store {
         let request = catalog::ListAccessKeys { of, after, limit };
         let page = self.core.query(|catalog| catalog.list_access_keys(request.clone())).await?;
         Ok(page.map(access_key))
-    }
-
-    /// Lists a tenant's keys by id, from the indexes of its accounts. It needs a primary. Returns `None` for a tenant with too
-    /// many accounts to query each one.
-    pub(crate) async fn list_tenant_keys(
-        &self,
-        tenant: TenantId,
-        after: Option<String>,
-        limit: u32,
-    ) -> AdministrationResult<Option<Page<AccessKeyInfo>>> {
-        const ACCOUNTS_MAX: u32 = 32;
-        let prefix = tables::tenant_key(tenant);
-        let request = catalog::ListRows { table: tables::TENANT_ACCOUNTS, after: Some(prefix.clone()), limit: ACCOUNTS_MAX + 1 };
-        let index = self.core.query(|catalog| catalog.rows(request.clone())).await?;
-        let account = |key: &[u8]| key.strip_prefix(&*prefix)?.try_into().ok().map(AccountId);
-        let accounts: Vec<AccountId> = index.rows.iter().map_while(|(key, _)| account(key)).collect();
-        if accounts.len() > ACCOUNTS_MAX as usize {
-            return Ok(None);
-        }
-        let mut all = Page { entries: Vec::new(), is_truncated: false };
-        for account in accounts {
-            let page = self.list_access_keys(KeysOf::Account(account), after.clone(), limit).await?;
-            all.entries.extend(page.entries);
-            all.is_truncated |= page.is_truncated;
-        }
-        all.entries.sort_unstable_by(|first, second| first.access_key_id.cmp(&second.access_key_id));
-        all.is_truncated |= all.entries.len() > limit as usize;
-        all.entries.truncate(limit as usize);
-        Ok(Some(all))
     }
 
     // -- initialization ---------------------------------------------------------------------------------------------------------

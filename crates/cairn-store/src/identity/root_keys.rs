@@ -5,17 +5,18 @@
 
 use std::collections::BTreeSet;
 
-use cairn_catalog::notes;
-use cairn_types::records::GrantScope;
+use cairn_catalog::{ListAfter, notes};
+use cairn_types::records::{AccessKeyRecord, Grant, GrantScope};
 
 use crate::Store;
-use crate::administration::{AccessKeyInfo, AdministrationResult, Credentials, KeysOf};
+use crate::administration::{AdministrationResult, Credentials};
+use crate::batches::SCAN_PAGE;
 
 /// The stored description of a root key that a gateway has registered. Up to release 0.5.0, it is the only mark of one.
 pub(super) const DESCRIPTION: &str = "root";
 
-fn is_root(key: &AccessKeyInfo) -> bool {
-    key.grants.iter().any(|grant| grant.scope == GrantScope::Store)
+fn is_root(grants: &[Grant]) -> bool {
+    grants.iter().any(|grant| grant.scope == GrantScope::Store)
 }
 
 impl Store {
@@ -31,13 +32,14 @@ impl Store {
                 tracing::warn!(%error, "cannot record the root key's ID; the next start tries again");
             }
         }
-        let mut after = None;
+        let mut request = ListAfter { after: None, limit: SCAN_PAGE };
         loop {
-            let page = self.list_access_keys(KeysOf::Store, after, 1000).await?;
-            after = page.entries.last().map(|last| last.access_key_id.clone());
-            let is_registered =
-                |key: &AccessKeyInfo| is_root(key) && key.details.origin.creator.is_none() && key.description == DESCRIPTION;
-            all.extend(page.entries.into_iter().filter(is_registered).map(|key| key.access_key_id));
+            let page = self.core.query(|catalog| catalog.scan_access_keys(request.clone())).await?;
+            request.after = page.entries.last().map(|(id, _)| id.clone());
+            let is_registered = |key: &AccessKeyRecord| {
+                is_root(&key.grants) && key.details.origin.creator.is_none() && key.description == DESCRIPTION
+            };
+            all.extend(page.entries.into_iter().filter(|(_, key)| is_registered(key)).map(|(id, _)| id));
             if !page.is_truncated {
                 return Ok(all);
             }
@@ -47,7 +49,7 @@ impl Store {
     /// Whether this is the ID of a root key that is enabled and has not expired.
     pub async fn root_key_works(&self, id: &str, now: cairn_types::Now) -> AdministrationResult<bool> {
         Ok(self.access_key_info(id).await?.is_some_and(|key| {
-            is_root(&key)
+            is_root(&key.grants)
                 && key.enabled
                 && key.expires.is_none_or(|end| now.catalog < end)
                 && key.details.expires_wall.is_none_or(|end| now.wall < end)

@@ -7,6 +7,7 @@ use cairn_types::records::{OfStore, Registered};
 use crate::api::{
     Author, Page, SettingCondition, StoreError, StoreResult, StoreSettings as _, retry_on_conflict, unless_conflict,
 };
+use crate::batches::SCAN_PAGE;
 use crate::store::Store;
 
 impl Store {
@@ -59,10 +60,9 @@ impl Store {
 
     /// Returns all pages of [`Self::list_settings`].
     pub(crate) async fn all_settings<T: Registered<OfStore>>(&self, prefix: &str) -> StoreResult<Vec<(String, T)>> {
-        const PAGE: u32 = 1000;
         let mut all = Vec::<(String, T)>::new();
         loop {
-            let page = self.list_settings(prefix, all.last().map(|(name, _)| name.clone()), PAGE).await?;
+            let page = self.list_settings(prefix, all.last().map(|(name, _)| name.clone()), SCAN_PAGE).await?;
             all.extend(page.entries);
             if !page.is_truncated {
                 return Ok(all);

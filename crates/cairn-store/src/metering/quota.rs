@@ -22,7 +22,7 @@ const AGE_MAX: Duration = Duration::from_secs(2);
 /// The same for a write that does not fit, so that a deletion makes room almost at once.
 pub const REFUSAL_AGE_MAX: Duration = Duration::from_millis(250);
 /// How long a write waits for an additional database. It then uses that database's last known size.
-const ADDITIONAL_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const ADDITIONAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Metadata counts only beyond this part of the quota, or beyond the minimum. Large objects can then fill the whole quota.
 const ALLOWANCE_DIVISOR: u64 = 100;
 const ALLOWANCE_MIN: u64 = 4096;

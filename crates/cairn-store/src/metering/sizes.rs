@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use cairn_catalog::{ListMeters, METERED_BUCKETS_MAX, MeteredBucket};
+use cairn_catalog::{ListMeters, METERED_BUCKETS_MAX, MeteredBucket, UsedBucket};
 use cairn_jobs::{Context, Counter, Job, JobError, Registration, Round};
 use cairn_types::records::{ByClass, Hour, OtherBytes, Resolution, Size, SizeSample, TenantLimitsRecord};
 use cairn_types::{BucketId, StoreFormat, TenantId, WallTime};
 
+use super::quota::ADDITIONAL_TIMEOUT;
 use super::{Metering, SizeLimit};
 use crate::api::StoreResult;
-use crate::databases::buckets_of;
 use crate::store::Store;
 
 const INTERVAL: Duration = Duration::from_secs(30);
@@ -51,9 +51,9 @@ impl Metering {
         }
         let mut totals = BTreeMap::<TenantId, Size>::new();
         for store in self.databases.all() {
-            for (size, _) in read_sizes(store).await?.into_iter().filter(|(_, is_in_trash)| !is_in_trash) {
-                let total = totals.entry(size.bucket.tenant).or_default();
-                *total = total.plus(Size { data: size.bytes.0.iter().sum(), metadata: size.other.metadata });
+            for bucket in store.all_usage().await? {
+                let total = totals.entry(bucket.record.tenant).or_default();
+                *total = total.plus(bucket.usage.size());
             }
         }
         let quotas = totals.into_iter().filter_map(|(tenant, used)| {
@@ -61,6 +61,22 @@ impl Metering {
             Some(QuotaUse { tenant, percent: limit.percent_used(used) })
         });
         Ok(quotas.collect())
+    }
+
+    /// The sizes of these tenants. It omits a tenant with a bucket in an additional database that does not respond.
+    pub async fn tenant_sizes(&self, tenants: &[TenantId]) -> StoreResult<BTreeMap<TenantId, Size>> {
+        let buckets = self.databases.first().bucket_ids(tenants).await?;
+        let mut sizes = BTreeMap::new();
+        for (database, store) in self.databases.all().iter().enumerate() {
+            let own: Vec<BucketId> = buckets.values().flatten().copied().filter(|id| id.database() == database).collect();
+            let found = match database {
+                0 => Some(store.sizes(&own).await?),
+                _ => tokio::time::timeout(ADDITIONAL_TIMEOUT, store.sizes(&own)).await.ok().and_then(Result::ok),
+            };
+            sizes.extend(own.into_iter().zip(found.unwrap_or_default()));
+        }
+        let total = |ids: &[BucketId]| ids.iter().map(|id| sizes.get(id).copied()).sum::<Option<Size>>();
+        Ok(buckets.iter().filter_map(|(tenant, ids)| Some((*tenant, total(ids)?))).collect())
     }
 
     /// The latest size of every bucket outside the trash. Empty unless this gateway takes the samples.
@@ -72,13 +88,14 @@ impl Metering {
 
 /// Returns each bucket with whether it is in the trash.
 async fn read_sizes(store: &Store) -> StoreResult<Vec<(BucketSize, bool)>> {
-    let mut buckets = buckets_of(store).await?;
+    let mut buckets = store.all_usage().await?;
     // The first database also has the names of the other databases' buckets. A bucket that is being purged is no service.
-    buckets.retain(|id, record| {
+    buckets.retain(|UsedBucket { id, record, .. }| {
         id.database() == store.core.config.database && record.trashed.as_ref().is_none_or(|trashed| !trashed.is_over)
     });
-    let (ids, classes): (Vec<_>, _) = (buckets.keys().copied().collect(), store.bucket_classes().await?);
-    let sizes = buckets.into_iter().zip(store.sizes(&ids).await?).map(|((id, record), Size { data, metadata })| {
+    let classes = store.bucket_classes().await?;
+    let sizes = buckets.into_iter().map(|UsedBucket { id, record, usage }| {
+        let Size { data, metadata } = usage.size();
         let (is_in_trash, trash) = (record.trashed.is_some(), if record.trashed.is_some() { data } else { 0 });
         let (tenant, name) = record.trashed.map_or((record.tenant, record.name), |trashed| (trashed.tenant, trashed.name));
         let ((bytes, physical_bytes), other) = (classes.divide(id, data - trash), OtherBytes { trash, metadata });

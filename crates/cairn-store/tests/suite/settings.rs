@@ -273,7 +273,7 @@ async fn a_tenants_keys_are_listed_without_those_of_other_tenants() {
         for limit in [1, 5, 12] {
             let mut after = None;
             for expected in ids.chunks(limit as usize) {
-                let page = store.list_tenant_keys(*tenant, after, limit).await.unwrap().unwrap();
+                let page = store.list_access_keys(cairn_catalog::KeysOf::Tenant(*tenant), after, limit).await.unwrap();
                 assert_eq!(page.entries.iter().map(|key| key.access_key_id.as_str()).collect::<Vec<_>>(), expected);
                 assert_eq!(page.is_truncated, expected.last() != ids.last());
                 after = expected.last().cloned();
@@ -283,5 +283,6 @@ async fn a_tenants_keys_are_listed_without_those_of_other_tenants() {
     for number in 0..30 {
         store.create_account(Author::TEST, tenants[0].0, &format!("account-{number}")).await.unwrap();
     }
-    assert!(store.list_tenant_keys(tenants[0].0, None, 1).await.unwrap().is_none());
+    let page = store.list_access_keys(cairn_catalog::KeysOf::Tenant(tenants[0].0), None, 100).await.unwrap();
+    assert_eq!(page.map(|key| key.access_key_id).entries, tenants[0].1);
 }

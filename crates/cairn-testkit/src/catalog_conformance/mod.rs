@@ -10,6 +10,7 @@ pub mod conditions;
 pub mod directory;
 pub mod entities;
 mod imports;
+pub mod inventory;
 pub mod leases;
 pub mod lifecycle;
 pub mod locks;
@@ -178,6 +179,8 @@ pub async fn run_all(make: &Make) {
         directory::lists_buckets_and_keys;
         directory::keeps_settings_of_buckets;
         directory::raises_the_epoch_when_settings_change;
+        inventory::batches_and_scans_agree_with_single_queries;
+        inventory::searches_tenants_and_lists_their_keys;
         entities::are_linked_only_while_they_exist;
         entities::share_no_name_with_a_key;
         entities::let_an_owner_enable_only_what_they_disabled;

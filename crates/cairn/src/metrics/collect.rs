@@ -20,8 +20,6 @@ use cairn_store::storage_classes::ClassUsage;
 use cairn_types::records::StorageClass;
 use cairn_types::records::UsageRecord;
 use cairn_types::{BucketName, TenantId, ZoneIndex};
-use futures::StreamExt as _;
-use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 #[allow(clippy::wildcard_imports, reason = "this module reports every family")]
@@ -38,8 +36,6 @@ const MICROSECONDS: u32 = 1_000_000;
 const USAGE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The deadline for the names of the tenants whose commits wait.
 const TENANT_NAMES_TIMEOUT: Duration = Duration::from_secs(1);
-/// How many buckets' usage is queried concurrently.
-const USAGE_CONCURRENCY: usize = 16;
 /// The values of the `state` label.
 const STATES: [&str; 9] =
     ["opening", "catching_up", "rebuilding", "voting", "away", "refused", "serving", "unreachable", "unproven"];
@@ -171,20 +167,22 @@ fn tls(text: &mut Exposition, certificates: &[Arc<Certificates>]) {
 }
 
 /// The scrape must succeed without a catalog primary, in order to report that.
-async fn tenant_name(names: &mut TenantNames, database: &Database, tenant: TenantId, until: Instant) -> String {
-    let name = tokio::time::timeout_at(until, names.name(&database.store, tenant)).await;
-    name.ok().and_then(Result::ok).unwrap_or_else(|| TenantNames::unknown(tenant))
+async fn tenant_names(database: &Database, tenants: Vec<TenantId>, until: Instant) -> TenantNames {
+    let names = tokio::time::timeout_at(until, TenantNames::read(&database.store, tenants)).await;
+    names.ok().and_then(Result::ok).unwrap_or_default()
 }
 
 async fn buckets(text: &mut Exposition, service: &S3Service, database: &Database) {
     let table = &service.metrics().buckets;
-    let mut names = TenantNames::default();
     // A tenant name may have been reused. Buckets with the same labels are then summed, because a series may appear only once.
     let mut counted: BTreeMap<(String, String), Vec<&BucketCounts>> = BTreeMap::new();
     let mut used = BTreeMap::new();
     let until = Instant::now() + USAGE_TIMEOUT;
-    for (tenant, bucket, counts) in table.each() {
-        let series = (tenant_name(&mut names, database, tenant, until).await, bucket.to_string());
+    let entries: Vec<_> = table.each().collect();
+    let tenants = entries.iter().map(|(tenant, ..)| *tenant).collect();
+    let names = tenant_names(database, tenants, until).await;
+    for (tenant, bucket, counts) in entries {
+        let series = (names.known(tenant), bucket.to_string());
         used.entry(series.clone()).or_insert((tenant, bucket));
         counted.entry(series).or_default().push(counts);
     }
@@ -222,23 +220,17 @@ async fn usages<Series: Ord + Send>(
     used: BTreeMap<Series, (TenantId, &BucketName)>,
     until: Instant,
 ) -> BTreeMap<Series, UsageRecord> {
-    let mut results: Vec<BoxFuture<'_, Option<(Series, UsageRecord)>>> = Vec::new();
-    for (series, (tenant, bucket)) in used {
-        let result = async move { Some((series, tokio::time::timeout_at(until, usage(database, tenant, bucket)).await.ok()??)) };
-        results.push(Box::pin(result));
+    let names: Vec<_> = used.values().map(|(tenant, name)| (*tenant, (*name).clone())).collect();
+    let Ok(Ok(ids)) = tokio::time::timeout_at(until, database.store.bucket_ids_by_name(&names)).await else {
+        return BTreeMap::new();
+    };
+    let mut reads = Vec::new();
+    for (number, store) in database.stores.all().iter().enumerate() {
+        let own: Vec<_> = ids.iter().flatten().copied().filter(|id| id.database() == number).collect();
+        reads.push(tokio::time::timeout_at(until, async move { store.usages(&own).await }));
     }
-    let mut results = futures::stream::iter(results).buffer_unordered(USAGE_CONCURRENCY);
-    let mut found = BTreeMap::new();
-    while let Some(result) = results.next().await {
-        found.extend(result);
-    }
-    found
-}
-
-/// Returns `None` if the bucket no longer exists or the catalog is unavailable.
-async fn usage(database: &Database, tenant: TenantId, name: &BucketName) -> Option<UsageRecord> {
-    let found = database.objects.bucket(tenant, name.as_str()).await.ok()??;
-    database.stores.get(found.id.database()).ok()?.usage(found.id).await.ok()
+    let found: BTreeMap<_, _> = futures::future::join_all(reads).await.into_iter().flatten().flatten().flatten().collect();
+    used.into_keys().zip(ids).filter_map(|(series, id)| Some((series, *found.get(&id?)?))).collect()
 }
 
 fn state(phase: &ZonePhase) -> &'static str {
@@ -360,10 +352,11 @@ fn catalog(text: &mut Exposition, first: &Database) {
 async fn load(text: &mut Exposition, first: &Database) {
     let mut load = CatalogLoad::default();
     first.databases().for_each(|database| database.catalog.add_load(&mut load));
-    let (mut names, until) = (TenantNames::default(), Instant::now() + TENANT_NAMES_TIMEOUT);
+    let tenants = load.waiting.keys().copied().collect();
+    let names = tenant_names(first, tenants, Instant::now() + TENANT_NAMES_TIMEOUT).await;
     let mut waiting = BTreeMap::from([("default".to_owned(), 0)]);
     for (tenant, count) in load.waiting {
-        *waiting.entry(tenant_name(&mut names, first, tenant, until).await).or_default() += count;
+        *waiting.entry(names.known(tenant)).or_default() += count;
     }
     let mut samples = text.family(&COMMITS_WAITING);
     for (tenant, count) in &waiting {

@@ -19,9 +19,11 @@ pub async fn collect(database: &Database) -> ApiResult<String> {
     for size in sizes.iter() {
         *totals.entry(size.bucket.tenant).or_default() += size.bytes.0.iter().sum::<u64>();
     }
-    let (names, mut tenants) = (TenantNames::all(&database.store).await?, Vec::new());
+    let names = TenantNames::all(&database.store).await?;
+    let limits = database.directory.all_limits().await?;
+    let mut tenants = Vec::new();
     for (tenant, total) in totals {
-        tenants.push((names.known(tenant), total, database.metering.tenant_limits(tenant).await?));
+        tenants.push((names.known(tenant), total, limits.get(&tenant).copied().unwrap_or_default()));
     }
     for (family, is_physical) in [(&BUCKET_SIZE, false), (&BUCKET_PHYSICAL_SIZE, true)] {
         let mut samples = text.family(family);
@@ -42,9 +44,8 @@ pub async fn collect(database: &Database) -> ApiResult<String> {
     for (name, _, limits) in &tenants {
         samples.sample(&[name], u64::from(limits.suspension.is_some()));
     }
-    let terminations = database.directory.terminations().await?;
     let mut samples = text.family(&TENANT_DELETION);
-    for (tenant, _, termination) in terminations {
+    for (tenant, termination) in limits.iter().filter_map(|(tenant, limits)| Some((*tenant, limits.termination?))) {
         samples.sample(&[&names.known(tenant)], termination.due.wall.0 / 1000);
     }
     Ok(text.finish())

@@ -127,10 +127,6 @@ impl Backend for Faulty {
 pub struct WithoutTokens;
 
 impl Gateway for WithoutTokens {
-    fn has_primaries(&self) -> bool {
-        true
-    }
-
     fn token_hashes<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Vec<[u8; 32]>> {
         Box::pin(std::future::ready(Vec::new()))
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use cairn_admin_api::{AcceptFinding, BucketFilter, Failure, FailureCode, Import, LeftOutBucket, Page, TenantFilter, endpoints};
+use cairn_admin_api::{AcceptFinding, Failure, FailureCode, Import, LeftOutBucket, Page, endpoints};
 use clap::Args;
 
 use super::Selection;
@@ -113,8 +113,8 @@ pub async fn accept(client: &Client, output: Output, arguments: AcceptArguments)
 
 pub async fn check_policies(client: &Client, output: Output) -> ClientResult<()> {
     let mut found = Vec::new();
-    for tenant in client.list(endpoints::ListTenants(TenantFilter::default())).await? {
-        for bucket in client.list(endpoints::ListBuckets(BucketFilter::of(Some(tenant.name)))).await? {
+    for tenant in crate::commands::usage::of_tenants(client, None).await? {
+        for bucket in tenant.buckets {
             if let Some(problem) = &bucket.problem {
                 return Err(Failure::new(FailureCode::Unavailable, format!("cannot check {}: {problem}", bucket.name)));
             }

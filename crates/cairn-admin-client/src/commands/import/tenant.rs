@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use cairn_admin_api::{BucketFilter, Import, ImportPhase, TenantLimits, TenantState, endpoints};
+use cairn_admin_api::{BucketSearch, Import, ImportPhase, TenantLimits, TenantState, endpoints};
 
 use super::report::Planned;
 use crate::render::{bytes, count, minute, number};
@@ -52,7 +52,7 @@ pub async fn check_plans(client: &Client, tenant: Option<&str>, plans: &[Planned
     let limits = client.call(endpoints::GetTenantLimits(tenant.unwrap_or("default").to_owned())).await?;
     let mut findings = compare(&limits, &needs);
     if limits.buckets_max.is_some() {
-        let existing = client.list(endpoints::ListBuckets(BucketFilter::of(Some(limits.tenant.clone())))).await?;
+        let existing = client.list(endpoints::ListBuckets(BucketSearch::of(Some(limits.tenant.clone())))).await?;
         findings.add_bucket_quota(&limits, existing.len() as u64, needs.new_buckets);
     }
     Ok(findings)

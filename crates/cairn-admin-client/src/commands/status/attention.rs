@@ -3,18 +3,14 @@
 use std::collections::BTreeMap;
 
 use cairn_admin_api::{
-    CatalogStatus, DataState, EncryptionStatus, FailureCode, Job, JobState, Page, Queue, StoreStatus, TenantFilter, TraceCounts,
-    TraceTotal, TraceTotalKind, VaultState, endpoints,
+    CatalogStatus, DataState, EncryptionStatus, FailureCode, Job, JobState, NEARLY_FULL, Page, Queue, StoreStatus, TenantFilter,
+    TraceCounts, TraceTotal, TraceTotalKind, UsageSummary, VaultState, endpoints,
 };
 
 use super::{in_time, percent_full};
-use crate::commands::usage::UsageReport;
 use crate::commands::{DEFAULT_TENANT, catalog, job};
 use crate::render::{catalog_time_notice, count, next};
 use crate::{Client, ClientResult};
-
-/// A zone or a quota needs attention from this percentage on.
-const NEARLY_FULL: u64 = 85;
 
 /// The findings in a response, or that there was none.
 pub fn of<T, I: IntoIterator<Item = String>>(
@@ -54,15 +50,24 @@ pub fn of_zones(status: &StoreStatus) -> Vec<String> {
     findings
 }
 
-pub fn of_quotas(report: &UsageReport) -> impl Iterator<Item = String> {
-    report.tenants.iter().flat_map(|tenant| &tenant.buckets).filter_map(|bucket| {
-        let share = |used: u64, most: Option<u64>| used.saturating_mul(100).checked_div(most?);
-        let percent =
-            share(bucket.usage.total_bytes, bucket.quota.bytes).max(share(bucket.usage.objects, bucket.quota.objects))?;
+/// The fullest buckets come first.
+pub fn of_quotas(summary: &UsageSummary) -> Vec<String> {
+    let mut findings = Vec::new();
+    if summary.unknown_buckets > 0 {
+        findings.push(format!(
+            "The quotas of {} were not checked, because a catalog database is unavailable; see `cairn admin catalog status`.",
+            count(summary.unknown_buckets, "bucket", "buckets")
+        ));
+    }
+    let mut buckets: Vec<_> = summary.nearly_full.iter().collect();
+    buckets.sort_by_key(|bucket| std::cmp::Reverse(bucket.quota_percent));
+    for bucket in buckets {
         let name = name(&bucket.tenant, &bucket.name);
+        let percent = bucket.quota_percent;
         let finding = format!("The bucket {name} uses {percent}% of its quota; see `cairn admin bucket show {}`.", bucket.name);
-        (percent >= NEARLY_FULL).then(|| cairn_config::command::complete_for(&bucket.tenant, &finding))
-    })
+        findings.push(cairn_config::command::complete_for(&bucket.tenant, &finding));
+    }
+    findings
 }
 
 /// Each gateway reports its own totals, so a tenant can have several.

@@ -86,6 +86,11 @@ pub(super) fn is_point_read(query: &Query) -> bool {
         | Query::Entities(_)
         | Query::ListAccessKeys(_)
         | Query::ListBuckets(_)
+        | Query::SearchTenants(_)
+        | Query::ScanAccessKeys(_)
+        | Query::ScanBuckets(_)
+        | Query::BucketIds(_)
+        | Query::Batch(_)
         | Query::Rows(_) => false,
     }
 }

@@ -88,6 +88,10 @@ impl<'a> Selection<'a> {
     }
 }
 
+fn keys_of(tenant: Option<TenantId>) -> KeysOf {
+    tenant.map_or(KeysOf::Store, KeysOf::Tenant)
+}
+
 pub(super) fn is_root(key: &AccessKeyInfo) -> bool {
     key.grants.iter().any(|grant| grant.scope == GrantScope::Store)
 }
@@ -113,7 +117,7 @@ impl Directory {
         actor: &Actor,
     ) -> AdministrationResult<KeyPage> {
         let selection = Selection::new(&self.store, filter).await?;
-        let mut of = KeysOf::from(selection.account);
+        let mut of = selection.account.map_or(keys_of(selection.tenant), KeysOf::Account);
         if let Some(name) = &filter.user {
             let tenant = find_tenant(&self.store, filter.tenant.as_deref()).await?.id;
             if selection.account.is_some() {
@@ -123,7 +127,7 @@ impl Directory {
         }
         // The position of the next page must not reveal the ID of a key that the actor may not see.
         loop {
-            let Page { entries: mut keys, is_truncated } = self.stored_keys(of, selection.tenant, after, limit).await?;
+            let Page { entries: mut keys, is_truncated } = self.store.list_access_keys(of, after, limit).await?;
             after = keys.last().map(|last| last.access_key_id.clone());
             keys.retain(|key| selection.tenant.is_none_or(|tenant| tenant == key.tenant) && is_visible(key, actor));
             if !keys.is_empty() || !is_truncated || after.is_none() {
@@ -139,7 +143,8 @@ impl Directory {
         let selection = Selection::new(&self.store, filter).await?;
         // Keys are ordered by ID, so the roles are adjacent.
         let after = after.unwrap_or_default().max(ROLE_ID_PREFIX).to_owned();
-        let Page { entries: mut keys, is_truncated } = self.store.list_access_keys(KeysOf::Store, Some(after), limit).await?;
+        let Page { entries: mut keys, is_truncated } =
+            self.store.list_access_keys(keys_of(selection.tenant), Some(after), limit).await?;
         let next =
             keys.last().map(|last| last.access_key_id.clone()).filter(|last| is_truncated && last.starts_with(ROLE_ID_PREFIX));
         keys.retain(|key| key.details.role.is_some() && selection.contains(key));
@@ -150,9 +155,9 @@ impl Directory {
     pub async fn all_keys(&self, tenant: Option<TenantId>) -> AdministrationResult<Vec<AccessKeyInfo>> {
         let (mut all, mut after) = (Vec::new(), None);
         loop {
-            let page = self.stored_keys(KeysOf::Store, tenant, after, PAGE).await?;
+            let page = self.store.list_access_keys(keys_of(tenant), after, PAGE).await?;
             after = page.entries.last().map(|last| last.access_key_id.clone());
-            all.extend(page.entries.into_iter().filter(|key| tenant.is_none_or(|tenant| tenant == key.tenant)));
+            all.extend(page.entries);
             if !page.is_truncated {
                 return Ok(all);
             }
@@ -256,23 +261,6 @@ impl Directory {
                 .because(format!("there is no role {name:?} in the tenant {tenant}; see `cairn admin role list`"))),
             outcome => outcome,
         }
-    }
-
-    /// Uses the tenant's indexes if it can. Otherwise the page has other tenants' keys too.
-    async fn stored_keys(
-        &self,
-        of: KeysOf,
-        tenant: Option<TenantId>,
-        after: Option<String>,
-        limit: u32,
-    ) -> AdministrationResult<Page<AccessKeyInfo>> {
-        let has_indexes = of == KeysOf::Store && self.gateway().is_some_and(|gateway| gateway.has_primaries());
-        if let Some(tenant) = tenant.filter(|_| has_indexes)
-            && let Some(page) = self.store.list_tenant_keys(tenant, after.clone(), limit).await?
-        {
-            return Ok(page);
-        }
-        self.store.list_access_keys(of, after, limit).await
     }
 
     /// Finds a key that is not a role.

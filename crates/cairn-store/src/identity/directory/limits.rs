@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cairn_mutation::{Rule, holds};
 use cairn_types::TenantId;
-use cairn_types::records::{RateLimitRecord, Suspension, TenantLimitsRecord, Termination};
+use cairn_types::records::{PublicAccessBlock, PublicBlockRecord, RateLimitRecord, Suspension, TenantLimitsRecord, Termination};
 
 use super::tenants::check_not_default;
 use super::{Directory, has_format_4};
@@ -123,6 +123,20 @@ impl Directory {
             Ok(TenantLimitsRecord { suspension: Some(order.suspension), termination, ..limits })
         };
         self.change_limits(author, tenant.id, change).await
+    }
+
+    /// The limits of those of these tenants that have any. It reads the catalog, not the cache.
+    pub async fn limits_of(&self, tenants: &[TenantId]) -> StoreResult<BTreeMap<TenantId, TenantLimitsRecord>> {
+        self.store.tenant_settings(tenants, TenantLimitsRecord::name).await
+    }
+
+    /// The Block Public Access settings that the buckets of each of these tenants inherit.
+    pub async fn inherited_blocks(&self, tenants: &[TenantId]) -> StoreResult<BTreeMap<TenantId, PublicAccessBlock>> {
+        let of_service = self.store.setting::<PublicBlockRecord>(&PublicBlockRecord::name(None)).await?;
+        let own = self.store.tenant_settings::<PublicBlockRecord>(tenants, |id| PublicBlockRecord::name(Some(id))).await?;
+        let union =
+            |id| of_service.iter().chain(own.get(id)).fold(PublicAccessBlock::NONE, |all, record| all.union(record.block));
+        Ok(tenants.iter().map(|id| (*id, union(id))).collect())
     }
 
     /// The limits of all tenants that have any. It reads the catalog, not the cache.

@@ -19,7 +19,7 @@ mod trash;
 use std::sync::{Arc, OnceLock, Weak};
 
 use cairn_disk::Clock;
-use cairn_types::{BucketId, BucketName, Now, StoreFormat, TenantId, WallTime};
+use cairn_types::{BucketName, Now, StoreFormat, TenantId, WallTime};
 use futures::future::BoxFuture;
 
 pub use self::accounts::{default_account, find_account};
@@ -43,8 +43,6 @@ const PAGE: u32 = 1000;
 
 /// What the rules need to know of the process that runs them.
 pub trait Gateway: Send + Sync {
-    /// Whether every catalog database has a primary. A standby does not serve all indexes.
-    fn has_primaries(&self) -> bool;
     /// The hashes of the admin tokens that the gateway accepts for the tenant with this name.
     fn token_hashes<'a>(&'a self, tenant: &'a str) -> BoxFuture<'a, Vec<[u8; 32]>>;
 }
@@ -140,11 +138,6 @@ impl Directory {
                 return Ok(all);
             }
         }
-    }
-
-    /// The name of the bucket that a key has a grant on. `None` if it was deleted.
-    pub async fn bucket_name(&self, id: BucketId) -> AdministrationResult<Option<String>> {
-        Ok(self.store.core.catalog.bucket(id).await?.map(|found| found.record.name.to_string()))
     }
 
     fn gateway(&self) -> Option<Arc<dyn Gateway>> {

@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use cairn_catalog::SearchTenants;
 use cairn_types::TenantId;
 use cairn_types::records::{EntityKind, RemoteGrant, RemoteRecord, TenantName};
+use futures::future::BoxFuture;
 
 use super::{Directory, PAGE, check_line};
 use crate::administration::{Account, AdministrationError, AdministrationResult, Tenant};
 use crate::api::{Author, ListBuckets, Page, StoreError};
+use crate::batches::SCAN_PAGE;
 use crate::entities::Refusal;
 use crate::store::Store;
 
@@ -28,12 +31,26 @@ impl TenantNames {
     pub async fn all(store: &Store) -> AdministrationResult<Self> {
         let mut names = BTreeMap::new();
         loop {
-            let page = store.list_tenants(names.keys().next_back().copied(), PAGE).await?;
+            let page = store.list_tenants(names.keys().next_back().copied(), SCAN_PAGE).await?;
             names.extend(page.entries.into_iter().map(|tenant| (tenant.id, tenant.name.to_string())));
             if !page.is_truncated {
                 return Ok(Self(names));
             }
         }
+    }
+
+    /// Starts with the tenants of the items of a list.
+    pub fn read(store: &Store, ids: impl IntoIterator<Item = TenantId>) -> BoxFuture<'_, AdministrationResult<Self>> {
+        let ids: Vec<_> = ids.into_iter().collect();
+        Box::pin(async move {
+            let found = store.tenants_by_id(&ids).await?;
+            Ok(Self(found.into_iter().map(|(id, tenant)| (id, tenant.record.name.to_string())).collect()))
+        })
+    }
+
+    /// Returns a name that has been read.
+    pub fn get(&self, id: TenantId) -> Option<&str> {
+        self.0.get(&id).map(String::as_str)
     }
 
     /// Stands for the name of a tenant that was deleted or could not be read.
@@ -97,6 +114,12 @@ impl Directory {
     /// Lists tenants in the order of their creation.
     pub async fn list_tenants(&self, after: Option<TenantId>, limit: u32) -> AdministrationResult<Page<Tenant>> {
         self.store.list_tenants(after, limit).await
+    }
+
+    /// Lists tenants by name.
+    pub async fn search_tenants(&self, request: SearchTenants) -> AdministrationResult<Page<Tenant>> {
+        let page = self.store.core.query(|catalog| catalog.search_tenants(request.clone())).await?;
+        Ok(page.map(crate::administration::tenant))
     }
 
     /// Creates a tenant. `uid` identifies its owner, such as a Kubernetes namespace.

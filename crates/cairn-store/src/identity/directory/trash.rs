@@ -69,9 +69,11 @@ impl Directory {
         let only = selected_tenant(&self.store, tenant).await?.map(|tenant| tenant.id);
         // The next page must not start at the ID of another tenant's bucket.
         loop {
-            let mut page = self.store.trash(after, limit).await?;
+            let mut page = self.store.trash(after, if only.is_some() { PAGE } else { limit }).await?;
             after = page.entries.last().map(|last| trash_id(last.id));
             page.entries.retain(|found| only.is_none_or(|only| only == found.tenant));
+            page.is_truncated |= page.entries.len() > limit as usize;
+            page.entries.truncate(limit as usize);
             if !page.entries.is_empty() || !page.is_truncated || after.is_none() {
                 return Ok(page);
             }

@@ -1,0 +1,68 @@
+//! The current usage of the buckets of all tenants (ADR 97).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use cairn_admin_api::{Bucket, BucketSearch, List, Quota, TenantFilter, UsageSummary, endpoints};
+use cairn_catalog::UsedBucket;
+use cairn_types::BucketId;
+
+use super::buckets;
+use super::directory::TenantNames;
+use crate::Database;
+use crate::error::{ApiError, ApiResult};
+use crate::router::Routes;
+
+/// It is below the deadline of `cairn status`, so that an offline database does not hide the others.
+const ADDITIONAL_TIMEOUT: Duration = Duration::from_secs(6);
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(async |context, endpoints::ListAllBuckets(query)| list(context.database()?, query).await)
+        .on(async |context, endpoints::GetUsageSummary()| summary(context.database()?).await)
+}
+
+async fn list(database: &Database, TenantFilter { tenant, after, limit }: TenantFilter) -> ApiResult<List<Bucket>> {
+    if tenant.is_some() {
+        return buckets::list(database, BucketSearch { tenant, prefix: None, after, limit }).await;
+    }
+    let invalid = |_| ApiError::invalid("`after` must be the `next` value of a page of buckets");
+    let after = after.map(|text| text.parse().map(BucketId).map_err(invalid)).transpose()?;
+    let page = database.store.scan_buckets(after, limit.0).await?;
+    let next = page.entries.last().filter(|_| page.is_truncated).map(|last| last.id.0.to_string());
+    let ids: Vec<_> = page.entries.iter().map(|bucket| bucket.id).collect();
+    let names = TenantNames::read(&database.store, page.entries.iter().map(|bucket| bucket.record.tenant));
+    let (names, found) = tokio::join!(names, database.store.buckets_by_id(&ids));
+    let entries = found?.into_values().filter(|bucket| bucket.record.trashed.is_none()).map(Into::into).collect();
+    Ok(List { items: buckets::views(database, &names?, entries).await?, next })
+}
+
+async fn summary(database: &Database) -> ApiResult<UsageSummary> {
+    let mut scans = Vec::new();
+    for store in database.stores.additional() {
+        scans.push(tokio::time::timeout(ADDITIONAL_TIMEOUT, store.all_usage()));
+    }
+    let (first, additional) = tokio::join!(database.store.all_usage(), futures::future::join_all(scans));
+    let (mut all, elsewhere): (Vec<_>, Vec<_>) = first?.into_iter().partition(|bucket| bucket.id.database() == 0);
+    // A bucket in an additional database exists only while the first has its name.
+    let mut unknown: BTreeSet<_> = elsewhere.iter().map(|bucket| bucket.id).collect();
+    for (number, scan) in (1..).zip(additional) {
+        if let Ok(Ok(found)) = scan {
+            all.extend(found.into_iter().filter(|bucket| unknown.contains(&bucket.id)));
+            unknown.retain(|id| id.database() != number);
+        }
+    }
+    let mut summary = UsageSummary::default();
+    summary.add_unknown(unknown.len() as u64);
+    for UsedBucket { record, usage, .. } in all {
+        let quota = Quota { objects: record.quota.objects, bytes: record.quota.bytes };
+        match record.trashed {
+            None => summary.add(&TenantNames::unknown(record.tenant), record.name.as_str(), buckets::usage_view(&usage), quota),
+            Some(trashed) if trashed.is_over => {}
+            Some(_) => summary.trash_bytes += usage.total_bytes(),
+        }
+    }
+    let tenants = summary.largest.iter_mut().chain(&mut summary.nearly_full).map(|bucket| &mut bucket.tenant).collect();
+    super::directory::name_tenants(&database.store, tenants).await?;
+    Ok(summary)
+}
