@@ -613,8 +613,9 @@ impl Zones {
         {
             return Ok(vec![deadline(self.config.read_deadline, retired.read(&replica.locator, offset, length)).await?]);
         }
-        // A disk that is known to be slow says nothing about its zone.
-        let running = (!self.is_on_slow_disk(zone, replica)).then(|| self.begin(zone, OperationKind::Read, length));
+        // A disk that is known to be slow must not trip its zone's breaker. The probe of a tripped one always needs a result.
+        let counts = !self.is_on_slow_disk(zone, replica) || !self.serves_reads(zone);
+        let running = counts.then(|| self.begin(zone, OperationKind::Read, length));
         let read = self.member(zone).zone.read_pieces(&replica.locator, id, offset, length);
         let result = deadline(self.config.read_deadline, read).await;
         if let Some(running) = running {

@@ -5,8 +5,8 @@ use futures::future::BoxFuture;
 
 use super::*;
 
-/// A zone whose reads fail with this error.
-struct Failing(MemoryZone, fn(String) -> ZoneError);
+/// A zone whose reads fail with this error. Each of its first chunks is on another disk.
+struct Failing(MemoryZone, fn(String) -> ZoneError, Arc<DiskHealth>);
 
 impl Zone for Failing {
     fn capabilities(&self) -> Capabilities {
@@ -19,6 +19,18 @@ impl Zone for Failing {
 
     fn write(&self, session: SessionId, id: ChunkId, pieces: Vec<Bytes>) -> BoxFuture<'_, Result<Placed, ZoneError>> {
         self.0.write(session, id, pieces)
+    }
+
+    fn disks(&self) -> Vec<String> {
+        (0..8).map(|number| number.to_string()).collect()
+    }
+
+    fn disk_of(&self, locator: &Locator) -> Option<String> {
+        Some(format!("{locator:?}"))
+    }
+
+    fn disk_health(&self) -> Option<Arc<DiskHealth>> {
+        Some(self.2.clone())
     }
 
     fn read<'a>(&'a self, _: &'a Locator, _: ChunkId, _: u64, _: usize) -> BoxFuture<'a, Result<Bytes, ZoneError>> {
@@ -54,7 +66,7 @@ async fn uploads_do_not_skip_a_zone_because_of_repairs_writes() {
 /// indicates corruption.
 #[tokio::test]
 async fn an_offline_volume_does_not_trip_the_zones_breaker() {
-    let failing = |error| Arc::new(Failing(MemoryZone::new(Incarnation(1)), error)) as Arc<dyn Zone>;
+    let failing = |error| Arc::new(Failing(MemoryZone::new(Incarnation(1)), error, DiskHealth::new(SLOW_AFTER))) as Arc<dyn Zone>;
     let zones = [failing(ZoneError::VolumeUnavailable), failing(ZoneError::Offline), failing(|_| ZoneError::NotFound)];
     let zones = Zones::new(zones, ZonesConfig::default());
     let id = ChunkId { blob: BlobId { session: SessionId(1), counter: 1 }, ordinal: 0 };
@@ -68,4 +80,30 @@ async fn an_offline_volume_does_not_trip_the_zones_breaker() {
     }
     let passes = ZoneIndex::ALL.map(|zone| zones.health(zone).reads_pass);
     assert_eq!(passes, [true, false, true]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_slow_disk_does_not_trip_the_breaker_for_reads_but_three_do() {
+    let health = DiskHealth::new(SLOW_AFTER);
+    let failing = |_| Arc::new(Failing(MemoryZone::new(Incarnation(1)), ZoneError::Offline, health.clone())) as Arc<dyn Zone>;
+    let zones = Zones::new(ZoneIndex::ALL.map(failing), ZonesConfig::default());
+    let zone = ZoneIndex(0);
+    let id = ChunkId { blob: BlobId { session: SessionId(1), counter: 1 }, ordinal: 0 };
+    let mut copies = Vec::new();
+    for _ in 0..3 {
+        let placed = zones.write(zone, SessionId(1), id, vec![Bytes::from_static(b"bytes")]).await.unwrap();
+        copies.push(Replica { locator: placed.locator, incarnation: placed.incarnation });
+    }
+    health.begin("a peer", Operation::Write, 0).end(true);
+    let began = Instant::now();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    health.timed_out(&zones.disk_of(zone, &copies[0]).unwrap(), began);
+    for _ in 0..10 {
+        zones.copy_overtaken(zone, &copies[0]);
+        zones.read(zone, &copies[0], id, 0, 1).await.unwrap_err();
+    }
+    assert!(zones.serves_reads(zone));
+    zones.copy_overtaken(zone, &copies[1]);
+    zones.copy_overtaken(zone, &copies[2]);
+    assert!(!zones.serves_reads(zone));
 }

@@ -69,7 +69,7 @@ async fn spreading_leaves_the_last_slots_free() {
     for counter in 0..20 {
         write(&zone, counter).await.expect("writing");
     }
-    assert_eq!(Vec::from_iter(fake.snapshot().into_keys()), [VOLUME]);
+    assert_eq!(fake.snapshot().into_keys().collect::<Vec<_>>(), [VOLUME]);
     assert_eq!(zone.disks().len(), 4, "shards may take them");
 }
 
@@ -111,14 +111,16 @@ async fn a_cancelled_read_still_finds_its_server_slow() {
 
 /// L13: each probe still notices a fault of any server.
 #[tokio::test]
-async fn an_idle_gateway_sends_each_of_667_servers_about_one_request_for_each_probe() {
+async fn an_idle_gateway_with_667_servers_sends_few_requests() {
     const SERVERS: usize = 667;
-    let settings = Settings { volumes_per_probe: 8, probe_age_max: Duration::MAX, ..patient() };
+    let settings = Settings { probe_age_max: Duration::MAX, ..patient() };
     let (fake, zone) = zone_of(SERVERS as u32, 1, settings).await;
     let requests = || fake.servers().requests.swap(0, Ordering::SeqCst);
     assert_eq!(fake.snapshot().len(), 1, "only writes create volumes");
     for disk in zone.disks() {
-        zone.write_on(&disk, SessionId(9), id(1), Vec::new()).await.expect("writing");
+        let target = zone.core.target_on(&disk, 1).expect("a server");
+        let assigned = target.assignments.take(1).await.expect("a volume");
+        zone.core.may_write(&assigned).await.expect("adopting it");
     }
     // The watches end, as they do after three idle minutes.
     let later = tokio::time::Instant::now() + Duration::from_secs(3_600);
@@ -127,10 +129,12 @@ async fn an_idle_gateway_sends_each_of_667_servers_about_one_request_for_each_pr
     for _ in 0..2 {
         zone.probe(false).await.expect("a probe");
     }
+    assert!(!zone.core.schedule.lock().await.has_backlog());
     requests();
     zone.probe(false).await.expect("a probe");
     let of_probe = requests();
-    assert!((SERVERS..SERVERS + 250).contains(&of_probe), "{of_probe} requests");
+    // One for each server, and three more for each of the 128 volumes in turn, the 32 samples and the recent volumes.
+    assert!((SERVERS..=SERVERS + 3 * (128 + 32 + 16)).contains(&of_probe), "{of_probe} requests");
     let _ = tokio::time::timeout(Duration::from_secs(4), zone.core.renew_verifications()).await;
     let between_probes = requests();
     assert!(between_probes <= 20, "{between_probes} requests");
