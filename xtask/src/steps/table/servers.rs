@@ -167,6 +167,7 @@ pub const STEPS: &[Step] = &[
         paths: &[
             "tests/harness/",
             "tests/many_disks/",
+            "crates/cairn/src/doctor/hardware/",
             "tests/clustered_faults/zones.py",
             "crates/cairn-replica/src/zones",
             "crates/cairn-zone/src/disk_health.rs",

@@ -123,7 +123,7 @@ async fn commits(run: &Run<'_>, number: usize, settings: &PostgresSettings, find
 pub(super) async fn each_server(zone: &str, count: usize, test: impl AsyncFn(usize) -> Measured) -> Vec<Measured> {
     let test = &test;
     let tests = stream::iter(0..count).map(|index| async move { (index, test(index).await) });
-    let mut tests = tests.buffer_unordered(concurrency(count));
+    let mut tests = tests.buffer_unordered(count.div_ceil(SERVERS_PER_TEST).clamp(1, TESTS_MAX));
     let mut all = std::collections::BTreeMap::new();
     let mut next_report = Instant::now();
     while all.len() < count {
@@ -134,10 +134,6 @@ pub(super) async fn each_server(zone: &str, count: usize, test: impl AsyncFn(usi
         all.extend(tokio::time::timeout_at(next_report, tests.next()).await.ok().flatten());
     }
     all.into_values().collect()
-}
-
-fn concurrency(servers: usize) -> usize {
-    servers.div_ceil(SERVERS_PER_TEST).clamp(1, TESTS_MAX)
 }
 
 struct ZoneTest<'a> {
@@ -161,8 +157,8 @@ impl ZoneTest<'_> {
         }
         let free_slots = servers.iter().map(|server| server.free_slots).fold(0, u64::saturating_add);
         servers.retain(|server| self.run.selects(zone) || self.run.selects(server.address()));
-        // A zone without a free slot can refuse writes.
-        let has_spare_slots = free_slots > concurrency(servers.len()) as u64;
+        // A zone without a free slot can refuse writes, and its master counts a deleted volume until the next heartbeat.
+        let has_spare_slots = free_slots > servers.iter().filter(|server| server.free_slots > 0).count() as u64;
         let test = async |index: usize| {
             let server = &servers[index];
             let mut measured = self.unmeasured(server.address());
