@@ -141,8 +141,8 @@ impl Replicator {
         Ok(self.preview(Question::Lost).await?.lost)
     }
 
-    /// Accepts the known losses and the chunks of these blobs that are still lost, and returns their amount. A dry run only counts
-    /// them.
+    /// Accepts the known losses and the chunks of these blobs that are still lost, and returns their amount. A dry run only
+    /// counts them.
     pub async fn accept_found(self: &Arc<Self>, LostBlobs(mut ids): LostBlobs, is_dry_run: bool) -> PortResult<Amount> {
         let losses = self.losses().await?;
         ids.extend(losses.iter().filter(|(_, loss)| !loss.is_settled()).map(|(id, _)| id.blob));

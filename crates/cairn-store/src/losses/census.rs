@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_catalog::notes::NoteAccess;
-use cairn_catalog::state::Table;
 use cairn_catalog::state::tables::{ABANDONED, PARTS};
+use cairn_catalog::state::{Query, QueryResult, Table};
 use cairn_catalog::{CatalogError, CatalogFuture, CatalogResult, InlineBody, ListRows, with_timeout};
 use cairn_jobs::{Context, Counter, Job, JobError, Registration, Round};
 use cairn_mutation::{Rule, holds};
@@ -338,8 +338,18 @@ impl Reader {
     /// Those of the inline bodies that cannot be read.
     async fn unreadable(&self, bodies: &[InlineId]) -> CatalogResult<Vec<u64>> {
         let mut unreadable = Vec::new();
-        for id in bodies {
-            unreadable.extend(self.probe(*id).await?.map(|_| id.0));
+        for some in bodies.chunks(BATCH) {
+            let mut results = Vec::new();
+            // The embedded catalog checks every zone's copy only for a single query.
+            if self.core.catalog.is_shared() {
+                let batch = self.core.catalog.batch(some.iter().copied().map(Query::InlineBody).collect());
+                results = self.query(batch).await.unwrap_or_default();
+            }
+            for (index, id) in some.iter().enumerate() {
+                if !matches!(results.get(index), Some(Some(QueryResult::InlineBody(InlineBody::Intact(_))))) {
+                    unreadable.extend(self.probe(*id).await?.map(|_| id.0));
+                }
+            }
         }
         Ok(unreadable)
     }
