@@ -29,6 +29,11 @@ class ManyDisks(Store):
         self.database = Postgres(self, "postgres").create("cairn")
         self.additional = None
         self.serve(gateways)
+        self.wait_for_warm_up()
+
+    def wait_for_warm_up(self) -> None:
+        """A master creates only one volume in its first 15 s."""
+        eventually("the master creates volumes", lambda: sum(len(server.volumes()) for server in self.geneva.servers) > 1)
 
     def write(self, count: int, size: int = MIB, clients: int = 4) -> list[str]:
         """Stores new objects through all gateways, and returns their keys."""

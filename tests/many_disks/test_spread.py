@@ -27,6 +27,7 @@ class Spread(ManyDisks):
         self.replace(self.geneva)
         eventually("all servers have registered", self.geneva.is_up)
         self.gateway.wait_for("serving")
+        self.wait_for_warm_up()
         self.succeeds("job resume repair")
         self.succeeds("zone wait --timeout 280s")
         self.assert_spread("the rebuild", 20)

@@ -173,12 +173,11 @@ impl Assignments {
     }
 
     /// Like [`Assignments::current`], after any renewal that a write of about `bytes` would start.
-    pub async fn refreshed(&self, bytes: u64) -> Option<Assigned> {
+    pub async fn refreshed(&self, bytes: u64) -> Result<Assigned, AssignError> {
         let _requesting = self.request.lock().await;
-        if !self.state.lock().ready.front().is_some_and(|ready| ready.is_fresh(Instant::now())) {
-            self.renew_or_drop(bytes).await;
-        }
-        self.current()
+        let is_fresh = self.state.lock().ready.front().is_some_and(|ready| ready.is_fresh(Instant::now()));
+        let error = if is_fresh { None } else { self.renew_or_drop(bytes).await.err() };
+        self.current().ok_or_else(|| error.unwrap_or_else(only_failed_volumes))
     }
 
     /// Returns a volume for one write of about `bytes`.
@@ -205,7 +204,7 @@ impl Assignments {
                     if let Ok(request) = self.request.clone().try_lock_owned() {
                         let assignments = self.clone();
                         cairn_jobs::spawn_bounded(async move {
-                            assignments.renew_or_drop(bytes).await;
+                            let _ = assignments.renew_or_drop(bytes).await;
                             drop(request);
                         });
                     }
@@ -223,15 +222,16 @@ impl Assignments {
                 return Ok(assigned);
             }
         }
-        Err(AssignError::Later("the master assigns only volumes that have just failed".to_owned()))
+        Err(only_failed_volumes())
     }
 
     fn pick(&self, bytes: u64) -> Picked {
         self.state.lock().pick(bytes, Instant::now())
     }
 
-    async fn renew_or_drop(&self, bytes: u64) {
-        match self.renew(bytes).await {
+    async fn renew_or_drop(&self, bytes: u64) -> Result<(), AssignError> {
+        let result = self.renew(bytes).await;
+        match &result {
             Ok(()) => {}
             Err(error @ AssignError::NoMaster(_)) => {
                 tracing::debug!(%error, "no master responds; keeping the current assignments");
@@ -243,6 +243,7 @@ impl Assignments {
                 self.state.lock().ready.clear();
             }
         }
+        result
     }
 
     /// Requests [`Settings::volumes_in_use`] assignments. One success is enough.
@@ -292,6 +293,10 @@ impl Assignments {
         state.ready.retain(|ready| !ready.assigned.servers.contains(server));
         state.avoided_servers.insert(server.http.clone(), Instant::now() + self.settings.avoid_for);
     }
+}
+
+fn only_failed_volumes() -> AssignError {
+    AssignError::Later("the master assigns only volumes that have just failed".to_owned())
 }
 
 #[cfg(test)]

@@ -38,6 +38,15 @@ pub enum Readiness {
     NeedsVolume,
 }
 
+/// The outcome of an attempt to get a verified volume on a server.
+#[derive(Debug, Clone, Copy)]
+pub enum Preparation {
+    Done,
+    /// The server is not at fault, so its pause does not grow.
+    NoMaster,
+    Failed,
+}
+
 #[derive(Default)]
 struct Account {
     /// 0 while the server has no room.
@@ -175,15 +184,17 @@ impl Balancer {
         begun
     }
 
-    pub fn end_preparation(&mut self, server: &str, has_succeeded: bool, now: Instant) {
+    pub fn end_preparation(&mut self, server: &str, outcome: Preparation, now: Instant) {
         let Some(account) = self.accounts.get_mut(server) else { return };
         account.preparing_since = None;
-        if has_succeeded {
-            account.failures = 0;
-        } else {
-            account.avoided_until =
-                Some(now + Backoff { min: self.settings.avoid_for, max: AVOID_FOR_MAX }.nth(account.failures));
-            account.failures = account.failures.saturating_add(1);
+        match outcome {
+            Preparation::Done => account.failures = 0,
+            Preparation::NoMaster => self.avoid(server, now),
+            Preparation::Failed => {
+                let pause = Backoff { min: self.settings.avoid_for, max: AVOID_FOR_MAX }.nth(account.failures);
+                account.avoided_until = Some(now + pause);
+                account.failures = account.failures.saturating_add(1);
+            }
         }
     }
 

@@ -207,7 +207,13 @@ impl Core {
 
     /// Sends a request to a volume server, and records whether it responded.
     pub async fn send(&self, server: &Server, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        self.http.send(request).await.inspect(|_| self.record_response(server)).inspect_err(|_| self.record_failure(server))
+        let began = Instant::now();
+        let has_timer = request.method == Method::PUT;
+        let response = self.http.send(request).await;
+        if response.is_err() && !has_timer {
+            self.health.timed_out(&server.http, began);
+        }
+        response.inspect(|_| self.record_response(server)).inspect_err(|_| self.record_failure(server))
     }
 
     /// Acquires a request permit.

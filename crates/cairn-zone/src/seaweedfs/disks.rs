@@ -11,9 +11,9 @@ use parking_lot::MutexGuard;
 use tokio::time::Instant;
 
 use super::assignments::{Assigned, Assignments};
-use super::balancer::{Balancer, Readiness, most_ready};
+use super::balancer::{Balancer, Preparation, Readiness, most_ready};
 use super::core::Core;
-use super::masters::{GROWTH_MIN, Room};
+use super::masters::{AssignError, GROWTH_MIN, Room};
 use super::settings::Settings;
 use super::volume_of;
 use crate::ZoneError;
@@ -174,19 +174,23 @@ impl Core {
             let Some(assignments) = disks.assignments.get(&server).cloned() else { continue };
             let core = self.clone();
             cairn_jobs::spawn_bounded(async move {
-                let has_succeeded = core.prepare_volume(&assignments, bytes).await;
-                core.disks.lock().balancer.end_preparation(&server, has_succeeded, Instant::now());
+                let outcome = core.prepare_volume(&assignments, bytes).await;
+                core.disks.lock().balancer.end_preparation(&server, outcome, Instant::now());
             });
         }
     }
 
-    async fn prepare_volume(&self, assignments: &Assignments, bytes: u64) -> bool {
-        let Some(assigned) = assignments.refreshed(bytes).await else { return false };
-        let is_usable = !self.has_avoided_server(&assigned) && self.may_write(&assigned).await.is_ok();
-        if !is_usable {
-            assignments.avoid_volume(assigned.volume);
+    async fn prepare_volume(&self, assignments: &Assignments, bytes: u64) -> Preparation {
+        let assigned = match assignments.refreshed(bytes).await {
+            Ok(assigned) => assigned,
+            Err(AssignError::NoMaster(_)) => return Preparation::NoMaster,
+            Err(_) => return Preparation::Failed,
+        };
+        if !self.has_avoided_server(&assigned) && self.may_write(&assigned).await.is_ok() {
+            return Preparation::Done;
         }
-        is_usable
+        assignments.avoid_volume(assigned.volume);
+        Preparation::Failed
     }
 
     /// Prefers other servers for a while.

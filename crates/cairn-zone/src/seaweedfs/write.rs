@@ -115,7 +115,8 @@ impl Core {
         }
     }
 
-    /// Writes to the best server that the write has not `tried`, and also to the next whenever an attempt is overdue.
+    /// Writes to the best server that the write has not `tried`, and also to the next whenever an attempt is overdue. If
+    /// all fail, it writes to a volume of the master's choice.
     async fn attempt_anywhere(self: &Arc<Self>, needle: &Arc<Needle>, tried: &mut Vec<String>) -> Result<Fid, Failed> {
         let mut attempts = FuturesUnordered::new();
         let mut failure = None;
@@ -135,8 +136,7 @@ impl Core {
                     self.discard(attempts, needle.deadline);
                     return Ok(fid);
                 }
-                // One full server does not make the zone full.
-                Some(Err(Failed::Retry { full: true, .. })) => {}
+                Some(Err(Failed::Retry { why, .. })) => tracing::debug!(%why, "trying another volume server"),
                 Some(Err(failed)) => failure = Some(failed),
                 None => break,
             }

@@ -72,7 +72,8 @@ fn hung_and_failed_preparations_do_not_block_other_servers() {
     assert!(balancer.begin_preparations(&next, |_| false, now).is_empty());
     assert_eq!(balancer.begin_preparations(&next, |server| server == "2", now + 2 * PREPARATION_LATE_AFTER), ["3"]);
     for _ in 0..100 {
-        balancer.end_preparation("0", false, now);
+        balancer.end_preparation("0", Preparation::Failed, now);
+        balancer.end_preparation("1", Preparation::NoMaster, now);
     }
     assert_eq!([AVOID_FOR_MAX / 2, AVOID_FOR_MAX].map(|later| balancer.ranked(now + later).len()), [5, 6]);
 }
