@@ -58,3 +58,10 @@ fn a_rate_survives_a_crash_and_mistakes_change_nothing() {
     assert_eq!(*rate, serde_json::json!({"unit": "bytes", "configured": null, "assigned": null}));
     service.stop();
 }
+
+#[test]
+fn the_option_fixes_the_rate_of_repair_even_at_its_default() {
+    let service = Service::start_with(&["--repair-rate", "64MiB"], &[]);
+    assert_eq!(service.json("job list repair")["items"][0]["rate"]["configured"], 64 << 20);
+    service.stop();
+}

@@ -8,6 +8,8 @@ use super::RepairConfig;
 const CHUNKS_MAX: usize = 128;
 /// Small chunks are written together even to one disk, so that they share its syncs.
 const CHUNKS_MIN: usize = 64;
+/// Enough for one batch that is being synced, and the next.
+const CHUNKS_PER_DISK: usize = 12;
 /// The memory that each further concurrent read requires.
 const READ_MEMORY: usize = 2 << 20;
 /// The concurrent reads of all gateways that one page of the configured length keeps busy.
@@ -55,7 +57,7 @@ impl Concurrency {
         let reads = (2 * disks).min(config.memory_max / READ_MEMORY).min(CHUNKS_MAX).max(least);
         Self {
             reads,
-            chunks: (2 * reads).clamp(CHUNKS_MIN, CHUNKS_MAX),
+            chunks: (CHUNKS_PER_DISK * disks).clamp(CHUNKS_MIN, CHUNKS_MAX),
             memory: (reads * CHUNK_STORED_LENGTH_MAX).min(config.memory_max).max(CHUNK_STORED_LENGTH_MAX),
             page: config.page * (gateways * reads / READS_PER_PAGE).clamp(1, PAGES_MAX),
         }
@@ -83,6 +85,6 @@ mod tests {
         assert_eq!([0, 1, 12, 667].map(|disks| with(256 << 20, disks).reads), [2, 2, 24, 128]);
         assert_eq!([0, 1, 12, 667].map(|disks| with(256 << 20, disks).memory >> 20), [16, 16, 192, 256]);
         assert_eq!(with(256 << 20, 667).page, 2048);
-        assert_eq!(with(16 << 20, 667), Concurrency { reads: 8, chunks: 64, memory: 16 << 20, page: 256 });
+        assert_eq!(with(16 << 20, 667), Concurrency { reads: 8, chunks: 128, memory: 16 << 20, page: 256 });
     }
 }
