@@ -96,6 +96,10 @@ const SETTINGS: &str = "SET synchronous_commit = 'on'; SET client_min_messages =
     SELECT set_config(name, '0', false) FROM pg_settings WHERE name = 'transaction_timeout'; SET jit = off; SET plan_cache_mode = 'force_generic_plan'; \
     SET standard_conforming_strings = on";
 
+/// Makes the server process allocate and free 512 KiB. glibc then keeps twice that much free memory instead of 128 KiB, which is
+/// less than a commit needs. The process would otherwise shrink and regrow its heap for each commit (ADR 98).
+const KEEP_HEAP: &str = "SELECT octet_length(repeat('12345678', 65536))";
+
 /// SQL expressions that identify the server instance.
 pub(super) const INSTANCE: &str = "(SELECT system_identifier FROM pg_control_system()), \
     CASE WHEN NOT pg_is_in_recovery() THEN ('x' || substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8))::bit(32)::bigint END, \
@@ -172,7 +176,9 @@ impl RawConnection {
         let lock_wait_ms = settings.lock_wait_max.as_millis();
         let schema = quoted(&settings.schema);
         self.client
-            .batch_execute(&format!("{SETTINGS}; SET lock_timeout = {lock_wait_ms}; SET search_path = {schema}, pg_temp"))
+            .batch_execute(&format!(
+                "{SETTINGS}; {KEEP_HEAP}; SET lock_timeout = {lock_wait_ms}; SET search_path = {schema}, pg_temp"
+            ))
             .await?;
         Ok(self)
     }
