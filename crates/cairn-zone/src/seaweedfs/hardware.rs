@@ -146,8 +146,8 @@ impl TestCluster {
 
     /// Lists the servers and all test volumes.
     pub async fn topology(&self) -> Result<Topology, ZoneError> {
-        // A lookup passes a hung master after a short timeout.
-        self.masters.look_up(0).await?;
+        // A lookup passes a hung master after a short timeout. Its result is no verdict, because a new leader rejects it.
+        let _ = self.masters.look_up(0).await;
         let response = self.masters.call(&VolumeListRequest::default(), MASTER_TIMEOUT).await?;
         let Cluster { data_center, disk_type, .. } = &self.cluster;
         let prefixes = [hardware_prefix(&self.cluster), check_prefix(&self.cluster)];
