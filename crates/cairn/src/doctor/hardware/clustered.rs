@@ -119,8 +119,12 @@ async fn commits(run: &Run<'_>, number: usize, settings: &PostgresSettings, find
     measured.conclude(result)
 }
 
-/// Tests `count` servers, a few at a time. A hung one holds up no other test.
-pub(super) async fn each_server(zone: &str, count: usize, test: impl AsyncFn(usize) -> Measured) -> Vec<Measured> {
+/// Tests `count` servers, a few at a time, and reports how many are done. A hung one holds up no other test.
+pub(super) async fn each_server(
+    count: usize,
+    mut report: impl FnMut(usize),
+    test: impl AsyncFn(usize) -> Measured,
+) -> Vec<Measured> {
     let test = &test;
     let tests = stream::iter(0..count).map(|index| async move { (index, test(index).await) });
     let mut tests = tests.buffer_unordered(count.div_ceil(SERVERS_PER_TEST).clamp(1, TESTS_MAX));
@@ -128,7 +132,7 @@ pub(super) async fn each_server(zone: &str, count: usize, test: impl AsyncFn(usi
     let mut next_report = Instant::now();
     while all.len() < count {
         if Instant::now() >= next_report {
-            progress(&format!("Testing the volume servers of zone {zone}: {} of {count} done", all.len()));
+            report(all.len());
             next_report = Instant::now() + PROGRESS_INTERVAL;
         }
         all.extend(tokio::time::timeout_at(next_report, tests.next()).await.ok().flatten());
@@ -165,7 +169,8 @@ impl ZoneTest<'_> {
             let result = Box::pin(self.server(server, has_spare_slots, &mut measured)).await;
             measured.conclude(result)
         };
-        let mut all = each_server(zone, servers.len(), &test).await;
+        let report = |done| progress(&format!("Testing the volume servers of zone {zone}: {done} of {} done", servers.len()));
+        let mut all = each_server(servers.len(), report, &test).await;
         let again = async |index: usize| {
             if self.limit.check().is_ok() {
                 progress(&format!("Testing {} again, because it was slow", servers[index].address()));

@@ -103,8 +103,11 @@ async fn a_test_writes_little_checks_it_and_stops_when_interrupted() {
 async fn a_large_zone_with_hung_servers_ends_on_time_and_the_rest_is_unknown() {
     let bench = Bench::new(Duration::from_secs(5));
     let sync = |index| if index < 3 { 86_400_000 } else { 25 };
-    let all = clustered::each_server("geneva", 667, async |index| bench.test(&mut disk(sync(index))).await).await;
+    let mut reports = Vec::new();
+    let all =
+        clustered::each_server(667, |done| reports.push(done), async |index| bench.test(&mut disk(sync(index))).await).await;
     assert!(Instant::now() <= bench.deadline + OPERATION_TIMEOUT);
+    assert!(reports.len() >= 5 && reports.is_sorted(), "{reports:?}");
     assert!(all[..3].iter().all(|server| server.state == State::Failed));
     assert!(all[3..40].iter().all(|server| server.state == State::Good));
     assert!(all[100..667].iter().all(|server| server.state == State::Unknown && server.timings.is_empty()));
