@@ -5,14 +5,16 @@ use std::time::Duration;
 
 use cairn_catalog::notes::HISTORY;
 use cairn_catalog::prelude::*;
+use cairn_store::api::{Author, CreateBucket, ObjectStore as _};
 use cairn_store::history::{Gap, History, HistoryConfig, HistoryQuery, Selection};
+use cairn_store::test_support::Unchecked as _;
 use cairn_store::{Databases, Store};
 use cairn_types::{StoreFormat, WallTime};
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
 use crate::common::faulty_catalog::Fault;
-use crate::common::{World, sample};
+use crate::common::{World, new_bucket, sample};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -114,4 +116,37 @@ async fn a_save_by_release_0_5_is_a_gap() {
         text
     });
     assert!(matches!(gaps.await[..], [Gap::OlderRelease(_)]));
+}
+
+/// H3. The rows of these tenants fill three pages.
+#[tokio::test(start_paused = true)]
+async fn pruning_many_tenants_takes_few_commits_and_removes_only_the_deleted_ones() {
+    let (world, history) = serving().await;
+    let store = &world.store;
+    let mut buckets = Vec::new();
+    for number in 0..600 {
+        let tenant = store.create_tenant(Author::TEST, format!("tenant-{number}").parse().unwrap(), None).await.unwrap().id;
+        let account = store.create_account(Author::TEST, tenant, "root").await.unwrap().id;
+        let bucket = store.create_bucket(Author::TEST, CreateBucket { tenant, ..new_bucket("bucket", account) }).await.unwrap();
+        buckets.push(bucket);
+    }
+    for bucket in buckets.iter().step_by(83) {
+        store.delete_bucket(Author::TEST, bucket.id).await.unwrap();
+        store.delete_account(Author::TEST, bucket.owner).await.unwrap();
+        store.delete_tenant(Author::TEST, bucket.tenant).await.unwrap();
+    }
+    history.settle(&query(&world)).await.unwrap();
+    let (before, head) = HISTORY.json::<Value>().load(store.note_access()).await.unwrap();
+    let mut head = head.unwrap();
+    assert_eq!(head["added"], serde_json::json!({}), "the note lists quiet tenants");
+    head["pruned"] = 0.into();
+    assert!(HISTORY.json().save(store.note_access(), before, &head).await.unwrap());
+    sleep(20 * SECOND).await;
+
+    let (after, _) = HISTORY.json::<Value>().load(store.note_access()).await.unwrap();
+    assert!(after - before < 12, "{} commits", after - before);
+    for (number, bucket) in buckets.iter().enumerate() {
+        let page = history.page(&HistoryQuery { tenant: bucket.tenant, ..query(&world) }).await.unwrap();
+        assert_eq!(page.changes.is_empty(), number % 83 == 0, "tenant {number}");
+    }
 }

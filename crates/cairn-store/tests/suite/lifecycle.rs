@@ -3,13 +3,14 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use cairn_catalog::SettingCondition;
 use cairn_catalog::prelude::*;
 use cairn_catalog::state::Command;
-use cairn_store::api::{Author, BucketConfigChange, ObjectStore, PutObject};
+use cairn_store::api::{Author, BucketConfigChange, CreateBucket, ObjectStore, PutObject, StoreSettings as _};
 use cairn_store::jobs::lifecycle::{BUCKETS, DELETED, EXAMINED, FAILURES, LAG_SECONDS};
 use cairn_store::test_support::Unchecked as _;
 use cairn_store::{LifecycleConfig, StoreConfig};
-use cairn_types::records::{LifecycleCursor, LifecycleRecord, LifecycleRule, Schedule};
+use cairn_types::records::{LifecycleCursor, LifecycleRecord, LifecycleRule, Schedule, Suspension, TenantLimitsRecord};
 use cairn_types::{BucketId, StoreFormat, WallTime};
 use tokio::time::sleep;
 
@@ -168,4 +169,25 @@ async fn after_a_restart_the_bucket_that_waited_longest_goes_first() {
         sleep(Duration::from_secs(20)).await;
     }
     assert_eq!(world.catalog.usage(bucket).await.unwrap().objects, 0);
+}
+
+/// M4, with so many due tenants that the job reads their limits in pages.
+#[tokio::test(start_paused = true)]
+async fn suspended_tenants_among_many_get_no_pass_and_cause_no_lag() {
+    let world = with_objects(0, LifecycleConfig::default()).await;
+    let store = &world.store;
+    for number in 0..20 {
+        let tenant = store.create_tenant(Author::TEST, format!("tenant-{number}").parse().unwrap(), None).await.unwrap().id;
+        let limits =
+            TenantLimitsRecord { suspension: (number < 15).then_some(Suspension::Full), ..TenantLimitsRecord::default() };
+        let account = store.create_account(Author::TEST, tenant, "root").await.unwrap().id;
+        let bucket = store.create_bucket(Author::TEST, CreateBucket { tenant, ..new_bucket("bucket", account) }).await.unwrap();
+        store.change_bucket_config(Author::TEST, bucket.id, BucketConfigChange::put(&expire_after(1))).await.unwrap();
+        store.put_setting(Author::TEST, &TenantLimitsRecord::name(tenant), &limits, SettingCondition::None).await.unwrap();
+    }
+    sleep(Duration::from_mins(1)).await;
+    let buckets = store.lifecycle_status(None, 20).await.unwrap().buckets;
+    let passed: Vec<_> = (0..20).filter(|number| buckets[*number].0.progress.finished.is_some()).collect();
+    assert_eq!(passed, [15, 16, 17, 18, 19]);
+    assert_eq!(store.jobs().counts()[LAG_SECONDS], 0);
 }
