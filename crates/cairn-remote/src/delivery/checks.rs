@@ -66,13 +66,16 @@ impl Checks {
         self.next = Instant::now() + INTERVAL + INTERVAL_PER_QUEUE * queues.len() as u32;
         self.not_before.retain(|_, time| *time > Instant::now());
         let [mut set_aside, mut rejected, mut differences, mut age, mut overdue, mut locks_unknown] = [0; 6];
+        let replicated: Vec<_> =
+            queues.iter().filter(|(_, queue)| queue.purpose == Purpose::Replication).map(|(_, queue)| queue.bucket).collect();
+        let buckets = template.store.buckets_by_id(&replicated).await?;
         for (id, queue) in queues {
             let checks = &queue.state.checks;
             if queue.purpose != Purpose::Replication {
                 set_aside += checks.set_aside;
                 continue;
             }
-            if template.remotes.stored_bucket(queue.bucket).await?.is_none_or(|(_, is_in_trash)| is_in_trash) {
+            if buckets.get(&queue.bucket).is_none_or(|bucket| bucket.record.trashed.is_some()) {
                 continue;
             }
             // A verification by a clock that was ahead has an unknown age, so the next one is due.
