@@ -63,11 +63,15 @@ class AgedStore:
         self.start()
         self.gateway.s3.create_bucket(Bucket=BUCKET)
         self.sql(f"SELECT setval('numbers', {FIRST_ID})")
+        # The pass of each copy is then due.
+        self.api("jobs/lifecycle/pause", {})
         self.onboard(tenant_name(0))
-        self.sql(f"SELECT setval('numbers', {FIRST_ID + ID_STRIDE * TENANTS_MAX})")
 
     def start(self) -> None:
         self.gateway = Gateway.on(self.machine, "gateway", self.connection, self.clusters, **self.variables)
+        self.wait_until_healthy()
+
+    def wait_until_healthy(self) -> None:
         self.machine.output("cairn admin --data gateway zone wait --timeout 180s")
 
     def sql(self, script: str) -> str:
@@ -106,11 +110,25 @@ class AgedStore:
         s3.put_bucket_policy(Bucket="data", Policy=policy("root"))
         s3.put_bucket_lifecycle_configuration(Bucket="data", LifecycleConfiguration=RULES)
 
+    def add_rare_features(self) -> None:
+        """Gives the template a notification queue, a KMS key and a bucket in the trash. Call it before `grow`."""
+        tenant = tenant_name(0)
+        self.api("remotes", {"name": "hook", "webhook": f"http://{self.machine.free_address()}", "allow": [{"tenant": tenant}]})
+        events = {"QueueConfigurations": [{"QueueArn": "arn:aws:sqs:::hook", "Events": ["s3:ObjectCreated:*"]}]}
+        s3 = client(self.gateway.endpoint, key=(key_of(tenant), SECRET))
+        s3.put_bucket_notification_configuration(Bucket="data", NotificationConfiguration=events, SkipDestinationValidation=True)
+        self.api("encryption/confirm-backup", {})
+        self.api("kms-keys", {"tenant": tenant, "name": "main"})
+        s3.create_bucket(Bucket="old")
+        self.api(f"buckets/old/trash?tenant={tenant}", {})
+
     def grow(self, tenants: int, blobs: int = 0) -> None:
         """Raises the number of tenants, and of the default tenant's objects in the zones. The gateway writes those."""
+        self.sql(f"SELECT setval('numbers', greatest(nextval('numbers'), {FIRST_ID + ID_STRIDE * TENANTS_MAX}))")
         s3 = self.gateway.s3
         with ThreadPoolExecutor(4) as pool:
             list(pool.map(lambda key: s3.put_object(Bucket=BUCKET, Key=str(key), Body=b"x" * 17_000), range(self.blobs, blobs)))
+        self.wait_until_healthy()
         # The gateway saves its usage and history when it stops, and the next one has nothing in its caches.
         assert self.gateway.stop() == 0, self.gateway.output()
         self.copy_template(range(self.tenants, tenants))
@@ -119,15 +137,16 @@ class AgedStore:
         # Without its position, a daily scan starts at once.
         self.sql("""UPDATE notes SET value = substring(value FOR 8) || convert_to(
             jsonb_set(convert_from(substring(value FROM 9), 'UTF8')::jsonb, '{pruned}', '0')::text, 'UTF8')
-            WHERE key = 'history-1'; ANALYZE""")
+            WHERE key = 'history-1'; DELETE FROM notes WHERE key IN ('storage-classes', 'scrub-2'); ANALYZE""")
         self.start()
+        self.api("jobs/lifecycle/resume", {})
 
     def copy_template(self, numbers: range) -> None:
         def keys(table: str) -> list[str]:
             bounds = f"int8send({FIRST_ID}) AND int8send({FIRST_ID + ID_STRIDE})"
             return self.sql(f"SELECT encode(key, 'hex') FROM {table} WHERE key BETWEEN {bounds}").split()
 
-        ids = [int(key, 16) for table in ["tenants", "buckets", "inline_bodies"] for key in keys(table)]
+        ids = [int(key, 16) for table in ["tenants", "buckets", "inline_bodies", "queues"] for key in keys(table)]
         account = keys("tenant_accounts")[0][16:]
 
         def identifiers(number: int) -> list[str]:

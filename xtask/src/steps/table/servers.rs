@@ -139,6 +139,16 @@ pub const STEPS: &[Step] = &[
         ..SUITE
     },
     Step {
+        name: "growth",
+        what: "no admin endpoint and no job reads more in a store of ten times the size than it has declared",
+        needs: CLUSTER,
+        seconds: 50,
+        cpu_seconds: 20,
+        minutes_max: 15,
+        run: |context| run(context, all(&["growth"], 1)),
+        ..SUITE
+    },
+    Step {
         name: "round-trips",
         what: "every S3 operation stays within its budget of round trips to the catalog",
         tier: Tier::Extended,
