@@ -28,7 +28,7 @@ pub(super) struct Fault {
     pub zone: ZoneIndex,
     /// `None` for any part.
     pub volume: Option<u32>,
-    /// See [`cairn_zone::Zone::fault_signature`]. Only if the zone cannot name the volumes.
+    /// See [`cairn_zone::Zone::fault_signature`]. Only for zones without volumes.
     pub signature: Option<u64>,
 }
 

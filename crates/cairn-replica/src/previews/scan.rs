@@ -55,10 +55,12 @@ impl Question {
         let mut faults = BTreeSet::new();
         for zone in self.zones().iter() {
             let record = &view.zones[zone.get()];
-            let is_offline = replicator.zones.incarnation(zone) != Some(record.incarnation);
             let volumes = replicator.zones.volume_faults(zone);
-            let is_unlocated = replicator.has_volumes() && volumes.is_none() && !is_offline;
-            let signature = replicator.zones.fault_signature(zone).filter(|_| is_unsurveyed || is_unlocated);
+            let signature = replicator.zones.fault_signature(zone);
+            // An unreachable cluster stays open, and cannot name its volumes.
+            let is_unreachable = replicator.has_volumes() && volumes.is_none() && signature.is_some();
+            let is_offline = is_unreachable || replicator.zones.incarnation(zone) != Some(record.incarnation);
+            let signature = signature.filter(|_| is_unsurveyed);
             if record.rebuild.is_some() || signature.is_some() || (is_offline && counts_outages) {
                 faults.insert(Fault { zone, volume: None, signature });
             }
