@@ -119,6 +119,16 @@ class Tenants(BrowserTest):
         self.assertEqual(404, call("GET", "/v1/usage?from=today", tenant="missing")[0])
         self.gateway.wait_for_log('administration: forbidden.*token="ci@own".*setQuota')
 
+    def test_a_search_finds_nothing_of_other_tenants(self) -> None:
+        for path in ["tenants?prefix=f&withLimits=true", "buckets?prefix=foreign"]:
+            self.assertEqual([], call("GET", f"/v1/{path}")[1]["items"])
+        self.assertEqual(["own"], [found["limits"]["tenant"] for found in call("GET", "/v1/tenants?withLimits=true")[1]["items"]])
+        session = Session(self.gateway, {"link": call("POST", "/v1/console-links", {})[1]["url"].split("#")[1]})
+        for page in ["buckets", "keys", "users", "people", "usage", "usage/limits"]:
+            response = session.send(f"/admin/{page}?find=fore&search=fore")
+            self.assertIn("No match for", response.text)
+            self.assertNotIn("foreign", response.text)
+
     def test_a_tenant_administrator_works_within_the_quota(self) -> None:
         self.page.goto("/admin")
         self.fill({"Or use an admin token": TOKENS["own"]})

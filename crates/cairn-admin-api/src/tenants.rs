@@ -82,7 +82,7 @@ pub struct Tenant {
     /// Present if it is to be deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub termination: Option<crate::Termination>,
-    /// Its limits and size, if `withLimits` asks for them. Absent while a catalog database with one of its buckets is unavailable.
+    /// Its limits and size, if `withLimits` asks for them. Absent while a database with one of its buckets is unavailable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits: Option<crate::TenantLimits>,
 }

@@ -581,7 +581,7 @@ pub(super) fn of_query(query: &Query, limits: &Limits) -> Prefetch {
         }
         Query::Sizes(buckets) => buckets.iter().for_each(|bucket| all.point(tables::USAGE, tables::bucket_key(*bucket))),
         Query::BucketIds(tenant) => {
-            all.with_prefix(tables::BUCKET_NAMES, &tables::tenant_key(*tenant), limits.page_length_max.into())
+            all.with_prefix(tables::BUCKET_NAMES, &tables::tenant_key(*tenant), limits.page_length_max.into());
         }
         Query::Batch(queries) => return of_batch(queries, limits),
         Query::Meters(request) => {

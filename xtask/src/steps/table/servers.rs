@@ -142,8 +142,8 @@ pub const STEPS: &[Step] = &[
         name: "growth",
         what: "no admin endpoint and no job reads more in a store of ten times the size than it has declared",
         needs: CLUSTER,
-        seconds: 50,
-        cpu_seconds: 20,
+        seconds: 65,
+        cpu_seconds: 30,
         minutes_max: 15,
         run: |context| run(context, all(&["growth"], 1)),
         ..SUITE
