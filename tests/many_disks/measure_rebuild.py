@@ -12,11 +12,11 @@ from many_disks.many import ManyDisks, stored_bytes
 
 
 class Rebuild(ManyDisks):
-    objects = 480
-    size = 128 << 10
+    objects = 500
+    size = 256 << 10
     # Unlike a sync, a write is not shared by a batch of chunks, so its delay limits the bandwidth.
     call = "pwrite64"
-    delay = 0.15
+    delay = 0.08
     seconds: ClassVar[dict[int, float]] = {}
 
     def rebuild(self, servers: int) -> None:

@@ -23,6 +23,8 @@ const USAGE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The deadline for the catalog to list under-replicated blobs.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(2);
+/// Older figures of the verdict do not give the time left.
+const FIGURES_AGE_MAX: Duration = Duration::from_secs(60);
 /// Under-replicated blobs are counted up to this number.
 const INCOMPLETE_COUNTED_MAX: u32 = 1000;
 /// With less free space than this, a zone that has rejected a write is still full: the largest chunk may not fit.
@@ -60,10 +62,17 @@ pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
         let bytes_left: u64 = status.zones.iter().filter_map(|zone| Some(total_bytes - zone.chunks?.bytes)).sum();
         // The sizes do not show the work if one is unknown, or if all zones lack equally much.
         let is_known = bytes_left > 0 && status.zones.iter().all(|zone| zone.chunks.is_some());
-        status.repair.bytes_left = Some(bytes_left);
-        status.repair.seconds_left = status.repair.bytes_per_second.filter(|_| is_known).map(|rate| bytes_left.div_ceil(rate));
+        let known = is_known.then_some(bytes_left).or_else(|| recently_degraded_bytes(&status));
+        status.repair.bytes_left = Some(known.unwrap_or(bytes_left));
+        status.repair.seconds_left = known.zip(status.repair.bytes_per_second).map(|(left, rate)| left.div_ceil(rate));
     }
     Ok(status)
+}
+
+/// The work of repair by the verdict. A zone that repair saturates may not report its size in time.
+fn recently_degraded_bytes(status: &api::StoreStatus) -> Option<u64> {
+    let figures = status.verdict.filter(|verdict| verdict.age_seconds <= FIGURES_AGE_MAX.as_secs())?.figures?;
+    Some(figures.degraded.bytes).filter(|bytes| *bytes > 0 && status.zones.iter().all(|zone| zone.phase.is_online()))
 }
 
 /// A drain is done only if every database reports that.

@@ -255,7 +255,7 @@ impl Repair {
             let memory = MemoryBudget::new(concurrency.memory);
             let reads = Semaphore::new(concurrency.reads);
             let shared = Copying { session, incarnations, available, memory, reads, written: sender };
-            job.repair_chunks(&blobs, &shared, concurrency.chunks).await
+            job.repair_chunks(&blobs, &shared, concurrency).await
         };
         let (rewritten, registered) = futures::join!(copying, self.register_in_batches(session, written));
         Ok(rewritten + registered)
@@ -305,9 +305,10 @@ impl Repair {
         self.config.settle.is_zero()
     }
 
-    /// Repairs up to `at_once` chunks concurrently, so that even one large blob uses many disks. Returns the sum of
+    /// Repairs chunks concurrently, so that even one large blob uses many disks. Returns the sum of
     /// [`Repair::repair_chunk`].
-    async fn repair_chunks(&self, blobs: &[Arc<Blob>], copying: &Copying<'_>, at_once: usize) -> u64 {
+    async fn repair_chunks(&self, blobs: &[Arc<Blob>], copying: &Copying<'_>, concurrency: Concurrency) -> u64 {
+        let mut at_once = concurrency.first_chunks;
         let mut running = FuturesUnordered::new();
         let mut referenced = 0;
         for blob in blobs {
@@ -316,6 +317,7 @@ impl Repair {
             for chunk in chunks {
                 if running.len() >= at_once {
                     referenced += running.next().await.unwrap_or(0);
+                    at_once = (at_once + 1).min(concurrency.chunks);
                 }
                 running.push(self.repair_chunk(blob, chunk, copying));
             }

@@ -10,6 +10,8 @@ const CHUNKS_MAX: usize = 128;
 const CHUNKS_MIN: usize = 64;
 /// Enough for one batch that is being synced, and the next.
 const CHUNKS_PER_DISK: usize = 12;
+/// A zone prepares its volume servers as writes arrive, so a larger burst would queue at the few that are ready.
+const FIRST_CHUNKS: usize = 24;
 /// The memory that each further concurrent read requires.
 const READ_MEMORY: usize = 2 << 20;
 /// The concurrent reads of all gateways that one page of the configured length keeps busy.
@@ -45,6 +47,8 @@ pub(super) struct Concurrency {
     pub reads: usize,
     /// The chunks that are being read or written.
     pub chunks: usize,
+    /// Their number at the start of a page. Each finished chunk adds one.
+    pub first_chunks: usize,
     /// Their data bytes.
     pub memory: usize,
     /// The blobs per page. Each gateway repairs only its share of them.
@@ -58,6 +62,7 @@ impl Concurrency {
         Self {
             reads,
             chunks: (CHUNKS_PER_DISK * disks).clamp(CHUNKS_MIN, CHUNKS_MAX),
+            first_chunks: if disks > 1 { FIRST_CHUNKS } else { CHUNKS_MIN },
             memory: (reads * CHUNK_STORED_LENGTH_MAX).min(config.memory_max).max(CHUNK_STORED_LENGTH_MAX),
             page: config.page * (gateways * reads / READS_PER_PAGE).clamp(1, PAGES_MAX),
         }
@@ -85,6 +90,6 @@ mod tests {
         assert_eq!([0, 1, 12, 667].map(|disks| with(256 << 20, disks).reads), [2, 2, 24, 128]);
         assert_eq!([0, 1, 12, 667].map(|disks| with(256 << 20, disks).memory >> 20), [16, 16, 192, 256]);
         assert_eq!(with(256 << 20, 667).page, 2048);
-        assert_eq!(with(16 << 20, 667), Concurrency { reads: 8, chunks: 128, memory: 16 << 20, page: 256 });
+        assert_eq!(with(16 << 20, 667), Concurrency { reads: 8, chunks: 128, first_chunks: 24, memory: 16 << 20, page: 256 });
     }
 }
