@@ -20,6 +20,8 @@ const WEIGHT_MIN: u64 = 10;
 const WEIGHT_MAX: u64 = 150;
 /// A server that was unavailable catches up by at most this much.
 const CATCH_UP_BYTES: u64 = 32 << 20;
+/// A write would wait longer behind this much than for a volume on another server.
+const LONG_QUEUE_BYTES: u64 = 4 << 20;
 /// The longest pause after repeated failures to get a writable volume on a server.
 const AVOID_FOR_MAX: Duration = Duration::from_secs(60);
 /// Servers that are prepared ahead of the writes, besides one for each busy server.
@@ -121,6 +123,12 @@ impl Balancer {
         ranked
             .sort_by_cached_key(|(_, account)| (account.weighted(account.pending_bytes).div_ceil(2 * TURN_BYTES), account.sent));
         ranked.into_iter().map(|(server, _)| server.clone()).collect()
+    }
+
+    /// The position of the server for a write's first attempt. A burst must not queue on the few servers that are ready.
+    pub fn soonest(&self, ranked: &[String], readiness: impl Fn(&str) -> Readiness) -> Option<usize> {
+        let has_long_queue = |server: &str| self.accounts.get(server).is_some_and(|it| it.pending_bytes > LONG_QUEUE_BYTES);
+        most_ready(ranked, |server| if has_long_queue(server) { Readiness::NeedsVolume } else { readiness(server) })
     }
 
     /// The server whose turn has not ended.

@@ -142,7 +142,10 @@ impl Core {
         }
         let mut ranked = self.ranked(disks);
         ranked.retain(|server| !tried.contains(server));
-        let position = most_ready(&ranked, |server| self.readiness(disks.assignments.get(server)))?;
+        let readiness = |server: &str| self.readiness(disks.assignments.get(server));
+        // A later attempt takes any ready server, because the master may be creating no volumes.
+        let position =
+            if tried.is_empty() { disks.balancer.soonest(&ranked, readiness) } else { most_ready(&ranked, readiness) }?;
         let server = ranked.remove(position);
         self.prepare(disks, &ranked, bytes);
         disks.balancer.begin_turn(&server, now);

@@ -52,6 +52,20 @@ fn a_busy_server_is_skipped_and_catches_up_only_a_little() {
 }
 
 #[test]
+fn a_burst_leaves_the_only_ready_server() {
+    let mut balancer = with_free(&[9; 6]);
+    let readiness = |server: &str| if server == "0" { Readiness::Ready } else { Readiness::NeedsVolume };
+    let mut on_ready = 0;
+    for _ in 0..60 {
+        let ranked = balancer.ranked(Instant::now());
+        let server = &ranked[balancer.soonest(&ranked, readiness).unwrap()];
+        balancer.begin_write(server, CHUNK);
+        on_ready += usize::from(server == "0");
+    }
+    assert_eq!(on_ready, 10);
+}
+
+#[test]
 fn small_writes_share_a_turn() {
     let now = Instant::now();
     let mut balancer = with_free(&[9; 2]);
