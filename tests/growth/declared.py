@@ -157,9 +157,10 @@ UNMEASURED = {
 JOBS = {
     CONSTANT: """compaction console-traffic conversion corruption-reports deletion discard fault-watch heartbeat history
         import incarnations job-control late-copies losses metering parts previews quarantine rate-limits recovery repair
-        repair-pace server-access-logs survey trace write-probe""",
+        repair-pace server-access-logs trace write-probe""",
+    # The survey sometimes scans the blobs after a start.
     PAGED: """bucket-sizes delivery history-pruning lifecycle orphans scrub storage-classes tenant-deletion
-        trash volume-index""",
+        survey trash volume-index""",
     EACH: "audit",
 }
 # The jobs whose scan the test waits for.
