@@ -82,8 +82,8 @@ impl Queries {
             | Query::Bucket(_)
             | Query::BucketByName(_)
             | Query::ListBuckets(_)
-            | Query::Batch(_)
             | Query::StoreSetting(_) => Some(&self.directory_permits),
+            Query::Batch(_) if reads::access_for(query) == Access::Read => Some(&self.directory_permits),
             _ => None,
         }
     }

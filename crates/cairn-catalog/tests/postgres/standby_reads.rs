@@ -8,7 +8,8 @@ use cairn_catalog::postgres::{
     ConnectionString, EarlyFailover, PostgresCatalog, PostgresSettings, Primary, Replication, Witness,
 };
 use cairn_catalog::prelude::*;
-use cairn_catalog::{CatalogError, CatalogResult, ListObjects, ListScope, WriteCondition};
+use cairn_catalog::state::Query;
+use cairn_catalog::{CatalogError, CatalogResult, ListChanges, ListObjects, ListScope, WriteCondition};
 use cairn_testkit::process::signal;
 use cairn_types::records::Versioning;
 use cairn_types::{BucketId, SessionId};
@@ -180,6 +181,18 @@ async fn the_most_advanced_standby_serves_reads_after_a_crash() {
     sleep(Duration::from_millis(20)).await;
     assert!(cluster.catalog.confirm_settings(Instant::now()).await.expect("settings").time > before.time, "keys must expire");
     until("a vote", async || cluster.manager.releases.load(Ordering::SeqCst) > 0).await;
+
+    let of_primary = |_| cluster.catalog.batch(vec![Query::Changes(ListChanges { queue: 1, after: 0, limit: 1 })]);
+    let waiting = futures::future::select_all((0..cluster.settings.connections_max).map(of_primary));
+    let lookup = async {
+        sleep(Duration::from_millis(20)).await;
+        cluster.catalog.batch(vec![Query::Bucket(cluster.bucket)]).await
+    };
+    tokio::select! {
+        biased;
+        _ = waiting => panic!("batches that wait for a primary have held up a lookup"),
+        found = lookup => assert!(found.expect("a lookup")[0].is_some()),
+    }
 }
 
 /// P6.
