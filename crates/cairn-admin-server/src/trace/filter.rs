@@ -34,7 +34,7 @@ pub(crate) struct Filter {
     pub has_headers: bool,
     pub is_summary: bool,
     /// Whether it is a summary of a single query.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_sample: bool,
 }
 
