@@ -22,7 +22,7 @@ pub(super) enum Principal {
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum Account {
     Id(AccountId),
-    /// A number, or a name of twelve digits. No account is named after the number of another (ADR 37).
+    /// A number, or a name of twelve digits. No account is named after the number of another in its tenant (ADR 99).
     NumberOrName(AccountNumber, String),
     /// The name of an account, or that of the tenant.
     Name(String),
