@@ -65,8 +65,13 @@ fn is_in_service(zone: &Zone) -> bool {
     Zone { rebuild: None, ..zone.clone() }.is_healthy()
 }
 
+/// The page calls data at risk readable, and partial figures do not show that (B16).
+fn proven_state(verdict: cairn_admin_api::Verdict) -> DataState {
+    if verdict.state == DataState::AtRisk && verdict.figures.is_none() { DataState::Unknown } else { verdict.state }
+}
+
 fn verdict(status: &StoreStatus, databases: &[CatalogStatus]) -> Verdict {
-    let data = status.data_state();
+    let data = status.verdict.map_or_else(|| status.data_state(), proven_state);
     if !status.ready || !status.notices.is_empty() {
         Verdict::Unwritable
     } else if data == DataState::Unreadable {
@@ -135,6 +140,23 @@ impl RepairTracker {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn b16_partial_figures_do_not_make_the_data_safe() {
+        let shown = |state, figures| {
+            proven_state(cairn_admin_api::Verdict {
+                state,
+                figures,
+                found: None,
+                age_seconds: 0,
+                catalog: None,
+                master_key: None,
+            })
+        };
+        assert_eq!(shown(DataState::AtRisk, None), DataState::Unknown);
+        assert_eq!(shown(DataState::AtRisk, Some(cairn_admin_api::Figures::default())), DataState::AtRisk);
+        assert_eq!(shown(DataState::Unreadable, None), DataState::Unreadable);
+    }
 
     #[test]
     fn the_estimate_follows_the_rate_at_which_the_backlog_shrinks() {
