@@ -205,7 +205,7 @@ pub struct Replicator {
     /// The unreadable chunks in the last verdict.
     pub(crate) last_unreadable: AtomicU64,
     pub(crate) fault_watch: Mutex<FaultWatch>,
-    /// Held while the ends of faults are reported, so that each restarts a survey only once.
+    /// Held while the ends of faults or the suspicions are saved, so that each causes only one scan.
     pub(crate) fault_report: tokio::sync::Mutex<()>,
     pub(crate) salvage: Salvage,
     /// The expiry of each [`crate::Hold`].

@@ -63,6 +63,10 @@ impl Job for Watcher {
             }
             self.0.observe_faults();
             self.0.report_changes().await?;
+            // B15: the job `losses` saves them too, but it can be paused.
+            if !self.0.suspicions.lock().is_empty() {
+                self.0.save_suspicions().await?;
+            }
             Ok(false)
         })
     }

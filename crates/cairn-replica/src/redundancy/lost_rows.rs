@@ -96,6 +96,8 @@ impl Replicator {
 
     /// Saves what [`Replicator::suspect_rows`] was given, and returns the note.
     pub async fn save_suspicions(&self) -> PortResult<LostRows> {
+        // An error that two jobs saved would cause two checks of all rows.
+        let _alone = self.fault_report.lock().await;
         let errors = self.suspicions.lock().clone();
         let add = |rows: &mut LostRows| {
             let is_new = errors.iter().any(|error| !rows.explains(error));

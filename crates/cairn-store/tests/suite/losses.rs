@@ -215,6 +215,21 @@ async fn b15_a_lost_inline_body_is_listed_until_it_is_accepted_or_deleted() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn b15_a_corrupt_row_outlives_its_gateway_while_the_census_is_paused() {
+    let mut world = world(StoreFormat::CURRENT).await;
+    world.store.jobs().set_paused(Author::TEST, "losses", true).await.unwrap();
+    world.put("key", &sample(100, 1)).await.unwrap();
+    let rows = world.catalog.rows(ListRows { table: INLINE, after: None, limit: 1 }).await.unwrap().rows;
+    let rows = rows.into_iter().map(|(key, _)| ImportedRow::Plain { table: INLINE, key, value: None }).collect();
+    world.catalog.import_rows(ImportRows { session: world.store.status().session.unwrap(), rows }).await.unwrap();
+    world.get("key").await.unwrap_err();
+    sleep(SETTLE).await;
+    world.restart();
+    sleep(SETTLE).await;
+    assert!(!world.store.replicator().verdict().await.is_healthy());
+}
+
+#[tokio::test(start_paused = true)]
 async fn b15_found_corruption_outlives_its_gateway() {
     let mut world = world(StoreFormat::CURRENT).await;
     for job in ["repair", "scrub"] {
