@@ -67,6 +67,7 @@ impl Job for Previewer {
     fn round(&mut self) -> Round<'_> {
         Box::pin(async {
             let mut scans = self.replicator.previews.scans.lock().await;
+            self.replicator.forget_ended_faults(&mut scans);
             for scan in scans.iter_mut() {
                 if scan.plan.is_finished() {
                     continue;
@@ -88,6 +89,14 @@ impl Replicator {
         self.previews.job.get().is_some_and(|job| job.should_stop())
     }
 
+    /// A scan that is finished or paused does not look at the faults itself.
+    fn forget_ended_faults(&self, scans: &mut [Scan]) {
+        let ended = std::mem::take(&mut self.fault_watch.lock().ended_for_previews);
+        for scan in scans {
+            scan.plan.forget(&ended);
+        }
+    }
+
     async fn preview(&self, question: Question) -> PortResult<Finished> {
         loop {
             if let Some(finished) = Box::pin(self.poll_preview(&question)).await? {
@@ -102,6 +111,8 @@ impl Replicator {
         let (View { epoch, faults }, now) = futures::try_join!(question.view(self), self.catalog.time())?;
         let is_valid = |plan: &Plan| plan.epoch == epoch && now.0 < plan.expires;
         scans.retain(|scan| is_valid(&scan.plan));
+        self.observe_faults();
+        self.forget_ended_faults(&mut scans);
         if let Some(Scan { plan, found, .. }) = scans.iter_mut().find(|scan| scan.plan.question == *question) {
             plan.reopen_if_outdated(&faults);
             return Ok(plan.is_finished().then(|| Finished { figures: plan.figures, lost: LostBlobs(found.clone()) }));
@@ -111,6 +122,8 @@ impl Replicator {
         }
         let saved = question.note().load(self.catalog.notes()).await?.1.flatten();
         if let Some(mut plan) = saved.filter(|plan| plan.question == *question && is_valid(plan)) {
+            plan.forget_all();
+            plan.reopen_if_outdated(&faults);
             if !plan.is_finished() {
                 plan.expires = u64::MAX;
             }

@@ -9,6 +9,7 @@ use cairn_types::{BlobId, ZoneIndex};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog_port::Incarnations;
+use crate::redundancy::faults::FaultSet;
 use crate::redundancy::{Amount, Figures};
 
 /// After this many passes, a preview continues only if its result could otherwise permit a loss of data.
@@ -72,6 +73,9 @@ pub(super) struct Plan {
     pub lasting: BTreeSet<Fault>,
     /// All faults since then.
     pub seen: BTreeSet<Fault>,
+    /// Whether jobs may have removed copies from records that the pass has read.
+    #[serde(skip)]
+    pub is_stale: bool,
     /// The unreadable data is from the current pass, and the rest from the first.
     pub figures: Figures,
     /// The records that all passes have read.
@@ -117,6 +121,7 @@ impl Plan {
             cursor: None,
             lasting: faults.clone(),
             seen: faults.clone(),
+            is_stale: false,
             figures: Figures::default(),
             blobs: 0,
             began: now,
@@ -128,6 +133,27 @@ impl Plan {
         self.stage >= self.sources.len()
     }
 
+    /// A loss that is missed stays unaccepted, and unreadable data makes the command refuse.
+    fn can_permit_loss(&self) -> bool {
+        self.question != Question::Lost && self.figures.unreadable.chunks == 0
+    }
+
+    /// Stops relying on faults that have ended. An outage may have begun again since, and a quarantine may have removed copies.
+    pub fn forget(&mut self, ended: &FaultSet) {
+        if self.can_permit_loss() {
+            self.lasting.retain(|fault| !ended.iter().any(|ended| ended.zone == fault.zone && ended.volume == fault.volume));
+            self.is_stale |= ended.iter().any(|fault| !fault.is_outage());
+        }
+    }
+
+    /// Like [`Plan::forget`], for a saved plan. Any fault may have ended since it was saved.
+    pub fn forget_all(&mut self) {
+        if self.can_permit_loss() {
+            self.lasting.clear();
+            self.is_stale = true;
+        }
+    }
+
     /// Moves past a page that was classified under these faults. The records may have changed behind a pass that `is_long`.
     pub fn advance(&mut self, next: Option<Cursor>, faults: &BTreeSet<Fault>, is_long: bool) {
         self.lasting.retain(|fault| faults.contains(fault));
@@ -137,8 +163,7 @@ impl Plan {
         if !self.is_finished() {
             return;
         }
-        // A loss that is missed stays unaccepted, and unreadable data makes the command refuse.
-        let can_permit_loss = self.question != Question::Lost && self.figures.unreadable.chunks == 0;
+        let can_permit_loss = self.can_permit_loss();
         if can_permit_loss && is_long && self.pass == 1 {
             self.begin_pass(faults);
         } else if can_permit_loss || self.pass < PASSES_MAX {
@@ -152,7 +177,8 @@ impl Plan {
     /// Begins a further pass if the finished one does not cover these faults.
     pub fn reopen_if_outdated(&mut self, faults: &BTreeSet<Fault>) {
         let may_be_readable = self.figures.unreadable.chunks > 0 && !self.seen.is_subset(faults);
-        if self.is_finished() && (may_be_readable || !faults.is_subset(&self.lasting)) {
+        let may_be_unreadable = self.is_stale && self.can_permit_loss();
+        if self.is_finished() && (may_be_readable || may_be_unreadable || !faults.is_subset(&self.lasting)) {
             self.begin_pass(faults);
         }
     }
@@ -165,6 +191,7 @@ impl Plan {
         self.figures.unreadable = Amount::default();
         self.lasting.clone_from(faults);
         self.seen.clone_from(faults);
+        self.is_stale = false;
         self.pass += 1;
         self.stage = 0;
         self.expires = u64::MAX;
@@ -176,6 +203,7 @@ mod tests {
     use cairn_types::Incarnation;
 
     use super::*;
+    use crate::redundancy::faults::{Fault as ObservedFault, FaultKind};
 
     fn faults(volumes: &[u32]) -> BTreeSet<Fault> {
         volumes.iter().map(|volume| Fault { zone: ZoneIndex(1), volume: Some(*volume), signature: None }).collect()
@@ -206,6 +234,18 @@ mod tests {
         assert!(plan.is_finished());
         plan.reopen_if_outdated(&faults(&[1]));
         assert_eq!(plan.sources[plan.stage], Source::Volumes(ZoneIndex(1), [1].into()), "the chunk may be readable again");
+    }
+
+    #[test]
+    fn the_end_of_a_quarantine_reopens_a_result_that_permits_a_loss() {
+        let mut plan = plan(Question::Without { zone: ZoneIndex(0), volumes: None });
+        plan.advance(None, &faults(&[]), false);
+        assert!(plan.is_finished());
+        plan.forget(&[ObservedFault { zone: ZoneIndex(2), volume: Some(9), kind: FaultKind::Doubt(0) }].into());
+        plan.reopen_if_outdated(&faults(&[]));
+        assert_eq!(plan.sources[plan.stage..], [Source::Incomplete, Source::KnownLosses]);
+        finish_pass(&mut plan, &[]);
+        assert!(plan.is_finished());
     }
 
     #[test]

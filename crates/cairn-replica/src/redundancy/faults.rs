@@ -85,6 +85,8 @@ pub(crate) struct Unreported {
 pub(crate) struct FaultWatch {
     last: FaultSet,
     pub unreported: Unreported,
+    /// The faults that have ended since the previews last took them.
+    pub ended_for_previews: FaultSet,
     openings: PerZone<Option<Opening>>,
 }
 
@@ -98,7 +100,7 @@ struct Opening {
 impl Default for FaultWatch {
     fn default() -> Self {
         let unreported = Unreported { has_started: true, ..Unreported::default() };
-        Self { last: FaultSet::new(), unreported, openings: PerZone::default() }
+        Self { last: FaultSet::new(), unreported, ended_for_previews: FaultSet::new(), openings: PerZone::default() }
     }
 }
 
@@ -117,6 +119,9 @@ impl Replicator {
         let faults: FaultSet = ZoneIndex::ALL.into_iter().flat_map(|zone| self.faults_of(zone)).collect();
         watch.unreported.ends += u64::from(!watch.last.is_subset(&faults));
         watch.unreported.ended.extend(watch.last.difference(&faults));
+        // Without the signatures, the set stays small while the previews are paused.
+        let unsigned = |fault: &Fault| if fault.is_outage() { *fault } else { Fault { kind: FaultKind::Doubt(0), ..*fault } };
+        watch.ended_for_previews.extend(watch.last.difference(&faults).map(unsigned));
         watch.last.clone_from(&faults);
         let now = self.zones.now();
         for (zone, opening) in ZoneIndex::ALL.into_iter().zip(&mut watch.openings) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cairn_jobs::Manual;
 use cairn_types::ZoneIndex;
-use cairn_zone::Zone;
+use cairn_zone::{CopyState, Zone};
 use tokio::time::timeout;
 
 use super::drivers::Fixture;
@@ -52,6 +52,32 @@ async fn a_count_continues_on_another_gateway_and_covers_later_faults() {
         while job.tick().await.unwrap() {}
         assert_eq!(count(&second).await.unwrap().unreadable.chunks, unreadable);
     }
+}
+
+/// The chunks that would be unreadable without the first zone.
+async fn unreadable((gateway, job): &(Arc<Replicator>, Manual)) -> u64 {
+    let count = || timeout(WAIT, gateway.figures_without(ZoneIndex(0), None));
+    let _ = count().await;
+    while job.tick().await.unwrap() {}
+    count().await.unwrap().unwrap().unreadable.chunks
+}
+
+#[tokio::test(start_paused = true)]
+async fn b16_a_second_outage_does_not_get_the_count_of_the_first() {
+    let fixture = Fixture::filled(OBJECTS, 1_000).await;
+    let fail = || fixture.zones[1].state.lock().volume_faults.insert(0, CopyState::Unavailable);
+    fail();
+    let witness = gateway(&fixture);
+    assert_eq!(unreadable(&witness).await, 0);
+
+    fixture.zones[1].state.lock().volume_faults.clear();
+    witness.0.observe_faults();
+    fixture.zones[2].set_health(Health::Offline);
+    fixture.put_all(OBJECTS..2 * OBJECTS).await;
+    fixture.zones[2].set_health(Health::Healthy);
+    fail();
+    assert!(unreadable(&gateway(&fixture)).await > 0, "a new gateway has used the saved result");
+    assert!(unreadable(&witness).await > 0, "the gateway has used the result in its memory");
 }
 
 #[tokio::test(start_paused = true)]
