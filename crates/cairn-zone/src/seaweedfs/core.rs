@@ -316,14 +316,7 @@ impl Core {
 
     /// Requests the start of one of a volume's files, which need not exist, and discards it.
     pub async fn copy_file(&self, server: &Server, volume: u32, extension: &str, stop_offset: u64) -> Result<(), CallError> {
-        let request = CopyFileRequest {
-            volume_id: volume,
-            ext: extension.to_owned(),
-            ignore_source_file_not_found: true,
-            compaction_revision: u32::MAX,
-            stop_offset,
-            collection: self.collection.clone(),
-        };
+        let request = CopyFileRequest::new(&self.collection, volume, extension, stop_offset);
         let timeout = self.settings.request_timeout;
         let mut responses = self.grpc.stream(&server.grpc, &request, timeout).await?;
         while responses.next_within(timeout).await?.is_some() {}

@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use cairn_types::Incarnation;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::grpc::{CallError, GrpcClient};
 use super::settings::{Cluster, Settings};
 use super::wire::{
-    AssignRequest, CollectionDeleteRequest, DataNodeInfo, GrpcRequest, Location, LookupVolumeRequest, VolumeGrowRequest,
-    VolumeInformation, VolumeListRequest, VolumeListResponse,
+    AssignRequest, CollectionDeleteRequest, CopyFileRequest, DataNodeInfo, GrpcRequest, Location, LookupVolumeRequest,
+    VolumeGrowRequest, VolumeInformation, VolumeListRequest, VolumeListResponse,
 };
 
 /// The gRPC status `UNAVAILABLE`. A new leader returns it until it has loaded its topology.
@@ -32,6 +33,8 @@ const LOOKUP_MAX: usize = 2_000;
 pub const GROWTH_MIN: usize = 3;
 /// The most volumes to grow at once: SeaweedFS's default.
 const GROWTH_MAX: usize = 7;
+/// The pause after a request for a volume has timed out. A master keeps such requests, and later creates a volume for each.
+const GROWTH_PAUSE: Duration = Duration::from_secs(60);
 
 /// A volume server.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -64,6 +67,7 @@ impl Server {
 pub struct Node {
     /// Its HTTP host and port.
     pub http: String,
+    grpc: String,
     data_center: String,
     rack: String,
     id: String,
@@ -77,6 +81,7 @@ pub struct Room {
     pub has_writable_volume: bool,
     /// What fits in its free slots and writable volumes, and on its disks if the master knows them.
     pub free_bytes: u64,
+    newest_volume: Option<u32>,
 }
 
 /// The message for a volume whose online `servers` are fewer than its required `copies`.
@@ -167,6 +172,8 @@ pub struct Masters {
     volume_bytes_max: AtomicU64,
     /// The servers that had room for the collection in the latest listing.
     rooms: Mutex<Arc<[Room]>>,
+    /// Locked during a request for a volume, because a master creates one at a time.
+    growth_paused_until: tokio::sync::Mutex<Option<Instant>>,
     grpc: Arc<GrpcClient>,
     timeout: Duration,
     assign_timeout: Duration,
@@ -207,6 +214,7 @@ impl Masters {
             volume_count: AtomicU32::new(0),
             volume_bytes_max: AtomicU64::new(0),
             rooms: Mutex::default(),
+            growth_paused_until: tokio::sync::Mutex::default(),
             grpc,
             timeout: settings.master_timeout,
             assign_timeout: settings.assign_timeout,
@@ -261,12 +269,35 @@ impl Masters {
         }
     }
 
+    /// Checks that a server responds, and that it can sync its newest volume if it has one.
+    async fn contact(&self, node: &Node) -> Result<(), CallError> {
+        let newest = self.rooms().iter().find(|room| room.node == *node).and_then(|room| room.newest_volume);
+        let sync = CopyFileRequest::new(&self.assign.collection, newest.unwrap_or(0), ".none", 0);
+        match self.grpc.stream(&node.grpc, &sync, self.assign_timeout).await {
+            Err(error @ CallError::NoResponse(_)) => Err(error),
+            Err(CallError::Status { .. }) | Ok(_) => Ok(()),
+        }
+    }
+
+    /// Requests a volume on a server that has just responded. While a 4.18 master waits for a hung one, it creates no volume.
     async fn grow(&self, node: &Node) -> Result<(), CallError> {
+        self.contact(node).await?;
+        let mut paused_until = self.growth_paused_until.lock().await;
+        let began = Instant::now();
+        if *paused_until > Some(began) {
+            return Err(CallError::NoResponse("the master has stopped creating volumes".to_owned()));
+        }
         let (Node { data_center, rack, id: data_node, .. }, AssignRequest { replication, collection, disk_type, .. }) =
             (node.clone(), self.assign.clone());
         let request =
             VolumeGrowRequest { writable_volume_count: 1, replication, collection, data_center, rack, data_node, disk_type };
-        self.call(&request, self.assign_timeout).await.map(drop)
+        let result = self.call(&request, self.assign_timeout).await;
+        // The error may be that of a follower, which was tried after the leader.
+        if result.is_err() && began.elapsed() >= self.assign_timeout {
+            tracing::warn!(server = node.http, "a SeaweedFS master has not created a volume in time; a volume server may hang");
+            *paused_until = Some(Instant::now() + GROWTH_PAUSE);
+        }
+        result.map(drop)
     }
 
     fn assign_request(&self, bytes: u64) -> AssignRequest {
@@ -445,9 +476,9 @@ fn rooms(response: &VolumeListResponse, assign: &AssignRequest) -> Vec<Room> {
     let mut rooms = Vec::new();
     for center in centers.filter(|center| assign.data_center.is_empty() || center.id == assign.data_center) {
         for (rack, node) in center.rack_infos.iter().flat_map(|rack| rack.data_node_infos.iter().map(move |node| (rack, node))) {
-            let Some(Server { http, .. }) = server_of(node) else { continue };
-            let named = Node { http, data_center: center.id.clone(), rack: rack.id.clone(), id: node.id.clone() };
-            let mut room = Room { node: named, free_slots: 0, has_writable_volume: false, free_bytes: 0 };
+            let Some(Server { http, grpc }) = server_of(node) else { continue };
+            let named = Node { http, grpc, data_center: center.id.clone(), rack: rack.id.clone(), id: node.id.clone() };
+            let mut room = Room { node: named, free_slots: 0, has_writable_volume: false, free_bytes: 0, newest_volume: None };
             for (_, disk) in node.disk_infos.iter().filter(|(name, _)| is_type(name)) {
                 let slots = u64::try_from(disk.free_volume_count).unwrap_or(0);
                 let writable = disk.volume_infos.iter().filter(|found| is_writable(found));
@@ -456,6 +487,8 @@ fn rooms(response: &VolumeListResponse, assign: &AssignRequest) -> Vec<Room> {
                 let fits = slots.saturating_mul(volume_bytes_max).saturating_add(left).min(on_disk);
                 room.free_slots = room.free_slots.saturating_add(slots);
                 room.has_writable_volume |= left > 0;
+                let own = disk.volume_infos.iter().filter(|found| found.collection == assign.collection);
+                room.newest_volume = own.map(|found| found.id).chain(room.newest_volume).max();
                 room.free_bytes = room.free_bytes.saturating_add(fits);
             }
             if room.free_slots > 0 || room.has_writable_volume {

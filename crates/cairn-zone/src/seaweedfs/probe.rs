@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::SeaweedZone;
 use super::copy_states::Observed;
 use super::core::{Core, incarnation_of};
-use super::masters::{AssignError, Listing};
+use super::masters::{AssignError, Listing, Server};
 use super::record::{ClusterRecord, VersionedRecord};
 use super::schedule::{Finding, Schedule};
 use super::trust::Verdict;
@@ -53,6 +53,14 @@ pub struct ProbeResult {
     pub sizes: BTreeMap<u32, u64>,
     /// How many volumes have changed while this process was not probing, and are not checked yet. Each may lack its seal (P8).
     pub unchecked: usize,
+}
+
+/// A sample volume that its server did not report as recorded.
+struct Suspect {
+    volume: u32,
+    server: Server,
+    /// `None` if the volume has shrunk.
+    error: Option<ZoneError>,
 }
 
 impl SeaweedZone {
@@ -146,11 +154,11 @@ impl Core {
             }
             due = schedule.due(&recorded, self.in_use(began, is_sealer));
         }
-        let (seen, suspects) = futures::join!(
+        let (mut seen, suspects) = futures::join!(
             self.check_volumes(&schedule, &recorded.record, &due, renewal, lists),
             self.contact_other_servers(&schedule, &recorded.record, &due)
         );
-        schedule.suspect_samples(suspects);
+        seen.extend(self.unavailable_samples(&mut schedule, suspects).await);
         if let Some(why) = unverified_reason(&seen, &schedule.listing, &recorded.record) {
             for (volume, seen) in seen {
                 let finding = if let VolumeResult::Unknown(why, _) = seen { Finding::Unavailable(why) } else { Finding::Missing };
@@ -231,12 +239,26 @@ impl Core {
 
     /// Sends one request to each server whose sample is not `due`. That keeps a connection open, which shows when the server
     /// restarts (L13). Returns the samples that are unavailable or have shrunk.
-    async fn contact_other_servers(&self, schedule: &Schedule, record: &ClusterRecord, due: &[u32]) -> Vec<u32> {
+    async fn contact_other_servers(&self, schedule: &Schedule, record: &ClusterRecord, due: &[u32]) -> Vec<Suspect> {
         let checks = schedule.other_samples(record, due).into_iter().map(|(server, volume)| async move {
             let recorded = record.volumes.get(&volume)?.mark;
-            self.mark(volume, &server).await.ok().is_none_or(|mark| mark.is_behind(recorded)).then_some(volume)
+            match self.mark(volume, &server).await {
+                Ok(mark) => mark.is_behind(recorded).then_some(Suspect { volume, server, error: None }),
+                Err(error) => Some(Suspect { volume, server, error: Some(error) }),
+            }
         });
         futures::future::join_all(checks).await.into_iter().flatten().collect()
+    }
+
+    /// Schedules the suspects, and returns those that are unavailable and have not moved. A command that waits for one probe
+    /// must not find a zone healthy whose server has just failed to respond.
+    async fn unavailable_samples(&self, schedule: &mut Schedule, suspects: Vec<Suspect>) -> Vec<(u32, VolumeResult)> {
+        let volumes: Vec<u32> = suspects.iter().map(|suspect| suspect.volume).collect();
+        let located = self.volumes.look_up_all(&volumes).await.unwrap_or_default();
+        schedule.suspect_samples(volumes);
+        let has_stayed = |suspect: &Suspect| located.get(&suspect.volume).is_none_or(|servers| servers.contains(&suspect.server));
+        let result = |suspect: Suspect| Some((suspect.volume, VolumeResult::Unknown(suspect.error?.to_string(), false)));
+        suspects.into_iter().filter(has_stayed).filter_map(result).collect()
     }
 
     fn unverified(&self, probed: ProbeResult, why: String) -> ProbeResult {

@@ -296,6 +296,20 @@ pub struct CopyFileRequest {
     pub ignore_source_file_not_found: bool,
 }
 
+impl CopyFileRequest {
+    /// Accepts any revision, and a file that does not exist.
+    pub fn new(collection: &str, volume_id: u32, extension: &str, stop_offset: u64) -> Self {
+        Self {
+            volume_id,
+            ext: extension.to_owned(),
+            compaction_revision: u32::MAX,
+            stop_offset,
+            collection: collection.to_owned(),
+            ignore_source_file_not_found: true,
+        }
+    }
+}
+
 /// A piece of the file.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct CopyFileResponse {

@@ -26,7 +26,8 @@ use super::super::wire::{
     AssignRequest, AssignResponse, BatchDeleteRequest, BatchDeleteResponse, CopyFileRequest, CopyFileResponse, DataCenterInfo,
     DataNodeInfo, DeleteResult, DiskInfo, EcShardInformation, GrpcRequest, Location, LookupVolumeRequest, LookupVolumeResponse,
     RackInfo, ReadNeedleBlobRequest, ReadNeedleBlobResponse, ReadVolumeFileStatusRequest, ReadVolumeFileStatusResponse,
-    TopologyInfo, VolumeIdLocation, VolumeInformation, VolumeListRequest, VolumeListResponse, VolumeMarkReadonlyRequest,
+    TopologyInfo, VolumeGrowRequest, VolumeIdLocation, VolumeInformation, VolumeListRequest, VolumeListResponse,
+    VolumeMarkReadonlyRequest,
 };
 use super::servers::Servers;
 
@@ -566,6 +567,11 @@ async fn serve_grpc(state: Arc<State>, mut request: Request<Incoming>) -> Result
         return Ok(response);
     }
     let response = match request.uri().path() {
+        VolumeGrowRequest::PATH => {
+            state.note("grow ".to_owned());
+            std::future::pending().await
+        }
+        AssignRequest::PATH if state.servers.is_growth_stuck.load(Ordering::SeqCst) => Err("No writable volumes"),
         AssignRequest::PATH => {
             let request = AssignRequest::decode(message).expect("a message");
             let volume = request.data_node.parse().unwrap_or(state.assigned.load(Ordering::SeqCst) as u32);

@@ -1,7 +1,7 @@
 //! Makes the scripted cluster appear to have further volume servers. Each is another spelling of its address, with one volume.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 
 use tokio::sync::watch;
 
@@ -17,6 +17,8 @@ pub struct Servers {
     pub count: AtomicU32,
     /// The free slots of each.
     pub slots: AtomicU32,
+    /// The master assigns no volume, and never responds to a request for a new one.
+    pub is_growth_stuck: AtomicBool,
     /// All HTTP and gRPC requests.
     pub requests: AtomicUsize,
     /// The volumes whose HTTP requests wait.

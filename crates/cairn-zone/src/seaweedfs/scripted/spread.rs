@@ -109,6 +109,38 @@ async fn a_cancelled_read_still_finds_its_server_slow() {
     until("the server is avoided", || zone.core.health.is_avoided(&disk)).await;
 }
 
+/// Requests a volume on the only server, and lets the request time out once `waiting` has ended.
+async fn failed_growth(zone: &SeaweedZone, waiting: impl Future<Output = ()>) -> String {
+    let masters = &zone.core.assignments.masters;
+    let rooms = masters.rooms();
+    let expiry = async {
+        waiting.await;
+        tokio::time::pause();
+        tokio::time::advance(zone.core.settings.assign_timeout).await;
+        tokio::time::resume();
+        std::future::pending::<()>().await;
+    };
+    tokio::select! {
+        result = masters.assign(1, Some(&rooms[0].node)) => result.expect_err("no volume").to_string(),
+        () = expiry => unreachable!("it never ends"),
+    }
+}
+
+#[tokio::test]
+async fn no_volume_is_requested_on_a_hung_disk_or_from_a_master_that_waits() {
+    let (fake, zone) = zone_of(1, 0, patient()).await;
+    fake.servers().is_growth_stuck.store(true, Ordering::SeqCst);
+    fake.clear_log();
+    fake.hold_syncs();
+    failed_growth(&zone, fake.sync_requested()).await;
+    assert_eq!(fake.logged("grow ").len(), 0);
+
+    fake.release_syncs();
+    failed_growth(&zone, until("a volume is requested", || fake.logged("grow ").len() == 1)).await;
+    assert_eq!(failed_growth(&zone, std::future::pending()).await, "the master has stopped creating volumes");
+    assert_eq!(fake.logged("grow ").len(), 1);
+}
+
 /// L13: each probe still notices a fault of any server.
 #[tokio::test]
 async fn an_idle_gateway_with_667_servers_sends_few_requests() {
@@ -142,6 +174,5 @@ async fn an_idle_gateway_with_667_servers_sends_few_requests() {
 
     let lost = FIRST_VOLUME + 300;
     fake.change_volume(lost, |volume| volume.lost = true);
-    zone.probe(false).await.expect("a probe");
     assert!(zone.probe(false).await.expect("a probe").unknown.contains_key(&lost));
 }
