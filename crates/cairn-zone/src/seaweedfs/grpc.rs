@@ -5,6 +5,7 @@
 //! minutes. After a call without a response, later calls therefore use a new connection. SeaweedFS closes connections whose
 //! client pings more often than every 20 s.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,7 +57,8 @@ pub struct GrpcClient {
     connector: Connector,
     idle_for: Duration,
     scheme: &'static str,
-    client: RwLock<(u64, Client<Connector, Pieces>)>,
+    /// One for each address. A failure must not close the connections that show when other servers restart (L13).
+    clients: RwLock<HashMap<String, Arc<Client<Connector, Pieces>>>>,
 }
 
 impl GrpcClient {
@@ -64,8 +66,13 @@ impl GrpcClient {
     pub fn new(cluster: &Cluster, settings: &Settings, failures: Arc<Failures>) -> Self {
         let connector = Connector::new(cluster.grpc_tls.as_ref(), b"h2", settings.connect_timeout, failures);
         let scheme = if cluster.grpc_tls.is_some() { "https" } else { "http" };
-        let client = new_client(&connector, settings.idle_for);
-        Self { connector, idle_for: settings.idle_for, scheme, client: RwLock::new((0, client)) }
+        Self { connector, idle_for: settings.idle_for, scheme, clients: RwLock::default() }
+    }
+
+    fn client(&self, server: &str) -> Arc<Client<Connector, Pieces>> {
+        let known = self.clients.read().get(server).cloned();
+        let create = || Arc::new(new_client(&self.connector, self.idle_for));
+        known.unwrap_or_else(|| self.clients.write().entry(server.to_owned()).or_insert_with(create).clone())
     }
 
     /// Makes a unary call.
@@ -96,15 +103,15 @@ impl GrpcClient {
         calling: impl Future<Output = Result<T, CallError>>,
         timeout: Duration,
     ) -> Result<T, CallError> {
-        let serial = self.client.read().0;
+        let used = self.client(server);
         let response = match tokio::time::timeout(timeout, calling).await {
             Ok(response) => response,
             Err(_) => Err(CallError::NoResponse(format!("{server} did not respond within {timeout:?}"))),
         };
         if let Err(CallError::NoResponse(_)) = &response {
-            let mut client = self.client.write();
-            if client.0 == serial {
-                *client = (serial + 1, new_client(&self.connector, self.idle_for));
+            let mut clients = self.clients.write();
+            if clients.get(server).is_some_and(|current| Arc::ptr_eq(current, &used)) {
+                clients.remove(server);
             }
         }
         response
@@ -125,7 +132,7 @@ impl GrpcClient {
             .map_err(|error| no_response(format!("invalid address: {error}")))?;
         request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         request.headers_mut().insert(header::TE, HeaderValue::from_static("trailers"));
-        let client = self.client.read().1.clone();
+        let client = self.client(server);
         let response = client.request(request).await.map_err(|error| no_response(described(&error)))?;
         let (parts, body) = response.into_parts();
         if parts.status != StatusCode::OK {

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use super::super::record::MemoryRecordStore;
 use super::super::volume_of;
+use super::super::wire::VolumeListRequest;
 use super::fake::VOLUME;
 use super::servers::FIRST_VOLUME;
 use super::*;
@@ -139,6 +140,21 @@ async fn no_volume_is_requested_on_a_hung_disk_or_from_a_master_that_waits() {
     failed_growth(&zone, until("a volume is requested", || fake.logged("grow ").len() == 1)).await;
     assert_eq!(failed_growth(&zone, std::future::pending()).await, "the master has stopped creating volumes");
     assert_eq!(fake.logged("grow ").len(), 1);
+}
+
+/// L13: the gRPC connection can be the only one to a server of a large zone.
+#[tokio::test]
+async fn a_restart_is_noticed_while_another_server_hangs() {
+    let (fake, zone) = zone_of(1, 0, patient()).await;
+    let hung = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = hung.local_addr().expect("its address").to_string();
+    // The second call gives a dropped connection the time to close.
+    for _ in 0..2 {
+        assert!(zone.core.grpc.call(&address, &VolumeListRequest::default(), Duration::from_millis(50)).await.is_err());
+    }
+    let before = zone.core.failures.count(&fake.grpc);
+    fake.end_connections().await;
+    until("the restart is noticed", || zone.core.failures.count(&fake.grpc) > before).await;
 }
 
 /// L13: each probe still notices a fault of any server.
