@@ -158,7 +158,7 @@ JOBS = {
     CONSTANT: """compaction console-traffic conversion corruption-reports deletion discard fault-watch heartbeat history
         import incarnations job-control late-copies losses metering parts previews quarantine rate-limits recovery repair
         repair-pace server-access-logs trace write-probe""",
-    # The survey sometimes scans the blobs after a start.
+    # A zone counts as offline until a new gateway has reached it, and the survey scans meanwhile.
     PAGED: """bucket-sizes delivery history-pruning lifecycle orphans scrub storage-classes tenant-deletion
         survey trash volume-index""",
     EACH: "audit",

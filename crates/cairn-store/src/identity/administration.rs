@@ -526,6 +526,7 @@ impl Store {
     }
 
     /// Changes a key's permissions, state or expiry. Errors: [`AdministrationError::NotFound`].
+    #[cfg(feature = "test-support")]
     pub(crate) async fn update_access_key(
         &self,
         author: &Author,
