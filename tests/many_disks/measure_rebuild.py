@@ -40,6 +40,7 @@ class Rebuild(ManyDisks):
         self.seconds[servers] = time.monotonic() - began
         volumes = [len(server.files()) for server in self.geneva.servers]
         print(f"{servers} servers: {self.seconds[servers]:.1f} s, after {began - resumed:.1f} s to start; volumes: {volumes}")
+        self.assertEqual(max(volumes), 1, "the delay applies to each volume, so a server with two was throttled less: run again")
         self.succeeds("zone wait --timeout 120s")
 
     def copied(self) -> int:
