@@ -27,6 +27,7 @@ mod imports;
 mod jobs;
 mod keys;
 mod lifecycle;
+mod manifests;
 mod metering;
 mod migration;
 mod openapi;
@@ -72,8 +73,8 @@ macro_rules! resources {
 
 resources! {
     audit, backup, buckets, changes, console, drains, encryption, entities, explain, history, identity_imports, imports, jobs,
-    keys, lifecycle, metering, migration, openapi, public_access, redundancy, remotes, storage_classes, tenants, trace, upgrade,
-    usage, warnings, zones,
+    keys, lifecycle, manifests, metering, migration, openapi, public_access, redundancy, remotes, storage_classes, tenants, trace,
+    upgrade, usage, warnings, zones,
 }
 
 /// The account that owns a tenant's keys and buckets unless another is specified.

@@ -142,6 +142,8 @@ logged_inputs! {
     hold_seconds = "/holdSeconds",
     kind = "/kind",
     document = "/document",
+    manifest_field = "/field",
+    manifest_entry = "/entry",
     prefixes = "/prefixes",
     domain = "/domain",
     website = "/website",

@@ -65,6 +65,8 @@ impl FromStr for PublicUrl {
 pub struct Endpoints {
     /// The URL of the path-style API.
     pub url: PublicUrl,
+    /// The region that clients sign their requests for.
+    pub region: String,
     /// The base domains of virtual-hosted-style requests.
     pub domains: Vec<String>,
     /// The base domains of websites.

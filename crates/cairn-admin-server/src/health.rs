@@ -39,6 +39,9 @@ impl Admin {
             return Err("the gateway is shutting down".to_owned());
         }
         let database = self.database.get().ok_or_else(|| self.starting())?;
+        if self.is_creating_buckets.load(Ordering::Relaxed) {
+            return Err("the gateway is creating the buckets of its manifests".to_owned());
+        }
         if database.is_ready() { Ok(()) } else { Err(zones::why_not_ready(self, database)) }
     }
 

@@ -138,6 +138,8 @@ pub struct Admin {
     /// The S3 service, which explains its access decisions. It holds this state for its health checks.
     s3: OnceLock<std::sync::Weak<cairn_s3::http::shared::Shared>>,
     stopping: AtomicBool,
+    /// Set while the starting gateway creates the buckets of its manifests.
+    is_creating_buckets: AtomicBool,
     /// Why the starting gateway is waiting for Vault, while it is.
     vault_wait: parking_lot::Mutex<Option<String>>,
     /// Set if Vault wraps a master key.
@@ -169,6 +171,7 @@ impl Admin {
             database: OnceLock::new(),
             s3: OnceLock::new(),
             stopping: AtomicBool::new(false),
+            is_creating_buckets: AtomicBool::new(false),
             vault_wait: parking_lot::Mutex::default(),
             vault: OnceLock::new(),
             migration: parking_lot::Mutex::default(),
@@ -247,6 +250,11 @@ impl Admin {
     /// Records that the store is open, and starts the job that deletes tenants.
     pub fn opened(self: &Arc<Self>, database: Database) {
         self.database.get_or_init(|| database).directory.start(Arc::<Self>::downgrade(self));
+    }
+
+    /// Records whether the gateway is creating the buckets of its manifests, which fails the readiness check.
+    pub fn set_creating_buckets(&self, is_creating: bool) {
+        self.is_creating_buckets.store(is_creating, Ordering::Relaxed);
     }
 
     /// Records that the gateway is shutting down, which fails the readiness check.

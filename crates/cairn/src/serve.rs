@@ -279,7 +279,7 @@ fn gateway_name(address: SocketAddr) -> String {
 fn endpoints(options: &ServeOptions, address: SocketAddr, is_tls: bool) -> Endpoints {
     let url = options.public_url.clone().unwrap_or_else(|| PublicUrl::of_listener(address, is_tls, &options.domains));
     let (domains, website_domains) = (options.domains.clone(), options.website_domains.clone());
-    Endpoints { url, domains, website_domains, sees_only_proxies: sees_only_proxies(options) }
+    Endpoints { url, region: options.region.clone(), domains, website_domains, sees_only_proxies: sees_only_proxies(options) }
 }
 
 /// Whether clients come through a proxy that cannot name them. A clustered store needs a load balancer, and a public URL is that

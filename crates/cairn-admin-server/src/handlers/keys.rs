@@ -139,10 +139,10 @@ async fn list(database: &Database, filter: KeyFilter, caller: &Caller) -> ApiRes
     Ok(List { items: Names::default().keys(database, page.keys).await?, next: page.next })
 }
 
-async fn create(author: &Author, database: &Database, request: NewKey, caller: &Caller) -> ApiResult<CreatedKey> {
+/// Converts a request to the form that the directory takes.
+pub(super) async fn key_request(database: &Database, request: NewKey) -> ApiResult<KeyRequest> {
     let NewKey { grants, user, manage_users, own_buckets, scope, expires, tenant, account, description, credentials } = request;
-    let is_new = credentials.is_none();
-    let request = KeyRequest {
+    Ok(KeyRequest {
         tenant,
         account,
         user,
@@ -153,7 +153,12 @@ async fn create(author: &Author, database: &Database, request: NewKey, caller: &
         expires: if let Some(text) = expires { Some(deadline(now(database).await?, &text)?) } else { None },
         description: description.unwrap_or_default(),
         credentials: credentials.as_ref().map(existing).transpose()?,
-    };
+    })
+}
+
+async fn create(author: &Author, database: &Database, request: NewKey, caller: &Caller) -> ApiResult<CreatedKey> {
+    let is_new = request.credentials.is_none();
+    let request = key_request(database, request).await?;
     let created = database.directory.create_key(author, request, &caller.actor()).await?;
     let secret_access_key = is_new.then(|| Secret(String::from_utf8_lossy(created.credentials.secret.expose()).into_owned()));
     Ok(CreatedKey { key: Names::of_new(&created).key(database, created.key).await?, secret_access_key })
@@ -205,7 +210,7 @@ pub(super) fn shown_access(access: records::Access) -> Access {
     }
 }
 
-fn existing(given: &api::Credentials) -> ApiResult<Credentials> {
+pub(super) fn existing(given: &api::Credentials) -> ApiResult<Credentials> {
     // Pasted values often have white space around them.
     let (access_key_id, secret) = (given.access_key_id.trim(), given.secret_access_key.0.trim());
     if secret.chars().any(|character| character.is_control() || character.is_whitespace()) {

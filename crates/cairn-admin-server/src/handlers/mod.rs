@@ -23,6 +23,7 @@ pub mod lifecycle;
 pub mod limits;
 pub mod losses;
 pub mod maintenance;
+pub mod manifests;
 pub mod metering;
 pub mod migration;
 pub mod people;
@@ -68,6 +69,7 @@ pub fn routes() -> Routes {
         limits::routes,
         losses::routes,
         maintenance::routes,
+        manifests::routes,
         metering::routes,
         migration::routes,
         people::routes,

@@ -10,10 +10,10 @@
 //! New SQL reads columns or declines, and never parses an encoded record; see `schema.rs`.
 
 use cairn_types::records::{
-    AccelerationRecord, AclRecord, BlobContent, BucketRecord, BucketTagsRecord, CorsRecord, EncryptionRecord, ImportRecord,
-    Layout, LifecycleRecord, LockConfiguration, LoggingRecord, MetadataQuotaRecord, MfaDeleteRecord, ObjectEncryptionRecord,
-    OfBucket, OfVersion, OwnershipRecord, PolicyRecord, PublicPrefixesRecord, Quota, RateLimitRecord, Registered, ReplicaRecord,
-    TrashRecord, UploadHeadersRecord, UsageRecord, WebsiteRecord,
+    AccelerationRecord, AclRecord, AppliedFieldsRecord, BlobContent, BucketRecord, BucketTagsRecord, CorsRecord,
+    EncryptionRecord, ImportRecord, Layout, LifecycleRecord, LockConfiguration, LoggingRecord, MetadataQuotaRecord,
+    MfaDeleteRecord, ObjectEncryptionRecord, OfBucket, OfVersion, OwnershipRecord, PolicyRecord, PublicPrefixesRecord, Quota,
+    RateLimitRecord, Registered, ReplicaRecord, TrashRecord, UploadHeadersRecord, UsageRecord, WebsiteRecord,
 };
 
 use super::columns::VersionColumns;
@@ -38,6 +38,7 @@ pub(super) const BUCKET_KINDS: &[u8] = &[
     <LoggingRecord as Registered<OfBucket>>::KIND.number,
     <MfaDeleteRecord as Registered<OfBucket>>::KIND.number,
     <AccelerationRecord as Registered<OfBucket>>::KIND.number,
+    <AppliedFieldsRecord as Registered<OfBucket>>::KIND.number,
     subscribers::NOTIFICATIONS,
     subscribers::REPLICATION,
 ];

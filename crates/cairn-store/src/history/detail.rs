@@ -105,6 +105,7 @@ fn name_of_kind(kind: Kind) -> &'static str {
     let names = [
         of::<records::AccelerationRecord>("acceleration"),
         of::<records::AclRecord>("acl"),
+        of::<records::AppliedFieldsRecord>("manifest"),
         of::<records::BucketTagsRecord>("tagging"),
         of::<records::CorsRecord>("cors"),
         of::<records::EncryptionRecord>("encryption"),

@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 
 use super::access::{AclRecord, OwnershipRecord, PolicyRecord, PublicPrefixesRecord};
-use super::{AccelerationRecord, MfaDeleteRecord};
+use super::{AccelerationRecord, AppliedFieldsRecord, DeclaredKeyRecord, MfaDeleteRecord};
 use super::{BucketTagsRecord, CorsRecord, ReleasedNamesRecord, UploadHeadersRecord};
 use super::{DomainRecord, LoggingRecord, PublicBlockRecord, WebsiteRecord};
 use super::{EncryptionRecord, KeyRecord, MasterKeyRecord, ObjectEncryptionRecord, StoreEncryptionRecord};
@@ -57,6 +57,7 @@ register! { OfBucket;
     16 => LoggingRecord, "server access logging", V5;
     30 => MfaDeleteRecord, "MFA delete", V5;
     31 => AccelerationRecord, "Transfer Acceleration", V5;
+    32 => AppliedFieldsRecord, "a manifest", V5;
 }
 
 register! { OfVersion;
@@ -78,6 +79,7 @@ register! { OfStore;
     11 => PeopleRecordedRecord, "the list of people", V4;
     12 => RetiredTokenRecord, "retiring an admin token", V4;
     13 => ReleasedNamesRecord, "binding policies to users", V5;
+    14 => DeclaredKeyRecord, "a manifest", V5;
     20 => KeyRecord, "server-side encryption", V2;
     21 => StoreEncryptionRecord, "server-side encryption", V2;
     22 => MasterKeyRecord, "managing the master key", V2;

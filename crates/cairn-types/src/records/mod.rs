@@ -18,6 +18,7 @@ mod lifecycle;
 mod limits;
 mod lock;
 mod logging;
+mod manifest;
 mod metering;
 mod public_names;
 mod remote;
@@ -69,6 +70,7 @@ pub use lock::{
     VersionChange,
 };
 pub use logging::{LogKeyFormat, LoggingRecord};
+pub use manifest::{AppliedFieldsRecord, DeclaredKeyRecord};
 pub use metering::{ByClass, Hour, Meter, MeterRecord, OtherBytes, Resolution, SizeSample, Traffic};
 pub use public_names::{DomainRecord, PublicBlockRecord};
 pub use remote::{RemoteGrant, RemoteRecord, RemoteService, SealedSecret};

@@ -1,0 +1,67 @@
+//! What `cairn admin apply` needs besides the endpoints of buckets and keys.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+crate::endpoint::endpoints! {
+    /// Get the URL and the region that clients of this gateway use.
+    GetS3Endpoint -> S3Endpoint = get("/v1/s3-endpoint");
+
+    /// Get the fields that manifests have applied to a bucket.
+    GetAppliedFields path(name: BUCKET) query(InTenant) -> AppliedFields
+        = get("/v1/buckets/{name}/applied-fields").fails(&[NotFound]);
+
+    /// Record that a manifest has applied a field to a bucket, or remove that record. No setting changes.
+    SetAppliedField path(name: BUCKET) query(InTenant) body(AppliedField) -> Empty
+        = post("/v1/buckets/{name}/applied-fields", "record a manifest's field").fails(&[NotFound]);
+
+    /// Compare a manifest's access key with the store, without changing anything.
+    CheckDeclaredKey body(Credentials) -> DeclaredKey = get_by_post("/v1/declared-keys/check");
+
+    /// Import a manifest's access key, unless the store has it. It fails with `InUse` if the key was declared and then deleted.
+    DeclareKey body(NewKey) -> Empty = post("/v1/declared-keys", "declare a key").fails(&[NotFound, Exists, InUse]);
+}
+
+/// Where clients reach the S3 API.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct S3Endpoint {
+    /// The scheme, the host and the port.
+    pub url: String,
+    /// The region that clients sign their requests for.
+    pub region: String,
+}
+
+/// The fields that manifests have applied to a bucket. A setting is removed when its field leaves the manifest.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AppliedFields {
+    /// The entries by field name. The values are opaque.
+    pub entries: BTreeMap<String, String>,
+}
+
+/// A request to set or remove one entry of a bucket's applied fields. A bucket can have 32.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct AppliedField {
+    /// The field's name, of at most 64 bytes.
+    pub field: String,
+    /// Its new entry, of at most 64 bytes. If absent, the entry is removed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub entry: Option<String>,
+}
+
+/// What the store knows of an access key in a manifest.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DeclaredKey {
+    /// The key with that ID, if the store has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<crate::Key>,
+    /// Whether it has the given secret.
+    pub has_secret: bool,
+    /// Whether a manifest has declared the ID before.
+    pub was_declared: bool,
+}

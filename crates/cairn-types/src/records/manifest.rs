@@ -1,0 +1,37 @@
+//! What `cairn admin apply` remembers between its runs (ADR 100). No S3 request reads these records.
+
+use crate::WallTime;
+use crate::codec::{fields, record};
+
+/// The fields of a manifest that were applied to the bucket. It corresponds to a Bucket resource's `status.applied`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AppliedFieldsRecord {
+    /// The name of each field, with a value that only the command interprets.
+    pub entries: Vec<(String, String)>,
+}
+
+fields!(AppliedFieldsRecord { entries });
+record!(AppliedFieldsRecord, "applied fields");
+
+/// A manifest has declared the access key ID that the setting is named after. The record outlives the key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DeclaredKeyRecord {
+    /// When the key was first declared.
+    pub since: WallTime,
+}
+
+fields!(DeclaredKeyRecord { since });
+record!(DeclaredKeyRecord, "declared key");
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::records::tests::assert_encoding;
+
+    /// Invariant 8.
+    #[test]
+    fn the_records_of_manifests_keep_their_encoding() {
+        assert_encoding(&AppliedFieldsRecord { entries: vec![("cors".to_owned(), "a".to_owned())] }, b"\x01\x01\x04cors\x01a");
+        assert_encoding(&DeclaredKeyRecord { since: WallTime(5) }, &[1, 5]);
+    }
+}
