@@ -39,6 +39,7 @@ CALLS = [
     *(Call(f"GET {name}?{query}") for name in LISTS for query in ["limit=10", OWN]),
     *(Call(f"GET {name}?limit=10") for name in ["domains", "imports", "lifecycle", "losses", "queues", "remotes", "trash"]),
     *(Call(f"GET {name}?{OWN}", growth=PAGED) for name in ["queues", "trash"]),
+    Call("GET readiness"),
     *(Call(f"GET {name}") for name in ["catalog", "jobs", "openapi.json", "storage-classes", "upgrade", "weak-points", "zones"]),
     Call("GET warnings", growth=PAGED),
     Call("GET root-keys"),

@@ -11,6 +11,9 @@ crate::endpoint::endpoints! {
     /// Get the status of the store and its three zones.
     GetZones -> StoreStatus = get("/v1/zones");
 
+    /// Check whether this gateway is ready, as `/readyz` does.
+    GetReadiness -> Readiness = get("/v1/readiness");
+
     /// Check whether the other two zones can carry the store now. Whatever is unknown counts as no.
     CanStopZone path(name: ZONE) -> StopVerdict = get("/v1/zones/{name}/can-stop").fails(&[NotFound]);
 
@@ -32,6 +35,16 @@ crate::endpoint::endpoints! {
 
     /// Record that an administrator has reviewed the possible loss. Garbage collection resumes.
     NoteReviewed body(ReviewedCatalog) -> CatalogStatus = post("/v1/catalog/reviewed", "record a catalog review");
+}
+
+/// Whether a gateway should get requests.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Readiness {
+    /// Whether `/readyz` succeeds. It also does while the store is degraded, out of space, or serves only reads.
+    pub ready: bool,
+    /// The body of `/readyz`, which gives the reason.
+    pub message: String,
 }
 
 /// The status of the store and its zones.

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use cairn_admin_api::Readiness;
 use cairn_jobs::{spawn_essential, spawn_essential_thread};
 use http::{Method, StatusCode, Uri};
 use tokio::net::TcpListener;
@@ -43,6 +44,19 @@ impl Admin {
             return Err("the gateway is creating the buckets of its manifests".to_owned());
         }
         if database.is_ready() { Ok(()) } else { Err(zones::why_not_ready(self, database)) }
+    }
+
+    /// The result of `/readyz`.
+    pub(crate) fn ready_check(&self) -> Readiness {
+        let (ready, message) = match self.readiness() {
+            Ok(()) => match self.space_shortage() {
+                None => (true, "ready".to_owned()),
+                Some(reason) => (true, format!("ready for reads and deletions only: {reason}")),
+            },
+            Err(reason) if self.serves_only_reads() => (true, format!("ready for reads only: {reason}")),
+            Err(reason) => (false, format!("not ready: {reason}")),
+        };
+        Readiness { ready, message }
     }
 
     /// Whether the gateway serves reads although PostgreSQL has no primary, or disks are read-only.
@@ -95,17 +109,11 @@ fn respond(admin: &Admin, stalled_for: Duration, method: &Method, path: &str) ->
         let reason = format!("stalled: no thread has been free to serve requests for {} s\n", stalled_for.as_secs());
         return connections::text(StatusCode::SERVICE_UNAVAILABLE, reason);
     }
-    match (path, admin.readiness()) {
-        ("/healthz", _) => connections::text(StatusCode::OK, "alive\n"),
-        (_, Ok(())) => match admin.space_shortage() {
-            None => connections::text(StatusCode::OK, "ready\n"),
-            Some(reason) => connections::text(StatusCode::OK, format!("ready for reads and deletions only: {reason}\n")),
-        },
-        (_, Err(reason)) if admin.serves_only_reads() => {
-            connections::text(StatusCode::OK, format!("ready for reads only: {reason}\n"))
-        }
-        (_, Err(reason)) => connections::text(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n")),
+    if path == "/healthz" {
+        return connections::text(StatusCode::OK, "alive\n");
     }
+    let Readiness { ready, message } = admin.ready_check();
+    connections::text(if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, message + "\n")
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 //! A `GET` returns a page. A `POST` comes from `assets/console.js` and returns JSON, so that a form shows its error in place.
 
 mod admin;
+mod plain_http;
 mod reply;
 mod server;
 mod sessions;
@@ -38,6 +39,8 @@ pub struct Settings {
     pub tls: Option<Arc<dyn Handshake>>,
     /// The origin at which browsers reach the console.
     pub url: String,
+    /// Whether a container runtime forwards the host's loopback port to the listener, so that a local browser is a remote peer.
+    pub is_published_on_localhost: bool,
     /// The overview's check of the deployment.
     pub weak_points: WeakPoints,
 }

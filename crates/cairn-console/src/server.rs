@@ -195,7 +195,8 @@ fn check_browser(visit: &Visit) -> Outcome<()> {
     if !visit.is_confidential() {
         return Err(Problem::forbidden(
             "The console requires HTTPS, except on localhost. Give the gateway a TLS certificate, make your TLS proxy one of \
-             its trusted proxies, or use an SSH tunnel.",
+             its trusted proxies, or use an SSH tunnel. For a container, publish the port on 127.0.0.1, set \
+             CAIRN_CONSOLE_PUBLISHED_ON_LOCALHOST=true, and open the console at localhost.",
         ));
     }
     let is_allowed = if visit.is_get() {

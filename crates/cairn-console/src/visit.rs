@@ -8,12 +8,12 @@ use cairn_admin_server::Database;
 use cairn_s3::text::percent;
 use cairn_s3::{Client, TlsSession};
 use http::request::Parts;
-use http::uri::Authority;
 use http::{Method, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 
 use crate::Console;
+use crate::plain_http::PlainRequest;
 use crate::reply::{Outcome, Problem};
 
 const FORM_TIMEOUT: Duration = Duration::from_secs(20);
@@ -46,14 +46,10 @@ impl Visit {
         self.client.address.unwrap_or(self.peer.ip())
     }
 
-    /// Whether credentials may travel on this connection. The host name matters, because any domain can resolve to loopback.
+    /// Whether credentials may travel on this connection.
     pub fn is_confidential(&self) -> bool {
-        let is_local = |authority: Authority| {
-            let host = authority.host().trim_matches(['[', ']']);
-            host == "localhost" || host.ends_with(".localhost") || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
-        };
-        let has_local_host = self.header("host").and_then(|host| host.parse().ok()).is_some_and(is_local);
-        self.client.is_secure || has_local_host && self.client.address.is_some_and(|address| address.is_loopback())
+        let request = PlainRequest { host: self.header("host"), peer: self.peer.ip(), client: self.client.address };
+        self.client.is_secure || request.is_local(self.console.settings.is_published_on_localhost)
     }
 
     /// Adds the fields of a URL-encoded body.

@@ -22,12 +22,12 @@ use cairn_types::ZoneName;
 use cairn_types::records::StorageClass;
 use clap::{ArgAction, Args, Parser, Subcommand, ValueEnum};
 
-use crate::admin::command::{AdminOptions, CommonOptions};
+use crate::admin::command::{AdminOptions, CommonOptions, StatusOptions};
 use crate::backup::BackupOptions;
 use crate::cloudnativepg::CloudNativePgOptions;
 use crate::cluster::ClusterCommand;
 use crate::config::{DatabaseSettings, Sources, ZoneSettings};
-use crate::data_directory::parse_zone;
+use crate::data_directory::{DEFAULT_PATH, parse_zone};
 
 use crate::limits::{LimitOptions, days};
 use crate::logging::LogFormat;
@@ -45,6 +45,13 @@ const S3: &str = "S3 endpoint";
 const CACHES: &str = "Caches and the embedded catalog";
 const BACKGROUND: &str = "Background jobs";
 
+const ROOT_KEY_HELP: &str = "Root key:
+  Set CAIRN_ROOT_ACCESS_KEY_ID and CAIRN_ROOT_SECRET_ACCESS_KEY to choose it. There is no default:
+  without them, Cairn generates a key and saves it as root-credentials in the data directory.";
+const MORE_HELP: &str = "--help lists all options, with their CAIRN_* variables.";
+const UNITS_HELP: &str =
+    "Sizes take a unit: 10GB is 10 x 1000^3 bytes and 10GiB is 10 x 1024^3. Durations need one: 500ms, 90s, 1h, 7d.";
+
 /// S3 object storage replicated across three datacentres.
 #[derive(Debug, Parser)]
 #[command(name = "cairn", version, about, propagate_version = true)]
@@ -56,15 +63,18 @@ pub struct Cli {
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Run an S3 gateway. By default it stores three zones under ./cairn-data and listens on 127.0.0.1:9000
-    #[command(after_help = "--help also lists the limits and tuning options, and each option's CAIRN_* variable.")]
-    #[command(
-        after_long_help = "Sizes take a unit: 10GB is 10 x 1000^3 bytes and 10GiB is 10 x 1024^3. Durations need one: 500ms, 90s, 1h, 7d."
-    )]
+    #[command(after_help = format!("{ROOT_KEY_HELP}\n\n{MORE_HELP}"))]
+    #[command(after_long_help = format!("{ROOT_KEY_HELP}\n\n{UNITS_HELP}"))]
     Serve(ServeOptions),
     /// Show whether the data is safe, how full and how busy the store is, and what needs attention
     ///
     /// Exits with 3 if the store is not fully replicated, and with 1 if data is unreadable or writes are rejected.
-    Status(CommonOptions),
+    Status {
+        #[command(flatten)]
+        options: StatusOptions,
+        #[command(flatten)]
+        common: CommonOptions,
+    },
     /// Manage a running store: buckets, access keys, tenants, live requests, zones and upgrades
     Admin(AdminOptions),
     /// Back up an embedded store while it serves, verify a backup, or restore one
@@ -95,24 +105,27 @@ pub enum Command {
 #[derive(Debug, Clone, Args)]
 #[allow(clippy::struct_excessive_bools, reason = "each is an independent flag")]
 pub struct ServeOptions {
-    /// TOML configuration file. Flags and environment variables override it
+    /// TOML configuration file. Flags and variables override it
     #[arg(long, env = "CAIRN_CONFIG", value_name = "FILE", help_heading = STORE)]
     pub config: Option<PathBuf>,
-    /// Directory for the zones, root key and admin socket
-    #[arg(id = "data", long = "data", env = "CAIRN_DATA", value_name = "DIR", default_value = "cairn-data", help_heading = STORE)]
+    /// Data directory
+    ///
+    /// It holds the root key, the admin socket and, by default, the zones.
+    #[arg(id = "data", long = "data", env = "CAIRN_DATA", value_name = "DIR", default_value = DEFAULT_PATH, help_heading = STORE)]
     pub data: PathBuf,
-    /// A zone and its directory, such as a disk of its own. Give all three or none
+    /// A zone and its directory, such as a disk. Give all three or none
     #[arg(long = "zone", value_name = "NAME=DIR", value_parser = parse_zone, help_heading = STORE)]
     pub zones: Vec<(ZoneName, PathBuf)>,
     /// The zone that this gateway runs in and reads from first
     #[arg(id = "own_zone", long = "own-zone", env = "CAIRN_OWN_ZONE", value_name = "NAME", help_heading = STORE)]
+    #[arg(hide_short_help = true)]
     pub own_zone: Option<ZoneName>,
     /// Master key that all gateways share in clustered mode
     ///
     /// It encrypts the secrets in the catalog and the keys of encrypted objects. The file holds 64 hexadecimal digits, or a key
     /// that Vault has wrapped. For a rotation it holds several keys, one per line. An embedded store needs it only with Vault.
     #[arg(id = "master_key_file", long = "master-key-file", env = "CAIRN_MASTER_KEY_FILE", value_name = "FILE")]
-    #[arg(help_heading = STORE)]
+    #[arg(help_heading = STORE, hide_short_help = true)]
     pub master_key_file: Option<PathBuf>,
     /// Encrypt every new object, if this gateway creates the store
     ///
@@ -157,7 +170,7 @@ pub struct ServeOptions {
     #[arg(id = "s3.listen", long = "listen", env = "CAIRN_LISTEN", value_name = "ADDR:PORT", help_heading = S3)]
     #[arg(default_value = "127.0.0.1:9000", value_parser = listen_address)]
     pub listen: SocketAddr,
-    /// Region that clients sign their requests for
+    /// Region that clients sign requests for
     #[arg(id = "s3.region", long = "region", env = "CAIRN_REGION", value_name = "NAME", help_heading = S3)]
     #[arg(default_value = "us-east-1", value_parser = region)]
     pub region: String,
@@ -171,7 +184,7 @@ pub struct ServeOptions {
     ///
     /// Requests to them are anonymous. They must differ from the domains of the S3 API.
     #[arg(id = "s3.website_domains", long = "website-domain", env = "CAIRN_WEBSITE_DOMAIN", help_heading = S3)]
-    #[arg(value_name = "DOMAIN", value_delimiter = ',', value_parser = parse_domain)]
+    #[arg(value_name = "DOMAIN", value_delimiter = ',', value_parser = parse_domain, hide_short_help = true)]
     pub website_domains: Vec<String>,
     /// URL at which clients reach the S3 API, if a proxy is in front of it
     ///
@@ -470,18 +483,19 @@ impl ServeOptions {
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Clustered mode: the catalog on PostgreSQL")]
 pub struct PostgresqlOptions {
-    /// libpq connection string with all hosts: host=a,b,c user=cairn dbname=cairn
+    /// libpq connection string with all hosts: host=a,b,c user=cairn
     #[arg(id = "postgresql.connection", long = "postgresql", env = "CAIRN_POSTGRESQL", value_name = "CONNECTION")]
     #[arg(hide_env_values = true)]
     pub connection: Option<String>,
     /// File with the password, readable only by its owner
     #[arg(id = "postgresql.password_file", long = "postgresql-password-file", env = "CAIRN_POSTGRESQL_PASSWORD_FILE")]
-    #[arg(value_name = "FILE")]
+    #[arg(value_name = "FILE", hide_short_help = true)]
     pub password_file: Option<PathBuf>,
     /// CA certificate (PEM) used to verify the servers. Enables TLS
     ///
     /// Without it connections are not encrypted, even with sslmode=prefer, and sslmode=require is rejected.
     #[arg(id = "postgresql.ca", long = "postgresql-ca", env = "CAIRN_POSTGRESQL_CA", value_name = "FILE")]
+    #[arg(hide_short_help = true)]
     pub ca: Option<PathBuf>,
     /// Schema for the catalog's tables. Nothing else may use it
     #[arg(id = "postgresql.schema", long = "postgresql-schema", env = "CAIRN_POSTGRESQL_SCHEMA", value_name = "NAME")]
@@ -522,6 +536,7 @@ pub struct PostgresqlOptions {
     ///
     /// For example http://10.0.1.1:2379.
     #[arg(id = "patroni.etcd", long = "patroni-etcd", env = "CAIRN_PATRONI_ETCD", value_name = "URL", value_delimiter = ',')]
+    #[arg(hide_short_help = true)]
     pub patroni_etcd: Vec<String>,
     /// CA certificate (PEM) used to verify the etcd members
     #[arg(id = "patroni.etcd_ca", long = "patroni-etcd-ca", env = "CAIRN_PATRONI_ETCD_CA", value_name = "FILE")]
@@ -618,13 +633,22 @@ pub struct AdminApiOptions {
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Web console")]
 pub struct ConsoleOptions {
-    /// Address of the web console, or off
+    /// Address of the console, or off
     ///
-    /// It uses the S3 certificate if there is one. Signing in from another machine requires TLS, here or at a trusted proxy. If
-    /// the default port is taken, the gateway starts without the console.
+    /// The console uses the S3 certificate if there is one. Signing in from another machine requires TLS, here or at a trusted
+    /// proxy. If the default port is taken, the gateway starts without the console.
     #[arg(id = "console.listen", long = "console-listen", env = "CAIRN_CONSOLE_LISTEN", value_name = "ADDR:PORT")]
     #[arg(default_value = "127.0.0.1:9002", value_parser = parse_listen)]
     pub listen: Listen,
+    /// Accept HTTP from a port published on localhost
+    ///
+    /// Set it for a container whose console port is published only on the host's loopback address, as with
+    /// `-p 127.0.0.1:9002:9002`. The console then accepts plain HTTP for the host name localhost from every peer, including
+    /// other containers. Signing in still needs credentials.
+    #[arg(id = "console.published_on_localhost", long = "console-published-on-localhost")]
+    #[arg(env = "CAIRN_CONSOLE_PUBLISHED_ON_LOCALHOST", value_name = "BOOL", default_value_t = false)]
+    #[arg(action = ArgAction::Set, value_parser = boolean, hide_short_help = true)]
+    pub published_on_localhost: bool,
     /// URL at which browsers reach the console, if it differs from the listen address
     ///
     /// The links of `cairn admin console` start with it.
@@ -664,11 +688,13 @@ pub struct MonitoringOptions {
     #[arg(id = "metrics.buckets", long = "metrics-buckets", env = "CAIRN_METRICS_BUCKETS", value_name = "COUNT")]
     #[arg(default_value_t = 100, value_parser = count_in(0..=100_000_usize), hide_short_help = true)]
     pub metrics_buckets: usize,
-    /// Log format: text, or json for one object per line
+    /// Log format: text or json
+    ///
+    /// With json, each line is one object.
     #[arg(id = "log.format", long = "log-format", env = "CAIRN_LOG_FORMAT", value_name = "FORMAT")]
     #[arg(default_value = "text", value_parser = choice::<LogFormat>(), hide_possible_values = true)]
     pub log_format: LogFormat,
-    /// Requests to log: none, errors, changes or all
+    /// Log none, errors, changes or all requests
     ///
     /// changes includes errors and every request that may have modified something. Slow requests are always logged.
     #[arg(id = "log.access", long = "access-log", env = "CAIRN_ACCESS_LOG", value_name = "LEVEL")]

@@ -1,5 +1,6 @@
 //! The web console's listener.
 
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use cairn_admin_server::network::TokenSource;
@@ -22,6 +23,7 @@ pub struct Bound {
     url: String,
     sso: Option<SingleSignOn>,
     weak_points: WeakPoints,
+    is_published_on_localhost: bool,
 }
 
 /// Binds the console's address. Call it after the other listeners are bound, which may be configured with its default port.
@@ -32,6 +34,11 @@ pub async fn bind(options: &ServeOptions, weak_points: WeakPoints) -> Result<Opt
         let (console, s3) = (options.sources.name("console.url"), options.sources.name("s3.public_url"));
         return Err(ServeError(format!("{console} equals {s3}; give the console its own host name")));
     }
+    let is_published_on_localhost = options.console.published_on_localhost;
+    if is_published_on_localhost && address.ip().is_loopback() {
+        let option = options.sources.name("console.listen");
+        tracing::warn!("a published port cannot reach the console at {address}; set {option} to :{}", address.port());
+    }
     let listener = match crate::listen::bind(Some(address), options.sources.name("console.listen")).await {
         Err(ServeError(error)) if !options.sources.is_set("console.listen") => {
             tracing::warn!("starting without the console: {error}");
@@ -40,8 +47,14 @@ pub async fn bind(options: &ServeOptions, weak_points: WeakPoints) -> Result<Opt
         bound => bound?,
     };
     Ok(listener.map(|listener| {
-        let direct = || PublicUrl::of_listener(listener.local_addr().unwrap_or(address), options.tls_cert.is_some(), &[]);
-        Bound { url: options.console.url.clone().unwrap_or_else(direct).origin(), listener, sso, weak_points }
+        let mut address = listener.local_addr().unwrap_or(address);
+        if is_published_on_localhost {
+            // The URL of the unspecified address has the host localhost.
+            address.set_ip(Ipv4Addr::UNSPECIFIED.into());
+        }
+        let direct = || PublicUrl::of_listener(address, options.tls_cert.is_some(), &[]);
+        let url = options.console.url.clone().unwrap_or_else(direct).origin();
+        Bound { listener, url, sso, weak_points, is_published_on_localhost }
     }))
 }
 
@@ -65,6 +78,7 @@ impl Bound {
             sign_ons,
             tls,
             url: self.url.clone(),
+            is_published_on_localhost: self.is_published_on_localhost,
             weak_points: self.weak_points,
         });
         (self.url, spawn_essential("console listener", console.run(self.listener, stop)))

@@ -2,10 +2,12 @@
 
 pub mod last_store;
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
+use cairn_config::command::quoted;
 use cairn_disk::zone_directory::{self, Access, Inspection};
 use cairn_disk::{Disk, Environment, LockGuard, RealDisk};
 use cairn_engines::ServeError;
@@ -16,6 +18,8 @@ use rustix::io::Errno;
 
 use crate::config::ZoneSettings;
 
+/// The data directory when none is configured.
+pub const DEFAULT_PATH: &str = "cairn-data";
 const LOCK: &str = "lock";
 /// The zone names when none are configured.
 const DEFAULT_ZONES: [&str; 3] = ["geneva", "gland", "lucerne"];
@@ -41,9 +45,7 @@ impl DataDirectory {
                 return ServeError(format!("the data directory {} cannot be used: {error}.\n{steps}", path.display()));
             }
             let advice = match error.kind() {
-                std::io::ErrorKind::PermissionDenied => {
-                    format!("It must belong to user {}, who runs Cairn. ", rustix::process::geteuid().as_raw())
-                }
+                std::io::ErrorKind::PermissionDenied => permission_steps(path),
                 std::io::ErrorKind::AlreadyExists | std::io::ErrorKind::NotADirectory => {
                     "It or one of its parents is a file. ".to_owned()
                 }
@@ -65,6 +67,37 @@ impl DataDirectory {
             _ => failed(error),
         })?;
         Ok(Self { path: absolute, _lock: lock })
+    }
+}
+
+/// How to make a directory writable for this process. A bind mount of a container usually belongs to root.
+fn permission_steps(path: &Path) -> String {
+    let user = rustix::process::geteuid().as_raw();
+    let group = rustix::process::getegid().as_raw();
+    let directory = quoted(&path.to_string_lossy());
+    // The files in a directory that Cairn has never used are not Cairn's.
+    let recursive = if matches!(path.join(LOCK).try_exists(), Ok(false)) { "" } else { " -R" };
+    let chown = format!("sudo chown{recursive} {user}:{group} {directory}");
+    let (cause, command) = match path.metadata() {
+        Ok(found) if found.uid() == user && found.mode() & 0o700 != 0o700 => {
+            ("Its mode denies access to its owner".to_owned(), format!("chmod u+rwx {directory}"))
+        }
+        Ok(found) if ![0, user].contains(&found.uid()) => {
+            (format!("It belongs to user {}. Run Cairn as that user, or give it to user {user}", found.uid()), chown)
+        }
+        Ok(_) => (format!("It must belong to user {user}, who runs Cairn"), chown),
+        Err(_) => (
+            format!("User {user}, who runs Cairn, must be able to reach it and must own it"),
+            format!("sudo install -d -m 700 -o {user} -g {group} {directory}"),
+        ),
+    };
+    format!("{cause}:\n  {command}\nFor a container, run that on the host, with the path of the mounted directory.\n")
+}
+
+/// Warns if a flag overrides the variable. The image's default command has that flag, so the store may miss its volume.
+pub fn warn_of_ignored_variable(path: &Path) {
+    if let Some(ignored) = cairn_config::variable("CAIRN_DATA").filter(|ignored| Path::new(ignored) != path) {
+        tracing::warn!("--data overrides CAIRN_DATA: the data directory is {}, and not {ignored}", path.display());
     }
 }
 

@@ -11,6 +11,7 @@ mod cluster;
 mod clustered_options;
 mod config;
 mod console;
+mod container;
 mod data_directory;
 mod databases;
 mod doctor;
@@ -24,6 +25,7 @@ mod logging;
 mod master_key;
 mod memory;
 mod metrics;
+mod minio;
 mod oidc;
 mod open_files;
 mod operator;
@@ -71,7 +73,7 @@ pub fn run(commit: &str) -> ExitCode {
     };
     let result = match cli.command {
         Command::Serve(options) => serve::run(options),
-        Command::Status(options) => return admin::command::run_status(options),
+        Command::Status { common, options } => return admin::command::run_status(common, options),
         Command::Admin(options) => return admin::command::run(options),
         Command::Backup(options) => return backup::run(options),
         Command::MasterKey(options) => master_key::command::run(&options),

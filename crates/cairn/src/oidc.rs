@@ -18,6 +18,7 @@ pub struct OidcOptions {
     ///
     /// The gateway finds the issuer's keys by discovery. List further issuers as `[[oidc_issuers]]` in the configuration file.
     #[arg(id = "oidc.issuer", long = "oidc-issuer", env = "CAIRN_OIDC_ISSUER", value_name = "URL", help_heading = WORKLOAD_IDENTITY)]
+    #[arg(hide_short_help = true)]
     pub issuer: Option<String>,
     /// Value that the tokens' "aud" claim must have
     #[arg(id = "oidc.audience", long = "oidc-audience", env = "CAIRN_OIDC_AUDIENCE", value_name = "TEXT")]

@@ -14,7 +14,7 @@ use cairn_store::administration::Credentials;
 
 use crate::logging::LogFormat;
 
-const ID_VARIABLE: &str = "CAIRN_ROOT_ACCESS_KEY_ID";
+pub const ID_VARIABLE: &str = "CAIRN_ROOT_ACCESS_KEY_ID";
 pub const SECRET_VARIABLE: &str = "CAIRN_ROOT_SECRET_ACCESS_KEY";
 const FILE_NAME: &str = "root-credentials";
 const FILE_BYTES_MAX: u64 = 1 << 20;

@@ -35,6 +35,7 @@ use crate::logging::{self, Log};
 use crate::master_key;
 use crate::memory::Budget;
 use crate::metrics::Metrics;
+use crate::minio;
 use crate::open_files;
 use crate::root_key::{self, RootKey};
 use crate::tls::{Certificates, Files, Purpose, Tls};
@@ -59,6 +60,9 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     let open_files_max = open_files::raise();
     let oidc_issuers = options.oidc.issuers().map_err(ServeError)?;
     let key_file = master_key::configured(&options)?;
+    data_directory::warn_of_ignored_variable(&options.data);
+    minio::warn_of_variables(&options);
+    minio::check_directories(&environment, &options).await?;
     let data = DataDirectory::open(&options.data, options.sources.name("data")).await?;
     let foundation = Foundation::of(&data.path, &options, Budget::of_process())?;
     let zones = foundation.zones();

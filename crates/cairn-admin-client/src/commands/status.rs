@@ -57,6 +57,13 @@ async fn in_time<T>(part: impl Future<Output = ClientResult<T>>) -> ClientResult
     tokio::time::timeout(PART_TIMEOUT, Box::pin(part)).await.unwrap_or_else(late)
 }
 
+/// Runs `cairn status --ready`, which queries neither the catalog nor the zones.
+pub async fn check_ready(client: &Client, output: Output) -> ClientResult<ExitCode> {
+    let readiness = in_time(client.call(endpoints::GetReadiness())).await?;
+    output.result(&readiness, || format!("{}\n", readiness.message))?;
+    Ok(if readiness.ready { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
 /// Runs the command.
 pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
     let checks = async {

@@ -31,7 +31,9 @@ const INCOMPLETE_COUNTED_MAX: u32 = 1000;
 const FREE_BYTES_MIN: u64 = 16 << 20;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
-    routes.on(async |context, endpoints::GetZones()| status(&context.admin).await)
+    routes
+        .on(async |context, endpoints::GetZones()| status(&context.admin).await)
+        .on(async |context, endpoints::GetReadiness()| Ok(context.admin.ready_check()))
 }
 
 /// The status, combined over all catalog databases.

@@ -21,7 +21,7 @@ use clap::{Args, Subcommand};
 
 use super::{adopt, choose};
 use crate::config::ZoneSettings;
-use crate::data_directory::{directories, parse_zone};
+use crate::data_directory::{DEFAULT_PATH, directories, parse_zone};
 
 const CONNECTION: &str = "Connection";
 const OUTPUT: &str = "Output";
@@ -43,6 +43,14 @@ pub struct AdminOptions {
     pub command: AdminCommand,
 }
 
+/// The options of `cairn status`.
+#[derive(Debug, Clone, Args)]
+pub struct StatusOptions {
+    /// Check only whether the gateway is ready, as /readyz does, and exit with 0 or 1. A degraded store is ready
+    #[arg(long)]
+    pub ready: bool,
+}
+
 /// The options that `cairn status` shares.
 #[derive(Debug, Clone, Args)]
 pub struct CommonOptions {
@@ -50,7 +58,7 @@ pub struct CommonOptions {
     #[arg(long, env = "CAIRN_CONFIG", value_name = "FILE", global = true, help_heading = CONNECTION)]
     pub config: Option<PathBuf>,
     /// Data directory of the local gateway, which holds its admin socket; ignored with --admin-endpoint
-    #[arg(long, env = "CAIRN_DATA", value_name = "DIR", default_value = "cairn-data", global = true, help_heading = CONNECTION)]
+    #[arg(long, env = "CAIRN_DATA", value_name = "DIR", default_value = DEFAULT_PATH, global = true, help_heading = CONNECTION)]
     pub data: PathBuf,
     /// URL of a remote gateway's --admin-api-listen address, such as https://cairn.example:9443
     #[arg(long, env = "CAIRN_ADMIN_ENDPOINT", value_name = "URL", global = true, help_heading = CONNECTION)]
@@ -81,7 +89,7 @@ pub struct CommonOptions {
 pub enum AdminCommand {
     /// The same as `cairn status`
     #[command(hide = true)]
-    Status,
+    Status(StatusOptions),
     /// Show the state of the zones, and replace a lost disk or zone
     #[command(subcommand, after_help = REPLACE_A_DISK)]
     Zone(ZoneCommand),
@@ -244,8 +252,8 @@ impl OfflineOptions {
 }
 
 /// Runs `cairn status`.
-pub fn run_status(common: CommonOptions) -> ExitCode {
-    run(AdminOptions { common, file_zones: Vec::new(), invalid_value: None, command: AdminCommand::Status })
+pub fn run_status(common: CommonOptions, options: StatusOptions) -> ExitCode {
+    run(AdminOptions { common, file_zones: Vec::new(), invalid_value: None, command: AdminCommand::Status(options) })
 }
 
 /// Runs a command.
@@ -296,7 +304,8 @@ async fn dispatch(options: AdminOptions, output: Output) -> ClientResult<ExitCod
     let client = client(&options.common)?;
     let AdminOptions { common: CommonOptions { data, admin_endpoint, .. }, command, file_zones, .. } = options;
     let outcome = match command {
-        AdminCommand::Status => return Box::pin(status::run(&client, output)).await,
+        AdminCommand::Status(StatusOptions { ready: true }) => return status::check_ready(&client, output).await,
+        AdminCommand::Status(_) => return Box::pin(status::run(&client, output)).await,
         AdminCommand::Zone(ZoneCommand::Online(command)) => zone::run(&client, output, command).await,
         // A command aimed at another machine must not change this one.
         AdminCommand::Zone(ZoneCommand::AdoptDirectory { .. }) if admin_endpoint.is_some() => Err(only_local("adopt-directory")),

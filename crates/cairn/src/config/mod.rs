@@ -56,12 +56,13 @@ pub struct Invocation {
 impl Invocation {
     /// Reads the process's arguments and environment, and the configuration file that they name.
     pub fn of_process() -> Self {
-        Self::new(&std::env::args_os().collect::<Vec<_>>(), &Variables::new(std::env::vars_os()))
+        let arguments: Vec<_> = std::env::args_os().collect();
+        Self::new(&arguments, &Variables::new(std::env::vars_os().chain(crate::container::store_variables(&arguments))))
     }
 
     fn new(arguments: &[OsString], variables: &Variables) -> Self {
         let mut resolver = Resolver::new(arguments, variables);
-        let cli = resolver.parse(None);
+        let cli = resolver.parse(None).map_err(|error| crate::minio::explain(error, arguments));
         let log_format = resolver.log_format();
         Self { cli, log_format, warnings: resolver.warnings, target: resolver.target }
     }
@@ -176,7 +177,7 @@ impl<'a> Resolver<'a> {
                 self.sources.require(&[("client_cert", "client_key"), ("client_key", "client_cert")]).map_err(usage_error)?;
                 store.sources = self.sources.clone();
             }
-            Command::Status(_)
+            Command::Status { .. }
             | Command::MasterKey(_)
             | Command::Cluster(_)
             | Command::Crd(_)

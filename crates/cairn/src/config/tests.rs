@@ -64,9 +64,12 @@ fn the_default_limits_are_those_of_the_s3_layer() {
 #[test]
 fn short_help_fits_two_screens_and_long_help_has_every_current_name() {
     let short = command("serve -h", &[], "").unwrap_err();
-    assert!(short.lines().count() <= 50 && short.lines().all(|line| line.len() <= 130), "{short}");
+    assert!(short.lines().count() <= 48 && short.lines().all(|line| line.len() <= 100), "{short}");
     let long = command("serve --help", &[("CAIRN_LISTEN", "invalid")], "").unwrap_err();
     assert!(read::keyed_options().iter().all(|arg| long.contains(arg.get_env().unwrap().to_str().unwrap())), "{long}");
+    for name in [crate::root_key::ID_VARIABLE, crate::root_key::SECRET_VARIABLE] {
+        assert!(short.contains(name) && long.contains(name), "{name}");
+    }
     assert!(RENAMED.iter().all(|old| !long.contains(&format!("--{}", old.flag))), "{long}");
 }
 

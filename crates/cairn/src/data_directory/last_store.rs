@@ -48,6 +48,11 @@ fn is_unused(data: &Path) -> bool {
     [LOCK, LAST_STORE].iter().all(|name| matches!(data.join(name).try_exists(), Ok(false)))
 }
 
+/// Whether the next start may create a store.
+pub fn may_create(data: &Path) -> bool {
+    is_unused(data) || data.join(NEW_STORE).exists()
+}
+
 /// Call it before the lock file is created. A first start that is interrupted then does not count as having served.
 pub(super) fn mark_if_unused(data: &Path) -> io::Result<()> {
     if is_unused(data) {
@@ -59,7 +64,7 @@ pub(super) fn mark_if_unused(data: &Path) -> io::Result<()> {
 
 /// Fails if a start would put another store in the place of the one that the data directory has served. Changes nothing.
 pub async fn check(environment: &Environment, data: &Path, zones: &[ZoneLocation; ZONE_COUNT]) -> Result<(), ServeError> {
-    if is_unused(data) || data.join(NEW_STORE).exists() {
+    if may_create(data) {
         return Ok(());
     }
     let (last, now, mut empty, mut stores) = (read(data), directories(zones), 0, Vec::<String>::new());

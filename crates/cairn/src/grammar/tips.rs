@@ -11,7 +11,7 @@ use super::{invoked, visible};
 const PHRASES: &str = include_str!("phrases.txt");
 
 /// Options of other tools, after the option that does the same here.
-const OPTIONS: [(&str, &str); 10] = [
+const OPTIONS: [(&str, &str); 12] = [
     ("apply", "--yes -y --force -f --execute --commit"),
     ("dry-run", "-n --preview --plan --fake"),
     ("size", "--max-size --quota --hard"),
@@ -22,6 +22,8 @@ const OPTIONS: [(&str, &str); 10] = [
     ("expires", "--expiry --expiry-duration --expires-in --ttl"),
     ("description", "--name --comment"),
     ("headers", "--verbose -v"),
+    ("listen", "--address"),
+    ("console-listen", "--console-address"),
 ];
 
 /// Each phrase with its advice, which is the start of an example or a sentence.

@@ -9,6 +9,7 @@ mod certificates;
 mod command_line;
 #[path = "../common/mod.rs"]
 mod common;
+mod containers;
 mod doctor;
 mod documents;
 mod encryption;

@@ -1,0 +1,74 @@
+//! Lets a command in a container find the container's gateway (ADR 102).
+//!
+//! A health check and `docker exec` inherit the container's variables, but not its arguments. The image cannot name the data
+//! directory in a variable, because that would move the store of a container that relies on the default or on its file.
+
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
+
+use crate::data_directory::DEFAULT_PATH;
+
+/// The flags that select a store, with their variables.
+const SELECTORS: [(&str, &str); 2] = [("--data", "CAIRN_DATA"), ("--config", "CAIRN_CONFIG")];
+
+/// The variables that select the store of process 1, if that is a gateway and this command would otherwise find no store.
+pub fn store_variables(arguments: &[OsString]) -> Vec<(OsString, OsString)> {
+    let has_variable = SELECTORS.iter().any(|(_, variable)| cairn_config::variable(variable).is_some());
+    if has_variable || !needs_store(arguments) || Path::new(DEFAULT_PATH).exists() {
+        return Vec::new();
+    }
+    std::fs::read("/proc/1/cmdline").map(|line| of_gateway(&line)).unwrap_or_default()
+}
+
+fn needs_store(arguments: &[OsString]) -> bool {
+    let words: Vec<&OsStr> = arguments.iter().map(OsString::as_os_str).collect();
+    let uses_gateway = words.get(1).is_some_and(|word| ["status", "admin", "backup", "doctor"].iter().any(|name| word == name));
+    uses_gateway && SELECTORS.iter().all(|(flag, _)| value_of(&words, flag).is_none())
+}
+
+/// With `docker run --init`, the gateway's command line follows that of the init process.
+fn of_gateway(command_line: &[u8]) -> Vec<(OsString, OsString)> {
+    let words: Vec<&OsStr> = command_line.split(|byte| *byte == 0).map(OsStr::from_bytes).collect();
+    let is_gateway = |pair: &[&OsStr]| Path::new(pair[0]).ends_with("cairn") && pair[1] == "serve";
+    let Some(start) = words.windows(2).position(is_gateway) else { return Vec::new() };
+    SELECTORS.iter().filter_map(|&(flag, variable)| Some((variable.into(), value_of(&words[start..], flag)?.into()))).collect()
+}
+
+fn value_of<'a>(words: &[&'a OsStr], flag: &str) -> Option<&'a OsStr> {
+    words.iter().enumerate().find_map(|(index, &word)| match word.as_bytes().strip_prefix(flag.as_bytes())? {
+        [] => words.get(index + 1).copied(),
+        [b'=', value @ ..] => Some(OsStr::from_bytes(value)),
+        _ => None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_flags_of_a_gateway_select_a_store() {
+        for (line, expected) in [
+            ("/usr/bin/cairn|serve|--data|/my data|--listen|:9000|", "CAIRN_DATA=/my data"),
+            ("/sbin/docker-init|--|/usr/bin/cairn|serve|--config=/c.toml|--data=/d|", "CAIRN_DATA=/d CAIRN_CONFIG=/c.toml"),
+            ("cairn|serve|--database|/d|", ""),
+            ("/usr/bin/cairn|backup|create|--data|/d|", ""),
+            ("/usr/bin/other|serve|--data|/d|", ""),
+            ("", ""),
+        ] {
+            let found = of_gateway(line.replace('|', "\0").as_bytes());
+            let found: Vec<_> = found.iter().map(|(name, value)| format!("{}={}", name.display(), value.display())).collect();
+            assert_eq!(found.join(" "), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn a_command_that_names_a_store_or_creates_one_is_not_redirected() {
+        let needs = |line: &str| needs_store(&line.split(' ').map(Into::into).collect::<Vec<_>>());
+        assert!(needs("cairn status --ready") && needs("cairn admin bucket list"));
+        for line in ["cairn", "cairn serve", "cairn status --data /other", "cairn admin --config=/other.toml key list"] {
+            assert!(!needs(line), "{line}");
+        }
+    }
+}
