@@ -59,8 +59,9 @@ jobs:
         run: |
           buildah login --username "$REGISTRY_USER" --password-stdin "${IMAGE%%/*}" <<< "$REGISTRY_PASSWORD"
           buildah manifest create cairn
-          for archive in cairn-*.oci.tar; do buildah manifest add cairn "oci-archive:$archive"; done
-          buildah manifest push --all cairn "docker://$IMAGE:${GITHUB_REF_NAME#v}"
+          for archive in cairn-*.docker.tar; do buildah manifest add cairn "docker-archive:$archive"; done
+          # Only Docker's format keeps the image's health check.
+          buildah manifest push --all --format v2s2 cairn "docker://$IMAGE:${GITHUB_REF_NAME#v}"
 
   manual:
     needs: publish

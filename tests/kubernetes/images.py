@@ -94,7 +94,7 @@ class Image:
 
 
 def cairn(binary: Path, tag: str) -> Path:
-    """Follows the Containerfile, without the licences. A binary that is not static also gets its libraries."""
+    """Follows the Containerfile, without its licences and defaults. A binary that is not static also gets its libraries."""
     image, config = Image(), {}
     sources = {"cairn": binary, "ca-certificates.crt": Path("/etc/ssl/certs/ca-certificates.crt")}
     for line in (REPOSITORY / "Containerfile").read_text().splitlines():

@@ -96,8 +96,8 @@ pub fn build(
             Package::Tarball => archives::tarball(context, &prefix, output)?,
             Package::Deb => archives::deb(context, architecture, &prefix, &staging.join("deb"), output)?,
             Package::Image => {
-                let archive = output.join(format!("cairn-{VERSION}-image-{}.oci.tar", architecture.name()));
-                image::build(context, architecture, &prefix, &archive)?;
+                let path = |format: &str| output.join(format!("cairn-{VERSION}-image-{}.{format}.tar", architecture.name()));
+                image::build(context, architecture, &prefix, &image::Archives { oci: path("oci"), docker: path("docker") })?;
             }
             Package::Symbols => context.run(Command::new("cp").arg(symbols_beside(&prefix, architecture)).arg(output))?,
             Package::Chart => {

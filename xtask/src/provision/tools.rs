@@ -468,6 +468,19 @@ pub const NGINX: Tool = Tool { name: "nginx", recipe: Recipe::DebianFiles { pack
 pub const BUILDAH: Tool =
     Tool { name: "buildah", recipe: Recipe::Debian { packages: &["buildah"], program: "/usr/bin/buildah" } };
 
+/// Podman, with the runtime and the network plugins that it needs to publish ports.
+pub const PODMAN: Tool = Tool {
+    name: "podman",
+    recipe: Recipe::Debian {
+        packages: &["podman", "runc", "containernetworking-plugins", "iptables"],
+        program: "/usr/bin/podman",
+    },
+};
+
+/// Docker Compose. Its command `config` needs no Docker engine.
+pub const DOCKER_COMPOSE: Tool =
+    Tool { name: "docker-compose", recipe: Recipe::Conda { packages: &["docker-compose==5.5.1"], program: "docker-compose" } };
+
 /// The C compiler and binutils for ARM64, and QEMU to run their output.
 pub const ARM64_TOOLS: Tool = Tool {
     name: "arm64-tools",

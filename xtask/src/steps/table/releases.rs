@@ -6,11 +6,11 @@ use crate::{e2e, image, provision};
 pub const STEPS: &[Step] = &[
     Step {
         name: "image",
-        what: "the container image builds, and Cairn runs in it with only a volume",
+        what: "the container image builds, and runs under Podman without arguments and with the Compose file's settings",
         tier: Tier::Release,
-        needs: &[&provision::BUILDAH],
+        needs: image::suite::TOOLS,
         needs_build: false,
-        run: image::check,
+        run: image::suite::run,
         ..SUITE
     },
     Step {

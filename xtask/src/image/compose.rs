@@ -1,0 +1,77 @@
+//! Reads the Compose file through `docker compose config`, and turns its service into the arguments of `podman run`.
+
+use std::process::Command;
+
+use anyhow::{Context as _, bail};
+use serde_json::Value;
+
+use crate::process::capture;
+use crate::provision::DOCKER_COMPOSE;
+use crate::workspace::Workspace;
+
+/// The service `cairn` with these variables.
+pub fn service(workspace: &Workspace, variables: &[(&str, &str)]) -> anyhow::Result<Value> {
+    let mut command = Command::new(DOCKER_COMPOSE.program(&workspace.tools()));
+    command.env_clear().envs(variables.iter().copied()).current_dir(workspace.root().join("packaging/compose"));
+    // A developer may keep a key in `.env` there.
+    command.args(["--env-file", "/dev/null", "config", "--format", "json"]);
+    Ok(serde_json::from_str::<Value>(&capture(&mut command)?)?["services"]["cairn"].take())
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+/// Fails on a setting that it cannot translate, so that none goes untested.
+pub fn run_arguments(service: &Value) -> anyhow::Result<Vec<String>> {
+    let mut arguments = Vec::new();
+    for (key, value) in service.as_object().context("the Compose file has no service cairn")? {
+        match key.as_str() {
+            "image" | "networks" => {}
+            _ if value.is_null() => {}
+            "environment" => {
+                let variables = value.as_object().into_iter().flatten();
+                arguments.extend(variables.map(|(name, value)| format!("--env={name}={}", text(value))));
+            }
+            "ports" => arguments.extend(
+                items(value)
+                    .map(|port| format!("--publish={}:{}:{}", text(&port["host_ip"]), text(&port["published"]), port["target"])),
+            ),
+            "volumes" => arguments.extend(items(value).map(|volume| {
+                let mode = if volume["read_only"] == true { "ro" } else { "rw" };
+                format!("--volume={}:{}:{mode}", text(&volume["source"]), text(&volume["target"]))
+            })),
+            "read_only" => arguments.push(format!("--read-only={value}")),
+            "healthcheck" => arguments.extend([
+                format!("--health-cmd={}", items(&value["test"]).map(text).collect::<Vec<_>>().join(" ")),
+                format!("--health-interval={}", text(&value["interval"])),
+                format!("--health-timeout={}", text(&value["timeout"])),
+                format!("--health-start-period={}", text(&value["start_period"])),
+                format!("--health-retries={}", value["retries"]),
+            ]),
+            "stop_grace_period" => arguments.push(format!("--stop-timeout={}", seconds(&text(value))?)),
+            _ => bail!("the test cannot apply {key} of the Compose file"),
+        }
+    }
+    arguments.push(text(&service["image"]));
+    Ok(arguments)
+}
+
+/// Parses a duration such as `1m10s`.
+fn seconds(duration: &str) -> anyhow::Result<u64> {
+    let (minutes, seconds) = duration.split_once('m').unwrap_or(("0", duration));
+    Ok(minutes.parse::<u64>()? * 60 + seconds.trim_end_matches('s').parse::<u64>()?)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_compose_file_names_the_image_of_this_version() {
+        let file = include_str!("../../../packaging/compose/compose.yaml");
+        assert!(file.contains(&format!("image: {}\n", crate::image::NAME)));
+    }
+}
