@@ -12,8 +12,9 @@ use crate::LIST_LIMIT_MAX;
 pub(crate) const ACCESS_KEY: &str = "The access key ID.";
 pub(crate) const ACCOUNT: &str = "The account's canonical ID, 64 hexadecimal digits.";
 pub(crate) const BUCKET: &str = "The bucket's name.";
-pub(crate) const CONFIG_KIND: &str = "The kind of configuration, such as `cors`, `website` or `ownership`. `policy` can \
-    only be read. Setting `lifecycle-rules` replaces the rules of `lifecycle`, and keeps its minimum size of transitions.";
+pub(crate) const CONFIG_KIND: &str = "The kind of configuration, such as `cors`, `policy` or `website`. Setting \
+    `lifecycle-rules` replaces the rules of `lifecycle`, and keeps its minimum size of transitions. Setting \
+    `policy-statements` replaces `policy`, and each name in it keeps the user that it was bound to.";
 pub(crate) const DOMAIN: &str = "The host name.";
 pub(crate) const ENTITY: &str = "Its name, in any letter case.";
 pub(crate) const ENTITY_KIND: &str = "`users`, `groups` or `policies`.";

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 crate::endpoint::endpoints! {
-    /// Get one kind of a bucket's configuration as S3's XML document.
+    /// Get one kind of a bucket's configuration as S3's XML document, or its policy as JSON.
     GetBucketConfig path(name: BUCKET, kind: CONFIG_KIND) query(InTenant) -> BucketConfigDocument
         = get("/v1/buckets/{name}/config/{kind}").fails(&[NotFound]).for_tenant(Selector::Query);
 
@@ -85,7 +85,7 @@ pub struct PublicPrefixes {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SetBucketConfig {
-    /// The XML document that the S3 API takes, or the JSON that the AWS CLI, the AWS console or mc exports.
+    /// The document that the S3 API takes, or the JSON that the AWS CLI, the AWS console or mc exports.
     pub document: String,
 }
 
@@ -93,10 +93,11 @@ pub struct SetBucketConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BucketConfigDocument {
-    /// The XML document that the S3 API returns. Absent if the bucket has no such configuration.
+    /// The document that the S3 API returns. Absent if the bucket has no such configuration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub document: Option<String>,
-    /// The lifecycle rules that an earlier expiry overrides, or the CORS origins that can never match.
+    /// The lifecycle rules that an earlier expiry overrides, the CORS origins that can never match, or the principals of a
+    /// new policy that match no client.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }

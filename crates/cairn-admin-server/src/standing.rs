@@ -2,7 +2,7 @@
 
 use cairn_admin_api::endpoints::{
     ChangeEntity, CreateConsoleLink, DeleteBucketConfig, DeleteEntity, DeletePublicPrefixes, ExpireKey, GetTenantLimits,
-    GetUsage, MakeBucketPrivate, NarrowKey, RemovePerson, RevokeKey, SetKeyState, SetPublicPrefixes,
+    GetUsage, MakeBucketPrivate, NarrowKey, RemovePerson, RevokeKey, SetBucketConfig, SetKeyState, SetPublicPrefixes,
 };
 use cairn_admin_api::{Endpoint as _, Operation};
 use cairn_store::directory::{Demand, Gateway};
@@ -14,7 +14,7 @@ use crate::error::{ApiError, ApiResult};
 use crate::network::Tokens;
 
 /// The operations that are neither a plain read nor a plain change.
-const DEMANDS: [(&str, Demand); 14] = [
+const DEMANDS: [(&str, Demand); 15] = [
     (GetUsage::OPERATION.name, Demand::Bill),
     (GetTenantLimits::OPERATION.name, Demand::Bill),
     (CreateConsoleLink::OPERATION.name, Demand::Read),
@@ -28,6 +28,7 @@ const DEMANDS: [(&str, Demand); 14] = [
     (DeleteEntity::OPERATION.name, Demand::Reduction),
     (SetPublicPrefixes::OPERATION.name, Demand::Reduction),
     (DeletePublicPrefixes::OPERATION.name, Demand::Reduction),
+    (SetBucketConfig::OPERATION.name, Demand::Reduction),
     (DeleteBucketConfig::OPERATION.name, Demand::Reduction),
 ];
 

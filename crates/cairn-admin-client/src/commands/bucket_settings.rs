@@ -62,6 +62,9 @@ pub struct BucketSettings {
     /// Object Ownership, or none
     #[arg(long, value_name = "FILE", group = CHANGES, value_parser = or_none(file), help_heading = DOCUMENTS)]
     ownership: Option<OrNone<PathBuf>>,
+    /// Bucket policy (JSON), or none
+    #[arg(long, value_name = "FILE", group = CHANGES, value_parser = or_none(file), help_heading = DOCUMENTS)]
+    policy: Option<OrNone<PathBuf>>,
     /// Replication rules, or none
     #[arg(long, value_name = "FILE", group = CHANGES, value_parser = or_none(file), help_heading = DOCUMENTS)]
     replication: Option<OrNone<PathBuf>>,
@@ -101,6 +104,7 @@ impl BucketSettings {
             ("logging", &self.logging),
             ("notification", &self.notification),
             ("ownership", &self.ownership),
+            ("policy", &self.policy),
             ("replication", &self.replication),
             ("website", &self.website),
         ];

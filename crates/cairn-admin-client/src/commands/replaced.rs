@@ -74,7 +74,7 @@ pub enum ConfigCommand {
 pub struct ConfigArguments {
     #[command(flatten)]
     bucket: BucketArguments,
-    /// cors, encryption, lifecycle, logging, notification, ownership, replication or website
+    /// cors, encryption, lifecycle, logging, notification, ownership, policy, replication or website
     kind: String,
 }
 

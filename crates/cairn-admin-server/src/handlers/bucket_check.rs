@@ -7,7 +7,7 @@ use cairn_types::{AccountId, BucketId, BucketName, TenantId};
 
 use super::buckets::{find_with_settings, parse_new_name};
 use super::directory::find_tenant;
-use super::{bucket_config, limits};
+use super::{bucket_config, bucket_policy, limits};
 use crate::error::{ApiError, ApiResult};
 use crate::request::RequestContext;
 use crate::router::Routes;
@@ -26,8 +26,9 @@ async fn check(context: &RequestContext, tenant: Option<&str>, name: &str, plann
             let message = "only a store administrator can set a quota or a rate limit. Nothing was changed.";
             return Err(ApiError::new(FailureCode::Forbidden, message));
         }
-        let only_deletes = planned.versioning.is_none() && planned.documents.values().all(Option::is_none);
-        database.metering.check_suspension(tenant.id, !only_deletes).await?;
+        let may_only_reduce = planned.versioning.is_none()
+            && planned.documents.iter().all(|(kind, document)| document.is_none() || bucket_policy::is_kind(kind));
+        database.metering.check_suspension(tenant.id, !may_only_reduce).await?;
     }
     let mut bucket = if planned.is_new {
         empty_bucket(tenant.id, parse_new_name(name)?)
@@ -38,7 +39,11 @@ async fn check(context: &RequestContext, tenant: Option<&str>, name: &str, plann
     changes.extend(planned.rate.map(limits::change_to).transpose()?);
     for (kind, document) in &planned.documents {
         bucket_config::check_kind(&context.caller, kind)?;
-        changes.push(bucket_config::change_to(database, bucket_config::kind_named(kind)?, &bucket, document.as_deref()).await?);
+        changes.push(if bucket_policy::is_kind(kind) {
+            bucket_policy::change_to(database, &tenant, &bucket, kind, document.as_deref()).await?
+        } else {
+            bucket_config::change_to(database, bucket_config::kind_named(kind)?, &bucket, document.as_deref()).await?
+        });
     }
     let format = database.store.format_status().await?.format;
     for change in changes {

@@ -3,9 +3,10 @@
 use cairn_admin_api::{BucketConfigDocument, FailureCode, Setting as _, endpoints};
 use cairn_s3::error::S3Error;
 use cairn_s3::operation::{ConfigDocument, with_logging_target};
-use cairn_store::api::{Bucket, BucketConfig, BucketConfigChange, BucketSetting, ObjectOwnership, StoreError, update_bucket};
-use cairn_types::records::{LifecycleRecord, LoggingRecord, OwnershipRecord, PolicyRecord};
+use cairn_store::api::{Bucket, BucketConfig, BucketConfigChange, BucketSetting, ObjectOwnership, update_bucket};
+use cairn_types::records::{LifecycleRecord, LoggingRecord, OwnershipRecord};
 
+use super::bucket_policy;
 use super::buckets::find_with_settings;
 use super::directory::find_tenant;
 use crate::Database;
@@ -35,20 +36,19 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 /// For the other kinds, the S3 API makes further checks, such as of the bucket's ACL. A tenant must not get around those.
 pub(super) fn check_kind(caller: &Caller, kind: &str) -> ApiResult<()> {
     if caller.is_confined()
+        && !bucket_policy::is_kind(kind)
         && !["cors", "encryption", "lifecycle", LIFECYCLE_RULES, "website"].iter().any(|open| open.eq_ignore_ascii_case(kind))
     {
         let message =
-            "a tenant administrator can change cors, encryption, lifecycle and website here; use an S3 client for others";
+            "a tenant administrator can change cors, encryption, lifecycle, policy and website here; use an S3 client for others";
         return Err(ApiError::new(FailureCode::Forbidden, message));
     }
     Ok(())
 }
 
 pub async fn get(database: &Database, tenant: Option<&str>, name: &str, kind: &str) -> ApiResult<BucketConfigDocument> {
-    if kind.eq_ignore_ascii_case("policy") {
-        let bucket = find_with_settings(database, &find_tenant(&database.store, tenant).await?, name).await?;
-        let policy = bucket.config.get::<PolicyRecord>().map_err(StoreError::from)?;
-        return Ok(BucketConfigDocument { document: policy.map(|policy| policy.text.clone()), warnings: Vec::new() });
+    if bucket_policy::is_kind(kind) {
+        return bucket_policy::view(&find_with_settings(database, &find_tenant(&database.store, tenant).await?, name).await?);
     }
     let (kind, bucket) = find(database, tenant, name, kind).await?;
     read(database, kind, &bucket).await
@@ -86,6 +86,9 @@ async fn set(
     kind: &str,
     document: Option<&str>,
 ) -> ApiResult<BucketConfigDocument> {
+    if bucket_policy::is_kind(kind) {
+        return Box::pin(bucket_policy::set(context, tenant, name, kind, document)).await;
+    }
     let database = context.database()?;
     let sets_only_rules = kind == LIFECYCLE_RULES;
     let (kind, mut bucket) = find(database, tenant, name, if sets_only_rules { "lifecycle" } else { kind }).await?;
@@ -136,7 +139,7 @@ async fn find(database: &Database, tenant: Option<&str>, name: &str, kind: &str)
 pub(super) fn kind_named(kind: &str) -> ApiResult<&'static ConfigDocument> {
     ConfigDocument::ALL.iter().find(|known| known.name.eq_ignore_ascii_case(kind)).ok_or_else(|| {
         let names: Vec<_> = ConfigDocument::ALL.iter().map(|kind| kind.name).collect();
-        ApiError::invalid(format!("there is no kind of configuration {kind:?}; use one of: {}", names.join(", ")))
+        ApiError::invalid(format!("there is no kind of configuration {kind:?}; use one of: {}, policy", names.join(", ")))
     })
 }
 
@@ -151,7 +154,10 @@ fn view(kind: &ConfigDocument, bucket: &Bucket) -> ApiResult<BucketConfigDocumen
 }
 
 pub(super) fn rejected(kind: &str, error: &S3Error) -> ApiError {
-    let cause = error.message();
+    invalid(kind, error.message())
+}
+
+pub(super) fn invalid(kind: &str, cause: &str) -> ApiError {
     let end = if cause.ends_with(['.', '?']) { "" } else { "." };
     ApiError::invalid(format!("the {kind} configuration is invalid: {cause}{end} Nothing was changed."))
 }

@@ -4,6 +4,7 @@ pub mod audit;
 pub mod backup;
 pub mod bucket_check;
 pub mod bucket_config;
+mod bucket_policy;
 pub mod buckets;
 pub mod changes;
 pub mod clusters;

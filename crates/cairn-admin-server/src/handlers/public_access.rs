@@ -90,7 +90,7 @@ fn check_prefixes(prefixes: &[String]) -> ApiResult<()> {
     }
 }
 
-async fn check_not_blocked(database: &Database, tenant: &Tenant, bucket: &Bucket) -> ApiResult<()> {
+pub(super) async fn check_not_blocked(database: &Database, tenant: &Tenant, bucket: &Bucket) -> ApiResult<()> {
     let blocks = blocks_of(database, Some(tenant), Some(bucket)).await?;
     let levels = [
         (Some(blocks.service), "service", " --all".to_owned()),

@@ -1,0 +1,92 @@
+//! A bucket's policy as one kind of its configuration, with the rules of `PutBucketPolicy`.
+//!
+//! A tenant administrator gains nothing here (K4): they can create a key that administers the bucket, and no policy can deny
+//! such a key the right to replace it.
+
+use cairn_admin_api::{BucketConfigDocument, Setting as _};
+use cairn_policy::{Policy, exported_policy};
+use cairn_store::administration::Tenant;
+use cairn_store::api::{Bucket, BucketConfigChange, BucketSetting, StoreError, update_bucket};
+use cairn_types::records::PolicyRecord;
+
+use super::buckets::find_with_settings;
+use super::directory::find_tenant;
+use super::public_access::check_not_blocked;
+use crate::Database;
+use crate::error::{ApiError, ApiResult};
+use crate::request::RequestContext;
+
+const POLICY: &str = "policy";
+/// The kind `policy` for an edit that has not named the principals again, so they keep their meaning (A7).
+const STATEMENTS: &str = "policy-statements";
+
+pub(super) fn is_kind(kind: &str) -> bool {
+    kind.eq_ignore_ascii_case(POLICY) || kind == STATEMENTS
+}
+
+pub(super) fn view(bucket: &Bucket) -> ApiResult<BucketConfigDocument> {
+    let record = bucket.config.get::<PolicyRecord>().map_err(StoreError::from)?;
+    Ok(BucketConfigDocument { document: record.map(|record| record.text.clone()), warnings: Vec::new() })
+}
+
+/// A valid policy, and the text to store for it.
+pub(super) struct Parsed {
+    policy: Policy,
+    pub text: String,
+}
+
+pub(super) fn parse(bucket: &Bucket, document: &str) -> ApiResult<Parsed> {
+    // JSON parsers in clients reject a byte order mark when they read the policy back.
+    let text = exported_policy(document).trim_start_matches('\u{feff}').trim().to_owned();
+    match Policy::parse_bucket_policy(&text, bucket.name.as_str()) {
+        Ok(policy) => Ok(Parsed { policy, text }),
+        Err(error) => Err(super::bucket_config::invalid(POLICY, &error.to_string())),
+    }
+}
+
+/// Validates a policy, and returns the change that stores it. Without a document, the change is a deletion.
+pub(super) async fn change_to(
+    database: &Database,
+    tenant: &Tenant,
+    bucket: &Bucket,
+    kind: &str,
+    document: Option<&str>,
+) -> ApiResult<BucketConfigChange> {
+    let Some(document) = document else { return Ok(BucketConfigChange::delete::<PolicyRecord>()) };
+    let Parsed { mut policy, text } = parse(bucket, document)?;
+    if policy.is_public() {
+        check_not_blocked(database, tenant, bucket).await?;
+    }
+    if policy.needs_binding() {
+        policy = database.store.entities_of(tenant.id).bind(policy, &bucket.config, kind == STATEMENTS).await?;
+    }
+    Ok(policy.bucket_change(&text))
+}
+
+/// Replaces the policy, or without a document deletes it.
+pub(super) async fn set(
+    context: &RequestContext,
+    tenant: Option<&str>,
+    name: &str,
+    kind: &str,
+    document: Option<&str>,
+) -> ApiResult<BucketConfigDocument> {
+    let database = context.database()?;
+    let tenant = &find_tenant(&database.store, tenant).await?;
+    let mut bucket = find_with_settings(database, tenant, name).await?;
+    let derive = |current: Bucket| async move {
+        // An unconditional request can replace a policy that is unreadable.
+        if context.precondition.is_set() {
+            context.precondition.check(&view(&current)?.revision())?;
+        }
+        Ok::<_, ApiError>(vec![BucketSetting::Config(change_to(database, tenant, &current, kind, document).await?)])
+    };
+    for setting in update_bucket(&context.author, &*database.objects, bucket.id, derive).await? {
+        if let BucketSetting::Config(change) = setting {
+            bucket.config.apply(change);
+        }
+    }
+    // The change is committed, so a failed read must not report it as failed.
+    let warnings = database.policy_warnings(&bucket).await.unwrap_or_default();
+    Ok(BucketConfigDocument { warnings, ..view(&bucket)? })
+}
