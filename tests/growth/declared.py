@@ -86,6 +86,7 @@ CALLS = [
     # Buckets
     Call(f"GET buckets/data?{OWN}"),
     *(Call(f"GET buckets/data/{part}?{OWN}") for part in ["config/policy", "history", "limits", "locks", "prefixes"]),
+    Call(f"GET buckets/data/config/cors/json?{OWN}"),
     Call(f"POST buckets/data/check?{OWN}", {"versioning": True}),
     Call(f"POST buckets/data/config/cors?{OWN}", {"document": json.dumps(CORS)}),
     Call(f"DELETE buckets/data/config/cors?{OWN}"),

@@ -23,7 +23,7 @@ crate::endpoint::endpoints! {
         = post("/v1/buckets", "create a bucket").fails(&[TooManyBuckets, NotFound, Exists]).for_tenant(Selector::Body);
 
     /// Validate the settings that several requests are about to give a bucket, without changing anything.
-    CheckBucketSettings path(name: BUCKET) query(InTenant) body(PlannedSettings) -> Empty
+    CheckBucketSettings path(name: BUCKET) query(InTenant) body(PlannedSettings) -> SettingsCheck
         = get_by_post("/v1/buckets/{name}/check").fails(&[NotFound, InUse])
             .for_tenant(Selector::Query).body_up_to(DOCUMENT_BODY_BYTES_MAX);
 
@@ -126,6 +126,18 @@ pub struct PlannedSettings {
     pub versioning: Option<bool>,
     /// The documents by their kind of configuration. `null` deletes one.
     pub documents: BTreeMap<String, Option<String>>,
+    /// Only compares the documents with the bucket's, and does not check whether they could be stored now.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub only_compares: bool,
+}
+
+/// The result of validating a bucket's settings.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct SettingsCheck {
+    /// With `onlyCompares`, the kinds of the documents that differ from the bucket's.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub differing: Vec<String>,
 }
 
 /// A request to enable or suspend versioning.

@@ -138,6 +138,10 @@ pub struct NewKey {
     /// The key to import. If absent, a new one is generated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credentials: Option<Credentials>,
+    /// Looks first for the imported ID, or else for the tenant's newest key with this description. The error is `Exists` if that
+    /// key works and matches the request, and `InUse` if it does not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub if_missing: bool,
 }
 
 /// A request to make an access key expire.

@@ -8,6 +8,10 @@ crate::endpoint::endpoints! {
     GetBucketConfig path(name: BUCKET, kind: CONFIG_KIND) query(InTenant) -> BucketConfigDocument
         = get("/v1/buckets/{name}/config/{kind}").fails(&[NotFound]).for_tenant(Selector::Query);
 
+    /// Get one kind of a bucket's configuration as the JSON of the AWS CLI.
+    ExportBucketConfig path(name: BUCKET, kind: CONFIG_KIND) query(InTenant) -> BucketConfigDocument
+        = get("/v1/buckets/{name}/config/{kind}/json").fails(&[NotFound]).for_tenant(Selector::Query);
+
     /// Replace one kind of a bucket's configuration.
     SetBucketConfig path(name: BUCKET, kind: CONFIG_KIND) query(InTenant) body(SetBucketConfig) -> BucketConfigDocument
         = post("/v1/buckets/{name}/config/{kind}", "set a bucket's configuration")

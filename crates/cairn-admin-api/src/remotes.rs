@@ -10,7 +10,7 @@ crate::endpoint::endpoints! {
     ListRemotes query(Page) -> List<Remote> = get("/v1/remotes");
 
     /// Define a remote. The gateway first connects to it.
-    AddRemote body(NewRemote) -> AddedRemote = post("/v1/remotes", "add a remote").fails(&[NotFound, InUse]);
+    AddRemote body(NewRemote) -> AddedRemote = post("/v1/remotes", "add a remote").fails(&[NotFound, Exists, InUse]);
 
     /// Change the named parts of a remote. The gateway first connects to it, unless only grants or the limit change.
     ChangeRemote path(name: REMOTE) body(RemoteChange) -> AddedRemote
@@ -24,6 +24,7 @@ crate::endpoint::endpoints! {
 /// Defines a remote. It has exactly one of `s3`, `webhook` and `kafka`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[allow(clippy::struct_excessive_bools, reason = "the fields of a request")]
 pub struct NewRemote {
     /// The remote's name.
     pub name: String,
@@ -57,6 +58,10 @@ pub struct NewRemote {
     /// Whether to replace a remote of the same name.
     #[serde(default)]
     pub replace: bool,
+    /// Compares a remote of the same name, and never replaces it. The error is `Exists` if it has this connection and this
+    /// secret, and `InUse` if it does not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub if_missing: bool,
 }
 
 /// Changes a remote. What is absent stays as it is.

@@ -3,7 +3,7 @@
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
-use cairn_admin_api::{Empty, Endpoint, Failure, FailureCode, Setting};
+use cairn_admin_api::{Endpoint, Failure, FailureCode, Setting};
 
 use crate::{Client, ClientResult};
 
@@ -49,7 +49,7 @@ impl Client {
     }
 
     /// Has the gateway validate the steps of a command. A gateway of 0.5.0 or earlier validates each step only as it runs.
-    pub(crate) async fn check(&self, request: impl Endpoint<Response = Empty>) -> ClientResult<()> {
+    pub(crate) async fn check(&self, request: impl Endpoint) -> ClientResult<()> {
         match self.call(request).await {
             Err(failure) if failure.code == FailureCode::UnknownPath => Ok(()),
             outcome => outcome.map(drop),

@@ -162,6 +162,7 @@ logged_inputs! {
     region = "/region",
     ca = "/ca",
     replace = "/replace",
+    if_missing = "/ifMissing",
     webhook = "/webhook",
     events_per_request = "/eventsPerRequest",
     brokers = "/kafka/brokers",

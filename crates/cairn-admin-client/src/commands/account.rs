@@ -1,8 +1,9 @@
 //! `cairn admin account`.
 
-use cairn_admin_api::{Account, BucketSearch, Failure, KeyFilter, NewAccount, TenantFilter, endpoints};
+use cairn_admin_api::{Account, BucketSearch, Failure, FailureCode, KeyFilter, NewAccount, TenantFilter, endpoints};
 use clap::{Args, Subcommand};
 
+use super::existing::{Existing, Found};
 use super::{DEFAULT_TENANT, not_found};
 use crate::output::Output;
 use crate::render::facts::{Facts, names};
@@ -18,6 +19,9 @@ pub enum AccountCommand {
         /// The tenant [default: the default tenant]
         #[arg(long)]
         tenant: Option<String>,
+        /// Whether it may exist.
+        #[command(flatten)]
+        existing: Existing,
     },
     /// List accounts
     List {
@@ -58,11 +62,27 @@ impl AccountArguments {
     }
 }
 
+/// Whether the value of an `--account` option means the account with this ID.
+pub(super) async fn has_id(client: &Client, tenant: &str, named: &str, id: &str) -> ClientResult<bool> {
+    if named.eq_ignore_ascii_case(id) {
+        return Ok(true);
+    }
+    match (AccountArguments { name: named.to_owned(), tenant: Some(tenant.to_owned()) }).find(client).await {
+        // A tenant administrator cannot list accounts.
+        Err(failure) if matches!(failure.code, FailureCode::NotFound | FailureCode::Forbidden) => Ok(false),
+        outcome => Ok(outcome?.id == id),
+    }
+}
+
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: AccountCommand) -> ClientResult<()> {
     match command {
-        AccountCommand::Create { name, tenant } => {
-            let made = client.call(endpoints::CreateAccount(NewAccount { name, tenant })).await?;
+        AccountCommand::Create { name, tenant, existing } => {
+            let request = NewAccount { name: name.clone(), tenant: tenant.clone() };
+            let Some(made) = existing.accept(client.call(endpoints::CreateAccount(request)).await)? else {
+                let account = AccountArguments { name, tenant }.find(client).await?;
+                return Found::new("account", &account.name).print(output, &account);
+            };
             output.result(&made, || {
                 let Account { name, tenant, number, id, .. } = &made;
                 format!("Created the account {name} in the tenant {tenant}. Its number is {number}, and its ID is\n{id}\n")

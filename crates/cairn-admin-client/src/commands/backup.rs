@@ -8,6 +8,7 @@ use cairn_admin_api::{Backup, BackupContents, BackupObject, BackupState, Failure
 use cairn_config::value::duration_in;
 use clap::Subcommand;
 
+use super::existing::Existing;
 use crate::output::Output;
 use crate::progress::{POLL_INTERVAL, Progress, percent};
 use crate::render::{bytes, count, printable, row, table_of};
@@ -24,6 +25,7 @@ pub enum BackupCommand {
     /// The gateway writes the files, so its user needs write access. The new backup replaces the directory's previous one when it
     /// is complete. A restore also needs the file from `cairn admin master-key export`. Exits with 3 if the backup lacks
     /// objects whose loss was accepted with `cairn admin loss accept`.
+    #[command(mut_arg(Existing::ID, |arg| arg.help("If a backup to this directory is already running, wait for that one")))]
     Create {
         /// A new or empty directory, or one with a backup of this store
         #[arg(value_name = "DIR")]
@@ -31,6 +33,9 @@ pub enum BackupCommand {
         /// The longest time for which deletion and compaction wait for the backup; up to 7d [default: 6h]
         #[arg(long, value_name = "DURATION", value_parser = duration_in(Duration::from_secs(1)..=Duration::from_hours(7 * 24)))]
         hold: Option<Duration>,
+        /// Whether it may exist.
+        #[command(flatten)]
+        existing: Existing,
     },
     /// Show the running or most recent backup; exits with 1 if it failed, and with 3 if it lacks lost objects
     Status,
@@ -41,12 +46,18 @@ pub enum BackupCommand {
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: BackupCommand) -> ClientResult<ExitCode> {
     let backup = match command {
-        BackupCommand::Create { directory, hold } => {
+        BackupCommand::Create { directory, hold, existing } => {
             let path = std::path::absolute(&directory).unwrap_or(directory);
             let directory = path.to_str().ok_or_else(|| Failure::invalid("the path is not valid UTF-8"))?.to_owned();
-            let started = client
-                .call(endpoints::StartBackup(NewBackup { directory, hold_seconds: hold.map(|hold| hold.as_secs()) }))
-                .await?;
+            let request = NewBackup { directory: directory.clone(), hold_seconds: hold.map(|hold| hold.as_secs()) };
+            let started = match client.call(endpoints::StartBackup(request)).await {
+                Err(failure) if existing.is_ignored && failure.code == FailureCode::Exists => {
+                    Some(client.call(endpoints::GetBackup()).await?)
+                        .filter(|running| running.directory == directory)
+                        .ok_or(failure)?
+                }
+                outcome => outcome?,
+            };
             follow(client, output, started).await?
         }
         BackupCommand::Status => client.call(endpoints::GetBackup()).await?,

@@ -4,29 +4,19 @@ use clap::Subcommand;
 
 use super::bucket_access::{self, BucketAccessCommand, BucketArguments};
 use super::bucket_settings::BucketSettings;
-use super::{Steps, bucket_show, replaced};
+use super::{Steps, bucket_create, bucket_show, replaced};
 use crate::arguments::changes;
 use crate::output::Output;
 use crate::render::{self, bytes, count};
 use crate::{Client, ClientResult};
-use cairn_admin_api::{BucketSearch, Empty, FailureCode, NewBucket, endpoints};
+use cairn_admin_api::{BucketSearch, Empty, FailureCode, endpoints};
 
 /// The subcommands of `cairn admin bucket`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum BucketCommand {
     /// Create a private bucket
     #[command(group = changes().required(false))]
-    Create {
-        /// The bucket.
-        #[command(flatten)]
-        bucket: BucketArguments,
-        /// The account that owns it, by name or ID [default: the tenant's account "root"]
-        #[arg(long)]
-        account: Option<String>,
-        /// Its settings.
-        #[command(flatten)]
-        settings: Box<BucketSettings>,
-    },
+    Create(Box<bucket_create::CreateArguments>),
     /// List a tenant's buckets
     List {
         /// The tenant [default: the default tenant]
@@ -38,9 +28,12 @@ pub enum BucketCommand {
         /// The bucket.
         #[command(flatten)]
         bucket: BucketArguments,
-        /// Print only this document
+        /// Print only this document, in a form that `bucket set` or `lifecycle set --rules` takes
         #[arg(long, value_name = "KIND", ignore_case = true, value_parser = bucket_show::DOCUMENTS)]
         document: Option<String>,
+        /// The document's format [default: xml, but json for the policy]
+        #[arg(long, ignore_case = true, requires = "document")]
+        format: Option<bucket_show::Format>,
     },
     /// Change a bucket's quota, rate limits, versioning or configuration, and keep the rest
     ///
@@ -81,23 +74,15 @@ pub async fn run(client: &Client, output: Output, command: BucketCommand) -> Cli
         BucketCommand::List { tenant } => {
             output.list(client.list(endpoints::ListBuckets(BucketSearch::of(tenant))).await?, render::buckets)
         }
-        BucketCommand::Create { bucket, account, settings } => {
-            let documents = settings.validate(client, &bucket, true).await?;
-            let mut steps = Steps::default();
-            let request = NewBucket { name: bucket.name.clone(), tenant: bucket.tenant.clone(), account };
-            steps.record("the new bucket", client.call(endpoints::CreateBucket(request)).await)?;
-            settings.apply(client, &bucket, documents, steps).await?;
-            let made = client.call(bucket.request(endpoints::GetBucket)).await?;
-            output.warnings(&made.warnings);
-            output.result(&made, || {
-                format!("Created the bucket {}. Next: cairn admin key create --bucket {}\n", made.name, bucket.words())
-            })
+        BucketCommand::Create(arguments) => Box::pin(bucket_create::run(client, output, *arguments)).await,
+        BucketCommand::Show { bucket, document: Some(kind), format } => {
+            bucket_show::show_document(client, output, &bucket, &kind, format).await
         }
-        BucketCommand::Show { bucket, document: Some(kind) } => bucket_show::show_document(client, output, &bucket, &kind).await,
-        BucketCommand::Show { bucket, document: None } => bucket_show::run(client, output, &bucket).await,
+        BucketCommand::Show { bucket, .. } => bucket_show::run(client, output, &bucket).await,
         BucketCommand::Set { bucket, settings } => {
-            let documents = settings.validate(client, &bucket, false).await?;
-            settings.apply(client, &bucket, documents, Steps::default()).await?;
+            let changes = settings.read()?;
+            changes.validate(client, &bucket, false).await?;
+            changes.apply(client, &bucket, Steps::default()).await?;
             bucket_show::run(client, output, &bucket).await
         }
         BucketCommand::Access(command) => bucket_access::run(client, output, command).await,

@@ -1,5 +1,6 @@
 //! The options of `cairn admin bucket create` and `set`.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use cairn_admin_api::{
@@ -11,11 +12,16 @@ use clap::Args;
 
 use super::bucket_access::BucketArguments;
 use super::limits::RateOptions;
-use super::{Steps, read_document};
+use super::{Steps, file_argument, read_document};
 use crate::arguments::{CHANGES, OrNone, any_count, file, or_none};
 use crate::{Client, ClientResult};
 
 const DOCUMENTS: &str = "Documents (S3's XML, or the JSON of the AWS CLI or mc; - is standard input)";
+const CORS_HELP: &str = r#"CORS rules, or none. This file allows uploads from a browser:
+{"CORSRules": [{"AllowedOrigins": ["http://localhost:3000"],
+  "AllowedMethods": ["GET", "PUT", "POST"],
+  "AllowedHeaders": ["*"], "ExposeHeaders": ["ETag"]}]}"#;
+pub(super) const NOTIFICATION: &str = "notification";
 
 #[derive(Debug, Clone, Copy, Args)]
 pub struct QuotaOptions {
@@ -47,7 +53,10 @@ pub struct BucketSettings {
     #[arg(long, value_name = "BOOL", group = CHANGES, value_parser = value::boolean)]
     #[arg(num_args = 0..=1, default_missing_value = "on")]
     versioning: Option<bool>,
-    /// CORS rules, or none
+    /// Send an event for each new or deleted object to this webhook or Kafka remote; can be repeated
+    #[arg(long, value_name = "REMOTE", group = CHANGES, value_parser = remote_name, conflicts_with = "notification")]
+    notify: Vec<String>,
+    #[arg(help = CORS_HELP)]
     #[arg(long, value_name = "FILE", group = CHANGES, value_parser = or_none(file), help_heading = DOCUMENTS)]
     cors: Option<OrNone<PathBuf>>,
     /// Default encryption, or none
@@ -56,7 +65,7 @@ pub struct BucketSettings {
     /// Server access logging, or none
     #[arg(long, value_name = "FILE", group = CHANGES, value_parser = or_none(file), help_heading = DOCUMENTS)]
     logging: Option<OrNone<PathBuf>>,
-    /// Event notifications, or none
+    /// All rules for events, with their types and filters, or none
     #[arg(long, value_name = "FILE", group = CHANGES, value_parser = or_none(file), help_heading = DOCUMENTS)]
     notification: Option<OrNone<PathBuf>>,
     /// Object Ownership, or none
@@ -73,16 +82,87 @@ pub struct BucketSettings {
     website: Option<OrNone<PathBuf>>,
 }
 
+fn remote_name(text: &str) -> Result<String, &'static str> {
+    let name = text.trim().trim_start_matches("arn:aws:sqs:::");
+    if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte)) {
+        return Err("expected the name of a remote; `cairn admin remote create NAME --webhook URL` defines one");
+    }
+    Ok(name.to_owned())
+}
+
 /// A configuration to replace, or without a text to delete.
 pub struct Document {
-    kind: &'static str,
-    text: Option<String>,
+    pub kind: &'static str,
+    pub text: Option<String>,
+    /// The option that named it, for a suggested command.
+    pub arguments: String,
+}
+
+/// The settings that a command names, with the texts of its files.
+pub struct Changes {
+    pub quota: QuotaOptions,
+    pub rates: RateOptions,
+    pub versioning: Option<bool>,
+    pub documents: Vec<Document>,
+    /// The remotes to subscribe.
+    pub notify: Vec<String>,
 }
 
 impl BucketSettings {
-    /// Reads the files and has the gateway validate all settings, so that a mistake stops the command before any change.
-    pub(super) async fn validate(&self, client: &Client, bucket: &BucketArguments, is_new: bool) -> ClientResult<Vec<Document>> {
-        let documents = self.read_documents()?;
+    pub(super) fn read(self) -> ClientResult<Changes> {
+        let all = [
+            ("cors", self.cors),
+            ("encryption", self.encryption),
+            ("logging", self.logging),
+            (NOTIFICATION, self.notification),
+            ("ownership", self.ownership),
+            ("policy", self.policy),
+            ("replication", self.replication),
+            ("website", self.website),
+        ];
+        let mut documents = Vec::new();
+        for (kind, named) in all {
+            let Some(OrNone(file)) = named else { continue };
+            let arguments = format!(" --{kind} {}", file.as_deref().map_or_else(|| "none".to_owned(), file_argument));
+            documents.push(Document { kind, text: file.as_deref().map(read_document).transpose()?, arguments });
+        }
+        Ok(Changes { quota: self.quota, rates: self.rates, versioning: self.versioning, documents, notify: self.notify })
+    }
+}
+
+/// Whether a notification configuration that the gateway has written has a rule for a remote, with AWS's ARN or MinIO's.
+pub(super) fn notifies(document: &str, remote: &str) -> bool {
+    let mut texts = ["<Queue>", "<Topic>", "<CloudFunction>"].into_iter().flat_map(|tag| document.split(tag).skip(1));
+    texts.any(|text| {
+        let arn = text.split('<').next().unwrap_or_default();
+        arn.rsplit(':').nth(usize::from(arn.starts_with("arn:minio:"))) == Some(remote)
+    })
+}
+
+/// Adds a rule to such a configuration for each remote that it lacks.
+fn subscribed(document: Option<&str>, remotes: &[String]) -> String {
+    const END: &str = "</NotificationConfiguration>";
+    const EVENTS: &str = "<Event>s3:ObjectCreated:*</Event><Event>s3:ObjectRemoved:*</Event>";
+    let mut text = document.and_then(|text| text.strip_suffix(END)).unwrap_or("<NotificationConfiguration>").to_owned();
+    for remote in remotes {
+        if !notifies(&text, remote) {
+            text.extend(["<QueueConfiguration><Queue>arn:aws:sqs:::", remote, "</Queue>", EVENTS, "</QueueConfiguration>"]);
+        }
+    }
+    text + END
+}
+
+impl Changes {
+    pub fn texts(&self) -> BTreeMap<String, Option<String>> {
+        self.documents.iter().map(|document| (document.kind.to_owned(), document.text.clone())).collect()
+    }
+
+    /// Has the gateway validate all settings, so that a mistake stops the command before any change.
+    pub async fn validate(&self, client: &Client, bucket: &BucketArguments, is_new: bool) -> ClientResult<()> {
+        let mut documents = self.texts();
+        if !self.notify.is_empty() {
+            documents.insert(NOTIFICATION.to_owned(), Some(subscribed(None, &self.notify)));
+        }
         let others = [is_new, self.quota.names_any(), self.rates.names_any(), self.versioning.is_some()];
         if documents.len() + others.into_iter().filter(|is_step| *is_step).count() > 1 {
             let planned = PlannedSettings {
@@ -90,35 +170,15 @@ impl BucketSettings {
                 quota: self.quota.names_any().then(|| self.quota.applied_to(Quota::default())),
                 rate: self.rates.names_any().then(|| self.rates.applied_to(RateLimit::default())),
                 versioning: self.versioning,
-                documents: documents.iter().map(|document| (document.kind.to_owned(), document.text.clone())).collect(),
+                documents,
+                only_compares: false,
             };
             client.check(bucket.change(endpoints::CheckBucketSettings, planned)).await?;
         }
-        Ok(documents)
+        Ok(())
     }
 
-    fn read_documents(&self) -> ClientResult<Vec<Document>> {
-        let all = [
-            ("cors", &self.cors),
-            ("encryption", &self.encryption),
-            ("logging", &self.logging),
-            ("notification", &self.notification),
-            ("ownership", &self.ownership),
-            ("policy", &self.policy),
-            ("replication", &self.replication),
-            ("website", &self.website),
-        ];
-        let named = all.into_iter().filter_map(|(kind, file)| Some((kind, file.as_ref()?.0.as_deref())));
-        named.map(|(kind, file)| Ok(Document { kind, text: file.map(read_document).transpose()? })).collect()
-    }
-
-    pub(super) async fn apply(
-        &self,
-        client: &Client,
-        bucket: &BucketArguments,
-        documents: Vec<Document>,
-        mut steps: Steps,
-    ) -> ClientResult<()> {
+    pub(super) async fn apply(&self, client: &Client, bucket: &BucketArguments, mut steps: Steps) -> ClientResult<()> {
         let current = client.call(bucket.request(endpoints::GetBucket)).await?;
         if let Some(problem) = current.problem {
             return Err(Failure::new(FailureCode::Unavailable, format!("the bucket's settings cannot be read: {problem}")));
@@ -136,8 +196,16 @@ impl BucketSettings {
         if self.versioning == Some(true) {
             steps.record("versioning", set_versioning(true).await)?;
         }
-        for Document { kind, text } in documents {
-            steps.record(kind, set_document(client, bucket, kind, text).await)?;
+        for Document { kind, text, .. } in &self.documents {
+            steps.record(kind, set_document(client, bucket, kind, text.clone()).await)?;
+        }
+        if !self.notify.is_empty() {
+            let read = bucket.request(|name, tenant| endpoints::GetBucketConfig(name, NOTIFICATION.to_owned(), tenant));
+            let change = |old: BucketConfigDocument| {
+                let body = SetBucketConfig { document: subscribed(old.document.as_deref(), &self.notify) };
+                Ok(bucket.request(|name, tenant| endpoints::SetBucketConfig(name, NOTIFICATION.to_owned(), tenant, body)))
+            };
+            steps.record(NOTIFICATION, client.update(read, change).await)?;
         }
         if self.versioning == Some(false) && current.versioning == Versioning::Enabled {
             steps.record("versioning", set_versioning(false).await)?;

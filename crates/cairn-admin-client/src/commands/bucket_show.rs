@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use cairn_admin_api::{
-    BlockLevel, Bucket, BucketConfigDocument, DefaultRetention, Domain, KeyFilter, Page, PublicAccessBlocks, RateLimit,
+    BlockLevel, Bucket, BucketConfigDocument, DefaultRetention, Domain, Failure, KeyFilter, Page, PublicAccessBlocks, RateLimit,
     RetentionMode, RoleFilter, TenantLimits, endpoints,
 };
 use serde::Serialize;
@@ -19,6 +19,13 @@ use crate::{Client, ClientResult};
 /// The kinds of a bucket's documents.
 pub const DOCUMENTS: [&str; 9] =
     ["cors", "encryption", "lifecycle", "logging", "notification", "ownership", "policy", "replication", "website"];
+
+/// The formats of a document.
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+pub enum Format {
+    Xml,
+    Json,
+}
 
 #[derive(Serialize)]
 struct Report<'a> {
@@ -124,14 +131,27 @@ pub async fn document(client: &Client, bucket: &BucketArguments, kind: &str) -> 
     client.call(bucket.request(|name, tenant| endpoints::GetBucketConfig(name, kind.to_owned(), tenant))).await
 }
 
-pub async fn show_document(client: &Client, output: Output, bucket: &BucketArguments, kind: &str) -> ClientResult<()> {
-    print_document(output, bucket, kind, &document(client, bucket, kind).await?)
+pub async fn show_document(
+    client: &Client,
+    output: Output,
+    bucket: &BucketArguments,
+    kind: &str,
+    format: Option<Format>,
+) -> ClientResult<()> {
+    let found = match format {
+        Some(Format::Xml) if kind.eq_ignore_ascii_case("policy") => {
+            return Err(Failure::invalid("a policy has no XML form; leave out --format"));
+        }
+        Some(Format::Json) => {
+            client.call(bucket.request(|name, tenant| endpoints::ExportBucketConfig(name, kind.to_owned(), tenant))).await?
+        }
+        _ => document(client, bucket, kind).await?,
+    };
+    print_document(output, bucket, kind, &found)
 }
 
 pub fn print_document(output: Output, bucket: &BucketArguments, kind: &str, found: &BucketConfigDocument) -> ClientResult<()> {
     output.warnings(&found.warnings);
-    output.verbatim(found, || match &found.document {
-        Some(document) => format!("{document}\n"),
-        None => format!("The bucket {} has no {kind} configuration.\n", bucket.name),
-    })
+    let absence = format!("The bucket {} has no {kind} configuration.", bucket.name);
+    super::print_document(output, found, found.document.as_deref(), &absence)
 }

@@ -3,6 +3,7 @@
 use cairn_admin_api::{Domain, NewDomain, Page, endpoints};
 use clap::Subcommand;
 
+use super::existing::Existing;
 use crate::output::Output;
 use crate::render::{row, table_of};
 use crate::{Client, ClientResult};
@@ -27,6 +28,9 @@ pub enum DomainCommand {
         /// Serve the bucket's website instead of its S3 API
         #[arg(long)]
         website: bool,
+        /// Whether it may exist.
+        #[command(flatten)]
+        existing: Existing,
     },
     /// List the custom domains
     List {
@@ -50,7 +54,8 @@ pub enum DomainCommand {
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: DomainCommand) -> ClientResult<()> {
     match command {
-        DomainCommand::Create { domain, bucket, tenant, website } => {
+        // The gateway always accepts the same domain again, and `Exists` means that it serves something else.
+        DomainCommand::Create { domain, bucket, tenant, website, existing: _ } => {
             let added = client.call(endpoints::AddDomain(NewDomain { domain, bucket, tenant, website })).await?;
             output.result(&added, || domains(std::slice::from_ref(&added)))
         }

@@ -6,6 +6,7 @@ use cairn_admin_api::{
 };
 use clap::{Args, Subcommand};
 
+use super::existing::{Existing, Found};
 use super::key_file::{self, RewrapOptions};
 use crate::arguments::{Confirmation, NOT_APPLIED};
 use crate::output::Output;
@@ -69,7 +70,14 @@ pub enum MasterKeyCommand {
 #[derive(Debug, Clone, Subcommand)]
 pub enum KmsCommand {
     /// Create a key; clients use its name as the KMS key ID
-    Create(KeyName),
+    Create {
+        /// The key.
+        #[command(flatten)]
+        key: KeyName,
+        /// Whether it may exist.
+        #[command(flatten)]
+        existing: Existing,
+    },
     /// List a tenant's keys
     List {
         /// The tenant [default: the default tenant]
@@ -94,6 +102,15 @@ pub struct KeyName {
     /// The tenant [default: the default tenant]
     #[arg(long)]
     tenant: Option<String>,
+}
+
+impl KeyName {
+    async fn find(self, client: &Client) -> ClientResult<KmsKey> {
+        let Self { name, tenant } = self;
+        let keys = client.list(endpoints::ListKmsKeys(BucketFilter::of(tenant))).await?;
+        let missing = || Failure::new(FailureCode::NotFound, format!("there is no KMS key {name:?}; see `cairn admin kms list`"));
+        keys.into_iter().find(|key| key.name == name).ok_or_else(missing)
+    }
 }
 
 /// Runs `cairn admin encryption`.
@@ -213,15 +230,21 @@ pub async fn run_kms(client: &Client, output: Output, command: KmsCommand) -> Cl
         KmsCommand::List { tenant } => {
             return output.list(client.list(endpoints::ListKmsKeys(BucketFilter::of(tenant))).await?, kms_keys);
         }
-        KmsCommand::Show(KeyName { name, tenant }) => {
-            let keys = client.list(endpoints::ListKmsKeys(BucketFilter::of(tenant))).await?;
-            let missing =
-                || Failure::new(FailureCode::NotFound, format!("there is no KMS key {name:?}; see `cairn admin kms list`"));
-            let key = keys.iter().find(|key| key.name == name).ok_or_else(missing)?;
-            return output.result(key, || kms_keys(std::slice::from_ref(key)));
+        KmsCommand::Show(key) => {
+            let key = key.find(client).await?;
+            return output.result(&key, || kms_keys(std::slice::from_ref(&key)));
         }
-        KmsCommand::Create(KeyName { name, tenant }) => {
-            (client.call(endpoints::CreateKmsKey(NewKmsKey { name, tenant })).await?, "Created", BACK_UP_THE_CATALOG)
+        KmsCommand::Create { key, existing } => {
+            let request = NewKmsKey { name: key.name.clone(), tenant: key.tenant.clone() };
+            let Some(made) = existing.accept(client.call(endpoints::CreateKmsKey(request)).await)? else {
+                let key = key.find(client).await?;
+                let found = Found::new("KMS key", &key.name);
+                if !key.enabled {
+                    return Err(found.conflict("is disabled", &format!("`cairn admin kms enable {}` enables it.", key.name)));
+                }
+                return found.print(output, &key);
+            };
+            (made, "Created", BACK_UP_THE_CATALOG)
         }
         KmsCommand::Rotate(key) => (client.call(change(endpoints::RotateKmsKey, key)).await?, "Rotated", BACK_UP_THE_CATALOG),
         KmsCommand::Disable(key) => (

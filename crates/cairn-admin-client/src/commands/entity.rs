@@ -4,9 +4,11 @@ use std::fmt::Write as _;
 use std::path::PathBuf;
 
 use cairn_admin_api::{BucketFilter, Entity, EntityChange, EntityRemoval, Failure, FailureCode, InTenant, endpoints};
+use cairn_config::command::option;
 use clap::{Args, Subcommand};
 
-use super::read_document;
+use super::existing::{Existing, Found, has_policy};
+use super::{file_argument, read_document};
 use crate::arguments::{CHANGES, OrNone, changes, file, or_none};
 use crate::output::Output;
 use crate::render::{printable, row, table_of};
@@ -35,6 +37,9 @@ pub enum UserCommand {
         /// Attach the managed policy of this name; repeat it for several policies
         #[arg(long, value_name = "POLICY")]
         attach: Vec<String>,
+        /// Whether it may exist.
+        #[command(flatten)]
+        existing: Existing,
     },
     /// Change a user's name, groups or policies, and keep the rest
     #[command(group = changes())]
@@ -95,6 +100,9 @@ pub enum GroupCommand {
         /// Attach the managed policy of this name; repeat it for several policies
         #[arg(long, value_name = "POLICY")]
         attach: Vec<String>,
+        /// Whether it may exist.
+        #[command(flatten)]
+        existing: Existing,
     },
     /// Change a group's users or policies, and keep the rest
     #[command(group = changes())]
@@ -176,6 +184,9 @@ pub enum HolderCommand {
     Show {
         /// Its name
         name: String,
+        /// Print only the inline policy of this name, in the form that `set --inline` takes
+        #[arg(long, value_name = "POLICY")]
+        document: Option<String>,
     },
     /// Replaced by `set --attach`
     #[command(hide = true)]
@@ -224,6 +235,9 @@ pub enum PolicyCommand {
         name: String,
         /// The policy (JSON); - is standard input
         file: PathBuf,
+        /// Whether it may exist.
+        #[command(flatten)]
+        existing: Existing,
     },
     /// Replace a policy's text within a second; five versions are kept, among them the one that it replaces
     #[command(alias = "update")]
@@ -286,9 +300,17 @@ const POLICY: Kind = Kind("policies", "policy");
 enum Request {
     List,
     Show(String),
-    Create(EntityChange),
+    ShowInline { name: String, policy: String },
+    Create(Creation),
     Change(String, EntityChange),
     Delete(String, bool),
+}
+
+struct Creation {
+    change: EntityChange,
+    existing: Existing,
+    /// The source of a managed policy's text.
+    file: Option<PathBuf>,
 }
 
 impl HolderCommand {
@@ -296,7 +318,8 @@ impl HolderCommand {
         let none = EntityChange::default();
         Ok(match self {
             Self::List => Request::List,
-            Self::Show { name } => Request::Show(name),
+            Self::Show { name, document: None } => Request::Show(name),
+            Self::Show { name, document: Some(policy) } => Request::ShowInline { name, policy },
             Self::Attach { name, policies } => Request::Change(name, EntityChange { attach: policies, ..none }),
             Self::Detach { name, policies } => Request::Change(name, EntityChange { detach: policies, ..none }),
             Self::PutPolicy { name, policy, file } => {
@@ -313,9 +336,11 @@ impl HolderCommand {
 pub async fn user(client: &Client, output: Output, arguments: InOneTenant<UserCommand>) -> ClientResult<()> {
     let none = EntityChange::default();
     let request = match arguments.command {
-        UserCommand::Create { name, groups, attach } => {
-            Request::Create(EntityChange { name: Some(name), join: groups, attach, ..none })
-        }
+        UserCommand::Create { name, groups, attach, existing } => Request::Create(Creation {
+            change: EntityChange { name: Some(name), join: groups, attach, ..none },
+            existing,
+            file: None,
+        }),
         UserCommand::Set { name, new_name, join, leave, policies } => {
             Request::Change(name, EntityChange { name: new_name, join, leave, ..policies.change()? })
         }
@@ -332,7 +357,9 @@ pub async fn user(client: &Client, output: Output, arguments: InOneTenant<UserCo
 pub async fn group(client: &Client, output: Output, arguments: InOneTenant<GroupCommand>) -> ClientResult<()> {
     let none = EntityChange::default();
     let (kind, request) = match arguments.command {
-        GroupCommand::Create { name, attach } => (GROUP, Request::Create(EntityChange { name: Some(name), attach, ..none })),
+        GroupCommand::Create { name, attach, existing } => {
+            (GROUP, Request::Create(Creation { change: EntityChange { name: Some(name), attach, ..none }, existing, file: None }))
+        }
         GroupCommand::Set { name, join, leave, policies } => {
             change_group(client, InTenant { tenant: arguments.tenant.clone() }, &name, &leave, policies.change()?, &join).await?;
             (GROUP, Request::Show(name))
@@ -390,8 +417,9 @@ pub(super) async fn describe_user(client: &Client, tenant: &str, name: &str) -> 
 pub async fn policy(client: &Client, output: Output, arguments: InOneTenant<PolicyCommand>) -> ClientResult<()> {
     let none = EntityChange::default();
     let request = match arguments.command {
-        PolicyCommand::Create { name, file } => {
-            Request::Create(EntityChange { name: Some(name), document: Some(read_document(&file)?), ..none })
+        PolicyCommand::Create { name, file, existing } => {
+            let change = EntityChange { name: Some(name), document: Some(read_document(&file)?), ..none };
+            Request::Create(Creation { change, existing, file: Some(file) })
         }
         PolicyCommand::Set { name, file, default_version } => {
             let document = file.as_deref().map(read_document).transpose()?;
@@ -433,8 +461,21 @@ async fn send(client: &Client, output: Output, tenant: Option<String>, kind: Kin
             return output.result(&done, || format!("Deleted the {noun} {name}{keys}.\n"));
         }
         Request::Show(name) => (client.call(endpoints::GetEntity(path, name, InTenant { tenant })).await?, true),
-        Request::Create(change) => {
-            let entity = client.call(endpoints::CreateEntity(path, InTenant { tenant }, change)).await?;
+        Request::ShowInline { name, policy } => {
+            let entity = client.call(endpoints::GetEntity(path, name, InTenant { tenant })).await?;
+            let Some(inline) = entity.documents.iter().find(|inline| inline.name.eq_ignore_ascii_case(&policy)) else {
+                let message =
+                    format!("the {noun} has no inline policy {policy:?}; see `cairn admin {noun} show {}`", entity.name);
+                return Err(Failure::new(FailureCode::NotFound, message));
+            };
+            return output.verbatim(inline, || format!("{}\n", inline.text.as_deref().unwrap_or_default().trim_end()));
+        }
+        Request::Create(creation) => {
+            let tenant = InTenant { tenant };
+            let request = endpoints::CreateEntity(path, tenant.clone(), creation.change.clone());
+            let Some(entity) = creation.existing.accept(client.call(request).await)? else {
+                return reuse(client, output, tenant, kind, creation).await;
+            };
             return output.result(&entity, || format!("Created the {noun} {}.\n{}", entity.name, sentence(kind, &entity)));
         }
         Request::Change(name, change) => {
@@ -442,6 +483,39 @@ async fn send(client: &Client, output: Output, tenant: Option<String>, kind: Kin
         }
     };
     output.result(&entity, || if is_shown { details(kind, &entity) } else { sentence(kind, &entity) })
+}
+
+/// An existing one gets no group and no policy, because an administrator may have taken them away.
+async fn reuse(
+    client: &Client,
+    output: Output,
+    tenant: InTenant,
+    Kind(path, noun): Kind,
+    creation: Creation,
+) -> ClientResult<()> {
+    let EntityChange { name, join, attach, document, .. } = creation.change;
+    let entity = client.call(endpoints::GetEntity(path.to_owned(), name.unwrap_or_default(), tenant)).await?;
+    let mut found = Found::new(noun, &entity.name);
+    if !entity.enabled {
+        return Err(found.conflict("is disabled", &format!("`cairn admin user enable {}` enables it.", entity.name)));
+    }
+    for (name, wanted, current) in [("--group", &join, &entity.groups), ("--attach", &attach, &entity.policies)] {
+        // A policy may be given by its ARN.
+        for item in wanted.iter().filter_map(|item| item.rsplit('/').next()) {
+            if !current.iter().any(|other| other.eq_ignore_ascii_case(item)) {
+                found.differs(&option(name, item));
+            }
+        }
+    }
+    let in_effect = entity.documents.iter().find(|version| version.in_effect).and_then(|version| version.text.as_deref());
+    if let Some(file) = creation.file.filter(|_| !has_policy(document.as_deref(), in_effect)) {
+        if entity.built_in {
+            return Err(found.conflict("is built in", "Choose another name."));
+        }
+        found.differs(&format!(" {}", file_argument(&file)));
+    }
+    found.warn(output, &format!("{noun} set {}", entity.name));
+    found.print(output, &entity)
 }
 
 fn joined(names: &[String], otherwise: &str) -> String {

@@ -14,6 +14,7 @@ use futures::{StreamExt as _, stream};
 use tokio::time::Instant;
 
 use self::report::{Planned, Report};
+use super::existing::{Existing, Found};
 use super::import_users::{self, ImportUsers};
 use crate::arguments::{OrNone, Timeout, or_none};
 use crate::output::Output;
@@ -69,6 +70,9 @@ pub enum ImportCommand {
         /// In a dry run, check that every version can be read, and not only the first 1,000 of each bucket
         #[arg(long, requires = "dry_run")]
         check_all: bool,
+        /// Whether it may exist.
+        #[command(flatten)]
+        existing: Existing,
     },
     /// Hand the buckets to their clients; stop all writes to the source first
     Switch {
@@ -227,19 +231,33 @@ pub async fn run(client: &Client, output: Output, command: ImportCommand) -> Cli
             }
             return output.result(&report, || report.text());
         }
-        ImportCommand::Start { selection, bandwidth, ignore_etags, .. } => {
+        ImportCommand::Start { selection, bandwidth, ignore_etags, existing, .. } => {
             // In the admin API, 0 removes the limit.
-            let bandwidth = bandwidth.map(|limit| limit.0.unwrap_or(0));
+            let bytes_per_second = bandwidth.map(|limit| limit.0.unwrap_or(0));
             let running = selection.all_imports(client).await?;
+            let mut kept = Vec::new();
             for bucket in selection.buckets(client).await? {
+                let earlier = running.iter().find(|import| import.bucket == bucket && import.phase != ImportPhase::Cancelled);
+                if let Some(import) = earlier.filter(|_| existing.is_ignored) {
+                    let mut found = Found::new("import of", &bucket);
+                    found.limit("--bandwidth", bandwidth, import.bytes_per_second, cairn_config::value::format_size);
+                    found.warn(output, &format!("import start {}/{bucket}", import.remote));
+                    kept.push(import.clone());
+                    continue;
+                }
                 // A repeated command must not make a second copy in the default tenant.
                 let tenant = running.iter().find(|import| import.bucket == bucket).map(|import| import.tenant.clone());
                 let (remote, tenant) = (selection.parts().0.to_owned(), selection.tenant.clone().or(tenant));
-                let request = NewImport { remote, bucket: bucket.clone(), tenant, bytes_per_second: bandwidth, ignore_etags };
+                let request = NewImport { remote, bucket: bucket.clone(), tenant, bytes_per_second, ignore_etags };
                 done.extend(failures.keep(&bucket, client.call(endpoints::StartImport(request)).await));
             }
             let notes = report::notes(&done) + &report::warnings(&tenant::refusals(client, &done).await);
-            format!("{notes}Importing {}. Next: cairn admin import wait {}\n", buckets(&done), selection.source)
+            let started = match kept.as_slice() {
+                [] => buckets(&done),
+                _ => format!("{}, beside {} with an earlier import", buckets(&done), buckets(&kept)),
+            };
+            done.extend(kept);
+            format!("{notes}Importing {started}. Next: cairn admin import wait {}\n", selection.source)
         }
         ImportCommand::Confirm { selection } => {
             for import in selection.imports(client).await? {

@@ -7,10 +7,13 @@ use std::io::{self, Cursor, Read};
 use std::path::{Path, PathBuf};
 
 use cairn_admin_api::IdentityOutcome::{Conflict, Created, Removed, Skipped, Unchanged, Updated};
-use cairn_admin_api::{Failure, IdentityImport, IdentityOutcome, IdentitySource, NewIdentityImport, Secret, endpoints};
+use cairn_admin_api::{
+    Failure, FailureCode, IdentityImport, IdentityOutcome, IdentitySource, NewIdentityImport, Secret, endpoints,
+};
 use clap::Args;
 use zeroize::Zeroizing;
 
+use super::existing::Existing;
 use crate::output::Output;
 use crate::render::{row, table_of};
 use crate::{Client, ClientResult};
@@ -22,6 +25,7 @@ const ENTRIES_MAX: usize = 100;
 
 /// The arguments of `cairn admin import users`.
 #[derive(Debug, Clone, Args)]
+#[command(mut_arg(Existing::ID, |arg| arg.help("Succeed only if all that already exists is the same as in the file")))]
 pub struct ImportUsers {
     /// The zip file from `mc admin cluster iam export`, or SeaweedFS's S3 configuration (JSON); - is standard input
     file: PathBuf,
@@ -40,15 +44,25 @@ pub struct ImportUsers {
     /// A name for the server that the file is from [default: that of the earlier import whose keys the file has]
     #[arg(long, value_name = "NAME")]
     source: Option<String>,
+    #[command(flatten)]
+    existing: Existing,
 }
 
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, arguments: ImportUsers) -> ClientResult<()> {
-    let ImportUsers { file, tenant, root_user, dry_run, sync, source } = arguments;
+    let ImportUsers { file, tenant, root_user, dry_run, sync, source, existing } = arguments;
     let export = read(&file).map_err(|cause| Failure::invalid(format!("{} {cause}. Nothing was changed.", file.display())))?;
     let request = NewIdentityImport { export, tenant, root_user, dry_run, sync, source };
     let report = client.call(endpoints::ImportIdentities(request)).await?;
-    output.result(&report, || render(&report))
+    output.result(&report, || render(&report))?;
+    let mut outcomes = report.entities.iter().map(|entity| entity.outcome).chain(report.identities.iter().map(|key| key.outcome));
+    if existing.is_ignored && outcomes.any(|outcome| outcome == Conflict) {
+        return Err(Failure::new(
+            FailureCode::InUse,
+            "some of what exists differs from the file; see the conflicts in the report",
+        ));
+    }
+    Ok(())
 }
 
 fn read(path: &Path) -> Result<IdentitySource, String> {

@@ -12,7 +12,8 @@ use cairn_config::file::{Cause, before_comment, decode};
 use clap::{ArgGroup, Args, Subcommand};
 use zeroize::Zeroizing;
 
-use super::{limits, not_found, read_document};
+use super::existing::{Existing, Found};
+use super::{DEFAULT_TENANT, limits, not_found, print_policy, read_document};
 use crate::output::Output;
 use crate::render::facts::Facts;
 use crate::{Client, ClientResult, render};
@@ -21,12 +22,14 @@ use crate::{Client, ClientResult, render};
 const SECRET_BYTES_MAX: u64 = 4096;
 /// The account and the description of the root key that a gateway registers when it starts.
 const ROOT: &str = "root";
+const CREATE_ONCE: &str = "Succeed and print no secret if the tenant has a key with this --description and these permissions";
 
 /// The subcommands of `cairn admin key`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum KeyCommand {
     /// Create an access key and print its secret, which cannot be shown again
     #[command(group = ArgGroup::new("opens").required(true).args(["buckets", "whole_tenant", "own_buckets", "user", "manage_users", "root"]))]
+    #[command(mut_arg(Existing::ID, |arg| arg.requires("description").help(CREATE_ONCE)))]
     Create {
         /// What the key may access.
         #[command(flatten)]
@@ -65,7 +68,14 @@ pub enum KeyCommand {
         user: Option<String>,
     },
     /// Show an access key with all that limits it, without its secret
-    Show(KeyArguments),
+    Show {
+        /// The key.
+        #[command(flatten)]
+        key: KeyArguments,
+        /// Print only its policy, in the form that --policy takes
+        #[arg(long)]
+        document: bool,
+    },
     /// Reduce a key to some of its buckets, or to reading; its secret stays the same
     #[command(group = ArgGroup::new("keeps").required(true).args(["buckets", "whole_tenant"]))]
     Narrow {
@@ -125,6 +135,9 @@ pub struct KeyOptions {
     /// When the key stops working: a duration (12h, 90d, 1y) or a date in UTC (2027-01-31, "2027-01-31 18:00")
     #[arg(long, value_name = "WHEN")]
     pub expires: Option<String>,
+    /// Whether it may exist.
+    #[command(flatten)]
+    pub existing: Existing,
 }
 
 /// The permissions and the owner of a key or a role.
@@ -232,7 +245,7 @@ impl Permissions {
 
 impl KeyOptions {
     fn key(self, root: bool, credentials: Option<Credentials>) -> ClientResult<NewKey> {
-        let Self { permissions, own_buckets, user, manage_users, expires } = self;
+        let Self { permissions, own_buckets, user, manage_users, expires, existing } = self;
         let grants = match (root, own_buckets || user.is_some()) {
             (true, _) => vec![Grant { scope: Scope::Store, bucket: None, access: Access::Administer }],
             (false, true) => Vec::new(),
@@ -240,7 +253,19 @@ impl KeyOptions {
         };
         let scope = permissions.scope()?;
         let Permissions { tenant, account, description, .. } = permissions;
-        Ok(NewKey { grants, user, manage_users, own_buckets, scope, expires, tenant, account, description, credentials })
+        Ok(NewKey {
+            grants,
+            user,
+            manage_users,
+            own_buckets,
+            scope,
+            expires,
+            tenant,
+            account,
+            description,
+            credentials,
+            if_missing: existing.is_ignored,
+        })
     }
 }
 
@@ -248,7 +273,14 @@ impl KeyOptions {
 pub async fn run(client: &Client, output: Output, command: KeyCommand) -> ClientResult<()> {
     match command {
         KeyCommand::Create { options, root } => {
-            let made = client.call(endpoints::CreateKey(options.key(root, None)?)).await?;
+            let existing = options.existing;
+            let request = options.key(root, None)?;
+            let Some(made) = existing.accept(client.call(endpoints::CreateKey(request.clone())).await)? else {
+                let key = find_existing(client, request).await?;
+                // A script can append standard output to a file of credentials.
+                output.remark(&format!("{} It already exists, so its secret is not shown.", render::key_sentence(&key)));
+                return output.verbatim(&key, String::new);
+            };
             output.remark(&format!("{} Its secret is shown only this once:", render::key_sentence(&made.key)));
             output.result(&made, || render::credentials(&made))
         }
@@ -259,14 +291,19 @@ pub async fn run(client: &Client, output: Output, command: KeyCommand) -> Client
             }
             let secret_access_key = secret_access_key.read(io::stdin())?;
             let credentials = Credentials { access_key_id, secret_access_key };
-            let made = client.call(endpoints::CreateKey(options.key(false, Some(credentials))?)).await?;
+            let existing = options.existing;
+            let request = options.key(false, Some(credentials))?;
+            let Some(made) = existing.accept(client.call(endpoints::CreateKey(request.clone())).await)? else {
+                let key = find_existing(client, request).await?;
+                return Found::new("key", &key.access_key_id).print(output, &key);
+            };
             output.result(&made, || format!("Imported. {}\n", render::key_sentence(&made.key)))
         }
         KeyCommand::List { tenant, account, bucket, user } => {
             let filter = KeyFilter { tenant, account, bucket, user, ..KeyFilter::default() };
             output.verbatim_list(client.list(endpoints::ListKeys(filter)).await?, render::keys)
         }
-        KeyCommand::Show(key) => show(client, output, key).await,
+        KeyCommand::Show { key, document } => show(client, output, key, document).await,
         KeyCommand::Narrow { key, buckets, whole_tenant: _, readonly } => {
             let narrowed = NarrowKey { grants: grants(&buckets, readonly) };
             let key = client.call(endpoints::NarrowKey(key.id.clone(), key.owner(), narrowed)).await?;
@@ -292,9 +329,24 @@ pub async fn run(client: &Client, output: Output, command: KeyCommand) -> Client
     }
 }
 
-async fn show(client: &Client, output: Output, KeyArguments { id, tenant }: KeyArguments) -> ClientResult<()> {
+/// Returns the key that the gateway has compared with a request.
+async fn find_existing(client: &Client, NewKey { tenant, description, credentials, .. }: NewKey) -> ClientResult<Key> {
+    let id = credentials.map(|given| given.access_key_id.trim().to_owned());
+    let description = description.filter(|_| id.is_none());
+    let filter = KeyFilter { tenant, description: description.clone(), ..KeyFilter::default() };
+    let mut keys = client.list(endpoints::ListKeys(filter)).await?;
+    keys.retain(|key| Some(&key.access_key_id) == id.as_ref() || Some(&key.description) == description.as_ref());
+    // Without a tenant, a store administrator gets the keys of all tenants.
+    let newest = keys.into_iter().max_by_key(|key| (key.tenant == DEFAULT_TENANT, key.created.clone()));
+    newest.ok_or_else(|| not_found("key", &id.or(description).unwrap_or_default()))
+}
+
+async fn show(client: &Client, output: Output, KeyArguments { id, tenant }: KeyArguments, only_policy: bool) -> ClientResult<()> {
     let keys = client.list(endpoints::ListKeys(KeyFilter { tenant, ..KeyFilter::default() })).await?;
     let key = keys.iter().find(|key| key.access_key_id == id.trim()).ok_or_else(|| not_found("key", &id))?;
+    if only_policy {
+        return print_policy(output, key.scope.policy.as_deref(), "key");
+    }
     let mut facts = Facts::default();
     facts
         .add("Access key ID", &key.access_key_id)

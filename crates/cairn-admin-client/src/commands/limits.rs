@@ -1,9 +1,10 @@
 //! The options and the output of the commands that set and show limits.
 
 use cairn_admin_api::{RateLimit, TenantLimits, TenantState, Termination};
-use cairn_config::value::{InvalidValue, count_in, rate_in};
+use cairn_config::value::{InvalidValue, count_in, format_size, rate_in};
 use clap::Args;
 
+use super::existing::Found;
 use crate::arguments::{CHANGES, OrNone, or_none};
 use crate::render::{bytes, count, minute, number, row, table};
 
@@ -26,6 +27,14 @@ fn requests_per_second(text: &str) -> Result<u64, InvalidValue> {
 impl RateOptions {
     pub(super) fn names_any(self) -> bool {
         self.requests.is_some() || self.bandwidth.is_some()
+    }
+
+    /// Compares them with those of an existing item, and returns the ones to set.
+    pub(super) fn missing(self, found: &mut Found, current: RateLimit) -> Self {
+        Self {
+            requests: found.limit("--requests", self.requests, current.requests_per_second, number),
+            bandwidth: found.limit("--bandwidth", self.bandwidth, current.bytes_per_second, format_size),
+        }
     }
 
     pub(super) fn applied_to(self, current: RateLimit) -> RateLimit {

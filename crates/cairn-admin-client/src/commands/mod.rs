@@ -5,6 +5,7 @@ pub mod audit;
 pub mod backup;
 pub mod bucket;
 pub mod bucket_access;
+mod bucket_create;
 mod bucket_settings;
 mod bucket_show;
 pub mod catalog;
@@ -13,6 +14,7 @@ pub mod console;
 pub mod domain;
 pub mod encryption;
 pub mod entity;
+pub mod existing;
 pub mod explain;
 pub mod history;
 pub mod import;
@@ -47,6 +49,7 @@ pub mod zone;
 use cairn_admin_api::{Failure, FailureCode};
 
 use crate::ClientResult;
+use crate::output::Output;
 
 const DEFAULT_TENANT: &str = "default";
 
@@ -55,7 +58,38 @@ fn read_document(path: &std::path::Path) -> ClientResult<String> {
     let text = read_file(path)?;
     match pasted_character(&text) {
         Some(cause) => Err(Failure::invalid(format!("{} is not valid JSON: {cause}.", path.display()))),
-        None => Ok(text),
+        None => Ok(printed_document(&text).unwrap_or(text)),
+    }
+}
+
+/// Returns the document inside what one of these commands prints with `--json`.
+fn printed_document(text: &str) -> Option<String> {
+    const MEMBERS: [&str; 6] = ["document", "text", "name", "inEffect", "counts", "warnings"];
+    let members: serde_json::Map<String, serde_json::Value> = serde_json::from_str(text).ok()?;
+    let document = members.get("document").xor(members.get("text"))?.as_str()?;
+    members.keys().all(|name| MEMBERS.contains(&name.as_str())).then(|| document.to_owned())
+}
+
+/// Prints a document in the form that its command reads. Without one, only standard error says so.
+fn print_document(output: Output, json: &impl serde::Serialize, document: Option<&str>, absence: &str) -> ClientResult<()> {
+    if document.is_none() {
+        output.remark(absence);
+    }
+    output.verbatim(json, || document.map(|text| format!("{}\n", text.trim_end())).unwrap_or_default())
+}
+
+/// The same for the policy of a key or a role.
+fn print_policy(output: Output, policy: Option<&str>, holder: &str) -> ClientResult<()> {
+    let json = cairn_admin_api::BucketConfigDocument { document: policy.map(str::to_owned), warnings: Vec::new() };
+    print_document(output, &json, policy, &format!("The {holder} has no policy."))
+}
+
+/// A file as an argument of a suggested command. Standard input cannot be read again.
+fn file_argument(path: &std::path::Path) -> String {
+    match path.to_str() {
+        Some("-") => "FILE".to_owned(),
+        Some(url) if url.starts_with("file://") => cairn_config::command::quoted(url),
+        _ => cairn_config::command::path_option("", path).trim_start().to_owned(),
     }
 }
 
@@ -105,6 +139,9 @@ fn named<T>(resource: &str, name: Option<String>, mut items: Vec<T>, name_of: fn
 struct Steps(Vec<String>);
 
 impl Steps {
+    /// Precedes the list of those parts in an error.
+    const TOOK_EFFECT: &str = "\nOnly these parts took effect: ";
+
     /// Records a part. If it has failed, the error names the earlier ones.
     fn record<T>(&mut self, part: &str, outcome: ClientResult<T>) -> ClientResult<()> {
         match outcome {
@@ -115,7 +152,7 @@ impl Steps {
             Err(failure) if self.0.is_empty() => Err(failure),
             Err(Failure { code, message }) => {
                 let cause = message.replace(" Nothing was changed.", "");
-                Err(Failure::new(code, format!("{part}: {cause}\nOnly these parts took effect: {}.", self.0.join(", "))))
+                Err(Failure::new(code, format!("{part}: {cause}{}{}.", Self::TOOK_EFFECT, self.0.join(", "))))
             }
         }
     }

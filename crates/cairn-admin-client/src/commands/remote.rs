@@ -7,8 +7,11 @@ use cairn_admin_api::{
     AddedRemote, Credentials, Failure, KafkaTopic, NewRemote, Page, Remote, RemoteChange, RemoteGrant, Secret, TenantFilter,
     endpoints,
 };
+use cairn_config::command::option;
 use clap::{ArgGroup, Args, Subcommand};
 
+use super::DEFAULT_TENANT;
+use super::existing::{Existing, Found};
 use crate::arguments::any_count;
 use crate::output::Output;
 use crate::render::facts::{Facts, names};
@@ -76,8 +79,10 @@ pub struct AddArguments {
     /// The CA certificates that verify the remote, in PEM [default: those of the gateway's system]
     #[arg(long, value_name = "FILE")]
     remote_ca: Option<PathBuf>,
+    #[command(flatten)]
+    existing: Existing,
     /// Replace the whole definition of the remote of this name; `remote set` changes only what it names
-    #[arg(long)]
+    #[arg(long, conflicts_with = Existing::ID)]
     replace: bool,
 }
 
@@ -97,6 +102,7 @@ impl AddArguments {
             secret: self.secret_file.as_deref().map(super::read_file).transpose()?.map(Secret),
             virtual_hosted: self.virtual_hosted,
             omit_tags: self.omit_tags,
+            if_missing: self.existing.is_ignored,
             name,
             s3,
             region,
@@ -213,6 +219,9 @@ fn added(done: &str, AddedRemote { remote, secret, problem, warnings }: &AddedRe
         }
         _ => format!("{done} the remote {name}.\nARN for notifications: {arn}\nTenants that may use it: {allowed}\n"),
     };
+    if remote.kind != "s3" {
+        let _ = writeln!(text, "To subscribe a bucket: cairn admin bucket set BUCKET --notify {name}");
+    }
     if remote.omit_tags {
         text += "Replicas get no tags.\n";
     }
@@ -236,7 +245,8 @@ fn added(done: &str, AddedRemote { remote, secret, problem, warnings }: &AddedRe
 pub enum RemoteCommand {
     /// Define an outside service: an S3 service for imports and replication, or a webhook or Kafka topic for events
     ///
-    /// The gateway connects to it first, and stores its secret encrypted.
+    /// The gateway connects to it first, and stores its secret encrypted. `cairn admin bucket set BUCKET --notify NAME` then
+    /// sends a bucket's events to a webhook or a topic.
     #[command(alias = "add")]
     Create(Box<AddArguments>),
     /// Change some settings of a remote, and keep the others
@@ -260,7 +270,11 @@ pub enum RemoteCommand {
 pub async fn run(client: &Client, output: Output, command: RemoteCommand) -> ClientResult<()> {
     match command {
         RemoteCommand::Create(arguments) => {
-            let remote = client.call(endpoints::AddRemote(arguments.request()?)).await?;
+            let existing = arguments.existing;
+            let request = arguments.request()?;
+            let Some(remote) = existing.accept(client.call(endpoints::AddRemote(request.clone())).await)? else {
+                return reuse(client, output, request).await;
+            };
             output.result(&remote, || added("Added", &remote))
         }
         RemoteCommand::Set(arguments) => {
@@ -290,9 +304,38 @@ pub async fn run(client: &Client, output: Output, command: RemoteCommand) -> Cli
     }
 }
 
-async fn show(client: &Client, output: Output, name: &str) -> ClientResult<()> {
+async fn find(client: &Client, name: &str) -> ClientResult<Remote> {
     let remotes = client.list(endpoints::ListRemotes(Page::default())).await?;
-    let remote = remotes.iter().find(|remote| remote.name == name).ok_or_else(|| super::not_found("remote", name))?;
+    remotes.into_iter().find(|remote| remote.name == name).ok_or_else(|| super::not_found("remote", name))
+}
+
+/// The gateway has compared the connection and the secret.
+async fn reuse(client: &Client, output: Output, wanted: NewRemote) -> ClientResult<()> {
+    let remote = find(client, &wanted.name).await?;
+    let mut found = Found::new("remote", &remote.name);
+    for RemoteGrant { tenant, bucket } in &wanted.allow {
+        let tenant = tenant.as_deref().unwrap_or(DEFAULT_TENANT);
+        let covers =
+            |grant: &RemoteGrant| [Some(tenant), Some("*")].contains(&grant.tenant.as_deref()) && grant.bucket == *bucket;
+        if !remote.allow.iter().any(covers) {
+            found.differs(&match bucket {
+                Some(bucket) => option("--allow", &format!("{tenant}={bucket}")),
+                None => option("--tenant", tenant),
+            });
+        }
+    }
+    if let Some(limit) = wanted.backlog_limit.filter(|limit| *limit != remote.backlog_limit) {
+        found.differs(&option("--backlog-limit", &number(limit)));
+    }
+    if wanted.omit_tags && !remote.omit_tags {
+        found.differs(" --omit-tags on");
+    }
+    found.warn(output, &format!("remote set {}", remote.name));
+    found.print(output, &remote)
+}
+
+async fn show(client: &Client, output: Output, name: &str) -> ClientResult<()> {
+    let remote = &find(client, name).await?;
     let mut facts = Facts::default();
     facts
         .add("Remote", name)

@@ -168,7 +168,7 @@ pub async fn bucket(client: &Client, output: Output, command: OfBucket) -> Clien
             let found = client.call(bucket.request(endpoints::GetBucketLimits)).await?;
             output.result(&found, || limits::of_bucket(&bucket.name, found))
         }
-        OfBucket::Config(ConfigCommand::Get(config)) => show_document(client, output, &config.bucket, &config.kind).await,
+        OfBucket::Config(ConfigCommand::Get(config)) => show_document(client, output, &config.bucket, &config.kind, None).await,
         OfBucket::Config(ConfigCommand::Set { config: ConfigArguments { bucket, kind }, file }) => {
             print_document(output, &bucket, &kind, &set_document(client, &bucket, &kind, Some(read_document(&file)?)).await?)
         }

@@ -1,10 +1,11 @@
 //! `cairn admin role`.
 
-use cairn_admin_api::{Failure, InTenant, NewRole, RoleFilter, endpoints};
+use cairn_admin_api::{Failure, InTenant, KeyScope, NewRole, Role, RoleFilter, endpoints};
 use clap::{ArgGroup, Args, Subcommand};
 
+use super::existing::{Existing, Found, has_policy};
 use super::key::Permissions;
-use super::{limits, not_found};
+use super::{account, limits, not_found, print_policy};
 use crate::output::Output;
 use crate::render::facts::Facts;
 use crate::{Client, ClientResult, render};
@@ -31,6 +32,9 @@ pub enum RoleCommand {
         /// The tenant [default: the default tenant]
         #[arg(long)]
         tenant: Option<String>,
+        /// Print only its policy, in the form that --policy takes
+        #[arg(long)]
+        document: bool,
     },
     /// Delete a role; its temporary credentials stop working within a second
     Delete {
@@ -59,6 +63,9 @@ pub struct RoleOptions {
     /// What the role may access.
     #[command(flatten)]
     pub permissions: Permissions,
+    /// Whether it may exist.
+    #[command(flatten)]
+    pub existing: Existing,
 }
 
 fn parse_claim(text: &str) -> Result<(String, String), &'static str> {
@@ -68,7 +75,7 @@ fn parse_claim(text: &str) -> Result<(String, String), &'static str> {
 
 impl RoleOptions {
     fn role(self) -> ClientResult<NewRole> {
-        let Self { name, subjects, issuer, claims: given, permissions } = self;
+        let Self { name, subjects, issuer, claims: given, permissions, .. } = self;
         let count = given.len();
         let claims: std::collections::BTreeMap<_, _> = given.into_iter().collect();
         if claims.len() < count {
@@ -84,16 +91,24 @@ impl RoleOptions {
 pub async fn run(client: &Client, output: Output, command: RoleCommand) -> ClientResult<()> {
     match command {
         RoleCommand::Create(options) => {
-            let made = client.call(endpoints::CreateRole(options.role()?)).await?;
-            output.remark(&format!("{} Set AWS_ROLE_ARN to:", render::role_sentence(&made)));
-            output.result(&made, || format!("{}\n", made.arn))
+            let existing = options.existing;
+            let request = options.role()?;
+            let role = match existing.accept(client.call(endpoints::CreateRole(request.clone())).await)? {
+                Some(made) => made,
+                None => reuse(client, request).await?,
+            };
+            output.remark(&format!("{} Set AWS_ROLE_ARN to:", render::role_sentence(&role)));
+            output.result(&role, || format!("{}\n", role.arn))
         }
         RoleCommand::List { tenant, bucket } => {
             let mut items = client.list(endpoints::ListRoles(RoleFilter { tenant, bucket, ..RoleFilter::default() })).await?;
             items.sort_by(|one, other| one.arn.cmp(&other.arn));
             output.verbatim_list(items, render::roles)
         }
-        RoleCommand::Show { name, tenant } => show(client, output, &name, tenant).await,
+        RoleCommand::Show { name, tenant, document: true } => {
+            print_policy(output, find(client, &name, tenant).await?.scope.policy.as_deref(), "role")
+        }
+        RoleCommand::Show { name, tenant, .. } => show(client, output, &find(client, &name, tenant).await?).await,
         RoleCommand::Delete { name, tenant } => {
             let done = client.call(endpoints::DeleteRole(name.clone(), InTenant { tenant })).await?;
             output.result(&done, || format!("Deleted the role {name}.\n"))
@@ -101,10 +116,39 @@ pub async fn run(client: &Client, output: Output, command: RoleCommand) -> Clien
     }
 }
 
-async fn show(client: &Client, output: Output, name: &str, tenant: Option<String>) -> ClientResult<()> {
+async fn find(client: &Client, name: &str, tenant: Option<String>) -> ClientResult<Role> {
     let tenant = tenant.or_else(|| Some(super::DEFAULT_TENANT.to_owned()));
     let roles = client.list(endpoints::ListRoles(RoleFilter { tenant, ..RoleFilter::default() })).await?;
-    let role = roles.iter().find(|role| role.name == name || role.arn == name).ok_or_else(|| not_found("role", name))?;
+    roles.into_iter().find(|role| role.name == name || role.arn == name).ok_or_else(|| not_found("role", name))
+}
+
+/// Returns the existing role, if it trusts the same tokens and gives the same access.
+async fn reuse(client: &Client, wanted: NewRole) -> ClientResult<Role> {
+    fn is_same_set<T: PartialEq>(one: &[T], other: &[T]) -> bool {
+        one.iter().all(|item| other.contains(item)) && other.iter().all(|item| one.contains(item))
+    }
+    let role = find(client, &wanted.name, wanted.tenant).await?;
+    let without_policy = |scope: &KeyScope| KeyScope { policy: None, ..scope.clone() };
+    let has_issuer = wanted.issuer.is_none_or(|issuer| issuer.trim().trim_end_matches('/') == role.issuer.trim_end_matches('/'));
+    let difference = if !has_issuer || !is_same_set(&wanted.subjects, &role.subjects) || wanted.claims != role.claims {
+        "trusts other tokens"
+    } else if !is_same_set(&wanted.grants, &role.grants)
+        || without_policy(&wanted.scope) != without_policy(&role.scope)
+        || !has_policy(wanted.scope.policy.as_deref(), role.scope.policy.as_deref())
+    {
+        "has other permissions"
+    } else if let Some(named) = &wanted.account
+        && !account::has_id(client, &role.tenant, named, &role.account_id).await?
+    {
+        "has another account"
+    } else {
+        return Ok(role);
+    };
+    let advice = format!("To change it, run `cairn admin role delete {}` first.", role.name);
+    Err(Found::new("role", &role.name).conflict(difference, &advice))
+}
+
+async fn show(client: &Client, output: Output, role: &Role) -> ClientResult<()> {
     let claims: Vec<_> = role.claims.iter().map(|(name, value)| format!("{name}={value}")).collect();
     let mut facts = Facts::default();
     facts.add("ARN", &role.arn).add("Access", render::permissions(&role.grants, "nothing", &role.scope, usize::MAX));

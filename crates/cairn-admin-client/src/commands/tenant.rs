@@ -6,6 +6,7 @@ use cairn_admin_api::{
 };
 use clap::{Args, Subcommand};
 
+use super::existing::{Existing, Found};
 use super::limits::{self, RateOptions};
 use super::{Steps, public_access, replaced};
 use crate::arguments::{CHANGES, OrNone, any_count, changes, days, or_none};
@@ -24,6 +25,9 @@ pub enum TenantCommand {
         /// The UID of the tenant's owner, such as a Kubernetes namespace
         #[arg(long)]
         uid: Option<String>,
+        /// Whether it may exist.
+        #[command(flatten)]
+        existing: Existing,
         /// Its limits.
         #[command(flatten)]
         limits: LimitOptions,
@@ -141,6 +145,29 @@ impl LimitOptions {
     }
 }
 
+async fn reuse(client: &Client, output: Output, NewTenant { name, uid }: NewTenant, named: LimitOptions) -> ClientResult<()> {
+    let mut tenant = client.call(endpoints::GetTenant(name.clone())).await?;
+    let current = client.call(endpoints::GetTenantLimits(name.clone())).await?;
+    let mut found = Found::new("tenant", &name).unfinished(current.used_bytes == 0);
+    let advice = format!("See `cairn admin tenant show {name}`.");
+    if tenant.uid != uid {
+        return Err(found.conflict("its owner has another --uid", &advice));
+    }
+    if current.state != TenantState::Active {
+        return Err(found.conflict(&format!("is {}", limits::state(current.state)), &advice));
+    }
+    let missing = LimitOptions {
+        size: found.limit("--size", named.size, current.bytes_max, cairn_config::value::format_size),
+        buckets: found.limit("--buckets", named.buckets, current.buckets_max, render::number),
+        rates: named.rates.missing(&mut found, current.rate),
+        max_retention: found.limit("--max-retention", named.max_retention, current.retention_days_max, |days| format!("{days}d")),
+    };
+    missing.apply(client, &name, Steps::default()).await?;
+    tenant.buckets_max = OrNone::or_keep(missing.buckets, tenant.buckets_max);
+    found.warn(output, &format!("tenant set {name}"));
+    found.print(output, &tenant)
+}
+
 async fn show(client: &Client, output: Output, name: String) -> ClientResult<()> {
     let found = client.call(endpoints::GetTenantLimits(name.clone())).await?;
     let (tenant, mut facts) = (client.call(endpoints::GetTenant(name.clone())).await?, Facts::default());
@@ -163,9 +190,12 @@ async fn set_state(client: &Client, output: Output, name: String, state: TenantS
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: TenantCommand) -> ClientResult<()> {
     match command {
-        TenantCommand::Create { name, uid, limits } => {
+        TenantCommand::Create { name, uid, existing, limits } => {
             limits.validate(client).await?;
-            let mut made = client.call(endpoints::CreateTenant(NewTenant { name, uid })).await?;
+            let request = NewTenant { name, uid };
+            let Some(mut made) = existing.accept(client.call(endpoints::CreateTenant(request.clone())).await)? else {
+                return reuse(client, output, request, limits).await;
+            };
             limits.apply(client, &made.name, Steps(vec!["the new tenant".to_owned()])).await?;
             made.buckets_max = OrNone::or_keep(limits.buckets, made.buckets_max);
             output.result(&made, || format!("Created the tenant {}.\n", made.name))

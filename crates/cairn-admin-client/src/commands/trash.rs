@@ -83,8 +83,9 @@ pub async fn run(client: &Client, output: Output, command: TrashCommand) -> Clie
     match command {
         TrashCommand::List { tenant } => output.list(client.list(endpoints::ListTrash(TenantFilter::of(tenant))).await?, table),
         TrashCommand::Restore(RestoreArguments { bucket, new_name: name }) => {
-            let request = endpoints::RestoreBucket(bucket.id(client).await?, TrashOwner::default(), RestoreBucket { name });
-            let bucket = client.call(request).await?;
+            let id = bucket.id(client).await.map_err(with_tip_for_objects)?;
+            let request = endpoints::RestoreBucket(id, TrashOwner::default(), RestoreBucket { name });
+            let bucket = client.call(request).await.map_err(with_tip_for_objects)?;
             let note =
                 format!("The restored bucket is private. `cairn admin bucket publish {} --all` makes it public.", bucket.name);
             output.remark(&cairn_config::command::complete_for(&bucket.tenant, &note));
@@ -100,6 +101,13 @@ pub async fn run(client: &Client, output: Output, command: TrashCommand) -> Clie
             })
         }
     }
+}
+
+fn with_tip_for_objects(mut failure: Failure) -> Failure {
+    if failure.code == FailureCode::NotFound {
+        failure.message += ". The trash holds only whole buckets. For a deleted object, see `cairn admin bucket rewind --help`.";
+    }
+    failure
 }
 
 /// The released `bucket purge` has no preview, so it keeps refusing a name.

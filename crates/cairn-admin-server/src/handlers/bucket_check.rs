@@ -1,6 +1,6 @@
 //! Validates the settings that several requests are about to give a bucket, so that a command fails before its first change.
 
-use cairn_admin_api::{Empty, FailureCode, PlannedSettings, endpoints};
+use cairn_admin_api::{FailureCode, PlannedSettings, SettingsCheck, endpoints};
 use cairn_store::api::{Bucket, BucketConfig, ObjectOwnership, Quota, StoreError, Versioning};
 use cairn_types::records::{ImportRecord, ReplicationRecord};
 use cairn_types::{AccountId, BucketId, BucketName, TenantId};
@@ -8,14 +8,29 @@ use cairn_types::{AccountId, BucketId, BucketName, TenantId};
 use super::buckets::{find_with_settings, parse_new_name};
 use super::directory::find_tenant;
 use super::{bucket_config, bucket_policy, limits};
+use crate::Database;
 use crate::error::{ApiError, ApiResult};
 use crate::request::RequestContext;
 use crate::router::Routes;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(async |context, endpoints::CheckBucketSettings(name, query, body)| {
-        Box::pin(check(&context, query.tenant.as_deref(), &name, &body)).await.map(|()| Empty {})
+        if body.only_compares {
+            return Box::pin(compare(context.database()?, query.tenant.as_deref(), &name, &body)).await;
+        }
+        Box::pin(check(&context, query.tenant.as_deref(), &name, &body)).await.map(|()| SettingsCheck::default())
     })
+}
+
+async fn compare(database: &Database, tenant: Option<&str>, name: &str, planned: &PlannedSettings) -> ApiResult<SettingsCheck> {
+    let bucket = find_with_settings(database, &find_tenant(&database.store, tenant).await?, name).await?;
+    let mut differing = Vec::new();
+    for (kind, document) in &planned.documents {
+        if bucket_config::differs(database, &bucket, kind, document.as_deref()).await? {
+            differing.push(kind.clone());
+        }
+    }
+    Ok(SettingsCheck { differing })
 }
 
 async fn check(context: &RequestContext, tenant: Option<&str>, name: &str, planned: &PlannedSettings) -> ApiResult<()> {

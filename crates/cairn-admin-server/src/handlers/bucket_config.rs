@@ -23,6 +23,9 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on_read(async |context, endpoints::GetBucketConfig(name, kind, query)| {
             get(context.database()?, query.tenant.as_deref(), &name, &kind).await
         })
+        .on(async |context, endpoints::ExportBucketConfig(name, kind, query)| {
+            export(context.database()?, query.tenant.as_deref(), &name, &kind).await
+        })
         .on(async |context, endpoints::SetBucketConfig(name, kind, query, body)| {
             check_kind(&context.caller, &kind)?;
             set(&context, query.tenant.as_deref(), &name, &kind, Some(&body.document)).await
@@ -52,6 +55,28 @@ pub async fn get(database: &Database, tenant: Option<&str>, name: &str, kind: &s
     }
     let (kind, bucket) = find(database, tenant, name, kind).await?;
     read(database, kind, &bucket).await
+}
+
+async fn export(database: &Database, tenant: Option<&str>, name: &str, kind: &str) -> ApiResult<BucketConfigDocument> {
+    if bucket_policy::is_kind(kind) {
+        return get(database, tenant, name, kind).await;
+    }
+    let (kind, bucket) = find(database, tenant, name, kind).await?;
+    let json = kind.export(&bucket).map_err(|_| unreadable(kind))?;
+    Ok(BucketConfigDocument { document: json.map(|json| format!("{json:#}")), warnings: kind.warnings(&bucket.config) })
+}
+
+/// Whether storing a document, or without one deleting it, would change the bucket.
+pub(super) async fn differs(database: &Database, bucket: &Bucket, kind: &str, document: Option<&str>) -> ApiResult<bool> {
+    if bucket_policy::is_kind(kind) {
+        let wanted = document.map(|document| bucket_policy::parse(bucket, document)).transpose()?;
+        let stored = bucket_policy::view(bucket)?.document;
+        return Ok(!bucket_policy::is_same(wanted.as_ref().map(|wanted| wanted.text.as_str()), stored.as_deref()));
+    }
+    let kind = kind_named(kind)?;
+    let mut changed = bucket.clone();
+    changed.config.apply(change_to(database, kind, bucket, document).await?);
+    Ok(view(kind, &changed)?.document != read(database, kind, bucket).await?.document)
 }
 
 async fn read(database: &Database, kind: &ConfigDocument, bucket: &Bucket) -> ApiResult<BucketConfigDocument> {
@@ -144,13 +169,15 @@ pub(super) fn kind_named(kind: &str) -> ApiResult<&'static ConfigDocument> {
 }
 
 fn view(kind: &ConfigDocument, bucket: &Bucket) -> ApiResult<BucketConfigDocument> {
-    let unreadable =
-        |_| ApiError::new(FailureCode::Internal, format!("the stored {} configuration is unreadable; set it again", kind.name));
-    let document = (kind.read)(bucket).map_err(unreadable)?;
+    let document = (kind.read)(bucket).map_err(|_| unreadable(kind))?;
     Ok(BucketConfigDocument {
         document: document.map(|writer| String::from_utf8_lossy(&writer.finish()).into_owned()),
         warnings: kind.warnings(&bucket.config),
     })
+}
+
+fn unreadable(kind: &ConfigDocument) -> ApiError {
+    ApiError::new(FailureCode::Internal, format!("the stored {} configuration is unreadable; set it again", kind.name))
 }
 
 pub(super) fn rejected(kind: &str, error: &S3Error) -> ApiError {

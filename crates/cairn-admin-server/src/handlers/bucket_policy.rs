@@ -4,7 +4,7 @@
 //! such a key the right to replace it.
 
 use cairn_admin_api::{BucketConfigDocument, Setting as _};
-use cairn_policy::{Policy, exported_policy};
+use cairn_policy::{Policy, exported_policy, parse_json};
 use cairn_store::administration::Tenant;
 use cairn_store::api::{Bucket, BucketConfigChange, BucketSetting, StoreError, update_bucket};
 use cairn_types::records::PolicyRecord;
@@ -27,6 +27,11 @@ pub(super) fn is_kind(kind: &str) -> bool {
 pub(super) fn view(bucket: &Bucket) -> ApiResult<BucketConfigDocument> {
     let record = bucket.config.get::<PolicyRecord>().map_err(StoreError::from)?;
     Ok(BucketConfigDocument { document: record.map(|record| record.text.clone()), warnings: Vec::new() })
+}
+
+/// Whether two valid policies of any kind differ only in white space and in the order of their members.
+pub(super) fn is_same(one: Option<&str>, other: Option<&str>) -> bool {
+    one.map(|text| parse_json(text).ok()) == other.map(|text| parse_json(text).ok())
 }
 
 /// A valid policy, and the text to store for it.

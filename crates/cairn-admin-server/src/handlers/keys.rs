@@ -141,7 +141,8 @@ async fn list(database: &Database, filter: KeyFilter, caller: &Caller) -> ApiRes
 
 /// Converts a request to the form that the directory takes.
 pub(super) async fn key_request(database: &Database, request: NewKey) -> ApiResult<KeyRequest> {
-    let NewKey { grants, user, manage_users, own_buckets, scope, expires, tenant, account, description, credentials } = request;
+    let NewKey { grants, user, manage_users, own_buckets, scope, expires, tenant, account, description, credentials, .. } =
+        request;
     Ok(KeyRequest {
         tenant,
         account,
@@ -158,7 +159,11 @@ pub(super) async fn key_request(database: &Database, request: NewKey) -> ApiResu
 
 async fn create(author: &Author, database: &Database, request: NewKey, caller: &Caller) -> ApiResult<CreatedKey> {
     let is_new = request.credentials.is_none();
+    let if_missing = request.if_missing;
     let request = key_request(database, request).await?;
+    if if_missing {
+        Box::pin(super::existing_key::check_missing(database, &request, &caller.actor())).await?;
+    }
     let created = database.directory.create_key(author, request, &caller.actor()).await?;
     let secret_access_key = is_new.then(|| Secret(String::from_utf8_lossy(created.credentials.secret.expose()).into_owned()));
     Ok(CreatedKey { key: Names::of_new(&created).key(database, created.key).await?, secret_access_key })

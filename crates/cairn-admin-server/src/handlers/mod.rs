@@ -13,6 +13,7 @@ pub mod domains;
 pub mod drains;
 pub mod encryption;
 pub mod entities;
+mod existing_key;
 pub mod explain;
 pub mod history;
 pub mod identity_imports;

@@ -1,7 +1,7 @@
 //! Remotes. `cairn-remote` checks and stores them.
 
 use cairn_admin_api::{
-    AddedRemote, KafkaTopic, List, NewRemote, Remote, RemoteChange, RemoteGrant, RemovedRemote, Secret, endpoints,
+    AddedRemote, FailureCode, KafkaTopic, List, NewRemote, Remote, RemoteChange, RemoteGrant, RemovedRemote, Secret, endpoints,
 };
 use cairn_remote::{Added, Definition, VIRTUAL_HOST};
 use cairn_store::api::{Author, retry_on_conflict};
@@ -60,6 +60,7 @@ async fn add(author: &Author, database: &Database, request: NewRemote) -> ApiRes
         backlog_limit,
         omit_tags,
         replace,
+        if_missing,
     } = request;
     let (remotes, secret) = (database.imports.remotes(), secret.map(|secret| secret.0.trim().to_owned()));
     let stored = remotes.current(&name).await?;
@@ -116,8 +117,31 @@ async fn add(author: &Author, database: &Database, request: NewRemote) -> ApiRes
     }
     let grants = grants(database, allow, is_s3).await?;
     let definition = Definition { service, ca, secret, grants, backlog_max, omits_tags: omit_tags };
+    if if_missing && let Some(stored) = &stored {
+        return Err(existing(&name, &remotes.definition(&name, stored).await?, &definition, events_per_request));
+    }
     let Some(added) = remotes.put(author, &name, stored, definition, replace, true).await? else { return Ok(None) };
     Ok(Some(AddedRemote { secret: generated, ..added_view(database, name, added).await? }))
+}
+
+/// Compares what decides where the changes go. A client can compare the grants and the limits itself.
+fn existing(name: &str, old: &Definition, new: &Definition, batch: Option<u32>) -> ApiError {
+    let has_service = match (&old.service, &new.service) {
+        (RemoteService::Webhook { url, .. }, RemoteService::Webhook { url: wanted, .. }) if batch.is_none() => url == wanted,
+        (stored, wanted) => stored == wanted,
+    };
+    let difference = if !has_service {
+        "other connection settings"
+    } else if old.secret != new.secret {
+        "another secret"
+    } else if old.ca != new.ca {
+        "other CA certificates"
+    } else {
+        return ApiError::new(FailureCode::Exists, format!("the remote {name} already exists. Nothing was changed."));
+    };
+    let message =
+        format!("the remote {name} exists, but has {difference}. Nothing was changed. See `cairn admin remote set --help`.");
+    ApiError::new(FailureCode::InUse, message)
 }
 
 async fn change(author: &Author, database: &Database, name: String, mut request: RemoteChange) -> ApiResult<Option<AddedRemote>> {

@@ -1,9 +1,11 @@
 //! The kinds of bucket configuration that administrators set from a file. The S3 API's own parsers validate the values.
 
 use cairn_store::api::{Bucket, BucketConfigChange};
+use cairn_types::records::{CorsRecord, LifecycleRecord};
 
 use crate::error::{S3Error, S3Result};
-use crate::xml::import::Imported;
+use crate::xml::export::to_json;
+use crate::xml::import::{Imported, MINIMUM_SIZE};
 use crate::xml::schema::Schema;
 use crate::xml::writer::XmlWriter;
 
@@ -26,7 +28,6 @@ impl ConfigDocument {
     /// A sentence for each part of the configuration that S3 accepts, but that does not have the effect that its text suggests.
     #[must_use]
     pub fn warnings(&self, config: &cairn_store::api::BucketConfig) -> Vec<String> {
-        use cairn_types::records::{CorsRecord, LifecycleRecord};
         let warnings = match self.name {
             "cors" => config.get().ok().flatten().map(CorsRecord::warnings),
             "lifecycle" => config.get().ok().flatten().map(LifecycleRecord::warnings),
@@ -48,6 +49,17 @@ impl ConfigDocument {
         let mut imported = Imported::read(&self.schema, text)?;
         imported.complete(&self.schema, || (self.read)(bucket))?;
         (self.parse)(&imported)
+    }
+
+    /// Returns the bucket's document as the JSON of the AWS CLI, or `None` if it has none.
+    pub fn export(&self, bucket: &Bucket) -> S3Result<Option<serde_json::Value>> {
+        let Some(writer) = (self.read)(bucket)? else { return Ok(None) };
+        let mut json = to_json(&self.schema, &self.schema.parse(&writer.finish())?);
+        if self.name == "lifecycle" && matches!(bucket.config.get(), Ok(Some(LifecycleRecord { minimum_size_varies: true, .. })))
+        {
+            json[MINIMUM_SIZE] = super::lifecycle::VARIES.into();
+        }
+        Ok(Some(json))
     }
 }
 

@@ -27,7 +27,7 @@ pub(super) const DOCUMENT: super::ConfigDocument = super::ConfigDocument {
 /// Terraform's AWS provider polls until this header has the value that it sent.
 const MINIMUM_SIZE: &str = "x-amz-transition-default-minimum-object-size";
 const SAME_FOR_ALL: &str = "all_storage_classes_128K";
-const VARIES: &str = "varies_by_storage_class";
+pub(super) const VARIES: &str = "varies_by_storage_class";
 
 /// The size limit of the document. The stored record is smaller, so it fits the catalog's limit.
 const DOCUMENT_BYTES_MAX: usize = 1 << 20;

@@ -6,6 +6,10 @@ const fn word(name: &'static str) -> Schema {
     Schema::new(name, Content::Word)
 }
 
+const fn unquoted(name: &'static str) -> Schema {
+    word(name).unquoted()
+}
+
 const fn exact(name: &'static str) -> Schema {
     Schema::new(name, Content::Exact)
 }
@@ -22,9 +26,9 @@ const TAG: Schema = group("Tag", &[exact("Key"), exact("Value")]);
 
 const DATE: Schema = Schema::new("Date", Content::Date);
 const PREFIX: Schema = exact("Prefix").restriction();
-const LARGER: Schema = word("ObjectSizeGreaterThan").restriction();
-const SMALLER: Schema = word("ObjectSizeLessThan").restriction();
-const NEWER: Schema = word("NewerNoncurrentVersions").restriction();
+const LARGER: Schema = unquoted("ObjectSizeGreaterThan").restriction();
+const SMALLER: Schema = unquoted("ObjectSizeLessThan").restriction();
+const NEWER: Schema = unquoted("NewerNoncurrentVersions").restriction();
 const AND: Schema = group("And", &[PREFIX, TAG.restriction().repeated().json("Tags"), LARGER, SMALLER]).restriction();
 
 const LIFECYCLE_RULE: &[Schema] = &[
@@ -32,13 +36,13 @@ const LIFECYCLE_RULE: &[Schema] = &[
     word("Status"),
     group("Filter", &[PREFIX, TAG.restriction(), LARGER, SMALLER, AND]).restriction(),
     PREFIX,
-    group("Expiration", &[word("Days"), DATE, word("ExpiredObjectDeleteMarker")]),
-    group("Transition", &[word("Days"), DATE, word("StorageClass")]).repeated().json("Transitions"),
-    group("NoncurrentVersionExpiration", &[word("NoncurrentDays"), NEWER]),
-    group("NoncurrentVersionTransition", &[word("NoncurrentDays"), NEWER, word("StorageClass")])
+    group("Expiration", &[unquoted("Days"), DATE, unquoted("ExpiredObjectDeleteMarker")]),
+    group("Transition", &[unquoted("Days"), DATE, word("StorageClass")]).repeated().json("Transitions"),
+    group("NoncurrentVersionExpiration", &[unquoted("NoncurrentDays"), NEWER]),
+    group("NoncurrentVersionTransition", &[unquoted("NoncurrentDays"), NEWER, word("StorageClass")])
         .repeated()
         .json("NoncurrentVersionTransitions"),
-    group("AbortIncompleteMultipartUpload", &[word("DaysAfterInitiation")]),
+    group("AbortIncompleteMultipartUpload", &[unquoted("DaysAfterInitiation")]),
 ];
 
 /// The body of `PutBucketLifecycleConfiguration`.
@@ -50,7 +54,7 @@ const CORS_RULE: &[Schema] = &[
     word("AllowedMethod").repeated().json("AllowedMethods"),
     word("AllowedHeader").repeated().json("AllowedHeaders"),
     word("ExposeHeader").repeated().json("ExposeHeaders"),
-    word("MaxAgeSeconds"),
+    unquoted("MaxAgeSeconds"),
 ];
 
 /// The body of `PutBucketCors`.
@@ -78,7 +82,7 @@ pub const WEBSITE: Schema = group(
 
 const ENCRYPTION_RULE: &[Schema] = &[
     group("ApplyServerSideEncryptionByDefault", &[word("SSEAlgorithm"), word("KMSMasterKeyID").restriction()]),
-    word("BucketKeyEnabled"),
+    unquoted("BucketKeyEnabled"),
     group("BlockedEncryptionTypes", &[word("EncryptionType").repeated()]),
 ];
 
@@ -111,7 +115,7 @@ pub const VERSIONING: Schema = group(
 pub const TAGGING: Schema = group("Tagging", &[group("TagSet", &[TAG.repeated()])]);
 
 const DEFAULT_RETENTION: Schema =
-    group("DefaultRetention", &[word("Mode"), word("Days"), word("Years"), unchecked("DefaultEventHold")]);
+    group("DefaultRetention", &[word("Mode"), unquoted("Days"), unquoted("Years"), unchecked("DefaultEventHold")]);
 
 /// The body of `PutObjectLockConfiguration`.
 pub const OBJECT_LOCK: Schema =
@@ -174,7 +178,7 @@ const DESTINATION: &[Schema] = &[
 const PREFIX_AND_TAGS: Schema = group("And", &[PREFIX, TAG.restriction().repeated().json("Tags")]).restriction();
 const REPLICATION_RULE: &[Schema] = &[
     exact("ID"),
-    word("Priority"),
+    unquoted("Priority"),
     word("Status"),
     group("Filter", &[PREFIX, TAG.restriction(), PREFIX_AND_TAGS]).restriction(),
     PREFIX,

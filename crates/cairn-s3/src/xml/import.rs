@@ -30,7 +30,7 @@ const ENVELOPE_MEMBERS: &[&str] = &[
 /// The members under which `mc --json` puts a configuration. The AWS CLI uses the name of the root element.
 const WRAPPERS: &[&str] = &["config", "cors"];
 /// The part of a lifecycle configuration that S3 has in a header, and the AWS CLI in a member.
-const MINIMUM_SIZE: &str = "TransitionDefaultMinimumObjectSize";
+pub(crate) const MINIMUM_SIZE: &str = "TransitionDefaultMinimumObjectSize";
 
 /// A configuration whose structure matches its schema. Its values are not validated yet.
 #[derive(Debug)]

@@ -1,6 +1,7 @@
 //! Reads and writes S3's XML documents.
 
 pub mod documents;
+pub(crate) mod export;
 pub mod import;
 pub mod reader;
 pub mod schema;

@@ -24,6 +24,8 @@ pub struct Schema {
     pub(super) is_repeated: bool,
     /// Whether a rule affects more objects, or uses another key, if the element is missing.
     pub(super) is_restriction: bool,
+    /// Whether the AWS CLI takes its value only as a number or a boolean.
+    pub(super) is_unquoted: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -41,7 +43,7 @@ pub(super) enum Content {
 
 impl Schema {
     pub(super) const fn new(name: &'static str, content: Content) -> Self {
-        Self { name, json_name: name, content, is_repeated: false, is_restriction: false }
+        Self { name, json_name: name, content, is_repeated: false, is_restriction: false, is_unquoted: false }
     }
 
     pub(super) const fn json(self, json_name: &'static str) -> Self {
@@ -54,6 +56,10 @@ impl Schema {
 
     pub(super) const fn restriction(self) -> Self {
         Self { is_restriction: true, ..self }
+    }
+
+    pub(super) const fn unquoted(self) -> Self {
+        Self { is_unquoted: true, ..self }
     }
 
     /// The elements that this one can contain.

@@ -101,6 +101,18 @@ fn options_have_one_spelling() {
 }
 
 #[test]
+fn every_command_that_creates_can_accept_what_exists() {
+    let mut checked = 0;
+    for (path, command) in tree().iter().filter(|(_, command)| !command.has_subcommands()) {
+        let creates = ["create", "import"].contains(&command.get_name())
+            || ["cairn admin import start", "cairn admin import users"].contains(&path.as_str());
+        assert_eq!(has(command, "ignore-existing"), creates, "{path}: a command that creates flattens `Existing`");
+        checked += usize::from(creates);
+    }
+    assert!(checked >= 15, "{checked}");
+}
+
+#[test]
 fn the_page_lists_the_commands_that_preview() {
     let tree = tree();
     let with = |apply| -> BTreeSet<&str> {
@@ -202,6 +214,10 @@ fn other_words_lead_to_the_right_command() {
         ("cairn admin --data d anonymous set none a", "bucket make-private"),
         ("cairn admin bucket set-quotas a --max-size 1G", "cairn admin bucket set photos"),
         ("cairn admin bucket allow --read a", "cairn admin key create"),
+        ("cairn admin undelete photos/cat.jpg", "bucket rewind BUCKET --prefix KEY"),
+        ("cairn undelete photos", "trash restore"),
+        ("cairn admin event add photos", "--notify events"),
+        ("cairn admin bucket create a --if-not-exists", "--ignore-existing"),
         ("cairn layout show", "cairn admin zone status"),
         ("cairn admin bukcet list", "`cairn admin bucket`"),
         ("cairn admin upgrade finalze", "status, finalize-format"),

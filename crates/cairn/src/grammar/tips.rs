@@ -11,9 +11,10 @@ use super::{invoked, visible};
 const PHRASES: &str = include_str!("phrases.txt");
 
 /// Options of other tools, after the option that does the same here.
-const OPTIONS: [(&str, &str); 12] = [
+const OPTIONS: [(&str, &str); 13] = [
     ("apply", "--yes -y --force -f --execute --commit"),
     ("dry-run", "-n --preview --plan --fake"),
+    ("ignore-existing", "-p --if-not-exists --if-missing --if-absent --exist-ok --exists-ok --skip-existing --idempotent"),
     ("size", "--max-size --quota --hard"),
     ("objects", "--max-objects"),
     ("versioning", "--with-versioning --versioned"),
@@ -117,6 +118,7 @@ fn for_option(command: &Command, unknown: &str) -> Option<String> {
         "--apply" | "--confirm" | "--yes" | "--force" if !command.has_subcommands() => "this command needs no confirmation",
         "--dry-run" if !command.has_subcommands() => "this command has no preview",
         "--bucket" if command.get_positionals().any(|arg| super::kind(arg) == "BUCKET") => "name the bucket without --bucket",
+        "--webhook" | "--event" if has("notify") => "--notify takes a remote from `cairn admin remote create NAME --webhook URL`",
         "--public" => "`cairn admin bucket publish` makes a bucket public",
         "--lifecycle" | "--expire" if has("versioning") => "`cairn admin lifecycle set` expires objects",
         _ => return None,

@@ -84,7 +84,7 @@ async fn a_domain_follows_one_bucket_and_a_restored_bucket_is_private() {
     service.text("bucket restore assets");
     assert_eq!(alias(&service, "assets"), first);
     assert_eq!(anonymous(&service, "s3.test", &path(&first, "img/a")).await, 403);
-    assert!(service.text("bucket config get assets website --tenant acme").contains("no website"));
+    assert!(service.run("bucket config get assets website --tenant acme").error.contains("no website"));
 
     service.text("bucket delete assets --tenant acme");
     assert_eq!(status(&owner, &S3Request::new("PUT", "/assets")).await, 200);

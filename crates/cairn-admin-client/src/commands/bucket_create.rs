@@ -1,0 +1,141 @@
+//! `cairn admin bucket create`, which sends several requests, and so can be interrupted or meet another copy of itself.
+
+use cairn_admin_api::{Bucket, BucketRemoval, Failure, FailureCode, NewBucket, PlannedSettings, Usage, Versioning, endpoints};
+use cairn_config::command::option;
+use cairn_config::value::format_size;
+use clap::Args;
+
+use super::bucket_access::BucketArguments;
+use super::bucket_settings::{BucketSettings, Changes, Document, NOTIFICATION, QuotaOptions, notifies};
+use super::existing::{Existing, Found};
+use super::{Steps, account, bucket_show};
+use crate::output::Output;
+use crate::render::{number, printable};
+use crate::{Client, ClientResult};
+
+/// The documents that an existing bucket can get. Each other one gives access or sends data away, and an administrator may have
+/// deleted it for that reason.
+const HARMLESS: [&str; 3] = ["cors", "encryption", "website"];
+
+#[derive(Debug, Clone, Args)]
+pub struct CreateArguments {
+    #[command(flatten)]
+    bucket: BucketArguments,
+    /// The account that owns it, by name or ID [default: the tenant's account "root"]
+    #[arg(long)]
+    account: Option<String>,
+    #[command(flatten)]
+    existing: Existing,
+    #[command(flatten)]
+    settings: BucketSettings,
+}
+
+pub async fn run(client: &Client, output: Output, arguments: CreateArguments) -> ClientResult<()> {
+    let CreateArguments { bucket, account, existing, settings } = arguments;
+    let changes = settings.read()?;
+    // An existing bucket does not depend on what only a new one needs, such as a free place in the tenant's quota.
+    if !(existing.is_ignored && exists(client, &bucket).await?) {
+        changes.validate(client, &bucket, true).await?;
+        let request = NewBucket { name: bucket.name.clone(), tenant: bucket.tenant.clone(), account: account.clone() };
+        let outcome = client.call(endpoints::CreateBucket(request)).await;
+        let is_full = outcome.as_ref().is_err_and(|failure| failure.code == FailureCode::TooManyBuckets);
+        if !(is_full && existing.is_ignored && exists(client, &bucket).await?)
+            && let Some(made) = existing.accept(outcome)?
+        {
+            return finish(client, output, &bucket, made, &changes, existing).await;
+        }
+    }
+    reuse(client, output, &bucket, account.as_deref().unwrap_or("root"), changes).await
+}
+
+async fn exists(client: &Client, bucket: &BucketArguments) -> ClientResult<bool> {
+    match client.call(bucket.request(endpoints::GetBucket)).await {
+        Err(failure) if failure.code == FailureCode::NotFound => Ok(false),
+        outcome => outcome.map(|_| true),
+    }
+}
+
+/// Gives a new bucket its settings. After a failure the bucket stays only if the same command can complete it.
+async fn finish(
+    client: &Client,
+    output: Output,
+    bucket: &BucketArguments,
+    made: Bucket,
+    changes: &Changes,
+    existing: Existing,
+) -> ClientResult<()> {
+    if let Err(failure) = changes.apply(client, bucket, Steps(vec!["the new bucket".to_owned()])).await {
+        let is_harmless = changes.notify.is_empty() && changes.documents.iter().all(|document| HARMLESS.contains(&document.kind));
+        // The gateway deletes only an empty bucket, and no later one of the same name.
+        let removal = endpoints::DeleteBucket(made.name, BucketRemoval { created: Some(made.created), ..bucket.removal() });
+        if (existing.is_ignored && is_harmless) || client.call(removal).await.is_err() {
+            return Err(failure);
+        }
+        let cause = failure.message.split(Steps::TOOK_EFFECT).next().unwrap_or_default();
+        return Err(Failure::new(failure.code, format!("{cause}\nThe new bucket was deleted again.")));
+    }
+    let made = client.call(bucket.request(endpoints::GetBucket)).await?;
+    output.warnings(&made.warnings);
+    output
+        .result(&made, || format!("Created the bucket {}. Next: cairn admin key create --bucket {}\n", made.name, bucket.words()))
+}
+
+async fn reuse(client: &Client, output: Output, bucket: &BucketArguments, owner: &str, changes: Changes) -> ClientResult<()> {
+    let current = client.call(bucket.request(endpoints::GetBucket)).await?;
+    if let Some(problem) = &current.problem {
+        return Err(Failure::new(FailureCode::Unavailable, format!("the bucket's settings cannot be read: {problem}")));
+    }
+    let mut found = Found::new("bucket", &current.name).unfinished(current.usage == Usage::default());
+    if owner != current.owner && !account::has_id(client, &current.tenant, owner, &current.owner_id).await? {
+        let difference = format!("belongs to the account {}", printable(&current.owner));
+        return Err(found.conflict(&difference, "If that is intended, name it with --account."));
+    }
+    let versioning = match (changes.versioning, current.versioning) {
+        (Some(true), Versioning::Unversioned) => found.lacks(" --versioning on").then_some(true),
+        (Some(enabled), state) if enabled != (state == Versioning::Enabled) => {
+            found.differs(if enabled { " --versioning on" } else { " --versioning off" });
+            None
+        }
+        _ => None,
+    };
+    let quota = QuotaOptions {
+        size: found.limit("--size", changes.quota.size, current.quota.bytes, format_size),
+        objects: found.limit("--objects", changes.quota.objects, current.quota.objects, number),
+    };
+    let rates = changes.rates.missing(&mut found, current.rate.unwrap_or_default());
+    let documents = missing_documents(client, bucket, changes, &mut found).await?;
+    Changes { quota, rates, versioning, documents, notify: Vec::new() }.apply(client, bucket, Steps::default()).await?;
+    let current = client.call(bucket.request(endpoints::GetBucket)).await?;
+    output.warnings(&current.warnings);
+    found.warn(output, &format!("bucket set {}", bucket.words()));
+    found.print(output, &current)
+}
+
+/// Compares the documents with those of an existing bucket, and returns the ones to set.
+async fn missing_documents(
+    client: &Client,
+    bucket: &BucketArguments,
+    changes: Changes,
+    found: &mut Found,
+) -> ClientResult<Vec<Document>> {
+    if !changes.notify.is_empty() {
+        let rules = bucket_show::document(client, bucket, NOTIFICATION).await?.document.unwrap_or_default();
+        for remote in changes.notify.iter().filter(|remote| !notifies(&rules, remote)) {
+            found.differs(&option("--notify", remote));
+        }
+    }
+    let mut missing = Vec::new();
+    if changes.documents.is_empty() {
+        return Ok(missing);
+    }
+    let planned = PlannedSettings { documents: changes.texts(), only_compares: true, ..PlannedSettings::default() };
+    let differing = client.call(bucket.change(endpoints::CheckBucketSettings, planned)).await?.differing;
+    for document in changes.documents.into_iter().filter(|document| differing.iter().any(|kind| kind == document.kind)) {
+        if !HARMLESS.contains(&document.kind) || bucket_show::document(client, bucket, document.kind).await?.document.is_some() {
+            found.differs(&document.arguments);
+        } else if found.lacks(&document.arguments) {
+            missing.push(document);
+        }
+    }
+    Ok(missing)
+}

@@ -1,0 +1,130 @@
+//! Decides whether the key that a request describes already exists.
+//!
+//! The gateway's lock on the directory orders this check and the creation. Two gateways can each create a key with the same
+//! description at the same moment, because the catalog has no index of descriptions.
+
+use cairn_admin_api::FailureCode;
+use cairn_store::administration::{AccessKeyInfo, Tenant};
+use cairn_store::directory::{Actor, KeyFilter, KeyRequest, NamedScope, Reach};
+use cairn_types::Now;
+use cairn_types::records::{Grant, GrantScope, KeyScopeRecord};
+
+use super::bucket_policy;
+use super::buckets::find_bucket;
+use super::directory::{find_account, find_tenant};
+use crate::Database;
+use crate::error::{ApiError, ApiResult};
+
+const PAGE: u32 = 1000;
+/// An expiry date is converted to a lifetime and back, which can round it.
+const EXPIRY_ROUNDING_MS: u64 = 1000;
+
+/// Fails with `Exists` if the key exists as requested, and with `InUse` if another one has its ID or its description.
+pub(super) async fn check_missing(database: &Database, request: &KeyRequest, actor: &Actor) -> ApiResult<()> {
+    if request.credentials.is_none() && request.description.trim().is_empty() {
+        return Err(ApiError::invalid("the description identifies an existing key, so it must not be empty"));
+    }
+    let tenant = find_tenant(&database.store, request.tenant.as_deref()).await?;
+    let Some(key) = find(database, &tenant, request, actor).await? else {
+        return match &request.credentials {
+            Some(given) if database.directory.has_key(&given.access_key_id).await? => {
+                Err(conflict(&given.access_key_id, &format!("is not a key of the tenant {}", tenant.name)))
+            }
+            _ => Ok(()),
+        };
+    };
+    let id = &key.access_key_id;
+    Err(match difference(database, &tenant, request, &key).await? {
+        Some(difference) => conflict(id, difference),
+        None => ApiError::new(FailureCode::Exists, format!("the key {id} already exists. Nothing was changed.")),
+    })
+}
+
+fn conflict(id: &str, difference: &str) -> ApiError {
+    let message = format!("the key {id} exists, but {difference}. Nothing was changed. See `cairn admin key show {id}`.");
+    ApiError::new(FailureCode::InUse, message)
+}
+
+/// Considers only the keys that the actor may list (K4). After a rotation, the newest key is the one in use.
+async fn find(database: &Database, tenant: &Tenant, request: &KeyRequest, actor: &Actor) -> ApiResult<Option<AccessKeyInfo>> {
+    let account = request.account.clone().filter(|_| actor.reach == Reach::OwnKeys);
+    let filter = KeyFilter { tenant: Some(tenant.name.to_string()), account, ..KeyFilter::default() };
+    let is_meant = |key: &AccessKeyInfo| match &request.credentials {
+        Some(given) => key.access_key_id == given.access_key_id,
+        None => key.description == request.description,
+    };
+    let mut found = Vec::new();
+    let mut after = None;
+    loop {
+        let page = database.directory.list_keys(&filter, after, PAGE, actor).await?;
+        found.extend(page.keys.into_iter().filter(is_meant));
+        after = page.next;
+        if after.is_none() {
+            return Ok(found.into_iter().max_by_key(|key| key.created_ms));
+        }
+    }
+}
+
+async fn difference(
+    database: &Database,
+    tenant: &Tenant,
+    request: &KeyRequest,
+    key: &AccessKeyInfo,
+) -> ApiResult<Option<&'static str>> {
+    if let Some(given) = &request.credentials
+        && !database.directory.has_credentials(given).await?
+    {
+        return Ok(Some("has another secret"));
+    }
+    let mut grants = Vec::new();
+    // Without a named account, a key gets that of its user, of one of its buckets, or `root`.
+    let mut has_account = key.user.is_some() || key.account_name == "root";
+    for grant in &request.grants {
+        let scope = match &grant.scope {
+            NamedScope::Store => GrantScope::Store,
+            NamedScope::Tenant => GrantScope::Tenant,
+            NamedScope::Bucket(name) => {
+                let bucket = find_bucket(&database.store, tenant, name).await?;
+                has_account |= bucket.owner == key.account;
+                GrantScope::Bucket(bucket.id)
+            }
+        };
+        grants.push(Grant { scope, access: grant.access });
+    }
+    if let Some(account) = &request.account {
+        has_account = find_account(&database.store, tenant, account).await?.id == key.account;
+    }
+    let lower = |name: Option<&str>| name.map(str::to_ascii_lowercase);
+    let has_permissions = grants.iter().all(|grant| key.grants.contains(grant))
+        && key.grants.iter().all(|grant| grants.contains(grant))
+        && key.details.own_buckets == request.own_buckets
+        && key.details.origin.manages_users == request.manages_users
+        && is_same_scope(&key.details.scope, &request.scope);
+    Ok(if !has_account || lower(key.user.as_deref()) != lower(request.user.as_deref()) {
+        Some("has another owner")
+    } else if !has_permissions {
+        Some("has other permissions")
+    } else if !key.enabled {
+        Some("is disabled")
+    } else if key.is_user_disabled {
+        Some("its user is disabled")
+    } else {
+        expiry_difference(key, request.expires, database.directory.now().await?)
+    })
+}
+
+fn is_same_scope(one: &KeyScopeRecord, other: &KeyScopeRecord) -> bool {
+    let without_policy = |scope: &KeyScopeRecord| KeyScopeRecord { policy: None, ..scope.clone() };
+    without_policy(one) == without_policy(other) && bucket_policy::is_same(one.policy.as_deref(), other.policy.as_deref())
+}
+
+/// A lifetime such as `90d` ends later with each request, so an earlier expiry is no difference.
+fn expiry_difference(key: &AccessKeyInfo, wanted: Option<Now>, now: Now) -> Option<&'static str> {
+    let ends = key.details.expires_wall.or_else(|| key.expires.map(|deadline| now.date_of(deadline)));
+    match (ends, wanted) {
+        (Some(ends), _) if ends <= now.wall => Some("has expired"),
+        (Some(ends), Some(wanted)) if ends.0 <= wanted.wall.0 + EXPIRY_ROUNDING_MS => None,
+        (None, None) => None,
+        _ => Some("has another expiry"),
+    }
+}
