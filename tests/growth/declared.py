@@ -29,6 +29,7 @@ OWN = "tenant=$tenant"
 TENANT = {"tenant": "$tenant"}
 BLOCK = dict.fromkeys(["blockPublicAcls", "blockPublicPolicy", "ignorePublicAcls", "restrictPublicBuckets"], False)
 CORS = {"CORSRules": [{"AllowedMethods": ["GET"], "AllowedOrigins": ["*"]}]}
+DECLARED = {"accessKeyId": "$tenant-declared", "secretAccessKey": SECRET}
 REMOTE = {"s3": "$other", "credentials": {"accessKeyId": KEY, "secretAccessKey": SECRET}, "allow": [TENANT | {"bucket": "*"}]}
 REPLICATION = replication("$tenant", "$tenant", ExistingObjectReplication={"Status": "Enabled"})
 # These lists are read for all tenants, and for one.
@@ -90,6 +91,13 @@ CALLS = [
     Call(f"POST buckets/data/check?{OWN}", {"versioning": True}),
     Call(f"POST buckets/data/config/cors?{OWN}", {"document": json.dumps(CORS)}),
     Call(f"DELETE buckets/data/config/cors?{OWN}"),
+    Call(f"POST buckets/data/applied-fields?{OWN}", {"field": "cors", "entry": "set"}),
+    Call(f"GET buckets/data/applied-fields?{OWN}"),
+    Call("GET s3-endpoint"),
+    Call("POST declared-buckets", TENANT | {"name": "declared"}),
+    Call(f"DELETE buckets/declared?{OWN}"),
+    Call("POST declared-keys", TENANT | {"grants": GRANTS, "credentials": DECLARED}),
+    Call("POST declared-keys/check", DECLARED),
     Call(f"POST buckets/data/lifecycle-preview?{OWN}", {}),
     Call(f"POST buckets/data/limits?{OWN}", {"requestsPerSecond": 1000}),
     Call(f"POST buckets/data/quota?{OWN}", {"objects": 1000}),

@@ -9,6 +9,10 @@ crate::endpoint::endpoints! {
     /// Get the URL and the region that clients of this gateway use.
     GetS3Endpoint -> S3Endpoint = get("/v1/s3-endpoint");
 
+    /// Create a bucket for a manifest. Its applied fields have the entry `unfinished` from the start.
+    DeclareBucket body(NewBucket) -> Bucket
+        = post("/v1/declared-buckets", "create a bucket").fails(&[TooManyBuckets, NotFound, Exists]);
+
     /// Get the fields that manifests have applied to a bucket.
     GetAppliedFields path(name: BUCKET) query(InTenant) -> AppliedFields
         = get("/v1/buckets/{name}/applied-fields").fails(&[NotFound]);
@@ -23,6 +27,9 @@ crate::endpoint::endpoints! {
     /// Import a manifest's access key, unless the store has it. It fails with `InUse` if the key was declared and then deleted.
     DeclareKey body(NewKey) -> Empty = post("/v1/declared-keys", "declare a key").fails(&[NotFound, Exists, InUse]);
 }
+
+/// The entry in [`AppliedFields`] of a bucket that does not have all settings of its manifest yet.
+pub const UNFINISHED: &str = "unfinished";
 
 /// Where clients reach the S3 API.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

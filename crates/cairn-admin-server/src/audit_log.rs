@@ -216,7 +216,7 @@ impl Entry {
                 ("iam", "name") => "newName",
                 ("iam" | "keys", "enabled") => "state",
                 ("accounts", "name" | "id") => "account",
-                ("buckets" | "trash", "name") => "bucket",
+                ("buckets" | "declared-buckets" | "trash", "name") => "bucket",
                 ("trash", "id") => "trashId",
                 (_, other) => other,
             };

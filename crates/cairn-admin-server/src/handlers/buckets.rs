@@ -31,7 +31,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on_read(async |context, endpoints::GetBucket(name, query)| {
             show(context.database()?, query.tenant.as_deref(), &name).await
         })
-        .on(async |context, endpoints::CreateBucket(body)| create(&context.author, context.database()?, body).await)
+        .on(async |context, endpoints::CreateBucket(body)| create(&context.author, context.database()?, body, Vec::new()).await)
         .on(async |context, endpoints::SetVersioning(name, query, body)| {
             set_versioning(&context.author, context.database()?, query.tenant.as_deref(), &name, body).await
         })
@@ -103,7 +103,13 @@ pub async fn check_names_are_known(database: &Database) -> ApiResult<()> {
     Ok(())
 }
 
-pub async fn create(author: &Author, database: &Database, request: NewBucket) -> ApiResult<Bucket> {
+/// The bucket has `config` from its first commit.
+pub async fn create(
+    author: &Author,
+    database: &Database,
+    request: NewBucket,
+    config: Vec<stored::BucketConfigChange>,
+) -> ApiResult<Bucket> {
     check_names_are_known(database).await?;
     let tenant = find_tenant(&database.store, request.tenant.as_deref()).await?;
     database.directory.check_not_being_deleted(tenant.id).await?;
@@ -117,13 +123,14 @@ pub async fn create(author: &Author, database: &Database, request: NewBucket) ->
         name,
         owner,
         tags: Tags::default(),
-        config: Vec::new(),
+        config,
         object_ownership: ObjectOwnership::default(),
         lock: None,
     };
     let ownership =
         Some(database.default_object_ownership).filter(|ownership| *ownership != ObjectOwnership::BucketOwnerEnforced);
-    let config = ownership.map(|ownership| stored::BucketConfigChange::put(&OwnershipRecord { ownership })).into_iter().collect();
+    let mut config = request.config.clone();
+    config.extend(ownership.map(|ownership| stored::BucketConfigChange::put(&OwnershipRecord { ownership })));
     let made = match database.objects.create_bucket(author, CreateBucket { config, ..request.clone() }).await {
         // As in the S3 API, ACLs stay disabled until the upgrade is finalized.
         Err(StoreError::UpgradeRequired(_)) => database.objects.create_bucket(author, request).await,

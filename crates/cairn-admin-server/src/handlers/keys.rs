@@ -215,7 +215,8 @@ pub(super) fn shown_access(access: records::Access) -> Access {
     }
 }
 
-pub(super) fn existing(given: &api::Credentials) -> ApiResult<Credentials> {
+/// Validates the credentials of a request.
+pub fn existing(given: &api::Credentials) -> ApiResult<Credentials> {
     // Pasted values often have white space around them.
     let (access_key_id, secret) = (given.access_key_id.trim(), given.secret_access_key.0.trim());
     if secret.chars().any(|character| character.is_control() || character.is_whitespace()) {

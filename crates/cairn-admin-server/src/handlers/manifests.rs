@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use cairn_admin_api::{AppliedField, AppliedFields, Credentials, DeclaredKey, Empty, S3Endpoint, endpoints};
+use cairn_admin_api::{AppliedField, AppliedFields, Credentials, DeclaredKey, Empty, S3Endpoint, UNFINISHED, endpoints};
 use cairn_store::api::{Bucket, BucketConfigChange, BucketSetting, StoreError, update_bucket};
 use cairn_types::records::AppliedFieldsRecord;
 
-use super::buckets::find_with_settings;
+use super::buckets::{self, find_with_settings};
 use super::directory::find_tenant;
 use super::keys::{self, Names};
 use crate::Database;
@@ -23,6 +23,10 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::GetS3Endpoint()| {
             let endpoints = &context.database()?.endpoints;
             Ok(S3Endpoint { url: endpoints.url.origin(), region: endpoints.region.clone() })
+        })
+        .on(async |context, endpoints::DeclareBucket(body)| {
+            let record = AppliedFieldsRecord { entries: vec![(UNFINISHED.to_owned(), String::new())] };
+            buckets::create(&context.author, context.database()?, body, vec![BucketConfigChange::put(&record)]).await
         })
         .on(async |context, endpoints::GetAppliedFields(name, query)| {
             let bucket = find(context.database()?, query.tenant.as_deref(), &name).await?;
