@@ -3,10 +3,40 @@
 //! The gateway creates a key before the operator writes it to a Secret. After a crash in between, no client has that key, so the
 //! next reconcile revokes it.
 
+use std::collections::BTreeMap;
+
 use kube::ResourceExt;
 
-use crate::bucket::Bucket;
+use crate::bucket::{Bucket, BucketSpec};
 use crate::gateway::{Credentials, Key, Permissions};
+
+/// The maximum length of a DNS label.
+const USER_LENGTH_MAX: usize = 63;
+
+/// The users by name, with `None` for the default user.
+pub(crate) type Users<'a> = BTreeMap<Option<&'a str>, Permissions>;
+
+/// The users of a spec. Their names are not validated.
+pub(crate) fn users(spec: &BucketSpec) -> Users<'_> {
+    let default = spec.has_default_user().then(|| (None, Permissions::new(false, None)));
+    let named =
+        spec.users.iter().map(|(name, user)| (Some(name.as_str()), Permissions::new(user.readonly, user.prefix.as_ref())));
+    named.chain(default).collect()
+}
+
+/// A user's name becomes part of a Secret's name.
+pub(crate) fn check_user_name(user: &str) -> Result<(), String> {
+    let is_name = (1..=USER_LENGTH_MAX).contains(&user.len())
+        && user.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-')
+        && !user.starts_with('-')
+        && !user.ends_with('-');
+    if is_name {
+        return Ok(());
+    }
+    Err(format!(
+        "invalid user name {user:?}: use 1 to {USER_LENGTH_MAX} characters of a-z, 0-9 and '-', and no '-' at the start or end"
+    ))
+}
 
 /// The Bucket resource that keys are issued for.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -102,6 +132,7 @@ mod tests {
         Key {
             access_key_id: id.to_owned(),
             description: owner().description(user),
+            enabled: true,
             expires: false,
             grant: grant.map(|(name, access)| (name.to_owned(), Permissions { access, prefix: None })),
         }

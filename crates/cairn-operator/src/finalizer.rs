@@ -198,7 +198,7 @@ impl Operator {
         let found = self.gateway.bucket(&tenant, &name).await?;
         if found.is_some() {
             // With either policy: a bucket that is restored from the trash must not resume its lifecycle rules.
-            Target { operator: self, tenant: &tenant, name: &name }.release(applied).await?;
+            Target { gateway: &self.gateway, tenant: &tenant, name: &name }.release(applied).await?;
         }
         if *policy == DeletionPolicy::Delete
             && let Some(found) = &found

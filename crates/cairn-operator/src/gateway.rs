@@ -1,11 +1,13 @@
 //! The operator's interface to the gateways: the admin API, and S3 probes with a user's key.
 
 mod client;
+mod manifests;
 
 pub use cairn_admin_api::{Access, Quota};
 use cairn_admin_api::{Failure, FailureCode, ObjectLock, RetentionMode};
 
 pub use self::client::Gateway;
+pub(crate) use self::manifests::Presence;
 use crate::bucket::Prefix;
 
 /// A failed gateway request.
@@ -125,6 +127,19 @@ impl Field {
             Self::Logging => "logging",
         }
     }
+
+    /// The kind of bucket configuration that holds the field. Public prefixes have endpoints of their own.
+    #[must_use]
+    pub fn kind(self) -> Option<&'static str> {
+        match self {
+            Self::Public => None,
+            Self::ObjectOwnership => Some("ownership"),
+            Self::Notifications => Some("notification"),
+            Self::Lifecycle | Self::Website | Self::Cors | Self::Encryption | Self::Replication | Self::Logging => {
+                Some(self.name())
+            }
+        }
+    }
 }
 
 /// A Block Public Access setting that affects a bucket's public prefixes.
@@ -214,6 +229,8 @@ pub struct Key {
     pub access_key_id: String,
     /// The description that identifies its owner and user.
     pub description: String,
+    /// False if an administrator has disabled it.
+    pub enabled: bool,
     /// Whether it has an expiry in the future.
     pub expires: bool,
     /// Its only grant: a bucket and the access to it. `None` for all other keys, and if the bucket was deleted.

@@ -12,6 +12,9 @@
 //! [`credentials`], [`secrets`], `cozystack` and [`status`] make the decisions without I/O, and `reconcile` carries them out.
 //! `configuration` and `roles` handle the remaining fields. [`Gateway`] sends the requests to the store.
 //!
+//! [`manifest`] applies the same resource from a file, without Kubernetes. It shares `settings`, `configuration` and the CRD's
+//! schema with the operator.
+//!
 //! `failover` is independent of Buckets. It starts the catalog's early failover under CloudNativePG.
 //!
 //! [`cosi`] is the driver for Kubernetes' own bucket API. It shares `provision` and [`Gateway`] with the operator.
@@ -28,6 +31,7 @@ pub mod failpoint;
 mod finalizer;
 pub mod gateway;
 mod leader;
+pub mod manifest;
 pub mod metrics;
 mod operator;
 mod provision;
@@ -35,6 +39,7 @@ pub mod quantity;
 mod reconcile;
 mod roles;
 pub mod secrets;
+mod settings;
 pub mod status;
 
 pub use bucket::{ApiGroup, Bucket, GROUP, definition};

@@ -91,11 +91,11 @@ pub struct Operator {
     pub failpoint: Failpoint,
 }
 
-impl Operator {
+impl Gateway {
     /// Fails unless the store has the format that `field` needs. Before that, a gateway would accept an ownership setting
     /// without enabling ACLs.
-    pub async fn require_upgrade(&self, field: &str) -> Result<(), Failure> {
-        if self.gateway.is_upgraded().await? {
+    pub(crate) async fn require_upgrade(&self, field: &str) -> Result<(), Failure> {
+        if self.is_upgraded().await? {
             return Ok(());
         }
         let message = format!(

@@ -1,4 +1,4 @@
-//! Parses Kubernetes resource quantities such as `10Gi`, `1.5G` and `2e9`.
+//! Parses and writes Kubernetes resource quantities such as `10Gi`, `1.5G` and `2e9`.
 
 /// A string that is not a valid quantity.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -19,9 +19,26 @@ pub fn parse(text: &str) -> Result<u64, InvalidQuantity> {
     cairn_config::value::size(text).ok().filter(|_| is_unit).ok_or_else(|| InvalidQuantity(text.to_owned()))
 }
 
+/// Writes a count as its shortest exact quantity.
+#[must_use]
+pub fn format(count: u64) -> String {
+    let binary = ["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"].into_iter().zip(1..).map(|(unit, power)| (unit, 1024_u64.pow(power)));
+    let decimal = ["k", "M", "G", "T", "P", "E"].into_iter().zip(1..).map(|(unit, power)| (unit, 1000_u64.pow(power)));
+    let exact = binary.chain(decimal).filter(|(_, size)| count >= *size && count.is_multiple_of(*size));
+    exact.max_by_key(|(_, size)| *size).map_or_else(|| count.to_string(), |(unit, size)| format!("{}{unit}", count / size))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_count_is_written_exactly() {
+        for (count, text) in [(0, "0"), (1023, "1023"), (10 << 30, "10Gi"), (1_500_000_000, "1500M"), (1 << 60, "1Ei")] {
+            assert_eq!(format(count), text);
+            assert_eq!(parse(text), Ok(count));
+        }
+    }
 
     #[test]
     fn quantities_parse_as_in_kubernetes() {

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_admin_api::{DefaultRetention, ObjectLock, RetentionMode};
 use cairn_types::object::InvalidBucketName;
 use cairn_types::{Backoff, BucketName};
 use k8s_openapi::api::core::v1::{Namespace, Secret};
@@ -20,8 +19,9 @@ use kube::{Api, Resource, ResourceExt};
 use tokio::time::Instant;
 
 use crate::bucket::{Bucket, BucketStatus};
-use crate::configuration::{Applied, Report, Target};
-use crate::credentials::{Owner, Plan, plan};
+use crate::configuration::resource::Report;
+use crate::configuration::{Applied, Target};
+use crate::credentials::{self, Owner, Plan, Users, plan};
 use crate::finalizer::{Cleanup, CleanupResult};
 use crate::gateway::{BucketState, Credentials, Key, Permissions, Quota};
 use crate::metrics::DONE;
@@ -29,7 +29,7 @@ use crate::operator::{Failure, MANAGER, Operator};
 use crate::provision::{provide_bucket, suspension};
 use crate::secrets::{self, Ownership};
 use crate::status::{self, COZYSTACK_SECRETS_READY, CREDENTIALS_READY, ConditionUpdate, READY, STALLED};
-use crate::{cosi, cozystack, quantity};
+use crate::{cosi, cozystack};
 
 /// Keeps a deleted resource until its bucket is cleaned up.
 const FINALIZER: &str = "apps.cozystack.io/bucket";
@@ -53,13 +53,9 @@ const FAILURE_EXPIRY: Duration = Duration::from_secs(600);
 /// At most this many keys are issued for one user within [`KEY_RATE_WINDOW`].
 const KEYS_MAX: usize = 6;
 const KEY_RATE_WINDOW: Duration = Duration::from_secs(60);
-/// The maximum length of a DNS label.
-const USER_LENGTH_MAX: usize = 63;
 
 /// The Secrets that carry a Bucket's label, by name.
 type Listed = BTreeMap<String, Secret>;
-/// The users by name, with `None` for the default user.
-type Users<'a> = BTreeMap<Option<&'a str>, Permissions>;
 
 /// One reconcile of one resource.
 struct Reconcile<'a> {
@@ -371,20 +367,6 @@ fn has_cosi_name(bucket: &Bucket) -> bool {
         && bucket.status.as_ref().is_none_or(|status| status.bucket_name.is_none())
 }
 
-/// The default retention of a bucket with `spec.locking`.
-const RETENTION_DAYS: u32 = 365;
-
-/// Converts `spec.quota` to the gateway's form.
-fn wanted_quota(quota: &crate::bucket::Quota) -> Result<Quota, Failure> {
-    let bytes = quota
-        .size
-        .as_deref()
-        .map(quantity::parse)
-        .transpose()
-        .map_err(|error| Failure::Stalled { reason: "InvalidQuota", message: format!("spec.quota.size: {error}") })?;
-    Ok(Quota { objects: quota.objects.map(|objects| u64::try_from(objects).unwrap_or(0)), bytes })
-}
-
 /// The condition reason for a Secret name that is taken.
 const CONFLICT: &str = "SecretNameConflict";
 /// The condition reason for a probe that has failed.
@@ -405,12 +387,12 @@ impl<'a> Reconcile<'a> {
         let gateway = &self.operator.gateway;
         let mut found = provide_bucket(gateway, &self.tenant, &self.name).await?;
         let keys = gateway.keys(&self.tenant, &self.owner.description_prefix()).await?;
+        let target = Target { gateway, tenant: &self.tenant, name: &self.name };
         // An invalid quota must not keep a bucket public, so its failure is returned later.
-        let configured = self.configure(&mut found).await;
+        let configured = target.apply_settings(&self.bucket.spec, &mut found, Some(Quota::default())).await;
         // The configurations precede the keys, so that the first object is already encrypted.
-        let target = Target { operator: self.operator, tenant: &self.tenant, name: &self.name };
         let has_predecessor = keys.iter().any(|key| self.owner.is_predecessor_key(key));
-        let (outcome, failure) = target.configure(self.bucket, &found, has_predecessor).await?;
+        let (outcome, failure) = target.configure(self.operator, self.bucket, &found, has_predecessor).await?;
         *report = Some(outcome);
         configured?;
         let (users, problem) = self.users();
@@ -460,47 +442,15 @@ impl<'a> Reconcile<'a> {
         secrets::ownership(secret, self.bucket, &self.operator.group) == Ownership::Ours
     }
 
-    /// Applies the versioning, Object Lock and quota settings.
-    async fn configure(&self, found: &mut BucketState) -> Result<(), Failure> {
-        let (gateway, spec) = (&self.operator.gateway, &self.bucket.spec);
-        let is_locked = spec.locking.unwrap_or(false);
-        if let Some(wanted) = spec.wanted_versioning()
-            && wanted != found.versioning.unwrap_or(false)
-        {
-            gateway.set_versioning(&self.tenant, &self.name, wanted).await?;
-            found.versioning = Some(wanted);
-        }
-        if is_locked && found.compliance_days() < RETENTION_DAYS {
-            let default_retention = Some(DefaultRetention { mode: RetentionMode::Compliance, days: RETENTION_DAYS });
-            gateway.set_lock(&self.tenant, &self.name, found, ObjectLock { default_retention }).await?;
-        }
-        let quota = spec.quota.as_ref().map(wanted_quota).transpose()?.unwrap_or_default();
-        if quota != found.quota {
-            gateway.set_quota(&self.tenant, &self.name, quota).await?;
-            found.quota = quota;
-        }
-        Ok(())
-    }
-
     /// Returns the valid users, and a failure if any name is invalid.
     fn users(&self) -> (Users<'_>, Option<Failure>) {
+        let mut users = credentials::users(&self.bucket.spec);
         let mut problem = None;
-        let mut users = Users::new();
-        users.extend(self.bucket.spec.has_default_user().then(|| (None, Permissions::new(false, None))));
-        for (user, settings) in &self.bucket.spec.users {
-            let is_name = user.len() <= USER_LENGTH_MAX
-                && user.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-')
-                && !user.starts_with('-')
-                && !user.ends_with('-');
-            if !is_name || user.is_empty() {
-                let message = format!(
-                    "spec.users: invalid user name {user:?}: use 1 to {USER_LENGTH_MAX} characters of a-z, 0-9 and '-', and no '-' at the start or end"
-                );
-                problem = Some(Failure::Stalled { reason: "InvalidUser", message });
-                continue;
-            }
-            users.insert(Some(user), Permissions::new(settings.readonly, settings.prefix.as_ref()));
-        }
+        users.retain(|user, _| {
+            let Some(Err(cause)) = user.map(credentials::check_user_name) else { return true };
+            problem = Some(Failure::Stalled { reason: "InvalidUser", message: format!("spec.users: {cause}") });
+            false
+        });
         (users, problem)
     }
 
@@ -611,7 +561,8 @@ impl<'a> Reconcile<'a> {
         let Operator { endpoint, group, .. } = self.operator;
         if !keep
             && permissions.prefix.is_some()
-            && let Err(failure) = self.operator.require_upgrade(&format!("spec.users.{}.prefix", user.unwrap_or_default())).await
+            && let Err(failure) =
+                self.operator.gateway.require_upgrade(&format!("spec.users.{}.prefix", user.unwrap_or_default())).await
         {
             // The user's previous key allows more than the spec does.
             for key in revoke {

@@ -77,7 +77,7 @@ pub async fn reconcile(
         if bucket.spec.service_accounts.is_empty() {
             return Ok(());
         }
-        operator.require_upgrade("spec.serviceAccounts").await?;
+        operator.gateway.require_upgrade("spec.serviceAccounts").await?;
         if operator.issuer.is_none() {
             let message = "spec.serviceAccounts: an administrator must set the chart's workloadIdentity.issuer".to_owned();
             return Err(Failure::Stalled { reason: "WorkloadIdentityDisabled", message });

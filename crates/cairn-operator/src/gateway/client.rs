@@ -39,8 +39,9 @@ const ACCOUNT_UID_CLAIM: &str = "/kubernetes.io/serviceaccount/uid";
 
 /// A client of the gateways behind one address.
 pub struct Gateway {
-    admin: Client,
-    tls: Arc<ClientConfig>,
+    pub(crate) admin: Client,
+    /// `None` if the client sends no probes.
+    tls: Option<Arc<ClientConfig>>,
     clock: Arc<dyn Clock>,
     failpoint: Failpoint,
     /// Set once the store was seen in format 2. A format is never lowered.
@@ -64,7 +65,7 @@ fn supported<T>(response: Result<T, Failure>) -> GatewayResult<Option<T>> {
     }
 }
 
-fn in_tenant(tenant: &str) -> api::InTenant {
+pub(super) fn in_tenant(tenant: &str) -> api::InTenant {
     api::InTenant { tenant: Some(tenant.to_owned()) }
 }
 
@@ -73,33 +74,17 @@ fn removal(tenant: &str, created: &str) -> api::BucketRemoval {
     api::BucketRemoval { tenant: Some(tenant.to_owned()), created: Some(created.to_owned()) }
 }
 
-/// The kind of bucket configuration that holds a field. Public prefixes have endpoints of their own.
-fn config_kind(field: Field) -> Option<String> {
-    let kind = match field {
-        Field::Public => return None,
-        Field::Lifecycle => "lifecycle",
-        Field::ObjectOwnership => "ownership",
-        Field::Website => "website",
-        Field::Cors => "cors",
-        Field::Encryption => "encryption",
-        Field::Notifications => "notification",
-        Field::Replication => "replication",
-        Field::Logging => "logging",
-    };
-    Some(kind.to_owned())
-}
-
 fn prefixes_document(public: api::PublicPrefixes) -> Option<String> {
     (!public.prefixes.is_empty()).then(|| serde_json::Value::from(public.prefixes).to_string())
 }
 
 /// Converts permissions to the admin API's form.
-fn grant_and_scope(bucket: &str, permissions: &Permissions) -> (Grant, api::KeyScope) {
+pub(super) fn grant_and_scope(bucket: &str, permissions: &Permissions) -> (Grant, api::KeyScope) {
     let scope = api::KeyScope { prefix: permissions.prefix.clone(), ..api::KeyScope::default() };
     (Grant { scope: Scope::Bucket, bucket: Some(bucket.to_owned()), access: permissions.access }, scope)
 }
 
-fn new_key(tenant: &str, bucket: &BucketName, permissions: &Permissions, description: &str) -> NewKey {
+pub(super) fn new_key(tenant: &str, bucket: &BucketName, permissions: &Permissions, description: &str) -> NewKey {
     let (grant, scope) = grant_and_scope(bucket.as_str(), permissions);
     NewKey {
         grants: vec![grant],
@@ -109,6 +94,13 @@ fn new_key(tenant: &str, bucket: &BucketName, permissions: &Permissions, descrip
         account: Some(DEFAULT_ACCOUNT.to_owned()),
         description: Some(description.to_owned()),
         ..NewKey::default()
+    }
+}
+
+impl From<&Credentials> for api::Credentials {
+    fn from(credentials: &Credentials) -> Self {
+        let Credentials { access_key_id, secret_access_key } = credentials.clone();
+        Self { access_key_id, secret_access_key: api::Secret(secret_access_key) }
     }
 }
 
@@ -130,12 +122,13 @@ fn role(mut found: api::Role) -> (Role, String) {
 
 /// Converts a key from the admin API. `now` is in ISO 8601. An expired key has no grant, so it is revoked like an orphaned one.
 /// A disabled key keeps its grant, because a replacement would undo what the administrator has done.
-fn key(found: api::Key, now: &str) -> Key {
+pub(super) fn key(found: api::Key, now: &str) -> Key {
     let has_expired = found.expires.as_deref().is_some_and(|ends| ends <= now);
     let grant = permissions(&found.grants, found.scope);
     Key {
         access_key_id: found.access_key_id,
         description: found.description,
+        enabled: found.enabled,
         expires: found.expires.is_some() && !has_expired,
         grant: grant.filter(|_| !has_expired),
     }
@@ -145,13 +138,18 @@ impl Gateway {
     /// Creates a client. `ca_cert` is the CA certificate file that verifies the S3 endpoint.
     pub fn new(admin: Client, ca_cert: Option<&Path>, failpoint: Failpoint) -> Result<Self, String> {
         let config = tls::client_config(ca_cert, None).map_err(|error| error.to_string())?;
-        Ok(Self {
-            admin,
-            tls: Arc::new(config),
-            clock: Environment::real().clock,
-            failpoint,
-            is_upgraded: AtomicBool::new(false),
-        })
+        Ok(Self { tls: Some(Arc::new(config)), failpoint, ..Self::without_probes(admin) })
+    }
+
+    /// Creates a client that uses only the admin API.
+    pub fn without_probes(admin: Client) -> Self {
+        let clock = Environment::real().clock;
+        Self { admin, tls: None, clock, failpoint: Failpoint::default(), is_upgraded: AtomicBool::new(false) }
+    }
+
+    /// The current time in ISO 8601.
+    pub(super) fn now(&self) -> String {
+        iso8601_string(u64::try_from(self.clock.wall().as_millis()).unwrap_or(u64::MAX))
     }
 
     /// Sends a mutation, after passing the failpoint.
@@ -161,7 +159,7 @@ impl Gateway {
     }
 
     /// Sends a mutation whose response is not needed.
-    async fn change(&self, request: impl api::Endpoint) -> GatewayResult<()> {
+    pub(super) async fn change(&self, request: impl api::Endpoint) -> GatewayResult<()> {
         Ok(self.write(request).await.map(drop)?)
     }
 
@@ -173,7 +171,7 @@ impl Gateway {
 
     /// Returns a client of the S3 endpoint. Each probe has its own, so that it also tests connecting.
     fn s3_client(&self, endpoint: &Endpoint) -> Result<cairn_http::Client, Box<dyn std::error::Error>> {
-        let server = Server::tcp(&Origin::of(&endpoint.url().parse()?)?, Some(self.tls.clone()));
+        let server = Server::tcp(&Origin::of(&endpoint.url().parse()?)?, self.tls.clone());
         Ok(cairn_http::Client::new(server, Limits::new(PROBE_TIMEOUT, RESPONSE_BYTES_MAX)))
     }
 
@@ -227,8 +225,8 @@ impl Gateway {
     }
 
     /// Creates a tenant. Errors: [`GatewayError::Exists`].
-    pub(crate) async fn create_tenant(&self, name: &str, uid: &str) -> GatewayResult<Tenant> {
-        let new = NewTenant { name: name.to_owned(), uid: Some(uid.to_owned()) };
+    pub(crate) async fn create_tenant(&self, name: &str, uid: Option<&str>) -> GatewayResult<Tenant> {
+        let new = NewTenant { name: name.to_owned(), uid: uid.map(str::to_owned) };
         Ok(self.write(endpoints::CreateTenant(new)).await?)
     }
 
@@ -306,7 +304,7 @@ impl Gateway {
     /// Returns a bucket's stored document.
     pub(crate) async fn configuration(&self, tenant: &str, name: &BucketName, field: Field) -> GatewayResult<Option<String>> {
         let (name, tenant) = (name.to_string(), in_tenant(tenant));
-        Ok(match config_kind(field) {
+        Ok(match field.kind().map(str::to_owned) {
             Some(kind) => self.admin.call(endpoints::GetBucketConfig(name, kind, tenant)).await?.document,
             None => prefixes_document(self.admin.call(endpoints::GetPublicPrefixes(name, tenant)).await?),
         })
@@ -314,7 +312,7 @@ impl Gateway {
 
     /// The gateway's warnings about a stored document.
     pub(crate) async fn warnings(&self, tenant: &str, name: &BucketName, field: Field) -> GatewayResult<Vec<String>> {
-        let Some(kind) = config_kind(field) else { return Ok(Vec::new()) };
+        let Some(kind) = field.kind().map(str::to_owned) else { return Ok(Vec::new()) };
         Ok(self.admin.call(endpoints::GetBucketConfig(name.to_string(), kind, in_tenant(tenant))).await?.warnings)
     }
 
@@ -327,7 +325,7 @@ impl Gateway {
         document: &str,
     ) -> GatewayResult<Option<String>> {
         let (name, tenant) = (name.to_string(), in_tenant(tenant));
-        if let Some(kind) = config_kind(field) {
+        if let Some(kind) = field.kind().map(str::to_owned) {
             let body = api::SetBucketConfig { document: document.to_owned() };
             return Ok(self.write(endpoints::SetBucketConfig(name, kind, tenant, body)).await?.document);
         }
@@ -343,7 +341,7 @@ impl Gateway {
         field: Field,
         stored: Option<&str>,
     ) -> GatewayResult<()> {
-        if let Some(kind) = config_kind(field) {
+        if let Some(kind) = field.kind().map(str::to_owned) {
             let request = endpoints::DeleteBucketConfig(name.to_string(), kind, in_tenant(tenant));
             return self.change_if(api::Revision::of_document(stored), request).await;
         }
@@ -352,9 +350,9 @@ impl Gateway {
         self.change_if(revision, endpoints::DeletePublicPrefixes(name.to_string(), in_tenant(tenant))).await
     }
 
-    /// Returns the blocks that affect a bucket's public prefixes.
-    pub(crate) async fn blocks(&self, tenant: &str, name: &BucketName) -> GatewayResult<Vec<Block>> {
-        let level = api::BlockLevel { tenant: Some(tenant.to_owned()), bucket: Some(name.to_string()) };
+    /// Returns the blocks that affect the public prefixes of a bucket, or of a future one in a tenant or the service.
+    pub(crate) async fn blocks(&self, tenant: Option<&str>, name: Option<&BucketName>) -> GatewayResult<Vec<Block>> {
+        let level = api::BlockLevel { tenant: tenant.map(str::to_owned), bucket: name.map(ToString::to_string) };
         let found = self.admin.call(endpoints::GetPublicAccessBlock(level)).await?;
         let levels =
             [(BlockLevel::Service, Some(found.service)), (BlockLevel::Tenant, found.tenant), (BlockLevel::Bucket, found.bucket)];
@@ -407,7 +405,7 @@ impl Gateway {
         let (tenant, description) = (Some(tenant.to_owned()), Some(description.to_owned()));
         let filter = api::KeyFilter { tenant, account: Some(DEFAULT_ACCOUNT.to_owned()), description, ..Default::default() };
         let keys = found(self.admin.list(endpoints::ListKeys(filter)).await)?;
-        let now = iso8601_string(u64::try_from(self.clock.wall().as_millis()).unwrap_or(u64::MAX));
+        let now = self.now();
         Ok(keys.unwrap_or_default().into_iter().map(|found| key(found, &now)).collect())
     }
 
@@ -436,8 +434,7 @@ impl Gateway {
         description: &str,
         credentials: &Credentials,
     ) -> GatewayResult<()> {
-        let Credentials { access_key_id, secret_access_key } = credentials.clone();
-        let credentials = Some(api::Credentials { access_key_id, secret_access_key: api::Secret(secret_access_key) });
+        let credentials = Some(credentials.into());
         self.change(endpoints::CreateKey(NewKey { credentials, ..new_key(tenant, bucket, permissions, description) })).await
     }
 

@@ -1,0 +1,169 @@
+//! Applies the configurations and roles of a Kubernetes resource, and reports the result in its status.
+
+use std::collections::BTreeMap;
+
+use kube::api::{Patch, PatchParams};
+use kube::{Api, ResourceExt as _};
+use serde_json::json;
+
+use super::{Applied, Record, Target, document};
+use crate::bucket::{Bucket, BucketStatus};
+use crate::gateway::{BucketState, Field};
+use crate::operator::{Failure, MANAGER, Operator};
+use crate::roles;
+use crate::status::{CONFIGURED, ConditionUpdate};
+
+/// The configurations that can expose or delete data. If an earlier resource vanished without being finalized, its record is
+/// lost, so its successor takes these over.
+const INHERITED: [Field; 4] = [Field::Public, Field::Lifecycle, Field::ObjectOwnership, Field::Website];
+
+/// What the status says about the configurations and roles.
+pub struct Report {
+    /// The `Configured` condition.
+    pub condition: ConditionUpdate,
+    /// Whether a user or an administrator must act.
+    pub is_stalled: bool,
+    public_url: Option<String>,
+    website_url: Option<String>,
+    /// `None` if the roles could not be read.
+    role_arns: Option<BTreeMap<String, String>>,
+}
+
+impl Report {
+    pub fn fill(&self, status: &mut BucketStatus) {
+        status.public_url.clone_from(&self.public_url);
+        status.website_url.clone_from(&self.website_url);
+        if let Some(arns) = &self.role_arns {
+            status.role_arns.clone_from(arns);
+        }
+    }
+}
+
+impl Target<'_> {
+    /// Reconciles the configurations and roles. A field that fails does not stop the others. Also returns the first failed
+    /// request, which the caller must retry.
+    pub async fn configure(
+        &self,
+        operator: &Operator,
+        bucket: &Bucket,
+        found: &BucketState,
+        has_predecessor: bool,
+    ) -> Result<(Report, Option<Failure>), Failure> {
+        let mut record = StatusRecord::read(operator, bucket).await?;
+        if has_predecessor && self.gateway.is_upgraded().await? {
+            for field in INHERITED {
+                record.write(field.name(), Some("inherited".to_owned())).await?;
+            }
+        }
+        let mut failures = self.apply(&Field::ALL, &bucket.spec, found, &mut record).await;
+        let mut website_url = found.website_url.clone().filter(|_| bucket.spec.website.is_some());
+        if bucket.spec.website.is_some() && website_url.is_none() {
+            // The gateway reports the URL only once the bucket has a website.
+            website_url = self.gateway.bucket(self.tenant, self.name).await?.and_then(|found| found.website_url);
+        }
+        let role_arns = roles::reconcile(operator, self.tenant, bucket, &mut failures).await;
+        let warnings = self.warnings(bucket, &mut failures).await;
+        let is_stalled = |failure: &Failure| matches!(failure, Failure::Stalled { .. });
+        failures.sort_by_key(|failure| !is_stalled(failure));
+        let mut messages: Vec<String> = failures.iter().map(ToString::to_string).collect();
+        messages.dedup();
+        if failures.is_empty() && bucket.spec.website.is_some() && website_url.is_none() {
+            let message = "the website has no URL: an administrator must set the chart's s3.websiteDomain or map a domain";
+            messages.push(message.to_owned());
+        }
+        messages.extend(warnings);
+        let message = cairn_config::command::complete_for(self.tenant, &messages.join("; "));
+        let reason = failures.first().map_or("Applied", Failure::reason);
+        let condition = ConditionUpdate::new(CONFIGURED, failures.is_empty(), reason, message);
+        let report = Report {
+            condition,
+            is_stalled: failures.iter().any(is_stalled),
+            public_url: found.alias.as_ref().map(|alias| format!("{}/{alias}/", operator.endpoint.url())),
+            website_url,
+            role_arns,
+        };
+        Ok((report, failures.into_iter().find(Failure::is_request)))
+    }
+
+    /// Names the lifecycle rules and the CORS origins of the spec that have no effect.
+    async fn warnings(&self, bucket: &Bucket, failures: &mut Vec<Failure>) -> Vec<String> {
+        let mut all = Vec::new();
+        for field in [Field::Lifecycle, Field::Cors] {
+            if document::wanted(field, &bucket.spec).is_some() {
+                match self.gateway.warnings(self.tenant, self.name, field).await {
+                    Ok(warnings) => all.extend(summary(field, &warnings)),
+                    Err(error) => failures.push(error.into()),
+                }
+            }
+        }
+        all
+    }
+}
+
+/// The first warnings about a field. Kubernetes limits a condition's message to 32 KiB.
+fn summary(field: Field, warnings: &[String]) -> Option<String> {
+    const SHOWN_MAX: usize = 5;
+    let mut shown: Vec<_> = warnings.iter().take(SHOWN_MAX).map(|warning| format!("{warning:.600}")).collect();
+    shown.extend((warnings.len() > SHOWN_MAX).then(|| format!("There are {} warnings in all.", warnings.len())));
+    (!shown.is_empty()).then(|| format!("spec.{}: {}", field.name(), shown.join(" ").trim_end_matches('.')))
+}
+
+/// `status.applied` of one resource.
+struct StatusRecord<'a> {
+    operator: &'a Operator,
+    buckets: Api<Bucket>,
+    bucket: &'a Bucket,
+    applied: Applied,
+}
+
+impl<'a> StatusRecord<'a> {
+    /// Reads from the API server, because the cached status may lack an entry that the previous reconcile wrote.
+    async fn read(operator: &'a Operator, bucket: &'a Bucket) -> Result<Self, Failure> {
+        let buckets: Api<Bucket> =
+            Api::namespaced_with(operator.client.clone(), &bucket.namespace().unwrap_or_default(), &operator.group);
+        let found = buckets.get_status(&bucket.name_any()).await?;
+        if found.uid() != bucket.uid() {
+            return Err(Failure::Pending { reason: "Replaced", message: "the Bucket was deleted and created again".to_owned() });
+        }
+        Ok(Self { operator, buckets, bucket, applied: found.status.unwrap_or_default().applied })
+    }
+}
+
+impl Record for StatusRecord<'_> {
+    fn applied(&self) -> &Applied {
+        &self.applied
+    }
+
+    /// The record is not part of the server-side apply of the other status fields, which could overwrite it with an older
+    /// version.
+    async fn write(&mut self, field: &'static str, entry: Option<String>) -> Result<(), Failure> {
+        let mut applied = self.applied.clone();
+        applied.remove(field);
+        applied.extend(entry.map(|entry| (field.to_owned(), entry)));
+        if applied == self.applied {
+            return Ok(());
+        }
+        let operations = json!([
+            { "op": "test", "path": "/metadata/uid", "value": self.bucket.uid() },
+            { "op": "add", "path": "/status/applied", "value": applied },
+        ]);
+        let patch = Patch::<()>::Json(serde_json::from_value(operations).map_err(kube::Error::SerdeError)?);
+        let parameters = PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
+        self.operator.failpoint.before_write();
+        self.buckets.patch_status(&self.bucket.name_any(), &parameters, &patch).await?;
+        self.applied = applied;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warnings_fit_into_a_condition() {
+        assert_eq!(summary(Field::Cors, &[]), None);
+        let text = summary(Field::Lifecycle, &vec!["é".repeat(9000); 1000]).unwrap();
+        assert!(text.starts_with("spec.lifecycle: é") && text.ends_with("1000 warnings in all") && text.len() < 16_000);
+    }
+}

@@ -1,0 +1,85 @@
+//! The admin API requests that only manifests need.
+
+use cairn_admin_api::{self as api, NewKey, endpoints};
+use cairn_types::BucketName;
+
+use super::client::{grant_and_scope, in_tenant, key, new_key};
+use super::{Credentials, Gateway, GatewayError, GatewayResult, Key, Permissions};
+use crate::configuration::Applied;
+
+/// How given credentials relate to the store.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Presence {
+    /// No key has their ID, and no manifest has declared it.
+    New,
+    /// A manifest has declared their ID, and the key is gone.
+    Deleted,
+    /// The key with their ID has another secret or tenant.
+    Foreign,
+    /// The tenant has this key.
+    Present { key: Key, was_declared: bool },
+}
+
+impl Gateway {
+    /// Creates a bucket with the entry [`api::UNFINISHED`]. Succeeds if the bucket exists.
+    pub(crate) async fn declare_bucket(&self, tenant: &str, name: &BucketName) -> GatewayResult<()> {
+        let new = api::NewBucket { name: name.to_string(), tenant: Some(tenant.to_owned()), account: None };
+        match self.change(endpoints::DeclareBucket(new)).await {
+            Err(GatewayError::Exists(_)) => Ok(()),
+            outcome => outcome,
+        }
+    }
+
+    /// Returns the fields that manifests have applied to a bucket.
+    pub(crate) async fn applied_fields(&self, tenant: &str, name: &BucketName) -> GatewayResult<Applied> {
+        Ok(self.admin.call(endpoints::GetAppliedFields(name.to_string(), in_tenant(tenant))).await?.entries)
+    }
+
+    /// Sets or removes one of those.
+    pub(crate) async fn set_applied_field(&self, tenant: &str, name: &BucketName, field: api::AppliedField) -> GatewayResult<()> {
+        self.change(endpoints::SetAppliedField(name.to_string(), in_tenant(tenant), field)).await
+    }
+
+    /// Validates the settings that a bucket is about to get.
+    pub(crate) async fn check_settings(
+        &self,
+        tenant: &str,
+        name: &BucketName,
+        planned: api::PlannedSettings,
+    ) -> GatewayResult<()> {
+        Ok(self.admin.call(endpoints::CheckBucketSettings(name.to_string(), in_tenant(tenant), planned)).await.map(drop)?)
+    }
+
+    /// Compares credentials with the keys of a tenant.
+    pub(crate) async fn presence(&self, tenant: &str, credentials: &Credentials) -> GatewayResult<Presence> {
+        let api::DeclaredKey { key: found, has_secret, was_declared } =
+            self.admin.call(endpoints::CheckDeclaredKey(credentials.into())).await?;
+        Ok(match found {
+            Some(found) if has_secret && found.tenant == tenant => {
+                Presence::Present { key: key(found, &self.now()), was_declared }
+            }
+            Some(_) => Presence::Foreign,
+            None if was_declared => Presence::Deleted,
+            None => Presence::New,
+        })
+    }
+
+    /// Like [`Self::import_key`], but it succeeds for a key that exists, and fails for one that was deleted (K6).
+    pub(crate) async fn declare_key(
+        &self,
+        tenant: &str,
+        bucket: &BucketName,
+        permissions: &Permissions,
+        description: &str,
+        credentials: &Credentials,
+    ) -> GatewayResult<()> {
+        let credentials = Some(credentials.into());
+        self.change(endpoints::DeclareKey(NewKey { credentials, ..new_key(tenant, bucket, permissions, description) })).await
+    }
+
+    /// Lowers a key's access to its bucket. The key keeps its prefix.
+    pub(crate) async fn narrow_key(&self, id: &str, bucket: &BucketName, permissions: &Permissions) -> GatewayResult<()> {
+        let (grant, _) = grant_and_scope(bucket.as_str(), permissions);
+        self.change(endpoints::NarrowKey(id.to_owned(), api::KeyOwner::default(), api::NarrowKey { grants: vec![grant] })).await
+    }
+}

@@ -1,0 +1,60 @@
+//! Bucket resources in files, for stores without Kubernetes (ADR 100).
+//!
+//! [`read`] validates the files with the CRD's schema. [`apply`] compares them with a store and reconciles it through the
+//! operator's own steps. [`export`] writes the manifests of existing buckets. The namespace is the tenant, and a directory with
+//! one file for each field takes the place of a Secret.
+
+mod buckets;
+mod export;
+mod key_files;
+mod keys;
+mod outcome;
+mod read;
+mod run;
+mod schema;
+mod yaml;
+
+use cairn_types::BucketName;
+
+pub use self::export::{Export, export};
+pub use self::outcome::{Action, Change, Outcome};
+pub use self::read::{Checks, Manifests, Source, parse, read};
+pub use self::run::{Mode, apply};
+use crate::bucket::BucketSpec;
+use crate::gateway::Credentials;
+
+/// With the value `skip`, this annotation keeps [`apply`] from issuing a key for the default user. The operator ignores it.
+const DEFAULT_KEY: &str = "apps.cozystack.io/default-key";
+const SKIP: &str = "skip";
+/// The tenant of a manifest without a namespace.
+const DEFAULT_TENANT: &str = "default";
+/// How many buckets a command works on at once.
+const CONCURRENCY: usize = 8;
+
+/// One valid Bucket resource.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Manifest {
+    /// The tenant's name.
+    pub tenant: String,
+    /// The bucket's name.
+    pub name: BucketName,
+    spec: BucketSpec,
+    skips_default_key: bool,
+    /// The keys that Secrets supply, by user. `None` is the default user.
+    fixed_keys: std::collections::BTreeMap<Option<String>, Credentials>,
+}
+
+impl Manifest {
+    fn fixed_key(&self, user: Option<&str>) -> Option<&Credentials> {
+        self.fixed_keys.get(&user.map(str::to_owned))
+    }
+
+    /// Whether this user of the spec gets a generated key.
+    fn generates_key(&self, user: Option<&str>) -> bool {
+        self.fixed_key(user).is_none() && (user.is_some() || !self.skips_default_key)
+    }
+
+    fn needs_files(&self) -> bool {
+        crate::credentials::users(&self.spec).into_keys().any(|user| self.generates_key(user))
+    }
+}

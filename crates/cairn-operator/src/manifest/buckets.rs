@@ -1,0 +1,220 @@
+//! Compares the settings of one bucket with its manifest, and applies them through the operator's steps.
+
+use cairn_admin_api::{AppliedField, PlannedSettings, UNFINISHED};
+use serde_json::{Value, json};
+
+use super::Manifest;
+use super::outcome::{Action, Change};
+use super::run::Mode;
+use crate::bucket::BucketSpec;
+use crate::configuration::{self, Applied, Record, Target, document, stored};
+use crate::gateway::{BucketState, Field, GatewayError, Quota};
+use crate::operator::Failure;
+use crate::settings;
+
+/// The entry that says that a manifest has set the quota.
+const QUOTA: &str = "quota";
+
+/// The entries that the store keeps for a bucket.
+struct StoreRecord<'a> {
+    target: Target<'a>,
+    applied: Applied,
+}
+
+impl Record for StoreRecord<'_> {
+    fn applied(&self) -> &Applied {
+        &self.applied
+    }
+
+    /// It ends with a digest of the stored document alone, for [`is_unchanged`].
+    fn entry(wanted: &str, stored: Option<&str>) -> String {
+        configuration::confirmed(wanted, stored) + &configuration::digest(&[stored])
+    }
+
+    async fn write(&mut self, field: &'static str, entry: Option<String>) -> Result<(), Failure> {
+        if self.applied.get(field) != entry.as_ref() {
+            let Target { gateway, tenant, name } = self.target;
+            gateway.set_applied_field(tenant, name, AppliedField { field: field.to_owned(), entry: entry.clone() }).await?;
+            self.applied.remove(field);
+            self.applied.extend(entry.map(|entry| (field.to_owned(), entry)));
+        }
+        Ok(())
+    }
+}
+
+/// Whether a manifest has written this very document. Nothing reverts an administrator's change between runs, so it is theirs.
+fn is_unchanged(entry: &str, stored: Option<&str>) -> bool {
+    if entry.starts_with(configuration::PENDING) {
+        return configuration::is_ours(entry, stored);
+    }
+    entry.ends_with(&configuration::digest(&[stored]))
+}
+
+/// What applying a manifest changes in its bucket.
+pub struct Plan<'a> {
+    target: Target<'a>,
+    spec: &'a BucketSpec,
+    pub is_new: bool,
+    pub changes: Vec<Change>,
+    /// The settings that the bucket has, and that no manifest has named.
+    pub unnamed: Vec<&'static str>,
+    applied: Applied,
+    /// The entries for configurations that already have the effect of the spec. They are recorded, and not written again.
+    adopted: Vec<(Field, String)>,
+    planned: PlannedSettings,
+    /// The configurations to set or remove.
+    fields: Vec<Field>,
+    /// Whether a field that was applied before stays as it is.
+    only_adds: bool,
+    is_empty: bool,
+}
+
+impl<'a> Plan<'a> {
+    /// `found` is `None` if the bucket does not exist.
+    pub async fn new(
+        target: Target<'a>,
+        manifest: &'a Manifest,
+        found: Option<BucketState>,
+        mode: Mode,
+    ) -> Result<Self, Failure> {
+        let Target { gateway, tenant, name } = target;
+        let is_new = found.is_none();
+        let mut plan = Self {
+            target,
+            spec: &manifest.spec,
+            is_new,
+            changes: is_new.then(|| Change::new(Action::Create, "bucket")).into_iter().collect(),
+            unnamed: Vec::new(),
+            applied: if is_new { Applied::new() } else { gateway.applied_fields(tenant, name).await? },
+            adopted: Vec::new(),
+            planned: PlannedSettings { is_new, ..PlannedSettings::default() },
+            fields: Vec::new(),
+            only_adds: false,
+            is_empty: found.as_ref().is_none_or(|found| found.objects == 0 && found.bytes == 0),
+        };
+        plan.only_adds = mode == Mode::CreateMissing && plan.is_unfinished();
+        plan.compare_settings(&found.unwrap_or_default())?;
+        for field in Field::ALL {
+            let stored = if is_new { None } else { gateway.configuration(tenant, name, field).await? };
+            plan.compare(field, stored.as_deref());
+        }
+        Ok(plan)
+    }
+
+    /// Whether the bucket is new, or still empty after the run that created it has failed.
+    pub fn is_unfinished(&self) -> bool {
+        self.is_new || (self.is_empty && self.applied.contains_key(UNFINISHED))
+    }
+
+    /// The quota of a spec without the field. Only one that a manifest has set is removed.
+    fn unnamed_quota(&self) -> Option<Quota> {
+        self.applied.contains_key(QUOTA).then(Quota::default)
+    }
+
+    fn compare_settings(&mut self, found: &BucketState) -> Result<(), Failure> {
+        if self.spec.locking == Some(false) && found.object_lock.is_some() {
+            let message = "spec.locking: the bucket has Object Lock, which cannot be turned off. Remove the field".to_owned();
+            return Err(Failure::Stalled { reason: "InvalidConfiguration", message });
+        }
+        self.planned.versioning = settings::new_versioning(self.spec, found);
+        if let Some(wanted) = self.planned.versioning {
+            self.changes.push(Change::of_field("versioning", found.versioning.map(Value::from), Some(wanted.into())));
+        }
+        if settings::needs_lock(self.spec, found) {
+            let remark = format!("no one can delete a new version for {} days; this cannot be undone", settings::RETENTION_DAYS);
+            self.changes.push(Change::of_field("locking", None, Some(true.into())).because(remark));
+        }
+        let value = |quota| settings::quota_field(quota).map(|field| json!(field));
+        match settings::new_quota(self.spec, found, self.unnamed_quota())? {
+            Some(quota) => self.changes.push(Change::of_field(QUOTA, value(found.quota), value(quota))),
+            None => self.unnamed.extend((self.spec.quota.is_none() && found.quota != Quota::default()).then_some(QUOTA)),
+        }
+        Ok(())
+    }
+
+    fn compare(&mut self, field: Field, stored: Option<&str>) {
+        let wanted = document::wanted(field, self.spec);
+        let entry = self.applied.get(field.name());
+        if self.only_adds && entry.is_some_and(|entry| !entry.starts_with(configuration::PENDING)) {
+            return;
+        }
+        match (&wanted, stored) {
+            // Only the entry is left to remove.
+            (None, None) => return self.fields.extend(entry.map(|_| field)),
+            (None, Some(_)) if !entry.is_some_and(|entry| is_unchanged(entry, stored)) => {
+                return self.unnamed.push(field.name());
+            }
+            (Some(wanted), Some(text)) => {
+                let confirmed = StoreRecord::entry(wanted, stored);
+                if entry == Some(&confirmed) || stored::is_same(field, wanted, text) {
+                    return self.adopted.push((field, confirmed));
+                }
+            }
+            _ => {}
+        }
+        let from = stored.map(|text| stored::field_value(field, text).unwrap_or_else(|| text.into()));
+        let to = wanted.as_ref().map(|_| json!(self.spec)[field.name()].take());
+        let mut change = Change::of_field(field.name(), from, to);
+        if field == Field::Lifecycle && wanted.is_some() && !self.is_new {
+            change = change.because("the rules also delete existing data");
+        }
+        self.changes.push(change);
+        self.fields.push(field);
+        self.planned.documents.extend(field.kind().map(|kind| (kind.to_owned(), wanted)));
+    }
+
+    /// Asks the gateway whether it would accept the changes. A logging target that the run creates cannot be checked.
+    pub async fn check(&self, has_tenant: bool, creates_logging_target: bool) -> Result<(), Failure> {
+        let Target { gateway, tenant, name } = self.target;
+        if self.fields.contains(&Field::Public) && document::wanted(Field::Public, self.spec).is_some() {
+            let blocks = gateway.blocks(has_tenant.then_some(tenant), (!self.is_new).then_some(name)).await?;
+            if !blocks.is_empty() {
+                let message = configuration::blocked(&blocks, tenant, name);
+                return Err(Failure::Stalled { reason: "PublicAccessBlocked", message });
+            }
+        }
+        if has_tenant && !self.changes.is_empty() {
+            let mut planned = self.planned.clone();
+            planned.documents.retain(|kind, _| !creates_logging_target || Some(kind.as_str()) != Field::Logging.kind());
+            gateway.check_settings(tenant, name, planned).await?;
+        }
+        Ok(())
+    }
+
+    async fn current(&self) -> Result<BucketState, GatewayError> {
+        let Target { gateway, tenant, name } = self.target;
+        gateway.bucket(tenant, name).await?.ok_or_else(|| GatewayError::NotFound("the bucket was deleted meanwhile".to_owned()))
+    }
+
+    /// Makes the changes, and returns the failures of single fields.
+    pub async fn carry_out(&self) -> Result<Vec<Failure>, Failure> {
+        let Self { target, spec, .. } = *self;
+        let mut record = StoreRecord { target, applied: self.applied.clone() };
+        if self.is_new {
+            target.gateway.declare_bucket(target.tenant, target.name).await?;
+            record.applied.insert(UNFINISHED.to_owned(), String::new());
+        }
+        let mut found = self.current().await?;
+        for (field, entry) in &self.adopted {
+            record.write(field.name(), Some(entry.clone())).await?;
+        }
+        if spec.quota.is_some() {
+            record.write(QUOTA, Some(String::new())).await?;
+        }
+        let is_set = target.apply_settings(spec, &mut found, self.unnamed_quota()).await.is_ok();
+        let mut failures = target.apply(&self.fields, spec, &found, &mut record).await;
+        if !is_set {
+            // Versioning can be suspended only after replication has ended, and another run may have changed the bucket.
+            found = self.current().await?;
+            target.apply_settings(spec, &mut found, self.unnamed_quota()).await?;
+            failures = target.apply(&self.fields, spec, &found, &mut record).await;
+        }
+        if spec.quota.is_none() {
+            record.write(QUOTA, None).await?;
+        }
+        if failures.is_empty() {
+            record.write(UNFINISHED, None).await?;
+        }
+        Ok(failures)
+    }
+}

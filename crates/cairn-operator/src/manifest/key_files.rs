@@ -1,0 +1,101 @@
+//! The directory of generated keys. `TENANT/SECRET/FIELD` has the layout of a Secret that a pod has mounted.
+
+use std::fs::{DirBuilder, File, TryLockError};
+use std::io::{self, Write as _};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use cairn_config::file::{Cause, FileError, read_text};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+
+use super::Manifest;
+use crate::bucket::{ApiGroup, Bucket};
+use crate::gateway::Credentials;
+use crate::secrets::{self, Endpoint, credentials_name};
+
+const ID: &str = "accessKeyID";
+const SECRET: &str = "accessSecretKey";
+const FILE_BYTES_MAX: u64 = 64 << 10;
+const LOCK_INTERVAL: Duration = Duration::from_millis(50);
+
+fn create_directory(path: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path)
+}
+
+/// Creates the directory, and waits until no other run uses it. The lock ends with the returned file.
+pub async fn lock(directory: &Path) -> io::Result<File> {
+    create_directory(directory)?;
+    let file = File::open(directory)?;
+    loop {
+        match file.try_lock() {
+            Ok(()) => return Ok(file),
+            Err(TryLockError::WouldBlock) => tokio::time::sleep(LOCK_INTERVAL).await,
+            Err(TryLockError::Error(error)) => return Err(error),
+        }
+    }
+}
+
+/// The files of one user.
+pub struct KeyFiles<'a> {
+    pub path: PathBuf,
+    manifest: &'a Manifest,
+    user: Option<&'a str>,
+    endpoint: &'a Endpoint,
+}
+
+impl<'a> KeyFiles<'a> {
+    pub fn new(directory: &Path, manifest: &'a Manifest, user: Option<&'a str>, endpoint: &'a Endpoint) -> Self {
+        let path = directory.join(&manifest.tenant).join(credentials_name(manifest.name.as_str(), user));
+        Self { path, manifest, user, endpoint }
+    }
+
+    fn field(&self, name: &str) -> Result<Option<String>, String> {
+        match read_text(&self.path.join(name), FILE_BYTES_MAX) {
+            Ok(text) => Ok(Some(text.trim().to_owned()).filter(|text| !text.is_empty())),
+            Err(FileError { cause: Cause::Io(error), .. }) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    /// Returns the key in the files, unless one of the two is missing.
+    pub fn key(&self) -> Result<Option<Credentials>, String> {
+        let pair = self.field(ID)?.zip(self.field(SECRET)?);
+        Ok(pair.map(|(access_key_id, secret_access_key)| Credentials { access_key_id, secret_access_key }))
+    }
+
+    /// Whether the files were written for another endpoint.
+    pub fn has_other_endpoint(&self) -> Result<bool, String> {
+        Ok(self.field("endpoint")?.is_some_and(|found| found != self.endpoint.authority()))
+    }
+
+    /// Makes the files durable, and leaves those that are current.
+    pub fn write(&self, credentials: &Credentials) -> Result<(), String> {
+        self.write_fields(credentials).map_err(|error| format!("cannot write the key to {}: {error}", self.path.display()))
+    }
+
+    fn write_fields(&self, credentials: &Credentials) -> io::Result<()> {
+        let metadata = ObjectMeta { name: Some(self.manifest.name.to_string()), ..ObjectMeta::default() };
+        let bucket = Bucket { metadata, spec: self.manifest.spec.clone(), status: None };
+        let secret = secrets::credentials(&bucket, &ApiGroup::default(), self.user, self.endpoint, credentials);
+        let mut fields: Vec<_> = secret.data.into_iter().flatten().collect();
+        fields.retain(|(name, value)| std::fs::read(self.path.join(name)).ok().as_ref() != Some(&value.0));
+        if fields.is_empty() {
+            return Ok(());
+        }
+        // A new ID is written last, and the previous one is removed first, so an interrupted write leaves no key.
+        fields.sort_by_key(|(name, _)| name == ID);
+        if fields.iter().any(|(name, _)| name == ID) && self.path.join(ID).exists() {
+            std::fs::remove_file(self.path.join(ID))?;
+        }
+        create_directory(&self.path)?;
+        for (name, value) in fields {
+            // Only its owner can read a temporary file.
+            let mut file = tempfile::NamedTempFile::new_in(&self.path)?;
+            file.write_all(&value.0)?;
+            file.as_file().sync_all()?;
+            file.persist(self.path.join(name))?;
+        }
+        self.path.ancestors().take(3).try_for_each(|directory| File::open(directory)?.sync_all())
+    }
+}

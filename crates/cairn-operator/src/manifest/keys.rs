@@ -1,0 +1,406 @@
+//! Reconciles the access keys of a manifest's users.
+//!
+//! Unlike a Secret, a file does not exist wherever the command runs, so its absence decides nothing. A generated key is written
+//! to its files before the store gets it. After a crash in between, the next run imports it.
+
+use std::collections::BTreeSet;
+
+use cairn_config::command::quoted;
+use cairn_disk::Random;
+
+use super::Manifest;
+use super::key_files::KeyFiles;
+use super::outcome::{Action, Change, Outcome};
+use super::run::{Mode, Run};
+use crate::credentials::users;
+use crate::gateway::{Access, Credentials, Key, Permissions, Presence};
+use crate::secrets::credentials_name;
+
+/// The start of the description of every key that a manifest has issued.
+pub const DESCRIPTION_START: &str = "Manifest (";
+
+/// Why a key of a user who is still in the manifest is deleted.
+const OUTDATED: &str = "its permissions differ from the manifest's, or have ended";
+/// The end of the description of a key from a Secret.
+const FIXED: &str = ", fixed";
+
+/// Whom a key was issued for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Holder<'a> {
+    pub bucket: &'a str,
+    pub user: Option<&'a str>,
+    is_fixed: bool,
+}
+
+impl Holder<'_> {
+    /// The key's description. It is a stored format, which [`holder`] parses.
+    fn description(self) -> String {
+        let user = self.user.map(|user| format!(", user {user}")).unwrap_or_default();
+        format!("{DESCRIPTION_START}{}){user}{}", self.bucket, if self.is_fixed { FIXED } else { "" })
+    }
+}
+
+pub fn holder(key: &Key) -> Option<Holder<'_>> {
+    let (bucket, rest) = key.description.strip_prefix(DESCRIPTION_START)?.split_once(')')?;
+    let is_fixed = rest.ends_with(FIXED);
+    let rest = rest.strip_suffix(FIXED).unwrap_or(rest);
+    let user = if rest.is_empty() { None } else { Some(rest.strip_prefix(", user ")?) };
+    Some(Holder { bucket, user, is_fixed })
+}
+
+fn is_fixed(key: &Key) -> bool {
+    holder(key).is_some_and(|holder| holder.is_fixed)
+}
+
+/// The same lengths as the keys of AWS, which some clients insist on.
+fn generate(random: &dyn Random) -> Credentials {
+    let mut id = [0; 8];
+    let mut secret = [0; 20];
+    random.fill(&mut id);
+    random.fill(&mut secret);
+    Credentials { access_key_id: format!("CAIR{}", hex::encode_upper(id)), secret_access_key: hex::encode(secret) }
+}
+
+/// What a user needs.
+#[derive(Debug, PartialEq, Eq)]
+enum Need {
+    /// The key of the Secret or the files is valid. The store has recorded it, or not yet.
+    Keep {
+        is_recorded: bool,
+    },
+    /// A valid key exists, but the files do not have it.
+    KeepWithoutFiles(String),
+    /// An administrator has disabled this key, and a new one would undo that.
+    KeepDisabled(String),
+    /// The store gets the key of the Secret or the files.
+    Import,
+    /// The key of the Secret becomes read-only.
+    Narrow,
+    Generate,
+    /// A manifest has declared this key before (K6).
+    RefuseDeleted,
+    Refuse(&'static str),
+}
+
+/// One user, with the keys that were issued for them.
+struct User<'a> {
+    bucket: &'a str,
+    name: Option<&'a str>,
+    permissions: &'a Permissions,
+    keys: Vec<&'a Key>,
+}
+
+impl User<'_> {
+    /// The key's permissions on the bucket. A key has none after its expiry, or if the bucket was recreated.
+    fn grant<'key>(&self, key: &'key Key) -> Option<&'key Permissions> {
+        key.grant.as_ref().filter(|(bucket, _)| bucket == self.bucket).map(|(_, grant)| grant)
+    }
+
+    fn matches(&self, key: &Key) -> bool {
+        self.grant(key) == Some(self.permissions)
+    }
+
+    /// Decides about the key in a Secret.
+    fn with_fixed(&self, presence: &Presence) -> Need {
+        let is_wider = |grant: &Permissions| grant.access > self.permissions.access && grant.prefix == self.permissions.prefix;
+        match presence {
+            Presence::New => Need::Import,
+            Presence::Deleted => Need::RefuseDeleted,
+            Presence::Foreign => Need::Refuse("a key with this ID has another secret or tenant. Choose another accessKeyID"),
+            Presence::Present { key, .. } if holder(key).is_some_and(|of| of.bucket != self.bucket || of.user != self.name) => {
+                Need::Refuse("it was issued for another user. Choose another accessKeyID")
+            }
+            Presence::Present { key, was_declared } if self.matches(key) => Need::Keep { is_recorded: *was_declared },
+            Presence::Present { key, .. } if self.grant(key).is_some_and(is_wider) => Need::Narrow,
+            Presence::Present { .. } => Need::Refuse(
+                "the key has other permissions, has expired, or is for a deleted bucket. It was not changed. Choose another \
+                 accessKeyID to replace it",
+            ),
+        }
+    }
+
+    /// Decides about a user without a Secret. `held` is the state of the key in the files.
+    fn with_files(&self, held: Option<&Presence>) -> Need {
+        // A key with an expiry is being rotated out.
+        let is_current = |key: &Key| key.enabled && !key.expires && self.matches(key);
+        let is_ours = |key: &Key| self.keys.iter().any(|own| own.access_key_id == key.access_key_id);
+        let current = self.keys.iter().find(|key| is_current(key));
+        let disabled = self.keys.iter().find(|key| !key.enabled);
+        match (held, current, disabled) {
+            (Some(Presence::Present { key, was_declared }), ..) if is_current(key) => Need::Keep { is_recorded: *was_declared },
+            (_, Some(key), _) => Need::KeepWithoutFiles(key.access_key_id.clone()),
+            (.., Some(key)) => Need::KeepDisabled(key.access_key_id.clone()),
+            (Some(Presence::New), ..) => Need::Import,
+            (None | Some(Presence::Deleted), ..) => Need::Generate,
+            (Some(Presence::Present { key, .. }), ..) if is_ours(key) => Need::Generate,
+            _ => Need::Refuse("its files have a key that was not issued for this user. Move them away"),
+        }
+    }
+
+    /// The keys that allow something else than the spec, and those that a fixed key replaces.
+    fn obsolete(&self, has_fixed: bool) -> impl Iterator<Item = &Key> {
+        self.keys.iter().copied().filter(move |key| key.enabled && (!self.matches(key) || (has_fixed && !key.expires)))
+    }
+}
+
+fn describe(permissions: &Permissions) -> String {
+    let access = if permissions.access == Access::Read { "read-only" } else { "read-write" };
+    permissions.prefix.as_ref().map_or_else(|| access.to_owned(), |prefix| format!("{access} under {prefix:?}"))
+}
+
+/// The keys of one bucket in one run.
+pub struct Keys<'a> {
+    pub run: &'a Run<'a>,
+    pub manifest: &'a Manifest,
+    /// Those that manifests have issued for a bucket of this name.
+    pub issued: &'a [Key],
+    pub is_new_bucket: bool,
+}
+
+impl Keys<'_> {
+    /// A failure for one user does not stop the others.
+    pub async fn reconcile(&self, outcome: &mut Outcome) {
+        let bucket = self.manifest.name.as_str();
+        let wanted = users(&self.manifest.spec);
+        let user_of = |key| holder(key).and_then(|holder| holder.user);
+        let issued: BTreeSet<_> = self.issued.iter().map(user_of).collect();
+        for name in wanted.keys().copied().chain(issued).collect::<BTreeSet<_>>() {
+            let keys: Vec<&Key> = self.issued.iter().filter(|key| user_of(key) == name).collect();
+            let subject = format!("key {}", credentials_name(bucket, name));
+            let result = match wanted.get(&name) {
+                Some(permissions) => self.provide(&User { bucket, name, permissions, keys }, &subject, outcome).await,
+                None => self.revoke(keys, &subject, "the manifest does not have its user", outcome).await,
+            };
+            if let Err(cause) = result {
+                outcome.error(&format!("{subject}: {cause}"));
+            }
+        }
+    }
+
+    async fn revoke(&self, keys: Vec<&Key>, subject: &str, reason: &str, outcome: &mut Outcome) -> Result<(), String> {
+        // A key that a Secret names is reported there, and not deleted.
+        for Key { access_key_id: id, .. } in
+            keys.into_iter().filter(|key| !self.run.fixed_ids.contains(key.access_key_id.as_str()))
+        {
+            match self.run.mode {
+                Mode::Preview => {}
+                Mode::Apply => self.run.gateway.revoke_key(id).await.map_err(|error| error.to_string())?,
+                Mode::CreateMissing => {
+                    outcome.note(&format!("{subject}: {id} is kept, although {reason}. `cairn admin apply -f FILE` deletes it"));
+                    continue;
+                }
+            }
+            outcome.changes.push(Change::new(Action::Delete, subject).because(format!("{id}: {reason}")));
+        }
+        Ok(())
+    }
+
+    async fn presence(&self, key: &Credentials) -> Result<Presence, String> {
+        self.run.gateway.presence(&self.manifest.tenant, key).await.map_err(|error| error.to_string())
+    }
+
+    async fn declare(&self, user: &User<'_>, key: &Credentials) -> Result<(), String> {
+        let Manifest { tenant, name: bucket, .. } = self.manifest;
+        let is_fixed = self.manifest.fixed_key(user.name).is_some();
+        let description = Holder { bucket: user.bucket, user: user.name, is_fixed }.description();
+        self.run.gateway.declare_key(tenant, bucket, user.permissions, &description, key).await.map_err(|error| error.to_string())
+    }
+
+    /// A starting gateway only logs it, because a retry cannot help.
+    fn refuse(&self, subject: &str, cause: String, outcome: &mut Outcome) -> Result<(), String> {
+        if self.run.mode != Mode::CreateMissing {
+            return Err(cause);
+        }
+        outcome.note(&format!("{subject}: {cause}"));
+        Ok(())
+    }
+
+    async fn provide(&self, user: &User<'_>, subject: &str, outcome: &mut Outcome) -> Result<(), String> {
+        if let Some(fixed) = self.manifest.fixed_key(user.name) {
+            let provided = self.provide_fixed(user, fixed, subject, outcome).await;
+            let reason = if provided == Ok(true) { "the Secret has another key" } else { OUTDATED };
+            self.revoke(user.obsolete(provided == Ok(true)).collect(), subject, reason, outcome).await?;
+            return provided.map(drop);
+        }
+        // Its Secret is probably in a file that this run lacks, and a deletion would be final (K6).
+        if let Some(key) = user.keys.iter().find(|key| is_fixed(key) && !key.expires) {
+            if user.matches(key) {
+                return Ok(());
+            }
+            let cause = "has other permissions than the manifest. Add its Secret, or delete it to get a generated key";
+            return self.refuse(subject, format!("the fixed key {} {cause}", key.access_key_id), outcome);
+        }
+        if self.manifest.generates_key(user.name) { self.provide_generated(user, subject, outcome).await } else { Ok(()) }
+    }
+
+    /// Returns whether the store has the key afterwards.
+    async fn provide_fixed(
+        &self,
+        user: &User<'_>,
+        key: &Credentials,
+        subject: &str,
+        outcome: &mut Outcome,
+    ) -> Result<bool, String> {
+        let id = &key.access_key_id;
+        let presence = self.presence(key).await?;
+        if let Presence::Present { key, .. } = &presence {
+            if !key.enabled {
+                outcome.note(&format!("{subject}: {id} is disabled, and stays so"));
+            }
+            if holder(key).is_none() {
+                outcome
+                    .note(&format!("{subject}: no manifest has issued {id}, so it stays when its user or its Secret is removed"));
+            }
+        }
+        // A refused key is recorded too, or its deletion would let the next run import it.
+        if self.run.mode != Mode::Preview && matches!(presence, Presence::New | Presence::Present { was_declared: false, .. }) {
+            self.declare(user, key).await?;
+        }
+        let need = user.with_fixed(&presence);
+        let refusal = match need {
+            Need::Narrow if self.run.mode == Mode::CreateMissing => "it can still write. `cairn admin apply -f FILE` narrows it",
+            Need::RefuseDeleted => {
+                "it was deleted, or its creation has failed. A manifest never creates a key again, so choose another accessKeyID"
+            }
+            Need::Refuse(cause) => cause,
+            Need::Narrow | Need::Import => {
+                if need == Need::Narrow && self.run.mode == Mode::Apply {
+                    let narrowed = self.run.gateway.narrow_key(id, &self.manifest.name, user.permissions).await;
+                    narrowed.map_err(|error| error.to_string())?;
+                }
+                let action = if need == Need::Narrow { Action::Update } else { Action::Create };
+                outcome.changes.push(Change::new(action, subject).because(format!("{id}, {}", describe(user.permissions))));
+                return Ok(true);
+            }
+            _ => return Ok(true),
+        };
+        self.refuse(subject, format!("{id}: {refusal}"), outcome).map(|()| false)
+    }
+
+    async fn provide_generated(&self, user: &User<'_>, subject: &str, outcome: &mut Outcome) -> Result<(), String> {
+        let mode = self.run.mode;
+        let files = self.run.directory.map(|directory| KeyFiles::new(directory, self.manifest, user.name, &self.run.endpoint));
+        let held = files.as_ref().map(KeyFiles::key).transpose()?.flatten();
+        let presence = match &held {
+            Some(key) => Some(self.presence(key).await?),
+            None => None,
+        };
+        let need = user.with_files(presence.as_ref());
+        match (&need, &files) {
+            (Need::Refuse(cause), _) => return Err((*cause).to_owned()),
+            (Need::Generate, None) if mode != Mode::Preview => {
+                return Err("the new key needs a directory. Add --credentials-dir DIR".to_owned());
+            }
+            // One key in two stores would give the clients of each the data of both.
+            (Need::Import, Some(files)) if files.has_other_endpoint()? => {
+                return Err(format!("{} has the key of another store. Choose another --credentials-dir", files.path.display()));
+            }
+            _ => {}
+        }
+        // These go first, because they may allow more than the manifest.
+        self.revoke(user.obsolete(false).collect(), subject, OUTDATED, outcome).await?;
+        let had_key = !user.keys.is_empty() || presence == Some(Presence::Deleted);
+        let key = match (&need, held) {
+            (Need::KeepWithoutFiles(id), _) => {
+                if let Some(files) = files {
+                    let advice = format!("To get a new one, run `cairn admin key delete {}` first", quoted(id));
+                    outcome.note(&format!("{subject}: {} does not have the key {id}. {advice}", files.path.display()));
+                }
+                return Ok(());
+            }
+            (Need::KeepDisabled(id), _) => {
+                outcome.note(&format!("{subject}: {id} is disabled, so the user gets no other key"));
+                return Ok(());
+            }
+            (Need::Generate, _) if mode == Mode::CreateMissing && had_key && !self.is_new_bucket => {
+                outcome.note(&format!("{subject}: the user's key has ended or differs. `cairn admin apply -f FILE` replaces it"));
+                return Ok(());
+            }
+            (Need::Keep { .. } | Need::Import, Some(held)) => held,
+            _ => generate(&*self.run.random),
+        };
+        if let Some(files) = files.as_ref().filter(|_| mode != Mode::Preview) {
+            files.write(&key)?;
+            if need != (Need::Keep { is_recorded: true }) {
+                self.declare(user, &key).await?;
+            }
+        }
+        if !matches!(need, Need::Keep { .. }) {
+            let place = files.map(|files| format!(", in {}", files.path.display())).unwrap_or_default();
+            outcome.changes.push(Change::new(Action::Create, subject).because(describe(user.permissions) + &place));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WRITE: Permissions = Permissions { access: Access::Write, prefix: None };
+    const READ: Permissions = Permissions { access: Access::Read, prefix: None };
+
+    fn key(id: &str, permissions: Permissions) -> Key {
+        let grant = Some(("photos".to_owned(), permissions));
+        Key { access_key_id: id.to_owned(), description: "Manifest (photos)".to_owned(), enabled: true, expires: false, grant }
+    }
+
+    fn present(key: &Key) -> Presence {
+        Presence::Present { key: key.clone(), was_declared: true }
+    }
+
+    #[test]
+    fn a_description_names_its_holder() {
+        for (user, is_fixed, text) in [
+            (None, false, "Manifest (photos)"),
+            (None, true, "Manifest (photos), fixed"),
+            (Some("fixed"), false, "Manifest (photos), user fixed"),
+            (Some("reader"), true, "Manifest (photos), user reader, fixed"),
+        ] {
+            let expected = Holder { bucket: "photos", user, is_fixed };
+            assert_eq!(expected.description(), text);
+            assert_eq!(holder(&Key { description: text.to_owned(), ..key("a", READ) }), Some(expected));
+        }
+        assert_eq!(holder(&Key { description: "Manifest (photos) backup".to_owned(), ..key("a", READ) }), None);
+    }
+
+    #[test]
+    fn missing_files_replace_and_revoke_nothing() {
+        let valid = key("valid", WRITE);
+        let user = User { bucket: "photos", name: None, permissions: &WRITE, keys: vec![&valid] };
+        for held in [None, Some(Presence::Deleted), Some(Presence::New), Some(Presence::Foreign)] {
+            assert_eq!(user.with_files(held.as_ref()), Need::KeepWithoutFiles("valid".to_owned()));
+        }
+        assert_eq!(user.obsolete(false).count(), 0);
+    }
+
+    /// K6.
+    #[test]
+    fn a_deleted_or_disabled_key_does_not_return() {
+        let user = User { bucket: "photos", name: None, permissions: &WRITE, keys: Vec::new() };
+        assert_eq!(user.with_fixed(&Presence::Deleted), Need::RefuseDeleted);
+        assert_eq!(user.with_files(Some(&Presence::Deleted)), Need::Generate);
+        let disabled = Key { enabled: false, ..key("off", READ) };
+        let user = User { keys: vec![&disabled], ..user };
+        assert_eq!(user.with_files(Some(&present(&disabled))), Need::KeepDisabled("off".to_owned()));
+        assert_eq!(user.obsolete(false).count(), 0, "without it, the next run would issue a key");
+    }
+
+    #[test]
+    fn a_fixed_key_only_loses_access() {
+        let need = |permissions, found: Permissions| {
+            User { bucket: "photos", name: None, permissions, keys: Vec::new() }.with_fixed(&present(&key("a", found)))
+        };
+        assert_eq!(need(&READ, WRITE), Need::Narrow);
+        assert!(matches!(need(&WRITE, READ), Need::Refuse(_)));
+        assert!(matches!(need(&READ, Permissions { prefix: Some("a/".to_owned()), ..WRITE }), Need::Refuse(_)));
+    }
+
+    #[test]
+    fn a_key_with_an_expiry_gets_a_successor_and_keeps_working() {
+        let old = Key { expires: true, ..key("old", WRITE) };
+        let user = User { bucket: "photos", name: None, permissions: &WRITE, keys: vec![&old] };
+        assert_eq!(user.with_files(Some(&present(&old))), Need::Generate);
+        assert_eq!(user.obsolete(true).count(), 0);
+    }
+}

@@ -1,0 +1,129 @@
+//! What a run has found and done for one bucket, and its text.
+
+use std::fmt;
+
+use serde::Serialize;
+use serde_json::Value;
+
+use super::Manifest;
+use crate::operator::Failure;
+
+/// The differences between a manifest and the store.
+#[derive(Debug, Clone, Serialize)]
+pub struct Outcome {
+    /// The tenant's name.
+    pub tenant: String,
+    /// The bucket's name.
+    pub bucket: String,
+    /// The changes that were made, or in a preview those that would be.
+    pub changes: Vec<Change>,
+    /// What stays as it is, although an administrator may not expect that.
+    pub notes: Vec<String>,
+    /// Why the manifest was not applied, or only in part.
+    pub errors: Vec<String>,
+}
+
+/// One difference.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct Change {
+    /// What happens to the subject.
+    pub action: Action,
+    /// `tenant`, `bucket`, a field of the spec, or `key` with the name of a Secret.
+    pub subject: String,
+    /// The value in the store, in the form of the spec.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from: Option<Value>,
+    /// The value in the manifest.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub to: Option<Value>,
+    /// A consequence or a reason.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub remark: Option<String>,
+}
+
+/// What a [`Change`] does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[allow(missing_docs)]
+pub enum Action {
+    Create,
+    Update,
+    Delete,
+}
+
+impl Change {
+    pub(super) fn new(action: Action, subject: impl Into<String>) -> Self {
+        Self { action, subject: subject.into(), from: None, to: None, remark: None }
+    }
+
+    /// The change of a field. `None` means that it is unset.
+    pub(super) fn of_field(name: &str, from: Option<Value>, to: Option<Value>) -> Self {
+        let action = match (&from, &to) {
+            (None, _) => Action::Create,
+            (_, None) => Action::Delete,
+            _ => Action::Update,
+        };
+        Self { from, to, ..Self::new(action, name) }
+    }
+
+    /// The subject and the remark, without the values.
+    #[must_use]
+    pub fn summary(&self) -> String {
+        self.remark.as_ref().map_or_else(|| self.subject.clone(), |remark| format!("{} ({remark})", self.subject))
+    }
+
+    pub(super) fn because(self, remark: impl Into<String>) -> Self {
+        Self { remark: Some(remark.into()), ..self }
+    }
+}
+
+impl fmt::Display for Change {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let sign = match self.action {
+            Action::Create => '+',
+            Action::Update => '~',
+            Action::Delete => '-',
+        };
+        write!(formatter, "{sign} {}", self.subject)?;
+        match (&self.from, &self.to) {
+            (Some(from), Some(to)) => write!(formatter, ": {from} -> {to}")?,
+            (Some(value), None) | (None, Some(value)) => write!(formatter, ": {value}")?,
+            (None, None) => {}
+        }
+        self.remark.iter().try_for_each(|remark| write!(formatter, " ({remark})"))
+    }
+}
+
+impl Outcome {
+    pub(super) fn of(manifest: &Manifest) -> Self {
+        let tenant = manifest.tenant.clone();
+        Self { tenant, bucket: manifest.name.to_string(), changes: Vec::new(), notes: Vec::new(), errors: Vec::new() }
+    }
+
+    pub(super) fn note(&mut self, text: &str) {
+        self.notes.push(cairn_config::command::complete_for(&self.tenant, text));
+    }
+
+    pub(super) fn error(&mut self, text: &str) {
+        self.errors.push(cairn_config::command::complete_for(&self.tenant, text));
+    }
+
+    pub(super) fn fail(&mut self, failure: &Failure) {
+        let text = if let Failure::Gateway(error) = failure { error.to_string() } else { failure.to_string() };
+        // That is true of the request, but not of the run.
+        self.error(&text.replace(" Nothing was changed.", ""));
+    }
+}
+
+/// Writes nothing for a bucket that matches its manifest.
+impl fmt::Display for Outcome {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let changes = self.changes.iter().map(ToString::to_string);
+        let notes = self.notes.iter().map(|note| format!("Note: {note}"));
+        let lines: Vec<_> = changes.chain(notes).chain(self.errors.iter().map(|error| format!("Error: {error}"))).collect();
+        if lines.is_empty() {
+            return Ok(());
+        }
+        writeln!(formatter, "Bucket {}/{}\n  {}", self.tenant, self.bucket, lines.join("\n  "))
+    }
+}

@@ -1,0 +1,108 @@
+//! Manifests as people write them, and the errors that they get.
+
+use super::*;
+
+const CHECKS: Checks = Checks { document: |_, _| Ok(Vec::new()), key: |_, _| Ok(()) };
+const HEAD: &str = "apiVersion: apps.cozystack.io/v1alpha1\nkind: Bucket\nmetadata:\n  name: photos\n";
+const SECRET: &str = "---\napiVersion: v1\nkind: Secret\nmetadata: {name: photos-credentials}\n";
+
+fn parsed(text: &str) -> Result<Manifests, Vec<String>> {
+    parse(&[Source { name: "b.yaml".to_owned(), text: text.to_owned() }], None, CHECKS)
+}
+
+#[test]
+fn each_form_of_a_manifest_gives_the_same_bucket() {
+    let plain = format!("{HEAD}spec:\n  versioning: true\n  users:\n    reader: {{readonly: true}}\n    writer: {{}}\n");
+    let expected = parsed(&plain).unwrap().buckets;
+    assert!(expected[0].tenant == "default" && expected[0].spec.users["reader"].readonly);
+    let json = r#"{"apiVersion": "storage.example.com/v1alpha1", "kind": "Bucket",
+        "metadata": {"name": "photos", "namespace": "default", "uid": "1", "finalizers": ["a"], "creationTimestamp": null},
+        "spec": {"versioning": true, "quota": null, "users": {"reader": {"readonly": true}, "writer": {"readonly": false}}},
+        "status": {"conditions": []}}"#;
+    for text in [
+        plain.replace('\n', "\r\n"),
+        format!("---\n# comment\n---\n{plain}...\n---\n"),
+        plain.replace("versioning: true", "versioning: yes\n  cors: []\n  serviceAccounts: []"),
+        format!("{plain}---\napiVersion: v1\nkind: Namespace\nmetadata: {{name: default}}\n"),
+        json.to_owned(),
+        json.replace("        ", "\t"),
+        format!("[{json}]"),
+        format!("apiVersion: v1\nitems:\n- {json}\nkind: List\nmetadata:\n  resourceVersion: \"\"\n"),
+    ] {
+        assert_eq!(parsed(&text).unwrap_or_else(|errors| panic!("{text}: {errors:?}")).buckets, expected, "{text}");
+    }
+}
+
+#[test]
+fn an_error_has_its_line_and_its_cause() {
+    for (rest, expected) in [
+        ("spec:\n  lifecyle:\n  - prefix: a/\n", "b.yaml:6: spec.lifecyle: unknown field. Did you mean lifecycle?"),
+        (
+            "spec:\n  lifecycle:\n  - prefix: a/\n    expireDay: 3\n",
+            "b.yaml:8: spec.lifecycle[0].expireDay: unknown field. Did you",
+        ),
+        ("spec:\n  lifecycle:\n  - expireDays: 3\n", "b.yaml:7: spec.lifecycle[0]: the field prefix is required"),
+        ("spec:\n  lifecycle:\n  - {prefix: a/}\n", "b.yaml:7: spec.lifecycle[0]: a rule needs"),
+        ("spec:\n  lifecycle:\n  - {prefix: a/, expireDays: 3d}\n", "expireDays: expected a whole number"),
+        ("spec:\n  lifecycle:\n  - {prefix: a/, expireDays: 0}\n", "expireDays: must be at least 1"),
+        ("spec:\n  public:\n    prefixes: [img/*]\n", "b.yaml:7: spec.public.prefixes[0]: a prefix is the literal start"),
+        ("spec:\n  quota: {size: 10GB}\n", "b.yaml:6: spec.quota.size: expected a quantity such as 10Gi"),
+        ("spec:\n  cors:\n  - {allowedOrigins: [a b], allowedMethods: [GET]}\n", "allowedOrigins[0]: has a character"),
+        ("spec:\n  cors:\n  - {allowedOrigins: [a], allowedMethods: [get]}\n", "expected one of GET, HEAD, PUT, POST, DELETE"),
+        ("spec:\n  users:\n    reader:\n", "b.yaml:7: spec.users.reader: expected a map of fields, or {}"),
+        ("spec:\n  users:\n    reader: {readOnly: true}\n", "readOnly: unknown field. Did you mean readonly?"),
+        ("spec:\n  users:\n    ../a: {}\n", "invalid user name"),
+        ("spec: {locking: true, versioning: false}\n", "locking requires versioning"),
+        ("spec: {defaultUser: false}\n", "requires at least one entry in users"),
+        ("spec:\n  serviceAccounts: [{name: web}]\n", "b.yaml:6: spec.serviceAccounts: needs Kubernetes"),
+        ("spec: {storagePool: fast}\n", "spec.storagePool: needs Kubernetes"),
+        ("spec:\nversioning: true\n", "b.yaml:6: versioning: belongs into spec"),
+        ("  namspace: shop\n", "b.yaml:5: metadata.namspace: unknown field. Did you mean namespace?"),
+        ("  namespace: ../shop\n", "b.yaml:5: metadata.namespace: a tenant name must"),
+        ("spec:\n  versioning: true\n  versioning: false\n", "b.yaml:7: not valid YAML or JSON: duplicate"),
+        ("spec:\n  versioning: [\n", "not valid YAML or JSON"),
+        ("---\nkind: Buckt\n", "b.yaml:6: kind: unknown kind. Did you mean Bucket?"),
+        (&format!("---\n{HEAD}"), "b.yaml:9: metadata.name: b.yaml:1 declares this bucket too"),
+        (
+            &format!("spec:\n  users: {{a: {{}}}}\n---\n{}", HEAD.replace("photos", "photos-a")),
+            "needs the Secret photos-a-credentials",
+        ),
+    ] {
+        let errors = parsed(&format!("{HEAD}{rest}")).unwrap_err();
+        assert!(errors.len() == 1 && errors[0].contains(expected), "{rest}: {errors:?}");
+    }
+}
+
+#[test]
+fn a_secret_supplies_the_key_of_its_user() {
+    for data in ["stringData: {accessKeyID: app, accessSecretKey: hunter22}", "data: {accessKey: YXBw, secretKey: aHVudGVyMjIK}"]
+    {
+        let key = &parsed(&format!("{HEAD}{SECRET}{data}")).unwrap().buckets[0].fixed_keys[&None];
+        assert_eq!([key.access_key_id.as_str(), key.secret_access_key.as_str()], ["app", "hunter22"]);
+    }
+}
+
+#[test]
+fn an_error_in_a_secret_does_not_show_it() {
+    for (secret, expected) in [
+        (format!("{SECRET}stringData: {{accessKeyID: app, accessSecretKey: 22222222}}"), "Put quotes around a number"),
+        (format!("{SECRET}data: {{accessKeyID: YXBw, accessSecretKey: hunter-22222222}}"), "expected text in base64"),
+        (format!("{SECRET}stringData: {{accessKeyID: app, accessSecret: hunter22222222}}"), "accessSecretKey is required"),
+        (format!("{SECRET}stringData:\n  accessKeyID: app\n  accessSecretKey: ${{A22222222}}"), "has a variable"),
+        (format!("{SECRET}stringData:\n  accessSecretKey: \"hunter22222222\n"), "not valid YAML"),
+        (format!("{SECRET}stringData:\n  accessSecretKey: *22222222\n"), "not valid YAML"),
+        (format!("{}stringData: {{accessKeyID: app}}", SECRET.replace("photos", "fotos")), "no user has the Secret"),
+    ] {
+        let errors = parsed(&format!("{HEAD}{secret}")).unwrap_err().join("\n");
+        assert!(errors.contains(expected) && !errors.contains("22222222"), "{secret}: {errors}");
+    }
+}
+
+#[test]
+fn aliases_and_nesting_have_limits() {
+    let level = |level: usize| format!("a{level}: &a{level} [{}]\n", format!("*a{},", level - 1).repeat(10));
+    let expanding = format!("a0: &a0 x\n{}", (1..12).map(level).collect::<String>());
+    for text in [expanding, "[".repeat(100_000)] {
+        assert!(parsed(&text).unwrap_err()[0].contains("not valid YAML"));
+    }
+}
