@@ -101,6 +101,8 @@ tests:
         values: 4+0x119 0+60x120
       - series: 'cairn_log_lines_dropped_total{job="cairn", log="audit"}'
         values: 7+0x119 7+1x120
+      - series: 'cairn_manifest_failed_buckets{job="cairn"}'
+        values: 0+0x119 1+0x120
       - series: 'cairn_log_stalled_seconds{job="cairn"}'
         values: 5+0x119 0+60x120
       - series: 'cairn_bucket_log_lag_seconds{job="cairn"}'
@@ -206,6 +208,7 @@ tests:
           - {labels: '{alertname="CairnImportFailing"}', value: 1}
           - {labels: '{alertname="CairnUsageNotSaved"}', value: 1}
           - {labels: '{alertname="CairnLogLinesDropped"}', value: 1}
+          - {labels: '{alertname="CairnManifestFailing"}', value: 1}
           - {labels: '{alertname="CairnLogStalled"}', value: 1}
           - {labels: '{alertname="CairnBucketLogLag"}', value: 1}
           - {labels: '{alertname="CairnBucketLogLinesLost"}', value: 1}

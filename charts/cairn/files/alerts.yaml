@@ -244,6 +244,11 @@ groups:
         expr: cairn_metering_unsaved_seconds{job="cairn"} > 300
         labels: {severity: warning}
         annotations: {summary: "The gateway cannot save its request counts, and would lose them in a restart."}
+      - alert: CairnManifestFailing
+        expr: cairn_manifest_failed_buckets{job="cairn"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "A gateway cannot create the buckets or keys of its manifests."}
       - alert: CairnLogLinesDropped
         expr: |
           increase(cairn_log_lines_dropped_total{job="cairn"}[15m]) > 0

@@ -19,7 +19,7 @@ pub struct Confirmation {
 }
 
 /// Ends a preview.
-pub(crate) const NOT_APPLIED: &str = "Nothing was changed. To proceed, repeat the command with --apply.\n";
+pub const NOT_APPLIED: &str = "Nothing was changed. To proceed, repeat the command with --apply.\n";
 
 /// The limit of a command that waits.
 #[derive(Debug, Clone, Copy, Args)]

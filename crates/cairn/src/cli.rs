@@ -86,6 +86,10 @@ pub enum Command {
     MasterKey(MasterKeyOptions),
     /// Check a configuration, its storage and the gateway that runs on it, without changing anything
     Doctor(DoctorOptions),
+    /// Validate Bucket manifests and cairn.toml files; needs no store
+    ///
+    /// It opens no file that a configuration names. It exits with 2 if a file has an error.
+    Check(crate::check::CheckOptions),
     /// Set up a store on hosts in three datacentres
     #[command(subcommand)]
     Cluster(ClusterCommand),
@@ -116,6 +120,17 @@ pub struct ServeOptions {
     /// A zone and its directory, such as a disk. Give all three or none
     #[arg(long = "zone", value_name = "NAME=DIR", value_parser = parse_zone, help_heading = STORE)]
     pub zones: Vec<(ZoneName, PathBuf)>,
+    /// File or directory with Bucket manifests, whose missing buckets and keys are created at startup
+    ///
+    /// The gateway reports ready afterwards. It changes no existing bucket; `cairn admin apply` does.
+    #[arg(id = "manifest", long = "manifest", env = "CAIRN_MANIFEST", value_name = "PATH", help_heading = STORE)]
+    pub manifest: Option<PathBuf>,
+    /// Directory for the keys that are generated for those manifests
+    ///
+    /// The default is `credentials` in the data directory.
+    #[arg(id = "credentials_dir", long = "credentials-dir", env = "CAIRN_CREDENTIALS_DIR", value_name = "DIR")]
+    #[arg(help_heading = STORE, hide_short_help = true)]
+    pub credentials_dir: Option<PathBuf>,
     /// The zone that this gateway runs in and reads from first
     #[arg(id = "own_zone", long = "own-zone", env = "CAIRN_OWN_ZONE", value_name = "NAME", help_heading = STORE)]
     #[arg(hide_short_help = true)]

@@ -4,7 +4,7 @@
 pub use cairn_admin_client::fuzz::endpoint;
 pub use cairn_admin_server::fuzz::{bearer_token, request, selection, tokens};
 use cairn_config::value;
-use cairn_operator::{ApiGroup, Endpoint, quantity};
+use cairn_operator::{ApiGroup, Endpoint, manifest, quantity};
 
 use crate::data_directory::parse_zone;
 use crate::doctor::certificate::validity;
@@ -16,6 +16,15 @@ pub fn configuration(data: &[u8]) {
     crate::cluster::fuzz(text);
     if let Err(error) = config::read::settings(text, "/etc/cairn".as_ref()) {
         assert!(!error.message.is_empty() && text.is_char_boundary(error.offset), "{error:?}");
+    }
+}
+
+/// Bucket manifests. A file is either valid or has an error with its name.
+pub fn manifest(data: &[u8]) {
+    let Ok(text) = std::str::from_utf8(data) else { return };
+    let source = manifest::Source { name: "file".to_owned(), text: text.to_owned() };
+    if let Err(errors) = manifest::parse(&[source], None, crate::manifests::CHECKS) {
+        assert!(errors.first().is_some_and(|error| error.starts_with("file:")), "{errors:?}");
     }
 }
 

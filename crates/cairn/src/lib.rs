@@ -5,6 +5,7 @@
 mod admin;
 mod backup;
 mod banner;
+mod check;
 mod cli;
 mod cloudnativepg;
 mod cluster;
@@ -22,6 +23,7 @@ mod grammar;
 mod limits;
 mod listen;
 mod logging;
+mod manifests;
 mod master_key;
 mod memory;
 mod metrics;
@@ -78,6 +80,7 @@ pub fn run(commit: &str) -> ExitCode {
         Command::Backup(options) => return backup::run(options),
         Command::MasterKey(options) => master_key::command::run(&options),
         Command::Doctor(options) => return doctor::run(&options),
+        Command::Check(options) => return check::run(&options),
         Command::Cluster(command) => cluster::run(&command),
         Command::Operator(options) => operator::run(options),
         Command::Crd(options) => operator::print_definition(&options),

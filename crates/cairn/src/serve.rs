@@ -32,6 +32,7 @@ use crate::encryption;
 use crate::foundation::{Engines, Foundation};
 use crate::listen::{bind, cannot_listen, listen};
 use crate::logging::{self, Log};
+use crate::manifests::startup::Startup;
 use crate::master_key;
 use crate::memory::Budget;
 use crate::metrics::Metrics;
@@ -63,6 +64,7 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     data_directory::warn_of_ignored_variable(&options.data);
     minio::warn_of_variables(&options);
     minio::check_directories(&environment, &options).await?;
+    let manifests = Startup::read(&options)?;
     let data = DataDirectory::open(&options.data, options.sources.name("data")).await?;
     let foundation = Foundation::of(&data.path, &options, Budget::of_process())?;
     let zones = foundation.zones();
@@ -143,6 +145,7 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     let default_object_ownership = options.default_object_ownership.into();
     engines.serve(&store);
     let vault_check = master_key::monitor::start(&options.vault, engines.backend().file_keys, &admin, &store);
+    admin.set_creating_buckets(manifests.is_some());
     admin.opened(Database { endpoints, default_object_ownership, ..services.admin_view(&environment, &engines) });
     let counted_buckets_max = options.monitoring.metrics_buckets;
     let mut limits =
@@ -186,9 +189,13 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     if !certificates.is_empty() {
         store.jobs().start(crate::tls::reload_job(certificates, hangups));
     }
-    let serving = spawn_essential("S3 listener", server.run(listener, stopped));
     // Install the signal handlers first: a supervisor may send SIGTERM as soon as it sees the banner.
     let stop_signal = wait_for_signal();
+    if let Some(manifests) = manifests {
+        manifests.create_missing(&data.path, stopped.clone()).await;
+        admin.set_creating_buckets(false);
+    }
+    let serving = spawn_essential("S3 listener", server.run(listener, stopped));
     let log_format = options.monitoring.log_format;
     let banner = Banner {
         s3: address,

@@ -50,6 +50,7 @@ const GUIDES: &[Guide] = &[
     Guide { page: "how-to/tenant-limits.md", ..PLAIN },
     Guide { page: "how-to/keys-and-tenants.md", fixture: Some("keys.sh"), ..PLAIN },
     Guide { page: "how-to/troubleshoot-a-client.md", fixture: Some("troubleshooting.sh"), ..PLAIN },
+    Guide { page: "how-to/manifests.md", ..PLAIN },
     Guide { page: "how-to/users.md", ..PLAIN },
     Guide { page: "how-to/workload-identity.md", options: super::TRUST_ISSUER, fixture: Some("workload-identity.sh") },
     Guide { page: "operations/backup-and-restore.md", fixture: Some("backup.sh"), ..PLAIN },

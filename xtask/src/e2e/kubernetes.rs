@@ -23,6 +23,7 @@ mod s3;
 mod status;
 mod upgrade;
 mod velero;
+mod without_operator;
 
 use std::process::Command;
 

@@ -21,6 +21,7 @@ const PARTS: &[Part] = &[
     Part { name: "selection", run: fuzz::selection, seeds: selection_seeds, memory: Memory::PerByte(1024) },
     Part { name: "balancer", run: balancer, seeds: balancer_seeds, memory: Memory::PerByte(64) },
     Part { name: "deleted_tenant", run: deleted_tenant, seeds: || vec![b"#17".to_vec()], memory: Memory::PerByte(64) },
+    Part { name: "manifest", run: fuzz::manifest, seeds: manifest_seeds, memory: Memory::AtMost(512 << 20) },
 ];
 
 const HEX: &str = "0f1e2d3c4b5a69788796a5b4c3d2e1f00f1e2d3c4b5a69788796a5b4c3d2e1f0";
@@ -95,6 +96,13 @@ fn root_key_seeds() -> Vec<Vec<u8>> {
             .to_owned(),
         "[default]\r\n aws_access_key_id=A\r\naws_secret_access_key = with = signs \n".to_owned(),
     ])
+}
+
+/// The manifests in the guide, and one with every field.
+fn manifest_seeds() -> Vec<Vec<u8>> {
+    let blocks = include_str!("../../../../docs/how-to/manifests.md").split("<<'EOF'\n").skip(1);
+    let complete = include_str!("../../../../tests/fixtures/every-field.yaml");
+    blocks.filter_map(|block| Some(block.split_once("\nEOF")?.0)).chain([complete]).map(Vec::from).collect()
 }
 
 /// The configuration files in the documentation, and a line of `mountinfo`.

@@ -22,6 +22,8 @@ use clap::{Args, Subcommand};
 use super::{adopt, choose};
 use crate::config::ZoneSettings;
 use crate::data_directory::{DEFAULT_PATH, directories, parse_zone};
+use crate::manifests;
+use crate::manifests::command::{ApplyOptions, ExportOptions};
 
 const CONNECTION: &str = "Connection";
 const OUTPUT: &str = "Output";
@@ -122,6 +124,12 @@ pub enum AdminCommand {
     /// Create, list, publish and delete buckets, set their quotas, and see who deleted an object
     #[command(subcommand)]
     Bucket(bucket::BucketCommand),
+    /// Create and update buckets and their keys from Bucket manifests
+    ///
+    /// Without --apply, it only shows the difference. It never deletes a bucket.
+    Apply(ApplyOptions),
+    /// Print the Bucket manifests of existing buckets, without secrets
+    Export(ExportOptions),
     /// List, restore and purge deleted buckets
     #[command(subcommand)]
     Trash(trash::TrashCommand),
@@ -322,6 +330,11 @@ async fn dispatch(options: AdminOptions, output: Output) -> ClientResult<ExitCod
         AdminCommand::Tenant(command) => tenant::run(&client, output, command).await,
         AdminCommand::Account(command) => account::run(&client, output, command).await,
         AdminCommand::Bucket(command) => bucket::run(&client, output, command).await,
+        AdminCommand::Apply(options) => {
+            let local = admin_endpoint.is_none().then_some(data.as_path());
+            return Box::pin(manifests::command::apply(client, output, options, local)).await;
+        }
+        AdminCommand::Export(options) => Box::pin(manifests::command::export(client, output, options)).await,
         AdminCommand::Domain(command) => domain::run(&client, output, command).await,
         AdminCommand::PublicAccess(command) => public_access::run(&client, output, command).await,
         AdminCommand::Key(command) => key::run(&client, output, command).await,

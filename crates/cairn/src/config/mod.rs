@@ -91,6 +91,17 @@ pub(crate) fn check(file: FileSettings) -> Result<(), String> {
     Resolver::new(&arguments, &variables).parse(Some(file)).map(drop).map_err(|error| message(&error))
 }
 
+/// Reads a file and [checks](check) it.
+pub(crate) fn check_file(file: &Path) -> Result<(), String> {
+    let text = cairn_config::file::read_text(file, FILE_BYTES_MAX).map_err(|error| error.to_string())?;
+    check(settings_in(file, &text)?).map_err(|error| format!("{}: {error}", file.display()))
+}
+
+fn settings_in(file: &Path, text: &str) -> Result<FileSettings, String> {
+    let absolute = std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
+    read::settings(text, absolute.parent().unwrap_or(Path::new("/"))).map_err(|error| error.located(file, text))
+}
+
 /// The text of a usage error without clap's prefix.
 pub fn message(error: &clap::Error) -> String {
     error.to_string().trim().trim_start_matches("error: ").to_owned()
@@ -178,6 +189,7 @@ impl<'a> Resolver<'a> {
                 store.sources = self.sources.clone();
             }
             Command::Status { .. }
+            | Command::Check(_)
             | Command::MasterKey(_)
             | Command::Cluster(_)
             | Command::Crd(_)
@@ -217,8 +229,7 @@ impl<'a> Resolver<'a> {
     fn load(&mut self, file: &Path, source: &str) -> Result<FileSettings, String> {
         let text = cairn_config::file::read_text(file, FILE_BYTES_MAX).map_err(|error| format!("{source}: {error}"))?;
         self.file_log_format = read::log_format(&text);
-        let absolute = std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
-        read::settings(&text, absolute.parent().unwrap_or(Path::new("/"))).map_err(|error| error.located(file, &text))
+        settings_in(file, &text)
     }
 
     /// Sets the defaults of `command`, and of the subcommands that were invoked, from the sources other than current flags.

@@ -51,6 +51,7 @@ pub async fn collect(
     text.family(&INFO).sample(&[env!("CARGO_PKG_VERSION")], 1);
     text.single(&READY, u8::from(admin.readiness().is_ok() && admin.space_shortage().is_none()));
     text.single(&VAULT_WAITING, u8::from(admin.is_waiting_for_vault()));
+    text.single(&MANIFEST_FAILURES, crate::manifests::startup::failed_buckets());
     let vault = admin.vault_check().map(|check| check.state);
     text.family(&VAULT_FAILING)
         .sample(&["rejected"], u8::from(vault == Some(api::VaultState::Rejected)))

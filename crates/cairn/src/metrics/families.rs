@@ -58,6 +58,8 @@ families! {
         "Access log lines dropped because standard error was too slow or failed.";
     LOG_LINES_DROPPED = "cairn_log_lines_dropped_total" Counter ["log"]
         "Lines dropped because the process's output was too slow or failed, by log: access, general or audit.";
+    MANIFEST_FAILURES = "cairn_manifest_failed_buckets" Gauge []
+        "Buckets in the manifests of --manifest that this gateway could not create, or not give their keys.";
     LOG_STALLED = "cairn_log_stalled_seconds" Gauge [] "For how long lines have waited while standard error has accepted none.";
     SIGN_ONS = "cairn_console_sign_ons_total" Counter ["result"]
         "Attempts at single sign-on, by result: succeeded, refused (no role, cancelled or invalid) or failed (a server's fault).";

@@ -45,6 +45,9 @@ pub fn access(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()
 pub fn scenarios(fixture: &mut Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     suite.check("fields that exceed their limits are refused with the cause", |suite| invalid(fixture, suite))?;
     suite.check("notifications and replication are applied and removed", |suite| super::changes::scenario(fixture, suite))?;
+    suite.check("a manifest gives the same bucket without the operator", |suite| {
+        super::without_operator::scenario(fixture, suite)
+    })?;
     // These scenarios start their own operators, and the main one watches all namespaces.
     fixture.stop_operator()?;
     suite.check("a field is removed even if the operator crashed right after applying it", |suite| crash(fixture, suite))?;

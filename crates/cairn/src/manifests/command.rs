@@ -1,0 +1,111 @@
+//! `cairn admin apply` and `cairn admin export`.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use cairn_admin_api::{Failure, FailureCode};
+use cairn_admin_client::arguments::{Confirmation, NOT_APPLIED};
+use cairn_admin_client::output::Output;
+use cairn_admin_client::{Client, ClientResult, count};
+use cairn_operator::Gateway;
+use cairn_operator::manifest::{self, Mode, Outcome};
+use clap::Args;
+use serde::Serialize;
+
+use super::{CHECKS, credentials_directory};
+
+/// The options of `cairn admin apply`.
+#[derive(Debug, Clone, Args)]
+pub struct ApplyOptions {
+    /// A YAML or JSON file, a directory of them, or - for standard input; repeatable
+    #[arg(short = 'f', long = "filename", alias = "file", value_name = "PATH", required = true)]
+    files: Vec<PathBuf>,
+    /// The tenant of manifests without a namespace
+    #[arg(long, alias = "namespace", short_alias = 'n', value_name = "TENANT")]
+    tenant: Option<String>,
+    /// Directory for generated keys [default: credentials in a local gateway's data directory]
+    #[arg(id = "credentials_dir", long = "credentials-dir", env = "CAIRN_CREDENTIALS_DIR", value_name = "DIR")]
+    credentials_dir: Option<PathBuf>,
+    /// Exit with 3 if the store differs from the manifests
+    #[arg(long, conflicts_with = "apply")]
+    exit_code: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+/// The options of `cairn admin export`.
+#[derive(Debug, Clone, Args)]
+pub struct ExportOptions {
+    /// The buckets to export [default: all]
+    #[arg(value_name = "BUCKET")]
+    buckets: Vec<String>,
+    /// Their tenant [default: all tenants, or the default tenant for named buckets]
+    #[arg(long, value_name = "TENANT")]
+    tenant: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Report {
+    /// False for a preview.
+    applied: bool,
+    /// Whether the store differed from the manifests.
+    changed: bool,
+    buckets: Vec<Outcome>,
+}
+
+impl Report {
+    fn failed(&self) -> usize {
+        self.buckets.iter().filter(|bucket| !bucket.errors.is_empty()).count()
+    }
+
+    fn text(&self) -> String {
+        let buckets = |number: usize| count(number as u64, "bucket", "buckets");
+        let changed = self.buckets.iter().filter(|bucket| !bucket.changes.is_empty()).count();
+        let all = buckets(self.buckets.len());
+        let summary = match (self.changed, self.applied) {
+            (true, true) => format!("Changed {changed} of {all}.\n"),
+            (true, false) => format!("This would change {changed} of {all}. {NOT_APPLIED}"),
+            (false, _) if self.failed() > 0 => "Nothing was changed.\n".to_owned(),
+            (false, _) => format!("No difference in {all}.\n"),
+        };
+        self.buckets.iter().map(ToString::to_string).chain([summary]).collect()
+    }
+}
+
+/// `data` is the data directory of a local gateway.
+pub async fn apply(client: Client, output: Output, options: ApplyOptions, data: Option<&Path>) -> ClientResult<ExitCode> {
+    let manifests = match manifest::read(&options.files, options.tenant.as_deref(), CHECKS) {
+        Ok(manifests) => manifests,
+        Err(errors) => {
+            output.failure(&Failure::invalid(format!("{}\nNo request was sent.", errors.join("\n"))));
+            return Ok(ExitCode::from(2));
+        }
+    };
+    for warning in &manifests.warnings {
+        output.warning(warning);
+    }
+    let applied = options.confirmation.apply;
+    let mode = if applied { Mode::Apply } else { Mode::Preview };
+    let directory = options.credentials_dir.or(data.map(credentials_directory));
+    let mut buckets = Vec::new();
+    let gateway = Gateway::without_probes(client);
+    manifest::apply(&gateway, &manifests.buckets, mode, directory.as_deref(), |outcome| buckets.push(outcome)).await?;
+    let report = Report { applied, changed: buckets.iter().any(|bucket| !bucket.changes.is_empty()), buckets };
+    output.verbatim(&report, || report.text())?;
+    match report.failed() as u64 {
+        0 => Ok(if options.exit_code && report.changed { ExitCode::from(3) } else { ExitCode::SUCCESS }),
+        failed => Err(Failure::invalid(format!(
+            "{} errors. Correct them, and repeat the command.",
+            count(failed, "bucket has", "buckets have")
+        ))),
+    }
+}
+
+pub async fn export(client: Client, output: Output, options: ExportOptions) -> ClientResult<()> {
+    let export = manifest::export(&Gateway::without_probes(client), options.tenant.as_deref(), &options.buckets).await?;
+    let text = export.to_yaml().map_err(|error| Failure::new(FailureCode::Internal, error))?;
+    for warning in export.warnings() {
+        output.warning(&warning);
+    }
+    output.verbatim(&export, || text)
+}

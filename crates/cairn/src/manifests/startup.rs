@@ -1,0 +1,127 @@
+//! Creates the missing buckets and keys of `--manifest` while a gateway starts. It is a client of the gateway's admin socket.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use cairn_admin_client::Client;
+use cairn_engines::ServeError;
+use cairn_jobs::spawn_essential;
+use cairn_operator::Gateway;
+use cairn_operator::manifest::{self, Change, Manifest, Mode, Outcome};
+use tokio::sync::watch;
+
+use super::{CHECKS, credentials_directory};
+use crate::cli::ServeOptions;
+use crate::logging::LogFormat;
+
+/// The gateway starts without its buckets if none has succeeded for this long.
+const STALL_MAX: Duration = Duration::from_secs(15);
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+
+static FAILED_BUCKETS: AtomicU64 = AtomicU64::new(0);
+
+/// How many buckets have not succeeded yet.
+pub fn failed_buckets() -> u64 {
+    FAILED_BUCKETS.load(Ordering::Relaxed)
+}
+
+/// The manifests of a gateway.
+pub struct Startup {
+    /// Those that have not succeeded yet. A bucket that is deleted later stays deleted until the next start.
+    pending: Vec<Manifest>,
+    directory: Option<PathBuf>,
+    log_format: LogFormat,
+    /// The warnings so far, so that a retry does not repeat them.
+    logged: BTreeSet<String>,
+}
+
+impl Startup {
+    /// Reads the files before the store opens. An invalid file ends the start, as an invalid configuration does.
+    pub fn read(options: &ServeOptions) -> Result<Option<Self>, ServeError> {
+        let Some(path) = options.manifest.as_ref().filter(|_| !options.test_backup) else { return Ok(None) };
+        let manifests = manifest::read(std::slice::from_ref(path), None, CHECKS)
+            .map_err(|errors| ServeError(format!("{}: {}", options.sources.name("manifest"), errors.join("\n"))))?;
+        for warning in manifests.warnings {
+            tracing::warn!("{warning}");
+        }
+        let directory = options.credentials_dir.clone();
+        Ok(Some(Self {
+            pending: manifests.buckets,
+            directory,
+            log_format: options.monitoring.log_format,
+            logged: BTreeSet::new(),
+        }))
+    }
+
+    /// Returns after the first attempt, or when that makes no progress. The attempts end when all succeed or `stop` is true.
+    pub async fn create_missing(mut self, data: &Path, mut stop: watch::Receiver<bool>) {
+        let gateway = Gateway::without_probes(Client::of_data(data));
+        let directory = self.directory.take().unwrap_or_else(|| credentials_directory(data));
+        FAILED_BUCKETS.store(self.pending.len() as u64, Ordering::Relaxed);
+        let (progress, mut progressed) = watch::channel(());
+        let attempts = async move {
+            self.attempt(&gateway, &directory, Some(progress)).await;
+            while !self.pending.is_empty() {
+                tokio::time::sleep(RETRY_INTERVAL).await;
+                self.attempt(&gateway, &directory, None).await;
+            }
+        };
+        spawn_essential("manifests", async move {
+            tokio::select! {
+                () = Box::pin(attempts) => {}
+                _ = stop.wait_for(|is_stopped| *is_stopped) => {}
+            }
+        });
+        loop {
+            match tokio::time::timeout(STALL_MAX, progressed.changed()).await {
+                Ok(Ok(())) => {}
+                Ok(Err(_)) => return,
+                Err(_) => return tracing::warn!("the store takes no changes, so the manifests' buckets are created later"),
+            }
+        }
+    }
+
+    /// Reports each success on `progress`, and closes it at the end.
+    async fn attempt(&mut self, gateway: &Gateway, directory: &Path, progress: Option<watch::Sender<()>>) {
+        let mut pending = std::mem::take(&mut self.pending);
+        let mut done = BTreeSet::new();
+        let report = |outcome: Outcome| {
+            self.log(&outcome);
+            if outcome.errors.is_empty() {
+                done.insert([outcome.tenant, outcome.bucket]);
+                if let Some(progress) = &progress {
+                    progress.send_replace(());
+                }
+            }
+        };
+        if let Err(failure) = manifest::apply(gateway, &pending, Mode::CreateMissing, Some(directory), report).await {
+            self.warn(format!("cannot apply the manifests, and will retry: {}", failure.message));
+        }
+        pending.retain(|one| !done.contains(&[one.tenant.clone(), one.name.to_string()]));
+        FAILED_BUCKETS.store(pending.len() as u64, Ordering::Relaxed);
+        self.pending = pending;
+    }
+
+    fn log(&mut self, outcome: &Outcome) {
+        let bucket = format!("{}/{}", outcome.tenant, outcome.bucket);
+        if !outcome.changes.is_empty() && outcome.errors.is_empty() {
+            let changes: Vec<_> = outcome.changes.iter().map(Change::summary).collect();
+            self.log_format.announce(&format!("Created from the manifest of {bucket}: {}", changes.join(", ")));
+        }
+        for note in &outcome.notes {
+            self.warn(format!("the manifest of {bucket}: {note}"));
+        }
+        for error in &outcome.errors {
+            self.warn(format!("cannot apply the manifest of {bucket}, and will retry: {error}"));
+        }
+    }
+
+    fn warn(&mut self, message: String) {
+        if !self.logged.contains(&message) {
+            tracing::warn!("{message}");
+            self.logged.insert(message);
+        }
+    }
+}
