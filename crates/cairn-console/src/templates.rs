@@ -16,9 +16,9 @@ macro_rules! embed {
 
 const TEMPLATES: &[(&str, &str)] = embed!("templates":
     "layout.html", "ui.html", "error.html", "sign-in.html",
-    "user/buckets.html", "user/bucket.html", "user/folder.html", "user/object.html", "user/share-link.html", "user/connect.html",
-    "user/settings.html", "user/access.html", "user/rules.html", "user/cors.html", "user/lifecycle.html",
-    "user/lifecycle-preview.html", "user/website.html", "user/notification.html", "user/replication.html", "user/parts.html",
+    "user/buckets.html", "bucket/page.html", "user/folder.html", "user/object.html", "user/share-link.html", "user/connect.html",
+    "bucket/settings.html", "bucket/access.html", "bucket/rules.html", "bucket/cors.html", "bucket/lifecycle.html",
+    "bucket/lifecycle-preview.html", "bucket/website.html", "bucket/notification.html", "bucket/replication.html", "bucket/parts.html",
     "user/uploads.html", "user/bulk-progress.html", "user/search-progress.html",
     "admin/overview.html", "admin/tenants.html", "admin/usage.html", "admin/keys.html", "admin/new-key.html", "admin/trash.html",
     "admin/imports.html", "admin/entities.html", "admin/entity.html", "admin/people.html", "admin/removed-person.html",

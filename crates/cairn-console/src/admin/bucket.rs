@@ -35,7 +35,7 @@ impl ManagedBucket<'_> {
             (false, ["unpublish"]) => atomically(|| self.set_public(visit.fields.exact("prefix").to_owned(), false)).await,
             (false, [LIFECYCLE, action]) => atomically(|| self.change_rules(action)).await,
             (false, [LIFECYCLE, action, "preview"]) => {
-                Ok(Reply::fragment("user/lifecycle-preview.html", &self.preview_rules(action).await?))
+                Ok(Reply::fragment("bucket/lifecycle-preview.html", &self.preview_rules(action).await?))
             }
             _ => Err(Problem::no_page()),
         }

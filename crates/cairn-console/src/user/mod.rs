@@ -156,8 +156,8 @@ impl InBucket<'_> {
             [] => self.page("user/folder.html", folder::page(self).await?).await,
             ["object"] => self.page("user/object.html", object::page(self).await?).await,
             ["content"] => content::download(self).await,
-            ["settings"] => self.editor("user/settings.html", buckets::settings(self).await?).await,
-            ["access"] => self.editor("user/access.html", access::page(self).await?).await,
+            ["settings"] => self.editor("bucket/settings.html", buckets::settings(self).await?).await,
+            ["access"] => self.editor("bucket/access.html", access::page(self).await?).await,
             ["sizes"] => self.page("user/sizes.html", sizes::page(self).await?).await,
             ["zip"] => archive::download(self).await,
             ["uploads"] => self.page("user/uploads.html", upload::incomplete(self).await?).await,
@@ -181,7 +181,7 @@ impl InBucket<'_> {
             ["settings", action] => atomically(|| async { buckets::change(&self.as_of_now().await?, action).await }).await,
             ["access", action] => atomically(|| async { access::change(&self.as_of_now().await?, action).await }).await,
             ["lifecycle", action, "preview"] => {
-                Ok(Reply::fragment("user/lifecycle-preview.html", &rules::preview_lifecycle(self, action).await?))
+                Ok(Reply::fragment("bucket/lifecycle-preview.html", &rules::preview_lifecycle(self, action).await?))
             }
             [page, action] => atomically(|| async { Rules::named(page)?.change(&self.as_of_now().await?, action).await }).await,
             _ => Err(Problem::no_page()),
@@ -288,7 +288,7 @@ impl InBucket<'_> {
         })
     }
 
-    /// Adds the values of `user/bucket.html` to those of a page.
+    /// Adds the values of `bucket/page.html` to those of a page.
     async fn with_bucket(&self, managed: bool, values: impl Values) -> Outcome<impl Values> {
         let open_until = self.user.opened_at.as_ref().and(self.user.key.expires).map(|time| crate::iso8601(time.0 / 1000));
         Ok(values! { bucket: self.summary().await?, managed, open_until, ..values })

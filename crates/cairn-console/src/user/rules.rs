@@ -47,7 +47,7 @@ pub struct Rules {
 const LIFECYCLE: Rules = Rules {
     subresource: "lifecycle",
     schema: documents::LIFECYCLE,
-    template: "user/lifecycle.html",
+    template: "bucket/lifecycle.html",
     read: Action::GetLifecycleConfiguration,
     write: Action::PutLifecycleConfiguration,
     has_prefix: true,
@@ -59,7 +59,7 @@ static ALL: [Rules; 5] = [
     Rules {
         subresource: "cors",
         schema: documents::CORS,
-        template: "user/cors.html",
+        template: "bucket/cors.html",
         read: Action::GetBucketCors,
         write: Action::PutBucketCors,
         has_prefix: false,
@@ -68,7 +68,7 @@ static ALL: [Rules; 5] = [
     Rules {
         subresource: "website",
         schema: documents::WEBSITE,
-        template: "user/website.html",
+        template: "bucket/website.html",
         read: Action::GetBucketWebsite,
         write: Action::PutBucketWebsite,
         has_prefix: false,
@@ -77,7 +77,7 @@ static ALL: [Rules; 5] = [
     Rules {
         subresource: "notification",
         schema: documents::NOTIFICATION,
-        template: "user/notification.html",
+        template: "bucket/notification.html",
         read: Action::GetBucketNotification,
         write: Action::PutBucketNotification,
         has_prefix: true,
@@ -86,7 +86,7 @@ static ALL: [Rules; 5] = [
     Rules {
         subresource: "replication",
         schema: documents::REPLICATION,
-        template: "user/replication.html",
+        template: "bucket/replication.html",
         read: Action::GetReplicationConfiguration,
         write: Action::PutReplicationConfiguration,
         has_prefix: true,

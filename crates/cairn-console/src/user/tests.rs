@@ -25,7 +25,7 @@ pub fn add_pages(pages: &mut Pages) {
     pages.add("user/search-progress.html", search::step);
     pages.add("user/bulk-progress.html", |bucket| bulk::step(bucket, ""));
     pages.add("user/share-link.html", object::share);
-    pages.add("user/lifecycle-preview.html", |bucket| rules::preview_lifecycle(bucket, ""));
+    pages.add("bucket/lifecycle-preview.html", |bucket| rules::preview_lifecycle(bucket, ""));
 
     let bucket = pages.awaited(|bucket| InBucket::with_bucket(bucket, false, ()));
     let rules = pages.awaited(|(rules, bucket)| Rules::page(rules, bucket));
@@ -34,14 +34,14 @@ pub fn add_pages(pages: &mut Pages) {
         ("user/sizes.html", pages.awaited(sizes::page), &[]),
         ("user/uploads.html", pages.awaited(upload::incomplete), &[]),
         ("user/object.html", pages.awaited(object::page), &[TAGGING]),
-        ("user/settings.html", pages.awaited(buckets::settings), &[ENCRYPTION, OBJECT_LOCK]),
-        ("user/access.html", pages.awaited(access::page), &[PUBLIC_ACCESS_BLOCK]),
-        ("user/cors.html", rules.clone(), &[CORS]),
-        ("user/website.html", rules.clone(), &[WEBSITE]),
-        ("user/notification.html", rules.clone(), &[NOTIFICATION]),
-        ("user/lifecycle.html", rules.clone(), &[LIFECYCLE]),
+        ("bucket/settings.html", pages.awaited(buckets::settings), &[ENCRYPTION, OBJECT_LOCK]),
+        ("bucket/access.html", pages.awaited(access::page), &[PUBLIC_ACCESS_BLOCK]),
+        ("bucket/cors.html", rules.clone(), &[CORS]),
+        ("bucket/website.html", rules.clone(), &[WEBSITE]),
+        ("bucket/notification.html", rules.clone(), &[NOTIFICATION]),
+        ("bucket/lifecycle.html", rules.clone(), &[LIFECYCLE]),
         // It shares the macro that shows a filter with the lifecycle page.
-        ("user/replication.html", rules, &[REPLICATION, LIFECYCLE]),
+        ("bucket/replication.html", rules, &[REPLICATION, LIFECYCLE]),
     ] {
         pages.add_schemas(template, vec![values, bucket.clone()], elements(documents));
     }
