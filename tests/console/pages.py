@@ -16,6 +16,7 @@ import subprocess
 import unittest
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlencode, urlsplit
@@ -120,6 +121,22 @@ def with_own_mounts(script: str) -> list[str]:
 def embedded() -> Gateway:
     """The gateway that the tests share. It trusts forwarding headers, so a test can play a remote client."""
     return Gateway("data", "--console-listen=127.0.0.1:0", "--trusted-proxy=127.0.0.1", "--website-domain=web.localhost")
+
+
+class Webhook(BaseHTTPRequestHandler):
+    def do_POST(self) -> None:
+        self.rfile.read(int(self.headers["content-length"]))
+        self.send_response(204)
+        self.end_headers()
+
+    def log_message(self, *_: object) -> None:
+        pass
+
+
+def admin_api(tokens: Path) -> list[str]:
+    """The options of an admin API with this file of tokens."""
+    tls = ["--admin-api-tls-cert", os.environ["CAIRN_TEST_CERT"], "--admin-api-tls-key", os.environ["CAIRN_TEST_KEY"]]
+    return ["--admin-api-listen=127.0.0.1:0", f"--admin-api-token-file={tokens}", *tls]
 
 
 class Response(NamedTuple):
@@ -276,6 +293,10 @@ class BrowserTest(unittest.TestCase):
     def follow(self, name: str) -> None:
         with self.page.expect_navigation():
             self.page.get_by_role("link", name=name, exact=True).click()
+
+    def open_tab(self, name: str) -> None:
+        with self.page.expect_navigation():
+            self.page.get_by_role("navigation", name="Bucket").get_by_role("link", name=name, exact=True).click()
 
     def sees(self, text: str) -> None:
         expect(self.front()).to_contain_text(text, use_inner_text=True)

@@ -124,7 +124,7 @@ class Clustered(BrowserTest):
         self.assertEqual({200}, statuses())
         first.bucket("everywhere", "a")
         sessions[2].send("/admin/buckets/default/everywhere/open", {})
-        content = f"{second.url}/admin/buckets/default/everywhere/objects/content?key=a"
+        content = f"{second.url}/admin/buckets/default/everywhere/content?key=a"
         eventually("the bucket is open on both", lambda: fetch(content, None, sessions[2].headers).text == "content")
         sessions[0].send("/sign-out", {})
         first.admin("key", "revoke", key["key"])

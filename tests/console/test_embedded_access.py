@@ -29,7 +29,7 @@ class Pages(BrowserTest):
         self.assertEqual((["shared"], 0), (self.names(), self.button("Create bucket").count()))
         self.follow("shared")
         self.assertEqual(["team/", "secret"], self.names())
-        expect(self.page.locator("main").get_by_role("button")).to_have_text(["Search", "Download ZIP"])
+        expect(self.page.locator("main").get_by_role("button", disabled=False)).to_have_text(["Search", "Download ZIP"])
         self.save("Sign out")
         self.sign_in(url, scoped)
         self.assertEqual((["a"], 1), (self.names(), self.button("Upload files").count()))

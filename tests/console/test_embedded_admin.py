@@ -20,7 +20,9 @@ class Administration(BrowserTest):
         self.gateway.bucket("backups")
         link = self.sign_in_as_administrator()
         self.sees("It is intact and has three copies")
-        self.sees("are on one file system")
+        expect(self.page.locator(":is(.verdict, .notice):visible")).to_contain_text(["are on one file system"])
+        expect(self.page.locator(":is(.verdict, .notice):visible")).to_have_count(1)
+        self.check_page("overview-one-disk")
         expect(self.page.locator("#safety.warn strong")).to_have_text("Not if a disk fails")
         zone = self.page.get_by_label("Zone gland")
         Path("unplugged").touch()
@@ -81,7 +83,7 @@ class Administration(BrowserTest):
         self.save("Done")
         self.check_page("keys")
         self.assertEqual(200, session.send("/buckets/results").status)
-        self.save("Revoke", self.row("<b>reports</b>"), confirm=True)
+        self.save("Delete", self.row("<b>reports</b>"), confirm=True)
         eventually("the session has ended", lambda: session.send("/buckets/results").status == 303)
         gateway.wait_for_log("console:uid .*revokeKey")
 
@@ -98,8 +100,8 @@ class Administration(BrowserTest):
         found = [(row["owner"], row["quota_bytes"]) for row in rows if row["tenant"] == "research"]
         self.assertEqual([("'=1+1", str(3 << 29))], found)
 
-        self.page.goto("/admin/buckets/research/results")
-        self.save("Move to trash", confirm=True)
+        self.page.goto("/admin/buckets/research/results/settings")
+        self.save("Delete bucket", confirm=True)
         self.follow("Trash")
         self.check_page("trash")
         self.click("Restore")
@@ -108,8 +110,9 @@ class Administration(BrowserTest):
 
         self.follow("History")
         self.page.goto("/admin/history?tenant=research")
+        self.sees("Changed by RestoreBucket")
         self.fill({"Bucket": "results"})
-        self.button("Search").click()
+        self.save("Search")
         self.sees("Changed by RestoreBucket")
         self.check_page("bucket-history")
 

@@ -21,8 +21,8 @@ class TemporaryKeys(unittest.TestCase):
         gateway.bucket("unopened", "a")
         deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::opened/denied"}
         gateway.s3.put_bucket_policy(Bucket="opened", Policy=json.dumps({"Version": "2012-10-17", "Statement": [deny]}))
-        session, content = gateway.administrator(), f"{url}/objects/content?key=a"
-        self.assertEqual([200, 404, 403], [session.send(path).status for path in [f"{url}/objects", f"{url}/open", content]])
+        session, content = gateway.administrator(), f"{url}/content?key=a"
+        self.assertEqual([200, 404, 403], [session.send(path).status for path in [url, f"{url}/open", content]])
         self.assertEqual(401, Session(gateway, ROOT).send(f"{url}/open", {}).status)
         self.assertEqual([], keys_of(gateway, "opened"))
 
@@ -33,9 +33,9 @@ class TemporaryKeys(unittest.TestCase):
         self.assertEqual("content", session.send(content).text)
         for path in [content.replace("=a", "=denied"), content.replace("opened", "unopened"), content.replace("default", "x")]:
             self.assertEqual(403, session.send(path).status, path)
-        for change in ["object/share", "object/delete", "upload", "folder", "bulk/delete", "access/publish"]:
+        for change in ["object/share", "object/delete", "upload", "folder", "bulk/delete", "settings/delete"]:
             form = {"key": "a", "lifetime": "1h", "name": "new", "object": "a", "apply": "on", "prefix": "*"}
-            self.assertEqual(403, session.send(f"{url}/objects/{change}", form).status, change)
+            self.assertEqual(403, session.send(f"{url}/{change}", form).status, change)
         self.assertEqual(403, gateway.administrator().send(content).status)
         self.assertEqual(303, session.send("/buckets/opened").status)
         gateway.admin("key", "revoke", key["accessKeyId"])
@@ -52,13 +52,13 @@ class TemporaryKeys(unittest.TestCase):
         gateway.bucket("brief", "a")
         session = gateway.administrator()
         session.send(f"{url}/open", {})
-        self.assertEqual(200, session.send(f"{url}/objects/content?key=a").status)
+        self.assertEqual(200, session.send(f"{url}/content?key=a").status)
         gateway.stop()
         # A gateway compares a key's expiry with its time in whole seconds.
         gateway = Gateway("expiring", "--console-listen=127.0.0.1:0", **clock(f"+{15 * 60 + 1}"))
         self.addCleanup(gateway.stop)
         session.url = gateway.url
-        self.assertEqual(403, session.send(f"{url}/objects/content?key=a").status)
+        self.assertEqual(403, session.send(f"{url}/content?key=a").status)
         [expired] = keys_of(gateway, "brief")
         self.assertEqual(200, gateway.administrator().send(f"{url}/open", {}).status)
         eventually("the expired key is revoked", lambda: expired["accessKeyId"] not in str(keys_of(gateway, "brief")))
@@ -93,7 +93,7 @@ class Rules(unittest.TestCase):
         gateway.s3.put_bucket_cors(Bucket="futile", CORSConfiguration={"CORSRules": [cors]})
         administrator = gateway.administrator()
         for page, warning in [("lifecycle", "365 days has no effect"), ("cors", "can never match")]:
-            self.assertIn(warning, administrator.send("/admin/buckets/default/futile").text)
+            self.assertIn(warning, administrator.send(f"/admin/buckets/default/futile/{page}").text)
             self.assertIn(warning, Session(gateway, ROOT).send(f"/buckets/futile/{page}").text)
         form = {"name": "new", "prefix": "logs/", "Days": "90", "enabled": "on"}
         preview = administrator.send("/admin/buckets/default/futile/lifecycle/add/preview", form)
@@ -118,6 +118,7 @@ class Tasks(BrowserTest):
         self.fill({"Name": "everyday"})
         self.save("Create")
         self.follow("everyday")
+        self.open_tab("Access")
         self.click("Create key")
         self.click("Create")
         self.sees("Copy the secret now")
@@ -131,6 +132,10 @@ class Tasks(BrowserTest):
         base = self.page.locator(".copyable pre").inner_text()
         self.assertTrue(base.endswith("/everyday/"), base)
         self.assertEqual([200, 403], [fetch(base + name).status for name in ["img/a", "logs/a"]])
+        self.check_page("admin-bucket-public")
+        self.save("Unpublish", confirm=True)
+        self.sees("This bucket is private")
+        self.open_tab("Lifecycle")
         self.click("Add rule")
         self.fill({"Name": "old logs", "Prefix": "logs/", "Expire objects": "30"})
         self.click("Preview")
@@ -142,13 +147,11 @@ class Tasks(BrowserTest):
         self.save("Save", confirm=True)
         self.sees("Expire objects after 60 days")
         self.check_page("admin-bucket")
-        self.save("Remove", confirm=True)
-        self.save("Unpublish", confirm=True)
+        self.save("Delete", confirm=True)
         self.sees("No lifecycle rules")
-        self.sees("This bucket is private")
 
         client.delete_object(Bucket="everyday", Key="logs/a")
-        self.follow("Deletions")
+        self.open_tab("History")
         expect(self.row("logs/a")).to_contain_text(keys_of(self.gateway, "everyday")[0]["accessKeyId"])
         self.assertNotRegex(self.page.inner_text("body"), r"uid \d")
 
@@ -169,7 +172,9 @@ class Tasks(BrowserTest):
         self.follow("video/")
         self.assertEqual(["raw/", "c"], self.names())
         self.follow("Objects")
-        expect(self.page.locator("main").get_by_role("button")).to_have_text(["Close bucket", "Search", "Download ZIP"])
+        expect(self.page.locator("main").get_by_role("button", disabled=False)).to_have_text(
+            ["Close bucket", "Search", "Download ZIP"]
+        )
         self.check_page("open-bucket")
         self.click("Download ZIP")
         with self.page.expect_download() as download:

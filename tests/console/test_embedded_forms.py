@@ -1,22 +1,11 @@
 """The forms of a bucket's configuration do what the user meant, or say what is wrong."""
 
 import json
-from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 
 from harness import serve_http
-from pages import ROOT, SANDBOX, BrowserTest, extended, fetch
+from pages import ROOT, SANDBOX, BrowserTest, Webhook, extended, fetch
 from playwright.sync_api import expect
-
-
-class Webhook(BaseHTTPRequestHandler):
-    def do_POST(self) -> None:
-        self.rfile.read(int(self.headers["content-length"]))
-        self.send_response(204)
-        self.end_headers()
-
-    def log_message(self, *_: object) -> None:
-        pass
 
 
 class Forms(BrowserTest):
@@ -118,13 +107,13 @@ class Forms(BrowserTest):
         self.sign_in("/buckets/blog/website")
         self.sees("The bucket is private")
         self.fill({"Error document": "/404.html"})
-        self.save("Turn on")
+        self.save("Create website")
         self.assertEqual({"Key": "404.html"}, s3.get_bucket_website(**name)["ErrorDocument"])
         gateway.admin("bucket", "publish", "blog", "--all")
         host = self.page.locator(".copyable pre").inner_text().split("/")[2]
         self.assertEqual("content", fetch(gateway.announced("serves S3") + "/posts/", None, {"host": host}).text)
         self.check_page("website")
-        self.save("Turn off", confirm=True)
+        self.save("Delete website", confirm=True)
         self.assertRaises(s3.exceptions.ClientError, s3.get_bucket_website, **name)
 
         gateway.admin("remote", "add", "indexer", f"--webhook=http://127.0.0.1:{serve_http(SANDBOX, Webhook)}")
@@ -143,7 +132,7 @@ class Forms(BrowserTest):
         self.assertEqual(("arn:aws:sqs:::indexer", 2), (rule["QueueArn"], len(rule["Events"])))
         self.assertEqual(["posts/", ".html"], [part["Value"] for part in rule["Filter"]["Key"]["FilterRules"]])
         self.check_page("notifications")
-        self.save("Remove", confirm=True)
+        self.save("Delete", confirm=True)
         self.sees("No notifications")
 
         credentials = Path("remote.env")
@@ -164,5 +153,5 @@ class Forms(BrowserTest):
         self.confirm("Save", "1 object matches")
         [rule] = s3.get_bucket_replication(**name)["ReplicationConfiguration"]["Rules"]
         self.assertEqual({"Status": "Disabled"}, rule["DeleteMarkerReplication"])
-        self.save("Remove", confirm=True)
+        self.save("Delete", confirm=True)
         self.sees("No replication")

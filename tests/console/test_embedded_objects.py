@@ -166,7 +166,7 @@ class Objects(BrowserTest):
         self.check_page("lifecycle")
         [rule] = s3.get_bucket_lifecycle_configuration(Bucket="website")["Rules"]
         self.assertEqual(({"Prefix": "img/"}, {"Days": 30}), (rule["Filter"], rule["Expiration"]))
-        self.save("Remove", confirm=True)
+        self.save("Delete", confirm=True)
         self.sees("No lifecycle rules")
 
         self.follow("CORS")
@@ -184,7 +184,7 @@ class Objects(BrowserTest):
         self.save("Save rules", confirm=True)
         self.assertEqual(rules, s3.get_bucket_cors(Bucket="website")["CORSRules"])
         s3.delete_bucket_cors(Bucket="website")
-        self.click("Remove", confirm=True)
+        self.click("Delete", confirm=True)
         self.sees("has changed since this page was loaded")
 
         self.follow("Settings")

@@ -1,7 +1,6 @@
 """Single sign-on with a real provider, and what each role can do (K4)."""
 
 import functools
-import html
 import json
 import re
 from collections import Counter
@@ -51,16 +50,16 @@ class People(PersonTest):
         self.check_page("own-keys")
         upload = ["s3", "cp", "notes.txt", "s3://results/from-cli.txt"]
         self.assertEqual("", aws(self.gateway, key, *upload).stderr)
-        self.click("Restrict", self.row(key[0]))
+        self.click("Narrow", self.row(key[0]))
         self.fill({"Buckets": "*"})
-        self.click("Restrict")
+        self.click("Narrow")
         self.sees("cannot gain access")
         self.check_page("narrow-key")
         self.fill({"Buckets": "results"})
         self.front().get_by_role("combobox", name="Access").select_option("read")
-        self.save("Restrict")
+        self.save("Narrow")
         self.assertIn("AccessDenied", aws(self.gateway, key, *upload).stderr)
-        self.save("Revoke", self.row(key[0]), confirm=True)
+        self.save("Delete", self.row(key[0]), confirm=True)
         self.assertIn("InvalidAccessKeyId", aws(self.gateway, key, "s3", "ls", "s3://results").stderr)
 
         for pattern in ["PutObject.*access_key_id=.?writer@example.org~", 'person="writer@example.org~.*revokeKey']:
@@ -83,6 +82,11 @@ class People(PersonTest):
             ("/admin/requests", None, 403),
             ("/admin/requests", {}, 403),
             ("/admin/buckets/lab/results/open", {}, 403),
+            ("/admin/buckets/lab/results/settings", None, 403),
+            ("/admin/buckets/lab/results/settings/versioning", {"status": "Enabled"}, 403),
+            ("/buckets/results/settings/versioning", {"status": "Enabled"}, 403),
+            ("/buckets/results/access/publish?in=list", {"prefix": "*"}, 403),
+            ("/buckets/results/history", None, 403),
             ("/buckets/results/folder", {"name": "new"}, 403),
             ("/buckets/results", None, 200),
         ]:
@@ -105,7 +109,10 @@ class People(PersonTest):
         self.assertEqual(links, self.links())
         self.sees("<b>léad</b>")
         self.check_page("tenant-usage")
-        self.assertIn('href="/buckets/results"', html.unescape(self.send("/admin/buckets/lab/results").text))
+        # A person's own key opens the bucket, and their role its history, at both addresses.
+        for url in ["/buckets/results", "/admin/buckets/lab/results"]:
+            self.assertIn('id="upload-target"', self.send(url).text)
+            self.assertEqual(200, self.send(f"{url}/history").status)
         earlier = self.page.context.cookies()
         with self.page.expect_navigation(url=self.gateway.url + "/"):
             self.page.get_by_label("Switch tenant").select_option("shop")

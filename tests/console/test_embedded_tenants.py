@@ -4,7 +4,6 @@ import csv
 import functools
 import http.client
 import json
-import os
 import re
 import secrets
 import ssl
@@ -17,7 +16,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from harness import BINARY, eventually, serve_http
-from pages import CA, ROOT, SANDBOX, BrowserTest, Gateway, Session, clock, extended
+from pages import CA, ROOT, SANDBOX, BrowserTest, Gateway, Session, admin_api, clock, extended
 from playwright.sync_api import expect
 
 TOKENS = {tenant: secrets.token_hex(32) for tenant in ["own", "default", "missing", "hoarder", "collector", "mixed", "purger"]}
@@ -28,9 +27,7 @@ def gateway() -> Gateway:
     tokens = Path("tenant-tokens")
     tokens.touch(0o600)
     tokens.write_text("".join(f"ci@{tenant} {token}\n" for tenant, token in TOKENS.items()))
-    options = ["--console-listen=127.0.0.1:0", "--admin-api-listen=127.0.0.1:0", f"--admin-api-token-file={tokens}"]
-    options += ["--admin-api-tls-cert", os.environ["CAIRN_TEST_CERT"], "--admin-api-tls-key", os.environ["CAIRN_TEST_KEY"]]
-    started = Gateway("tenants", *options)
+    started = Gateway("tenants", "--console-listen=127.0.0.1:0", *admin_api(tokens))
     started.tenant("own", "own-data")
     started.tenant("foreign", "foreign-data", "foreign-trashed")
     return started
@@ -138,7 +135,7 @@ class Tenants(BrowserTest):
         expect(self.button("Quota")).to_have_count(0)
         self.gateway.admin("tenant", "set-quota", "own", f"--buckets={len(self.names())}")
         self.addCleanup(self.gateway.admin, "tenant", "set-quota", "own")
-        self.save("Move to trash", self.row("own-data"), confirm=True)
+        self.save("Delete", self.row("own-data"), confirm=True)
         self.click("Create bucket")
         self.fill({"Name": "replacement"})
         self.save("Create")
@@ -157,7 +154,7 @@ class Tenants(BrowserTest):
             self.assertEqual(403, session.send(f"/admin/{path}", {"tenant": "own"}).status, path)
         for tenant, status in [("foreign", 403), ("own", 200)]:
             url = f"/admin/buckets/{tenant}/{tenant}-data"
-            steps = [(url, None), (f"{url}/open", {}), (f"{url}/objects/search", {"search": "a"}), (f"{url}/unpublish", {})]
+            steps = [(url, None), (f"{url}/open", {}), (f"{url}/search", {"search": "a"}), (f"{url}/access/unpublish", {})]
             for path, form in [*steps, ("/admin/requests", {"tenant": tenant, "last": "on"})]:
                 self.assertEqual(status, session.send(path, form).status, path)
         self.assertEqual(200, session.send(f"{url}/close", {}).status)
@@ -293,7 +290,7 @@ class Tenants(BrowserTest):
 
         self.sign_in_as_administrator()
         self.page.goto("/admin/buckets?tenant=purger")
-        self.save("Move to trash", self.row("withheld"), confirm=True)
+        self.save("Delete", self.row("withheld"), confirm=True)
         page = own.send("/admin/trash").text
         self.assertEqual([1, 1], [page.count('data-open="restore-'), page.count("Only a store administrator can restore it")])
         self.follow("Trash")

@@ -13,7 +13,8 @@ from harness import Sandbox, eventually, http_get
 TENANT = tenant_name(7)
 OF_TENANT = ["buckets", "keys", "users", "people", "usage", "usage/history", "usage/limits", "history", "requests"]
 PAGES = [
-    *["", "/tenants", "/tenants?search=tenant-0009", "/keys?find=tenant-0009", f"/buckets/{TENANT}/data"],
+    *["", "/tenants", "/tenants?search=tenant-0009", "/keys?find=tenant-0009"],
+    *(f"/buckets/{TENANT}/data{tab}" for tab in ["", "/access", "/lifecycle", "/settings", "/history"]),
     *["/jobs", "/queues", "/trash", "/imports", "/audit"],
     *(f"/{page}?tenant={TENANT}" for page in OF_TENANT),
 ]

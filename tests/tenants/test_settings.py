@@ -157,7 +157,7 @@ class Settings(GatewayTest):
     def pair_of_public_prefixes(self, _: int) -> None:
         for verb, expected in [("publish", ["a/", "b/", "c/", "d/"]), ("unpublish", [])]:
             self.together(*(f"bucket {verb} data --prefix {name}/" for name in "ab"))
-            self.together(*(form(f"/admin/buckets/default/data/{verb}", prefix=f"{name}/") for name in "cd"))
+            self.together(*(form(f"/admin/buckets/default/data/access/{verb}", prefix=f"{name}/") for name in "cd"))
             self.assertEqual(self.get(f"{BUCKET}/public-prefixes")["prefixes"], expected)
 
     def pair_of_lifecycle_rules(self, n: int) -> None:
@@ -243,7 +243,7 @@ class Settings(GatewayTest):
             ("/admin/usage/limits", {"tenant": "acme"}, "tenants/quota", {"buckets": 77}),
             ("/admin/users/show", {"name": "app"}, "users/put-inline", {"document": text}),
             ("/admin/users/show", {"kind": "policies", "name": "reading"}, "users/update", {"document": text}),
-            ("/admin/buckets/default/data", {}, "lifecycle/remove", {}),
+            ("/admin/buckets/default/data/lifecycle", {}, "lifecycle/remove", {}),
             ("/buckets/data/cors", {}, "cors/remove", {}),
             ("/buckets/data/access", {}, "access/block", {"BlockPublicAcls": "on"}),
             ("/buckets/data/settings", {}, "settings/encryption", {"algorithm": "AES256", "block_sse_c": "on"}),

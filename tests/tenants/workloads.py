@@ -48,31 +48,36 @@ def console_actions() -> set[str]:
     def patterns(text: str) -> list[str]:
         return [re.sub(r"(?<![\w\"-])(\w+)\b(?![\"-])", r"{\1}", found) for found in re.findall(r"\[(.*?)\]", text)]
 
-    pages = re.findall(r'subresource: "([\w-]+)"', (CRATES / "cairn-console/src/user/rules.rs").read_text())
-    edits = set(re.findall(r'\("([\w-]+)", (?:None|Some\(|_)', block("user/rules.rs", r"fn edit\(")))
+    pages = [name.lower() for name in re.findall(r"&backend::(\w+)", (CRATES / "cairn-console/src/bucket/rules.rs").read_text())]
+    edits = set(re.findall(r'\("([\w-]+)", (?:None|Some\(|_)', block("bucket/rules.rs", r"fn edit\(")))
     operations = re.findall(r"^    (\w+),", block("user/bulk/mod.rs", "enum Operation"), re.MULTILINE)
     variables = {
-        "{page}": pages,
-        "{page}/{action}": [f"{page}/{edit}" for page in pages for edit in edits],
+        "{tab}": pages,
+        "{tab}/{action}": [f"{page}/{edit}" for page in pages for edit in edits],
         "lifecycle/{action}/preview": [f"lifecycle/{edit}/preview" for edit in edits],
         "bulk/{operation}": [f"bulk/{operation.lower()}" for operation in operations],
         "upload/{step}": [f"upload/{step}" for step in arms("user/upload.rs", r"fn multipart\(")],
         "object/{action}": [f"object/{action}" for action in arms("user/object.rs", r"fn change\(")],
-        "settings/{action}": [f"settings/{action}" for action in arms("user/buckets.rs", r"fn change\(")],
-        "access/{action}": [f"access/{action}" for action in arms("user/access.rs", r"fn change\(")],
+        "settings/{action}": [f"settings/{action}" for action in arms("bucket/settings.rs", r"fn change\(")],
+        "access/{action}": [f"access/{action}" for action in arms("bucket/access.rs", r"fn change\(")],
     }
     found = set()
-    for method in ["GET", "POST"]:
-        for arm in re.findall(r"^ {12}(\[.*?) =>", block("user/mod.rs", rf"fn {method.lower()}\("), re.MULTILINE):
-            for pattern in patterns(arm):
-                path = pattern.replace('"', "").replace(", ", "/")
-                found |= {f"{method} {each or '.'}" for each in variables.get(path, [path])}
-    outer = block("user/mod.rs", r"fn route\(") + block("server.rs", r"fn route\(").split("let Some(key) = key")[1]
-    for is_get, arm in re.findall(r"\((true|false), (\[.*?\])\) =", outer):
+
+    def add(method: str, arm: str, start: str = "") -> None:
         for pattern in patterns(arm):
-            path = "/" + pattern.replace('"', "").replace(", ", "/")
-            found |= set() if "{rest}" in path else {f"{'GET' if is_get == 'true' else 'POST'} {path}"}
-    return {name.replace("/buckets/{bucket}/", "") for name in found}
+            for alternative in pattern.split(" | "):
+                path = start + alternative.replace('"', "").replace(", ", "/")
+                found.update(f"{method} {each or '.'}" for each in variables.get(path, [path]))
+
+    for method, function in [("GET", "tab"), ("POST", "change")]:
+        for arm in re.findall(r"^ {12}(\[.*?)(?: if .*)? =>", block("bucket/mod.rs", rf"fn {function}\("), re.MULTILINE):
+            add(method, arm)
+    add("POST", block("bucket/mod.rs", r"fn takes_data\("))
+    for owner, start in [("impl<'v> User", "/"), ("impl InBucket", "")]:
+        for is_get, arm in re.findall(r"\((true|false), (\[.*?\])\) =>", block("user/mod.rs", owner)):
+            add("GET" if is_get == "true" else "POST", arm, start)
+    # These need an administrator, and send no S3 request.
+    return found - {"GET history", "GET requests", "POST open", "POST close"}
 
 
 def xml(name: str, *children: Any, **leaves: Any) -> str:
@@ -492,6 +497,8 @@ CONSOLE: dict[str, Callable[[Scene], Action]] = {
     "POST settings/encryption": lambda s: Action({"algorithm": "AES256"}, writes=1),
     "POST settings/lock": lambda s: s.locked() and Action({"mode": "GOVERNANCE", "days": 1}, writes=1),
     "POST settings/delete": lambda s: Action(deletes=1),
+    "POST settings/logging": lambda s: Action(writes=1),
+    "POST access/ownership": lambda s: Action({"ownership": "ObjectWriter"}, writes=1),
     "POST access/block": lambda s: Action({"BlockPublicAcls": "on"}, writes=1),
     "POST access/publish": lambda s: Action({"prefix": "a/"}, writes=1),
     "POST access/unpublish": lambda s: having(s, "policy") and Action({"prefix": "a/"}, deletes=1),

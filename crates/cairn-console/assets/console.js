@@ -102,6 +102,12 @@ async function keepCurrent() {
   }
 }
 
+/** On a phone, the tabs are one row that scrolls. @returns {void} */
+function showCurrentTab() {
+  const tab = document.querySelector(".tabs [aria-current]");
+  if (tab instanceof HTMLElement) tab.parentElement?.scrollTo(tab.offsetLeft + tab.offsetWidth / 2 - innerWidth / 2, 0);
+}
+
 document.addEventListener("submit", (event) => {
   if (!(event.target instanceof HTMLFormElement) || event.target.method !== "post") return;
   event.preventDefault();
@@ -126,9 +132,7 @@ document.addEventListener("change", ({ target }) => {
 
 onPage(() => {
   document.querySelector(".menu")?.setAttribute("aria-expanded", "false");
-  // On a phone, the tabs are one row that scrolls.
-  const tab = document.querySelector(".tabs [aria-current]");
-  if (tab instanceof HTMLElement) tab.parentElement?.scrollTo(tab.offsetLeft + tab.offsetWidth / 2 - innerWidth / 2, 0);
+  showCurrentTab();
   const message = sessionStorage.getItem("message");
   sessionStorage.removeItem("message");
   if (message) notify(message, "good");
@@ -138,6 +142,7 @@ onPage(() => {
   history.replaceState(history.state, "", location.pathname);
   editor.showModal();
 });
+addEventListener("resize", showCurrentTab);
 addEventListener("hashchange", redeemLink);
 redeemLink();
 keepCurrent();

@@ -56,6 +56,24 @@ export function fieldsOf(form) {
 }
 
 /**
+ * What a page has assumed, with the second secrets of its sessions. The gateway refuses a change if an assumption no longer holds.
+ * The URL selects one session, and a bucket's page can use the other one too. A person has one session for both.
+ * @param {string} url @param {DOMStringMap} page @returns {Record<string, string | null | undefined>}
+ */
+function assumptions(url, page) {
+  const [realm, other] = /^\/admin(\/|$)/.test(new URL(url, location.href).pathname) ? ["admin", "key"] : ["key", "admin"];
+  /** @param {string} name */
+  const identityIn = (name) => (name === page.realm ? page.identity : page.otherIdentity);
+  return {
+    "proof": localStorage.getItem(`proof-${realm}`),
+    "identity": identityIn(realm) || page.identity,
+    "other-proof": identityIn(other) && localStorage.getItem(`proof-${other}`),
+    "other-identity": identityIn(other),
+    "versioning": page.versioning,
+  };
+}
+
+/**
  * Sends a change. It uses XMLHttpRequest, because fetch reports no upload progress.
  * @param {string} url @param {Blob | URLSearchParams} [body]
  * @param {{signal?: AbortSignal, progress?: (bytes: number) => void, page?: DOMStringMap}} [options]
@@ -69,9 +87,7 @@ export function post(url, body, { signal, progress, page = document.body.dataset
     const abort = () => request.abort();
     request.open("POST", url);
     request.responseType = "json";
-    request.setRequestHeader("x-cairn-proof", localStorage.getItem(PROOF) ?? "");
-    // The gateway refuses a change from a page whose assumptions no longer hold.
-    for (const name of ["identity", "versioning"]) request.setRequestHeader(`x-cairn-${name}`, page[name] ?? "");
+    for (const [name, value] of Object.entries(assumptions(url, page))) request.setRequestHeader(`x-cairn-${name}`, value ?? "");
     request.upload.onprogress = (event) => progress?.(event.loaded);
     request.onloadend = () => {
       signal?.removeEventListener("abort", abort);

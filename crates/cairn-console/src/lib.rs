@@ -1,13 +1,16 @@
 //! The web console: server-rendered pages for the holders of access keys, administrators and people (ADR 33, ADR 48).
 //!
 //! The console decides no access itself. The pages in `user` are a client of the S3 service, and those in `admin` are a client of
-//! the admin API, both in this process (K4). `server.rs` applies the browser's security rules to every request (K5).
+//! the admin API, both in this process (K4). The page in `bucket` uses both. `server.rs` applies the browser's security rules to
+//! every request (K5).
 //!
 //! A `GET` returns a page. A `POST` comes from `assets/console.js` and returns JSON, so that a form shows its error in place.
 
 mod admin;
+mod bucket;
 mod plain_http;
 mod reply;
+mod revision;
 mod server;
 mod sessions;
 mod sign_in;

@@ -17,6 +17,8 @@ pub type Outcome<T = Reply> = Result<T, Problem>;
 pub enum Reply {
     /// A template and its values.
     Page(&'static str, minijinja::Value),
+    /// A page that explains why the session may not use it.
+    Refusal(&'static str, minijinja::Value),
     /// A template that the submitted form shows as its result.
     Fragment(&'static str, minijinja::Value),
     Json(Value),
@@ -127,7 +129,7 @@ impl From<StoreError> for Problem {
 
 /// What the console says in place of the admin API's advice for the command line.
 const REWORDED: [(&str, &str); 2] =
-    [("choose a new one with --as", "enter a new one"), ("`--with-keys` revokes them", "Revoke them first")];
+    [("choose a new one with --as", "enter a new one"), ("`--with-keys` revokes them", "Delete them first")];
 
 /// Removes the advice that names a command-line option, which nobody can follow in a browser.
 pub fn without_options(message: &str) -> String {
@@ -180,6 +182,11 @@ pub fn respond(outcome: Outcome, shared: &minijinja::Value, tenant: Option<&str>
     let response = outcome.and_then(|reply| {
         Ok(match reply {
             Reply::Page(name, values) => html(templates::render(name, &values, shared)?),
+            Reply::Refusal(name, values) => {
+                let mut response = html(templates::render(name, &values, shared)?);
+                *response.status_mut() = StatusCode::FORBIDDEN;
+                response
+            }
             Reply::Fragment(name, values) => {
                 connections::json(StatusCode::OK, &json!({ "html": templates::render(name, &values, shared)? }))
             }
@@ -218,7 +225,7 @@ mod tests {
     fn a_message_keeps_its_cause_and_loses_its_options() {
         for (message, shown) in [
             ("taken; choose a new one with --as. Nothing was restored.", "taken; enter a new one. Nothing was restored."),
-            ("It has keys. `--with-keys` revokes them.", "It has keys. Revoke them first."),
+            ("It has keys. `--with-keys` revokes them.", "It has keys. Delete them first."),
             ("it uses a (--domain or --public-url); choose another", "it uses a; choose another"),
             ("Too few. Add some, or repeat with --force. Nothing was changed", "Too few. Add some. Nothing was changed"),
             ("It is blocked. Run `cairn admin unblock --tenant a --bucket b`.", "It is blocked"),

@@ -18,7 +18,7 @@ use crate::reply::{self, Outcome, Problem, Reply};
 use crate::sign_in::{self, Identity, Realm};
 use crate::values::{Values, values};
 use crate::visit::{Fields, Visit};
-use crate::{Console, Settings, admin, templates, user};
+use crate::{Console, Settings, admin, bucket, templates, user};
 
 /// Excess connections wait in the kernel's backlog.
 const CONNECTIONS_MAX: usize = 256;
@@ -105,16 +105,19 @@ fn segments(path: &str) -> Vec<&str> {
 pub struct Session {
     realm: Option<Realm>,
     identity: Option<Identity>,
+    /// The browser's session in the other realm.
+    other: Option<Identity>,
 }
 
 /// The values that every template receives.
-pub fn shared_values(visit: &Visit, Session { realm, identity }: Session) -> impl Values {
+pub fn shared_values(visit: &Visit, Session { realm, identity, other }: Session) -> impl Values {
     values! {
         // Routes ignore empty segments, and a page can repeat its path in every row.
         path: format!("/{}", segments(visit.parts.uri.path()).join("/")),
         realm: realm.map_or("", Realm::name),
         identity: identity.as_ref().map_or("", |identity| identity.owner.name()).to_owned(),
         viewer: identity.map(Identity::describe),
+        other: other.map(Identity::describe),
     }
 }
 
@@ -153,27 +156,37 @@ async fn route(visit: &mut Visit, body: Incoming, session: &mut Session) -> Outc
             "This browser has since signed in with another key or account, or switched to another tenant. Reload the page.";
         return Err(Problem::new(StatusCode::CONFLICT, message));
     }
-    let (viewer, key, opened) = (identity.viewer(), identity.key.clone(), identity.opened.clone());
-    session.identity = Some(identity);
-    if let (Realm::Admin, Some(viewer)) = (realm, viewer) {
+    let address = bucket::Address::parse(realm, segments);
+    // Every page has the menu of both sessions, but only a bucket's page acts with both.
+    if visit.is_get() || address.is_some() {
+        session.other = sign_in::identify_other(visit, realm, &identity, is_overview).await;
+    }
+    let data = if !visit.is_get() && address.as_ref().is_some_and(bucket::Address::takes_data) {
+        Some(body)
+    } else {
         visit.read_form(body, FORM_BYTES_MAX).await?;
-        return Box::pin(admin::Administrator::new(visit, viewer, key, opened).route(segments)).await;
+        None
+    };
+    let visit = &*visit;
+    let sessions = [Some(&*session.identity.insert(identity)), session.other.as_ref()];
+    let user = sessions.iter().flatten().find_map(|found| found.key.clone()).map(|key| user::User::new(visit, key));
+    let administrator = sessions.iter().flatten().find_map(|found| admin::Administrator::of(visit, found));
+    // `identify` has verified that the URL's own session opens its realm, and that session comes first.
+    match (address, realm, user, administrator) {
+        (Some(address), _, user, administrator) => Box::pin(bucket::route(visit, address, user, administrator, data)).await,
+        (None, Realm::Admin, _, Some(administrator)) => Box::pin(administrator.route(segments)).await,
+        (None, Realm::Key, Some(user), _) => user.route(segments).await,
+        _ => signed_out(visit, realm),
     }
-    let Some(key) = key else { return signed_out(visit, realm) };
-    if let (false, ["buckets", bucket, "upload"]) = (visit.is_get(), segments) {
-        return user::upload::data(&user::User { visit, key, opened_at: None }.bucket(bucket).await?, body).await;
-    }
-    visit.read_form(body, FORM_BYTES_MAX).await?;
-    user::User { visit, key, opened_at: None }.route(segments).await
 }
 
 async fn sign_out(visit: &Visit, realm: Realm) -> Outcome {
     let identity = sign_in::identify(visit, realm, true).await;
     let outcome = sign_in::sign_out(visit, realm).await;
     if let Ok(Some(identity)) = identity
-        && let Some(viewer) = identity.viewer()
+        && let Some(administrator) = admin::Administrator::of(visit, &identity)
     {
-        admin::Administrator::new(visit, viewer, identity.key, identity.opened).revoke_open_key().await;
+        administrator.revoke_open_key().await;
     }
     outcome
 }

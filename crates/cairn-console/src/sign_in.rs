@@ -27,6 +27,9 @@ use crate::visit::Visit;
 
 /// Carries the session's second secret, which no other port of the host can read or set.
 const PROOF_HEADER: &str = "x-cairn-proof";
+/// The same for the browser's session in the other realm, and the name that the page has shown for it.
+const OTHER_PROOF_HEADER: &str = "x-cairn-other-proof";
+const OTHER_IDENTITY_HEADER: &str = "x-cairn-other-identity";
 
 /// One of the console's two sets of pages. Each has its own cookie.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -38,6 +41,10 @@ pub enum Realm {
 impl Realm {
     pub fn name(self) -> &'static str {
         if self == Self::Key { "key" } else { "admin" }
+    }
+
+    fn other(self) -> Self {
+        if self == Self::Key { Self::Admin } else { Self::Key }
     }
 
     pub fn home(self) -> &'static str {
@@ -89,8 +96,10 @@ impl Identity {
             Authority::Tenant(_) => "tenant",
             Authority::Member { .. } => "member",
         });
+        let name = self.owner.name().to_owned();
         let person = if let Owner::Person(person) = self.owner { Some(person) } else { None };
-        values! { role, tenant: authority.as_ref().and_then(Authority::tenant).map(str::to_owned), person, has_key: self.key.is_some() }
+        let tenant = authority.as_ref().and_then(Authority::tenant).map(str::to_owned);
+        values! { name, role, tenant, person, has_key: self.key.is_some() }
     }
 
     /// The first page after signing in.
@@ -152,9 +161,25 @@ const STALE_AFTER: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// Returns whose session of this realm the request is in. With `allows_stale`, an administrator's is found without the catalog.
 pub async fn identify(visit: &Visit, realm: Realm, allows_stale: bool) -> Outcome<Option<Identity>> {
+    verify(visit, realm, PROOF_HEADER, allows_stale).await
+}
+
+/// Returns the browser's session in the other realm, unless `own` already opens both.
+///
+/// A change uses it only with its own second secret, and only if the page has shown it (K5). Its failure fails no request.
+pub async fn identify_other(visit: &Visit, realm: Realm, own: &Identity, allows_stale: bool) -> Option<Identity> {
+    if own.realms().contains(&realm.other()) {
+        return None;
+    }
+    let lookup = verify(visit, realm.other(), OTHER_PROOF_HEADER, false);
+    let found = if allows_stale { tokio::time::timeout(STALE_AFTER, lookup).await.ok()? } else { lookup.await };
+    found.ok()?.filter(|other| visit.is_get() || visit.header(OTHER_IDENTITY_HEADER) == Some(other.owner.name()))
+}
+
+async fn verify(visit: &Visit, realm: Realm, proof_header: &str, allows_stale: bool) -> Outcome<Option<Identity>> {
     let Some(ticket) = ticket(visit, realm)? else { return Ok(None) };
     let record = visit.console.sessions.find(visit.database()?, ticket, visit.console.now(), allows_stale).await?;
-    let proof = visit.header(PROOF_HEADER).unwrap_or_default();
+    let proof = visit.header(proof_header).unwrap_or_default();
     let is_valid = |record: &Record| !record.is_link() && (visit.is_get() || record.has_proof(ticket, proof));
     let Some(record) = record.filter(is_valid) else { return Ok(None) };
     let identity = visit.console.identity(record.owner.clone()).await?;

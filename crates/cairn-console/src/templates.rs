@@ -18,13 +18,14 @@ const TEMPLATES: &[(&str, &str)] = embed!("templates":
     "layout.html", "ui.html", "error.html", "sign-in.html",
     "user/buckets.html", "bucket/page.html", "user/folder.html", "user/object.html", "user/share-link.html", "user/connect.html",
     "bucket/settings.html", "bucket/access.html", "bucket/rules.html", "bucket/cors.html", "bucket/lifecycle.html",
-    "bucket/lifecycle-preview.html", "bucket/website.html", "bucket/notification.html", "bucket/replication.html", "bucket/parts.html",
-    "user/uploads.html", "user/bulk-progress.html", "user/search-progress.html",
+    "bucket/lifecycle-preview.html", "bucket/website.html", "bucket/notification.html", "bucket/replication.html",
+    "bucket/parts.html", "user/uploads.html", "user/bulk-progress.html", "user/search-progress.html",
     "admin/overview.html", "admin/tenants.html", "admin/usage.html", "admin/keys.html", "admin/new-key.html", "admin/trash.html",
     "admin/imports.html", "admin/entities.html", "admin/entity.html", "admin/people.html", "admin/removed-person.html",
     "admin/audit.html", "admin/parts.html", "admin/jobs.html", "admin/queues.html",
     "admin/history.html", "admin/deletions.html", "admin/limits.html", "sso-callback.html", "navigation.html", "user/sizes.html",
-    "admin/buckets.html", "admin/bucket.html", "admin/closed.html", "admin/requests.html", "admin/request-rows.html",
+    "admin/buckets.html", "admin/requests.html", "admin/request-rows.html",
+    "bucket/denied.html", "bucket/history.html", "bucket/requests.html",
 );
 const ASSETS: &[(&str, &str)] = embed!("assets":
     "admin.css", "admin.js", "sso.js", "console.css", "console.js", "page.js", "listing.js", "bulk.js", "upload.js", "logo.svg",

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use cairn_admin_api::{Access, Endpoint, Grant, KeyFilter, KeyOwner, NewKey, Scope, endpoints};
 use cairn_s3::text::date::iso8601_string;
+use cairn_store::api::AccessKey;
 
 use super::bucket::ManagedBucket;
 use super::{Administrator, PAGE_SIZE};
-use crate::reply::{Outcome, Problem, Reply};
+use crate::reply::{Outcome, Reply};
 use crate::sign_in;
-use crate::user::User;
 
 const KEY_LIFETIME: Duration = Duration::from_mins(15);
 const DESCRIPTION: &str = "Temporary key of an administrator who opened the bucket in the console";
@@ -19,10 +19,8 @@ const REVOCATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl ManagedBucket<'_> {
     /// Creates the key, and gives it to the session in place of an earlier one.
-    pub(super) async fn open(&self) -> Outcome {
+    pub async fn open(&self) -> Outcome {
         let administrator = self.administrator;
-        // This refuses a member, who may create keys but is no administrator.
-        self.find().await?;
         self.revoke_expired_keys().await?;
         let key = NewKey {
             tenant: Some(self.tenant.to_owned()),
@@ -38,32 +36,13 @@ impl ManagedBucket<'_> {
         Ok(Reply::done("Opened for reading."))
     }
 
-    pub(super) async fn close(&self) -> Outcome {
+    pub async fn close(&self) -> Outcome {
         // Another tab may have opened another bucket since.
         if self.administrator.opened.as_ref().is_some_and(|opened| opened.is(self.tenant, self.name)) {
             sign_in::detach_key(self.administrator.visit).await?;
             self.administrator.revoke_open_key().await;
         }
-        Ok(Reply::done_at(&self.url(), "Bucket closed."))
-    }
-
-    /// Serves a page of the object browser, or offers to open the bucket.
-    pub(super) async fn browse(&self, segments: &[&str]) -> Outcome {
-        let visit = self.administrator.visit;
-        if let Some(opened) = self.administrator.opened.as_ref().filter(|opened| opened.is(self.tenant, self.name))
-            && let Some(key) = sign_in::attached_key(visit, opened).await?
-        {
-            let user = User { visit, key, opened_at: Some(self.objects_url()) };
-            return Box::pin(user.bucket(self.name).await?.read(segments)).await;
-        }
-        if visit.is_get() && !matches!(segments, ["content" | "zip"]) {
-            return Ok(Reply::page("admin/closed.html", &self.with_bucket(()).await?));
-        }
-        Err(Problem::forbidden("This bucket is not open, or its temporary key has ended. Reload its page and open it again."))
-    }
-
-    fn objects_url(&self) -> String {
-        format!("{}/objects", self.url())
+        Ok(Reply::done("Bucket closed."))
     }
 
     /// Removes the keys that a stopped gateway has left behind.
@@ -81,6 +60,14 @@ impl ManagedBucket<'_> {
 }
 
 impl Administrator<'_> {
+    /// The temporary key with which the session has opened this bucket, unless it has ended.
+    pub async fn reader(&self, tenant: &str, bucket: &str) -> Outcome<Option<Arc<AccessKey>>> {
+        match self.opened.as_ref().filter(|opened| opened.is(tenant, bucket)) {
+            Some(opened) => sign_in::attached_key(self.visit, opened).await,
+            None => Ok(None),
+        }
+    }
+
     /// Revokes the key that the session had when this request began.
     pub async fn revoke_open_key(&self) {
         if let Some(opened) = &self.opened {

@@ -8,7 +8,7 @@ use cairn_config::value::rate_in;
 
 use super::{Administrator, limits, size_with_unit};
 use crate::reply::{Outcome, Problem, Reply};
-use crate::user::rules;
+use crate::revision;
 
 impl Administrator<'_> {
     pub(super) async fn change(&self, segments: &[&str]) -> Outcome {
@@ -23,7 +23,7 @@ impl Administrator<'_> {
                 let (bytes, buckets) = (fields.parsed("bytes", size_with_unit)?, fields.count("buckets")?);
                 let current = self.call(api::GetTenantLimits(id.clone())).await?;
                 if fields.has("revision") {
-                    rules::check_revision(fields, &limits::quota_values(&current))?;
+                    revision::check(fields, &limits::quota_values(&current))?;
                 }
                 // An unedited value is not sent, so it undoes no other change. Only the size can need a newer store format.
                 if bytes != current.bytes_max {
@@ -37,7 +37,7 @@ impl Administrator<'_> {
             ["tenants", "limits"] => self.submit(api::SetTenantLimits(id, limits::rate(fields)?), "Limits saved.").await,
             ["buckets", "limits"] => self.submit(api::SetBucketLimits(id, tenant, limits::rate(fields)?), "Limits saved.").await,
             ["tenants", "delete"] => self.submit(api::DeleteTenant(id), "Tenant deleted.").await,
-            ["keys", "revoke"] => self.submit(api::RevokeKey(id, KeyOwner::default()), "Key revoked.").await,
+            ["keys", "revoke"] => self.submit(api::RevokeKey(id, KeyOwner::default()), "Key deleted.").await,
             ["keys", state @ ("enable" | "disable")] => {
                 let request = api::SetKeyState(id, KeyOwner::default(), KeyState { enabled: *state == "enable" });
                 self.submit(request, &format!("Key {state}d.")).await
@@ -52,7 +52,10 @@ impl Administrator<'_> {
             }
             ["buckets", "trash"] => {
                 let trashed = self.call(api::TrashBucket(id, removal, Empty {})).await?;
-                Ok(Reply::done_at(&format!("/admin/buckets?tenant={}", encode(&trashed.tenant)), "Moved to the trash."))
+                Ok(Reply::done_at(
+                    &format!("/admin/buckets?tenant={}", encode(&trashed.tenant)),
+                    "Bucket deleted. You can restore it from the trash.",
+                ))
             }
             ["buckets", "private"] => {
                 let request = api::MakeBucketPrivate(id, BucketRemoval { created: None, ..removal }, Empty {});

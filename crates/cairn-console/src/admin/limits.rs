@@ -4,7 +4,7 @@ use cairn_admin_api::{RateLimit, Setting as _, TenantLimits, endpoints};
 
 use super::{Administrator, exact_size, size_with_unit};
 use crate::reply::Outcome;
-use crate::user::rules;
+use crate::revision;
 use crate::values::{Values, values};
 use crate::visit::Fields;
 
@@ -18,7 +18,7 @@ pub async fn page(administrator: &Administrator<'_>) -> Outcome<impl Values> {
         rows.push(values! { name: bucket.name, rate });
     }
     let (rate, quota_text) = (describe(limits.rate), limits.bytes_max.map(exact_size));
-    let quota_revision = rules::revision(&quota_values(&limits));
+    let quota_revision = revision::of(&quota_values(&limits));
     administrator.with_tenants(values! { rows, rate, quota_revision, quota_text, limits, ..pager }).await
 }
 
@@ -28,7 +28,7 @@ pub fn quota_values(limits: &TenantLimits) -> String {
 }
 
 /// The values of a rate limit, with the exact text that its form needs.
-fn describe(rate: RateLimit) -> impl Values {
+pub fn describe(rate: RateLimit) -> impl Values {
     let RateLimit { requests_per_second: requests, bytes_per_second: bytes } = rate;
     values! { requests, bytes, revision: rate.revision(), text: bytes.map(|bytes| exact_size(bytes) + "/s") }
 }

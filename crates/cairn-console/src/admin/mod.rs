@@ -2,14 +2,14 @@
 //! logs each change (K4).
 
 mod browsing;
-mod bucket;
+pub mod bucket;
 mod changes;
-mod deletions;
+pub mod deletions;
 mod entities;
 mod history;
 mod keys;
 mod limits;
-mod requests;
+pub mod requests;
 pub mod safety;
 mod tenants;
 #[cfg(test)]
@@ -33,6 +33,7 @@ use serde::de::DeserializeOwned;
 
 use crate::reply::{Outcome, Problem, Reply, optional};
 use crate::sessions::OpenBucket;
+use crate::sign_in::Identity;
 use crate::values::{Values, values};
 use crate::visit::Visit;
 
@@ -57,8 +58,15 @@ pub struct Administrator<'a> {
 }
 
 impl<'a> Administrator<'a> {
-    pub fn new(visit: &'a Visit, viewer: Viewer, key: Option<Arc<AccessKey>>, opened: Option<OpenBucket>) -> Self {
-        Self { visit, authority: viewer.authority(), viewer, key, opened }
+    /// Returns `None` for the session of an access key.
+    pub fn of(visit: &'a Visit, identity: &Identity) -> Option<Self> {
+        let viewer = identity.viewer()?;
+        Some(Self { visit, authority: viewer.authority(), viewer, key: identity.key.clone(), opened: identity.opened.clone() })
+    }
+
+    /// Whether it is worth asking the admin API about this tenant's buckets.
+    pub fn administers(&self, tenant: &str) -> bool {
+        self.authority == Authority::Store || matches!(&self.authority, Authority::Tenant(own) if own == tenant)
     }
 
     pub async fn route(self, segments: &[&str]) -> Outcome {
@@ -69,9 +77,6 @@ impl<'a> Administrator<'a> {
                 Authority::Member { .. } => Reply::redirect("/admin/keys"),
             },
             (true, ["buckets"]) => Reply::page("admin/buckets.html", &usage::buckets(&self).await?),
-            (_, ["buckets", tenant, name, rest @ ..]) => {
-                Box::pin(bucket::ManagedBucket { administrator: &self, tenant, name }.route(rest)).await?
-            }
             (true, ["requests"]) => Reply::page("admin/requests.html", &requests::page(&self).await?),
             (false, ["requests"]) => Reply::fragment("admin/request-rows.html", &requests::step(&self).await?),
             (true, ["jobs"]) => Reply::page("admin/jobs.html", &self.jobs().await?),
@@ -122,7 +127,7 @@ impl<'a> Administrator<'a> {
         Ok(values! { audit: optional(self.call(endpoints::GetAudit()).await)? })
     }
 
-    async fn call<E: Endpoint>(&self, request: E) -> Outcome<E::Response> {
+    pub async fn call<E: Endpoint>(&self, request: E) -> Outcome<E::Response> {
         self.send(&E::OPERATION, &request.inputs(), None).await
     }
 

@@ -19,9 +19,14 @@ pub async fn page(administrator: &Administrator<'_>) -> Outcome<impl Values> {
     let fields = &administrator.visit.fields;
     let values = values! {
         only_tenant: fields.typed("tenant"), bucket: fields.typed("bucket"), key: fields.typed("key"),
-        bucket_names: keys::bucket_names(administrator).await, rows_max: ROWS_MAX,
+        bucket_names: keys::bucket_names(administrator).await, ..table()
     };
     administrator.with_tenants(values).await
+}
+
+/// The values of the table that the script fills.
+pub fn table() -> impl Values {
+    values! { rows_max: ROWS_MAX }
 }
 
 pub async fn step(administrator: &Administrator<'_>) -> Outcome<impl Values> {

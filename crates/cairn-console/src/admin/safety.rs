@@ -42,6 +42,9 @@ pub async fn overview(administrator: &Administrator<'_>) -> Outcome<impl Values>
     let (status, catalog) = (status?, catalog.ok().and_then(Result::ok));
     let databases: Vec<_> = catalog.iter().flat_map(|first| std::iter::once(first).chain(&first.further)).cloned().collect();
     let online = status.zones.iter().filter(|zone| zone.phase.is_online()).count();
+    // What all zones report appears once.
+    let mut shared_notices = status.zones.first().map(|zone| zone.notices.clone()).unwrap_or_default();
+    shared_notices.retain(|notice| status.zones.iter().all(|zone| zone.notices.contains(notice)));
     let describe = |zone: &Zone| {
         let advice = cairn_admin_client::zone_advice(zone, &status);
         values! { status: zone.clone(), healthy: zone.is_healthy(), advice }
@@ -50,7 +53,7 @@ pub async fn overview(administrator: &Administrator<'_>) -> Outcome<impl Values>
     let backlog = backlog(&status).filter(|_| online == status.zones.len() && status.data_state() != DataState::Unreadable);
     Ok(values! {
         verdict: verdict(&status, &databases), zones: status.zones.iter().map(describe).collect::<Vec<_>>(),
-        clustered: administrator.visit.database()?.catalog.is_shared(),
+        shared_notices, clustered: administrator.visit.database()?.catalog.is_shared(),
         figures: status.verdict.as_ref().map(cairn_admin_client::verdict_sentences),
         root_keys: root_keys.ok().and_then(Result::ok).as_ref().map(cairn_admin_client::root_key_warnings),
         time_notice: cairn_admin_client::catalog_time_notice(&status),

@@ -1,15 +1,11 @@
 //! The pages of administrators, for the test of the templates, and a test of their wording.
 
-use super::bucket::ManagedBucket;
 use super::{Administrator, deletions, history, keys, limits, requests, safety, tenants, usage};
 use crate::templates::tests::Pages;
 
 pub fn add_pages(pages: &mut Pages) {
     pages.add("admin/overview.html", safety::overview);
     pages.add("admin/buckets.html", usage::buckets);
-    let bucket = pages.awaited(ManagedBucket::page);
-    pages.add_schemas("admin/bucket.html", vec![bucket], crate::user::tests::elements(&[cairn_s3::xml::documents::LIFECYCLE]));
-    pages.add("admin/closed.html", |bucket| ManagedBucket::with_bucket(bucket, ()));
     pages.add("admin/requests.html", requests::page);
     pages.add("admin/request-rows.html", requests::step);
     pages.add("admin/jobs.html", Administrator::jobs);
@@ -32,7 +28,8 @@ pub fn add_pages(pages: &mut Pages) {
 
 #[test]
 fn no_page_names_a_command_line_option() {
-    for entry in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/templates/admin")).unwrap() {
+    let folder = |name| std::fs::read_dir(format!("{}/templates/{name}", env!("CARGO_MANIFEST_DIR"))).unwrap();
+    for entry in folder("admin").chain(folder("bucket")) {
         let path = entry.unwrap().path();
         let text = std::fs::read_to_string(&path).unwrap();
         let option = text.split("--").skip(1).find(|rest| rest.starts_with(char::is_alphabetic));

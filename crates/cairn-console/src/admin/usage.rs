@@ -26,9 +26,14 @@ pub async fn operator_keys(administrator: &Administrator<'_>, tenant: &str) -> O
     administrator.all(endpoints::ListKeys(KeyFilter { tenant, description, ..KeyFilter::default() })).await
 }
 
+/// The Bucket resource that one of the operator's keys names for this bucket.
+pub fn resource(bucket: &str, operator_keys: &[Key]) -> Option<String> {
+    let opens = |key: &&Key| key.grants.iter().any(|grant| grant.bucket.as_deref() == Some(bucket));
+    operator_keys.iter().filter(opens).find_map(keys::resource).map(str::to_owned)
+}
+
 pub fn row(bucket: Bucket, operator_keys: &[Key]) -> impl Values + use<> {
-    let opens = |key: &&Key| key.grants.iter().any(|grant| grant.bucket.as_ref() == Some(&bucket.name));
-    let resource = operator_keys.iter().filter(opens).find_map(keys::resource).map(str::to_owned);
+    let resource = resource(&bucket.name, operator_keys);
     // The form needs the exact value, not a rounded one.
     values! { resource, revision: bucket.revision(), quota_text: bucket.quota.bytes.map(super::exact_size), ..bucket }
 }

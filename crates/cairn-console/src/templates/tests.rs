@@ -61,6 +61,7 @@ fn templates_read_only_fields_that_their_values_have() {
     }
     crate::admin::tests::add_pages(&mut pages);
     crate::user::tests::add_pages(&mut pages);
+    crate::bucket::tests::add_pages(&mut pages);
 
     let (trees, mut visited, mut errors) = (parse(TEMPLATES), BTreeSet::new(), Vec::new());
     for (template, values, documents) in pages.all {

@@ -92,7 +92,7 @@ pub async fn download(bucket: &InBucket<'_>) -> Outcome {
     let visit = Visit { console: visit.console.clone(), parts: visit.parts.clone(), fields: Fields::default(), ..*visit };
     let (sender, mut receiver) = mpsc::channel(1);
     cairn_jobs::spawn_bounded(async move {
-        let user = User { visit: &visit, key, opened_at: None };
+        let user = User::new(&visit, key);
         let writing = async {
             let bucket = user.find_bucket(&name).await?;
             Box::pin(Archive::new(sender.clone()).write(&bucket, &selection)).await

@@ -3,15 +3,17 @@
 use std::collections::BTreeSet;
 
 use cairn_s3_wire::client::Request;
+use cairn_types::TenantId;
 use cairn_types::records::{RemoteRecord, RemoteService};
 use http::Method;
 use serde_json::json;
 
 use super::listing::{ENTRIES_MAX, Entry, Kind, Query};
 use super::s3::S3Request;
-use super::{InBucket, User, folder};
+use super::{User, folder};
 use crate::reply::{Outcome, Reply};
 use crate::values::{Values, values};
+use crate::visit::Visit;
 
 const REMOTES_MAX: u32 = 1000;
 
@@ -35,9 +37,8 @@ pub async fn folders(user: &User<'_>) -> Outcome {
 
 /// The remotes that an administrator has granted to the bucket's tenant (N6): those for replication with their buckets, or else
 /// those for notifications.
-pub async fn remotes(bucket: &InBucket<'_>, replicates: bool) -> Option<impl Values + use<>> {
-    let tenant = bucket.found.as_ref()?.tenant;
-    let page = bucket.user.visit.database().ok()?.imports.remotes().list(None, REMOTES_MAX).await.ok()?;
+pub async fn remotes(visit: &Visit, tenant: TenantId, replicates: bool) -> Option<impl Values + use<>> {
+    let page = visit.database().ok()?.imports.remotes().list(None, REMOTES_MAX).await.ok()?;
     let (mut remotes, mut buckets) = (BTreeSet::new(), BTreeSet::new());
     for (name, RemoteRecord { service, grants, .. }) in page.entries {
         if matches!(service, RemoteService::S3 { .. }) != replicates {

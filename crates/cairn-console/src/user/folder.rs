@@ -94,5 +94,5 @@ async fn sorted(bucket: &InBucket<'_>, query: Query<'_>, sort: &str) -> Outcome<
 pub async fn create(bucket: &InBucket<'_>) -> Outcome {
     let key = format!("{}{}/", bucket.fields.exact("prefix"), bucket.fields.required("name")?.trim_matches('/'));
     bucket.object(Method::PUT, &key)?.header("if-none-match", Some("*")).text(String::new()).bytes().await?;
-    Ok(Reply::done_at(&format!("/buckets/{}?prefix={}", bucket.name, encode(&key)), "Folder created."))
+    Ok(Reply::done_at(&format!("{}?prefix={}", bucket.url(), encode(&key)), "Folder created."))
 }

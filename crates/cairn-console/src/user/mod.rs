@@ -1,32 +1,26 @@
 //! The pages of an access key. They act through the S3 service (K4).
 
-mod access;
 mod archive;
 mod buckets;
 mod bulk;
-mod choices;
+pub mod choices;
 mod content;
 mod folder;
-mod listing;
+pub mod listing;
 mod object;
-pub mod prefix;
-pub mod rule_forms;
-pub mod rules;
-mod s3;
+pub mod s3;
 mod search;
 mod selection;
 mod sizes;
 #[cfg(test)]
 pub mod tests;
 pub mod upload;
-mod xml;
+pub mod xml;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cairn_policy::{Access, Action, Decision, Object, Parameter, PlainContext, decide};
 use cairn_s3::AccessRequest;
-use cairn_s3::auth::authorizer::bucket_facts;
 use cairn_s3::operation::AsOf;
 use cairn_s3_wire::client::Request;
 use cairn_s3_wire::sigv4;
@@ -35,33 +29,39 @@ use cairn_store::api::{AccessKey, Bucket, PublicAccessBlock, StoreSettings as _,
 use cairn_types::BucketName;
 use http::{HeaderMap, Method};
 
-use self::rules::Rules;
 use self::s3::S3Request;
-use crate::reply::{Outcome, Problem, Reply, atomically, optional};
-use crate::values::{Values, values};
+use crate::reply::{Outcome, Problem, Reply, optional};
+use crate::revision;
 use crate::visit::{Fields, Visit};
 
 /// A request in the session of an access key.
 pub struct User<'a> {
     pub visit: &'a Visit,
     pub key: Arc<AccessKey>,
-    /// The URL of the bucket's pages, if the key is that of an administrator who has opened it (ADR 77).
-    pub opened_at: Option<String>,
+    /// The URL under which the links of a page lead to buckets.
+    pub base: String,
+    /// Whether the key is that of an administrator who has opened a bucket (ADR 77).
+    pub is_temporary: bool,
 }
 
 /// A request about one bucket name. The bucket may not exist, and the key may not be allowed to know.
+#[derive(Clone)]
 pub struct InBucket<'a> {
-    user: &'a User<'a>,
+    pub user: &'a User<'a>,
     fields: &'a Fields,
-    name: &'a str,
+    pub name: &'a str,
     /// A page shows nothing from it without a decision.
     found: Option<Arc<Bucket>>,
-    inherited_block: PublicAccessBlock,
+    pub inherited_block: PublicAccessBlock,
     /// The state that requests about settings read, and on which they make their change conditional.
     as_of: Option<AsOf>,
 }
 
-impl User<'_> {
+impl<'v> User<'v> {
+    pub fn new(visit: &'v Visit, key: Arc<AccessKey>) -> Self {
+        Self { visit, key, base: "/buckets".to_owned(), is_temporary: false }
+    }
+
     pub async fn route(&self, segments: &[&str]) -> Outcome {
         match (self.visit.is_get(), segments) {
             (true, [] | ["buckets"]) => buckets::list(self).await,
@@ -69,8 +69,6 @@ impl User<'_> {
             (false, ["buckets"]) => buckets::create(&self.bucket(self.visit.fields.required("name")?).await?).await,
             (false, ["choices", "buckets"]) => Ok(choices::buckets(self).await),
             (false, ["choices", "folders"]) => choices::folders(self).await,
-            (true, ["buckets", name, rest @ ..]) => self.bucket(name).await?.get(rest).await,
-            (false, ["buckets", name, rest @ ..]) => self.bucket(name).await?.post(rest).await,
             _ => Err(Problem::no_page()),
         }
     }
@@ -138,67 +136,50 @@ impl User<'_> {
 }
 
 impl InBucket<'_> {
-    /// Serves only the pages that read objects, and no share link.
-    pub async fn read(&self, segments: &[&str]) -> Outcome {
-        match (self.user.visit.is_get(), segments) {
-            (true, [] | ["object" | "content" | "zip" | "sizes" | "uploads"]) => self.get(segments).await,
-            (false, ["search"] | ["bulk", "zip"]) => self.post(segments).await,
-            _ => Err(Problem::forbidden("An administrator can only read objects here. Sign in with an access key to do more.")),
-        }
+    /// Serves the requests about objects. `bucket::BucketPage` adds the heading and the tabs to a page.
+    pub async fn route(&self, segments: &[&str]) -> Outcome {
+        Ok(match (self.user.visit.is_get(), segments) {
+            (true, []) => Reply::page("user/folder.html", &folder::page(self).await?),
+            (true, ["object"]) => Reply::page("user/object.html", &object::page(self).await?),
+            (true, ["sizes"]) => Reply::page("user/sizes.html", &sizes::page(self).await?),
+            (true, ["uploads"]) => Reply::page("user/uploads.html", &upload::incomplete(self).await?),
+            (true, ["content"]) => content::download(self).await?,
+            (true, ["zip"]) => archive::download(self).await?,
+            (false, ["folder"]) => folder::create(self).await?,
+            (false, ["search"]) => Reply::fragment("user/search-progress.html", &search::step(self).await?),
+            (false, ["bulk", operation]) => Reply::fragment("user/bulk-progress.html", &bulk::step(self, operation).await?),
+            (false, ["upload", step]) => upload::multipart(self, step).await?,
+            (false, ["object", "share"]) => Reply::fragment("user/share-link.html", &object::share(self).await?),
+            (false, ["object", action]) => object::change(self, action).await?,
+            _ => return Err(Problem::no_page()),
+        })
     }
 
-    fn url(&self) -> String {
-        self.user.opened_at.clone().unwrap_or_else(|| format!("/buckets/{}", self.name))
+    pub fn url(&self) -> String {
+        format!("{}/{}", self.user.base, self.name)
     }
 
-    async fn get(&self, segments: &[&str]) -> Outcome {
-        match segments {
-            [] => self.page("user/folder.html", folder::page(self).await?).await,
-            ["object"] => self.page("user/object.html", object::page(self).await?).await,
-            ["content"] => content::download(self).await,
-            ["settings"] => self.editor("bucket/settings.html", buckets::settings(self).await?).await,
-            ["access"] => self.editor("bucket/access.html", access::page(self).await?).await,
-            ["sizes"] => self.page("user/sizes.html", sizes::page(self).await?).await,
-            ["zip"] => archive::download(self).await,
-            ["uploads"] => self.page("user/uploads.html", upload::incomplete(self).await?).await,
-            [page] => {
-                let rules = Rules::named(page)?;
-                self.editor(rules.template, rules.page(self).await?).await
-            }
-            _ => Err(Problem::no_page()),
-        }
+    /// A page must not show this, because the key may not be allowed to know.
+    pub fn exists(&self) -> bool {
+        self.found.is_some()
     }
 
-    async fn post(&self, segments: &[&str]) -> Outcome {
-        match segments {
-            ["folder"] => folder::create(self).await,
-            ["search"] => Ok(Reply::fragment("user/search-progress.html", &search::step(self).await?)),
-            ["prefix"] => prefix::describe(self).await,
-            ["bulk", operation] => Ok(Reply::fragment("user/bulk-progress.html", &bulk::step(self, operation).await?)),
-            ["upload", step] => upload::multipart(self, step).await,
-            ["object", "share"] => Ok(Reply::fragment("user/share-link.html", &object::share(self).await?)),
-            ["object", action] => object::change(self, action).await,
-            ["settings", action] => atomically(|| async { buckets::change(&self.as_of_now().await?, action).await }).await,
-            ["access", action] => atomically(|| async { access::change(&self.as_of_now().await?, action).await }).await,
-            ["lifecycle", action, "preview"] => {
-                Ok(Reply::fragment("bucket/lifecycle-preview.html", &rules::preview_lifecycle(self, action).await?))
-            }
-            [page, action] => atomically(|| async { Rules::named(page)?.change(&self.as_of_now().await?, action).await }).await,
-            _ => Err(Problem::no_page()),
-        }
+    /// Whether the key has a use for the object browser.
+    pub fn browses(&self) -> bool {
+        [Action::ListBucket, Action::PutObject].into_iter().any(|action| self.offers(action, self.listable("")))
     }
 
-    /// The cache may lack what another gateway has just changed, so a change starts from the catalog (R4).
-    async fn as_of_now(&self) -> Outcome<Self> {
-        let mut bucket = InBucket { found: self.found.clone(), as_of: None, ..*self };
-        if let Some(found) = &self.found {
+    /// The cache may lack what another gateway has just changed, so a change of a setting starts from the catalog (R4).
+    pub async fn for_settings(&self) -> Outcome<Self> {
+        let mut bucket = self.clone();
+        if let Some(found) = self.found.as_ref().filter(|_| !self.user.visit.is_get()) {
             bucket.as_of = Some(AsOf(Arc::new(self.user.visit.database()?.objects.current_bucket(found.id).await?)));
         }
         Ok(bucket)
     }
 
     /// Starts a request to the bucket.
-    fn request(&self, method: Method) -> S3Request<'_> {
+    pub fn request(&self, method: Method) -> S3Request<'_> {
         let request = S3Request::new(self.user, Request::bucket(method, self.name));
         match &self.as_of {
             Some(state) => request.extension(state.clone()),
@@ -224,7 +205,7 @@ impl InBucket<'_> {
     }
 
     /// Narrows a prefix to that of the access key, which cannot list the folders above its own.
-    fn listable<'a>(&'a self, prefix: &'a str) -> &'a str {
+    pub fn listable<'a>(&'a self, prefix: &'a str) -> &'a str {
         self.user.key.scope.prefix.as_deref().filter(|scope| scope.starts_with(prefix)).unwrap_or(prefix)
     }
 
@@ -243,8 +224,8 @@ impl InBucket<'_> {
     }
 
     /// Whether a page offers an action. The S3 service decides again when the user performs it.
-    fn offers(&self, action: Action, key: &str) -> bool {
-        (self.user.opened_at.is_none() || action.access() == Access::Read)
+    pub fn offers(&self, action: Action, key: &str) -> bool {
+        (!self.user.is_temporary || action.access() == Access::Read)
             && !matches!(self.decide(Some(&self.user.key), action, key), Decision::Deny(_))
     }
 
@@ -255,62 +236,8 @@ impl InBucket<'_> {
     }
 
     /// Returns the bucket if the key may perform an action on all of it.
-    fn allowed(&self, action: Action) -> Option<&Bucket> {
+    pub fn allowed(&self, action: Action) -> Option<&Bucket> {
         self.found.as_deref().filter(|_| self.decide(Some(&self.user.key), action, "").is_allowed())
-    }
-
-    /// What the key may know about the bucket.
-    async fn summary(&self) -> Outcome<impl Values + use<>> {
-        let is_public = |bucket| bucket_facts(bucket, self.inherited_block).is_public() == Ok(true);
-        let mut tabs = BTreeMap::from([
-            ("access", self.offers(Action::GetBucketPolicy, "")),
-            ("uploads", self.offers(Action::ListBucketMultipartUploads, self.listable(""))),
-            ("sizes", self.offers(Action::ListBucketVersions, self.listable(""))),
-            ("settings", self.offers(Action::GetBucketVersioning, "")),
-        ]);
-        tabs.extend(Rules::pages().map(|(page, action)| (page, self.offers(action, ""))));
-        let listed = self.allowed(Action::ListBucketVersions);
-        let usage = match listed {
-            Some(bucket) => Some(self.user.visit.database()?.stores.get(bucket.id.database())?.usage(bucket.id).await?),
-            None => None,
-        };
-        Ok(values! {
-            name: self.name.to_owned(), url: self.url(), tenant: self.user.key.tenant_name.to_string(), tabs,
-            public: self.allowed(Action::GetBucketPolicyStatus).map(is_public),
-            locking: self.allowed(Action::GetBucketObjectLockConfiguration).is_some_and(|bucket| bucket.lock.is_some()),
-            versioning: self.allowed(Action::GetBucketVersioning).map(|bucket| match bucket.versioning {
-                Versioning::Unversioned => "unversioned",
-                Versioning::Enabled => "enabled",
-                Versioning::Suspended => "suspended",
-            }),
-            usage: usage.map(|usage| values! { objects: usage.objects, totalBytes: usage.total_bytes() }),
-            quota: listed.map(|bucket| values! { objects: bucket.quota.objects, bytes: bucket.quota.bytes }),
-        })
-    }
-
-    /// Adds the values of `bucket/page.html` to those of a page.
-    async fn with_bucket(&self, managed: bool, values: impl Values) -> Outcome<impl Values> {
-        let open_until = self.user.opened_at.as_ref().and(self.user.key.expires).map(|time| crate::iso8601(time.0 / 1000));
-        Ok(values! { bucket: self.summary().await?, managed, open_until, ..values })
-    }
-
-    async fn page(&self, template: &'static str, values: impl Values) -> Outcome {
-        Ok(Reply::page(template, &self.with_bucket(false, values).await?))
-    }
-
-    /// A page that edits the bucket's configuration, which the operator may revert in a namespace's tenant.
-    async fn editor(&self, template: &'static str, values: impl Values) -> Outcome {
-        let tenant = self.user.visit.database()?.directory.tenant(self.user.key.tenant).await;
-        let is_managed = tenant.ok().flatten().is_some_and(|tenant| tenant.uid.is_some());
-        Ok(Reply::page(template, &self.with_bucket(is_managed, values).await?))
-    }
-
-    /// A configuration document, or why the key cannot read it. Neither is set if the bucket has none.
-    async fn configuration(&self, subresource: &'static str, root: &'static str) -> impl Values {
-        let read = optional(self.request(Method::GET).subresource(subresource).parse(root).await);
-        let document = read.as_ref().ok().and_then(Option::as_ref).map(xml::to_value);
-        let text = read.as_ref().ok().and_then(Option::as_ref).map(Element::to_indented).unwrap_or_default();
-        values! { document, revision: rules::revision(&text), problem: read.err().map(|problem| problem.message) }
     }
 
     /// Refuses a form that was filled from another document than the one that `read` returns now.
@@ -319,11 +246,11 @@ impl InBucket<'_> {
             return Ok(());
         }
         let current = optional(read.parse(root).await)?;
-        rules::check_revision(self.fields, &current.as_ref().map(Element::to_indented).unwrap_or_default())
+        revision::check(self.fields, &current.as_ref().map(Element::to_indented).unwrap_or_default())
     }
 }
 
 /// The name in a public URL. Anonymous clients find a bucket by its own name only in the default tenant.
-fn public_name(bucket: &Bucket) -> String {
+pub fn public_name(bucket: &Bucket) -> String {
     if bucket.tenant == cairn_types::TenantId::DEFAULT { bucket.name.to_string() } else { bucket.alias() }
 }

@@ -14,9 +14,10 @@ use http::{HeaderMap, Method};
 use super::bulk::{self, Existing};
 use super::listing::{Kind, Listing, Position, Query};
 use super::xml;
-use super::{InBucket, content, folder, rules, s3};
+use super::{InBucket, content, folder, s3};
 use crate::iso8601;
 use crate::reply::{Outcome, Problem, Reply};
+use crate::revision;
 use crate::values::{Values, values};
 
 /// How much of a text is shown.
@@ -74,7 +75,7 @@ async fn describe(bucket: &InBucket<'_>, headers: &HeaderMap) -> impl Values + u
     values! {
         size, headers: all, modified: header("last-modified").and_then(date::parse_http).map(iso8601),
         media: media.and_then(|media| media.split('/').next()), text, text_max: TEXT_BYTES_MAX,
-        tags_revision: tags.as_ref().map(|tags| rules::revision(&tags.to_indented())).unwrap_or_default(),
+        tags_revision: tags.as_ref().map(|tags| revision::of(&tags.to_indented())).unwrap_or_default(),
         tagging: tags.ok().as_ref().map(xml::to_value),
     }
 }
@@ -95,7 +96,7 @@ pub async fn change(bucket: &InBucket<'_>, action: &str) -> Outcome {
         "delete" => {
             bucket.version(Method::DELETE)?.bytes().await?;
             let view = if fields.has("version") { "&versions=on" } else { "" };
-            let location = format!("/buckets/{}?prefix={}{view}", bucket.name, encode(folder::split(key).0));
+            let location = format!("{}?prefix={}{view}", bucket.url(), encode(folder::split(key).0));
             return Ok(Reply::done_at(&location, "Deleted."));
         }
         "tags" => {
@@ -133,5 +134,5 @@ pub async fn share(bucket: &InBucket<'_>) -> Outcome<impl Values> {
 async fn restore(bucket: &InBucket<'_>) -> Outcome {
     let (key, version) = (bucket.fields.exact("key"), bucket.fields.required("version")?);
     bulk::copy((bucket, key, Some(version)), (bucket, key), &Existing::Any).await?;
-    Ok(Reply::done_at(&format!("/buckets/{}/object?key={}", bucket.name, encode(key)), "Version restored."))
+    Ok(Reply::done_at(&format!("{}/object?key={}", bucket.url(), encode(key)), "Version restored."))
 }

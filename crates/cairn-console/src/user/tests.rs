@@ -1,13 +1,10 @@
 //! The pages of an access key, for the test of the templates.
 
-use cairn_s3::xml::documents::{
-    CORS, ENCRYPTION, LIFECYCLE, NOTIFICATION, OBJECT_LOCK, PUBLIC_ACCESS_BLOCK, REPLICATION, TAGGING, WEBSITE,
-};
+use cairn_s3::xml::documents::TAGGING;
 use cairn_s3::xml::schema::Schema;
 use serde_json::{Map, Value, json};
 
-use super::rules::{self, Rules};
-use super::{InBucket, access, buckets, bulk, folder, object, search, sizes, upload, xml};
+use super::{buckets, bulk, folder, object, search, sizes, upload, xml};
 use crate::templates::tests::Pages;
 
 /// The JSON schema of what [`xml::to_value`] returns for an element.
@@ -25,25 +22,17 @@ pub fn add_pages(pages: &mut Pages) {
     pages.add("user/search-progress.html", search::step);
     pages.add("user/bulk-progress.html", |bucket| bulk::step(bucket, ""));
     pages.add("user/share-link.html", object::share);
-    pages.add("bucket/lifecycle-preview.html", |bucket| rules::preview_lifecycle(bucket, ""));
+}
 
-    let bucket = pages.awaited(|bucket| InBucket::with_bucket(bucket, false, ()));
-    let rules = pages.awaited(|(rules, bucket)| Rules::page(rules, bucket));
+/// Adds the tabs that show objects. `frame` is the schema of the values that all tabs have.
+pub fn add_tabs(pages: &mut Pages, frame: &Value) {
     for (template, values, documents) in [
         ("user/folder.html", pages.awaited(folder::page), &[][..]),
         ("user/sizes.html", pages.awaited(sizes::page), &[]),
         ("user/uploads.html", pages.awaited(upload::incomplete), &[]),
         ("user/object.html", pages.awaited(object::page), &[TAGGING]),
-        ("bucket/settings.html", pages.awaited(buckets::settings), &[ENCRYPTION, OBJECT_LOCK]),
-        ("bucket/access.html", pages.awaited(access::page), &[PUBLIC_ACCESS_BLOCK]),
-        ("bucket/cors.html", rules.clone(), &[CORS]),
-        ("bucket/website.html", rules.clone(), &[WEBSITE]),
-        ("bucket/notification.html", rules.clone(), &[NOTIFICATION]),
-        ("bucket/lifecycle.html", rules.clone(), &[LIFECYCLE]),
-        // It shares the macro that shows a filter with the lifecycle page.
-        ("bucket/replication.html", rules, &[REPLICATION, LIFECYCLE]),
     ] {
-        pages.add_schemas(template, vec![values, bucket.clone()], elements(documents));
+        pages.add_schemas(template, vec![values, frame.clone()], elements(documents));
     }
 }
 

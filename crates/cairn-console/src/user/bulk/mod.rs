@@ -274,7 +274,7 @@ fn report(step: Step<'_>, operation: Operation, destination: Option<&transfer::D
     Ok(values! {
         operation, applies, changes, finished: is_finished,
         next: continues.then(|| json!(progress).to_string()), started: cairn_s3::text::date::iso8601_string(progress.started), link,
-        name: bucket.name.to_owned(), folder: selection.base, whole: selection.is_whole, progress,
+        name: bucket.name.to_owned(), url: bucket.url(), folder: selection.base, whole: selection.is_whole, progress,
         destination: destination.map(transfer::Destination::describe),
         versioned: bucket.allowed(Action::GetBucketVersioning).is_some_and(|found| found.versioning == Versioning::Enabled),
     })

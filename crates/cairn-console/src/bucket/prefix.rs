@@ -1,31 +1,34 @@
 //! The prefix of a form: what the user means by the typed text, and how many objects it matches.
 
 use cairn_admin_client::count;
+use cairn_policy::Action;
 use http::StatusCode;
 use serde_json::json;
 
-use super::InBucket;
-use super::listing::{Kind, Listing, Query};
+use super::BucketPage;
 use crate::reply::{Outcome, Problem, Reply};
+use crate::user::InBucket;
+use crate::user::listing::{Kind, Listing, Query};
 use crate::visit::Fields;
 
 const COUNTED_MAX: usize = 10_000;
 const ADVICE: &str =
     "A prefix is the literal start of a name, such as img/. It has no wildcards, and * alone means the whole bucket.";
 
-/// The prefix that a form applies to.
-pub async fn chosen(bucket: &InBucket<'_>) -> Outcome<String> {
-    match settled(bucket.fields)? {
+/// The prefix that a form applies to. That of an edited rule stays unless it is changed.
+pub async fn chosen(page: &BucketPage<'_>) -> Outcome<String> {
+    let fields = &page.visit.fields;
+    let typed = fields.exact("prefix");
+    match settled(fields)? {
         Some(prefix) => Ok(prefix),
-        None => meant(bucket, bucket.fields.exact("prefix")).await,
+        None if typed == fields.exact("saved_prefix") => Ok(typed.to_owned()),
+        None => meant(page, typed).await,
     }
 }
 
-/// The same for an administrator, who cannot check the bucket's names. The prefix of an edited rule stays unless it is changed.
-pub fn chosen_without_listing(bucket: &str, fields: &Fields) -> Outcome<String> {
-    let typed = fields.exact("prefix");
-    let meant = if typed == fields.exact("saved_prefix") { Some(typed) } else { plain(bucket, typed) };
-    settled(fields)?.or(meant.map(str::to_owned)).ok_or_else(|| Problem::invalid(format!("Cannot use “{typed:.64}”. {ADVICE}")))
+/// The key that compares a prefix with the bucket's names. An administrator's temporary key only serves the object browser.
+fn lister<'p>(page: &'p BucketPage<'_>) -> Option<&'p InBucket<'p>> {
+    page.key.as_ref().filter(|key| page.admin.is_none() || key.offers(Action::ListBucket, ""))
 }
 
 /// A prefix that needs no correction. The whole bucket must be chosen with `*`, so that a forgotten field cannot select it.
@@ -39,12 +42,17 @@ fn settled(fields: &Fields) -> Outcome<Option<String>> {
 }
 
 /// Corrects a prefix that is written as a path or a pattern, unless names in the bucket really start that way.
-pub async fn meant(bucket: &InBucket<'_>, typed: &str) -> Outcome<String> {
-    let plain = plain(bucket.name, typed);
-    if plain == Some(typed) || first(bucket, typed, 1).await?.is_some_and(|listing| !listing.entries.is_empty()) {
-        return Ok(typed.to_owned());
-    }
-    plain.map(str::to_owned).ok_or_else(|| Problem::invalid(format!("No name starts with “{typed:.64}”. {ADVICE}")))
+pub async fn meant(page: &BucketPage<'_>, typed: &str) -> Outcome<String> {
+    let plain = plain(page.name, typed);
+    let cause = match lister(page) {
+        _ if plain == Some(typed) => return Ok(typed.to_owned()),
+        Some(key) if first(key, typed, 1).await?.is_some_and(|listing| !listing.entries.is_empty()) => {
+            return Ok(typed.to_owned());
+        }
+        Some(_) => "No name starts with",
+        None => "Cannot use",
+    };
+    plain.map(str::to_owned).ok_or_else(|| Problem::invalid(format!("{cause} “{typed:.64}”. {ADVICE}")))
 }
 
 /// Returns `None` if no prefix is left, or if it would still be a pattern.
@@ -65,9 +73,10 @@ async fn first(bucket: &InBucket<'_>, prefix: &str, limit: usize) -> Outcome<Opt
 }
 
 /// Responds with the words of the confirmation that precedes saving a form.
-pub async fn describe(bucket: &InBucket<'_>) -> Outcome {
-    let prefix = chosen(bucket).await?;
-    let matches = match first(bucket, &prefix, COUNTED_MAX).await? {
+pub async fn describe(page: &BucketPage<'_>) -> Outcome {
+    let prefix = chosen(page).await?;
+    let Some(key) = lister(page) else { return Ok(confirmation(&prefix, "")) };
+    let matches = match first(key, &prefix, COUNTED_MAX).await? {
         None => "Your key cannot count the objects that match.".to_owned(),
         Some(listing) if listing.entries.is_empty() => "No object matches now.".to_owned(),
         Some(Listing { entries, next }) => {
@@ -78,7 +87,7 @@ pub async fn describe(bucket: &InBucket<'_>) -> Outcome {
     Ok(confirmation(&prefix, &matches))
 }
 
-pub fn confirmation(prefix: &str, matches: &str) -> Reply {
+fn confirmation(prefix: &str, matches: &str) -> Reply {
     let (prefix, scope) = match prefix {
         "" => ("*", "all objects in the bucket".to_owned()),
         prefix => (prefix, format!("all objects whose names start with “{prefix}”")),

@@ -1,71 +1,82 @@
-//! Public access and the bucket policy. Publishing a prefix adds one statement to the policy.
+//! The tab Access: public prefixes, the bucket policy, Block Public Access and Object Ownership.
+//!
+//! A key publishes a prefix with one statement in the policy. An administrator uses the admin API's list of public prefixes.
 
-use cairn_policy::Action;
 use cairn_s3::auth::authorizer::bucket_facts;
-use cairn_s3::operation::KeepsBinding;
 use cairn_s3_wire::xml::{leaf, node};
-use http::Method;
 use serde_json::{Value, json};
 
-use super::{InBucket, prefix, rules};
-use crate::reply::{Outcome, Problem, Reply, optional};
+use super::backend::{BLOCK, BLOCK_SWITCHES, Change, OWNERSHIP, POLICY};
+use super::{BucketPage, prefix};
+use crate::reply::{Outcome, Problem, Reply};
+use crate::revision;
+use crate::user::public_name;
 use crate::values::{Values, values};
 
 const VERSION: &str = "2012-10-17";
-const BLOCK: &str = "PublicAccessBlockConfiguration";
-const BLOCK_SETTINGS: [&str; 4] = ["BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets"];
 
-pub async fn page(bucket: &InBucket<'_>) -> Outcome<impl Values> {
-    let text = read(bucket).await?;
-    let published: Vec<_> = parse(&text)?.1.iter().filter_map(|statement| published_prefix(bucket.name, statement)).collect();
-    let block = bucket.configuration("publicAccessBlock", BLOCK).await;
-    let (found, endpoint) = (bucket.allowed(Action::GetBucketPolicy), bucket.user.endpoint()?);
-    let facts = found.map(|found| bucket_facts(found, bucket.inherited_block));
-    // They reveal which users exist, so only a key that may change the policy gets them.
-    let warnings = match bucket.allowed(Action::PutBucketPolicy) {
-        Some(found) => bucket.user.visit.database()?.policy_warnings(found).await?,
+pub async fn page(page: &BucketPage<'_>) -> Outcome<impl Values> {
+    let database = page.visit.database()?;
+    let text = page.stored(&POLICY).await?.text;
+    let published: Vec<_> = parse(&text)?.1.iter().filter_map(|statement| published_prefix(page.name, statement)).collect();
+    let found = page.known(POLICY.read);
+    let facts = found.map(|found| bucket_facts(found, page.inherited_block()));
+    let administered = match &page.admin {
+        Some(admin) => admin.public_prefixes().await?.prefixes,
+        None => facts.and_then(|facts| facts.public_prefixes().ok()).unwrap_or_default().to_vec(),
+    };
+    // They reveal which users exist, so only a session that may change the policy gets them.
+    let warnings = match page.known(POLICY.write) {
+        Some(found) => database.policy_warnings(found).await?,
         None => Vec::new(),
     };
     Ok(values! {
-        revision: rules::revision(&text), policy: text, warnings, published, block,
-        administered: facts.and_then(|facts| facts.public_prefixes().ok()).unwrap_or_default(),
+        revision: revision::of(&text), policy: text, warnings, published, administered,
+        block: page.form(&BLOCK).await, ownership: page.form(&OWNERSHIP).await,
         restricted: facts.is_some_and(|facts| facts.block.restrict_public_buckets),
+        has_acls: facts.is_some_and(|facts| facts.acls_enabled() == Ok(true)),
         object_acls: facts.is_some_and(|facts| facts.acls_enabled() == Ok(true) && !facts.block.ignore_public_acls),
-        base_url: found.map(|found| format!("{endpoint}/{}/", super::public_name(found))),
-        may: values! { edit: bucket.offers(Action::PutBucketPolicy, ""), block: bucket.offers(Action::PutBucketPublicAccessBlock, "") },
+        base_url: found.map(|found| format!("{}/{}/", database.endpoints.url.origin(), public_name(found))),
+        lacks: page.lacks(&POLICY),
     })
 }
 
-pub async fn change(bucket: &InBucket<'_>, action: &str) -> Outcome {
-    let fields = bucket.fields;
-    if action == "block" {
-        bucket.check_form(bucket.request(Method::GET).subresource("publicAccessBlock"), BLOCK).await?;
-        let document = node(BLOCK, BLOCK_SETTINGS.map(|name| leaf(name, fields.has(name))));
-        bucket.request(Method::PUT).subresource("publicAccessBlock").document(&document).bytes().await?;
-        return Ok(Reply::done("Block Public Access saved."));
-    }
-    let (current, prefix) = (read(bucket).await?, fields.exact("prefix"));
-    let (policy, message) = match action {
-        "publish" => (with_prefix(&current, bucket.name, &prefix::chosen(bucket).await?, true)?, "Published."),
-        "unpublish" => (with_prefix(&current, bucket.name, prefix, false)?, "Unpublished."),
+pub async fn change(page: &BucketPage<'_>, action: &str) -> Outcome {
+    let fields = &page.visit.fields;
+    match action {
+        "block" => {
+            let document = node(BLOCK.root, BLOCK_SWITCHES.map(|name| leaf(name, fields.has(name))));
+            page.unchanged(&BLOCK).await?.replace(Change::Document(document)).await?;
+            Ok(Reply::done("Block Public Access saved."))
+        }
+        "ownership" => {
+            let document = node(OWNERSHIP.root, [node("Rule", [leaf("ObjectOwnership", fields.required("ownership")?)])]);
+            page.unchanged(&OWNERSHIP).await?.replace(Change::Document(document)).await?;
+            Ok(Reply::done("Object Ownership saved."))
+        }
         "policy" => {
-            rules::check_revision(fields, &current)?;
+            let stored = page.stored(&POLICY).await?;
+            revision::check(fields, &stored.text)?;
             let text = fields.typed("document").map(cairn_policy::exported_policy);
             text.as_deref().map(parse).transpose()?;
-            (text.map(String::from), "Policy saved.")
+            stored.replace(text.map_or(Change::Delete, |text| Change::Policy(text.into_owned()))).await?;
+            Ok(Reply::done("Policy saved."))
         }
-        _ => return Err(Problem::no_page()),
-    };
-    let request = policy.map_or_else(|| bucket.request(Method::DELETE), |text| bucket.request(Method::PUT).text(text));
-    let request = if action == "policy" { request } else { request.extension(KeepsBinding) };
-    request.subresource("policy").bytes().await.map(|_| Reply::done(message))
+        "publish" => set_public(page, prefix::chosen(page).await?, true).await.map(|()| Reply::done("Published.")),
+        "unpublish" => set_public(page, fields.exact("prefix").to_owned(), false).await.map(|()| Reply::done("Unpublished.")),
+        _ => Err(Problem::no_page()),
+    }
 }
 
-/// The policy's text, which is empty if there is none.
-async fn read(bucket: &InBucket<'_>) -> Outcome<String> {
-    let policy = bucket.request(Method::GET).subresource("policy").bytes().await;
-    let policy = if bucket.found.is_some() { optional(policy)?.unwrap_or_default() } else { policy? };
-    Ok(String::from_utf8_lossy(&policy).into_owned())
+/// The field `in` says where a published prefix is. Without it, the session that edits the policy decides.
+async fn set_public(page: &BucketPage<'_>, prefix: String, is_public: bool) -> Outcome<()> {
+    let is_statement = page.visit.fields.typed("in").map_or_else(|| page.uses_key_for(&POLICY), |place| place == "policy");
+    if !is_statement {
+        return page.administered()?.set_public(prefix, is_public).await;
+    }
+    let stored = page.stored(&POLICY).await?;
+    let policy = with_prefix(&stored.text, page.name, &prefix, is_public)?;
+    stored.replace(policy.map_or(Change::Delete, Change::DerivedPolicy)).await
 }
 
 /// Splits a policy into its statements and the rest.

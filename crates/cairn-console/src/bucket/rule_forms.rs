@@ -2,8 +2,8 @@
 
 use cairn_s3_wire::xml::{Element, leaf, node};
 
-use super::xml;
 use crate::reply::{Outcome, Problem};
+use crate::user::xml;
 use crate::visit::Fields;
 
 const VALUES_MAX: usize = 100;

@@ -1,0 +1,247 @@
+//! The editors of a bucket's configuration documents. A form covers the common settings, and XML or JSON allows the rest.
+
+use std::collections::HashSet;
+
+use cairn_admin_api::{LifecycleCounts, LifecyclePreview, PreviewLifecycle, endpoints};
+use cairn_admin_server::TenantNames;
+use cairn_policy::Action;
+use cairn_s3::xml::documents;
+use cairn_s3::xml::import::Imported;
+use cairn_s3::xml::schema::Schema;
+use cairn_s3_wire::xml::Element;
+use futures::TryFutureExt as _;
+use serde_json::Value;
+use tokio::sync::Semaphore;
+
+use super::backend::{self, Change, Setting, Stored};
+use super::rule_forms::{self, Form};
+use super::{BucketPage, prefix};
+use crate::reply::{Outcome, Problem, Reply};
+use crate::revision;
+use crate::user::{choices, xml};
+use crate::values::{Values, values};
+
+/// Each step of a preview scans for 2 s.
+const PREVIEW_STEPS_MAX: usize = 5;
+/// Previews do not pass S3's admission, so they have their own limit.
+static PREVIEWS: Semaphore = Semaphore::const_new(2);
+
+/// A bucket configuration with a list of rules. Its page is named after its subresource.
+pub struct Rules {
+    setting: &'static Setting,
+    schema: Schema,
+    pub template: &'static str,
+    /// Whether its form has a prefix.
+    has_prefix: bool,
+    fill: fn(&Form<'_>, &mut Element) -> Outcome<()>,
+}
+
+const LIFECYCLE: Rules = Rules {
+    setting: &backend::LIFECYCLE,
+    schema: documents::LIFECYCLE,
+    template: "bucket/lifecycle.html",
+    has_prefix: true,
+    fill: rule_forms::lifecycle,
+};
+
+static ALL: [Rules; 5] = [
+    LIFECYCLE,
+    Rules {
+        setting: &backend::CORS,
+        schema: documents::CORS,
+        template: "bucket/cors.html",
+        has_prefix: false,
+        fill: rule_forms::cors,
+    },
+    Rules {
+        setting: &backend::WEBSITE,
+        schema: documents::WEBSITE,
+        template: "bucket/website.html",
+        has_prefix: false,
+        fill: rule_forms::website,
+    },
+    Rules {
+        setting: &backend::NOTIFICATION,
+        schema: documents::NOTIFICATION,
+        template: "bucket/notification.html",
+        has_prefix: true,
+        fill: rule_forms::notification,
+    },
+    Rules {
+        setting: &backend::REPLICATION,
+        schema: documents::REPLICATION,
+        template: "bucket/replication.html",
+        has_prefix: true,
+        fill: rule_forms::replication,
+    },
+];
+
+impl Rules {
+    pub fn named(page: &str) -> Outcome<&'static Self> {
+        ALL.iter().find(|rules| rules.setting.subresource == page).ok_or_else(Problem::no_page)
+    }
+
+    pub async fn page(&self, page: &BucketPage<'_>) -> Outcome<impl Values> {
+        let document = page.stored(self.setting).await?.document()?;
+        let found = page.known(self.setting.read);
+        let endpoints = &page.visit.database()?.endpoints;
+        let lacks = page.lacks(self.setting);
+        let choices = match (self.setting.subresource, found) {
+            (kind @ ("notification" | "replication"), Some(found)) if lacks.is_none() => {
+                choices::remotes(page.visit, found.tenant, kind == "replication").await
+            }
+            _ => None,
+        };
+        let mut warnings = self.warnings(&document).unwrap_or_default();
+        let rules: Vec<_> =
+            document.children.iter().enumerate().filter_map(|(at, rule)| shown(at, rule, &mut warnings)).collect();
+        // The field `edit` opens the form of the rule with that index.
+        let edited = page.visit.fields.count("edit")?.map(|index| index as usize).filter(|_| lacks.is_none());
+        let edited = edited.and_then(|index| shown(index, document.children.get(index)?, &mut Vec::new()));
+        let text = document.to_indented();
+        Ok(values! {
+            warnings, choices, rules, edited, settings: xml::to_value(&document), revision: revision::of(&text), document: text,
+            urls: found.map(|found| endpoints.urls(&found.alias(), true)),
+            needs_alias: found.is_some_and(|found| found.tenant != cairn_types::TenantId::DEFAULT),
+            lacks, may_preview: may_preview(page),
+        })
+    }
+
+    fn warnings(&self, document: &Element) -> Option<Vec<String>> {
+        let kind = cairn_s3::operation::ConfigDocument::ALL.iter().find(|kind| kind.name == self.setting.subresource)?;
+        let imported = Imported::read(&self.schema, &document.to_indented()).ok()?;
+        Some(kind.warnings_of((kind.parse)(&imported).ok()?))
+    }
+
+    pub async fn change(&self, page: &BucketPage<'_>, action: &str) -> Outcome {
+        let stored = page.stored(self.setting).await?;
+        let Edited { document, minimum_size } = self.edit(page, &stored, action).await?;
+        // The role of a replication configuration goes with its last rule.
+        let is_empty = document.children.iter().all(|child| action == "remove" && child.name == "Role");
+        let change = match minimum_size {
+            _ if is_empty => Change::Delete,
+            Some(minimum_size) => {
+                Change::Export { rules: document, minimum_size, text: page.visit.fields.exact("document").to_owned() }
+            }
+            None => Change::Document(document),
+        };
+        stored.replace(change).await.map(|()| Reply::done("Saved."))
+    }
+
+    async fn edit(&self, page: &BucketPage<'_>, stored: &Stored<'_>, action: &str) -> Outcome<Edited> {
+        let fields = &page.visit.fields;
+        let mut document = stored.document()?;
+        // Only a new rule may come from an outdated page.
+        if action != "add" {
+            revision::check(fields, &document.to_indented())?;
+        }
+        let index = fields.count("index")?.map(|index| index as usize).filter(|index| *index < document.children.len());
+        match (action, index, fields.typed("document")) {
+            ("add", None, _) | ("edit", Some(_), _) => {
+                let prefix = if self.has_prefix { prefix::chosen(page).await? } else { String::new() };
+                (self.fill)(&Form { fields, prefix, index }, &mut document)?;
+            }
+            ("remove", Some(index), _) => {
+                document.children.remove(index);
+            }
+            ("replace", _, Some(text)) => {
+                let imported = Imported::read(&self.schema, text).map_err(|error| Problem::invalid(error.message()))?;
+                check_new_values(page, &document, &imported.root).await?;
+                return Ok(Edited { document: imported.root, minimum_size: imported.minimum_size });
+            }
+            ("replace", _, None) => document.children.clear(),
+            _ => return Err(Problem::no_page()),
+        }
+        Ok(Edited { document, minimum_size: None })
+    }
+}
+
+/// A configuration with the edit of a form.
+struct Edited {
+    document: Element,
+    /// The minimum size of transitions that a pasted export names.
+    minimum_size: Option<String>,
+}
+
+/// The values of a rule's row. It takes the warnings that are about this lifecycle rule.
+fn shown(index: usize, rule: &Element, warnings: &mut Vec<String>) -> Option<impl Values + use<>> {
+    let Value::Object(members) = xml::to_value(rule) else { return None };
+    let subject = format!("The lifecycle rule {:?} ", rule.child("ID").map_or("", |id| id.text.as_str()));
+    let overrides: Vec<_> = warnings.extract_if(.., |warning| warning.starts_with(&subject)).collect();
+    let never_expires = |data: &str| {
+        let effect = format!(": its {data} expire ");
+        overrides.iter().any(|warning| warning.contains(&effect) && warning.contains(", so its own expiry "))
+    };
+    let futile = values! {
+        objects: never_expires("objects"), versions: never_expires("noncurrent versions"),
+        uploads: never_expires("incomplete uploads"),
+    };
+    Some(values! { index, overrides, futile, ..members })
+}
+
+/// Refuses a prefix or an origin that a form would correct, because it would match nothing.
+async fn check_new_values(page: &BucketPage<'_>, old: &Element, new: &Element) -> Outcome<()> {
+    let mut checked: HashSet<_> = xml::descendants(old).into_iter().map(|old| old.text.as_str()).chain([""]).collect();
+    for Element { name, text, .. } in xml::descendants(new) {
+        let meant = match name.as_str() {
+            "Prefix" | "KeyPrefixEquals" if checked.insert(text) => prefix::meant(page, text).await?,
+            "AllowedOrigin" if checked.insert(text) => rule_forms::origin(text.trim())?,
+            _ => continue,
+        };
+        if meant != *text && (name != "AllowedOrigin" || meant != text.trim()) {
+            return Err(Problem::invalid(format!("The {name} “{text:.64}” would match nothing. Write “{meant}”.")));
+        }
+    }
+    Ok(())
+}
+
+fn may_preview(page: &BucketPage<'_>) -> bool {
+    page.known(Action::PutLifecycleConfiguration).and(page.known(Action::ListBucketVersions)).is_some()
+}
+
+#[derive(serde::Serialize, schemars::JsonSchema)]
+pub struct Preview {
+    counts: LifecycleCounts,
+    partial: bool,
+    warnings: Vec<String>,
+}
+
+/// Counts what the rules would do now, with the edit `action` applied. Nothing is saved.
+pub async fn preview_lifecycle(page: &BucketPage<'_>, action: &str) -> Outcome<impl Values> {
+    if !may_preview(page) {
+        return Err(Problem::forbidden("A preview needs a key that may set lifecycle rules and list the whole bucket."));
+    }
+    let stored = page.stored(LIFECYCLE.setting).await?;
+    let document = LIFECYCLE.edit(page, &stored, action).await?.document.to_indented();
+    if let Some(admin) = &page.admin {
+        let step = |body| admin.administrator.call(endpoints::PreviewLifecycle(page.name.to_owned(), admin.in_tenant(), body));
+        return preview_in_steps(document, step).await;
+    }
+    let _permit = PREVIEWS.try_acquire().map_err(|_| Problem::unavailable("Other previews are running. Try again in 10 s."))?;
+    cairn_s3::operation::parse_lifecycle(document.as_bytes())?;
+    let database = page.visit.database()?;
+    // The admin API's errors can name servers.
+    let tenant = TenantNames::default().name(&database.store, page.writer()?.user.key.tenant).await.map_err(Problem::internal)?;
+    let step = |request| {
+        cairn_admin_server::console::preview_lifecycle(database, Some(&tenant), page.name, request).map_err(Problem::internal)
+    };
+    preview_in_steps(document, step).await
+}
+
+async fn preview_in_steps<F: Future<Output = Outcome<LifecyclePreview>>>(
+    document: String,
+    send: impl Fn(PreviewLifecycle) -> F,
+) -> Outcome<Preview> {
+    let (mut counts, mut after) = (LifecycleCounts::default(), None);
+    let mut warnings = Vec::new();
+    for _ in 0..PREVIEW_STEPS_MAX {
+        let step = send(PreviewLifecycle { configuration: Some(document.clone()), after }).await?;
+        counts += step.counts;
+        warnings = step.warnings;
+        after = step.next;
+        if after.is_none() {
+            break;
+        }
+    }
+    Ok(Preview { counts, partial: after.is_some(), warnings })
+}
