@@ -120,9 +120,10 @@ pub struct ServeOptions {
     /// A zone and its directory, such as a disk. Give all three or none
     #[arg(long = "zone", value_name = "NAME=DIR", value_parser = parse_zone, help_heading = STORE)]
     pub zones: Vec<(ZoneName, PathBuf)>,
-    /// File or directory with Bucket manifests, whose missing buckets and keys are created at startup
+    /// File or directory with Bucket manifests, whose buckets are created
     ///
-    /// The gateway reports ready afterwards. It changes no existing bucket; `cairn admin apply` does.
+    /// The gateway creates the missing buckets and keys at startup, before it reports ready. It changes no existing bucket;
+    /// `cairn admin apply` does.
     #[arg(id = "manifest", long = "manifest", env = "CAIRN_MANIFEST", value_name = "PATH", help_heading = STORE)]
     pub manifest: Option<PathBuf>,
     /// Directory for the keys that are generated for those manifests

@@ -79,6 +79,8 @@ fn with_compose_file(workspace: &Workspace, podman: &Podman) -> anyhow::Result<(
     podman.start(&arguments)?;
     capture_with_input(&mut aws(workspace, podman, &root, "s3 cp - s3://uploads/hello.txt"), "Hello, Cairn")?;
     contains(&podman.exec("cairn admin bucket list")?, "uploads")?;
+    podman.exec("cairn check /etc/cairn/buckets")?;
+    podman.exec("cairn admin apply -f /etc/cairn/buckets --apply")?;
     let read = |field: &str| podman.read(&format!("/data/credentials/default/uploads-credentials/{field}"));
     let own = Key { id: read("accessKeyID")?, secret: read("accessSecretKey")? };
 
