@@ -205,7 +205,7 @@ impl Reader<'_> {
         let outcome = match kind.as_str() {
             Some("Bucket") => self.bucket(&document),
             Some("Secret") => self.secret(&document),
-            Some(other) => match nearest(other, ["Bucket", "Secret"]).or(is_our_group.then_some("Bucket")) {
+            Some(other) => match nearest(other.trim(), ["Bucket", "Secret", "List"]).or(is_our_group.then_some("Bucket")) {
                 Some(meant) => Err(vec![document.at(&["kind"], format!("unknown kind.{}", did_you_mean(Some(meant))))]),
                 None => {
                     return self.warnings.push(document.at(&["kind"], format!("{other:.80?} needs Kubernetes, and was skipped")));

@@ -93,6 +93,11 @@ pub fn parse(text: &str) -> Result<Vec<Node>, SyntaxError> {
     serde_saphyr::from_multiple_with_options(text, options).map_err(|error| {
         let message = error.render_with_formatter(&serde_saphyr::UserMessageFormatter);
         let message = message.rsplit_once(" at line ").map_or(&*message, |(cause, _)| cause).to_owned();
+        // It looks like a space, and the parser fails only on a later line.
+        if let Some((line, _)) = (1..).zip(text.lines()).find(|(_, line)| line.contains(":\u{a0}") || line.starts_with('\u{a0}'))
+        {
+            return SyntaxError { line, message: "the line has a no-break space. Replace it with a plain one".to_owned() };
+        }
         SyntaxError { line: error.location().map_or(1, |location| location.line()), message }
     })
 }

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use cairn_admin_api::{Failure, FailureCode};
 use cairn_admin_client::arguments::{Confirmation, NOT_APPLIED};
 use cairn_admin_client::output::Output;
-use cairn_admin_client::{Client, ClientResult, count};
+use cairn_admin_client::{Client, ClientResult, count, number};
 use cairn_operator::Gateway;
 use cairn_operator::manifest::{self, Mode, Outcome};
 use clap::Args;
@@ -59,9 +59,8 @@ impl Report {
     }
 
     fn text(&self) -> String {
-        let buckets = |number: usize| count(number as u64, "bucket", "buckets");
-        let changed = self.buckets.iter().filter(|bucket| !bucket.changes.is_empty()).count();
-        let all = buckets(self.buckets.len());
+        let changed = number(self.buckets.iter().filter(|bucket| !bucket.changes.is_empty()).count() as u64);
+        let all = count(self.buckets.len() as u64, "bucket", "buckets");
         let summary = match (self.changed, self.applied) {
             (true, true) => format!("Changed {changed} of {all}.\n"),
             (true, false) => format!("This would change {changed} of {all}. {NOT_APPLIED}"),

@@ -60,6 +60,7 @@ fn an_error_has_its_line_and_its_cause() {
         ("  namspace: shop\n", "b.yaml:5: metadata.namspace: unknown field. Did you mean namespace?"),
         ("  namespace: ../shop\n", "b.yaml:5: metadata.namespace: a tenant name must"),
         ("spec:\n  versioning: true\n  versioning: false\n", "b.yaml:7: not valid YAML or JSON: duplicate"),
+        ("spec:\n  versioning:\u{a0}true\n  locking: true\n", "b.yaml:6: not valid YAML or JSON: the line has a no-break space"),
         ("spec:\n  versioning: [\n", "not valid YAML or JSON"),
         ("---\nkind: Buckt\n", "b.yaml:6: kind: unknown kind. Did you mean Bucket?"),
         (&format!("---\n{HEAD}"), "b.yaml:9: metadata.name: b.yaml:1 declares this bucket too"),
