@@ -1,5 +1,7 @@
 //! `cairn admin bucket create`, which sends several requests, and so can be interrupted or meet another copy of itself.
 
+use std::time::Duration;
+
 use cairn_admin_api::{Bucket, BucketRemoval, Failure, FailureCode, NewBucket, PlannedSettings, Usage, Versioning, endpoints};
 use cairn_config::command::option;
 use cairn_config::value::format_size;
@@ -16,6 +18,9 @@ use crate::{Client, ClientResult};
 /// The documents that an existing bucket can get. Each other one gives access or sends data away, and an administrator may have
 /// deleted it for that reason.
 const HARMLESS: [&str; 3] = ["cors", "encryption", "website"];
+const POLICY: &str = "policy";
+const POLICY_CHECKS: u32 = 20;
+const POLICY_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Clone, Args)]
 pub struct CreateArguments {
@@ -55,7 +60,7 @@ async fn exists(client: &Client, bucket: &BucketArguments) -> ClientResult<bool>
     }
 }
 
-/// Gives a new bucket its settings. After a failure the bucket stays only if the same command can complete it.
+/// Gives a new bucket its settings. After a failure the bucket stays only if another copy of the script may be using it.
 async fn finish(
     client: &Client,
     output: Output,
@@ -65,10 +70,9 @@ async fn finish(
     existing: Existing,
 ) -> ClientResult<()> {
     if let Err(failure) = changes.apply(client, bucket, Steps(vec!["the new bucket".to_owned()])).await {
-        let is_harmless = changes.notify.is_empty() && changes.documents.iter().all(|document| HARMLESS.contains(&document.kind));
         // The gateway deletes only an empty bucket, and no later one of the same name.
         let removal = endpoints::DeleteBucket(made.name, BucketRemoval { created: Some(made.created), ..bucket.removal() });
-        if (existing.is_ignored && is_harmless) || client.call(removal).await.is_err() {
+        if existing.is_ignored || client.call(removal).await.is_err() {
             return Err(failure);
         }
         let cause = failure.message.split(Steps::TOOK_EFFECT).next().unwrap_or_default();
@@ -90,6 +94,12 @@ async fn reuse(client: &Client, output: Output, bucket: &BucketArguments, owner:
         let difference = format!("belongs to the account {}", printable(&current.owner));
         return Err(found.conflict(&difference, "If that is intended, name it with --account."));
     }
+    let names_policy = changes.documents.iter().any(|document| document.kind == POLICY && document.text.is_some());
+    if names_policy && current.usage == Usage::default() && !has_policy(client, bucket).await? {
+        let advice =
+            format!("Its creation may have been interrupted. Run `cairn admin bucket set {} --policy FILE`.", bucket.words());
+        return Err(found.conflict("has no policy", &advice));
+    }
     let versioning = match (changes.versioning, current.versioning) {
         (Some(true), Versioning::Unversioned) => found.lacks(" --versioning on").then_some(true),
         (Some(enabled), state) if enabled != (state == Versioning::Enabled) => {
@@ -109,6 +119,17 @@ async fn reuse(client: &Client, output: Output, bucket: &BucketArguments, owner:
     output.warnings(&current.warnings);
     found.warn(output, &format!("bucket set {}", bucket.words()));
     found.print(output, &current)
+}
+
+/// Waits briefly, because another copy of the script may just have created the bucket.
+async fn has_policy(client: &Client, bucket: &BucketArguments) -> ClientResult<bool> {
+    for _ in 0..POLICY_CHECKS {
+        if bucket_show::document(client, bucket, POLICY).await?.document.is_some() {
+            return Ok(true);
+        }
+        tokio::time::sleep(POLICY_CHECK_INTERVAL).await;
+    }
+    Ok(false)
 }
 
 /// Compares the documents with those of an existing bucket, and returns the ones to set.

@@ -512,7 +512,9 @@ async fn reuse(
         if entity.built_in {
             return Err(found.conflict("is built in", "Choose another name."));
         }
-        found.differs(&format!(" {}", file_argument(&file)));
+        // The rest of a script would attach a policy that may allow more than its file.
+        let advice = format!("To change it, run: cairn admin policy set {} {}", entity.name, file_argument(&file));
+        return Err(found.conflict("has another text", &advice));
     }
     found.warn(output, &format!("{noun} set {}", entity.name));
     found.print(output, &entity)

@@ -169,6 +169,8 @@ async fn a_difference_is_reported_and_widens_no_access() {
     }
     assert_eq!(service.run(&format!("{create} --ignore-existing")).error, "");
     service.text("bucket set uploads --policy none --size 2GiB");
+    // A bucket that is in use was not left unfinished.
+    succeed(&service.root, S3Request::new("PUT", path("uploads", "a")).body("a")).await;
     save(&service, "cors.json", &cors("*"));
     save(&service, "readers.json", &user_policy("s3:*"));
     let state = || ["bucket show uploads", "user list", "policy show readers", "remote list"].map(|line| service.json(line));
@@ -178,17 +180,14 @@ async fn a_difference_is_reported_and_widens_no_access() {
         ("bucket create uploads --notify events", "bucket set uploads --notify events"),
         ("tenant create acme --size none", "tenant set acme --size none"),
         ("user create app --attach readers", "user set app --attach readers"),
-        (&readers, "policy set readers /"),
         (&format!("{remote} --tenant acme"), "remote set events --tenant acme"),
     ] {
         let outcome = service.run(&format!("{line} --ignore-existing"));
         assert!(outcome.code == 0 && outcome.error.contains(command), "{line}: {outcome:?}");
     }
     service.assert_fails(&format!("{remote}/other --ignore-existing"), 1, &["other connection settings"]);
+    service.assert_fails(&format!("{readers} --ignore-existing"), 1, &["has another text", "policy set readers /"]);
     assert_eq!(state(), before);
-
-    // A bucket that is in use was not left unfinished, so it keeps having no limit.
-    succeed(&service.root, S3Request::new("PUT", path("uploads", "a")).body("a")).await;
     assert_contains(&service.run("bucket create uploads --objects 1 --ignore-existing").error, &["--objects 1"]);
     assert_eq!(service.json("bucket show uploads")["quota"].get("objects"), None);
 }
@@ -236,7 +235,7 @@ fn a_creation_that_fails_halfway_is_undone_or_completed() {
     let rules = save(&service, "cors.json", &cors("https://a.example"));
     let create = format!("bucket create uploads --size 1GiB --versioning on --cors {rules}");
     let policy = save(&service, "public.json", &public_policy("uploads"));
-    for line in [&create, &format!("{create} --policy {policy} --ignore-existing")] {
+    for line in [&create, &format!("{create} --policy {policy}")] {
         let outcome = interrupted(&service, line, "config/cors");
         assert!(outcome.code == 1 && outcome.error.contains("was deleted again"), "{outcome:?}");
         assert_eq!(service.json("bucket list")["items"], json!([]));
@@ -247,6 +246,12 @@ fn a_creation_that_fails_halfway_is_undone_or_completed() {
     let bucket = service.json("bucket show uploads");
     assert!(bucket["quota"]["bytes"] == 1 << 30 && bucket["versioning"] == "enabled", "{bucket}");
     assert!(bucket["settings"]["documents"]["cors"].is_string(), "{bucket}");
+
+    // Another copy of the script may use the bucket, so it stays. The next run must not build on it.
+    service.text("bucket delete uploads");
+    let create = format!("{create} --policy {policy}");
+    assert_eq!(interrupted(&service, &create, "config/policy").code, 1);
+    service.assert_fails(&create, 1, &["has no policy", "bucket set uploads --policy FILE"]);
 }
 
 #[test]
