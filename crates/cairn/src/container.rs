@@ -9,16 +9,25 @@ use std::path::Path;
 
 use crate::data_directory::DEFAULT_PATH;
 
+/// The data directory in the image's default command.
+pub const DATA_PATH: &str = "/data";
 /// The flags that select a store, with their variables.
 const SELECTORS: [(&str, &str); 2] = [("--data", "CAIRN_DATA"), ("--config", "CAIRN_CONFIG")];
 
 /// The variables that select the store of process 1, if that is a gateway and this command would otherwise find no store.
 pub fn store_variables(arguments: &[OsString]) -> Vec<(OsString, OsString)> {
-    let has_variable = SELECTORS.iter().any(|(_, variable)| cairn_config::variable(variable).is_some());
-    if has_variable || !needs_store(arguments) || Path::new(DEFAULT_PATH).exists() {
+    if !needs_store(arguments) || Path::new(DEFAULT_PATH).exists() {
         return Vec::new();
     }
-    std::fs::read("/proc/1/cmdline").map(|line| of_gateway(&line)).unwrap_or_default()
+    let variables = std::fs::read("/proc/1/cmdline").map(|line| of_gateway(&line)).unwrap_or_default();
+    // The gateway's flags override the container's own variables, but not one that was set for this command.
+    let is_own = |name| cairn_config::variable(name).is_some_and(|value| !is_inherited(name, &value));
+    if variables.is_empty() || SELECTORS.iter().any(|(_, name)| is_own(name)) { Vec::new() } else { variables }
+}
+
+fn is_inherited(name: &str, value: &str) -> bool {
+    let entry = format!("{name}={value}");
+    std::fs::read("/proc/1/environ").is_ok_and(|all| all.split(|byte| *byte == 0).any(|found| found == entry.as_bytes()))
 }
 
 fn needs_store(arguments: &[OsString]) -> bool {

@@ -174,6 +174,15 @@ impl<'a> Resolver<'a> {
                 if !file.zones.is_empty() && !options.zones.is_empty() {
                     return Err(usage_error("zones are set both in the configuration file and with --zone; use only one"));
                 }
+                // The image's default command has this flag, so the store could miss its volume.
+                if let Some(ignored) = file.options.get("data").map(|setting| Path::new(&setting.value))
+                    && options.data == Path::new(crate::container::DATA_PATH)
+                    && ignored != options.data
+                {
+                    let data = options.data.display();
+                    self.warnings
+                        .push(format!("the data directory is {data}, and not {} of the configuration file", ignored.display()));
+                }
                 (options.file_zones, options.file_databases) = (file.zones, file.databases);
                 options.oidc.file_issuers = file.issuers;
                 options.sources = self.sources.clone();
