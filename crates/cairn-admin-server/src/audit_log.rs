@@ -297,7 +297,10 @@ mod tests {
         for methods in document["paths"].as_object().unwrap().values() {
             for operation in ["post", "delete"].iter().filter_map(|method| methods.get(method)) {
                 // A query with a body is not a mutation.
-                if ["previewLifecycle", "traceRequests", "checkBucketSettings"].iter().any(|id| operation["operationId"] == *id) {
+                if ["previewLifecycle", "traceRequests", "checkBucketSettings", "checkDeclaredKey"]
+                    .iter()
+                    .any(|id| operation["operationId"] == *id)
+                {
                     continue;
                 }
                 let parameters = operation["parameters"].as_array().into_iter().flatten().filter(|it| it["in"] != "header");

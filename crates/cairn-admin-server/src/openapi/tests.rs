@@ -109,6 +109,7 @@ fn only_requests_reject_unknown_fields() {
             "TraceQuery",
             "NewBucket",
             "NewJobRate",
+            "AppliedField",
             "PlannedSettings",
             "AdoptTenant",
             "TenantQuota",
