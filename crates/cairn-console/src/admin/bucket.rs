@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cairn_admin_api::{Bucket, Endpoint, InTenant, PublicPrefixes, Revision, Setting as _, endpoints};
+use cairn_admin_api::{Bucket, Endpoint, InTenant, Revision, Setting as _, endpoints};
 use cairn_admin_server::Authority;
 use cairn_store::api::{self as stored, PublicAccessBlock, StoreError, StoreSettings as _};
 
@@ -59,12 +59,8 @@ impl<'a> ManagedBucket<'a> {
         values! { limits: limits::describe(self.found.rate.unwrap_or_default()), ..usage::row(self.found.clone(), &[]) }
     }
 
-    pub async fn public_prefixes(&self) -> Outcome<PublicPrefixes> {
-        self.administrator.call(endpoints::GetPublicPrefixes(self.name.to_owned(), self.in_tenant())).await
-    }
-
     pub async fn set_public(&self, prefix: String, is_public: bool) -> Outcome<()> {
-        let mut public = self.public_prefixes().await?;
+        let mut public = self.administrator.call(endpoints::GetPublicPrefixes(self.name.to_owned(), self.in_tenant())).await?;
         let revision = public.revision();
         public.prefixes.retain(|other| *other != prefix);
         public.prefixes.extend(is_public.then_some(prefix));

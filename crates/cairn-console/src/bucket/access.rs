@@ -21,10 +21,7 @@ pub async fn page(page: &BucketPage<'_>) -> Outcome<impl Values> {
     let published: Vec<_> = parse(&text)?.1.iter().filter_map(|statement| published_prefix(page.name, statement)).collect();
     let found = page.known(POLICY.read);
     let facts = found.map(|found| bucket_facts(found, page.inherited_block()));
-    let administered = match &page.admin {
-        Some(admin) => admin.public_prefixes().await?.prefixes,
-        None => facts.and_then(|facts| facts.public_prefixes().ok()).unwrap_or_default().to_vec(),
-    };
+    let administered = facts.and_then(|facts| facts.public_prefixes().ok()).unwrap_or_default().to_vec();
     // They reveal which users exist, so only a session that may change the policy gets them.
     let warnings = match page.known(POLICY.write) {
         Some(found) => database.policy_warnings(found).await?,
