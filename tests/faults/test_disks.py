@@ -1,10 +1,11 @@
 """Small disks, zones in memory, and files that one zone cannot read."""
 
+import itertools
 import os
 import shutil
 
 from faults.embedded import MIB, SMALL, Faults, Store
-from harness import Gateway
+from harness import Gateway, eventually
 
 # Root ignores permissions unless it drops these capabilities. So does an ordinary user in the suite's user namespace.
 DROPPED = "--bounding-set=-dac_override,-dac_read_search" if os.geteuid() == 0 else "--ambient-caps=-all"
@@ -27,16 +28,23 @@ class Disks(Faults):
             self.assertIn(f"WARNING  Zone {zone} is in memory (tmpfs).", doctor)
 
     def test_a_start_leaves_out_the_zone_with_the_newest_log_if_its_checkpoint_is_unreadable(self) -> None:
-        store = Store(self).start()
-        store.put("object", size=SMALL)
-        store.stop()
-        # Among equal logs, startup chooses the last zone's. Its retry without that zone must not be locked out of the others.
-        current = store.zones["lucerne"] / "checkpoint-0/tree/current"
-        current.unlink()
-        current.mkdir()
-        store.start().gateway.wait_for_log("the zone with the newest log cannot join")
-        store.put("later", size=SMALL)
-        self.assertEqual(store.unreadable(), [])
+        numbers = itertools.count()
+
+        def attempt() -> bool:
+            store = Store(self, f"store-{next(numbers)}").start()
+            store.put("object", size=SMALL)
+            store.stop()
+            current = store.zones["lucerne"] / "checkpoint-0/tree/current"
+            current.unlink()
+            current.mkdir()
+            # A retry without that zone must not be locked out of the others.
+            store.start().put("later", size=SMALL)
+            self.assertEqual(store.unreadable(), [])
+            store.stop()
+            return "the zone with the newest log cannot join" in store.gateway.output()
+
+        # Among equal logs, startup chooses the last zone's. A stop waits for only two zones, so that log can lack a batch.
+        eventually("a start has chosen the damaged zone's log", attempt)
 
     def test_one_unreadable_key_share_is_replaced_and_two_are_named(self) -> None:
         """K1."""
