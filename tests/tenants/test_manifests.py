@@ -313,6 +313,10 @@ class Manifests(Changing):
             assert result.returncode == 2 and re.search(expected, result.stderr, re.DOTALL), result.stderr
         refused = Gateway(self, "new", "cairn serve --data new --manifest a.yaml", wait=False)
         assert not refused.wait_until_started() and not (self.directory / "new").exists()
+        assert refused.process.returncode == 2
+        (self.directory / "a.yaml").unlink()
+        beside = self.shell("cairn check .")
+        assert beside.returncode == 2 and "cairn.toml: s3.tls_cert" in beside.stderr, beside
 
     @pytest.mark.extended
     def test_a_store_that_takes_no_changes_still_starts(self) -> None:

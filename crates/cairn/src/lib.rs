@@ -74,7 +74,13 @@ pub fn run(commit: &str) -> ExitCode {
         Err(error) => error.exit(),
     };
     let result = match cli.command {
-        Command::Serve(options) => serve::run(options),
+        Command::Serve(options) => match manifests::startup::Startup::read(&options) {
+            Ok(manifests) => serve::run(options, manifests),
+            Err(error) => {
+                log_format.fatal(&error.0);
+                return ExitCode::from(2);
+            }
+        },
         Command::Status { common, options } => return admin::command::run_status(common, options),
         Command::Admin(options) => return admin::command::run(options),
         Command::Backup(options) => return backup::run(options),

@@ -45,17 +45,17 @@ use crate::tls::{Certificates, Files, Purpose, Tls};
 const ROOT_KEY_WAIT_SECONDS: u32 = 30;
 
 /// Serves until SIGINT or SIGTERM.
-pub(crate) fn run(options: ServeOptions) -> Result<(), ServeError> {
+pub(crate) fn run(options: ServeOptions, manifests: Option<Startup>) -> Result<(), ServeError> {
     let budget = Budget::detect(options.memory);
     for warning in budget.warnings(&options) {
         tracing::warn!("{warning}. The gateway may run out of memory under load; see docs/operations/memory.md");
     }
     let runtime = budget.start_runtime();
     let runtime = runtime.map_err(|error| ServeError(format!("cannot start the async runtime: {error}")))?;
-    runtime.block_on(serve(options))
+    runtime.block_on(serve(options, manifests))
 }
 
-async fn serve(options: ServeOptions) -> Result<(), ServeError> {
+async fn serve(options: ServeOptions, manifests: Option<Startup>) -> Result<(), ServeError> {
     let environment = Environment::real();
     let hangups = crate::tls::hangups();
     let open_files_max = open_files::raise();
@@ -64,7 +64,6 @@ async fn serve(options: ServeOptions) -> Result<(), ServeError> {
     data_directory::warn_of_ignored_variable(&options.data);
     minio::warn_of_variables(&options);
     minio::check_directories(&environment, &options).await?;
-    let manifests = Startup::read(&options)?;
     let data = DataDirectory::open(&options.data, options.sources.name("data")).await?;
     let foundation = Foundation::of(&data.path, &options, Budget::of_process())?;
     let zones = foundation.zones();
