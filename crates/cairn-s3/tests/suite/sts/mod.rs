@@ -14,7 +14,7 @@ use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_store::test_support::Unchecked as _;
 use cairn_testkit::s3_client::S3Request;
 use cairn_types::records::{KeyDetails, KeyScopeRecord};
-use cairn_types::{AccountId, StoreFormat, TenantId, WallTime};
+use cairn_types::{AccountId, StoreFormat, WallTime};
 use serde_json::json;
 
 use self::world::{Signer, World, form};
@@ -266,7 +266,7 @@ async fn catalogs_vend_credentials_for_one_table() {
     }
 }
 
-/// ADR 37: a policy that names a number must match one account.
+/// ADR 37: a policy that names a number must match one account. It matches only in the policy's tenant.
 #[tokio::test]
 async fn a_new_account_never_gets_a_number_that_is_in_use() {
     let world = World::new(&[]).await;
@@ -282,7 +282,7 @@ async fn a_new_account_never_gets_a_number_that_is_in_use() {
         let own = world.store.ensure_own_account(&tenant, "own").await.unwrap();
         assert_ne!(own.id.number(), derived.number());
         assert_eq!(world.store.ensure_own_account(&tenant, "own").await.unwrap(), own);
-        let created = world.store.create_account(Author::TEST, TenantId::DEFAULT, &own.id.number().to_string()).await;
+        let created = world.store.create_account(Author::TEST, tenant.id, &own.id.number().to_string()).await;
         assert!(matches!(created, Err(AdministrationError::Invalid(_))), "{created:?}");
         world.store.delete_account(Author::TEST, own.id).await.unwrap();
         world.store.delete_account(Author::TEST, id).await.unwrap();
