@@ -1,9 +1,10 @@
 //! The same manifests give the same buckets through the operator and through `cairn admin apply`.
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
 use super::super::Suite;
+use super::super::service::Keys;
 use super::fixture::Fixture;
 use crate::ports;
 
@@ -18,16 +19,21 @@ pub fn scenario(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<
     std::fs::write(suite.scratch.join("both.yaml"), manifests.replace("remote: offsite", "remote: both-offsite"))?;
     std::fs::write(suite.scratch.join("smallest.yaml"), SMALLEST)?;
     // Nothing listens there, and the buckets get no object.
-    let url = format!("http://127.0.0.1:{}", ports::port());
+    let webhook = format!("http://127.0.0.1:{}", ports::port());
+    // An S3 remote must answer, so the store is its own remote.
+    let authority = suite.service.certificate_authority().context("the service has no CA certificate")?;
+    let offsite = format!("--s3 {} --remote-ca {}", suite.service.endpoint(), authority.display());
+    let root_key = format!("AWS_ACCESS_KEY_ID={} AWS_SECRET_ACCESS_KEY={}", Keys::ACCESS_KEY_ID, Keys::SECRET_ACCESS_KEY);
     let buckets = "kubectl --namespace both";
     let script = format!(
-        "export CAIRN_DATA=data AWS_ACCESS_KEY_ID=unused AWS_SECRET_ACCESS_KEY=an-unused-secret
+        "export CAIRN_DATA=data {root_key}
          kubectl create namespace both
          {buckets} apply -f smallest.yaml
          {buckets} wait --for=condition=Ready s3b/logs --timeout=60s
          cairn admin tenant create {COMMAND_TENANT}
-         cairn admin remote create both-events --webhook {url} --tenant {OPERATOR_TENANT} --tenant {COMMAND_TENANT}
-         cairn admin remote create both-offsite --s3 {url} --allow {OPERATOR_TENANT}=copy --allow {COMMAND_TENANT}=copy
+         cairn admin remote create both-events --webhook {webhook} --tenant {OPERATOR_TENANT} --tenant {COMMAND_TENANT}
+         cairn admin bucket create copy --versioning on
+         cairn admin remote create both-offsite {offsite} --allow {OPERATOR_TENANT}=copy --allow {COMMAND_TENANT}=copy
          for tenant in {OPERATOR_TENANT} {COMMAND_TENANT}; do cairn admin kms create main --tenant $tenant; done
          {buckets} apply -f both.yaml
          {buckets} wait --for=condition=Ready --for=condition=Configured s3b/everything --timeout=60s
