@@ -29,7 +29,7 @@ from scenario import (
 OUTAGE_MAX = 90
 PAUSE_MAX = 5
 SEGMENT_BYTES = "SELECT pg_size_bytes(current_setting('wal_segment_size'))"
-GUIDE = "operations/kubernetes.md"
+GUIDE = "operations/recover-kubernetes.md"
 
 
 def name(pod: Any) -> str:

@@ -91,7 +91,7 @@ class Upgrade(Restoring):
         with self.assertRaisesRegex(CommandError, "would overwrite the archived WAL"):
             run(*UPGRADE, f"--set={VALUES}.spec.imageName={images.POSTGRESQL_18}")
         started = backups.now()
-        documented("operations/kubernetes.md", "upgrade PostgreSQL", f"MAJOR=18 IMAGE={images.POSTGRESQL_18}")
+        documented("operations/upgrade-kubernetes.md", "upgrade PostgreSQL", f"MAJOR=18 IMAGE={images.POSTGRESQL_18}")
         release.wait_until_ready()
         report(f"measured: upgrade PostgreSQL: {(backups.now() - started).total_seconds():.0f} s")
         self.assertFalse(json.loads(admin("--json catalog status"))["mayLack"], "the catalog awaits review (P5)")

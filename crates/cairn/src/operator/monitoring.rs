@@ -124,7 +124,7 @@ mod tests {
         metrics.record("Done", Duration::from_millis(7));
         metrics.is_failover_ready.lock().replace(true);
         metrics.cloudnativepg.lock().zones = Some(1);
-        assert_documented(&metrics, ALL, include_str!("../../../../docs/operations/kubernetes.md"));
+        assert_documented(&metrics, ALL, include_str!("../../../../docs/reference/kubernetes-operator.md"));
         let exposition = metrics.exposition();
         assert!(exposition.contains(r#"cairn_operator_reconciliations_total{outcome="Done"} 1"#), "{exposition}");
         assert!(exposition.contains(r#"{risk="one_zone"} 1"#) && !exposition.contains(r#"{risk="plugin"}"#), "{exposition}");

@@ -7,6 +7,14 @@ use super::fixture::{self, Fixture};
 use super::{configuration, status};
 use crate::pages::Kind;
 
+const PAGES: &[&str] = &[
+    "getting-started/kubernetes.md",
+    "operations/kubernetes.md",
+    "operations/upgrade-kubernetes.md",
+    "operations/recover-kubernetes.md",
+    "how-to/kubernetes-platforms.md",
+];
+
 /// The suites with three nodes run these blocks.
 const NEED_PODS: &[&str] = &[
     "prepare CloudNativePG",
@@ -20,8 +28,10 @@ const NEED_PODS: &[&str] = &[
 
 /// Runs the shell blocks of the Kubernetes pages verbatim.
 pub fn scenario(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    let blocks =
-        [fixture::page(suite, "getting-started/kubernetes.md")?, fixture::page(suite, "operations/kubernetes.md")?].concat();
+    let mut blocks = Vec::new();
+    for page in PAGES {
+        blocks.extend(fixture::page(suite, page)?);
+    }
     let authority = suite.service.certificate_authority().context("the service has no CA certificate")?.to_path_buf();
     let (key, old) = (fixture.default_key(suite, "my-data")?, fixture.default_key(suite, "old-data")?);
     old.put(suite, "old-data/of/old")?.ok()?;

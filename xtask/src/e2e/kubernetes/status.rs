@@ -10,7 +10,7 @@ use super::super::Suite;
 use super::fixture::{Fixture, READY, bucket, condition, message, page};
 use crate::pages::Kind;
 
-/// The name of the Argo CD health script in `docs/operations/kubernetes.md`.
+/// The name of the Argo CD health script in `docs/how-to/kubernetes-platforms.md`.
 pub const HEALTH: &str = "the health of a Bucket";
 
 /// Runs the scenarios of keys and Secrets.
@@ -159,7 +159,7 @@ fn lua(value: &Value) -> String {
 
 /// Runs the documented Argo CD health script on resources in every state.
 fn health(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
-    let script = page(suite, "operations/kubernetes.md")?
+    let script = page(suite, "how-to/kubernetes-platforms.md")?
         .into_iter()
         .find(|block| block.kind == Kind::Run(HEALTH.to_owned()))
         .context("the script")?
