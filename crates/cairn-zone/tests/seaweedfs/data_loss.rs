@@ -14,7 +14,7 @@ use cairn_zone::seaweedfs::format::NeedleAddress;
 use cairn_zone::seaweedfs::{Cluster, ProbeResult, Settings};
 use cairn_zone::{Zone, ZoneError};
 
-use crate::zones::{TestZone, expect_no_write, expect_unavailable, settings};
+use crate::zones::{TestZone, expect_no_write, expect_unavailable, is_healthy, probe_until, settings};
 
 /// A probe interval so long that only the test probes.
 const NEVER: Duration = Duration::from_secs(3_600);
@@ -58,23 +58,6 @@ fn copy(from: &Path, to: &Path) {
             std::fs::copy(entry.path(), target).expect("copying");
         }
     }
-}
-
-/// Probes until the condition holds. The master learns of changes only by heartbeat.
-async fn probe_until(subject: &TestZone, what: &str, condition: impl Fn(&ProbeResult) -> bool) -> ProbeResult {
-    let mut last = None;
-    for _ in 0..600 {
-        match subject.engine().probe(true).await {
-            Ok(probed) if condition(&probed) => return probed,
-            other => last = Some(other),
-        }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
-    panic!("it does not come to this: {what}: {last:?}");
-}
-
-fn is_healthy(probed: &ProbeResult) -> bool {
-    probed.unverified.is_none() && probed.missing.is_empty() && probed.unknown.is_empty()
 }
 
 /// One of two servers is rolled back and gets writes at full speed as soon as it returns, with no probe in between.

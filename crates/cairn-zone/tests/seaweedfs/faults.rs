@@ -16,7 +16,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName}
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
 use crate::capacity::overshoot_throttle;
-use crate::zones::{TestZone, expect_no_write, expect_unavailable, settings};
+use crate::zones::{TestZone, expect_no_write, expect_unavailable, is_healthy, probe_until, settings};
 
 struct Written(Vec<(ChunkId, Locator, Bytes)>);
 
@@ -85,6 +85,8 @@ async fn an_offline_volume_server_loses_nothing() {
     );
     weed.wake_volume_server(0);
     retry_until_ok(|| zone.read(&first_locator, id, 0, 10)).await;
+    // A probe may have timed out during the hang. Until the next one, the zone would refuse writes for that reason.
+    probe_until(&subject, "the server responds again", is_healthy).await;
 
     weed.kill_volume_server(0);
     expect_unavailable(zone.read(&first_locator, id, 0, 10).await);

@@ -11,7 +11,7 @@ use cairn_testkit::refusals::expect_refusals_for;
 use cairn_testkit::zone_conformance::{Subject, WRITER};
 use cairn_types::{ChunkId, Incarnation, StoreId, ZoneIndex};
 use cairn_zone::seaweedfs::record::{ClusterRecord, MemoryRecordStore, RecordCache};
-use cairn_zone::seaweedfs::{Cluster, Opening, SeaweedZone, Settings};
+use cairn_zone::seaweedfs::{Cluster, Opening, ProbeResult, SeaweedZone, Settings};
 use cairn_zone::{Zone, ZoneError};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -39,6 +39,23 @@ pub fn expect_unavailable<T: std::fmt::Debug>(result: Result<T, ZoneError>) {
 /// Asserts that the zone refuses a write and its retries. An attempt that times out fails the test.
 pub async fn expect_no_write(zone: &SeaweedZone, id: ChunkId, bytes: &Bytes) {
     expect_unavailable(zone.write_while(WRITER, id, vec![bytes.clone()], expect_refusals_for(Duration::from_secs(2))).await);
+}
+
+/// Probes until the condition holds. The master learns of changes only by heartbeat.
+pub async fn probe_until(subject: &TestZone, what: &str, condition: impl Fn(&ProbeResult) -> bool) -> ProbeResult {
+    let mut last = None;
+    for _ in 0..600 {
+        match subject.engine().probe(true).await {
+            Ok(probed) if condition(&probed) => return probed,
+            other => last = Some(other),
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    panic!("it does not come to this: {what}: {last:?}");
+}
+
+pub fn is_healthy(probed: &ProbeResult) -> bool {
+    probed.unverified.is_none() && probed.missing.is_empty() && probed.unknown.is_empty()
 }
 
 /// A zone that can be reopened, with a background task that probes its cluster.
