@@ -27,7 +27,8 @@ tour() {
     head -c 20M /dev/urandom >large
     s3 cp --quiet large s3://first/large
     s3 cp s3://first/large - | cmp - large
-    cairn admin zone wait --timeout 2m | grep -E '^gland +voting +incarnation [2-9]'
+    cairn admin zone wait --timeout 2m
+    cairn admin zone status | grep -E '^gland +voting +incarnation [2-9]'
 }
 
 serve_and_tour() {

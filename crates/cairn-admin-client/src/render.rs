@@ -140,7 +140,21 @@ pub fn minute(iso8601: &str) -> String {
 
 /// One row per zone, then whether writes are accepted, the progress of repair, and what to do next.
 pub fn store_status(status: &StoreStatus) -> String {
-    let rows: Vec<_> = status.zones.iter().map(zone).collect();
+    store_with_rows(status, zone)
+}
+
+/// Like [`store_status`], but it calls a healthy zone healthy, and leaves out the details of its replication.
+pub fn store_health(status: &StoreStatus) -> String {
+    store_with_rows(status, |found| match found.chunks {
+        Some(held) if status.is_fully_replicated() => {
+            vec![found.name.clone(), "healthy".to_owned(), chunks(held, found), found.path.clone()]
+        }
+        _ => zone(found),
+    })
+}
+
+fn store_with_rows(status: &StoreStatus, row: impl Fn(&Zone) -> Vec<String>) -> String {
+    let rows: Vec<_> = status.zones.iter().map(row).collect();
     let mut text = table(&rows);
     text.push('\n');
     if let Some(found) = &status.verdict {

@@ -74,6 +74,8 @@ fn paste(suite: &mut Suite<'_, '_>, aws: &Path, variables: &[(&str, &str)], tour
     ensure!(std::fs::read_to_string(suite.scratch.join("buckets"))?.trim() == "first", "there is a bucket other than `first`");
     ensure!(std::fs::read_to_string(downloaded.join("hello.txt"))? == "Hello, Cairn\n", "hello.txt is not what was uploaded");
     if tour.is_some() {
+        let healthy = printed.lines().filter(|line| line.split_whitespace().nth(1) == Some("healthy")).count();
+        ensure!(healthy == 6 && !printed.contains("incarnation"), "each wait must show three healthy zones: {printed}");
         let numbers = downloaded.join("numbers.txt");
         check_rebuilt(&std::fs::read_to_string(&numbers)?, &directory.join("cairn-data/gland"))?;
         std::fs::remove_file(numbers)?;

@@ -40,6 +40,7 @@ async fn a_zone_is_shown_as_rebuilding_until_it_has_its_chunks() {
 
     // A restart spares the minute after which repair would try again.
     let service = service.stop_and_restart(flip).unwrap();
-    service.text("zone wait --timeout 2m");
+    let waited = service.text("zone wait --timeout 2m");
+    assert!(waited.contains("gland    healthy  1 chunk, 1.0 MiB"), "{waited}");
     assert!(service.text("zone status").contains("gland    voting  incarnation 2  1 chunk, 1.0 MiB"));
 }

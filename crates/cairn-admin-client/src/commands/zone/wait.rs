@@ -15,7 +15,7 @@ const UNAVAILABLE_MAX: Duration = Duration::from_secs(30);
 
 pub async fn run(client: &Client, output: Output, timeout: Option<Duration>) -> ClientResult<()> {
     let status = poll(client, Progress::new(output), timeout).await?;
-    output.result(&status, || render::store_status(&status))?;
+    output.result(&status, || render::store_health(&status))?;
     if status.is_fully_replicated() {
         return Ok(());
     }
