@@ -1,6 +1,6 @@
 //! The bucket configuration that S3 has XML documents for. The S3 API's own code parses and writes them.
 
-use cairn_admin_api::{BucketConfigDocument, FailureCode, Setting as _, endpoints};
+use cairn_admin_api::{BucketConfigDocument, FailureCode, Revision, Setting as _, endpoints};
 use cairn_s3::error::S3Error;
 use cairn_s3::operation::{ConfigDocument, with_logging_target};
 use cairn_store::api::{Bucket, BucketConfig, BucketConfigChange, BucketSetting, ObjectOwnership, update_bucket};
@@ -116,25 +116,44 @@ async fn set(
     }
     let database = context.database()?;
     let sets_only_rules = kind == LIFECYCLE_RULES;
-    let (kind, mut bucket) = find(database, tenant, name, if sets_only_rules { "lifecycle" } else { kind }).await?;
+    let (kind, bucket) = find(database, tenant, name, if sets_only_rules { "lifecycle" } else { kind }).await?;
+    let revision = |current: Bucket| async move { Ok(read(database, kind, &current).await?.revision()) };
     let derive = |current: Bucket| async move {
-        // An unconditional request can replace a configuration that is unreadable.
-        if context.precondition.is_set() {
-            context.precondition.check(&read(database, kind, &current).await?.revision())?;
-        }
         let change = change_to(database, kind, &current, document).await?;
         let change = if sets_only_rules { with_minimum_size_of(&current, change) } else { change };
         // Without that record, the S3 API reports this setting, which must not claim that ACLs are enabled.
         let ownership = (change == BucketConfigChange::delete::<OwnershipRecord>())
             .then_some(BucketSetting::ObjectOwnership(ObjectOwnership::BucketOwnerEnforced));
-        ApiResult::Ok([BucketSetting::Config(change)].into_iter().chain(ownership).collect())
+        Ok([BucketSetting::Config(change)].into_iter().chain(ownership).collect())
     };
-    for setting in update_bucket(&context.author, &*database.objects, bucket.id, derive).await? {
+    view(kind, &update(context, bucket, revision, derive).await?)
+}
+
+/// Stores the settings that `derive` returns for the current bucket, if the request's precondition accepts the `revision` of
+/// that bucket. Returns `bucket` with the new configuration.
+pub(super) async fn update<Read, Derived>(
+    context: &RequestContext,
+    mut bucket: Bucket,
+    revision: impl Fn(Bucket) -> Read + Copy + Send + Sync,
+    derive: impl Fn(Bucket) -> Derived + Copy + Send + Sync,
+) -> ApiResult<Bucket>
+where
+    Read: Future<Output = ApiResult<Revision>> + Send,
+    Derived: Future<Output = ApiResult<Vec<BucketSetting>>> + Send,
+{
+    let checked = |current: Bucket| async move {
+        // An unconditional request can replace a configuration that is unreadable.
+        if context.precondition.is_set() {
+            context.precondition.check(&revision(current.clone()).await?)?;
+        }
+        derive(current).await
+    };
+    for setting in update_bucket(&context.author, &*context.database()?.objects, bucket.id, checked).await? {
         if let BucketSetting::Config(change) = setting {
             bucket.config.apply(change);
         }
     }
-    view(kind, &bucket)
+    Ok(bucket)
 }
 
 /// Validates a document, and returns the change that stores it. Without a document, the change is a deletion.

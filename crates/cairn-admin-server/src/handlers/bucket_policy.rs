@@ -6,14 +6,14 @@
 use cairn_admin_api::{BucketConfigDocument, Setting as _};
 use cairn_policy::{Policy, exported_policy, parse_json};
 use cairn_store::administration::Tenant;
-use cairn_store::api::{Bucket, BucketConfigChange, BucketSetting, StoreError, update_bucket};
+use cairn_store::api::{Bucket, BucketConfigChange, BucketSetting, StoreError};
 use cairn_types::records::PolicyRecord;
 
 use super::buckets::find_with_settings;
 use super::directory::find_tenant;
 use super::public_access::check_not_blocked;
 use crate::Database;
-use crate::error::{ApiError, ApiResult};
+use crate::error::ApiResult;
 use crate::request::RequestContext;
 
 const POLICY: &str = "policy";
@@ -78,19 +78,12 @@ pub(super) async fn set(
 ) -> ApiResult<BucketConfigDocument> {
     let database = context.database()?;
     let tenant = &find_tenant(&database.store, tenant).await?;
-    let mut bucket = find_with_settings(database, tenant, name).await?;
+    let bucket = find_with_settings(database, tenant, name).await?;
+    let revision = |current: Bucket| async move { Ok(view(&current)?.revision()) };
     let derive = |current: Bucket| async move {
-        // An unconditional request can replace a policy that is unreadable.
-        if context.precondition.is_set() {
-            context.precondition.check(&view(&current)?.revision())?;
-        }
-        Ok::<_, ApiError>(vec![BucketSetting::Config(change_to(database, tenant, &current, kind, document).await?)])
+        Ok(vec![BucketSetting::Config(change_to(database, tenant, &current, kind, document).await?)])
     };
-    for setting in update_bucket(&context.author, &*database.objects, bucket.id, derive).await? {
-        if let BucketSetting::Config(change) = setting {
-            bucket.config.apply(change);
-        }
-    }
+    let bucket = super::bucket_config::update(context, bucket, revision, derive).await?;
     // The change is committed, so a failed read must not report it as failed.
     let warnings = database.policy_warnings(&bucket).await.unwrap_or_default();
     Ok(BucketConfigDocument { warnings, ..view(&bucket)? })
