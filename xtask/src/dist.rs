@@ -4,6 +4,7 @@
 pub mod architecture;
 mod archives;
 mod licences;
+mod profile;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -174,6 +175,7 @@ fn symbols_beside(prefix: &Path, architecture: Architecture) -> PathBuf {
 /// Builds the static binary. It has its own target directory, because `target/dist` holds the packages.
 fn compile(context: &mut Context<'_>, architecture: Architecture) -> anyhow::Result<PathBuf> {
     let mut command = context.workspace.cargo(&["rustc", "--locked", "--profile=dist", "--package", "cairn", "--bin", "cairn"]);
+    command.args(profile::options(&std::fs::read_to_string(context.workspace.root().join("Cargo.toml"))?)?);
     let mut target = context.workspace.target().join("xtask").join("static");
     command.arg("--target-dir").arg(&target);
     if !architecture.is_native() {

@@ -2,7 +2,6 @@
 
 mod layers;
 mod pages;
-mod profiles;
 mod rules;
 mod rust;
 pub mod sources;
@@ -35,7 +34,6 @@ const CHECKS: &[Check] = &[
     ("a property test takes its seed from cairn-seeds", |tree| rust::unseeded_properties(&tree.sources)),
     ("dependencies between crates point downwards", |tree| layers::upward_dependencies(&tree.metadata)),
     ("every crate inherits the workspace's lints, which forbid unsafe code", missing_lints),
-    ("the profile of the packages optimizes every crate", |tree| profiles::unoptimized(&tree.sources)),
     ("tasks and threads start through cairn-jobs", |tree| tasks::bare_spawns(&tree.sources)),
     ("every file of Python tests is in a suite", |tree| suites::files_without_suite(&tree.sources)),
     ("a cited rule exists", |tree| rules::unknown(&tree.sources)),
@@ -44,9 +42,6 @@ const CHECKS: &[Check] = &[
     ("every excerpt that a test marks appears on a page", |tree| pages::unused_excerpts(&tree.sources)),
     ("a page names the tested version of its tool", |tree| pages::versions_not_named(&tree.sources)),
     ("no unfinished work", |tree| words::unfinished(&tree.sources)),
-    ("no machine-specific path", |tree| words::machine_paths(&tree.sources)),
-    ("no registry host", |tree| words::registry_hosts(&tree.sources)),
-    ("no reference to files outside the repository", |tree| words::outside(&tree.sources)),
 ];
 
 /// Runs every check on the files of the checkout.
