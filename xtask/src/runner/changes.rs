@@ -1,4 +1,4 @@
-//! Finds the files that have changed, for `--changed`.
+//! Reads the git history, for `--changed` and `--take-turns`.
 
 use std::path::Path;
 use std::process::Command;
@@ -23,6 +23,12 @@ pub fn since(root: &Path, commit: &str) -> anyhow::Result<Vec<String>> {
     Ok(lists.iter().flat_map(|list| list.split('\0')).filter(|path| !path.is_empty()).map(str::to_owned).collect())
 }
 
+/// The number of commits in the history of `HEAD`.
+pub fn commit_count(root: &Path) -> anyhow::Result<usize> {
+    let count = capture(Command::new("git").current_dir(root).args(["rev-list", "--count", "HEAD"]))?;
+    Ok(count.trim().parse()?)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -36,6 +42,7 @@ mod tests {
         capture(Command::new("sh").args(["-ec", script]).current_dir(&directory)).unwrap();
         assert_eq!(since(directory.path(), "HEAD~1").unwrap(), ["untracked", "first", "né e", "old"]);
         assert_eq!(since(directory.path(), RECENT).unwrap(), ["untracked", "first", "né e", "old", "first", "old"]);
+        assert_eq!(commit_count(directory.path()).unwrap(), 2);
         assert!(since(directory.path(), "typo").unwrap_err().to_string().starts_with("--changed needs"));
     }
 }

@@ -18,6 +18,9 @@ pub struct Options {
     /// always do.
     #[arg(long, group = "suites", value_name = "COMMIT", num_args = 0..=1, default_missing_value = super::changes::RECENT)]
     pub changed: Option<String>,
+    /// Before those suites, run the extended suite whose turn it is. Each commit passes the turn to the next suite.
+    #[arg(long, requires = "changed")]
+    pub take_turns: bool,
     /// Run only these suites, of any tier.
     #[arg(long, group = "suites", value_name = "SUITE", value_delimiter = ',')]
     pub only: Vec<String>,

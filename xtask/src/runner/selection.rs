@@ -20,14 +20,19 @@ pub struct Selection {
 /// The steps that the options select, with the build if they need it.
 pub fn select(workspace: &Workspace, options: &Options) -> anyhow::Result<Selection> {
     let all: Vec<&'static Step> = steps::all().collect();
-    let wanted = match &options.changed {
+    let mut wanted = match &options.changed {
         Some(commit) => by_paths(&all, &changes::since(workspace.root(), commit)?),
         None => by_name_or_tier(&all, options)?,
     };
-    let mut selection = match options.budget() {
-        Some(budget) => within(budget, &wanted, Machine::this(options.long), |tool| tool.seconds_to_install(workspace)),
-        None => Selection { steps: wanted, left_out: Vec::new() },
+    let within_budget = |steps: &[&'static Step]| match options.budget() {
+        Some(budget) => within(budget, steps, Machine::this(options.long), |tool| tool.seconds_to_install(workspace)),
+        None => Selection { steps: steps.to_vec(), left_out: Vec::new() },
     };
+    if options.take_turns {
+        let fits = |step| within_budget(&[step]).left_out.is_empty();
+        wanted = with_turn(&all, changes::commit_count(workspace.root())?, fits, wanted);
+    }
+    let mut selection = within_budget(&wanted);
     let lacks_build = selection.steps.iter().all(|step| step.name != BUILD);
     if lacks_build && selection.steps.iter().any(|step| step.needs_build) {
         selection.steps.splice(..0, all.iter().copied().filter(|step| step.name == BUILD));
@@ -59,7 +64,22 @@ pub(super) fn by_paths(all: &[&'static Step], changed: &[String]) -> Vec<&'stati
     selected
 }
 
-/// Takes each step in turn, if it still fits in the budget with the installation of its tools.
+/// Puts the extended suite whose turn it is before the `wanted` ones. Only suites that fit have turns, so none is wasted.
+pub(super) fn with_turn(
+    all: &[&'static Step],
+    turn: usize,
+    fits: impl Fn(&'static Step) -> bool,
+    mut wanted: Vec<&'static Step>,
+) -> Vec<&'static Step> {
+    let candidates: Vec<_> = all.iter().copied().filter(|step| step.tier == Tier::Extended && fits(step)).collect();
+    if let Some(index) = turn.checked_rem(candidates.len()) {
+        wanted.retain(|step| step.name != candidates[index].name);
+        wanted.insert(0, candidates[index]);
+    }
+    wanted
+}
+
+/// Takes the steps in order, each if it still fits in the budget with the installation of its tools.
 pub(super) fn within(
     budget: Duration,
     wanted: &[&'static Step],

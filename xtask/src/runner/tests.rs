@@ -65,6 +65,14 @@ fn the_latest_change_selects_its_extended_suites_first() {
 }
 
 #[test]
+fn each_extended_suite_that_fits_gets_a_turn_before_the_changed_ones() {
+    let in_turn = |turn, seconds_max| names(&selection::with_turn(STEPS, turn, |step| step.seconds <= seconds_max, vec![MANUAL]));
+    assert_eq!([30, 31, 32].map(|turn| in_turn(turn, 800)), [vec!["manual"], vec!["pods", "manual"], vec!["chart", "manual"]]);
+    assert_eq!([30, 31].map(|turn| in_turn(turn, 400)), [vec!["manual"], vec!["chart", "manual"]]);
+    assert_eq!(in_turn(31, 0), ["manual"]);
+}
+
+#[test]
 fn a_budget_leaves_out_what_does_not_fit_with_its_tools() {
     let within = |install| selection::within(Duration::from_secs(600), &[CHART, PODS, MANUAL], MACHINE, |_| install);
     assert_eq!([names(&within(0).steps), names(&within(0).left_out)], [vec!["chart", "manual"], vec!["pods"]]);
