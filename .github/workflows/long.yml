@@ -9,6 +9,14 @@ permissions:
   contents: read
 
 jobs:
+  advisories:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v6
+        with: {persist-credentials: false}
+      - run: cargo xtask test --only advisories
+
   list:
     runs-on: ubuntu-24.04
     outputs:
@@ -19,7 +27,7 @@ jobs:
       - id: list
         shell: bash
         run: |
-          suites=$(cargo xtask test --list | jq -Rcn '[inputs | split(" ")[0]]')
+          suites=$(cargo xtask test --list | jq -Rcn '[inputs | split(" ")[0]] - ["advisories"]')
           echo "suites=$suites" >> "$GITHUB_OUTPUT"
 
   suite:

@@ -70,6 +70,7 @@ jobs:
       contents: read
       pages: write
       id-token: write
+    # By default this environment refuses tags. docs/development/publishing.md has the rule that admits them.
     environment: github-pages
     steps:
       - uses: actions/checkout@v6

@@ -1,7 +1,7 @@
 //! Checks the workspace's dependencies against `deny.toml`: allowed licences, banned crates, and the registry as the only source.
 //!
-//! cargo-deny checks the same file more thoroughly (licence texts, wildcards). It takes minutes to build, so it runs only with
-//! `--long`.
+//! cargo-deny checks the same file more thoroughly (licence texts, wildcards). It takes minutes to build, so the default
+//! tier does without it.
 
 use std::process::Command;
 
@@ -50,8 +50,7 @@ struct Package {
     source: Option<String>,
 }
 
-/// Checks every package that is built for a target in `deny.toml`. Known vulnerabilities are not checked, because their database
-/// is on a git host that a machine with only a registry cannot reach.
+/// Checks every package that is built for a target in `deny.toml`.
 pub fn check(context: &mut Context<'_>) -> anyhow::Result<()> {
     context.check("every dependency is permitted", check_packages)
 }
@@ -90,11 +89,20 @@ fn is_allowed(expression: &str, allowed: &[String]) -> anyhow::Result<bool> {
     Ok(parsed.evaluate(|asked| allowed.contains(&asked.to_string())))
 }
 
-/// Runs cargo-deny.
+/// Runs the checks of cargo-deny that need only the registry.
 pub fn cargo_deny(context: &mut Context<'_>) -> anyhow::Result<()> {
+    run_cargo_deny(context, "cargo-deny accepts every dependency", &["licenses", "bans", "sources"])
+}
+
+/// Looks up known vulnerabilities. Their database is on a git host, which a machine with only a registry cannot reach.
+pub fn advisories(context: &mut Context<'_>) -> anyhow::Result<()> {
+    run_cargo_deny(context, "no advisory affects a dependency", &["advisories"])
+}
+
+fn run_cargo_deny(context: &mut Context<'_>, name: &str, checks: &[&str]) -> anyhow::Result<()> {
     let mut command = Command::new(provision::CARGO_DENY.program(&context.workspace.tools()));
-    command.current_dir(context.workspace.root()).args(["--locked", "--workspace", "check", "licenses", "bans", "sources"]);
-    context.check("cargo-deny accepts every dependency", |context| context.run(&mut command))
+    command.current_dir(context.workspace.root()).args(["--locked", "--workspace", "check"]).args(checks);
+    context.check(name, |context| context.run(&mut command))
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ pub const STEPS: &[Step] = &[
     Step { name: "format", what: "rustfmt reports no change", run: cargo::format, ..CHECK },
     Step {
         name: "style",
-        what: "the project's own rules: layers, file sizes, module docs, rule numbers, no machine-specific paths",
+        what: "the project's own rules: layers, file sizes, module docs, rule numbers, no unfinished work",
         run: style::check,
         ..CHECK
     },
@@ -38,7 +38,7 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "cargo-deny",
-        what: "cargo-deny, which also reads licence texts; it does not look up known vulnerabilities",
+        what: "cargo-deny, which also reads licence texts",
         tier: Tier::Extended,
         paths: &["Cargo.lock", "deny.toml"],
         seconds: 10,
@@ -47,6 +47,19 @@ pub const STEPS: &[Step] = &[
         minutes_max: 5,
         needs_build: false,
         run: dependencies::cargo_deny,
+        ..SUITE
+    },
+    Step {
+        name: "advisories",
+        what: "no dependency has a known vulnerability; cargo-deny downloads the RustSec database",
+        // A new advisory must not fail the tests of an unrelated change.
+        tier: Tier::Release,
+        seconds: 30,
+        cpu_seconds: 10,
+        needs: &[&provision::CARGO_DENY],
+        minutes_max: 5,
+        needs_build: false,
+        run: dependencies::advisories,
         ..SUITE
     },
     Step {
