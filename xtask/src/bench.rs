@@ -80,7 +80,10 @@ pub struct Arguments {
     /// The duration of one measurement, in seconds. With --publish the default is 1.
     #[arg(long, default_value_t = 2.0, default_value_if("publish", "true", "1"))]
     seconds: f64,
-    /// The same for GETs of 10 MiB, of which each connection finishes only a few per second.
+    /// The same for objects above 1 MiB, of which each connection finishes only a few per second.
+    #[arg(long, value_name = "SECONDS", default_value_t = 5.0)]
+    large_seconds: f64,
+    /// The same for repeated GETs of such objects. Caches fill during those rounds, and they need no disk space.
     #[arg(long, value_name = "SECONDS", default_value_t = 10.0)]
     large_get_seconds: f64,
     /// The number of rounds.

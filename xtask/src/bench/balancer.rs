@@ -89,6 +89,8 @@ fn table(results: &Results, out: &mut String) {
 }
 
 impl Endpoint for Balancer {
+    const HAS_CHUNK_CACHE: bool = true;
+
     fn peer(&self) -> Peer {
         self.peer
     }

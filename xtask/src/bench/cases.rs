@@ -49,8 +49,8 @@ impl Operation {
     }
 
     /// Whether it needs long rounds, because a connection finishes few such requests in a second.
-    pub fn is_large_get(self) -> bool {
-        matches!(self.kind, Kind::GetUncached | Kind::Get | Kind::GetRecent) && self.bytes > MIB
+    pub fn is_large(self) -> bool {
+        self.bytes > MIB
     }
 
     fn size(self, kibibytes: &str, mebibytes: &str) -> String {

@@ -201,6 +201,8 @@ upsertQuery = """
 }
 
 impl Endpoint for Gateway {
+    const HAS_CHUNK_CACHE: bool = true;
+
     fn peer(&self) -> Peer {
         self.peer
     }

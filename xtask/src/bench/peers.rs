@@ -350,6 +350,8 @@ impl Service {
 }
 
 impl Endpoint for Service {
+    const HAS_CHUNK_CACHE: bool = false;
+
     fn peer(&self) -> Peer {
         self.peer
     }

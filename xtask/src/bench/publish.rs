@@ -25,6 +25,8 @@ const CHART: &str = "docs/reference/performance.svg";
 
 /// The operations that are measured at one gateway, in both modes.
 const OPERATIONS: &str = "put-4k,put-1m,put-10m,multipart,uncached-4k,uncached-1m,uncached-10m,get-4k,get-10m,list,mixed";
+/// In clustered mode, this one needs gateways without a chunk cache, because a round reads its objects several times.
+const LARGE_UNCACHED: &str = "uncached-10m";
 /// The operations that are measured through the load balancer.
 const BALANCED: &str = "put-4k,get-4k,put-10m,get-10m";
 
@@ -38,13 +40,20 @@ pub fn run(context: &mut Context<'_>, arguments: &Arguments) -> anyhow::Result<E
         ..arguments.clone()
     };
     let peers = [Peer::Cairn, Peer::SeaweedFs, Peer::MinIo, Peer::Garage];
+    let embedded = Table::of(&embedded::measure(context, &with(OPERATIONS, false), &peers)?)?;
+    let mut with_cache = with(OPERATIONS, true);
+    with_cache.only.retain(|operation| operation != LARGE_UNCACHED);
+    let without_cache = Arguments { no_chunk_cache: true, ..with(LARGE_UNCACHED, true) };
+    let mut in_lab = |arguments| clusters::measure(context, arguments, |_, _| Ok(())).map(|(results, ())| results);
+    let clustered = Table::of(&in_lab(&with_cache)?.with_cases_of(in_lab(&without_cache)?))?;
     let run = Run {
         version,
         machine,
         seconds: arguments.seconds,
+        large_seconds: Some(arguments.large_seconds),
         large_get_seconds: Some(arguments.large_get_seconds),
-        embedded: Table::of(&embedded::measure(context, &with(OPERATIONS, false), &peers)?)?,
-        clustered: Table::of(&clusters::measure(context, &with(OPERATIONS, true), |_, _| Ok(()))?.0)?,
+        embedded,
+        clustered,
         balancer: Table::of(&balancer::measure(context, &with(BALANCED, false))?)?,
         workloads: workloads::measure(context, arguments)?.0,
     };

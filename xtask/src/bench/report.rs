@@ -78,6 +78,12 @@ pub struct Results {
 }
 
 impl Results {
+    /// Adds the cases that another setup has measured with the same peers.
+    pub fn with_cases_of(mut self, other: Self) -> Self {
+        self.rounds.extend(other.rounds);
+        self
+    }
+
     pub fn new(machine: Machine, mut peers: Vec<Peer>) -> Self {
         peers.sort_unstable();
         peers.dedup();

@@ -16,12 +16,15 @@ use super::{Arguments, page_cache, report_of};
 use crate::steps::Context;
 
 /// The most data that one measurement writes, which limits disk use.
-const WRITTEN_BYTES_MAX: u64 = 640 * MIB;
+const WRITTEN_BYTES_MAX: u64 = 2048 * MIB;
 /// The data that a new subject holds.
 pub const WARM_UP_BYTES: u64 = 8 * MIB;
 
 /// A running S3 service.
 pub trait Endpoint {
+    /// Whether Cairn keeps chunks in its own memory here, from which the benchmark cannot evict them.
+    const HAS_CHUNK_CACHE: bool;
+
     fn peer(&self) -> Peer;
     /// The load generator, with the service's address and credentials.
     fn load_command(&self, context: &Context<'_>) -> Command;
@@ -104,21 +107,37 @@ impl<'run, E: Endpoint> Subject<'run, E> {
             }
         }
         rustix::fs::sync();
-        if kind == Kind::GetUncached {
-            page_cache::evict_all(&self.endpoint.directory())?;
-        }
-        let seconds = if case.operation.is_large_get() { self.arguments.large_get_seconds } else { self.arguments.seconds };
+        let seconds = self.seconds_of(case.operation);
         let load = format!("{command} {data} --connections {connections} --seconds {seconds}");
         let mut load = words(&load);
         load.extend((self.endpoint.peer() == Peer::Variant(Variant::Anonymous)).then_some("--anonymous"));
-        let before = self.endpoint.settled_cpu()?;
-        let report = self.load(context, &load)?;
-        let measurement = Measurement::read(&report, self.endpoint.settled_cpu()?.saturating_sub(before))?;
+        // A few large objects are read long before the round ends, so they are evicted and read again.
+        let can_evict = !E::HAS_CHUNK_CACHE || self.arguments.no_chunk_cache;
+        let repeats = kind == Kind::GetUncached && case.operation.is_large() && can_evict;
+        let mut report = Value::Null;
+        let mut cpu = Duration::ZERO;
+        while report.is_null() || (repeats && report["seconds"].as_f64().is_some_and(|elapsed| elapsed < seconds)) {
+            if kind == Kind::GetUncached {
+                page_cache::evict_all(&self.endpoint.directory())?;
+            }
+            let before = self.endpoint.settled_cpu()?;
+            report = combined(&report, self.load(context, &load)?);
+            cpu += self.endpoint.settled_cpu()?.saturating_sub(before);
+        }
+        let measurement = Measurement::read(&report, cpu)?;
         if kind == Kind::Put && report["failed"] == 0 {
             self.objects.insert(prefix, report["requests"].as_u64().unwrap_or_default());
         }
         println!("  {:<14} {case:<17} {}", self.endpoint.peer().name(), measurement.line());
         Ok(measurement)
+    }
+
+    fn seconds_of(&self, operation: Operation) -> f64 {
+        match operation.kind {
+            _ if !operation.is_large() => self.arguments.seconds,
+            Kind::Get | Kind::GetRecent => self.arguments.large_get_seconds,
+            _ => self.arguments.large_seconds,
+        }
     }
 
     /// Writes the objects that a prefix still needs.
@@ -147,6 +166,36 @@ impl<'run, E: Endpoint> Subject<'run, E> {
     }
 }
 
+/// The load generator's report of one more pass, with the `earlier` passes added. Percentiles are those of the slowest pass.
+fn combined(earlier: &Value, mut report: Value) -> Value {
+    let number = |report: &Value, name: &str| report[name].as_f64().unwrap_or_default();
+    for name in ["requests", "failed", "bytes"] {
+        report[name] = (report[name].as_u64().unwrap_or_default() + earlier[name].as_u64().unwrap_or_default()).into();
+    }
+    for name in ["seconds", "own_cpu_seconds"] {
+        report[name] = (number(&report, name) + number(earlier, name)).into();
+    }
+    for name in ["p50_us", "p99_us"] {
+        report[name] = number(&report, name).max(number(earlier, name)).into();
+    }
+    report
+}
+
 fn words(text: &str) -> Vec<&str> {
     text.split(' ').collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn passes_add_up_to_one_measurement() {
+        let first = json!({"requests": 64, "failed": 1, "seconds": 1.0, "p99_us": 9000});
+        let second = json!({"requests": 56, "failed": 0, "seconds": 2.0, "p99_us": 4000});
+        let measured = Measurement::read(&combined(&combined(&Value::Null, first), second), Duration::ZERO).unwrap();
+        assert_eq!(format!("{} {} {}", measured.requests_per_second, measured.p99_ms, measured.failed), "40 9 1");
+    }
 }
