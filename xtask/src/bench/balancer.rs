@@ -18,7 +18,7 @@ use super::{Arguments, cases, clusters, conclude, fresh_scratch, machine, target
 use crate::lab::guard::Guard;
 use crate::lab::life::{self, Lab};
 use crate::lab::plan::{Name, Place, ports};
-use crate::lab::stack::{Programs, Shape, Stack};
+use crate::lab::stack::Programs;
 use crate::provision::{MINIO_GO_LOAD, SEAWEEDFS, SEAWEEDFS_LARGE_DISK, Tool};
 use crate::steps::Context;
 
@@ -57,8 +57,7 @@ pub fn measure(context: &mut Context<'_>, arguments: &Arguments) -> anyhow::Resu
     let mut results = Results::new(machine, LABS.map(|(peer, ..)| peer).to_vec());
     let mut subjects = Vec::new();
     for ((peer, _, weed), name) in LABS.into_iter().zip(&names) {
-        let stack = if peer == Peer::Cairn { Stack::Cairn } else { Stack::SeaweedFs };
-        let shape = Shape { stack, ..clusters::default_shape(arguments) };
+        let shape = clusters::default_shape(peer, arguments);
         let programs = Programs { weed: weed.program(&context.workspace.tools()), ..Programs::of(context) };
         Lab::up(name, shape, &programs, &context.workspace.logs().join("bench-lab"), &mut |line| println!("{line}"))?;
         subjects.push(Subject::new(context, Balancer { peer, lab: name.clone() }, arguments)?);

@@ -131,14 +131,17 @@ pub fn measure<T>(
 
 /// The lab of either system.
 pub fn shape(peer: Peer, arguments: &Arguments) -> Shape {
-    let stack = if peer == Peer::Cairn { Stack::Cairn } else { Stack::SeaweedFs };
     let skip_index_sync = arguments.recent_seaweedfs;
-    Shape { stack, round_trip_ms: ROUND_TRIP_MS, filer_on_postgresql: true, skip_index_sync, ..default_shape(arguments) }
+    Shape { round_trip_ms: ROUND_TRIP_MS, filer_on_postgresql: true, skip_index_sync, ..default_shape(peer, arguments) }
 }
 
-/// The lab of `cargo xtask lab up`, with the gateways that the options ask for.
-pub fn default_shape(arguments: &Arguments) -> Shape {
-    if arguments.no_chunk_cache { without_chunk_cache() } else { Shape::default() }
+/// Either system's lab of `cargo xtask lab up`. The options change only Cairn's gateways.
+pub fn default_shape(peer: Peer, arguments: &Arguments) -> Shape {
+    match peer {
+        Peer::Cairn if arguments.no_chunk_cache => without_chunk_cache(),
+        Peer::Cairn => Shape::default(),
+        _ => Shape { stack: Stack::SeaweedFs, ..Shape::default() },
+    }
 }
 
 /// A lab in which every read reaches the zones.

@@ -29,6 +29,8 @@ const OPERATIONS: &str = "put-4k,put-1m,put-10m,multipart,uncached-4k,uncached-1
 const LARGE_UNCACHED: &str = "uncached-10m";
 /// The operations that are measured through the load balancer.
 const BALANCED: &str = "put-4k,get-4k,put-10m,get-10m";
+/// A workload runs for only a few seconds, and most of its time is the client's own. Its median therefore needs more rounds.
+const WORKLOAD_ROUNDS_MIN: usize = 7;
 
 /// Measures, saves the run and rewrites the pages. A missed target is published like any other figure.
 pub fn run(context: &mut Context<'_>, arguments: &Arguments) -> anyhow::Result<ExitCode> {
@@ -50,12 +52,16 @@ pub fn run(context: &mut Context<'_>, arguments: &Arguments) -> anyhow::Result<E
         version,
         machine,
         seconds: arguments.seconds,
-        large_seconds: Some(arguments.large_seconds),
-        large_get_seconds: Some(arguments.large_get_seconds),
+        large_seconds: arguments.large_seconds,
+        large_get_seconds: arguments.large_get_seconds,
         embedded,
         clustered,
         balancer: Table::of(&balancer::measure(context, &with(BALANCED, false))?)?,
-        workloads: workloads::measure(context, arguments)?.0,
+        workloads: workloads::measure(
+            context,
+            &Arguments { rounds: arguments.rounds.max(WORKLOAD_ROUNDS_MIN), ..arguments.clone() },
+        )?
+        .0,
     };
     let root = context.workspace.root();
     // One row for each line keeps the file's diffs readable.

@@ -16,10 +16,10 @@ pub struct Run {
     pub machine: String,
     /// The duration of one measurement.
     pub seconds: f64,
-    /// The same for objects above 1 MiB, if the run had a separate one.
-    pub large_seconds: Option<f64>,
-    /// The same for repeated GETs of 10 MiB, if the run had a separate one.
-    pub large_get_seconds: Option<f64>,
+    /// The same for objects above 1 MiB.
+    pub large_seconds: f64,
+    /// The same for repeated GETs of 10 MiB.
+    pub large_get_seconds: f64,
     pub embedded: Table,
     pub clustered: Table,
     pub balancer: Table,

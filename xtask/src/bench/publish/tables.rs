@@ -33,10 +33,18 @@ impl Table {
 
 /// The build and the machine.
 pub fn summary(run: &Run) -> String {
-    let rounds = run.embedded.rows.first().map_or(0, |row| row.cairn.len());
-    let Run { version, machine, seconds, .. } = run;
-    let large = run.large_get_seconds.map(|seconds| format!(", or {seconds} s for GETs of 10 MiB")).unwrap_or_default();
-    format!("The run measured `{version}` in {rounds} rounds of {seconds} s{large}.\nThe machine had {machine}.\n")
+    let rounds = |table: &Table| table.rows.first().map_or(0, |row| row.cairn.len());
+    let Run { version, machine, seconds, large_seconds, large_get_seconds, .. } = run;
+    let (hardware, syncs) = machine.split_once("; ").unwrap_or((machine, "not measured"));
+    format!(
+        "- **Build:** `{version}`\n\
+         - **Rounds:** {} for each operation, and {} for each workload. A round lasts {seconds} s. With objects above 1 MiB \
+         it lasts {large_seconds} s, or {large_get_seconds} s if it repeats GETs.\n\
+         - **Machine:** {hardware}\n\
+         - **Time of a sync:** {syncs}\n",
+        rounds(&run.embedded),
+        rounds(&run.workloads)
+    )
 }
 
 /// A few medians of both modes, and the weakest case of the whole run.
