@@ -18,7 +18,7 @@ The major version of each directory that the catalog has archived to, as JSON fo
 again at timeline 1, so two versions in one directory would overwrite each other's WAL and timeline histories.
 */ -}}
 {{- define "cairn.checkedArchives" -}}
-{{- $guide := "See docs/operations/kubernetes.md#upgrade-postgresql" -}}
+{{- $guide := "See docs/operations/upgrade-kubernetes.md#upgrade-postgresql" -}}
 {{- $key := "clusters.cloudNativePG.backup.serverNameSuffix" -}}
 {{- $name := include "cairn.databaseName" . -}}
 {{- $spec := include "cairn.databaseSpec" . | fromYaml -}}

@@ -221,7 +221,7 @@ async fn zones(environment: &Environment, found: Vec<(&ZoneLocation, std::io::Re
                         "zone",
                         format!("Zone {name} ({path}) has format {}. The latest format is {IDENTITY_FORMAT}.", identity.format),
                         "The upgrade is not finalized. The store can still be rolled back, and features that need the new format are off.",
-                        "Once you no longer need a rollback, run `cairn admin upgrade finalize` (docs/operations/upgrade.md).",
+                        "Once you no longer need a rollback, run `cairn admin upgrade finalize-format` (docs/operations/upgrade.md).",
                     )
                 } else {
                     let (store, incarnation, format) = (identity.store, identity.incarnation.0, identity.format);
