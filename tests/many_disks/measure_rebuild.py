@@ -1,6 +1,7 @@
 """Compares rebuilds onto 3 and 12 throttled volume servers (ADR 92). It is timed, so it is not part of the suite.
 
 Run `python -m unittest many_disks.measure_rebuild` in `tests`, with the variables of the harness and CAIRN_TEST_STRACE.
+Set CAIRN_TEST_DIRECTORY to a directory for the logs.
 """
 
 import time
@@ -17,6 +18,8 @@ class Rebuild(ManyDisks):
     # Unlike a sync, a write is not shared by a batch of chunks, so its delay limits the bandwidth.
     call = "pwrite64"
     delay = 0.08
+    # SeaweedFS writes a chunk to the data file and to the index.
+    calls_per_chunk = 2
     seconds: ClassVar[dict[int, float]] = {}
 
     def rebuild(self, servers: int) -> None:
@@ -38,9 +41,11 @@ class Rebuild(ManyDisks):
         print(self.status_text())
         eventually("all chunks are copied", lambda: self.copied() >= self.objects, interval_max=0.1)
         self.seconds[servers] = time.monotonic() - began
-        volumes = [len(server.files()) for server in self.geneva.servers]
-        print(f"{servers} servers: {self.seconds[servers]:.1f} s, after {began - resumed:.1f} s to start; volumes: {volumes}")
-        self.assertEqual(max(volumes), 1, "the delay applies to each volume, so a server with two was throttled less: run again")
+        chunks = [stored_bytes(server) // self.size for server in self.geneva.servers]
+        print(f"{servers} servers: {self.seconds[servers]:.1f} s, after {began - resumed:.1f} s to start; chunks: {chunks}")
+        # The delays of two volumes on one server can overlap, which those of one disk could not.
+        chunks_max = 1 + self.seconds[servers] / (self.calls_per_chunk * self.delay)
+        self.assertLessEqual(max(chunks), chunks_max, "a server was faster than its throttle allows")
         self.succeeds("zone wait --timeout 120s")
 
     def copied(self) -> int:

@@ -130,6 +130,7 @@ pub fn job(replicator: &Arc<Replicator>, config: RepairConfig) -> Registration {
             from: None,
             urgent_from: None,
             member_count: 1,
+            window: 0,
             first_seen: BTreeMap::new(),
             recheck: Recheck::default(),
         }
@@ -151,6 +152,8 @@ struct Repair {
     /// A second cursor, over the blobs that have only one copy.
     urgent_from: Option<IncompletePosition>,
     member_count: u64,
+    /// The concurrent chunks that earlier pages have reached. It returns to 0 when repair is idle.
+    window: usize,
     /// When each recent incomplete blob was first seen.
     first_seen: BTreeMap<BlobId, Duration>,
     recheck: Recheck,
@@ -188,7 +191,13 @@ struct Recheck {
 
 impl Job for Repair {
     fn round(&mut self) -> Round<'_> {
-        Box::pin(async { Ok(self.repair_page().await?) })
+        Box::pin(async {
+            let has_more = self.repair_page().await;
+            if !matches!(has_more, Ok(true)) {
+                self.window = 0;
+            }
+            Ok(has_more?)
+        })
     }
 }
 
@@ -250,14 +259,17 @@ impl Repair {
         blobs.sort_by_cached_key(|blob| blob.content.least_margin(incarnations));
         let job = &*self;
         let concurrency = self.concurrency();
+        let mut window = self.window.max(concurrency.first_chunks).min(concurrency.chunks);
+        let at_once = &mut window;
         let (sender, written) = mpsc::channel(self.config.additions_max.max(1));
         let copying = async move {
             let memory = MemoryBudget::new(concurrency.memory);
             let reads = Semaphore::new(concurrency.reads);
             let shared = Copying { session, incarnations, available, memory, reads, written: sender };
-            job.repair_chunks(&blobs, &shared, concurrency).await
+            job.repair_chunks(&blobs, &shared, at_once, concurrency.chunks).await
         };
         let (rewritten, registered) = futures::join!(copying, self.register_in_batches(session, written));
+        self.window = window;
         Ok(rewritten + registered)
     }
 
@@ -305,19 +317,18 @@ impl Repair {
         self.config.settle.is_zero()
     }
 
-    /// Repairs chunks concurrently, so that even one large blob uses many disks. Returns the sum of
-    /// [`Repair::repair_chunk`].
-    async fn repair_chunks(&self, blobs: &[Arc<Blob>], copying: &Copying<'_>, concurrency: Concurrency) -> u64 {
-        let mut at_once = concurrency.first_chunks;
+    /// Repairs chunks concurrently, so that even one large blob uses many disks. Each finished chunk raises `at_once` towards
+    /// `at_once_max`. Returns the sum of [`Repair::repair_chunk`].
+    async fn repair_chunks(&self, blobs: &[Arc<Blob>], copying: &Copying<'_>, at_once: &mut usize, at_once_max: usize) -> u64 {
         let mut running = FuturesUnordered::new();
         let mut referenced = 0;
         for blob in blobs {
             let mut chunks: Vec<u32> = blob.content.ordinals().collect();
             chunks.sort_by_cached_key(|chunk| blob.content.margin(*chunk, copying.incarnations));
             for chunk in chunks {
-                if running.len() >= at_once {
+                if running.len() >= *at_once {
                     referenced += running.next().await.unwrap_or(0);
-                    at_once = (at_once + 1).min(concurrency.chunks);
+                    *at_once = (*at_once + 1).min(at_once_max);
                 }
                 running.push(self.repair_chunk(blob, chunk, copying));
             }

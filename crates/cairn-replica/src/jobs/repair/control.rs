@@ -14,8 +14,9 @@ const CHUNKS_PER_DISK: usize = 12;
 const FIRST_CHUNKS: usize = 24;
 /// The memory that each further concurrent read requires.
 const READ_MEMORY: usize = 2 << 20;
-/// The concurrent reads of all gateways that one page of the configured length keeps busy.
-const READS_PER_PAGE: usize = 32;
+/// The concurrent chunks of all gateways that one page of the configured length keeps busy. Disks idle while a page waits for its
+/// last chunks, so the page grows with the disks.
+const CHUNKS_PER_PAGE: usize = 32;
 const PAGES_MAX: usize = 8;
 
 /// The state of the clients' latency, best first.
@@ -47,7 +48,7 @@ pub(super) struct Concurrency {
     pub reads: usize,
     /// The chunks that are being read or written.
     pub chunks: usize,
-    /// Their number at the start of a page. Each finished chunk adds one.
+    /// Their number at the start of a repair. Each finished chunk adds one.
     pub first_chunks: usize,
     /// Their data bytes.
     pub memory: usize,
@@ -58,13 +59,14 @@ pub(super) struct Concurrency {
 impl Concurrency {
     pub fn new(config: &RepairConfig, disks: usize, gateways: usize) -> Self {
         let least = config.blobs_at_once.max(1);
-        let reads = (2 * disks).min(config.memory_max / READ_MEMORY).min(CHUNKS_MAX).max(least);
+        let for_each_disk = |count: usize| (count * disks).min(config.memory_max / READ_MEMORY).min(CHUNKS_MAX).max(least);
+        let reads = for_each_disk(2);
         Self {
             reads,
             chunks: (CHUNKS_PER_DISK * disks).clamp(CHUNKS_MIN, CHUNKS_MAX),
             first_chunks: if disks > 1 { FIRST_CHUNKS } else { CHUNKS_MIN },
             memory: (reads * CHUNK_STORED_LENGTH_MAX).min(config.memory_max).max(CHUNK_STORED_LENGTH_MAX),
-            page: config.page * (gateways * reads / READS_PER_PAGE).clamp(1, PAGES_MAX),
+            page: config.page * (gateways * for_each_disk(CHUNKS_PER_DISK) / CHUNKS_PER_PAGE).clamp(1, PAGES_MAX),
         }
     }
 }
@@ -91,5 +93,10 @@ mod tests {
         assert_eq!([0, 1, 12, 667].map(|disks| with(256 << 20, disks).memory >> 20), [16, 16, 192, 256]);
         assert_eq!(with(256 << 20, 667).page, 2048);
         assert_eq!(with(16 << 20, 667), Concurrency { reads: 8, chunks: 128, first_chunks: 24, memory: 16 << 20, page: 256 });
+    }
+
+    #[test]
+    fn a_page_has_as_much_work_for_each_of_12_disks_as_for_each_of_3() {
+        assert_eq!([1, 3, 12].map(|disks| Concurrency::new(&RepairConfig::default(), disks, 1).page), [256, 256, 1024]);
     }
 }
