@@ -186,6 +186,15 @@ class DataDirectory(unittest.TestCase):
             self.assertRaisesRegex(Failure, "On b, run", restore.check_others_are_stopped, machine, ["b"])
 
 
+class BackupTest(unittest.TestCase):
+    def test_an_additional_database_is_refused_before_the_recovery(self) -> None:
+        with tempfile.TemporaryDirectory() as name:
+            Path(name, "cairn.toml").write_text('[[additional_databases]]\nname = "more"\n\n[[zones]]\nname = "a"\n')
+            recover = mock.Mock(side_effect=AssertionError("the recovery has begun"))
+            with mock.patch.multiple(restore, ETC=Path(name), recover=recover), mock.patch("shutil.chown"):
+                self.assertRaisesRegex(Failure, "has a table", restore.test, mock.Mock(), mock.Mock(), Path(name))
+
+
 class VolumeGrowth(unittest.TestCase):
     def resume(self, disks: int) -> list[str]:
         """Returns the commands for the master. Its outputs are those of SeaweedFS 4.18 with one server that has no volume."""

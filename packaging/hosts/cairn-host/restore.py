@@ -163,20 +163,26 @@ def take_over(machine: Machine) -> None:
     say(f"First run `{suggested('data-audit start')}`, which names the objects whose chunks were deleted after that time.")
 
 
-def test_configuration(recovered: Recovered, directory: Path) -> str:
+def kept_configuration() -> str:
     """The gateway's file with only its master key and its zones. Any other setting could reach the store's own catalog."""
     settings, separator, zones = (ETC / "cairn.toml").read_text().partition("\n[[zones]]")
     if re.search(r"^\s*\[", settings, re.M):
         raise Failure("gateway_settings has a table, such as a further database. See docs/operations/clustered-backup.md")
     kept = re.findall(r"^\s*(?:master_key_file|vault\.\w+|postgresql\.schema)\s*=.*", settings, re.M)
+    return "\n".join(kept) + separator + zones
+
+
+def test_configuration(kept: str, recovered: Recovered, directory: Path) -> str:
     own = [f'data = "{directory}"', 's3.listen = "127.0.0.1:0"', 'console.listen = "off"', 'postgresql.replication = "waived"']
     own.append(f'postgresql.connection = "host={recovered.socket} user=cairn dbname=cairn"')
-    return "\n".join(own + kept) + separator + zones
+    return "\n".join([*own, kept])
 
 
 def test(machine: Machine, target: Target, parent: Path | None) -> None:
     """Audits a recovered copy through a gateway that cannot change the zones."""
     began = time.time()
+    # The recovery can take hours, so a configuration that cannot be tested is refused first.
+    kept = kept_configuration()
     with tempfile.TemporaryDirectory(prefix="cairn-backup-test-", dir=parent or machine.database.parent) as name:
         directory, database = Path(name, "gateway"), Path(name, "postgresql")
         for path, owner in ((directory, "cairn"), (database, "postgres")):
@@ -189,7 +195,7 @@ def test(machine: Machine, target: Target, parent: Path | None) -> None:
                 raise Failure("the backup is corrupt, or over 15 minutes old. At the primary, see: journalctl -u cairn-backup")
             say("Reading every chunk that it references.")
             file = directory / "cairn.toml"
-            run(["tee", file], user="cairn", text=test_configuration(recovered, directory))
+            run(["tee", file], user="cairn", text=test_configuration(kept, recovered, directory))
             serve = as_user("cairn", [PROGRAMS / "cairn", "serve", "--config", file, "--test-backup"])
             gateway = subprocess.Popen(serve, stdout=subprocess.DEVNULL, stderr=log, cwd="/", env={"PATH": "/usr/bin:/bin"})
             admin = [str(PROGRAMS / "cairn"), "admin", "--data", str(directory)]
