@@ -154,7 +154,7 @@ pub struct Arguments {
     write: bool,
 }
 
-/// Runs the benchmark. The exit code is a failure if any request to Cairn failed or a target was missed.
+/// Runs the benchmark. `docs/development/benchmarks.md` says which missed targets make the exit code a failure.
 pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitCode> {
     if arguments.render {
         return publish::render(workspace.root());

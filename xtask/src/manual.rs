@@ -53,7 +53,7 @@ fn build(context: &mut Context<'_>) -> anyhow::Result<PathBuf> {
     ];
     let references = generated.each_ref().map(|(path, _)| *path);
     pages.extend(generated.map(|(path, text)| (path.to_owned(), text)));
-    let summary = sidebar::summary(&mut pages, &references)?;
+    let summary = sidebar::summary(&pages, &references)?;
     write(&book.join("src/SUMMARY.md"), summary)?;
     for (path, text) in &pages {
         write(&book.join("src").join(path), text)?;

@@ -63,6 +63,13 @@ pub fn run_round<E: Endpoint>(
     Ok(())
 }
 
+/// One run of the load generator.
+struct Pass {
+    report: Value,
+    /// The CPU time that the service used meanwhile.
+    cpu: Duration,
+}
+
 impl<'run, E: Endpoint> Subject<'run, E> {
     /// Creates the bucket, and writes to it so that no measurement includes the creation of volumes.
     pub fn new(context: &mut Context<'_>, endpoint: E, arguments: &'run Arguments) -> anyhow::Result<Self> {
@@ -114,15 +121,11 @@ impl<'run, E: Endpoint> Subject<'run, E> {
         // A few large objects are read long before the round ends, so they are evicted and read again.
         let can_evict = !E::HAS_CHUNK_CACHE || self.arguments.no_chunk_cache;
         let repeats = kind == Kind::GetUncached && case.operation.is_large() && can_evict;
-        let mut report = Value::Null;
-        let mut cpu = Duration::ZERO;
-        while report.is_null() || (repeats && report["seconds"].as_f64().is_some_and(|elapsed| elapsed < seconds)) {
-            if kind == Kind::GetUncached {
-                page_cache::evict_all(&self.endpoint.directory())?;
-            }
-            let before = self.endpoint.settled_cpu()?;
-            report = combined(&report, self.load(context, &load)?);
-            cpu += self.endpoint.settled_cpu()?.saturating_sub(before);
+        let Pass { mut report, mut cpu } = self.pass(context, kind, &load)?;
+        while repeats && report["seconds"].as_f64().is_some_and(|elapsed| elapsed < seconds) {
+            let next = self.pass(context, kind, &load)?;
+            report = combined(&report, next.report);
+            cpu += next.cpu;
         }
         let measurement = Measurement::read(&report, cpu)?;
         if kind == Kind::Put && report["failed"] == 0 {
@@ -130,6 +133,15 @@ impl<'run, E: Endpoint> Subject<'run, E> {
         }
         println!("  {:<14} {case:<17} {}", self.endpoint.peer().name(), measurement.line());
         Ok(measurement)
+    }
+
+    fn pass(&self, context: &mut Context<'_>, kind: Kind, load: &[&str]) -> anyhow::Result<Pass> {
+        if kind == Kind::GetUncached {
+            page_cache::evict_all(&self.endpoint.directory())?;
+        }
+        let before = self.endpoint.settled_cpu()?;
+        let report = self.load(context, load)?;
+        Ok(Pass { report, cpu: self.endpoint.settled_cpu()?.saturating_sub(before) })
     }
 
     fn seconds_of(&self, operation: Operation) -> f64 {

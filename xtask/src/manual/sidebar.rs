@@ -9,8 +9,8 @@ use super::{Pages, links};
 const INDEX: &str = "docs/README.md";
 
 /// Returns mdBook's `SUMMARY.md`. The first link of a row is a chapter, and the pages that have no row of their own go
-/// below the row that links to them or to their directory. A directory gets a page that lists its pages.
-pub fn summary(pages: &mut Pages, references: &[&str]) -> anyhow::Result<String> {
+/// below the row that links to them, or to their directory's README.
+pub fn summary(pages: &Pages, references: &[&str]) -> anyhow::Result<String> {
     let index = pages.get(INDEX).context("the index is missing")?.clone();
     let rows = || index.lines().filter(|line| line.starts_with("- ["));
     let mut listed: BTreeSet<String> = rows().filter_map(|row| links(INDEX, row).next()).collect();
@@ -24,18 +24,12 @@ pub fn summary(pages: &mut Pages, references: &[&str]) -> anyhow::Result<String>
             }
         }
         let Some((name, _)) = line.strip_prefix("- [").and_then(|rest| rest.split_once(']')) else { continue };
-        let mut chapter = links(INDEX, line).next().with_context(|| format!("this row links to no page: {line}"))?;
+        let chapter = links(INDEX, line).next().with_context(|| format!("this row links to no page: {line}"))?;
+        ensure!(pages.contains_key(&chapter), "{INDEX} links to {chapter}, which is not a page");
         let directory = format!("{}/", chapter.trim_end_matches("/README.md"));
         let within = pages.keys().filter(|path| path.starts_with(&directory)).cloned();
         let mut below: Vec<String> = within.chain(links(INDEX, line)).collect();
         below.retain(|path| pages.contains_key(path) && listed.insert(path.clone()));
-        if !pages.contains_key(&chapter) {
-            ensure!(!below.is_empty(), "{INDEX} links to {chapter}, which does not exist");
-            let list = below.iter().map(|path| entry(pages, path, "").replace(&directory, "")).collect::<Vec<_>>().join("\n");
-            chapter = format!("{directory}index.md");
-            listed.insert(chapter.clone());
-            pages.insert(chapter.clone(), format!("# {name}\n\n{list}\n"));
-        }
         lines.push(format!("- [{name}]({chapter})"));
         lines.extend(below.iter().map(|path| entry(pages, path, "  ")));
     }
@@ -55,16 +49,14 @@ mod tests {
 
     #[test]
     fn every_page_is_in_the_sidebar_once() {
-        let index = "## Use\n- [One](one.md): with [two](two.md#a) and [records](adr/1.md)\n- [Records](adr): [One](one.md)";
+        let index = "## Use\n- [One](one.md): [two](two.md#a), [a record](adr/1.md)\n- [Records](adr/README.md): [One](one.md)";
         let named = [("README.md", ""), (INDEX, index), ("docs/one.md", ""), ("docs/two.md", "# Two")];
-        let records = [("docs/adr/1.md", "# First"), ("docs/adr/2.md", "# Second")];
+        let records = [("docs/adr/README.md", ""), ("docs/adr/1.md", "# First"), ("docs/adr/2.md", "# Second")];
         let mut pages: Pages = named.iter().chain(&records).map(|&(path, text)| (path.to_owned(), text.to_owned())).collect();
-        let mut with_orphan = pages.clone();
         let chapters = "- [One](docs/one.md)\n  - [Two](docs/two.md)\n  - [First](docs/adr/1.md)\n\
-                        - [Records](docs/adr/index.md)\n  - [Second](docs/adr/2.md)\n";
-        assert_eq!(summary(&mut pages, &[]).unwrap().split_once("# Use\n\n").unwrap().1, chapters);
-        assert_eq!(pages["docs/adr/index.md"], "# Records\n\n- [Second](2.md)\n");
-        with_orphan.insert("docs/orphan.md".to_owned(), String::new());
-        assert!(summary(&mut with_orphan, &[]).unwrap_err().to_string().contains("docs/orphan.md"));
+                        - [Records](docs/adr/README.md)\n  - [Second](docs/adr/2.md)\n";
+        assert_eq!(summary(&pages, &[]).unwrap().split_once("# Use\n\n").unwrap().1, chapters);
+        pages.insert("docs/orphan.md".to_owned(), String::new());
+        assert!(summary(&pages, &[]).unwrap_err().to_string().contains("docs/orphan.md"));
     }
 }
