@@ -7,7 +7,7 @@
 //! Stateful targets interpret their input as edits to a zone's files ([`edits`]) or as traffic on a connection. Acknowledged data
 //! must then be intact or reported as corrupt, and the service must keep working.
 //!
-//! `cargo xtask test --only fuzz` runs each target on its seeds and on seeded mutations. With `--long` it also runs libFuzzer
+//! `cargo xtask test --only fuzz` runs each target on its seeds and on seeded mutations. The suite `fuzz-coverage` runs libFuzzer
 //! (the program in `fuzz/`) for `--fuzz-seconds` of CPU time per target. Neither needs a nightly compiler. `cargo xtask fuzz`
 //! runs for hours and keeps its corpus (`docs/development/fuzzing.md`). Inputs that failed in the past are in
 //! `regressions/TARGET/` and run every time.

@@ -43,8 +43,8 @@ fn tables() -> String {
     let shared: Vec<_> = shared.iter().map(|arg| format!("`--{}`", arg.get_long().unwrap())).collect();
     write!(text, "\n## Options of `cairn cosi`\n\nAs for the operator: {}.\n\n{header}", shared.join(", ")).unwrap();
     text.extend(own.iter().map(|arg| row(arg, None)));
-    text +=
-        "\n## Old names\n\nThese names keep working. They accept a unit too; a bare number has the unit in the last column.\n\n";
+    text += "\n## Old names\n\n";
+    text += "These names keep working. Their values can have a unit. A bare number has the unit in the last column.\n\n";
     text += "| Old flag, variable, key | Current flag | Bare number |\n|---|---|---|\n";
     for old in RENAMED {
         let current = serve.iter().chain(&operator).find(|arg| arg.get_id() == old.id).unwrap().get_long().unwrap();
