@@ -6,6 +6,7 @@ from pathlib import Path
 from unittest import mock
 
 import backup
+import etcd
 import installation
 import pytest
 import rotation
@@ -97,11 +98,22 @@ def test_nothing_goes_back_once_the_gateways_may_have_committed(machine: Machine
 
 
 def test_the_gateways_stay_out_if_another_host_has_cancelled(machine: Machine) -> None:
-    etcd = mock.patch.multiple("etcd", get=lambda *_: UPGRADE.at(Stage.CANCELLED).text, transaction=mock.DEFAULT)
-    with etcd, mock.patch("upgrade.await_new_cluster"), mock.patch.object(Machine, "query") as query:
+    cancelled = mock.patch.multiple("etcd", get=lambda *_: UPGRADE.at(Stage.CANCELLED).text, transaction=mock.DEFAULT)
+    with cancelled, mock.patch("upgrade.await_new_cluster"), mock.patch.object(Machine, "query") as query:
         with pytest.raises(Failure, match="another command"):
             upgrade.admit_gateways(machine, UPGRADE.at(Stage.SWITCHED), 0)
     query.assert_not_called()
+
+
+def test_a_cancellation_removes_what_the_new_primary_has_published_late(machine: Machine) -> None:
+    """Patroni elects no server that is behind the published position, or behind the published timeline."""
+    cancelled = dataclasses.replace(UPGRADE.at(Stage.CANCELLED), old_timeline=1)
+    without_primary = mock.patch.multiple(upgrade, systemctl=mock.DEFAULT, is_primary=lambda _: False, PATRONI_SECONDS=0)
+    with without_primary, mock.patch.object(Machine, "member"), mock.patch("etcd.transaction") as transaction:
+        with pytest.raises(Failure, match="has no primary"):
+            upgrade.go_back(machine, cancelled)
+    deletions = [etcd.delete(etcd.PATRONI_KEYS + name) for name in ("status", "history")]
+    transaction.assert_called_with(machine, [etcd.holds(etcd.PATRONI_KEYS + "leader", None)], deletions)
 
 
 def test_a_time_is_restored_with_the_version_that_the_store_had_then() -> None:

@@ -257,10 +257,11 @@ def go_back(machine: Machine, upgrade: Upgrade) -> None:
     def check() -> None:
         primaries = filter(is_primary, map(machine.member, machine.first_hosts))
         if upgrade.old_system not in [one.get("database_system_identifier") for one in primaries if one.get("replication")]:
-            # The new primary may have published its position once more, and every old server would count as lagging.
+            # The new primary may have published its position and timeline once more. Patroni would then elect no old server.
             if upgrade.old_timeline:
                 has_no_leader = etcd.holds(etcd.PATRONI_KEYS + "leader", None)
-                etcd.transaction(machine, [has_no_leader], [etcd.delete(etcd.PATRONI_KEYS + "status")])
+                deletions = [etcd.delete(etcd.PATRONI_KEYS + name) for name in ("status", "history")]
+                etcd.transaction(machine, [has_no_leader], deletions)
             raise Failure(f"PostgreSQL {upgrade.old_major} has no primary with a standby. See: journalctl -u {PATRONI}")
 
     wait(check, PATRONI_SECONDS)
