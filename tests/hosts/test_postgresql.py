@@ -60,6 +60,7 @@ def cut_power_at(host: Host, message: str) -> None:
         process.kill()
 
 
+@pytest.mark.timeout(2400)
 def test_major_upgrade() -> None:
     """A backup of each version is then restored. The first restore follows the WAL across a failover."""
     each(install_18, [GENEVA, GLAND])
@@ -101,6 +102,7 @@ def test_restore_across_timelines() -> None:
     restore_across_a_failover(17)
 
 
+@pytest.mark.timeout(2400)
 def test_interrupted_upgrade() -> None:
     """The host loses its power before and after the switch. Another cancels the upgrade, or the same command finishes it."""
     prepare_for_18()

@@ -93,6 +93,7 @@ def cut_power_during_switch() -> None:
         healthy()
 
 
+@pytest.mark.timeout(2400)
 def test_rotation() -> None:
     """The administrator hurries, and a host loses its power. A restore of an earlier backup then revives no password."""
     keep_files_of_a_removed_host()
