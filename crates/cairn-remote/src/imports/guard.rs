@@ -52,7 +52,8 @@ impl Import {
     fn stopped(&self, why: &str) -> RemoteError {
         let ImportRecord { remote, source_bucket, .. } = &self.record;
         RemoteError::Conflict(format!(
-            "{why}. The copy is unchanged. If the remote is wrong, correct it with `cairn admin remote set {remote} --s3 URL`. \
+            "{why}. The import removes no more copies. \
+             If the remote is wrong, correct it with `cairn admin remote set {remote} --s3 URL`. \
              If it is right, run `cairn admin import confirm {remote}/{source_bucket}`, which removes what the source lacks. \
              If the source's data is lost, keep the copy with `cairn admin import switch {remote}/{source_bucket} --force`"
         ))
