@@ -126,7 +126,8 @@ pub(super) async fn may_delete_replaced(
         let is_recovered = writable >= Layout::ThreeCopies.write_quorum()
             && recover(replicator, &blob, replicator.intact(&blob, chunk).await, chunk, &found).await?
             && replicator.forget_if_settled(id).await?;
-        may_delete &= is_recovered || matches!(condition, Condition::Accepted | Condition::Unneeded);
+        // An accepted loss is no exception: the old form may be intact, and only waiting for zones that take writes.
+        may_delete &= is_recovered || condition == Condition::Unneeded;
     }
     Ok(may_delete)
 }

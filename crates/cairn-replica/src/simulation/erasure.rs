@@ -198,6 +198,27 @@ async fn b10_the_old_copies_last_for_the_grace_period() {
     disable_rule(None);
 }
 
+/// Two zones lose their shards and take no writes, so the third cannot yet write the chunks again from its replaced copies.
+#[tokio::test(start_paused = true)]
+async fn b14_an_accepted_loss_does_not_release_the_replaced_copies() {
+    let fixture = Fixture::with_object(LENGTH).await;
+    assert!(fixture.convert(Layout::ErasureCoded).await);
+    for (index, zone) in ZoneIndex::ALL.into_iter().zip(&fixture.zones).take(2) {
+        fixture.catalog.retire(index, zone.lose_data());
+        zone.set_health(Health::Full);
+    }
+    fixture.replicator.refresh_incarnations().await.unwrap();
+    assert_eq!(fixture.replicator.accept_losses(false).await.unwrap().chunks, 3);
+    fixture.pass_grace_period().await;
+    assert_eq!(fixture.stored(), [0, 0, 12], "the last copies stay beside the shards");
+    fixture.zones.iter().for_each(|zone| zone.set_health(Health::Healthy));
+    fixture.pass_grace_period().await;
+    // Each zone's deletion writes the chunks again, and the shards that lose that race are orphans.
+    fixture.sweep(GRACE * 2).await;
+    assert!(fixture.is_readable().await);
+    fixture.assert_settled();
+}
+
 #[tokio::test(start_paused = true)]
 async fn b11_a_fifth_shard_is_never_removed() {
     for (rule, expected) in [(None, 4), (Some(Rule::B11), 9)] {
