@@ -1,6 +1,7 @@
 """Whether "the source can be turned off" is true (I6), and whether the copy survives mistakes and outages (I7)."""
 
 import json
+import threading
 import urllib.error
 import urllib.request
 from typing import Any
@@ -8,7 +9,7 @@ from typing import Any
 import pytest
 from botocore.exceptions import ClientError
 from harness import CREDENTIALS, Minio, SeaweedS3, Source, error_of, eventually
-from imports.sources import Garage, Importing
+from imports.sources import Garage, Importing, Proxy
 
 SAFE = "the source can be turned off"
 
@@ -43,7 +44,7 @@ def preflight(url: str) -> int:
 
 
 class Verdict(Importing):
-    def copy(self, source: Source) -> None:
+    def copy(self, source: Source | Proxy) -> None:
         for command in [f"remote add old --s3 {source.url}", "import start old", "import wait old"]:
             self.admin(command)
 
@@ -132,6 +133,29 @@ class Verdict(Importing):
         self.admin("import confirm old/emptied")
         self.assertIn(SAFE, self.admin("import wait old"))
         self.assertEqual((keys_of(self.s3, "files"), keys_of(self.s3, "emptied")), (["a", "b"], []))
+
+    def test_a_source_that_is_emptied_during_a_pass_does_not_erase_the_copy(self) -> None:
+        """The first page of 1,000 keys is mostly missing, but half of the source remains until the job has counted it."""
+        self.embedded()
+        source = Minio(self)
+        proxy = Proxy(self, source)
+        early, late = [f"early/{number:03}" for number in range(501)], [f"late/{number:03}" for number in range(509)]
+        fill(source.s3, "files", *early, *late)
+        self.copy(proxy)
+        is_first = threading.Lock()
+
+        def delete(keys: list[str]) -> None:
+            source.s3.delete_objects(Bucket="files", Delete={"Objects": [{"Key": key} for key in keys]})
+
+        def empty_at_the_first_lookup(target: str, body: bytes) -> bytes:
+            if "early" in target and is_first.acquire(blocking=False):
+                delete(late)
+            return body
+
+        delete(early)
+        proxy.change = empty_at_the_first_lookup
+        self.unsafe("much emptier: it lists 0 versions, and had 1010")
+        self.assertEqual(self.status("files")["versions"], len(late))
 
     def test_the_copy_survives_the_death_of_the_source(self) -> None:
         self.embedded()

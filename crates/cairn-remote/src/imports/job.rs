@@ -1,6 +1,6 @@
 //! The background job. In each round it advances every import that has work by one page of a listing.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -50,6 +50,9 @@ const IMPORTS_AT_ONCE: usize = 4;
 const ROUND_BYTES: u64 = 8 << 30;
 /// How many pages the survey counts in one round.
 const SURVEY_PAGES: usize = 20;
+/// One count of the source covers the removal of one page, or of the copy's objects divided by this number. A count lists half
+/// of the source, so a count for every page would have a quadratic cost.
+const COUNTS_PER_COPY: u64 = 100;
 
 /// Limits the job's bandwidth, and shows that it makes progress.
 #[derive(Clone)]
@@ -95,8 +98,8 @@ struct Importer {
     #[allow(clippy::type_complexity, reason = "a map of one kind of value")]
     limiters: Mutex<HashMap<(String, u64), Arc<Mutex<(Instant, RateLimiter)>>>>,
     delays: Mutex<HashMap<BucketId, Delay>>,
-    /// The imports that are passing through a range of deleted keys, and whose source was counted at its start (I7).
-    counted: Mutex<HashSet<BucketId>>,
+    /// For each import in a range of deleted keys: how many more it may remove before it counts the source again (I7).
+    counted: Mutex<HashMap<BucketId, u64>>,
 }
 
 /// The backoff of one import. An administrator's request ends it.
@@ -280,6 +283,20 @@ impl Importer {
         Ok(true)
     }
 
+    /// Counts the source before the copies of `missing` keys are removed, unless the last count still covers them.
+    async fn check_removal(&self, import: &Import, missing: u64, before: u64) -> RemoteResult<()> {
+        let id = import.bucket.id;
+        let covered = self.counted.lock().remove(&id).and_then(|left| left.checked_sub(missing));
+        let left = if let Some(left) = covered {
+            left
+        } else {
+            import.check_not_emptied(before).await?;
+            (import.store.usage(id).await?.objects / COUNTS_PER_COPY).saturating_sub(missing)
+        };
+        self.counted.lock().insert(id, left);
+        Ok(())
+    }
+
     /// Merges a page of the source's listing with the key records, and imports the keys that differ. `before` is the
     /// number of versions that the source had.
     async fn page(&self, import: &Arc<Import>, pass: &mut ImportPass, before: u64) -> RemoteResult<()> {
@@ -302,9 +319,8 @@ impl Importer {
         let (missing, listed): (Vec<_>, Vec<_>) = copied.partition(|known| known.versions.is_none());
         if missing.len() <= listed.len() {
             self.counted.lock().remove(&import.bucket.id);
-        } else if !self.counted.lock().contains(&import.bucket.id) {
-            import.check_not_emptied(before).await?;
-            self.counted.lock().insert(import.bucket.id);
+        } else {
+            self.check_removal(import, missing.len() as u64, before).await?;
         }
 
         let is_new = through.is_some() && keys.values().all(|known| known.record.is_none());
