@@ -45,11 +45,11 @@ pub(crate) async fn check(admin: &Admin, caller: &Caller, tenant: &str, operatio
 }
 
 impl Gateway for Admin {
-    fn token_hashes<'a>(&'a self, tenant: &'a str) -> BoxFuture<'a, Vec<[u8; 32]>> {
+    fn token_hashes<'a>(&'a self, tenant: &'a str) -> BoxFuture<'a, Result<Vec<[u8; 32]>, String>> {
         Box::pin(async move {
-            // A file without a token counts as unreadable, and must not prevent the deletion of a tenant.
-            let tokens = tokens(self).await.inspect_err(|_| tracing::warn!("cannot read the token file, so no token is retired"));
-            tokens.ok().flatten().map(|tokens| tokens.hashes_of_tenant(tenant)).unwrap_or_default()
+            let Some(source) = self.tokens.get().cloned() else { return Ok(Vec::new()) };
+            let tenant = tenant.to_owned();
+            tokio::task::spawn_blocking(move || source.hashes_of_tenant(&tenant)).await.map_err(|error| error.to_string())?
         })
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use axum::response::IntoResponse;
 use cairn_admin_api::tokens::TOKEN_LENGTH_MAX;
-use cairn_config::file::{Kind, read_secret};
+use cairn_config::file::{Kind, read_secret, values};
 use cairn_s3::SourceAddress;
 use http::header::{AUTHORIZATION, CONNECTION, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderValue};
@@ -45,6 +45,16 @@ impl TokenSource {
                 Tokens::parse(&text).map_err(|message| format!("{}: {message}", file.display()))
             }
         }
+    }
+
+    /// Returns the hashes of a tenant's tokens. Unlike [`Self::load`], it accepts a file without any token. Blocks on the disk.
+    pub(crate) fn hashes_of_tenant(&self, tenant: &str) -> Result<Vec<[u8; 32]>, String> {
+        if let Self::File(file) = self
+            && read_secret(file, Kind::Regular).is_ok_and(|text| values(&text).next().is_none())
+        {
+            return Ok(Vec::new());
+        }
+        Ok(self.load()?.hashes_of_tenant(tenant))
     }
 
     /// Checks that the tokens can be read. Blocks on the disk.

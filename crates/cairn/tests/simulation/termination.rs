@@ -127,8 +127,8 @@ impl Backend for Faulty {
 pub struct WithoutTokens;
 
 impl Gateway for WithoutTokens {
-    fn token_hashes<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Vec<[u8; 32]>> {
-        Box::pin(std::future::ready(Vec::new()))
+    fn token_hashes<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Result<Vec<[u8; 32]>, String>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
     }
 }
 

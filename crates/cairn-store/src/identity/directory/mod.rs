@@ -45,8 +45,8 @@ const PAGE: u32 = 1000;
 
 /// What the rules need to know of the process that runs them.
 pub trait Gateway: Send + Sync {
-    /// The hashes of the admin tokens that the gateway accepts for the tenant with this name.
-    fn token_hashes<'a>(&'a self, tenant: &'a str) -> BoxFuture<'a, Vec<[u8; 32]>>;
+    /// The hashes of the admin tokens that the gateway accepts for the tenant with this name, or why it cannot read them.
+    fn token_hashes<'a>(&'a self, tenant: &'a str) -> BoxFuture<'a, Result<Vec<[u8; 32]>, String>>;
 }
 
 /// How much an [`Actor`] administers.

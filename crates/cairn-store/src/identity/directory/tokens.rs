@@ -35,7 +35,13 @@ impl Directory {
     /// Binds the tokens that this gateway accepts for the tenant's name to its ID.
     pub(super) async fn retire_tokens(&self, author: &Author, tenant: &Tenant) -> AdministrationResult<()> {
         let gateway = self.gateway().ok_or_else(|| Refusal::Unavailable.because("the gateway is starting or stopping"))?;
-        let (hashes, record) = (gateway.token_hashes(tenant.name.as_str()).await, RetiredTokenRecord { tenant: tenant.id });
+        let hashes = gateway.token_hashes(tenant.name.as_str()).await.map_err(|cause| {
+            Refusal::Unavailable.because(format!(
+                "the tenant's tokens cannot be retired, because the gateway cannot read its token file: {cause}. \
+                 Correct the file and try again"
+            ))
+        })?;
+        let record = RetiredTokenRecord { tenant: tenant.id };
         if !hashes.is_empty() && has_format_4(&self.store).await? {
             for hash in hashes {
                 // A token stays with the first tenant that it was retired for.
