@@ -126,8 +126,17 @@ def test_interrupted_upgrade() -> None:
     assert "The backup is good" in other.run(block("test-backup"))
 
 
+def invalidate_a_slot(first: Host) -> None:
+    """The log has the evidence, because the slot can be dropped at any moment."""
+    count = "sudo journalctl -u cairn-patroni | grep -c 'invalidating obsolete replication slot' || true"
+    before = int(first.run(count))
+    eventually(lambda: sql(first, "SELECT pg_switch_wal(); CHECKPOINT") and int(first.run(count)) > before)
+
+
+@pytest.mark.timeout(2400)
 def test_rejoin_with_18() -> None:
-    """A reinstalled host takes the cluster's version, and rejoins although its replication slot was invalidated."""
+    """A reinstalled host takes the cluster's version, and rejoins although its replication slot was invalidated.
+    Patroni 4.0.7 drops the slot of a missing host itself, so only a standby that runs depends on `cairn-upkeep`."""
     prepare_for_18()
     first = primary()
     first.run(block("upgrade-major"))
@@ -139,11 +148,15 @@ def test_rejoin_with_18() -> None:
         boot(host)
         copy(host)
         host.run(block("packages"))
-        lost = "SELECT count(*) FROM pg_replication_slots WHERE wal_status = 'lost'"
-        eventually(lambda: sql(first, "SELECT pg_switch_wal(); CHECKPOINT") and sql(first, lost) == "1")
+        invalidate_a_slot(first)
         assert "the cluster's PostgreSQL 18 is not installed" in host.run(block("rejoin"), fails=True)
         install_18(host)
         host.run(block("rejoin"))
+        healthy()
+    with load.running("a standby that falls behind"):
+        host.run("sudo pkill -STOP -u postgres -f walreceiver")
+        invalidate_a_slot(first)
+        host.run("sudo pkill -CONT -u postgres -f walreceiver")
         healthy()
     first.run("sudo journalctl -u cairn-upkeep | grep 'Dropped the invalidated replication slot'")
     check_runs(18)
