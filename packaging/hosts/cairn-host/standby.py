@@ -49,8 +49,8 @@ def apply_settings(machine: Machine) -> None:
 
 
 def drop_lost_slots(machine: Machine) -> None:
-    """PostgreSQL 18 refuses an invalidated slot, even to a new copy. Patroni before 4.0.10 and 4.1.4 only creates missing ones.
-    The slot of a host that is still down stays, because a new one would retain WAL again."""
+    """PostgreSQL 18 refuses an invalidated slot, even to a new copy. Patroni before 4.0.10 and 4.1.4 keeps that of a running
+    standby. The slot of a host that is still down is left to Patroni, because a new one would retain WAL again."""
     own = machine.member(machine.own)
     for other in machine.other_first_hosts if is_primary(own) else []:
         if not is_synchronous(other.name, own) and machine.member(other):

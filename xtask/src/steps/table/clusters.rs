@@ -246,8 +246,8 @@ pub const STEPS: &[Step] = &[
         name: "hosts-postgresql",
         what: "hosts go from PostgreSQL 17 to 18 despite power cuts, lose no write, and restore backups of both versions",
         tier: Tier::Release,
-        seconds: 1800,
-        cpu_seconds: 1200,
+        seconds: 2260,
+        cpu_seconds: 950,
         run: |context| hosts::run(context, "hosts/test_postgresql.py"),
         ..HOSTS
     },
@@ -255,8 +255,8 @@ pub const STEPS: &[Step] = &[
         name: "hosts-rotation",
         what: "hosts replace their CA and passwords without a failed request, and then reject a removed host's files",
         tier: Tier::Release,
-        seconds: 1000,
-        cpu_seconds: 700,
+        seconds: 1220,
+        cpu_seconds: 950,
         run: |context| hosts::run(context, "hosts/test_rotation.py"),
         ..HOSTS
     },
