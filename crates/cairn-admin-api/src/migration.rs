@@ -11,7 +11,7 @@ crate::endpoint::endpoints! {
     /// Get the running or most recent migration.
     GetMigration -> Migration = get("/v1/migration").fails(&[NotFound]);
 
-    /// Stop the migration. The destination keeps its data, so the migration can resume.
+    /// Stop the migration. The target keeps its data, so the migration can resume.
     StopMigration -> Migration = delete("/v1/migration", "stop a migration").fails(&[NotFound, InUse]);
 
     /// Freeze writes, copy the rest and leave this store read-only. Poll `GET /v1/migration`.
@@ -23,7 +23,7 @@ crate::endpoint::endpoints! {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NewMigration {
-    /// The absolute path of the destination's configuration file, on this gateway's machine.
+    /// The absolute path of the target's configuration file, on this gateway's machine.
     pub configuration: String,
 }
 
@@ -31,7 +31,7 @@ pub struct NewMigration {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum MigrationState {
-    /// Opening the destination.
+    /// Opening the target.
     Opening,
     /// Copying all data for the first time.
     Copying,
@@ -53,7 +53,7 @@ pub enum MigrationState {
 pub struct Migration {
     /// The current step, or the outcome.
     pub state: MigrationState,
-    /// The destination's configuration file.
+    /// The target's configuration file.
     pub configuration: String,
     /// The elapsed time in seconds.
     pub seconds: u64,
@@ -61,9 +61,9 @@ pub struct Migration {
     pub passes: u64,
     /// Rows compared in the current pass.
     pub rows_compared: u64,
-    /// Rows written to the destination.
+    /// Rows written to the target.
     pub rows_changed: u64,
-    /// Rows written to the destination in the last complete pass.
+    /// Rows written to the target in the last complete pass.
     pub rows_changed_last: u64,
     /// Blobs copied.
     pub blobs_copied: u64,

@@ -18,7 +18,7 @@ use cairn_admin_api::{Empty, Failure, FailureCode, Migration, MigrationState, Ne
 pub enum MigrateCommand {
     /// Start or resume copying this store to another one, while it keeps serving
     Start {
-        /// The destination's configuration file, on the gateway's machine
+        /// The target's configuration file, on the gateway's machine
         #[arg(long, value_name = "FILE")]
         to: PathBuf,
     },
@@ -32,9 +32,9 @@ pub enum MigrateCommand {
     Wait(Timeout),
     /// Freeze writes, copy and verify the rest, and leave this store read-only
     ///
-    /// The command returns when the migration is complete. Then point clients to the destination.
+    /// The command returns when the migration is complete. Then point clients to the target.
     Finish,
-    /// Stop the migration; the destination keeps its data, so `start` can resume
+    /// Stop the migration; the target keeps its data, so `start` can resume
     Stop,
 }
 
@@ -98,7 +98,7 @@ async fn follow(
         let (copied, rows) = (bytes(migration.bytes_copied), count(migration.rows_compared, "row", "rows"));
         let message = match (&migration.problem, migration.state) {
             (Some(problem), _) => format!("Retrying: {problem}."),
-            (_, MigrationState::Opening) => "Opening the destination.".to_owned(),
+            (_, MigrationState::Opening) => "Opening the target.".to_owned(),
             (_, MigrationState::Finishing) => format!("Writes are frozen: {rows} compared."),
             _ => format!("Copying: {copied} copied, {rows} compared."),
         };
@@ -118,8 +118,8 @@ fn has_ended(state: MigrationState) -> bool {
 pub fn text(migration: &Migration) -> String {
     let to = &migration.configuration;
     let mut text = match migration.state {
-        MigrationState::Opening => format!("Opening the destination ({to}).\n"),
-        MigrationState::Copying => format!("Copying all data to the destination ({to}).\n"),
+        MigrationState::Opening => format!("Opening the target ({to}).\n"),
+        MigrationState::Copying => format!("Copying all data to the target ({to}).\n"),
         MigrationState::Following => format!(
             "The initial copy to {to} is complete, and new changes are being copied.\n\
              When you are ready to switch clients, run `cairn admin migrate finish`.\n"

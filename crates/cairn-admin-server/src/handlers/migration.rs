@@ -17,19 +17,19 @@ use crate::router::Routes;
 use crate::{Admin, Database, Destination};
 use cairn_admin_api::{self as api, FailureCode, MigrationState, NewMigration, endpoints};
 
-/// How long the destination store may take to finish its uploads and close its session.
+/// How long the target store may take to finish its uploads and close its session.
 const STOP_MAX: std::time::Duration = std::time::Duration::from_secs(10);
 /// How long the waiting lines of server access logs may delay the write freeze.
 const LOGS_BEFORE_MAX: std::time::Duration = std::time::Duration::from_secs(5);
-/// How long the destination may take to open for the last lines, and to write them.
+/// How long the target may take to open for the last lines, and to write them.
 const LOGS_AFTER_MAX: std::time::Duration = std::time::Duration::from_secs(30);
 
-/// One migration, from opening the destination to closing it.
+/// One migration, from opening the target to closing it.
 pub struct Migration {
     configuration: PathBuf,
     logs: Arc<ServerLogs>,
     run: Run,
-    /// Alive while the destination is open, and gone after a panic. It keeps the destination's directories locked.
+    /// Alive while the target is open, and gone after a panic. It keeps the target's directories locked.
     running: Mutex<Weak<StoreMigration>>,
     /// The final report.
     last: Mutex<Option<MigrationReport>>,
@@ -107,7 +107,7 @@ pub async fn finish(admin: &Admin) -> ApiResult<api::Migration> {
 
 pub fn stop(admin: &Admin) -> ApiResult<api::Migration> {
     let migration = present(admin)?;
-    // After the cutover, the run continues until the destination has the last log lines.
+    // After the cutover, the run continues until the target has the last log lines.
     if migration.report().is_some_and(|report| matches!(report.step, MigrationPhase::Done)) {
         return Err(ApiError::new(FailureCode::InUse, "the migration is already complete"));
     }
@@ -195,7 +195,7 @@ impl Migration {
             }
             Err(error) => Err(error),
         };
-        // Another process can open the destination only after every handle is dropped.
+        // Another process can open the target only after every handle is dropped.
         *self.last.lock() = Some(moving.report());
         *self.running.lock() = Weak::new();
         drop(moving);
@@ -214,14 +214,14 @@ impl Migration {
             tracing::error!(%error, lines, "cannot write server access logs to the migration's target");
             if let Some(report) = self.last.lock().as_mut() {
                 report.problem = Some(format!(
-                    "the destination may lack the last lines of server access logs ({lines} were waiting): {error}"
+                    "the target may lack the last lines of server access logs ({lines} were waiting): {error}"
                 ));
             }
         }
         outcome
     }
 
-    /// The frozen source cannot store the lines of its last requests. The destination is opened again for them, as a gateway
+    /// The frozen source cannot store the lines of its last requests. The target is opened again for them, as a gateway
     /// would open it, because the session and the caches of the copy are older than the copied rows.
     async fn deliver_last_logs(&self, destination: Box<dyn Destination>) -> Result<(), String> {
         let engines = tokio::time::timeout(LOGS_AFTER_MAX, destination.open()).await.map_err(|_| "it did not open in time")??;
@@ -237,14 +237,14 @@ impl Migration {
     }
 }
 
-/// Catalog time never goes back (T1). A destination whose clock is ahead would end retention and grace periods early.
+/// Catalog time never goes back (T1). A target whose clock is ahead would end retention and grace periods early.
 async fn check_clock(catalog: &dyn Catalog) -> Result<(), String> {
     const AHEAD_MAX: std::time::Duration = std::time::Duration::from_secs(60);
-    let there = catalog.time().await.map_err(|error| format!("cannot read the destination's catalog: {error}"))?;
+    let there = catalog.time().await.map_err(|error| format!("cannot read the target's catalog: {error}"))?;
     let ahead = std::time::Duration::from_millis(there.0).saturating_sub(Environment::real().clock.wall());
     if ahead > AHEAD_MAX {
         return Err(format!(
-            "the destination's clock is {} s ahead of this machine's; synchronize the clocks. Nothing was copied.",
+            "the target's clock is {} s ahead of this machine's; synchronize the clocks. Nothing was copied.",
             ahead.as_secs()
         ));
     }
