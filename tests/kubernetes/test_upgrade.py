@@ -10,6 +10,7 @@ from pathlib import Path
 
 import backups
 import images
+import pytest
 import release
 from client import BUCKET
 from commands import REPOSITORY, ZONES, CommandError, get, kubectl, report, run, wait_for
@@ -68,6 +69,7 @@ def doctor() -> str:
 
 
 class Upgrade(Restoring):
+    @pytest.mark.timeout(2400)
     def test_postgresql(self) -> None:
         """The upgrade needs no review (P5), and the backups of both major versions can be restored."""
         backups.enable()
