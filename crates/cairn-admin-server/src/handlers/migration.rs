@@ -213,9 +213,8 @@ impl Migration {
         {
             tracing::error!(%error, lines, "cannot write server access logs to the migration's target");
             if let Some(report) = self.last.lock().as_mut() {
-                report.problem = Some(format!(
-                    "the target may lack the last lines of server access logs ({lines} were waiting): {error}"
-                ));
+                report.problem =
+                    Some(format!("the target may lack the last lines of server access logs ({lines} were waiting): {error}"));
             }
         }
         outcome
