@@ -14,7 +14,16 @@ ln -sf /usr/bin/env /usr/local/bin/sudo
 block() { bash -eux "/opt/test/$1"; }
 s3() { aws --endpoint-url http://127.0.0.1:9000 s3 "$@"; }
 wait_for_service() { cairn admin --config /etc/cairn/cairn.toml zone wait --timeout 2m; }
+zone_status_matches() { cairn admin --config /etc/cairn/cairn.toml zone status | grep -E "$1"; }
 property() { systemctl show --value --property "$1" cairn; }
+
+# Repeats a command until it succeeds. Fails once the scenario has run for five minutes.
+eventually() {
+    until "$@"; do
+        ((SECONDS < 300))
+        sleep 1
+    done
+}
 
 tour() {
     cairn --version
@@ -106,14 +115,11 @@ debian_disks() {
     cp /opt/test/override.conf /etc/systemd/system/cairn.service.d
     mkdir -p /data
     block start
-    grep 'S3 at http://127.0.0.1:443' "$log"
+    eventually grep 'S3 at http://127.0.0.1:443' "$log"
     systemctl stop cairn
     umount /mnt/b
     systemctl start cairn
-    until cairn admin --config /etc/cairn/cairn.toml zone status | grep -E '^b .*mount'; do
-        ((SECONDS < 300))
-        sleep 1
-    done
+    eventually zone_status_matches '^b .*mount'
     [ ! -e /mnt/b/segments ]
 }
 
