@@ -114,17 +114,18 @@ async fn a_cancelled_read_still_finds_its_server_slow() {
 async fn failed_growth(zone: &SeaweedZone, waiting: impl Future<Output = ()>) -> String {
     let masters = &zone.core.assignments.masters;
     let rooms = masters.rooms();
-    let expiry = async {
-        waiting.await;
-        tokio::time::pause();
-        tokio::time::advance(zone.core.settings.assign_timeout).await;
-        tokio::time::resume();
-        std::future::pending::<()>().await;
+    let mut growth = pin!(masters.assign(1, Some(&rooms[0].node)));
+    let result = tokio::select! {
+        result = &mut growth => result,
+        // `select!` cannot cancel a handler, so the clock always runs again.
+        () = waiting => {
+            tokio::time::pause();
+            tokio::time::advance(zone.core.settings.assign_timeout).await;
+            tokio::time::resume();
+            growth.await
+        }
     };
-    tokio::select! {
-        result = masters.assign(1, Some(&rooms[0].node)) => result.expect_err("no volume").to_string(),
-        () = expiry => unreachable!("it never ends"),
-    }
+    result.expect_err("no volume").to_string()
 }
 
 #[tokio::test]
