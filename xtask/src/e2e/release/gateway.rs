@@ -121,7 +121,10 @@ impl Gateway {
                     && zone["takesReads"] == true
             };
             let zones = status["zones"].as_array().context("the status has no zones")?;
-            Ok(zones.iter().all(is_healthy) && status["repair"]["known"] == true && status["repair"]["incompleteBlobs"] == 0)
+            let repair = &status["repair"];
+            // Old releases have no verdict. The queue is also empty before a rebuild's scan has found the lost copies.
+            let is_repaired = repair["known"] == true && repair["rebuilding"] == false && repair["incompleteBlobs"] == 0;
+            Ok(zones.iter().all(is_healthy) && is_repaired)
         })
         .with_context(|| status.to_string())
     }

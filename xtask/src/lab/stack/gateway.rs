@@ -51,10 +51,16 @@ pub fn data(lab: &Name, zone: Zone) -> PathBuf {
     component::directory(lab, Home::Zone(zone), NAME).join("data")
 }
 
-/// Runs `cairn admin` against the gateway on this data directory.
-pub fn administer(cairn: &Path, data: &Path, arguments: &[&str]) -> anyhow::Result<serde_json::Value> {
+/// `cairn admin` for the gateway on this data directory.
+pub fn admin_command(cairn: &Path, data: &Path) -> Command {
     let mut command = Command::new(cairn);
-    let output = command.args(["admin", "--json", "--data"]).arg(data).args(arguments).output()?;
+    command.args(["admin", "--json", "--data"]).arg(data);
+    command
+}
+
+/// Runs [`admin_command`], and returns its JSON whatever its exit status.
+pub fn administer(cairn: &Path, data: &Path, arguments: &[&str]) -> anyhow::Result<serde_json::Value> {
+    let output = admin_command(cairn, data).args(arguments).output()?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let errors = String::from_utf8_lossy(&output.stderr).into_owned();
     serde_json::from_str(&text).with_context(|| format!("{arguments:?} said {text:?}, {errors:?}"))

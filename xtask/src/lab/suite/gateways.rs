@@ -291,12 +291,22 @@ impl Suite<'_, '_> {
         gateway::administer(&self.context.cairn(), data, arguments)
     }
 
-    /// Waits until PostgreSQL is healthy, every gateway is ready and no chunk is under-replicated.
+    /// Runs `zone wait`, whose success promises that every zone has all its data (B16).
+    pub(super) fn zone_wait(&self, zone: Zone, timeout_seconds: u64) -> anyhow::Result<()> {
+        let mut command = gateway::admin_command(&self.context.cairn(), &gateway::data(self.name()?, zone));
+        let output = command.args(["zone", "wait", "--timeout", &format!("{timeout_seconds}s")]).output()?;
+        let status = String::from_utf8_lossy(&output.stdout);
+        ensure!(output.status.success(), "{}: {status}", String::from_utf8_lossy(&output.stderr).trim());
+        Ok(())
+    }
+
+    /// Waits until PostgreSQL is healthy, every gateway is ready and the repair queue is empty. The queue is also empty before
+    /// a scan has found the lost copies, so only [`Self::zone_wait`] shows the end of a rebuild.
     pub(super) fn wait_until_healthy(&self) -> anyhow::Result<()> {
         let lab = self.lab()?;
         life::wait_until("PostgreSQL is healthy", RECOVERY_SECONDS_MAX, || lab.has_quorum())?;
         life::wait_until("the load balancer sees all gateways", RECOVERY_SECONDS_MAX, || lab.balancer_is_up())?;
-        life::wait_until("every zone is fully replicated", RECOVERY_SECONDS_MAX, || {
+        life::wait_until("all zones serve and the repair queue is empty", RECOVERY_SECONDS_MAX, || {
             let status = self.administer(Zone::Geneva, &["zone", "status"])?;
             let repair = &status["repair"];
             let zones = status["zones"].as_array().context("the zones")?;
@@ -308,9 +318,10 @@ impl Suite<'_, '_> {
         Ok(())
     }
 
-    /// Audits every object and every copy in every zone.
+    /// Once Cairn reports that it is fully replicated, audits every object and every copy in every zone.
     pub fn audit(&mut self) -> anyhow::Result<()> {
         self.wait_until_healthy()?;
+        self.zone_wait(Zone::Gland, RECOVERY_SECONDS_MAX)?;
         let audit = self.administer(Zone::Gland, &["audit", "--settle-seconds", "5"])?;
         ensure!(audit["whole"] == true, "{audit}");
         let line = format!("       {} versions, {} chunks in three zones", audit["objects"]["versions"], audit["chunks"]);

@@ -40,14 +40,6 @@ impl Suite<'_, '_> {
         })?;
         let declared_lost = clock::now();
         self.administer(reporter, &["zone", "give-up-volume", zone.name(), &volume.to_string()])?;
-        // The repair queue is empty until a scan has found the volume's chunks, so only the verdict shows the end (B16).
-        life::wait_until("the volume is rebuilt", RECOVERY_SECONDS_MAX, || {
-            let status = self.zone_status(zone, reporter)?;
-            ensure!(status["notices"].is_null(), "{status}");
-            let status = self.administer(reporter, &["zone", "status"])?;
-            ensure!(status["verdict"]["state"] == "healthy", "{status}");
-            Ok(())
-        })?;
         self.audit()?;
         let line = format!("       volume {volume} of {} was rebuilt in {}", zone.name(), seconds(declared_lost.elapsed()));
         self.context.say(&line)
@@ -58,6 +50,8 @@ impl Suite<'_, '_> {
         self.wait_until_healthy()?;
         let zone = self.target(Which::Other)?;
         let reporter = zone.others().next().context("no other datacentre")?;
+        // The pause prolongs the time in which the new cluster is empty and repair has not noticed.
+        self.administer(reporter, &["job", "pause", "repair"])?;
         self.lab()?.erase_seaweedfs(zone)?;
         let ask = ["zone", "replace", zone.name()];
         ensure!(self.administer(reporter, &ask).is_err(), "a cluster that has only just gone missing can be replaced");
@@ -68,13 +62,22 @@ impl Suite<'_, '_> {
         })?;
         let before = self.zone_status(zone, reporter)?;
         ensure!(before["takesWrites"] == false, "an unverified cluster takes writes: {before}");
-        let replaced = clock::now();
         let response = self.administer(reporter, &[&ask[..], &["--confirm"]].concat())?;
         ensure!(response["done"] == true && response["next"].as_u64() > before["incarnation"].as_u64(), "{response}");
+        for gateway in Zone::ALL {
+            life::wait_until("the new cluster takes writes", RECOVERY_SECONDS_MAX, || {
+                let status = self.zone_status(zone, gateway)?;
+                ensure!(status["takesWrites"] == true, "{status}");
+                Ok(())
+            })?;
+            ensure!(self.zone_wait(gateway, 2).is_err(), "{} reports the empty cluster as fully replicated", gateway.name());
+        }
+        let resumed = clock::now();
+        self.administer(reporter, &["job", "resume", "repair"])?;
         self.audit()?;
         self.read_encrypted("kms", None)?;
         let line =
-            format!("       everything was copied to the new cluster of {} in {}", zone.name(), seconds(replaced.elapsed()));
+            format!("       everything was copied to the new cluster of {} in {}", zone.name(), seconds(resumed.elapsed()));
         self.context.say(&line)
     }
 }
