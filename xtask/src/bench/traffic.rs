@@ -4,7 +4,7 @@
 
 use std::fmt::Write as _;
 use std::net::SocketAddrV4;
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -13,13 +13,13 @@ use anyhow::{Context as _, ensure};
 use super::cases::{KIB, MIB};
 use super::clusters::{Labs, erasure_code, load_command, without_chunk_cache};
 use super::{Arguments, conclude, report_of};
+use crate::clock;
 use crate::lab::life::{Lab, wait_until};
 use crate::lab::plan::{Place, Zone, ports};
 use crate::lab::stack::{balancer, gateway};
 use crate::lab::{database, namespaces};
 use crate::provision::{HAPROXY, MINIO_GO_LOAD};
 use crate::steps::Context;
-use crate::{clock, process};
 
 const OBJECTS: u64 = 24;
 const OBJECT_BYTES: u64 = 10 * MIB;
@@ -97,9 +97,7 @@ impl Meter<'_, '_> {
     }
 
     fn wait_for_repair(&self) -> anyhow::Result<()> {
-        let mut command = Command::new(self.context.cairn());
-        command.args(["admin", "--data"]).arg(gateway::data(self.lab.name(), self.zone));
-        process::capture(command.args(["zone", "wait", "--timeout", &format!("{WAIT_SECONDS_MAX}s")])).map(drop)
+        gateway::zone_wait(&self.context.cairn(), &gateway::data(self.lab.name(), self.zone), WAIT_SECONDS_MAX)
     }
 
     /// Erases the SeaweedFS cluster of another datacentre, and measures its replacement.

@@ -52,18 +52,26 @@ pub fn data(lab: &Name, zone: Zone) -> PathBuf {
 }
 
 /// `cairn admin` for the gateway on this data directory.
-pub fn admin_command(cairn: &Path, data: &Path) -> Command {
+fn admin_command(cairn: &Path, data: &Path) -> Command {
     let mut command = Command::new(cairn);
     command.args(["admin", "--json", "--data"]).arg(data);
     command
 }
 
-/// Runs [`admin_command`], and returns its JSON whatever its exit status.
+/// Runs `cairn admin`, and returns its JSON whatever its exit status.
 pub fn administer(cairn: &Path, data: &Path, arguments: &[&str]) -> anyhow::Result<serde_json::Value> {
     let output = admin_command(cairn, data).args(arguments).output()?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let errors = String::from_utf8_lossy(&output.stderr).into_owned();
     serde_json::from_str(&text).with_context(|| format!("{arguments:?} said {text:?}, {errors:?}"))
+}
+
+/// Runs `zone wait`, whose success promises that every zone has all its data (B16).
+pub fn zone_wait(cairn: &Path, data: &Path, timeout_seconds: u64) -> anyhow::Result<()> {
+    let output = admin_command(cairn, data).args(["zone", "wait", "--timeout", &format!("{timeout_seconds}s")]).output()?;
+    let status = String::from_utf8_lossy(&output.stdout);
+    anyhow::ensure!(output.status.success(), "{}: {status}", String::from_utf8_lossy(&output.stderr).trim());
+    Ok(())
 }
 
 /// The placeholders of commands and configurations, with their values.

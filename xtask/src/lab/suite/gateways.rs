@@ -291,13 +291,9 @@ impl Suite<'_, '_> {
         gateway::administer(&self.context.cairn(), data, arguments)
     }
 
-    /// Runs `zone wait`, whose success promises that every zone has all its data (B16).
+    /// Runs `zone wait` against a datacentre's gateway.
     pub(super) fn zone_wait(&self, zone: Zone, timeout_seconds: u64) -> anyhow::Result<()> {
-        let mut command = gateway::admin_command(&self.context.cairn(), &gateway::data(self.name()?, zone));
-        let output = command.args(["zone", "wait", "--timeout", &format!("{timeout_seconds}s")]).output()?;
-        let status = String::from_utf8_lossy(&output.stdout);
-        ensure!(output.status.success(), "{}: {status}", String::from_utf8_lossy(&output.stderr).trim());
-        Ok(())
+        gateway::zone_wait(&self.context.cairn(), &gateway::data(self.name()?, zone), timeout_seconds)
     }
 
     /// Waits until PostgreSQL is healthy, every gateway is ready and the repair queue is empty. The queue is also empty before
