@@ -86,6 +86,12 @@ pub enum Rule {
     S5Accepted,
     /// A backup keeps the earlier backup's copy of what the store has lost.
     S6Kept,
+    /// A session numbers its blobs from a random start.
+    S8,
+    /// A migration compares the bytes of the blobs that it finds in its target.
+    S9,
+    /// A catalog that is opened in another place awaits a review.
+    P5Origin,
     /// The commit that applies a lifecycle action decides again.
     E1,
     /// A commit removes no version that Object Lock retains.

@@ -40,15 +40,22 @@ mod verdict;
 mod world;
 mod zone;
 
+use std::sync::Arc;
+
 use cairn_catalog::SessionView;
 use cairn_mutation::{Rule, disable_rule};
-use cairn_testkit::sim_environment::simulate;
+use cairn_testkit::sim_environment::{SimRandom, simulate};
 use cairn_types::records::SessionRecord;
 use cairn_types::{CatalogTime, SessionId};
 use gateway::Setup;
 use world::{Outcome, World};
 
 use crate::replicator::DisabledRule;
+
+/// The source of a gateway's blob IDs. These tests have one history, in which session IDs already tell blobs apart.
+pub(crate) fn random() -> Arc<SimRandom> {
+    Arc::new(SimRandom::new(0))
+}
 
 /// A view of generation 0 with these open sessions.
 pub(crate) fn session_view(open: &[u64], newest: u64) -> SessionView {

@@ -104,7 +104,7 @@ impl Store {
         };
         let zones = Zones::new(zones, config.zones.clone());
         let replicator = Replicator::start(zones, Arc::new(adapter), config.replicator.clone());
-        let sessions = Arc::new(SessionSupervisor::new(Arc::clone(&replicator), config.session.clone()));
+        let sessions = Arc::new(SessionSupervisor::new(Arc::clone(&replicator), Arc::clone(&random), config.session.clone()));
         if config.sole_writer {
             sessions.close_earlier_sessions_first();
         }

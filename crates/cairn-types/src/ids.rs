@@ -72,7 +72,7 @@ impl BucketId {
 pub struct BlobId {
     /// The writer session that stored the blob's chunks.
     pub session: SessionId,
-    /// Unique within the session.
+    /// Counts the session's blobs, from a random start ([`BlobId::random_start`]).
     pub counter: u64,
 }
 
@@ -88,6 +88,22 @@ pub struct ChunkId {
 impl BlobId {
     /// Bytes in the encoded form.
     pub const ENCODED_LENGTH: usize = 16;
+    /// The random bits in a session's first counter. With the bit above them, a counter takes seven bytes in a record.
+    const RANDOM_BITS: u32 = 48;
+
+    /// The counter after which a session numbers its blobs (S8). A copied or restored catalog issues session IDs again, so only
+    /// the counter tells the blobs of two histories apart.
+    #[must_use]
+    pub fn random_start(random: u64) -> u64 {
+        (1 << Self::RANDOM_BITS) | (random >> (u64::BITS - Self::RANDOM_BITS))
+    }
+
+    /// Whether this ID names the same data in every history of the store (S8). Releases up to 0.6.0 count from 1, so another
+    /// history may have one of their IDs for other data.
+    #[must_use]
+    pub fn is_unique(self) -> bool {
+        self.original().counter >> Self::RANDOM_BITS != 0
+    }
 
     /// Big-endian, so that byte order is the order of the identifiers.
     #[must_use]

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_disk::Random;
 use cairn_jobs::{Job, Registration, Round};
 use cairn_types::{SessionId, ZoneIndex};
 use cairn_zone::VolumeTask;
@@ -81,6 +82,7 @@ fn rotation_time(met: Instant, opened: Instant, delay: Duration) -> Instant {
 pub struct SessionSupervisor {
     replicator: Arc<Replicator>,
     catalog: Arc<BlobCatalog>,
+    random: Arc<dyn Random>,
     config: SessionConfig,
     state: Mutex<State>,
 }
@@ -100,9 +102,9 @@ impl Job for Heartbeat {
 impl SessionSupervisor {
     /// Creates a supervisor without a session.
     #[must_use]
-    pub fn new(replicator: Arc<Replicator>, config: SessionConfig) -> Self {
+    pub fn new(replicator: Arc<Replicator>, random: Arc<dyn Random>, config: SessionConfig) -> Self {
         let catalog = Arc::clone(&replicator.catalog);
-        Self { replicator, catalog, config, state: Mutex::new(State::default()) }
+        Self { replicator, catalog, random, config, state: Mutex::new(State::default()) }
     }
 
     /// Closes the sessions of the store's earlier processes (L10) before the first session is opened. No other gateway may exist.
@@ -212,7 +214,7 @@ impl SessionSupervisor {
         }
         let sent = Instant::now();
         // If the response is lost, the new session expires.
-        let session = WriterSession::new(self.catalog.open_session().await?);
+        let session = WriterSession::new(self.catalog.open_session().await?, &*self.random);
         {
             let mut state = self.state.lock();
             let replaced = state.current.replace(HeldSession { session, opened: sent, last_heartbeat: sent });

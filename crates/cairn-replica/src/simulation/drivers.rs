@@ -82,7 +82,7 @@ impl Fixture {
 
     /// Opens a new session for a gateway and leaves the previous one open, as in-flight writes would.
     pub async fn open_session(&self, gateway: &Replicator) {
-        gateway.set_session(Some(WriterSession::new(self.port.open_session().await.unwrap())));
+        gateway.set_session(Some(WriterSession::new(self.port.open_session().await.unwrap(), &*super::random())));
     }
 
     /// Closes the current session and opens another. Returns the closed one.

@@ -144,7 +144,7 @@ impl Gateway {
             lease_handover: Duration::ZERO,
             linger_max: seconds(20),
         };
-        jobs.start(Arc::new(SessionSupervisor::new(Arc::clone(&replicator), session)).job());
+        jobs.start(Arc::new(SessionSupervisor::new(Arc::clone(&replicator), super::random(), session)).job());
         jobs.start(repair::job(&replicator, RepairConfig { settle: millis(300), idle_pause: millis(400), ..Default::default() }));
         jobs.start(scrub::job(
             &replicator,

@@ -170,7 +170,7 @@ async fn rotation_loses_the_lease(mut config: SessionConfig, rotation: Rotation,
         }
         Rotation::Age => leases(gateway).repair,
     });
-    let supervisor = SessionSupervisor::new(Arc::clone(&gateways[0]), config);
+    let supervisor = SessionSupervisor::new(Arc::clone(&gateways[0]), super::random(), config);
     supervisor.tick().await.unwrap();
     let first = id(&gateways[0]);
     assert!(holds(&holder).await);

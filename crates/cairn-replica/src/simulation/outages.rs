@@ -184,7 +184,7 @@ async fn b8_the_survey_of_a_volume_reads_its_groups_and_the_open_sessions() {
 #[tokio::test(start_paused = true)]
 async fn b8_a_busy_session_is_rotated_early() {
     let fixture = Fixture::new(config()).await;
-    let supervisor = SessionSupervisor::new(Arc::clone(&fixture.replicator), SessionConfig::default());
+    let supervisor = SessionSupervisor::new(Arc::clone(&fixture.replicator), super::random(), SessionConfig::default());
     supervisor.tick().await.unwrap();
     let session = fixture.replicator.session().unwrap();
     sleep(Duration::from_mins(6)).await;

@@ -287,7 +287,7 @@ async fn the_session_is_rotated_soon_after_a_quarantine() {
     let store = QuarantineFixture::new(3).await;
     let replicator = &store.fixture.replicator;
     replicator.set_session(None);
-    let supervisor = SessionSupervisor::new(Arc::clone(replicator), SessionConfig::default());
+    let supervisor = SessionSupervisor::new(Arc::clone(replicator), super::random(), SessionConfig::default());
     let mut sessions = BTreeSet::new();
     let mut keep = async |seconds: u64| {
         for _ in 0..seconds {

@@ -74,7 +74,7 @@ impl Site {
         jobs.use_leases(gateway.leaseholder());
         jobs.set_paused(BTreeSet::new());
         let session = SessionConfig { heartbeat_interval: Duration::from_secs(1), ..SessionConfig::default() };
-        jobs.start(Arc::new(SessionSupervisor::new(Arc::clone(&gateway), session)).job());
+        jobs.start(Arc::new(SessionSupervisor::new(Arc::clone(&gateway), super::random(), session)).job());
         jobs.start(repair::job(&gateway, config.clone()));
         jobs.start(repair::pace::job(&gateway, config));
         Self { fixture, objects, jobs }
