@@ -59,8 +59,14 @@ impl Schedule {
     /// Runs the schedule without one rule, or with all. Returns the number of objects that the faults destroyed.
     pub fn run(&self, without: Option<Rule>) -> Result<usize, String> {
         let mut faults = self.stages.iter().flat_map(|stage| stage.faults.iter().chain(&stage.while_serving));
-        let mut site = Site::filled(self.seed, self.stored, self.subject, faults.any(|(fault, _)| fault.needs_diverged_copy()))?;
-        let result = self.run_stages(&mut site, without);
+        let has_diverged_copy = faults.any(|(fault, _)| fault.needs_diverged_copy());
+        if has_diverged_copy {
+            // Only the blobs of releases up to 0.6.0 have the same IDs in two histories.
+            disable_rule(Some(Rule::S8));
+        }
+        let site = Site::filled(self.seed, self.stored, self.subject, has_diverged_copy);
+        disable_rule(None);
+        let result = self.run_stages(&mut site?, without);
         disable_rule(None);
         result
     }
