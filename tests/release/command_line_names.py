@@ -137,6 +137,7 @@ def accepts_configuration(settings: set[str]) -> bool:
 def main() -> None:
     Path("cairn-data").touch()
     Path("empty").touch()
+    Path("bucket.yaml").write_text("apiVersion: apps.cozystack.io/v1alpha1\nkind: Bucket\nmetadata: {name: photos}\n")
     Path("clustered.toml").write_text(CLUSTERED_FILE)
     Path("master-key").touch(0o600)
     Path("master-key").write_text("0f" * 32)
