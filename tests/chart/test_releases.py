@@ -5,6 +5,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+import yaml
 from rendering import CHART, REPOSITORY, containers, render
 
 pytestmark = pytest.mark.extended
@@ -24,6 +25,7 @@ def test_released_values_render(tmp_path: Path, archive: Path, defaults: str) ->
     examples = list(released.glob("ci/*.yaml"))
     assert examples
     for file in examples:
+        registry = yaml.safe_load(file.read_text()).get("image", {}).get("registry", "docker.io")
         after = render(f"--values={file}", "--is-upgrade", chart=chart)
         for key, before in render(f"--values={file}", chart=released).items():
             if before["kind"] not in ("Deployment", "StatefulSet"):
@@ -33,4 +35,4 @@ def test_released_values_render(tmp_path: Path, archive: Path, defaults: str) ->
                 assert spec.get(immutable) == before["spec"].get(immutable), (file.name, key)
             if spec["selector"]["matchLabels"]["app.kubernetes.io/component"] == "seaweedfs":
                 assert spec["updateStrategy"] == {"type": "OnDelete"}
-                assert containers(spec["template"])[0]["image"].startswith("docker.io/")
+                assert containers(spec["template"])[0]["image"].startswith(f"{registry}/")

@@ -32,6 +32,10 @@ def test_from_latest() -> None:
     upgrade("the latest release")
 
 
+def test_from_0_5_0() -> None:
+    upgrade("0.5.0")
+
+
 def test_from_0_4_0() -> None:
     """This upgrade also turns on the PROXY protocol, which that release lacks."""
     upgrade("0.4.0")

@@ -99,7 +99,14 @@ class Upgrade(Restoring):
         self.assertFalse(json.loads(admin("--json catalog status"))["mayLack"], "the catalog awaits review (P5)")
 
     def test_from_latest(self) -> None:
-        """The release has the plugin's backup, which continues after the upgrade."""
+        self.assertNotIn("cloudnativepg.request_rewind", self.upgrade_with_plugin())
+
+    def test_from_0_5_0(self) -> None:
+        """The catalog of that release lacks the functions that bring back a standby."""
+        self.assertIn("cloudnativepg.request_rewind", self.upgrade_with_plugin())
+
+    def upgrade_with_plugin(self) -> str:
+        """The plugin's backup continues after the upgrade. Returns what `doctor` reports before the functions are created."""
         backups.install_plugin()
         backups.configure(released_chart(), method="plugin", image=images.BARMAN_CLOUD)
         backups.wait_for_sidecars()
@@ -113,8 +120,8 @@ class Upgrade(Restoring):
         restarts = [len(starts[zone]) - 1 for zone in ZONES]
         report(f"measured: helm upgrade; restarts of each PostgreSQL instance: {restarts}")
         self.assertLessEqual(set(restarts), {0, 1})
-        self.assertIn("cloudnativepg.request_rewind", before)
         self.assertNotIn("cloudnativepg.request_rewind", doctor())
+        return before
 
     def test_from_0_4_0(self) -> None:
         """The release has the built-in backup. A restore from its base backup crosses the move to the plugin."""

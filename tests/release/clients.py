@@ -85,10 +85,10 @@ def tenant_admin_request(tenant: str, method: str, path: str, body: Any = None, 
         return response.status, json.load(response)
 
 
-def wait_for(what: str, condition: Callable[[], object]) -> None:
+def wait_for(what: str, condition: Callable[[], object], *, interval: float = 0.2) -> None:
     """Polls until a background job has made the condition true."""
     deadline = time.monotonic() + WAIT_SECONDS_MAX
     while not condition():
         if time.monotonic() > deadline:
             raise AssertionError(f"timed out waiting until {what}")
-        time.sleep(0.2)
+        time.sleep(interval)

@@ -73,6 +73,11 @@ FORMAT_4_ROUTES = (
 )
 HAS_FORMAT_5 = admin_request("GET", "/v1/buckets/relayed")[0] == 200
 FORMAT_5_ROUTES = ("/v1/buckets?tenant=damaged", "/v1/iam/users?tenant=bound", "/v1/losses")
+HAS_RELEASE_0_6_0 = admin_request("GET", "/v1/buckets/disabled-features")[0] == 200
+RELEASE_0_6_0_ROUTES = (
+    *(f"/v1/{kind}?tenant=declared" for kind in ("accounts", "buckets", "keys")),
+    *(f"/v1/buckets/{bucket}/applied-fields?tenant=declared" for bucket in ("leaked", "photos", "unfinished")),
+)
 # Fields that change without a request: with the time, with a scan, or with an attempt to reach a remote.
 VOLATILE_FIELDS = {"/v1/queues": ("error", "lagSeconds", "position"), "/v1/storage-classes": ("usage",)}
 if HAS_FORMAT_3:
@@ -167,6 +172,8 @@ def read_store() -> Iterator[tuple[str, Any]]:
     if HAS_FORMAT_5:
         routes += FORMAT_5_ROUTES
         yield from read_audit_trail()
+    if HAS_RELEASE_0_6_0:
+        routes += RELEASE_0_6_0_ROUTES
     for route in ["/v1/tenants", "/v1/trash", *routes]:
         page = admin("GET", route)
         if route.endswith("/rejected"):

@@ -49,7 +49,7 @@ enum Task {
     Bench(bench::Arguments),
     /// Run coverage-guided fuzzing until each target has had its CPU time. Resumes the previous run.
     Fuzz(fuzz::Arguments),
-    /// Write the test fixtures of a storage format with a released binary.
+    /// Write the test fixtures of a release with its binary.
     Freeze(e2e::release::FreezeArguments),
     /// Build the tarball, the Debian package, the container image and the chart archive in target/dist.
     Dist(dist::Arguments),

@@ -70,11 +70,8 @@ enum CloudNativePg {
 impl CloudNativePg {
     /// Releases of the chart before 0.5.0 were installed on the previous version.
     fn of(scenario: &Scenario) -> Self {
-        if scenario.name().starts_with("from_0_") || scenario.name().ends_with("_on_1_30") {
-            Self::Previous
-        } else {
-            Self::Current
-        }
+        let is_before_0_5_0 = ["from_0_1_0", "from_0_2_0", "from_0_3_0", "from_0_4_0"].contains(&scenario.name());
+        if is_before_0_5_0 || scenario.name().ends_with("_on_1_30") { Self::Previous } else { Self::Current }
     }
 
     /// Installs this version, and passes it to the command that starts a cluster.

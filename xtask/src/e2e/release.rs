@@ -9,7 +9,6 @@ pub mod names;
 pub mod store;
 pub mod upgrade;
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -25,6 +24,7 @@ use crate::workspace::Workspace;
 pub use freeze::{Arguments as FreezeArguments, run as freeze};
 use gateway::Gateway;
 use store::{Mode, Store};
+use upgrade::Release;
 
 /// The tools that the stores need.
 pub const STORE_TOOLS: &[&Tool] = &[&BOTO3, &FAKETIME, &POSTGRESQL, &SEAWEEDFS];
@@ -34,7 +34,8 @@ const WAIT_SECONDS_MAX: u64 = 60;
 
 /// The files that hold one released store.
 struct Fixture {
-    format: u32,
+    /// The release that wrote it.
+    release: &'static Release,
     mode: Mode,
     archive: PathBuf,
     /// What the released binary returned for everything in the store.
@@ -44,30 +45,36 @@ struct Fixture {
 }
 
 impl Fixture {
-    fn new(workspace: &Workspace, format: u32, mode: Mode) -> Self {
-        let stem = workspace.root().join(format!("tests/fixtures/format-{format}")).join(mode.name());
-        let usage = (format >= 3).then(|| stem.with_extension("usage.json"));
-        Self { format, mode, archive: stem.with_extension("tar.xz"), snapshot: stem.with_extension("json"), usage }
+    fn new(workspace: &Workspace, release: &'static Release, mode: Mode) -> Self {
+        let stem = workspace.root().join("tests/fixtures").join(release.fixture).join(mode.name());
+        let usage = (release.format >= 3).then(|| stem.with_extension("usage.json"));
+        Self { release, mode, archive: stem.with_extension("tar.xz"), snapshot: stem.with_extension("json"), usage }
     }
 
     fn has_remotes(&self) -> bool {
-        self.format >= 3
+        self.release.format >= 3
     }
 
     /// Whether its tests act as a tenant's administrator.
     fn needs_admin_tokens(&self) -> bool {
-        self.format >= 4
+        self.release.format >= 4
+    }
+
+    /// Whether its zones have summaries, and its scans are paused.
+    fn has_records_of_0_6_0(&self) -> bool {
+        self.release.with_earlier().iter().any(|release| release.version == "0.6.0")
     }
 
     /// The files in `tests` that check its records. Format 1 alone has a test of what finalizing must not change.
     fn tests(&self) -> Vec<String> {
-        (self.format.min(2)..=self.format).map(|format| format!("release/test_format_{format}.py")).collect()
+        let releases = self.release.with_earlier().into_iter().skip(usize::from(self.release.format > 1));
+        releases.map(|release| format!("release/{}", release.script("test"))).collect()
     }
 
     /// The number of chunks that `contents_format_3.py` leaves erasure-coded. Chunks are smaller in clustered mode.
     fn coded_chunks(&self) -> u64 {
         match self.mode {
-            _ if self.format < 3 => 0,
+            _ if self.release.format < 3 => 0,
             Mode::Embedded => 4,
             Mode::Clustered => 6,
         }
@@ -75,39 +82,38 @@ impl Fixture {
 
     /// The number of chunks that `contents_format_5.py` corrupts in all zones, and that a version needs.
     fn lost_chunks(&self) -> u64 {
-        u64::from(self.format >= 5)
+        u64::from(self.release.format >= 5)
     }
 
     /// The keys of the versions whose loss it accepts.
     fn lost_keys(&self) -> &'static [&'static str] {
         match self.mode {
-            _ if self.format < 5 => &[],
+            _ if self.release.format < 5 => &[],
             Mode::Embedded => &["lost", "lost-inline"],
             Mode::Clustered => &["lost"],
         }
     }
 }
 
-/// Opens the store of every released format in both deployment modes with the current binary.
+/// Opens the stores of every release in both deployment modes with the current binary.
 pub fn stores(context: &mut Context<'_>) -> anyhow::Result<()> {
-    let formats: BTreeSet<u32> = upgrade::chosen_releases()?.iter().map(|release| release.format).collect();
-    formats.into_iter().try_for_each(|format| check_each_mode(context, "", format, check_store))
+    upgrade::chosen_releases()?.into_iter().try_for_each(|release| check_each_mode(context, "", release, check_store))
 }
 
-/// Runs `check` on the fixture of each deployment mode, with `prefix` before the names of its tests. The store's directory is
-/// kept only if the check fails.
+/// Runs `check` on a release's fixture of each deployment mode, with `prefix` before the names of its tests. The store's
+/// directory is kept only if the check fails.
 fn check_each_mode(
     context: &mut Context<'_>,
     prefix: &str,
-    format: u32,
+    release: &'static Release,
     check: impl Fn(&mut Checks<'_, '_>, &Fixture, Mode, &Path) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let workspace = context.workspace;
     for mode in Mode::ALL {
-        let name = format!("{prefix}format-{format}-{}", mode.name());
+        let name = format!("{prefix}{}-{}", release.fixture, mode.name());
         let directory = workspace.target().join("e2e").join(context.name).join(&name);
         let mut checks = Checks { context, name: &name };
-        let result = check(&mut checks, &Fixture::new(workspace, format, mode), mode, &directory);
+        let result = check(&mut checks, &Fixture::new(workspace, release, mode), mode, &directory);
         match result {
             Ok(()) => std::fs::remove_dir_all(&directory)?,
             Err(error) => {
@@ -133,7 +139,7 @@ fn check_store(checks: &mut Checks<'_, '_>, fixture: &Fixture, mode: Mode, direc
     checks.use_store(&gateway)?;
     checks.run("the store has kept its format", |_| {
         let status = gateway.admin("upgrade status")?;
-        ensure!(status["format"] == fixture.format && status["canRollBack"] != status["finalized"], "{status}");
+        ensure!(status["format"] == fixture.release.format && status["canRollBack"] != status["finalized"], "{status}");
         Ok(())
     })?;
     let gateway = checks.run("old and new data survive finalizing the upgrade and a restart", |context| {

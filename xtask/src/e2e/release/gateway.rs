@@ -103,6 +103,7 @@ impl Gateway {
             .env("AWS_ENDPOINT_URL_S3", format!("http://{}", self.s3_address()))
             .env("AWS_ACCESS_KEY_ID", Keys::ACCESS_KEY_ID)
             .env("AWS_SECRET_ACCESS_KEY", Keys::SECRET_ACCESS_KEY)
+            .env("CAIRN_TEST_BINARY", &self.binary)
             .env("CAIRN_TEST_ADMIN_SOCKET", format!("{}/admin.sock", self.data))
             .envs(self.script_variables.iter().cloned())
             .env("CAIRN_TEST_METRICS", format!("http://127.0.0.1:{}/metrics", self.metrics_port));

@@ -122,6 +122,11 @@ impl Store {
         self.options.variables.push(("CAIRN_HISTORY_SIZE", "64KiB".to_owned()));
     }
 
+    /// Lets the next gateways start a scrub without waiting a day after the last one.
+    pub fn scrub_continuously(&mut self) {
+        self.options.variables.push(("CAIRN_SCRUB_INTERVAL", "1s".to_owned()));
+    }
+
     /// Lets the next gateways deliver changes.
     pub fn deliver_changes(&mut self) {
         self.options.variables.retain(|(name, _)| *name != DELIVER_CHANGES);
@@ -182,15 +187,32 @@ impl Store {
         let name = format!("gateway-{}", self.gateways_started);
         let data = if self.backends.is_some() { &name } else { "data" };
         let gateway = Gateway::start(context, binary, &self.directory, data, &name, &self.options)?;
-        if let Some(Backends { needs_review: needs_review @ true, .. }) = &mut self.backends {
-            // The last step of the documented restore. Garbage collection is paused until then.
-            let status = gateway.admin("catalog status")?;
-            ensure!(status["mayLack"] == true, "the gateway did not notice that the catalog was restored: {status}");
-            gateway.admin(&format!("catalog reviewed {} --timeline {}", status["generation"], status["primary"]["timeline"]))?;
-            *needs_review = false;
-        }
+        self.confirm_review(&gateway)?;
         gateway.wait_until_healthy()?;
         Ok(gateway)
+    }
+
+    /// Confirms the review that the store awaits, if any (P5). That is the last step of the documented restore.
+    fn confirm_review(&mut self, gateway: &Gateway) -> anyhow::Result<()> {
+        let status = gateway.admin("catalog status");
+        let status = if let Some(backends) = &mut self.backends {
+            let status = status?;
+            if std::mem::take(&mut backends.needs_review) {
+                ensure!(status["mayLack"] == true, "the gateway did not notice that the catalog was restored: {status}");
+            }
+            status
+        } else {
+            // A released binary may have no status for an embedded catalog.
+            status.unwrap_or_default()
+        };
+        if status["mayLack"] == true {
+            let mut command = format!("catalog reviewed {}", status["generation"]);
+            if let Some(timeline) = status["primary"]["timeline"].as_u64() {
+                write!(command, " --timeline {timeline}")?;
+            }
+            gateway.admin(&command)?;
+        }
+        Ok(())
     }
 
     /// The catalog database of a clustered store.

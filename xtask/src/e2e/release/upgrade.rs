@@ -21,6 +21,8 @@ pub struct Release {
     commit: &'static str,
     /// The newest store format that it supports.
     pub format: u32,
+    /// The directory in `tests/fixtures` that holds the stores that it has written.
+    pub(super) fixture: &'static str,
     /// The environment variable that can name its binary.
     variable: &'static str,
     /// Part of its message when the PostgreSQL schema requires a newer release.
@@ -32,6 +34,7 @@ pub const FIRST: Release = Release {
     version: "0.1.0",
     commit: "704e3a1",
     format: 1,
+    fixture: "format-1",
     variable: "CAIRN_FIRST_BINARY",
     schema_refusal: "schema is of version",
 };
@@ -40,6 +43,7 @@ pub const SECOND: Release = Release {
     version: "0.2.0",
     commit: "e982850",
     format: 2,
+    fixture: "format-2",
     variable: "CAIRN_SECOND_BINARY",
     schema_refusal: "needs a Cairn that knows version 9; this one knows 6",
 };
@@ -48,6 +52,7 @@ pub const THIRD: Release = Release {
     version: "0.3.0",
     commit: "a7fb70c",
     format: 3,
+    fixture: "format-3",
     variable: "CAIRN_THIRD_BINARY",
     schema_refusal: "needs a Cairn that knows version 9; this one knows 7",
 };
@@ -56,16 +61,43 @@ pub const FOURTH: Release = Release {
     version: "0.4.0",
     commit: "de4187d",
     format: 4,
+    fixture: "format-4",
     variable: "CAIRN_FOURTH_BINARY",
     schema_refusal: "needs a Cairn that knows version 9; this one knows 8",
 };
+/// The fifth release.
+pub const FIFTH: Release = Release {
+    version: "0.5.0",
+    commit: "ea64dec",
+    format: 5,
+    fixture: "format-5",
+    variable: "CAIRN_FIFTH_BINARY",
+    schema_refusal: "; this one knows 9",
+};
 /// The latest release. Finalizing locks it out only if the current binary has a newer format.
-pub const PREVIOUS: Release =
-    Release { version: "0.5.0", commit: "ea64dec", format: 5, variable: PREVIOUS_BINARY, schema_refusal: "; this one knows 9" };
+pub const PREVIOUS: Release = Release {
+    version: "0.6.0",
+    commit: "b14d75b",
+    format: 5,
+    fixture: "release-0.6.0",
+    variable: PREVIOUS_BINARY,
+    schema_refusal: "; this one knows 12",
+};
 /// Every release, oldest first.
-pub const RELEASES: [&Release; 5] = [&FIRST, &SECOND, &THIRD, &FOURTH, &PREVIOUS];
+pub const RELEASES: [&Release; 6] = [&FIRST, &SECOND, &THIRD, &FOURTH, &FIFTH, &PREVIOUS];
 
 impl Release {
+    /// The releases up to and including this one, oldest first.
+    pub(super) fn with_earlier(&self) -> Vec<&'static Self> {
+        let earlier = RELEASES.iter().take_while(|release| release.version != self.version).count();
+        RELEASES[..=earlier].to_vec()
+    }
+
+    /// The file in `tests/release` that writes (`contents`) or checks (`test`) what this release added to the stores.
+    pub(super) fn script(&self, kind: &str) -> String {
+        format!("{kind}_{}.py", self.fixture.replace(['-', '.'], "_"))
+    }
+
     /// The release's binary. Unless its variable names one, the first call builds it from this repository's history.
     pub fn binary(&self, context: &mut Context<'_>) -> anyhow::Result<PathBuf> {
         let Self { commit, variable, .. } = self;
@@ -99,22 +131,22 @@ pub(super) fn chosen_releases() -> anyhow::Result<Vec<&'static Release>> {
     Ok(chosen)
 }
 
-/// Upgrades from each release. A release may serve an older format that was never finalized.
+/// Upgrades from each release. A release may serve an older release's store that was never finalized.
 pub fn run(context: &mut Context<'_>) -> anyhow::Result<()> {
     for release in chosen_releases()? {
-        (1..=release.format).try_for_each(|format| upgrade(context, release, format))?;
+        release.with_earlier().into_iter().try_for_each(|writer| upgrade(context, release, writer))?;
     }
     Ok(())
 }
 
-/// Upgrades from the latest release, with a store of its own format.
+/// Upgrades from the latest release, with the stores that it has written.
 pub fn from_latest(context: &mut Context<'_>) -> anyhow::Result<()> {
-    upgrade(context, &PREVIOUS, PREVIOUS.format)
+    upgrade(context, &PREVIOUS, &PREVIOUS)
 }
 
-fn upgrade(context: &mut Context<'_>, release: &Release, format: u32) -> anyhow::Result<()> {
+fn upgrade(context: &mut Context<'_>, release: &Release, writer: &'static Release) -> anyhow::Result<()> {
     let binary = release.binary(context)?;
-    check_each_mode(context, &format!("{}-", release.version), format, |checks, fixture, mode, directory| {
+    check_each_mode(context, &format!("{}-", release.version), writer, |checks, fixture, mode, directory| {
         check(checks, fixture, mode, directory, release, &binary)
     })
 }

@@ -164,8 +164,8 @@ pub const STEPS: &[Step] = &[
         what: "a rolling upgrade from 0.2.0 or a later release fails no request, and finalizing locks older gateways out",
         tier: Tier::Release,
         load: Load::Exclusive,
-        seconds: 960,
-        cpu_seconds: 1070,
+        seconds: 1200,
+        cpu_seconds: 1340,
         ..LAB
     },
     Step {
@@ -237,8 +237,8 @@ pub const STEPS: &[Step] = &[
         name: "hosts-upgrade",
         what: "hosts are upgraded from 0.3.0 and from each later release as documented, and no request fails",
         tier: Tier::Release,
-        seconds: 1350,
-        cpu_seconds: 1050,
+        seconds: 1800,
+        cpu_seconds: 1400,
         run: |context| hosts::run(context, "hosts/test_upgrade.py"),
         ..HOSTS
     },
@@ -335,8 +335,8 @@ pub const STEPS: &[Step] = &[
         name: "pods-upgrade",
         what: "helm upgrade from a release on three Kubernetes nodes fails no request and restarts no database without need",
         tier: Tier::Release,
-        seconds: 2500,
-        cpu_seconds: 3250,
+        seconds: 3000,
+        cpu_seconds: 3900,
         run: |context| pods::three_nodes(context, "kubernetes/test_upgrade.py"),
         ..NODES
     },

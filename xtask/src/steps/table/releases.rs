@@ -43,8 +43,8 @@ pub const STEPS: &[Step] = &[
         name: "release-stores",
         what: "stores written by released binaries open in both deployment modes, and everything reads back",
         needs: e2e::release::STORE_TOOLS,
-        seconds: 510,
-        cpu_seconds: 300,
+        seconds: 570,
+        cpu_seconds: 325,
         run: e2e::release::stores,
         ..SUITE
     },
@@ -53,9 +53,9 @@ pub const STEPS: &[Step] = &[
         what: "an upgraded store can be rolled back to each released binary until the upgrade is finalized",
         tier: Tier::Release,
         needs: e2e::release::STORE_TOOLS,
-        // It builds five releases.
-        seconds: 6000,
-        cpu_seconds: 9200,
+        // It builds six releases.
+        seconds: 7500,
+        cpu_seconds: 11_400,
         minutes_max: 240,
         run: e2e::release::upgrade::run,
         ..SUITE
@@ -71,6 +71,7 @@ pub const STEPS: &[Step] = &[
             "crates/cairn-store/src/upgrade.rs",
             "crates/cairn-types/src/",
             "tests/fixtures/format-",
+            "tests/fixtures/release-",
             "tests/release/",
             "xtask/src/e2e/release",
         ],
