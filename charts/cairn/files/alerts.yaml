@@ -122,7 +122,7 @@ groups:
         expr: max by (namespace, job) (cairn_catalog_needs_review{job="cairn"}) == 1
         for: 15m
         labels: {severity: warning}
-        annotations: {summary: "The catalog may have lost writes, and garbage collection is paused."}
+        annotations: {summary: "The catalog may be a copy or may have lost writes, and garbage collection is paused."}
       - alert: CairnCatalogBackup
         expr: time() - max by (namespace, job) (cairn_catalog_restorable_timestamp_seconds{job="cairn"}) > 15 * 60
         for: 15m

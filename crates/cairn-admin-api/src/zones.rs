@@ -27,7 +27,7 @@ crate::endpoint::endpoints! {
         = post("/v1/zones/{name}/give-up-volumes", "give up volumes").fails(&[NotFound, InUse])
             .locking(&[crate::Lock::Zones]);
 
-    /// Get the PostgreSQL servers, and whether the catalog may have lost acknowledged writes.
+    /// Get the PostgreSQL servers, and whether the catalog awaits a review.
     GetCatalog -> CatalogStatus = get("/v1/catalog");
 
     /// Record a restore from a backup. This pauses garbage collection and takes over the zones.
@@ -402,7 +402,7 @@ pub struct ZoneReplacement {
 
 // -- the catalog ----------------------------------------------------------------------------------------------------------------
 
-/// Whether the catalog may have lost acknowledged writes, through a restore or the promotion of a lagging standby.
+/// Whether the catalog may be a copy, or may have lost acknowledged writes in a restore or a failover.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CatalogStatus {
@@ -412,9 +412,9 @@ pub struct CatalogStatus {
     /// The PostgreSQL servers, as this gateway last saw them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub servers: Vec<CatalogServer>,
-    /// Whether a possible loss awaits review. Until then, garbage collection is paused.
+    /// Whether the catalog awaits a review. Until then, garbage collection, lifecycle rules and the trash are paused.
     pub may_lack: bool,
-    /// The number of times that the catalog was rolled back.
+    /// A number that rises whenever the catalog is found to be copied, moved or rolled back.
     pub generation: i64,
     /// The last generation that an administrator has reviewed.
     pub reviewed: i64,

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 #[allow(clippy::wildcard_imports, reason = "this module implements the whole API")]
 use crate::api::*;
 use crate::commit_queue::CommitQueue;
-use crate::state::{Command, Outcome, Query, QueryResult};
+use crate::state::{Command, HistoryChange, Outcome, Query, QueryResult};
 use crate::{Catalog, CatalogError, CatalogFuture, CatalogResult, Limits};
 
 /// Stores the catalog's rows and runs the state machine ([`crate::state`]) on them.
@@ -48,21 +48,27 @@ pub trait Backend: Send + Sync + 'static {
 
     /// See [`MaintenanceCatalog::generations`].
     fn generations(&self) -> CatalogFuture<'_, Generations> {
-        Box::pin(std::future::ready(Ok(Generations::default())))
+        Box::pin(async {
+            match self.query(Query::Generations(())).await? {
+                QueryResult::Generations(generations) => Ok(generations),
+                _ => Err(wrong_variant("generations")),
+            }
+        })
     }
 
     /// See [`MaintenanceCatalog::note_restored`].
     fn note_restored(&self) -> CatalogFuture<'_, ()> {
-        Box::pin(std::future::ready(Err(CatalogError::Refused(
-            "this catalog cannot be restored separately from its zones".to_owned(),
-        ))))
+        change_history(self, HistoryChange::Restored)
+    }
+
+    /// See [`MaintenanceCatalog::skip_numbers`].
+    fn skip_numbers(&self, count: u64) -> CatalogFuture<'_, ()> {
+        change_history(self, HistoryChange::SkipNumbers(count))
     }
 
     /// See [`MaintenanceCatalog::note_reviewed`].
-    fn note_reviewed(&self, _seen: Generations) -> CatalogFuture<'_, ()> {
-        Box::pin(std::future::ready(Err(CatalogError::Refused(
-            "this catalog has lost no commits, so there is nothing to review".to_owned(),
-        ))))
+    fn note_reviewed(&self, seen: Generations) -> CatalogFuture<'_, ()> {
+        change_history(self, HistoryChange::Reviewed(seen.now))
     }
 
     /// Which binaries may use the stored rows (U2).
@@ -80,6 +86,10 @@ pub trait Backend: Send + Sync + 'static {
     fn confirmed_settings(&self) -> Option<ConfirmedSettings> {
         None
     }
+}
+
+fn change_history(backend: &(impl Backend + ?Sized), change: HistoryChange) -> CatalogFuture<'_, ()> {
+    Box::pin(async move { backend.submit(Command::ChangeHistory(change), None).await.map(drop) })
 }
 
 /// The [`Catalog`] on a [`Backend`].
@@ -402,6 +412,10 @@ impl<Machine: Backend> MaintenanceCatalog for BackendCatalog<Machine> {
 
     fn note_reviewed(&self, seen: Generations) -> CatalogFuture<'_, ()> {
         self.machine.note_reviewed(seen)
+    }
+
+    fn skip_numbers(&self, count: u64) -> CatalogFuture<'_, ()> {
+        self.machine.skip_numbers(count)
     }
 
     fn freeze_writes(&self) -> CatalogFuture<'_, WriteFreeze> {

@@ -48,6 +48,8 @@ pub struct Metadata {
     pub device: u64,
     /// The file within its file system (Linux: `st_ino`).
     pub inode: u64,
+    /// When the file was created, in nanoseconds since the Unix epoch, if the file system records that.
+    pub created: Option<u64>,
     /// The number of hard links. 0 means that the open file was deleted.
     pub links: u64,
 }

@@ -42,7 +42,9 @@ struct RealLock {
 impl LockGuard for RealLock {}
 
 fn convert(metadata: &fs::Metadata) -> Metadata {
-    Metadata { length: metadata.len(), device: metadata.dev(), inode: metadata.ino(), links: metadata.nlink() }
+    let created = metadata.created().ok().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+    let created = created.and_then(|created| u64::try_from(created.as_nanos()).ok());
+    Metadata { length: metadata.len(), device: metadata.dev(), inode: metadata.ino(), created, links: metadata.nlink() }
 }
 
 impl Disk for RealDisk {

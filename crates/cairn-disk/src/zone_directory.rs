@@ -104,6 +104,18 @@ pub struct Origin {
     path: String,
     /// The inode of the lock file, which Cairn never replaces.
     inode: u64,
+    /// When the lock file was created. A copy that replaces a deleted directory can get the same inode. Releases before 0.7.0
+    /// omit this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    created: Option<u64>,
+}
+
+impl Origin {
+    /// Whether both identify the same directory.
+    pub fn matches(&self, other: &Self) -> bool {
+        let is_as_old = self.created.zip(other.created).is_none_or(|(own, other)| own == other);
+        Path::new(&self.path) == Path::new(&other.path) && self.inode == other.inode && is_as_old
+    }
 }
 
 /// What is found at a zone's path.
@@ -126,6 +138,7 @@ pub enum Inspection {
 pub struct ZoneLock {
     /// The inode of the lock file. An emptied directory has a different one or none.
     inode: u64,
+    created: Option<u64>,
     _guard: Box<dyn LockGuard>,
 }
 
@@ -137,8 +150,8 @@ impl ZoneLock {
             io::ErrorKind::WouldBlock => io::Error::new(error.kind(), "another process uses it"),
             _ => error,
         })?;
-        let inode = disk.metadata(&file).await?.inode;
-        Ok(Arc::new(Self { inode, _guard: guard }))
+        let metadata = disk.metadata(&file).await?;
+        Ok(Arc::new(Self { inode: metadata.inode, created: metadata.created, _guard: guard }))
     }
 
     /// Like [`ZoneLock::take`], but returns `None` if the lock file does not exist, in which case no process holds it.
@@ -152,7 +165,7 @@ impl ZoneLock {
 
     /// Identifies the locked directory, which is at `path`.
     fn origin(&self, path: &Path) -> Origin {
-        Origin { path: path.to_string_lossy().into_owned(), inode: self.inode }
+        Origin { path: path.to_string_lossy().into_owned(), inode: self.inode, created: self.created }
     }
 
     /// Whether this lock belongs to the directory that is now at this path.
@@ -194,7 +207,7 @@ struct Versioned {
 impl Identity {
     /// Whether the zone last served in the directory at `path`, which `lock` holds (L12).
     pub fn has_origin(&self, lock: Option<&ZoneLock>, path: &Path) -> bool {
-        lock.is_some_and(|lock| self.origin == Some(lock.origin(path)))
+        lock.zip(self.origin.as_ref()).is_some_and(|(lock, origin)| origin.matches(&lock.origin(path)))
     }
 
     fn encode(&self) -> io::Result<Bytes> {

@@ -6,6 +6,7 @@
 pub mod clustered;
 pub mod embedded;
 pub mod master_key;
+mod origin;
 
 /// Why the gateway failed to start or had to stop. The message gives the cause, the state of the data and the next step.
 #[derive(Debug, thiserror::Error)]

@@ -232,7 +232,8 @@ async fn restore(
         (false, false) => " WITHOUT the data of the objects and files above",
     };
     let with = if file.has_wrapped() { " with the same master key file and Vault options" } else { "" };
-    let keys = "Access keys that were disabled or deleted after the backup work again; see `cairn admin key list`.";
+    let keys = "Access keys that were disabled or deleted after the backup work again; see `cairn admin key list`.\n\
+                Cairn deletes nothing until you have reviewed the restored store; see `cairn admin catalog status`.";
     let summary = format!(
         "Restored the store to {}{lost}. Start it{with}, and run `cairn admin data-audit start`.\n{keys}",
         data.display()

@@ -124,7 +124,7 @@ async fn serve(options: ServeOptions, manifests: Option<Startup>) -> Result<(), 
         store.propagate_format(services.databases.additional()).await.map_err(format_error)?;
         let lacks_key_backup = encryption::prepare(&store, &engines).await?;
         services.history.register().await;
-        if options.deliver_changes {
+        if options.deliver_changes && !options.test_backup {
             services.start_delivery(&options.region);
         }
         Ok((services, store, root, lacks_key_backup))

@@ -1,4 +1,4 @@
-//! `cairn admin catalog`: recovery after a PostgreSQL catalog has lost acknowledged writes (P5).
+//! `cairn admin catalog`: the review of a catalog that may be a copy, or may have lost acknowledged writes (P5).
 
 use std::fmt::Write;
 
@@ -14,13 +14,12 @@ pub const BACKUP_AGE_SECONDS_MAX: u64 = 15 * 60;
 /// The subcommands of `cairn admin catalog`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum CatalogCommand {
-    /// Show the PostgreSQL primary, the latest restorable point, and whether the catalog may have lost acknowledged writes
+    /// Show whether the catalog awaits a review, and in clustered mode its primary and its latest restorable point
     Status,
-    /// Record that the database was restored from a backup; run this right after the restore
+    /// Record that the catalog was restored from a backup or rolled back to a snapshot
     ///
-    /// The restored catalog takes over the SeaweedFS clusters, unless another copy of it still uses them. That check takes up to
-    /// a minute. Garbage collection is paused until you run `cairn admin catalog reviewed`, which keeps the data of objects that
-    /// were written after the backup.
+    /// Cairn deletes nothing until you run `cairn admin catalog reviewed`. In clustered mode, the restored catalog also takes
+    /// over the SeaweedFS clusters, unless another copy of it still uses them. That check takes up to a minute.
     ///
     /// If the primary is held because it lacks changes that another server has, this command gives up those changes.
     Restored {
@@ -28,9 +27,9 @@ pub enum CatalogCommand {
         #[arg(long)]
         database: Option<usize>,
     },
-    /// Confirm that you have checked for lost objects, and resume garbage collection
+    /// Confirm a copied, moved or restored catalog, and resume garbage collection, lifecycle rules and the trash
     ///
-    /// Chunks that the catalog does not reference will then be deleted. `cairn admin catalog status` prints the arguments to use.
+    /// Cairn then deletes the chunks that the catalog does not reference. `cairn admin catalog status` prints the arguments.
     Reviewed {
         /// The generation that `status` printed
         generation: i64,
@@ -155,13 +154,24 @@ fn text_of(status: &CatalogStatus, number: Option<usize>) -> String {
         return text;
     }
     let timeline = status.unattested.map_or_else(String::new, |timeline| format!(" --timeline {timeline}"));
+    let (cause, check) = if status.servers.is_empty() && status.primary.is_none() {
+        (
+            "the store was copied, moved or restored",
+            "Check that its settings are current (docs/operations/backup-and-restore.md#confirm-a-copy).",
+        )
+    } else {
+        (
+            "the catalog may have lost acknowledged writes. It was restored, copied or moved, or a lagging standby was promoted",
+            "Check that no object is missing, and that no other copy of this database is the real one\n\
+             (docs/operations/clustered-backup.md#3-review-what-was-lost).",
+        )
+    };
     let _ = write!(
         text,
-        "ATTENTION: the catalog may have lost acknowledged writes. It was restored from a backup, or a lagging standby was \
-         promoted.\n\
-         Garbage collection is paused so that their data can still be recovered. Disk usage may grow.\n\
-         Check whether objects are missing, and that no gateway still uses another copy of this database\n\
-         (docs/operations/clustered-backup.md). Then resume garbage collection:\n\
+        "ATTENTION: {cause}.\n\
+         Garbage collection, lifecycle rules, the trash, terminations and replication wait. Disk usage may grow.\n\
+         {check}\n\
+         If this is the store to keep, confirm it:\n\
          \n  cairn admin catalog reviewed {}{timeline}{database}\n",
         status.generation
     );

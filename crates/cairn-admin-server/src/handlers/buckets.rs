@@ -95,7 +95,10 @@ async fn show(database: &Database, tenant: Option<&str>, name: &str) -> ApiResul
 /// Fails if no bucket may be created now.
 pub async fn check_names_are_known(database: &Database) -> ApiResult<()> {
     // A restored catalog may lack a bucket whose objects still exist. A new bucket with that name would hide them permanently.
-    if database.catalog.generations().await.map_err(administered::AdministrationError::from)?.has_unreviewed_loss() {
+    // An embedded catalog is copied together with its objects.
+    let catalog = &database.catalog;
+    if catalog.is_shared() && catalog.generations().await.map_err(administered::AdministrationError::from)?.has_unreviewed_loss()
+    {
         let message = "buckets cannot be created until the restored catalog is reviewed; see `cairn admin catalog status`. \
             Nothing was changed.";
         return Err(ApiError::new(FailureCode::Unavailable, message));

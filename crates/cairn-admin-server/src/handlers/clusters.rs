@@ -1,4 +1,4 @@
-//! Disaster recovery in clustered mode: a catalog that may have lost acknowledged writes (P5), and SeaweedFS clusters or volumes
+//! Disaster recovery: a catalog that may be a copy or may have lost acknowledged writes (P5), and SeaweedFS clusters or volumes
 //! that are permanently lost (L7).
 
 use std::collections::BTreeSet;

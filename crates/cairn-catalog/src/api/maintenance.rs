@@ -8,17 +8,19 @@ use crate::{AssignedNumbers, CatalogError, CatalogFuture, ImportRows, ListRows, 
 
 /// Restores, migrations and upgrades.
 pub trait MaintenanceCatalog {
-    /// How often the catalog has lost acknowledged commits, and how much of that an administrator has reviewed (P5).
+    /// How often the catalog was found to be a copy or to have lost commits, and how much of that an administrator has reviewed
+    /// (P5).
     fn generations(&self) -> CatalogFuture<'_, Generations>;
 
-    /// Records a restore from a backup. Call it before the first gateway starts, because only a gateway that kept running can
-    /// detect a restore. Garbage collection pauses until `note_reviewed`, and no session id or sequence number is reused. Errors:
-    /// `Refused` from a backend that cannot be restored separately from the zones.
+    /// Records that the catalog may be a copy or a restored backup. Cairn deletes nothing by itself until `note_reviewed`.
     fn note_restored(&self) -> CatalogFuture<'_, ()>;
 
     /// Resumes garbage collection after an administrator has reviewed `seen`. A later loss needs another review. Errors:
-    /// `Refused` if there was nothing to review.
+    /// `Refused` if the catalog has not reached that generation.
     fn note_reviewed(&self, seen: Generations) -> CatalogFuture<'_, ()>;
+
+    /// Leaves `count` sequence numbers unused (S8). A shared catalog assigns numbers meanwhile, so `count` must be at least 2^31.
+    fn skip_numbers(&self, count: u64) -> CatalogFuture<'_, ()>;
 
     /// Returns a page of one table's raw rows in key order, for `import_rows` of another catalog. Each page is its own snapshot.
     fn rows(&self, request: ListRows) -> CatalogFuture<'_, RowPage>;

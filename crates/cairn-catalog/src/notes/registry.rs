@@ -13,6 +13,8 @@ use super::{Kind, MigrationMark, Note};
 
 /// The store's ID, zones and master key (C5).
 pub const IDENTITY: Kind = Kind::new("store", 1, Refuse, Retry(usize::MAX));
+/// Where the catalog is served: its zones' directories, or the names of its PostgreSQL servers (P5).
+pub const ORIGIN: Kind = Kind::new("origin", 1, Refuse, Retry(usize::MAX));
 /// In the first database, the store IDs of the additional ones.
 pub const DATABASES: Kind = Kind::new("databases", 1, Refuse, Retry(usize::MAX));
 /// In an additional database, the store that it belongs to.
@@ -27,7 +29,8 @@ pub const CONFIGURED_ROOT_KEYS: Note<BTreeSet<String>> = Kind::new("root-keys-1"
 pub const MIGRATION: Note<MigrationMark> =
     Kind::new("moving", 1, Refuse, Retry(usize::MAX)).encoded(MigrationMark::encode, |_, text| Ok(MigrationMark::decode(text)));
 
-/// For each run of a backup, an empty note. It proves that the catalog descends from the run's snapshot (S7).
+/// For each run of a backup, the catalog's generation in decimal, or nothing for 0. The note proves that the catalog descends
+/// from the run's snapshot (S7).
 pub const BACKUP_RUN: Note<Bytes> = Kind::new("backup-", 1, Refuse, FirstWins).bytes();
 /// The time of the last complete backup's snapshot, in milliseconds since the Unix epoch.
 pub const LAST_BACKUP: Note<u64> = Kind::new("backup", 1, Discard, Retry(usize::MAX)).json();

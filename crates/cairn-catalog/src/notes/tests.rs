@@ -26,6 +26,7 @@ async fn stored(catalog: &dyn Catalog, name: &str) -> Bytes {
 fn the_names_are_stable() {
     let protective = [
         (IDENTITY, "store"),
+        (ORIGIN, "origin"),
         (DATABASES, "databases"),
         (MEMBERSHIP, "part"),
         (CLUSTER.kind, "cluster "),

@@ -255,7 +255,7 @@ impl Locks {
                 self.shared(Scope::Reaping, &[]);
                 self.shared(Scope::Zones, &[]);
             }
-            Command::OpenSession(_) => self.exclusive(Scope::NewSession, &[]),
+            Command::OpenSession(_) | Command::ChangeHistory(_) => self.exclusive(Scope::NewSession, &[]),
             // Writes rows of every table, in a catalog that is not serving.
             Command::ImportRows(request) => {
                 self.exclusive(Scope::Directory, &[]);

@@ -1,5 +1,6 @@
 //! Runs the state machine on PostgreSQL: each command is a transaction, and each query a snapshot.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -121,6 +122,18 @@ impl PostgresMachine {
         self.inner.pool.execute("SELECT has_forgotten($1)", &[&lock]).await.map(|_| ())
     }
 
+    /// The names under which this gateway reaches the catalog, one for each server (P5). Each includes the database and the OID
+    /// of a table, which a restored dump does not keep. Failovers and `pg_upgrade` keep both.
+    pub async fn server_names(&self) -> CatalogResult<BTreeSet<String>> {
+        let query = "SELECT current_database()::text || '/' || 'identity'::regclass::oid::text";
+        let database: String = self.inner.pool.read_row(query, &[]).await?.get(0);
+        let settings = self.inner.pool.settings();
+        let namespace = settings.witness.as_ref().and_then(|witness| witness.namespace());
+        let suffix = namespace.map_or_else(String::new, |namespace| format!(" in {namespace}"));
+        let hosts = super::connection::hosts(settings).map_err(Failure::into_error)?;
+        Ok(hosts.iter().map(|host| format!("{}/{database}{suffix}", super::connection::address(host).to_lowercase())).collect())
+    }
+
     /// How often the catalog has lost commits, and how much of that an administrator has reviewed.
     pub async fn generations(&self) -> CatalogResult<Generations> {
         let query = "SELECT generation, reviewed, (SELECT max(timeline) FROM timelines WHERE NOT attested) FROM identity";
@@ -213,6 +226,13 @@ impl Backend for PostgresMachine {
 
     fn note_restored(&self) -> CatalogFuture<'_, ()> {
         Box::pin(Self::note_restored(self))
+    }
+
+    fn skip_numbers(&self, count: u64) -> CatalogFuture<'_, ()> {
+        Box::pin(async move {
+            let lock = super::locks::new_session(self.inner.pool.settings());
+            self.inner.pool.execute("SELECT skip_numbers($1, $2)", &[&lock, &count.cast_signed()]).await.map(drop)
+        })
     }
 
     fn note_reviewed(&self, seen: Generations) -> CatalogFuture<'_, ()> {

@@ -41,6 +41,7 @@ pub(super) fn access_for(query: &Query) -> Access {
         | Query::Leases(())
         | Query::Rows(_)
         | Query::InlineBody(_)
+        | Query::Generations(())
         | Query::AssignedNumbers(()) => Access::ReadPrimary,
         Query::Batch(queries) if queries.iter().any(|query| matches!(access_for(query), Access::ReadPrimary)) => {
             Access::ReadPrimary

@@ -7,6 +7,7 @@ use cairn_types::{
     AccountId, BlobId, BucketId, BucketName, CatalogTime, ObjectKey, SessionId, StoreFormat, TenantId, UploadId, WallTime,
 };
 
+use super::generations::{self, HistoryChange};
 use super::quota::QuotaCheck;
 use super::reader::StateReader;
 use super::tables::{META_EPOCH, META_TIME};
@@ -126,6 +127,7 @@ operations! {
     ConfigureBucket(ConfigureBucket) -> BucketRecord;
     ImportRows(ImportRows) -> ();
     RaiseFormat(StoreFormat) -> ();
+    ChangeHistory(HistoryChange) -> ();
 }
 
 operations! {
@@ -191,6 +193,7 @@ operations! {
     InlineBody(InlineId) -> crate::InlineBody;
     AssignedNumbers(()) -> AssignedNumbers;
     Format(()) -> StoreFormat;
+    Generations(()) -> crate::Generations;
 }
 
 /// Evaluates a command. After an error the caller must drop the transaction, which may hold partial writes.
@@ -303,6 +306,7 @@ fn change(transaction: &mut Transaction<'_>, command: Command) -> Result<Outcome
             upgrade::raise(transaction, format)?;
             Outcome::RaiseFormat(())
         }
+        Command::ChangeHistory(change) => generations::change(transaction, change).map(Outcome::ChangeHistory)?,
     })
 }
 
@@ -379,6 +383,7 @@ pub fn run_query(reader: &dyn StateReader, limits: &Limits, now: CatalogTime, qu
         }
         Query::Meters(request) => QueryResult::Meters(metering::list(reader, page, &request)?),
         Query::Format(()) => QueryResult::Format(upgrade::format(reader)?),
+        Query::Generations(()) => QueryResult::Generations(generations::read(reader)?),
         Query::Time(()) => QueryResult::Time(time()?),
         Query::Rows(request) => QueryResult::Rows(migration::rows(reader, &request)?),
         Query::InlineBody(id) => QueryResult::InlineBody(blobs::find_inline(reader, id)?),

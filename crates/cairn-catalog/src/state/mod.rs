@@ -17,6 +17,7 @@ mod conditions;
 mod conversion;
 mod directory;
 mod entities;
+mod generations;
 mod history;
 pub(crate) mod imports;
 mod inventory;
@@ -42,6 +43,7 @@ mod versions;
 mod zones;
 
 pub use command::{Command, Outcome, Query, QueryResult, evaluate, run_query};
+pub use generations::HistoryChange;
 pub(crate) use reader::is_empty_range;
 pub use reader::{Overlay, StateReader};
 pub use row::{Table, Write};

@@ -183,7 +183,7 @@ pub const META_SESSION: &[u8] = b"session";
 pub const META_FORMAT: &[u8] = b"format";
 /// In [`META`]: when a store with buckets got format 4, in Unix milliseconds. [`HISTORY_STARTS`] knows no earlier gap.
 pub const META_HISTORY_START: &[u8] = b"history";
-/// In [`META`]: how often the catalog has lost acknowledged commits (P5). Only the PostgreSQL backend sets it.
+/// In [`META`]: how often the catalog was found to be a copy, or to have lost acknowledged commits (P5).
 pub const META_GENERATION: &[u8] = b"generation";
-/// In [`META`]: nonzero while the catalog may have lost acknowledged commits and no administrator has reviewed that (P5).
+/// In [`META`]: nonzero while the catalog awaits a review (P5). The embedded catalog counts the unreviewed generations here.
 pub const META_UNREVIEWED_LOSS: &[u8] = b"forgotten";

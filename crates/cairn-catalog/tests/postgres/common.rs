@@ -108,10 +108,6 @@ impl Subject for OnPostgres {
         self.advance(duration, duration).boxed()
     }
 
-    fn is_restorable(&self) -> bool {
-        true
-    }
-
     fn close(&self) -> BoxFuture<'_, ()> {
         assert_consistent(&self.catalog).boxed()
     }

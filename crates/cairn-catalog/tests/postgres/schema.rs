@@ -81,6 +81,21 @@ async fn dropped_requests_leave_the_catalog_consistent() {
     assert_consistent(&catalog).await;
 }
 
+/// S8, R3: a gateway that runs through two restores of one backup must not meet a number or a settings epoch again.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "suite: postgres"]
+async fn two_restores_of_one_state_continue_with_different_numbers() {
+    let server = server();
+    let mut seen = Vec::new();
+    for schema in ["first_restore", "second_restore"] {
+        let catalog = gateway(server.migrated(schema).await);
+        catalog.note_restored().await.expect("a restore");
+        let sequence = catalog.assigned_numbers().await.expect("numbers").sequence;
+        seen.push((sequence, catalog.settings_epoch().await.expect("an epoch")));
+    }
+    assert!(seen[0].0 != seen[1].0 && seen[0].1 != seen[1].1, "{seen:?}");
+}
+
 /// P5: any gateway that has seen a later state detects a rollback, whether from a restore or a lossy failover. Until an
 /// administrator has reviewed it, no session counts as closed and nothing is collected. No session id is reused.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -8,6 +8,7 @@ mod cluster_record;
 mod housekeeping;
 mod identity;
 mod membership;
+mod origin;
 mod ownership;
 mod retired;
 pub mod settings;
@@ -145,6 +146,7 @@ impl Engines {
         };
         let master_key = identity::matching_key(&*catalog, keys).await?;
         let store = identity::load_or_create(&*catalog, may_create, &names, master_key, &*environment.random).await?;
+        with_retries("cannot check where the catalog was served", || origin::check(&catalog, &*environment.random)).await?;
         let minimum = match &member {
             Some(member) => {
                 incarnations_of(&with_retries("cannot read the zones' incarnations", || member.first.catalog.zones()).await?)

@@ -1,6 +1,7 @@
 //! The engines of embedded mode: the catalog on its replicated log, and three chunk stores that follow the zones' incarnations.
 
 mod metadata;
+mod origin;
 mod retired;
 mod slot;
 pub mod space;
@@ -105,8 +106,12 @@ impl Engines {
             let EngineSettings { key_value, log, limits, wait_max, reads, segments, supervision, free_bytes_min } = settings;
             let log = CatalogMachine::new(limits.clone()).open_log(environment.clone(), locations.clone(), log, key_value).await;
             let log = Arc::new(log?);
-            let machine = LogMachine::new(log.clone(), limits, wait_max, reads, environment.executor.clone()).await;
-            let catalog = match machine {
+            let opening = async {
+                let machine = LogMachine::new(log.clone(), limits, wait_max, reads, environment.executor.clone()).await?;
+                let catalog = Arc::new(LogCatalog::new(machine));
+                origin::check(&catalog, &*environment.random).await.map(|()| catalog)
+            };
+            let catalog = match opening.await {
                 Ok(catalog) => catalog,
                 Err(error) => {
                     log.stop().await;
@@ -122,11 +127,11 @@ impl Engines {
                 locations: locations.clone(),
                 zones: log.zones().clone(),
                 free_bytes_min,
-                accepts_writes: catalog.has_free_space().clone(),
+                accepts_writes: catalog.machine().has_free_space().clone(),
                 full_zones: full_zones.clone(),
             };
             jobs.start(Registration::new("free-space", space::CHECK_INTERVAL, move |_| check.clone()).cancellable());
-            let catalog = Arc::new(LogCatalog::new(catalog));
+            jobs.start(origin::job(catalog.clone()));
             let retired = ZoneIndex::ALL.map(|zone| retired::RetiredContents {
                 environment: environment.clone(),
                 zone,

@@ -115,6 +115,8 @@ impl Backup {
         let session = storage.session().await?;
         import((store, &session), vec![ImportedRow::Numbers(numbers)]).await?;
         let findings = self.read(Some(store), skips_damage, &mut progress).await?;
+        // The backup can have lifecycle rules, trashed buckets and terminations that were withdrawn since (P5).
+        storage.change(|catalog| catalog.note_restored()).await?;
         storage.change(|catalog| MIGRATION.update(catalog, |_| Some(MigrationMark::Clear))).await?;
         Ok(findings)
     }

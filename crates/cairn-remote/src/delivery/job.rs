@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use cairn_catalog::{QueueUpdate, UpdateQueue};
+use cairn_catalog::{Generations, QueueUpdate, UpdateQueue};
 use cairn_jobs::Children;
 use cairn_store::Store;
 use cairn_store::jobs::{Context, Job, Registration, Round};
@@ -95,8 +95,9 @@ struct Delivery {
     /// When this gateway took the job over.
     since: Option<WallTime>,
     next_check: Instant,
-    /// The generation of the catalog for which the replication queues were prepared.
-    generation: Option<u64>,
+    /// The generation of the catalog for which the replication queues were prepared. Two restores of one backup reach the same
+    /// generation, so its review counts as a change too.
+    generation: Option<Generations>,
 }
 
 impl Job for Delivery {
@@ -143,8 +144,9 @@ impl Job for Delivery {
 impl Delivery {
     /// Prepares the replication queues. After a restore, the catalog may not know what the destinations hold (P5).
     async fn take_over(&mut self, store: &Store) -> RemoteResult<()> {
-        let generation = store.catalog_generations().await?.now.cast_unsigned();
-        if self.generation != Some(generation) {
+        let generations = store.catalog_generations().await?;
+        if self.generation != Some(generations) {
+            let generation = generations.now.cast_unsigned();
             for (queue, record) in store.queues_where(|record| record.purpose == Purpose::Replication).await? {
                 let restored = (record.state.generation != generation).then_some(QueueUpdate::Restored(generation));
                 for update in restored.into_iter().chain([QueueUpdate::Resubscribe]) {
@@ -153,7 +155,7 @@ impl Delivery {
                         .await?;
                 }
             }
-            self.generation = Some(generation);
+            self.generation = Some(generations);
         }
         Ok(())
     }

@@ -99,3 +99,17 @@ async fn p5_an_old_copy_stays_after_a_rollback() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn p5_compaction_writes_nothing_until_the_review() {
+    let fixture = Fixture::filled(OBJECTS, 1_900).await;
+    fixture.become_sparse();
+    fixture.catalog.set_unreviewed_loss(true);
+    let stored = fixture.stored();
+    let worker = fixture.job(compact::job, CompactionConfig::default());
+    settle(&worker).await;
+    assert_eq!(fixture.stored(), stored);
+    fixture.catalog.set_unreviewed_loss(false);
+    settle(&worker).await;
+    assert_eq!(worker.counts()[CHUNKS_MOVED], 3 * OBJECTS);
+}

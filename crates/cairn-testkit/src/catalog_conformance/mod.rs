@@ -56,10 +56,6 @@ pub trait Subject: Send + Sync {
     fn starts_incarnations_on_request(&self) -> bool {
         true
     }
-    /// Whether the catalog can be restored separately from its zones. If not, it must refuse the record of a restore.
-    fn is_restorable(&self) -> bool {
-        false
-    }
     /// Starts a zone's next incarnation and returns once it is active. The backend chooses its number.
     fn retire(&self, zone: ZoneIndex) -> BoxFuture<'_, CatalogResult<ZoneView>> {
         Box::pin(async move {
@@ -131,6 +127,7 @@ pub async fn run_all(make: &Make) {
         blobs::closes_silent_sessions;
         leases::are_held_while_their_session_sends_heartbeats;
         restore::collects_nothing_until_a_review;
+        restore::skips_sequence_numbers;
         leases::end_with_their_session;
         locks::keeps_locked_versions_until_their_retention_ends;
         locks::validates_changes_of_locks;

@@ -6,8 +6,7 @@ use cairn_types::{BlobId, ChunkId, ZoneIndex};
 
 use super::{World, replica};
 
-/// A restored catalog reports no garbage until an administrator has reviewed that restore (P5). A catalog that cannot be restored
-/// separately refuses the request.
+/// A restored catalog reports no garbage until an administrator has reviewed that restore (P5).
 pub async fn collects_nothing_until_a_review(world: &World<'_>) {
     let catalog = &world.catalog;
     let new = catalog.generations().await.unwrap();
@@ -25,11 +24,6 @@ pub async fn collects_nothing_until_a_review(world: &World<'_>) {
     let chunk = ChunkId { blob: BlobId { session: world.session, counter: u64::MAX }, ordinal: 0 };
     let copy = ChunkLocation { chunk, zone: ZoneIndex(0), replica: replica(1, "somewhere") };
     assert_eq!(catalog.are_referenced(vec![copy.clone()]).await, Ok(vec![false]));
-    if !world.subject.is_restorable() {
-        assert!(matches!(catalog.note_restored().await, Err(CatalogError::Refused(_))));
-        assert!(matches!(catalog.note_reviewed(new).await, Err(CatalogError::Refused(_))));
-        return;
-    }
     catalog.note_restored().await.unwrap();
     let restored = catalog.generations().await.unwrap();
     assert!(restored.has_unreviewed_loss() && restored.now > new.now, "{restored:?}");
@@ -55,4 +49,16 @@ pub async fn collects_nothing_until_a_review(world: &World<'_>) {
     assert_eq!(catalog.are_referenced(vec![copy]).await, Ok(vec![false]));
     assert_eq!(due().await, 1);
     catalog.move_locators(nothing).await.unwrap();
+}
+
+/// S8: a skip leaves the numbers unused, and needs no review.
+pub async fn skips_sequence_numbers(world: &World<'_>) {
+    let catalog = &world.catalog;
+    let before = catalog.assigned_numbers().await.unwrap().sequence;
+    catalog.skip_numbers((1 << 31) + 7).await.unwrap();
+    let skipped = catalog.assigned_numbers().await.unwrap().sequence;
+    assert!(skipped >= before + (1 << 31) + 7, "{before} to {skipped}");
+    world.put_blobs("after", 1, &[5]).await;
+    assert!(catalog.assigned_numbers().await.unwrap().sequence > skipped);
+    assert!(!catalog.generations().await.unwrap().has_unreviewed_loss());
 }

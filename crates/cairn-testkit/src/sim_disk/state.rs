@@ -240,7 +240,7 @@ impl State {
             (None, Some(directory)) => (0, directory.links),
             (None, None) => return Err(not_found()),
         };
-        Ok(cairn_disk::Metadata { length, device: 0, inode, links })
+        Ok(cairn_disk::Metadata { length, device: 0, inode, created: None, links })
     }
 
     pub(super) fn open(&mut self, path: &Path, create: bool) -> io::Result<Inode> {

@@ -159,7 +159,7 @@ families! {
     CATALOG_SERVERS_AHEAD = "cairn_catalog_servers_ahead" Gauge []
         "Diverged PostgreSQL servers that are more than 1 GiB of WAL ahead of their primary.";
     CATALOG_NEEDS_REVIEW = "cairn_catalog_needs_review" Gauge []
-        "1 while garbage collection is paused because the catalog may have lost writes or differs from a zone. Absent if unknown.";
+        "1 while garbage collection is paused because the catalog awaits a review or differs from a zone. Absent if unknown.";
     CATALOG_RESTORABLE = "cairn_catalog_restorable_timestamp_seconds" Gauge []
         "The latest time to which all PostgreSQL catalog databases can be restored, in Unix seconds; 0 if no backup is known.";
     CATALOG_BACKUP_RISKS = "cairn_catalog_backup_risks" Gauge []

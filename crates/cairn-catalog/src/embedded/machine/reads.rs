@@ -46,6 +46,7 @@ pub(super) fn is_point_read(query: &Query) -> bool {
         | Query::Account(_)
         | Query::AccessKey(_)
         | Query::Format(())
+        | Query::Generations(())
         | Query::Bucket(_)
         | Query::BucketByName(_)
         | Query::Usage(_)

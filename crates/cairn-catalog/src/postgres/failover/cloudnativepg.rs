@@ -164,6 +164,10 @@ impl Witness for CloudNativePg {
         Box::pin(async move { self.confirm(&primary).await.map(|()| LEASE_DURATION) })
     }
 
+    fn namespace(&self) -> Option<&str> {
+        self.api.namespace()
+    }
+
     fn next_election_consults(&self, primary: Primary, standbys: usize) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             let (status, is_unfenced) = futures::join!(self.api.status(), self.is_unfenced());

@@ -25,6 +25,11 @@ pub trait Witness: Send + Sync {
     /// length of one lease. The write delay after a promotion covers that lease (ADR 32).
     fn leader_lease_remaining(&self, primary: Primary) -> BoxFuture<'_, Result<Duration, String>>;
 
+    /// Where the servers' host names are resolved, if the same names lead to other servers elsewhere (P5).
+    fn namespace(&self) -> Option<&str> {
+        None
+    }
+
     /// Whether no election to replace this primary has started, and the next one will compare the positions of all its
     /// `standbys`. WAL that one of them had before the call then survives a failover (P6).
     fn next_election_consults(&self, _primary: Primary, _standbys: usize) -> BoxFuture<'_, bool> {

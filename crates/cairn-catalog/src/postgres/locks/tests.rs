@@ -60,6 +60,7 @@ fn session_of(command: &Command) -> Option<SessionId> {
         | Command::SetVersioning(_)
         | Command::ConfigureBucket(_)
         | Command::RaiseFormat(_)
+        | Command::ChangeHistory(_)
         | Command::SaveImport(_)
         | Command::ForgetImport(_)
         | Command::UpdateQueue(_)

@@ -88,6 +88,10 @@ impl ClusterApi {
         Ok(Self { client, cluster, path, record_path, token_file })
     }
 
+    pub(super) fn namespace(&self) -> Option<&str> {
+        self.cluster.split('/').next()
+    }
+
     /// A `GET` is a linearizable read, because it names no resource version.
     async fn send(&self, method: Method, path: &str, body: Vec<u8>) -> Result<Response<Bytes>, String> {
         let request = Request::builder().method(method).uri(path).header(CONTENT_TYPE, "application/json");

@@ -1,0 +1,124 @@
+//! The origin of an embedded catalog: the directories of its zones (P5).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_catalog::embedded::machine::LogCatalog;
+use cairn_catalog::{CatalogError, CatalogResult};
+use cairn_disk::Random;
+use cairn_disk::zone_directory::Origin;
+use cairn_jobs::{Job, Registration, Round};
+use cairn_types::ids::ZONE_COUNT;
+
+use crate::origin;
+
+/// How often the zones' directories are compared with the recorded ones. The comparison needs no I/O.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Each zone's directory, if it is known.
+type Directories = [Option<Origin>; ZONE_COUNT];
+
+/// Two zones that have stayed in their directories have every acknowledged write, whatever has replaced the third.
+fn may_be_copy(recorded: &Directories, found: &Directories) -> bool {
+    let known = recorded.iter().zip(found).filter_map(|(recorded, found)| Some(recorded.as_ref()?.matches(found.as_ref()?)));
+    let (same, other): (Vec<bool>, Vec<bool>) = known.partition(|matches| *matches);
+    !other.is_empty() && same.len() < 2
+}
+
+/// Runs before the catalog serves a request or a job.
+pub(super) async fn check(catalog: &LogCatalog, random: &dyn Random) -> CatalogResult<()> {
+    let start = catalog.machine().log().start_origins();
+    // The identity files forget a move at once, so they serve only if the catalog has no readable record.
+    let recorded: Directories = unless_corrupt(origin::load(catalog).await)?.unwrap_or_else(|| start.recorded.clone());
+    origin::skip_numbers(catalog, random).await?;
+    if may_be_copy(&recorded, &start.found) {
+        origin::pause_deletions(catalog, "its zones are not in the directories where they last served").await?;
+        return unless_corrupt(origin::record(catalog, |_| start.found.clone()).await);
+    }
+    unless_corrupt(record(catalog, &start.found).await)
+}
+
+/// A row that is corrupt in all zones must not keep the rest of the store from serving (B15).
+fn unless_corrupt<T: Default>(result: CatalogResult<T>) -> CatalogResult<T> {
+    match result {
+        Err(CatalogError::Corrupt(_)) => Ok(T::default()),
+        result => result,
+    }
+}
+
+/// A zone that is offline keeps its recorded directory.
+async fn record(catalog: &LogCatalog, found: &Directories) -> CatalogResult<()> {
+    let merge = |recorded: Option<Directories>| -> Directories {
+        let recorded = recorded.unwrap_or_default();
+        std::array::from_fn(|zone| found[zone].as_ref().or(recorded[zone].as_ref()).cloned())
+    };
+    origin::record(catalog, merge).await
+}
+
+/// Records the directory of a zone that was rebuilt or has returned, so that a restart after new disks needs no review.
+pub(super) fn job(catalog: Arc<LogCatalog>) -> Registration {
+    let recorded = catalog.machine().log().start_origins().found.clone();
+    Registration::new("origin", CHECK_INTERVAL, move |_| Recorder { catalog: catalog.clone(), recorded: recorded.clone() })
+        .cancellable()
+}
+
+struct Recorder {
+    catalog: Arc<LogCatalog>,
+    recorded: Directories,
+}
+
+impl Job for Recorder {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(async {
+            let zones = self.catalog.machine().log().zones();
+            let found: Directories = std::array::from_fn(|zone| {
+                let open = zones[zone].borrow().directory.as_ref().map(|directory| directory.origin());
+                open.or_else(|| self.recorded[zone].clone())
+            });
+            if found != self.recorded {
+                record(&self.catalog, &found).await?;
+                self.recorded = found;
+            }
+            Ok(false)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Inode 0 stands for an unknown directory.
+    fn directories(path: &str, inodes: [u64; ZONE_COUNT], created: Option<u64>) -> Directories {
+        inodes.map(|inode| {
+            let origin = serde_json::from_value(json!({ "path": path, "inode": inode, "created": created })).unwrap();
+            (inode > 0).then_some(origin)
+        })
+    }
+
+    #[test]
+    fn p5_a_store_is_a_copy_unless_two_zones_have_stayed() {
+        let recorded = directories("/data", [1, 2, 3], Some(7));
+        for (path, inodes, created, expected) in [
+            ("/data", [1, 2, 3], Some(7), false),
+            ("/data/", [1, 2, 3], None, false),
+            ("/data", [1, 2, 0], Some(7), false),
+            ("/data", [1, 2, 9], Some(7), false),
+            ("/data", [1, 8, 9], Some(7), true),
+            ("/data", [0, 8, 9], Some(7), true),
+            ("/data", [1, 2, 3], Some(8), true),
+            ("/snapshot", [1, 2, 3], Some(7), true),
+        ] {
+            assert_eq!(may_be_copy(&recorded, &directories(path, inodes, created)), expected, "{path} {inodes:?} {created:?}");
+        }
+        assert!(!may_be_copy(&Directories::default(), &recorded), "a new store, or one of release 0.2.0");
+    }
+
+    #[tokio::test]
+    async fn the_note_is_stable() {
+        let text = r#"{"format":1,"place":[{"path":"/data/a","inode":1,"created":7},{"path":"/data/b","inode":2},null]}"#;
+        cairn_testkit::notes::assert_stable(origin::note::<Directories>, "origin", text).await;
+    }
+}
