@@ -360,6 +360,7 @@ impl ClusterSupervisor {
             Decision::Refuse => self.pause_garbage_collection(&unsealed).await.map_err(|error| error.to_string()),
             Decision::Quarantine if !is_backup_test => {
                 tracing::error!(zone = %self.name, volumes = ?unsealed, "volumes have lost durable data and are quarantined: they take no writes until their chunks are verified");
+                zone.disregard_foreign_volumes(&unsealed).await;
                 zone.quarantine(&unsealed, SEAL_MISSING).await.map_err(|error| error.to_string())
             }
             _ => Ok(()),
@@ -387,7 +388,10 @@ impl ClusterSupervisor {
         }
         self.state.0.write().ownership.confirm();
         zone.set_access(Access::FullUntil(Instant::now()));
-        for volume in volumes.into_iter().filter(|_| takeover == Takeover::Reseal) {
+        if zone.disregard_foreign_volumes(&volumes).await || takeover == Takeover::Quarantine {
+            return;
+        }
+        for volume in volumes {
             if let Err(error) = zone.release_quarantine(volume).await {
                 tracing::warn!(zone = %self.name, volume, %error, "cannot seal a volume for the restored catalog; it stays quarantined");
             }

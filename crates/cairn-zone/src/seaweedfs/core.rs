@@ -69,6 +69,8 @@ pub struct Core {
     pub access: Mutex<Access>,
     /// Set once probing has stopped.
     pub closed: AtomicBool,
+    /// Whether the incarnation may start beside the volumes of another copy of the catalog (P8).
+    pub disregards_foreign: AtomicBool,
     /// Requests an early probe.
     pub probe_requested: Notify,
     /// Unreadable needles that listings have skipped.
@@ -149,6 +151,7 @@ impl Core {
             retired: RwLock::default(),
             unreadable_needles: AtomicU64::new(0),
             closed: AtomicBool::new(false),
+            disregards_foreign: AtomicBool::new(false),
             probe_requested: Notify::new(),
             store,
             zone,

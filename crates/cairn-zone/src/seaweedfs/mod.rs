@@ -20,6 +20,7 @@ mod core;
 mod delete;
 mod disks;
 mod drain;
+mod foreign;
 pub mod format;
 pub mod fuzz;
 mod grpc;

@@ -145,12 +145,12 @@ impl Core {
             lists = !located.is_ok_and(|located| schedule.relocate(&recorded.record, &due, located));
         }
         if lists {
-            let mut listed = self.list_own_cluster(&mut recorded).await;
+            let mut listed = self.list_own_cluster(&mut recorded, began).await;
             *self.retired.write() =
                 if let Ok(Ok(listing)) = &mut listed { std::mem::take(&mut listing.retired) } else { BTreeMap::new() };
             match listed.inspect_err(|_| self.observed.write().is_online = false)? {
                 Ok(listing) => schedule.take_listing(listing, &recorded, has_lapsed),
-                Err(why) => return Ok(self.unverified(ProbeResult::empty(began), why)),
+                Err(refused) => return Ok(refused),
             }
             due = schedule.due(&recorded, self.in_use(began, is_sealer));
         }
@@ -194,21 +194,39 @@ impl Core {
         volumes
     }
 
-    /// Lists the cluster, or returns why it is not this zone's. Starts the incarnation if it has no volume yet.
-    async fn list_own_cluster(&self, recorded: &mut Arc<VersionedRecord>) -> Result<Result<Listing, String>, ZoneError> {
+    /// Lists the cluster, or returns the probe's result if it is not this zone's. Starts the incarnation if it has no volume yet.
+    async fn list_own_cluster(
+        &self,
+        recorded: &mut Arc<VersionedRecord>,
+        began: Instant,
+    ) -> Result<Result<Listing, ProbeResult>, ZoneError> {
+        let refused = |why| self.unverified(ProbeResult::empty(began), why);
         let listing = self.volumes.list_cluster().await?;
         let begins = recorded.record.expected().next().is_none();
-        if let Some(why) =
-            self.ownership_conflict(&listing, begins).or_else(|| self.access().read_only_reason().filter(|_| begins))
-        {
-            return Ok(Err(why));
+        if let Some(why) = self.ownership_conflict(&listing, begins) {
+            return Ok(Err(refused(why)));
         }
         if !begins {
             return Ok(Ok(listing));
         }
+        let foreign = self.foreign_volumes(&listing, &recorded.record).await?;
+        if !foreign.is_empty() {
+            // Another gateway of this catalog may have started the incarnation meanwhile.
+            *recorded = self.record_cache.load().await?;
+            if recorded.record.expected().next().is_some() {
+                return Ok(Ok(self.volumes.list_cluster().await?));
+            }
+            let sizes = listing.volumes.iter().map(|(volume, found)| (*volume, found.size)).collect();
+            let probed = refused("another copy of the catalog has written to the cluster".to_owned());
+            // The caller decides as for any volumes that are newer than the record (P8).
+            return Ok(Err(ProbeResult { unverified: None, ahead: foreign.clone(), unsealed: foreign, sizes, ..probed }));
+        }
+        if let Some(why) = self.access().read_only_reason() {
+            return Ok(Err(refused(why)));
+        }
         let listing = self.begin().await?;
         *recorded = self.record_cache.seen();
-        Ok(listing)
+        Ok(listing.map_err(refused))
     }
 
     /// Checks these volumes, and inspects their servers.
