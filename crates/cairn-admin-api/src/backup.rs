@@ -30,6 +30,9 @@ pub struct NewBackup {
     pub directory: String,
     /// The longest time for which deletion and compaction wait for the backup; 1 second to 7 days. The default is 6 hours.
     pub hold_seconds: Option<u64>,
+    /// Continue a directory that this store wrote before it was copied or moved. The original can then no longer use it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub take_over: bool,
 }
 
 /// Whether a backup is running, or its outcome.

@@ -140,6 +140,7 @@ logged_inputs! {
     configuration = "/configuration",
     directory = "/directory",
     hold_seconds = "/holdSeconds",
+    take_over = "/takeOver",
     kind = "/kind",
     document = "/document",
     manifest_field = "/field",

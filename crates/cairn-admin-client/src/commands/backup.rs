@@ -33,6 +33,9 @@ pub enum BackupCommand {
         /// The longest time for which deletion and compaction wait for the backup; up to 7d [default: 6h]
         #[arg(long, value_name = "DURATION", value_parser = duration_in(Duration::from_secs(1)..=Duration::from_hours(7 * 24)))]
         hold: Option<Duration>,
+        /// Continue a directory that this store wrote before it was moved or copied; only if it replaces the original
+        #[arg(long)]
+        take_over: bool,
         /// Whether it may exist.
         #[command(flatten)]
         existing: Existing,
@@ -46,10 +49,10 @@ pub enum BackupCommand {
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: BackupCommand) -> ClientResult<ExitCode> {
     let backup = match command {
-        BackupCommand::Create { directory, hold, existing } => {
+        BackupCommand::Create { directory, hold, take_over, existing } => {
             let path = std::path::absolute(&directory).unwrap_or(directory);
             let directory = path.to_str().ok_or_else(|| Failure::invalid("the path is not valid UTF-8"))?.to_owned();
-            let request = NewBackup { directory: directory.clone(), hold_seconds: hold.map(|hold| hold.as_secs()) };
+            let request = NewBackup { directory: directory.clone(), hold_seconds: hold.map(|hold| hold.as_secs()), take_over };
             let started = match client.call(endpoints::StartBackup(request)).await {
                 Err(failure) if existing.is_ignored && failure.code == FailureCode::Exists => {
                     Some(client.call(endpoints::GetBackup()).await?)

@@ -130,7 +130,9 @@ fn start(admin: &Admin, request: NewBackup) -> ApiResult<api::Backup> {
     let zones = admin.zone_locations.iter().map(|(_, location)| PathBuf::from(location));
     let own: Vec<PathBuf> = admin.backups.data.get().cloned().into_iter().chain(zones).collect();
     let environment = Environment::real();
-    let run = Arc::new(BackupRun::new(environment.clone(), log.store(), path.clone()));
+    let mut run = BackupRun::new(environment.clone(), log.store(), path.clone());
+    run.takes_over = request.take_over;
+    let run = Arc::new(run);
     *admin.backups.latest.lock() = Some((run.clone(), request.directory));
     let (store, log, backup) = (database.store.clone(), log.clone(), run.clone());
     // The backup's disk may hang, so only this thread touches it.

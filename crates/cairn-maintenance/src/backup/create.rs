@@ -52,6 +52,12 @@ fn run_note(run: u64) -> Note<Bytes> {
     BACKUP_RUN.of(format_args!("{run:016x}"))
 }
 
+/// The text of a run's note. Releases before 0.7.0 leave it empty, and their embedded catalogs are all in generation 0.
+async fn generation_text(store: &Store) -> BackupResult<Bytes> {
+    let generation = store.storage().query(|catalog| catalog.generations()).await?.now;
+    Ok(if generation == 0 { Bytes::new() } else { generation.to_string().into() })
+}
+
 /// How far a run is.
 #[derive(Debug, Clone, Default)]
 pub struct BackupProgress {
@@ -94,6 +100,8 @@ pub struct BackupRun {
     pub(super) environment: Environment,
     pub(super) directory: Directory,
     progress: Mutex<BackupProgress>,
+    /// Whether the run may continue a directory that the store wrote before it was copied or moved (S7).
+    pub takes_over: bool,
     /// A stop makes the backup fail at its next chunk or page.
     pub control: Run,
 }
@@ -103,7 +111,7 @@ impl BackupRun {
     #[must_use]
     pub fn new(environment: Environment, store_id: StoreId, path: PathBuf) -> Self {
         let (id, directory) = (environment.random.next_u64(), Directory { disk: Arc::clone(&environment.disk), path });
-        Self { store_id, id, environment, directory, progress: Mutex::default(), control: Run::new("backup") }
+        Self { store_id, id, environment, directory, progress: Mutex::default(), takes_over: false, control: Run::new("backup") }
     }
 
     /// The random number that identifies this run.
@@ -173,9 +181,15 @@ impl BackupRun {
             if owner.store != self.store_id {
                 return Err(refused(&format!("holds a backup of another store, {}. Name a new directory", owner.store)));
             }
-            if store.storage().query(|catalog| run_note(owner.run).load(catalog)).await?.1.is_none() {
+            let Some(written_in) = store.storage().query(|catalog| run_note(owner.run).load(catalog)).await?.1 else {
                 return Err(refused(
                     "holds a backup of another history of this store: the store was copied or rolled back. Name a new directory",
+                ));
+            };
+            if written_in != generation_text(store).await? && !self.takes_over {
+                return Err(refused(
+                    "holds a backup from before this store was copied or moved, so it may be the original's backup. Name a new \
+                     directory. If this store replaces the original, add --take-over",
                 ));
             }
         }
@@ -236,7 +250,8 @@ impl BackupRun {
         };
         // After the snapshot, and before any of its data is in the directory (S7). Each snapshot therefore has its own note.
         let run = self.environment.random.next_u64();
-        store.storage().change(|catalog| run_note(run).save(catalog, 0, &Bytes::new())).await?;
+        let generation = generation_text(store).await?;
+        store.storage().change(|catalog| run_note(run).save(catalog, 0, &generation)).await?;
         self.directory.write_document(OWNER, &Owner { format: FORMAT, store: self.store_id, run }).await?;
         RowWriter::write(self, store, snapshot, manifest).await
     }

@@ -17,16 +17,16 @@ use crate::operations::Fixture;
 use crate::service::{Service, cairn, eventually, status, succeed};
 
 /// A working directory with the master key file `keys`. The tests put their backup in `backup`.
-struct Scratch(TempDir);
+pub struct Scratch(TempDir);
 
 impl Scratch {
-    fn of(service: &Service) -> Self {
+    pub fn of(service: &Service) -> Self {
         let scratch = Self(tempfile::tempdir().unwrap());
         service.text(&format!("master-key export {}", scratch.path("keys").display()));
         scratch
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub fn path(&self, name: &str) -> PathBuf {
         self.0.path().join(name)
     }
 
@@ -37,28 +37,28 @@ impl Scratch {
     }
 
     #[track_caller]
-    fn json(&self, data: &Path, line: &str) -> Value {
+    pub fn json(&self, data: &Path, line: &str) -> Value {
         let outcome = Outcome::of(self.command(data, line).arg("--json"));
         assert_eq!(outcome.code, 0, "{line}: {outcome:?}");
         serde_json::from_str(&outcome.output).unwrap()
     }
 
     #[track_caller]
-    fn assert_fails(&self, data: &Path, line: &str, parts: &[&str]) {
+    pub fn assert_fails(&self, data: &Path, line: &str, parts: &[&str]) {
         let outcome = Outcome::of(&mut self.command(data, line));
         assert_eq!(outcome.code, 1, "{line}: {outcome:?}");
         assert_contains(&(outcome.output + &outcome.error), parts);
     }
 
     /// Restores the backup and starts a gateway on it.
-    fn restore(&self, options: &str) -> Service {
+    pub fn restore(&self, options: &str) -> Service {
         let directory = tempfile::tempdir().unwrap();
         self.json(&directory.path().join("data"), &format!("{RESTORE}{options}"));
         Service::try_start::<&str>(directory, &[], &[]).unwrap()
     }
 
     /// The contents of every file of the backup. Asserts that only its owner has access.
-    fn files(&self) -> BTreeMap<PathBuf, Vec<u8>> {
+    pub fn files(&self) -> BTreeMap<PathBuf, Vec<u8>> {
         let (mut files, mut paths) = (BTreeMap::new(), vec![self.path("backup")]);
         while let Some(path) = paths.pop() {
             assert_eq!(mode(&path), if path.is_dir() { 0o700 } else { 0o600 }, "{}", path.display());
@@ -83,11 +83,11 @@ fn mode(path: &Path) -> u32 {
     std::fs::metadata(path).unwrap().permissions().mode() & 0o777
 }
 
-async fn put(service: &Service, key: &str, body: Vec<u8>) {
+pub async fn put(service: &Service, key: &str, body: Vec<u8>) {
     succeed(&service.root, S3Request::new("PUT", path("bucket", key)).body(body)).await;
 }
 
-async fn get(client: &S3Client, key: &str) -> Option<Vec<u8>> {
+pub async fn get(client: &S3Client, key: &str) -> Option<Vec<u8>> {
     let response = client.send(&S3Request::new("GET", path("bucket", key))).await.unwrap();
     assert!(matches!(response.status, 200 | 404), "{key}: {}", response.text());
     (response.status == 200).then_some(response.body)
@@ -330,7 +330,7 @@ async fn wrong_directories_and_wrong_keys_are_refused() {
         scratch.assert_fails(&data, &format!("{line} --config clustered.toml"), &["clustered-backup.md"]);
     }
 
-    // The store is rolled back to a copy from before the backup, so it issues the backup's blob IDs again.
+    // The store is rolled back to a copy from before the backup, so it lacks what the backup has.
     let service = service.stop_and_restart(|data| crate::copy(data, &scratch.path("copy"))).unwrap();
     create_bucket(&service.root, "bucket").await;
     put(&service, "object", vec![1; 100_000]).await;

@@ -10,6 +10,7 @@ mod command_line;
 #[path = "../common/mod.rs"]
 mod common;
 mod containers;
+mod copies;
 mod doctor;
 mod documents;
 mod encryption;
