@@ -5,41 +5,47 @@
 //! the next one compares again. While clients write, each pass copies the latest changes. The last passes run under a write
 //! freeze, and the migration is complete when a pass finds no difference.
 //!
+//! A target may hold the blobs of an earlier run, also from a copy of the store. Each run compares their bytes once (S9).
+//!
 //! Meanwhile the target serves no clients and runs no background jobs, which would treat half-copied data as garbage.
+
+mod blobs;
+mod state;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_catalog::notes::{MIGRATION, MigrationMark};
 use cairn_catalog::state::{Table, tables};
 use cairn_catalog::{
-    AssignedNumbers, Catalog, CatalogError, CloseSilentSessions, ImportRows, ImportedRow, ListRows, WriteFreeze,
+    AssignedNumbers, CatalogError, CloseSilentSessions, Generations, ImportRows, ImportedRow, ListRows, WriteFreeze,
 };
 use cairn_replica::WriterSession;
-use cairn_replica::catalog_port::{Blob, PortError};
-use cairn_replica::transfer::{TransferError, transfer};
+use cairn_replica::catalog_port::PortError;
+use cairn_replica::transfer::TransferError;
 use cairn_store::Store;
 use cairn_store::api::StoreError;
 use cairn_store::encryption::migrated_setting;
 use cairn_store::losses::{Condition, Losses};
 use cairn_store::secrets::SecretError;
 use cairn_types::codec::{DecodeError, Record};
-use cairn_types::records::{AccessKeyRecord, BlobRecord, InlineId, UsageRecord};
-use cairn_types::{BucketId, ChunkId, SessionId};
-use futures::StreamExt;
+use cairn_types::records::{AccessKeyRecord, InlineId, UsageRecord};
+use cairn_types::{BucketId, SessionId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
+
+use self::blobs::{Compared, Verified};
+pub use self::state::{MigrationState, clear_migration_state, moved};
 
 /// The page size for rows.
 const PAGE: u32 = 1000;
 /// The maximum rows and bytes in one commit to the target.
 pub(crate) const COMMIT_ROWS_MAX: usize = 500;
 pub(crate) const COMMIT_BYTES_MAX: usize = 1024 * 1024;
-/// The number of blobs that are copied concurrently. Each has one chunk in memory.
-const BLOB_CONCURRENCY: usize = 4;
 /// The interval between passes while clients write.
 const PASS_INTERVAL: Duration = Duration::from_secs(5);
 /// The delay before a retry.
@@ -142,6 +148,9 @@ pub struct StoreMigration {
     report: Mutex<MigrationReport>,
     /// Whether the cutover has been requested.
     ending: watch::Sender<bool>,
+    /// The revision of the target's mark that this run has saved. A later run saves another.
+    claim: AtomicU64,
+    verified: Mutex<Verified>,
 }
 
 impl StoreMigration {
@@ -160,7 +169,8 @@ impl StoreMigration {
             frozen_for: Duration::ZERO,
             problem: None,
         };
-        Arc::new(Self { from, to, report: Mutex::new(report), ending: watch::Sender::new(false) })
+        let ending = watch::Sender::new(false);
+        Arc::new(Self { from, to, report: Mutex::new(report), ending, claim: AtomicU64::new(0), verified: Mutex::default() })
     }
 
     /// The current progress.
@@ -176,39 +186,80 @@ impl StoreMigration {
         self.ending.send_replace(true);
     }
 
-    /// Marks the target as being filled from the store `name`, so that no gateway serves it.
+    /// Marks the target as being filled from the store `name`, so that no gateway serves it. Ends any earlier run to that target.
     ///
     /// # Errors
     /// [`MigrationError::Refused`] if the target holds data from elsewhere.
     pub async fn begin(&self, name: &str) -> Result<(), MigrationError> {
         let catalog = self.to.storage().catalog();
         let target_error = |error| MigrationError::Catalog(Side::Target, error);
-        let generations =
-            self.from.storage().catalog().generations().await.map_err(|error| MigrationError::Catalog(Side::Source, error))?;
-        if generations.has_unreviewed_loss() {
-            return Err(MigrationError::Refused(
-                "the source's catalog may have lost commits, and that has not been reviewed: see `cairn admin catalog status` first. Nothing was changed.".to_owned(),
-            ));
-        }
+        let is_empty = async |table| {
+            let page = catalog.rows(ListRows { table, after: None, limit: 1 }).await;
+            page.map(|page| page.rows.is_empty()).map_err(target_error)
+        };
+        let generations = self.generations().await?;
         let mark = MigrationMark::Filling(name.to_owned());
         let (revision, found) = MIGRATION.load(catalog).await.map_err(target_error)?;
-        if found.as_ref() == Some(&mark) {
-            return Ok(());
-        }
         for table in [tables::TENANTS, tables::ACCOUNTS, tables::BUCKETS, tables::CURRENT] {
-            let rows = catalog.rows(ListRows { table, after: None, limit: 1 }).await.map_err(target_error)?.rows;
-            if !rows.is_empty() {
+            if found.as_ref() != Some(&mark) && !is_empty(table).await? {
                 return Err(MigrationError::Refused(
                     "the target store is not empty, and its contents did not come from this store. Nothing was changed."
                         .to_owned(),
                 ));
             }
         }
-        if MIGRATION.save(catalog, revision, &mark).await.map_err(target_error)? {
-            Ok(())
-        } else {
-            Err(MigrationError::Refused("another migration is filling the target store. Nothing was changed.".to_owned()))
+        if !MIGRATION.save(catalog, revision, &mark).await.map_err(target_error)? {
+            return Err(MigrationError::Refused(
+                "another migration is filling the target store. Nothing was changed.".to_owned(),
+            ));
         }
+        self.claim.store(revision + 1, Ordering::Relaxed);
+        // An earlier run can then commit nothing: it checks its claim before it uses another session (S2).
+        self.session().await?;
+        let own = self.to.own_sessions();
+        for (session, _) in catalog.sessions().await.map_err(target_error)?.open {
+            if !own.contains(&session) {
+                catalog.close_session(session).await.map_err(target_error)?;
+            }
+        }
+        let verified = Verified::new(generations, is_empty(tables::BLOBS).await?);
+        *self.verified.lock() = verified;
+        Ok(())
+    }
+
+    /// A PostgreSQL catalog that awaits a review may lack data that only its own zones have (B12), so it cannot be migrated. An
+    /// embedded one is copied with its zones, and passes the review on to the target.
+    async fn source_generations(&self) -> Result<Generations, MigrationError> {
+        let catalog = self.from.storage().catalog();
+        let generations = catalog.generations().await.map_err(|error| MigrationError::Catalog(Side::Source, error))?;
+        if catalog.is_shared() && generations.has_unreviewed_loss() {
+            return Err(MigrationError::Refused(
+                "the source's catalog may have lost commits, and that has not been reviewed: see `cairn admin catalog status` \
+                 first. Nothing was changed."
+                    .to_owned(),
+            ));
+        }
+        Ok(generations)
+    }
+
+    /// The generations of the source and of the target.
+    async fn generations(&self) -> Result<[i64; 2], MigrationError> {
+        let target = self.to.storage().catalog().generations().await;
+        let target = target.map_err(|error| MigrationError::Catalog(Side::Target, error))?;
+        Ok([self.source_generations().await?.now, target.now])
+    }
+
+    /// Fails once another run has claimed the target, for example from a copy of this store.
+    async fn check_claim(&self) -> Result<(), MigrationError> {
+        let loaded = self.to.storage().with_retries(|catalog| MIGRATION.load(catalog)).await;
+        if loaded.map_err(|error| MigrationError::Catalog(Side::Target, error))?.0 == self.claim.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        Err(MigrationError::Refused(
+            "another migration has taken over the target store. Stop one of the two with `cairn admin migrate stop`, and start \
+             the right one again"
+                .to_owned(),
+        ))
     }
 
     /// Runs until the migration is complete or stopped, and returns whether it is complete. Errors are retried and shown in the
@@ -224,18 +275,39 @@ impl StoreMigration {
         self.from.keep_frozen(freeze);
         // The source is marked first, so that both stores are never served at once. A lost response may hide a success, so writes
         // stay frozen until the outcome is known.
-        self.mark_with_retries(Side::Source, MigrationMark::Migrated).await;
-        self.mark_with_retries(Side::Target, MigrationMark::Clear).await;
+        self.mark_source(MigrationMark::Migrated).await;
+        if !self.release_target().await {
+            self.report_error(&MigrationError::Refused(
+                "another migration took over the target store during the cutover. Restart this gateway with --serve-migrated, \
+                 and migrate again"
+                    .to_owned(),
+            ));
+            return false;
+        }
         let mut report = self.report.lock();
         report.frozen_for += began.elapsed();
         (report.step, report.problem) = (MigrationPhase::Done, None);
         true
     }
 
-    async fn mark_with_retries(&self, side: Side, mark: MigrationMark) {
-        let store = if side == Side::Source { &self.from } else { &self.to };
-        while let Err(error) = MIGRATION.update(store.storage().catalog(), |_| Some(mark.clone())).await {
-            self.report_error(&MigrationError::Catalog(side, error));
+    async fn mark_source(&self, mark: MigrationMark) {
+        while let Err(error) = MIGRATION.update(self.from.storage().catalog(), |_| Some(mark.clone())).await {
+            self.report_error(&MigrationError::Catalog(Side::Source, error));
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// Lets gateways serve the target, and returns whether this run still had its claim.
+    async fn release_target(&self) -> bool {
+        let catalog = self.to.storage().catalog();
+        let claim = self.claim.load(Ordering::Relaxed);
+        loop {
+            // The note shows the outcome, also if an earlier response was lost.
+            let saved = MIGRATION.save(catalog, claim, &MigrationMark::Clear).await;
+            match saved.and(MIGRATION.load(catalog).await) {
+                Ok((revision, mark)) => return revision == claim + 1 && mark == Some(MigrationMark::Clear),
+                Err(error) => self.report_error(&MigrationError::Catalog(Side::Target, error)),
+            }
             tokio::time::sleep(RETRY_DELAY).await;
         }
     }
@@ -310,7 +382,7 @@ impl StoreMigration {
         };
         self.report.lock().frozen_for = began.elapsed();
         if let Err(error) = converged {
-            self.mark_with_retries(Side::Source, MigrationMark::Clear).await;
+            self.mark_source(MigrationMark::Clear).await;
             return Err(error);
         }
         Ok(freeze)
@@ -325,12 +397,22 @@ impl StoreMigration {
             self.pass().await?;
             if self.report.lock().rows_changed_last == 0 {
                 self.compare_times().await?;
+                self.pass_on_review().await?;
+                self.check_claim().await?;
                 return self.check_sole_writer().await;
             }
         }
         Err(MigrationError::Refused(
             "the rows of the two stores do not converge, which is a bug. This store keeps serving.".to_owned(),
         ))
+    }
+
+    /// The target of a store that may be a copy deletes nothing either (P5).
+    async fn pass_on_review(&self) -> Result<(), MigrationError> {
+        if !self.source_generations().await?.has_unreviewed_loss() {
+            return Ok(());
+        }
+        self.to.storage().catalog().note_restored().await.map_err(|error| MigrationError::Catalog(Side::Target, error))
     }
 
     /// Checks that no other gateway can write to the source.
@@ -372,6 +454,9 @@ impl StoreMigration {
     async fn pass(&self) -> Result<(), MigrationError> {
         let began = Instant::now();
         self.report.lock().rows_compared = 0;
+        self.check_claim().await?;
+        let generations = self.generations().await?;
+        self.verified.lock().keep_if_in(generations);
         for (side, store) in [(Side::Source, &self.from), (Side::Target, &self.to)] {
             // Without the current incarnations, no copy would count as present.
             store.storage().replicator().refresh_incarnations().await.map_err(unavailable(side))?;
@@ -438,7 +523,9 @@ impl StoreMigration {
     }
 
     async fn session(&self) -> Result<Arc<WriterSession>, MigrationError> {
-        self.to.storage().session().await.map_err(MigrationError::NotReady)
+        let session = self.to.storage().session().await.map_err(MigrationError::NotReady)?;
+        self.check_claim().await?;
+        Ok(session)
     }
 
     async fn table(&self, table: Table, losses: &Losses) -> Result<u64, MigrationError> {
@@ -459,9 +546,9 @@ impl StoreMigration {
                 match self.blob(&key, source_row, target_row, losses)? {
                     Compared::Same => continue,
                     Compared::Changed(row) => pending.push(row),
-                    Compared::ToCopy(blob) => blobs.push(blob),
+                    Compared::ToCopy(blob) => blobs.push(*blob),
                 }
-            } else if let Some(row) = self.row(table, key, source_row, target_row)? {
+            } else if let Some(row) = self.row(table, key.clone(), source_row, target_row)? {
                 pending.push(row);
             } else {
                 continue;
@@ -469,6 +556,8 @@ impl StoreMigration {
             changed += 1;
             if blobs.len() >= COMMIT_ROWS_MAX {
                 self.copy(std::mem::take(&mut blobs)).await?;
+                self.write(&mut pending).await?;
+                self.verified.lock().extend_through(Some(key));
             }
             if pending.is_full() {
                 self.write(&mut pending).await?;
@@ -476,6 +565,9 @@ impl StoreMigration {
         }
         self.copy(blobs).await?;
         self.write(&mut pending).await?;
+        if table == tables::BLOBS {
+            self.verified.lock().extend_through(None);
+        }
         Ok(changed)
     }
 
@@ -546,135 +638,10 @@ impl StoreMigration {
         let value = Some(AccessKeyRecord { sealed_secret, ..source_row }.encode());
         Ok(Some(ImportedRow::Plain { table, key, value }))
     }
-
-    /// Compares a blob, ignoring its locators, which differ between the stores. Blobs pending deletion are not copied. The
-    /// target may lack the chunks in `losses`.
-    fn blob(
-        &self,
-        key: &Bytes,
-        source_row: Option<Bytes>,
-        target_row: Option<Bytes>,
-        losses: &Losses,
-    ) -> Result<Compared, MigrationError> {
-        let id = tables::read_blob_key(key).map_err(|error| MigrationError::Catalog(Side::Source, error))?;
-        let source_row =
-            source_row.map(|row| BlobRecord::decode(&row)).transpose()?.filter(|blob| blob.pending_deletion.is_none());
-        let target_row = target_row.map(|row| BlobRecord::decode(&row)).transpose()?;
-        let incarnations = self.to.storage().replicator().incarnations();
-        let is_copied = |BlobRecord { content, .. }: &BlobRecord| {
-            let is_lost = |ordinal| losses.contains_key(&ChunkId { blob: id, ordinal });
-            content.ordinals().all(|chunk| content.margin(chunk, &incarnations) > Some(0) || is_lost(chunk))
-        };
-        Ok(match (source_row, target_row) {
-            (None, None) => Compared::Same,
-            (None, Some(_)) => Compared::Changed(ImportedRow::Blob { id, record: None }),
-            (Some(source_row), Some(target_row)) if target_row.pending_deletion.is_none() && is_copied(&target_row) => {
-                if source_row.references == target_row.references {
-                    Compared::Same
-                } else {
-                    Compared::Changed(ImportedRow::Blob {
-                        id,
-                        record: Some(BlobRecord { references: source_row.references, ..target_row }),
-                    })
-                }
-            }
-            (Some(source_row), _) => Compared::ToCopy((id, source_row)),
-        })
-    }
-
-    async fn is_referenced(&self, id: cairn_types::BlobId) -> Result<bool, MigrationError> {
-        let found =
-            self.from.storage().catalog().blobs(vec![id]).await.map_err(|error| MigrationError::Catalog(Side::Source, error))?;
-        Ok(found.into_iter().flatten().any(|(_, blob)| blob.pending_deletion.is_none()))
-    }
-
-    async fn copy(&self, blobs: Vec<(cairn_types::BlobId, BlobRecord)>) -> Result<(), MigrationError> {
-        if blobs.is_empty() {
-            return Ok(());
-        }
-        // Held until the rows that reference the new chunks are committed.
-        let session = self.session().await?;
-        let copied = futures::stream::iter(blobs).map(|(id, record)| {
-            let session = &session;
-            async move {
-                let blob = Blob::new((id, record.clone()));
-                let content = transfer(self.from.storage().replicator(), self.to.storage().replicator(), session, &blob).await;
-                (id, record, content)
-            }
-        });
-        let mut copied = copied.buffer_unordered(BLOB_CONCURRENCY.min(self.to.config().replicator.copies_at_once));
-        let mut failed = None;
-        while let Some((id, mut record, content)) = copied.next().await {
-            match content {
-                Ok(content) => {
-                    let bytes = content.length();
-                    record.content = content;
-                    self.import_under(&session, vec![ImportedRow::Blob { id, record: Some(record) }]).await?;
-                    let mut report = self.report.lock();
-                    report.rows_changed += 1;
-                    report.blobs_copied += 1;
-                    report.bytes_copied += bytes;
-                }
-                // The blob was deleted after it was listed, and its grace period is over.
-                Err(TransferError::NoCopy(_)) if !self.is_referenced(id).await? => {}
-                // The other blobs are still copied.
-                Err(error) => failed = Some(error),
-            }
-        }
-        failed.map_or(Ok(()), |error| Err(error.into()))
-    }
 }
 
 fn unavailable(side: Side) -> impl Fn(PortError) -> MigrationError {
     move |error| MigrationError::Catalog(side, CatalogError::Unavailable(error.to_string()))
-}
-
-/// A cutover whose session has had no heartbeat for this long counts as abandoned.
-const CUTOVER_SESSION_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// A store's migration state, from its note.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum MigrationState {
-    /// No migration: the store may be served.
-    No,
-    /// The store is the target of an unfinished migration.
-    Filling,
-    /// The store has been migrated away.
-    Migrated,
-    /// The store's cutover is in progress.
-    Ending,
-    /// The store is the target of an unfinished restore from a backup.
-    Restoring,
-}
-
-/// Reads the migration state, which decides whether a store may be served.
-pub async fn moved(catalog: &dyn Catalog) -> Result<MigrationState, CatalogError> {
-    Ok(match MIGRATION.load(catalog).await?.1.unwrap_or(MigrationMark::Clear) {
-        MigrationMark::Clear => MigrationState::No,
-        // An embedded store has one process at a time, so the process that ran the cutover has exited.
-        MigrationMark::Cutover(_) if !catalog.is_shared() => MigrationState::No,
-        MigrationMark::Cutover(session) => {
-            let (now, open) = (catalog.time().await?, catalog.sessions().await?.open);
-            let cutover_session = open.iter().find(|(open, _)| *open == session);
-            let is_alive = cutover_session.is_some_and(|(_, record)| now.since(record.heartbeat) < CUTOVER_SESSION_TIMEOUT);
-            if is_alive { MigrationState::Ending } else { MigrationState::No }
-        }
-        MigrationMark::Migrated => MigrationState::Migrated,
-        MigrationMark::Restoring => MigrationState::Restoring,
-        MigrationMark::Filling(_) => MigrationState::Filling,
-    })
-}
-
-/// Clears a store's migration state.
-pub async fn clear_migration_state(catalog: &dyn Catalog) -> Result<(), CatalogError> {
-    // This runs at every start, which rarely has anything to clear.
-    MIGRATION.update(catalog, |mark| (mark? != MigrationMark::Clear).then_some(MigrationMark::Clear)).await.map(drop)
-}
-
-enum Compared {
-    Same,
-    Changed(ImportedRow),
-    ToCopy((cairn_types::BlobId, BlobRecord)),
 }
 
 /// Rows that wait to be committed to the target.

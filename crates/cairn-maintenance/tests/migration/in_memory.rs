@@ -27,14 +27,14 @@ use cairn_zone::{Zone, ZoneError};
 use tokio::sync::watch;
 
 /// An empty target, whose zones are in their fifth incarnation.
-struct Other {
-    catalog: Arc<InMemoryCatalog>,
-    zones: [cairn_testkit::faulty_zone::FaultyZone; 3],
+pub struct Other {
+    pub catalog: Arc<InMemoryCatalog>,
+    pub zones: [cairn_testkit::faulty_zone::FaultyZone; 3],
     random: Arc<SimRandom>,
 }
 
 impl Other {
-    async fn new(world: &World) -> Self {
+    pub async fn new(world: &World) -> Self {
         let catalog = Arc::new(InMemoryCatalog::in_memory_with_lag(limits(), world.clock.clone(), 3));
         register_zones(&catalog, Incarnation(5)).await;
         let zone = |seed| cairn_testkit::faulty_zone::FaultyZone::new(Arc::new(MemoryZone::new(Incarnation(5))), seed);
@@ -42,7 +42,7 @@ impl Other {
     }
 
     /// Starts the target with a different master key.
-    fn start(&self, runs_jobs: bool) -> Arc<Store> {
+    pub fn start(&self, runs_jobs: bool) -> Arc<Store> {
         Store::start(StoreParts {
             catalog: self.catalog.clone(),
             zones: self.zones.clone().map(|zone| Arc::new(zone) as Arc<dyn Zone>),
@@ -54,7 +54,7 @@ impl Other {
 }
 
 /// A stop signal that never fires.
-fn never() -> watch::Receiver<bool> {
+pub fn never() -> watch::Receiver<bool> {
     let (stop, stopped) = watch::channel(false);
     // Keeps the sender alive for the whole test.
     std::mem::forget(stop);
@@ -77,7 +77,7 @@ async fn fill(world: &World) {
     world.delete("large/0", None).await;
 }
 
-async fn until(moving: &StoreMigration, what: impl Fn(&cairn_maintenance::migration::MigrationReport) -> bool) {
+pub async fn until(moving: &StoreMigration, what: impl Fn(&cairn_maintenance::migration::MigrationReport) -> bool) {
     let end = tokio::time::Instant::now() + Duration::from_secs(3_600);
     while !what(&moving.report()) {
         assert!(tokio::time::Instant::now() < end, "{:?}", moving.report());

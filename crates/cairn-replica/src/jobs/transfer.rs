@@ -70,6 +70,31 @@ pub async fn transfer(
     Ok(target.content)
 }
 
+/// Whether `found`, a blob of the target store, has the bytes of the source's blob with the same ID (S9). A chunk that the target
+/// cannot read counts as different. A chunk that the source has lost counts as equal only under a unique ID (S8).
+pub async fn has_same_data(
+    from: &Arc<Replicator>,
+    to: &Arc<Replicator>,
+    blob: &Blob,
+    found: &Blob,
+) -> Result<bool, TransferError> {
+    if blob.content.unplaced(Layout::ThreeCopies) != found.content.unplaced(Layout::ThreeCopies) {
+        return Ok(false);
+    }
+    for chunk in blob.content.ordinals() {
+        let wanted = match read(from, blob, chunk).await {
+            // The target may have the last copy.
+            Err(TransferError::Lost(..)) if blob.id.is_unique() => continue,
+            Err(TransferError::Lost(..)) => return Ok(false),
+            data => data?,
+        };
+        if !to.read_chunk(found, chunk, &mut Vec::new()).await.is_ok_and(|data| data.concat() == wanted.concat()) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
 /// Reads and verifies a chunk (B1) by its blob's current record, which may be pending deletion. The caller can retry after an
 /// error, because repair or a conversion may have moved the chunk.
 pub async fn read_current(from: &Arc<Replicator>, id: ChunkId) -> Result<Vec<Bytes>, TransferError> {

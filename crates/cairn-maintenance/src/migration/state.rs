@@ -1,0 +1,48 @@
+//! Whether a store's part in a migration or a restore lets a gateway serve it.
+
+use std::time::Duration;
+
+use cairn_catalog::notes::{MIGRATION, MigrationMark};
+use cairn_catalog::{Catalog, CatalogError};
+
+/// A cutover whose session has had no heartbeat for this long counts as abandoned.
+const CUTOVER_SESSION_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A store's migration state, from its note.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MigrationState {
+    /// No migration: the store may be served.
+    No,
+    /// The store is the target of an unfinished migration.
+    Filling,
+    /// The store has been migrated away.
+    Migrated,
+    /// The store's cutover is in progress.
+    Ending,
+    /// The store is the target of an unfinished restore from a backup.
+    Restoring,
+}
+
+/// Reads the migration state, which decides whether a store may be served.
+pub async fn moved(catalog: &dyn Catalog) -> Result<MigrationState, CatalogError> {
+    Ok(match MIGRATION.load(catalog).await?.1.unwrap_or(MigrationMark::Clear) {
+        MigrationMark::Clear => MigrationState::No,
+        // An embedded store has one process at a time, so the process that ran the cutover has exited.
+        MigrationMark::Cutover(_) if !catalog.is_shared() => MigrationState::No,
+        MigrationMark::Cutover(session) => {
+            let (now, open) = (catalog.time().await?, catalog.sessions().await?.open);
+            let cutover_session = open.iter().find(|(open, _)| *open == session);
+            let is_alive = cutover_session.is_some_and(|(_, record)| now.since(record.heartbeat) < CUTOVER_SESSION_TIMEOUT);
+            if is_alive { MigrationState::Ending } else { MigrationState::No }
+        }
+        MigrationMark::Migrated => MigrationState::Migrated,
+        MigrationMark::Restoring => MigrationState::Restoring,
+        MigrationMark::Filling(_) => MigrationState::Filling,
+    })
+}
+
+/// Clears a store's migration state.
+pub async fn clear_migration_state(catalog: &dyn Catalog) -> Result<(), CatalogError> {
+    // This runs at every start, which rarely has anything to clear.
+    MIGRATION.update(catalog, |mark| (mark? != MigrationMark::Clear).then_some(MigrationMark::Clear)).await.map(drop)
+}
