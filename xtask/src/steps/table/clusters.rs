@@ -182,8 +182,8 @@ pub const STEPS: &[Step] = &[
         what: "the hosts' program finds gaps in the WAL, chooses the timeline to restore, and keeps a standby that may be needed",
         needs: &[&provision::BOTO3, &provision::ETCD],
         needs_build: false,
-        seconds: 3,
-        cpu_seconds: 2,
+        seconds: 15,
+        cpu_seconds: 6,
         minutes_max: 5,
         run: hosts::unit,
         ..SUITE
