@@ -133,7 +133,7 @@ pub struct NewImport {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct CancelImport {
-    /// Required between the switch and the end of the import. The bucket then keeps only what has been copied.
+    /// Required between the switch and the end of the import, and before it if the source has lost data or is another server.
     #[serde(default)]
     pub force: bool,
     /// Before the switch, deletes the copy at once instead of moving it to the trash.
@@ -191,13 +191,13 @@ pub struct Import {
     /// Whether the last comparison found everything of the source in the bucket, and no change after the switch. It says
     /// nothing about the remote's other buckets.
     pub source_can_be_turned_off: bool,
-    /// Why that is false, although no key is reported.
+    /// Why that is false, although no key is reported. For example, Cairn has lost an object of the bucket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
     /// When `lastPass` began, ISO 8601. It says nothing about later changes on the source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checked_at: Option<String>,
-    /// What the import has removed from the bucket since the switch, if anything.
+    /// What the import has removed from the bucket, if anything, apart from the copies that have expired.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub removed: Option<RemovedCopies>,
     /// Before the switch, up to 100 keys that changed on the source while `lastPass` copied them. That is no failure.
@@ -228,7 +228,7 @@ impl Import {
     pub const CHANGING_KEYS_MAX: usize = 100;
 }
 
-/// The copies that an import removed after the switch, because the source had deleted or changed them.
+/// The copies that an import removed, because the source had deleted or changed them.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RemovedCopies {

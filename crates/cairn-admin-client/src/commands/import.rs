@@ -108,7 +108,8 @@ pub enum ImportCommand {
     Accept(findings::AcceptArguments),
     /// Let an import continue although its source is another server, or is much emptier
     ///
-    /// The import then removes from the copy what the source lacks, unless a key is settled.
+    /// The import then removes from the copy what the source lacks, unless a key is settled. What it removes before the
+    /// switch expires with the trash's retention.
     Confirm {
         /// The buckets.
         #[command(flatten)]
@@ -123,7 +124,7 @@ pub enum ImportCommand {
         /// The buckets.
         #[command(flatten)]
         selection: Selection,
-        /// End it although the bucket still reads from the source, and give up what has not been copied
+        /// End it although the source has lost data, or although the bucket still reads from the source
         #[arg(long)]
         force: bool,
         /// Delete the copy at once instead of moving it to the trash
@@ -288,7 +289,7 @@ pub async fn run(client: &Client, output: Output, command: ImportCommand) -> Cli
                 ImportPhase::Cancelled => format!("Cancelled the import of {}, and deleted the copy.\n", import.bucket),
                 _ => format!("Ended the import of {}. The bucket stays.\n", import.bucket),
             };
-            done.iter().map(line).collect()
+            done.iter().map(|import| line(import) + &report::kept_bucket(import)).collect()
         }
     };
     if !done.is_empty() {

@@ -16,6 +16,7 @@ use cairn_types::{AccountId, BucketId, BucketName, ObjectKey, TenantId, WallTime
 use super::Imports;
 use super::configuration::{Configuration, removed_lifecycle};
 use super::guard::{SOURCE, is_emptied};
+use super::losses::LossCheck;
 use super::policy::TRANSLATED;
 use super::source::{Entry, SourceBucket, SourceVersion};
 use crate::{RemoteError, RemoteResult};
@@ -208,7 +209,7 @@ impl Imports {
         let request = |progress: &mut ImportProgress| (progress.requested, progress.error) = (progress.requested + 1, None);
         let progress = self.store(id.database())?.change_import(id, request).await?;
         self.work.notify_one();
-        self.view(id, progress).await?.ok_or_else(no_import)
+        self.view(id, progress, &LossCheck::new(&self.remotes)).await?.ok_or_else(no_import)
     }
 
     /// Hands the bucket to its clients. Nothing may write to the source any more.
@@ -225,6 +226,10 @@ impl Imports {
                     .await
                     .map_err(advise_force)?
                     .unwrap_or(WallTime(self.remotes.environment.clock.wall().as_millis() as u64));
+                // No pass has set the baseline yet, and clients are about to add their own versions (I7).
+                if progress.finished.is_none() {
+                    self.running(id).await?.raise_baseline(progress.survey.versions).await?;
+                }
                 // Every gateway must have the final configuration before it admits a client (R3).
                 if self.stored(id).await?.is_none_or(|(refreshed, _)| refreshed != bucket) {
                     self.objects.wait_for_cache_expiry().await;

@@ -66,7 +66,8 @@ impl Imports {
         Ok(api::Import { phase: api::ImportPhase::Closed, notes, error: None, blocked: false, ..status })
     }
 
-    /// Ends an import. Before the switch that removes the bucket. After it, `force` gives up the keys that are not settled.
+    /// Ends an import. Before the switch that removes the bucket. After it, `force` gives up the keys that are not settled. The
+    /// second bucket stays (I9).
     pub async fn cancel(
         &self,
         author: &Author,
@@ -76,7 +77,7 @@ impl Imports {
         let (bucket, record) = self.stored(id).await?.ok_or_else(no_import)?;
         let status = self.status(id).await?;
         let (to, phase, trashed) = match record.phase {
-            ImportPhase::Copying if !purge && self.trash(author, id).await? => {
+            ImportPhase::Copying if !purge && self.trash(author, id, &status, force).await? => {
                 (ImportPhase::Closed, api::ImportPhase::Cancelled, true)
             }
             ImportPhase::Copying | ImportPhase::Cancelled => (ImportPhase::Cancelled, api::ImportPhase::Cancelled, false),
@@ -103,17 +104,33 @@ impl Imports {
         Ok(api::Import { phase, trashed, ..status })
     }
 
-    /// Moves the copy to the trash. Returns `false` if the trash cannot take it, and the source still has the bucket.
-    async fn trash(&self, author: &Author, id: BucketId) -> RemoteResult<bool> {
+    /// Whether I7 suspects the source. One that does not respond is not suspected for that.
+    async fn suspects_source(&self, id: BucketId) -> RemoteResult<bool> {
+        if is_emptied(&self.store(id.database())?.import_progress(id).await?) {
+            return Ok(true);
+        }
+        let Ok(import) = self.running(id).await else { return Ok(false) };
+        let checked = tokio::time::timeout(PROBE_TIMEOUT, Box::pin(import.check_source())).await;
+        Ok(matches!(checked, Ok(Err(RemoteError::Conflict(_)))))
+    }
+
+    /// Moves the copy to the trash. Returns `false` if the trash cannot take it, and it is empty.
+    async fn trash(&self, author: &Author, id: BucketId, status: &api::Import, force: bool) -> RemoteResult<bool> {
+        let api::Import { remote, bucket, versions, .. } = status;
+        let keep = format!("Keep it with `cairn admin import switch {remote}/{bucket} --force`");
+        // The trash expires.
+        if !force && *versions > 0 && self.suspects_source(id).await? {
+            return Err(RemoteError::Conflict(format!(
+                "the copy may be the only one, because the source is much emptier than it was, or is another server. {keep}, or \
+                 move it to the trash with --force"
+            )));
+        }
         match trash_cancelled_import(self.store(0)?, author, id).await {
             Ok(_) => Ok(true),
-            Err(AdministrationError::Store(StoreError::BucketState(why))) => match self.source_fault(id).await? {
-                None => Ok(false),
-                Some(fault) => Err(RemoteError::Conflict(format!(
-                    "the copy may be the only one, because the source fails ({fault}), and {why}. Keep it with `cairn admin \
-                     import switch REMOTE/BUCKET --force`, or delete it with --purge"
-                ))),
-            },
+            Err(AdministrationError::Store(StoreError::BucketState(_))) if *versions == 0 => Ok(false),
+            Err(AdministrationError::Store(StoreError::BucketState(why))) => Err(RemoteError::Conflict(format!(
+                "the copy may have objects that the source has lost, and {why}. {keep}, or delete it with --purge"
+            ))),
             Err(AdministrationError::Store(error)) => Err(error.into()),
             Err(error) => Err(RemoteError::Conflict(error.to_string())),
         }

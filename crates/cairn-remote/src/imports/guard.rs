@@ -1,4 +1,4 @@
-//! Stops an import whose source is another server, or is suddenly much emptier (I7).
+//! Stops an import whose source is another server, or is much emptier than it was (I7).
 
 use std::time::Duration;
 
@@ -9,14 +9,16 @@ use cairn_types::BucketId;
 use cairn_types::records::{ImportProgress, ImportRecord, ImportSurvey};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::source::SourceBucket;
+use super::source::{Entry, SourceBucket};
+use super::verdict::{change_note, load_note};
 use super::{Import, Imports};
 use crate::{RemoteError, RemoteResult};
 
 /// The entry of [`ImportRecord::documents`] that identifies the source bucket.
 pub const SOURCE: &str = "source";
-/// A source that has lost fewer versions than this, and is not empty, is not much emptier.
-const LOST_VERSIONS_MIN: u64 = 10;
+const PAGE: u32 = 1000;
+/// A confirmation counts about this many versions while its request waits. A pass before the switch counts the rest.
+const CONFIRMED_VERSIONS_MAX: u64 = 20_000;
 
 /// The stored mark of an emptied source. Older gateways write and read it too, so it must never change.
 const EMPTIER: &str = "the source is much emptier";
@@ -52,7 +54,7 @@ impl Import {
     fn stopped(&self, why: &str) -> RemoteError {
         let ImportRecord { remote, source_bucket, .. } = &self.record;
         RemoteError::Conflict(format!(
-            "{why}. The import removes no more copies. \
+            "{why}. The import removes no more copies, and the removed ones do not expire. \
              If the remote is wrong, correct it with `cairn admin remote set {remote} --s3 URL`. \
              If it is right, run `cairn admin import confirm {remote}/{source_bucket}`, which removes what the source lacks. \
              If the source's data is lost, keep the copy with `cairn admin import switch {remote}/{source_bucket} --force`"
@@ -73,8 +75,22 @@ impl Import {
     /// Runs before a copy is removed or hidden. A client's request can get here before the job has counted the source.
     pub(super) async fn check_before_loss(&self) -> RemoteResult<()> {
         self.check_identity(Duration::ZERO).await?;
-        if self.pacer.is_none() && self.source.is_empty().await? {
-            self.check_not_emptied(self.store.import_progress(self.bucket.id).await?.survey.versions).await?;
+        if self.pacer.is_none() {
+            self.check_not_empty().await?;
+        }
+        Ok(())
+    }
+
+    /// Fails if I7 suspects the source.
+    pub(super) async fn check_source(&self) -> RemoteResult<()> {
+        self.check_identity(Duration::ZERO).await?;
+        self.check_not_emptied().await
+    }
+
+    /// The part of [`Self::check_not_emptied`] that needs only one request.
+    pub(super) async fn check_not_empty(&self) -> RemoteResult<()> {
+        if self.source.is_empty().await? {
+            self.check_not_emptied().await?;
         }
         Ok(())
     }
@@ -94,17 +110,65 @@ impl Import {
         Ok(())
     }
 
-    /// Fails if the source has fewer than half of the versions that it had before.
-    pub(super) async fn check_not_emptied(&self, before: u64) -> RemoteResult<()> {
-        let mut survey = ImportSurvey::default();
-        while survey.versions.saturating_mul(2) < before {
-            let now = survey.versions;
-            if survey.is_finished && (now == 0 || before - now >= LOST_VERSIONS_MIN) {
-                return Err(self.stopped(&format!("{EMPTIER}: it lists {now} versions, and had {before}")));
-            } else if survey.is_finished {
+    /// Fails if the source has fewer than half of the baseline's versions.
+    pub(super) async fn check_not_emptied(&self) -> RemoteResult<()> {
+        let baseline = self.baseline().await?;
+        let half = baseline.div_ceil(2);
+        let count = self.count_versions(half).await?;
+        if count < half {
+            return Err(self.stopped(&format!("{EMPTIER}: it lists {count} versions, and had {baseline}")));
+        }
+        Ok(())
+    }
+
+    /// Counts the source's versions without delete markers, until it has found `enough`.
+    async fn count_versions(&self, enough: u64) -> RemoteResult<u64> {
+        let mut count = 0;
+        let mut after = None;
+        while count < enough {
+            let page = self.source.page("", None, after.as_deref(), PAGE).await?;
+            let versions = page.entries.into_iter().filter_map(Entry::into_key).flat_map(|(_, versions)| versions);
+            count += versions.filter(|version| !version.is_marker).count() as u64;
+            if let Some(pacer) = &self.pacer {
+                pacer.record_page();
+            }
+            after = page.through;
+            if after.is_none() {
                 break;
             }
-            survey = self.survey(survey).await?;
+        }
+        Ok(count)
+    }
+
+    /// The most versions that the import has had from the source. Release 0.6.0 recorded no such number.
+    async fn baseline(&self) -> RemoteResult<u64> {
+        match load_note(&self.store, self.bucket.id).await?.baseline {
+            Some(baseline) => Ok(baseline),
+            None => self.raise_baseline(self.store.import_progress(self.bucket.id).await?.survey.versions).await,
+        }
+    }
+
+    /// The copy's versions without delete markers, but at most the `listed` entries of the source.
+    async fn copied_versions(&self, listed: u64) -> RemoteResult<u64> {
+        let usage = self.store.usage(self.bucket.id).await?;
+        Ok(listed.min(usage.objects + usage.noncurrent_versions))
+    }
+
+    /// Raises the baseline to the versions that the copy has now, and returns their number.
+    pub(super) async fn raise_baseline(&self, listed: u64) -> RemoteResult<u64> {
+        let copied = self.copied_versions(listed).await?;
+        change_note(&self.store, self.bucket.id, |note| note.baseline = note.baseline.max(Some(copied))).await?;
+        Ok(copied)
+    }
+
+    /// Ends a pass that has `listed` entries. The source may have lost its data after the count at the start of the pass.
+    pub(super) async fn check_after_pass(&self, listed: u64) -> RemoteResult<()> {
+        if self.copied_versions(listed).await? < self.baseline().await?.div_ceil(2) {
+            self.check_not_emptied().await?;
+        }
+        // After the switch, the bucket also has the versions of clients.
+        if self.record.switched.is_none() {
+            self.raise_baseline(listed).await?;
         }
         Ok(())
     }
@@ -128,6 +192,8 @@ impl Imports {
         let import = self.running(id).await?;
         self.adopt_source(author, &import).await?;
         let survey = import.survey(ImportSurvey::default()).await?;
+        let count = import.count_versions(CONFIRMED_VERSIONS_MAX).await?;
+        self.change_note(id, |note| note.baseline = Some(count)).await?;
         import.store.change_import(id, |progress| (progress.survey, progress.running) = (survey.clone(), None)).await?;
         // Gateways serve clients with the record in their cache.
         self.objects.wait_for_cache_expiry().await;

@@ -1,6 +1,6 @@
 //! The background job. In each round it advances every import that has work by one page of a listing.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -16,9 +16,11 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
 use super::check::CHECKING;
+use super::expiry::ExpiryScan;
 use super::guard::recorded_source;
 use super::key::{Known, count};
-use super::removed::kept_copies;
+use super::losses::{Loss, LossCheck};
+use super::removed::{kept_copies, second_bucket};
 use super::source::Entry;
 use super::{Import, Imports, copy};
 use crate::{RemoteError, RemoteResult};
@@ -33,7 +35,7 @@ pub mod counters {
     pub const KEYS: Counter = Counter("keys_imported");
     /// The imports that have been switched and still depend on their source.
     pub const SWITCHED: Counter = Counter("imports_switched");
-    /// The imports that an error blocks, or whose last pass failed for some keys.
+    /// The imports that an error blocks, whose last pass failed for some keys, or whose copy has unreadable data.
     pub const FAILING: Counter = Counter("imports_failing");
 }
 
@@ -50,9 +52,8 @@ const IMPORTS_AT_ONCE: usize = 4;
 const ROUND_BYTES: u64 = 8 << 30;
 /// How many pages the survey counts in one round.
 const SURVEY_PAGES: usize = 20;
-/// One count of the source covers the removal of one page, or of the copy's objects divided by this number. A count lists half
-/// of the source, so a count for every page would have a quadratic cost.
-const COUNTS_PER_COPY: u64 = 100;
+/// How often the job checks whether the copy of a complete import is readable.
+const LOSS_CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Limits the job's bandwidth, and shows that it makes progress.
 #[derive(Clone)]
@@ -62,6 +63,11 @@ pub struct Pacer {
 }
 
 impl Pacer {
+    /// Shows that the job has listed a page.
+    pub fn record_page(&self) {
+        self.context.advance(counters::KEYS, 1);
+    }
+
     pub async fn pace(&self, bytes: u64) {
         self.context.advance(counters::BYTES, bytes);
         let delay = self.limiter.as_ref().map(|limiter| {
@@ -84,7 +90,8 @@ pub fn registration(imports: &Arc<Imports>) -> Registration {
         transfers: Arc::new(Semaphore::new(KEYS_AT_ONCE)),
         limiters: Mutex::default(),
         delays: Mutex::default(),
-        counted: Mutex::default(),
+        expiries: Mutex::default(),
+        losses: Mutex::default(),
     };
     Registration::new(NAME, POLL_INTERVAL, create).lease("import").progress(counters::KEYS).pausable().cancellable()
 }
@@ -98,8 +105,16 @@ struct Importer {
     #[allow(clippy::type_complexity, reason = "a map of one kind of value")]
     limiters: Mutex<HashMap<(String, u64), Arc<Mutex<(Instant, RateLimiter)>>>>,
     delays: Mutex<HashMap<BucketId, Delay>>,
-    /// For each import in a range of deleted keys: how many more it may remove before it counts the source again (I7).
-    counted: Mutex<HashMap<BucketId, u64>>,
+    expiries: Mutex<HashMap<BucketId, ExpiryScan>>,
+    /// For each complete import, the time and the result of the last check for lost objects.
+    losses: Mutex<HashMap<BucketId, (Instant, Option<Loss>)>>,
+}
+
+/// What a round has found out about one import.
+struct Report {
+    needs_source: bool,
+    is_failing: bool,
+    has_more: bool,
 }
 
 /// The backoff of one import. An administrator's request ends it.
@@ -117,15 +132,15 @@ impl Job for Importer {
             if !all.is_empty() && !self.context.has_lease().await? {
                 all.clear();
             }
-            let is_failing = |progress: &ImportProgress| {
-                progress.error.is_some() || progress.finished.as_ref().is_some_and(|pass| pass.counts.failed > 0)
-            };
-            self.context.set(counters::FAILING, all.iter().filter(|(_, progress)| is_failing(progress)).count() as u64);
-            let steps: Vec<_> = all.into_iter().map(|(id, progress)| self.step(&imports, id, progress)).collect();
-            let steps: Vec<_> = stream::iter(steps).buffer_unordered(IMPORTS_AT_ONCE).collect().await;
-            self.context
-                .set(counters::SWITCHED, steps.iter().filter(|(phase, _)| *phase == ImportPhase::Switched).count() as u64);
-            Ok(steps.iter().any(|(_, has_more)| *has_more))
+            let ids: HashSet<_> = all.iter().map(|(id, _)| *id).collect();
+            self.expiries.lock().retain(|id, _| ids.contains(id));
+            self.losses.lock().retain(|id, _| ids.contains(id));
+            let losses = LossCheck::new(&imports.remotes);
+            let visits: Vec<_> = all.into_iter().map(|(id, progress)| self.visit(&imports, id, progress, &losses)).collect();
+            let reports: Vec<_> = stream::iter(visits).buffer_unordered(IMPORTS_AT_ONCE).collect().await;
+            self.context.set(counters::FAILING, reports.iter().filter(|report| report.is_failing).count() as u64);
+            self.context.set(counters::SWITCHED, reports.iter().filter(|report| report.needs_source).count() as u64);
+            Ok(reports.iter().any(|report| report.has_more))
         })
     }
 
@@ -135,12 +150,45 @@ impl Job for Importer {
 }
 
 impl Importer {
-    /// Advances one import. Returns its phase, and whether it has more work now.
-    async fn step(&self, imports: &Imports, id: BucketId, progress: ImportProgress) -> (ImportPhase, bool) {
-        let (requested, mut phase) = (progress.requested, ImportPhase::Closed);
+    /// Does one import's share of a round.
+    async fn visit(&self, imports: &Imports, id: BucketId, progress: ImportProgress, losses: &LossCheck<'_>) -> Report {
+        let has_failed = progress.error.is_some() || progress.finished.as_ref().is_some_and(|pass| pass.counts.failed > 0);
+        let (phase, has_more) = self.step(imports, id, progress).await;
+        let has_more_to_expire = Box::pin(self.expire(imports, id)).await;
+        let loss = if phase == Some(ImportPhase::Complete) { self.loss(id, losses).await } else { None };
+        Report {
+            needs_source: phase == Some(ImportPhase::Switched) || loss.is_some(),
+            is_failing: (has_failed && phase != Some(ImportPhase::Closed)) || loss.is_some_and(|loss| loss != Loss::Unknown),
+            has_more: has_more || has_more_to_expire,
+        }
+    }
+
+    /// Deletes some expired copies, and returns whether more may follow. An error only keeps them longer, so it blocks no pass.
+    async fn expire(&self, imports: &Imports, id: BucketId) -> bool {
+        let mut scan = self.expiries.lock().remove(&id).unwrap_or_default();
+        let outcome = scan.step(imports, id).await;
+        self.expiries.lock().insert(id, scan);
+        outcome.inspect_err(|error| self.context.record_error(error)).unwrap_or(false)
+    }
+
+    async fn loss(&self, id: BucketId, losses: &LossCheck<'_>) -> Option<Loss> {
+        let last = self.losses.lock().get(&id).cloned();
+        if let Some((_, loss)) = last.filter(|(checked, _)| checked.elapsed() < LOSS_CHECK_INTERVAL) {
+            return loss;
+        }
+        let loss = losses.of(id).await;
+        self.losses.lock().insert(id, (Instant::now(), loss.clone()));
+        loss
+    }
+
+    /// Advances one import. Returns its phase unless the catalog fails, and whether it has more work now.
+    async fn step(&self, imports: &Imports, id: BucketId, progress: ImportProgress) -> (Option<ImportPhase>, bool) {
+        let requested = progress.requested;
+        let mut known_phase = None;
         let stepped = async {
             let stored = imports.stored(id).await?;
-            phase = stored.as_ref().map_or(phase, |(_, record)| record.phase);
+            let phase = stored.as_ref().map_or(ImportPhase::Closed, |(_, record)| record.phase);
+            known_phase = Some(phase);
             if self.delays.lock().get(&id).is_some_and(|delay| delay.requested == requested && delay.until > Instant::now()) {
                 return Ok(false);
             }
@@ -155,6 +203,8 @@ impl Importer {
                         () = record_changed(imports, id, &record) => Ok(true),
                     }
                 }
+                // The job finds an import by its progress, so that stays until the removed copies have expired.
+                _ if imports.note(id).await?.expiring_bucket.is_some() => Ok(false),
                 _ => {
                     let store = imports.store(id.database())?;
                     match copy::abort_uploads(store, id).await {
@@ -183,7 +233,7 @@ impl Importer {
                 false
             }
         };
-        (phase, has_more)
+        (known_phase, has_more)
     }
 
     fn delay(&self, id: BucketId, requested: u64) {
@@ -215,7 +265,9 @@ impl Importer {
         }
         import.check_identity(Duration::ZERO).await?;
         if pass.position.is_none() {
-            self.counted.lock().remove(&id);
+            if pass.phase != ImportPhase::Complete {
+                import.check_not_emptied().await?;
+            }
             let now = imports.remotes.environment.clock.wall().as_millis() as u64;
             imports.change_note(id, |note| note.begin_pass(now)).await?;
             if pass.phase == ImportPhase::Copying {
@@ -235,7 +287,7 @@ impl Importer {
                 self.context.advance(counters::KEYS, 1);
                 import.check_page(token, &mut pass.counts).await?
             } else {
-                self.page(&import, &mut pass, before.survey.versions).await?;
+                self.page(&import, &mut pass).await?;
                 pass.position.is_none().then(String::new)
             };
             let unchecked = pass.position.take().filter(|position| !position.starts_with(CHECKING));
@@ -255,6 +307,9 @@ impl Importer {
                 None => None,
             };
             import.check_identity(Duration::ZERO).await?;
+            if pass.phase != ImportPhase::Complete {
+                import.check_after_pass(pass.counts.versions).await?;
+            }
             let kept = kept_copies(&imports.remotes, &import.bucket, &import.record).await?;
             imports.change_note(id, |note| note.end_pass(pass.request, source_count, &kept)).await?;
         }
@@ -265,6 +320,9 @@ impl Importer {
             // Until the next commit, the status must not take the previous pass for the answer.
             import.store.change_import(id, |progress| progress.finished.iter_mut().for_each(|last| last.request = 0)).await?;
             copy::abort_uploads(&import.store, id).await?;
+            if let Some(kept) = second_bucket(&imports.remotes, &import.bucket, &import.record).await? {
+                imports.change_note(id, |note| note.expiring_bucket = Some(kept.id.0)).await?;
+            }
             imports
                 .change_record(Author::IMPORT, id, ImportPhase::Switched, |record| record.phase = ImportPhase::Complete)
                 .await?;
@@ -283,28 +341,16 @@ impl Importer {
         Ok(true)
     }
 
-    /// Counts the source before the copies of `missing` keys are removed, unless the last count still covers them.
-    async fn check_removal(&self, import: &Import, missing: u64, before: u64) -> RemoteResult<()> {
-        let id = import.bucket.id;
-        let covered = self.counted.lock().remove(&id).and_then(|left| left.checked_sub(missing));
-        let left = if let Some(left) = covered {
-            left
-        } else {
-            import.check_not_emptied(before).await?;
-            (import.store.usage(id).await?.objects / COUNTS_PER_COPY).saturating_sub(missing)
-        };
-        self.counted.lock().insert(id, left);
-        Ok(())
-    }
-
-    /// Merges a page of the source's listing with the key records, and imports the keys that differ. `before` is the
-    /// number of versions that the source had.
-    async fn page(&self, import: &Arc<Import>, pass: &mut ImportPass, before: u64) -> RemoteResult<()> {
+    /// Merges a page of the source's listing with the key records, and imports the keys that differ.
+    async fn page(&self, import: &Arc<Import>, pass: &mut ImportPass) -> RemoteResult<()> {
         let after = pass.position.clone();
         let request = ListImportedKeys { bucket: import.bucket.id, only_reported: false, after: after.clone(), limit: PAGE };
         let records = import.store.list_imported_keys(request).await?;
         let listed = import.source.page("", None, after.as_deref(), PAGE).await?;
         import.check_identity(Duration::ZERO).await?;
+        if listed.entries.is_empty() && !records.entries.is_empty() && pass.phase != ImportPhase::Complete {
+            import.check_not_empty().await?;
+        }
         let last_record = records.entries.last().filter(|_| records.is_truncated).map(|(key, _)| key.as_str().to_owned());
         let mut through = last_record.into_iter().chain(listed.through).min();
         let mut keys: BTreeMap<ObjectKey, Known> = BTreeMap::new();
@@ -315,13 +361,6 @@ impl Importer {
             keys.entry(key.clone()).or_insert(Known { key, record: None, versions: None }).versions = Some(versions);
         }
         keys.retain(|key, _| through.as_deref().is_none_or(|through| key.as_str() <= through));
-        let copied = keys.values().filter(|known| known.record.as_ref().is_some_and(|it| it.digest.is_some() && !it.is_settled));
-        let (missing, listed): (Vec<_>, Vec<_>) = copied.partition(|known| known.versions.is_none());
-        if missing.len() <= listed.len() {
-            self.counted.lock().remove(&import.bucket.id);
-        } else {
-            self.check_removal(import, missing.len() as u64, before).await?;
-        }
 
         let is_new = through.is_some() && keys.values().all(|known| known.record.is_none());
         let oldest = keys.values().flat_map(|known| known.versions.iter().flatten()).map(|version| version.last_modified).min();
@@ -418,7 +457,7 @@ impl Import {
                 (survey.versions, survey.bytes) = (survey.versions + 1, survey.bytes.saturating_add(version.length));
             }
             if let Some(pacer) = &self.pacer {
-                pacer.context.advance(counters::KEYS, 1);
+                pacer.record_page();
             }
             (survey.is_finished, survey.position) = (page.through.is_none(), page.through);
         }

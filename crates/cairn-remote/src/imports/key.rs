@@ -30,6 +30,11 @@ pub fn is_accepted(record: &ImportedKeyRecord) -> bool {
     record.unreadable.as_ref().is_some_and(|text| text.starts_with(ACCEPTED))
 }
 
+/// Whether the source has replaced a version with an older one, which no overwrite does. Only a listed date has milliseconds.
+fn is_rollback(copy: &ListedRow, replacement: &SourceVersion) -> bool {
+    replacement.is_listed && matches!(copy, ListedRow::Version(own) if replacement.last_modified < own.last_modified)
+}
+
 /// Adds a key to the counts of a pass.
 pub fn count(counts: &mut ImportCounts, known: &Known, is_imported: bool) {
     counts.imported += u64::from(is_imported);
@@ -251,7 +256,7 @@ impl Import {
                 self.record.switched.is_some_and(|switched| version.last_modified.0 > switched.0 + CLOCK_RESOLUTION_MS)
             };
             (record.digest, record.is_settled, record.failure) = (Some(self.digest(newest_first)), settles, None);
-            record.has_changed = newest_first.iter().any(is_late);
+            record.has_changed |= newest_first.iter().any(is_late);
         };
         let mut newest_unreadable = None;
         let are_small = source.iter().skip(next).all(|version| version.length <= SMALL_VERSION_BYTES);
@@ -307,21 +312,16 @@ impl Import {
         let positions: HashMap<_, _> =
             source.iter().enumerate().map(|(index, version)| (version.id, (index, *version))).collect();
         let (key, mut kept, mut next, mut is_in_order) = (steps.key.as_str(), Vec::new(), 0, true);
-        let is_late = |replacement: &SourceVersion| self.record.switched.is_some_and(|time| replacement.last_modified >= time);
         let mut keeper = None;
         for row in local.iter().rev() {
             let id = row.version_id();
-            // Whether the copy may be the last one of what the source had at the switch (I9).
-            let is_last_copy = match positions.get(&id) {
-                None => {
-                    self.source.confirm_gone(key, id).await?;
-                    self.record.switched.is_some()
-                }
+            match positions.get(&id) {
+                None => self.source.confirm_gone(key, id).await?,
                 // SeaweedFS changes a version's date and headers with its lock.
                 Some((_, version)) if matches!(row, ListedRow::Version(own) if own.last_modified != version.last_modified) => {
-                    is_late(version)
+                    steps.record.has_changed |= self.record.switched.is_some() && is_rollback(row, version);
                 }
-                Some((_, null)) if id == VersionId::Null && !self.is_copy_of(&steps.record, null) => is_late(null),
+                Some((_, null)) if id == VersionId::Null && !self.is_copy_of(&steps.record, null) => {}
                 Some(&(index, version)) => {
                     while let Some(missing) = source.get(next).filter(|_| is_in_order && next < index) {
                         match self.source.unreadable(key, missing).await? {
@@ -338,20 +338,18 @@ impl Import {
                         next += 1;
                         continue;
                     }
-                    // It is appended again in order, unless the source loses or archives it first.
-                    self.record.switched.is_some()
+                    // It is appended again in order.
                 }
-            };
+            }
             if steps.remove.is_empty() {
                 self.check_before_loss().await?;
             }
-            if is_last_copy {
-                let opened = match keeper.take() {
-                    Some(opened) => opened,
-                    None => Box::pin(self.keeper(steps.key, steps.stored.as_ref())).await?,
-                };
-                Box::pin(keeper.insert(opened).keep(row)).await?;
-            }
+            // The copy may be the last one, even if the source has a replacement (I9).
+            let opened = match keeper.take() {
+                Some(opened) => opened,
+                None => Box::pin(self.keeper(steps.key, steps.stored.as_ref(), local.len())).await?,
+            };
+            Box::pin(keeper.insert(opened).keep(row)).await?;
             steps.remove.push(id);
             steps.commit_if_full().await?;
         }

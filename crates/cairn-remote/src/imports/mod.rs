@@ -1,10 +1,11 @@
-//! Imports buckets from a remote (ADR 40, 51 and 62, rules I1 to I10).
+//! Imports buckets from a remote (ADR 40, 51, 62 and 105, rules I1 to I10).
 //!
 //! - `control` has the administrator's operations, `plan` their preview, and `configuration` translates a bucket's settings.
 //! - `key` makes one key equal to the source's, with `copy` for the data. The background `job` runs it for all keys.
-//! - `traffic` handles the source's writes before the switch, and `removed` keeps the copies that are removed after it.
+//! - `traffic` handles the source's writes before the switch. `removed` keeps the removed copies, and `expiry` ends that.
 //! - `source` reads the remote's bucket, and hides the differences between servers.
-//! - `check` compares the copy with other evidence, `verdict` judges it, and `guard` and `ending` keep it through mistakes.
+//! - `check` compares the copy with other evidence, `losses` checks that it is readable, and `verdict` judges it.
+//! - `guard` and `ending` keep the copy through mistakes.
 //! - `serving` answers S3 requests to a bucket during its import.
 
 mod check;
@@ -13,9 +14,11 @@ mod control;
 mod copy;
 mod ending;
 mod error;
+mod expiry;
 mod guard;
 mod job;
 mod key;
+mod losses;
 mod plan;
 mod policy;
 mod removed;

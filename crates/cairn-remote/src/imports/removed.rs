@@ -1,6 +1,7 @@
-//! Keeps the copies that an import removes after the switch, in a second bucket of the tenant (I9).
+//! Keeps the copies that an import removes, in a second bucket of the tenant (I9).
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_admin_api as api;
@@ -14,7 +15,7 @@ use cairn_store::directory::bucket_by_name;
 use cairn_store::restoring_copy;
 use cairn_store::sharding::ShardedStore;
 use cairn_types::records::{ImportPhase, ImportRecord, ImportedKeyRecord, PolicyRecord};
-use cairn_types::{BucketId, BucketName, ObjectKey, VersionId};
+use cairn_types::{BucketId, BucketName, ObjectKey, ObjectMetadata, VersionId};
 use serde_json::json;
 
 use super::Import;
@@ -22,6 +23,20 @@ use crate::{RemoteError, RemoteResult, Remotes};
 
 /// The user metadata that has a kept version's former ID and date.
 const ORIGIN: &str = "cairn-removed-version";
+/// The user metadata that has its former sequence number. Two `null` versions can have the same date.
+const SEQUENCE: &str = "cairn-removed-sequence";
+/// The user metadata that has the trash's retention at the time of the removal, in seconds. A copy without it never expires.
+const RETENTION: &str = "cairn-removed-retention";
+
+fn user_value<'a>(metadata: &'a ObjectMetadata, name: &str) -> Option<&'a Bytes> {
+    metadata.user.iter().find(|(found, _)| found == name).map(|(_, value)| value)
+}
+
+/// The least time for which a copy is kept. `None` if it never expires.
+pub fn retention_of(metadata: &ObjectMetadata) -> Option<Duration> {
+    let seconds = str::from_utf8(user_value(metadata, RETENTION)?).ok()?;
+    seconds.parse().ok().map(Duration::from_secs)
+}
 
 fn bucket_name(imported: BucketId) -> StoreResult<BucketName> {
     format!("import-{}-removed", imported.0).parse().map_err(|_| StoreError::Internal("invalid bucket name".to_owned()))
@@ -40,10 +55,14 @@ fn is_own(found: &Bucket, import: &ImportRecord) -> bool {
     record.is_some_and(|record| record.phase == ImportPhase::Closed && record.source_bucket == import.source_bucket)
 }
 
+/// The bucket in which an import keeps removed copies, if it has one.
+pub async fn second_bucket(remotes: &Remotes, imported: &Bucket, import: &ImportRecord) -> StoreResult<Option<Bucket>> {
+    Ok(find(remotes, imported).await?.filter(|found| is_own(found, import)))
+}
+
 /// What an import keeps now.
 pub async fn kept_copies(remotes: &Remotes, imported: &Bucket, import: &ImportRecord) -> StoreResult<api::RemovedCopies> {
-    let found = if import.switched.is_some() { find(remotes, imported).await? } else { None };
-    let Some(found) = found.filter(|found| is_own(found, import)) else { return Ok(api::RemovedCopies::default()) };
+    let Some(found) = second_bucket(remotes, imported, import).await? else { return Ok(api::RemovedCopies::default()) };
     let usage = remotes.store(found.id.database())?.usage(found.id).await?;
     Ok(api::RemovedCopies {
         versions: usage.objects + usage.noncurrent_versions,
@@ -57,7 +76,7 @@ pub struct Keeper<'a> {
     import: &'a Import,
     key: &'a ObjectKey,
     bucket: BucketId,
-    /// What earlier attempts have kept: how many rows have each origin. A delete marker has none.
+    /// What earlier attempts have kept: how many rows have each former sequence number. A delete marker has none.
     earlier: HashMap<Option<Bytes>, usize>,
     /// Fails if another gateway has appended a row meanwhile.
     condition: WriteCondition,
@@ -66,23 +85,28 @@ pub struct Keeper<'a> {
 impl Keeper<'_> {
     /// Keeps a row of the imported bucket.
     pub async fn keep(&mut self, row: &ListedRow) -> RemoteResult<()> {
-        let origin = match row {
-            ListedRow::Version(version) => Some(format!("{} {}", version.id, date::iso8601_string(version.last_modified.0))),
+        let former = match row {
+            ListedRow::Version(version) => Some(Bytes::from(version.sequence.to_string())),
+            // It has no data, and would hide the kept versions below it.
+            ListedRow::Marker(_) if self.import.retention().is_some() => return Ok(()),
             ListedRow::Marker(_) => None,
         };
-        let origin = origin.map(Bytes::from);
-        if let Some(count) = self.earlier.get_mut(&origin).filter(|count| **count > 0) {
+        if let Some(count) = self.earlier.get_mut(&former).filter(|count| **count > 0) {
             *count -= 1;
             return Ok(());
         }
         let (store, key, condition) = (&self.import.store, self.key.clone(), self.condition.clone());
-        let sequence = if let (ListedRow::Version(version), Some(origin)) = (row, origin) {
+        let sequence = if let (ListedRow::Version(version), Some(former)) = (row, former) {
             let head = self.import.head(self.import.bucket.id, self.key, version.id).await?;
             let mut copy = restoring_copy(self.import.bucket.id, key, head, condition);
             // A `null` version may have been replaced since it was listed.
             (copy.bucket, copy.source.sequence) = (self.bucket, version.sequence);
-            copy.metadata.user.retain(|(name, _)| name != ORIGIN);
-            copy.metadata.user.push((ORIGIN.into(), origin));
+            let origin = format!("{} {}", version.id, date::iso8601_string(version.last_modified.0));
+            copy.metadata.user.retain(|(name, _)| name != ORIGIN && name != SEQUENCE && name != RETENTION);
+            copy.metadata.user.extend([(ORIGIN.into(), origin.into()), (SEQUENCE.into(), former)]);
+            if let Some(retention) = self.import.retention() {
+                copy.metadata.user.push((RETENTION.into(), retention.as_secs().to_string().into()));
+            }
             copy.metadata.user.sort();
             store.copy_object(Author::IMPORT, copy).await?.sequence
         } else {
@@ -96,8 +120,18 @@ impl Keeper<'_> {
 }
 
 impl Import {
-    /// Prepares to keep rows of a key. `record` is the key's record from before they were listed.
-    pub(super) async fn keeper<'a>(&'a self, key: &'a ObjectKey, record: Option<&ImportedKeyRecord>) -> RemoteResult<Keeper<'a>> {
+    /// The least time for which a copy that is removed now is kept. `None` after the switch, when it never expires.
+    fn retention(&self) -> Option<Duration> {
+        (self.record.phase == ImportPhase::Copying).then_some(self.store.config().trash.keep_for)
+    }
+
+    /// Prepares to keep at most `count` rows of a key. `record` is the key's record from before they were listed.
+    pub(super) async fn keeper<'a>(
+        &'a self,
+        key: &'a ObjectKey,
+        record: Option<&ImportedKeyRecord>,
+        count: usize,
+    ) -> RemoteResult<Keeper<'a>> {
         // If another gateway has settled the key, the rows may be a client's.
         if self.known(key.clone()).await?.record.as_ref() != record {
             return Err(StoreError::PreconditionFailed.into());
@@ -105,15 +139,19 @@ impl Import {
         let bucket = self.bucket_for_removed().await?;
         let rows = self.local_versions(bucket, key).await?;
         let mut earlier = HashMap::new();
-        for row in &rows {
-            let origin = match row {
+        // What an earlier attempt has kept is newer than the copies from other passes.
+        for row in rows.iter().take(count) {
+            let former = match row {
                 ListedRow::Version(version) => {
-                    let user = self.head(bucket, key, version.id).await?.metadata.user;
-                    Some(user.into_iter().find(|(name, _)| name == ORIGIN).unwrap_or_default().1)
+                    let metadata = self.head(bucket, key, version.id).await?.metadata;
+                    if self.retention().is_none() && retention_of(&metadata).is_some() {
+                        continue;
+                    }
+                    Some(user_value(&metadata, SEQUENCE).cloned().unwrap_or_default())
                 }
                 ListedRow::Marker(_) => None,
             };
-            *earlier.entry(origin).or_default() += 1;
+            *earlier.entry(former).or_default() += 1;
         }
         let condition = match rows.first() {
             Some(ListedRow::Version(newest)) => WriteCondition::Newest(newest.sequence),

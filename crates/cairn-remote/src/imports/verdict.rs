@@ -18,6 +18,7 @@ use super::check::has_finding;
 use super::configuration::default_retention_days;
 use super::control::no_import;
 use super::key::is_accepted;
+use super::losses::{Loss, LossCheck};
 use super::removed::kept_copies;
 use super::{Import, Imports, suggested_policy};
 use crate::{RemoteError, RemoteResult};
@@ -42,10 +43,16 @@ pub struct ImportNote {
     pub changing: BTreeSet<String>,
     /// The same for the last finished pass.
     pub changed_in_last_pass: BTreeSet<String>,
-    /// The most removed versions that were kept (I9). An administrator can have deleted them since.
+    /// The most removed versions that were kept, less the expired ones (I9). An administrator can have deleted them since.
     pub removed_versions: u64,
     /// The same for delete markers.
     pub removed_markers: u64,
+    /// The most versions that the import has had from the source since its start or its last confirmation (I7).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub baseline: Option<u64>,
+    /// The ID of the second bucket, from the completion of the import until its last copy has expired (I9).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expiring_bucket: Option<u64>,
 }
 
 const NOTE: Note<ImportNote> = IMPORT.json();
@@ -59,6 +66,16 @@ fn unavailable(error: impl std::fmt::Display) -> StoreError {
 pub async fn load_note(store: &Store, id: BucketId) -> RemoteResult<ImportNote> {
     let (_, note) = NOTE.of(id.0).load(store.note_access()).await.map_err(unavailable)?;
     Ok(note.unwrap_or_default())
+}
+
+pub async fn change_note(store: &Store, id: BucketId, change: impl Fn(&mut ImportNote) + Send + Sync) -> RemoteResult<()> {
+    let changed = |old: Option<ImportNote>| {
+        let mut note = old.unwrap_or_default();
+        change(&mut note);
+        Some(note)
+    };
+    NOTE.of(id.0).update(store.note_access(), changed).await.map_err(unavailable)?;
+    Ok(())
 }
 
 impl ImportNote {
@@ -107,13 +124,7 @@ impl Imports {
     }
 
     pub(super) async fn change_note(&self, id: BucketId, change: impl Fn(&mut ImportNote) + Send + Sync) -> RemoteResult<()> {
-        let changed = |old: Option<ImportNote>| {
-            let mut note = old.unwrap_or_default();
-            change(&mut note);
-            Some(note)
-        };
-        NOTE.of(id.0).update(self.store(id.database())?.note_access(), changed).await.map_err(unavailable)?;
-        Ok(())
+        change_note(self.store(id.database())?, id, change).await
     }
 
     /// The buckets that a remote has now, and those of them that no import covers.
@@ -159,7 +170,10 @@ impl Imports {
             ));
         }
         let Some(key) = key else {
-            if self.status(id).await?.problem.is_none() {
+            let last_pass = import.store.import_progress(id).await?.finished;
+            let note = self.note(id).await?;
+            let is_in_doubt = last_pass.is_some_and(|pass| note.problem(&pass).is_some());
+            if !is_in_doubt || self.status(id).await?.problem.is_none() {
                 let advice = "name a reported key with --key, or all of them with --all-keys";
                 return Err(RemoteError::Invalid(format!("the bucket is imported, and its count is not in doubt; {advice}")));
             }
@@ -202,7 +216,7 @@ impl Imports {
     pub async fn status(&self, id: BucketId) -> RemoteResult<api::Import> {
         let progress = self.store(id.database())?.import_progress(id).await;
         let progress = progress.map_err(|error| if error == StoreError::NoSuchBucket { no_import() } else { error.into() })?;
-        self.view(id, progress).await?.ok_or_else(no_import)
+        self.view(id, progress, &LossCheck::new(&self.remotes)).await?.ok_or_else(no_import)
     }
 
     /// Lists the imports that have not been closed.
@@ -212,15 +226,22 @@ impl Imports {
         let page: Vec<_> = rest.by_ref().take(limit as usize).collect();
         let next = rest.next().and(page.last()).map(|(id, _)| id.0.to_string());
         let mut items = Vec::new();
+        let losses = LossCheck::new(&self.remotes);
         for some in page.chunks(VIEWS_AT_ONCE) {
-            let views = futures::future::try_join_all(some.iter().map(|(id, progress)| self.view(*id, progress.clone())));
+            let views =
+                futures::future::try_join_all(some.iter().map(|(id, progress)| self.view(*id, progress.clone(), &losses)));
             items.extend(views.await?.into_iter().flatten().filter(|import| import.phase != api::ImportPhase::Closed));
         }
         Ok(api::List { items, next })
     }
 
     /// `progress` is read before the phase, so that a pass from before the switch never counts as the final comparison.
-    pub(super) async fn view(&self, id: BucketId, progress: ImportProgress) -> RemoteResult<Option<api::Import>> {
+    pub(super) async fn view(
+        &self,
+        id: BucketId,
+        progress: ImportProgress,
+        losses: &LossCheck<'_>,
+    ) -> RemoteResult<Option<api::Import>> {
         let Some((bucket, record)) = self.stored(id).await? else { return Ok(None) };
         let usage = match self.store(id.database())?.usage(id).await {
             Err(StoreError::NoSuchBucket) => return Ok(None),
@@ -237,6 +258,8 @@ impl Imports {
         let note = self.note(id).await?;
         let is_compared = record.phase == ImportPhase::Complete && is_answered && is_clean;
         let problem = finished.as_ref().filter(|_| is_compared).and_then(|pass| note.problem(pass));
+        let loss = if is_compared && problem.is_none() { losses.of(id).await } else { None };
+        let problem = problem.or(loss.as_ref().map(Loss::describe));
         let is_noted = finished.as_ref().is_some_and(|pass| note.checked_request == Some(pass.request));
         let removed = note.removed(kept_copies(&self.remotes, &bucket, &record).await?);
         let policy =
@@ -265,7 +288,8 @@ impl Imports {
             bytes: usage.total_bytes(),
             pass: progress.running.as_ref().map(counts),
             last_pass: finished.as_ref().map(counts),
-            up_to_date: is_answered,
+            // `import wait` outlasts a check of the store's health.
+            up_to_date: is_answered && loss != Some(Loss::Unknown),
             source_can_be_turned_off: is_compared && problem.is_none() && error.is_none(),
             problem,
             checked_at: note.copied_at.filter(|_| is_noted).map(date::iso8601_string),
@@ -307,5 +331,8 @@ mod tests {
         (note.removed_versions, note.removed_markers) = (7, 8);
         let added = r#""changing":["a"],"changed_in_last_pass":[],"removed_versions":7,"removed_markers":8"#;
         assert_eq!(serde_json::to_string(&note).unwrap(), format!("{released},{added}}}"));
+        note.baseline = Some(9);
+        note.expiring_bucket = Some(10);
+        assert_eq!(serde_json::to_string(&note).unwrap(), format!(r#"{released},{added},"baseline":9,"expiring_bucket":10}}"#));
     }
 }

@@ -257,7 +257,7 @@ families! {
     IMPORT_SWITCHED = "cairn_import_switched_buckets" Gauge []
         "Buckets that clients use and that still depend on the source of their import.";
     IMPORT_FAILING = "cairn_import_failing_buckets" Gauge []
-        "Buckets whose import has an error, or failed for some keys in its last pass.";
+        "Buckets whose import has an error, failed for some keys in its last pass, or may have lost an object.";
     LIFECYCLE_BUCKETS = "cairn_lifecycle_buckets" Gauge []
         "Buckets that have an enabled lifecycle rule.";
     LIFECYCLE_LAG = "cairn_lifecycle_lag_seconds" Gauge []

@@ -1,6 +1,7 @@
 //! Imports from a source that lists out of order, omits entries, fails, changes and is replaced. The oracle reads both stores
 //! directly, so it shares no evidence with the import.
 
+mod last_copies;
 mod traffic;
 
 use std::collections::BTreeSet;
@@ -15,7 +16,8 @@ use cairn_remote::{Destination, Imports, Network, Remotes, StartOptions, Transpo
 use cairn_s3_wire::client::{ListingKind, ListingPage, Request};
 use cairn_s3_wire::text::percent::decode_query;
 use cairn_s3_wire::xml::{self, leaf, node};
-use cairn_store::api::{Author, ObjectStore as _};
+use cairn_store::api::{Author, ObjectStore};
+use cairn_store::sharding::ShardedStore;
 use cairn_store::{Databases, Store};
 use cairn_testkit::sim_disk::SimDisk;
 use cairn_testkit::sim_environment::{SimClock, environment, simulate};
@@ -48,6 +50,8 @@ struct Faults {
     stale_objects: Option<Bytes>,
     /// The most entries in a page, if that is not 1,000.
     page_size: Option<usize>,
+    /// The date that listings give to every entry.
+    listed_date: Option<&'static str>,
 }
 
 #[derive(Clone)]
@@ -100,6 +104,13 @@ impl Source {
         if let Some(stale) = faults.stale_objects.as_ref().filter(|_| page.name == "ListBucketResult") {
             return stale.clone();
         }
+        if let Some(date) = faults.listed_date {
+            for field in page.children.iter_mut().flat_map(|entry| &mut entry.children) {
+                if field.name == "LastModified" {
+                    *field = leaf("LastModified", date);
+                }
+            }
+        }
         page.children.sort_by_key(|entry| entry.name != "DeleteMarker");
         page.to_document()
     }
@@ -131,15 +142,26 @@ struct World {
 impl World {
     async fn new(seed: u64, is_versioned: bool) -> Self {
         let environment = environment(&SimDisk::new(seed), Arc::new(SimClock::new()), seed);
+        let store = TestStore::with_root(environment.clock.clone(), environment.random.clone(), StoreFormat::CURRENT).await.store;
+        Self::with_databases(environment, Databases::new(&store, []), is_versioned).await
+    }
+
+    /// New buckets go to the last database.
+    async fn with_databases(environment: Environment, databases: Databases, is_versioned: bool) -> Self {
         let start = async || {
             TestStore::with_root(environment.clock.clone(), environment.random.clone(), StoreFormat::CURRENT).await.store
         };
         let (real, other) = (Endpoint::new(start().await, &environment), Endpoint::new(start().await, &environment));
-        let (source, store) = (Source { real, other, faults: Arc::default() }, start().await);
-        let remotes = Remotes::new(store.clone(), Databases::new(&store, []), &environment, Arc::new(source.clone()));
+        let source = Source { real, other, faults: Arc::default() };
+        let store = databases.first().clone();
+        let objects: Arc<dyn ObjectStore> = match databases.additional().len() {
+            0 => store.clone(),
+            last => ShardedStore::new(databases.clone(), vec![last]),
+        };
+        let remotes = Remotes::new(objects.clone(), databases, &environment, Arc::new(source.clone()));
         let imports = Imports::start(remotes.clone());
         store.jobs().set_paused(Author::TEST, "import", false).await.unwrap();
-        let (copy, client) = (Endpoint::new(store.clone(), &environment), Endpoint::new(imports.serving(), &environment));
+        let (copy, client) = (Endpoint::new(objects, &environment), Endpoint::new(imports.serving(), &environment));
         if is_versioned {
             source.real.create_versioned(BUCKET).await;
         } else {

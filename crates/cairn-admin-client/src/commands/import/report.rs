@@ -108,6 +108,10 @@ pub fn show(progress: &mut Progress, imports: &[Import]) {
     let seen = |import: &Import| import.last_pass.filter(|_| import.up_to_date).or(import.pass).unwrap_or_default().versions;
     let (compared, versions) =
         (imports.iter().map(seen).sum(), imports.iter().map(|import| import.source_versions).sum::<Option<u64>>());
+    let undecided = imports.iter().find(|import| !import.up_to_date && import.problem.is_some());
+    if let Some(Import { bucket, problem: Some(problem), .. }) = undecided {
+        return progress.show(&format!("{bucket}: {problem}."), None);
+    }
     match imports.iter().find_map(|import| import.error.as_ref().map(|error| (&import.bucket, error))) {
         Some((bucket, error)) => progress.show(&format!("Retrying {bucket}: {error}"), None),
         None if total.is_some_and(|total| copied >= total) => {
@@ -197,15 +201,26 @@ fn removal(RemovedCopies { versions, delete_markers, bucket }: &RemovedCopies) -
     let markers = (*delete_markers > 0).then(|| format!(" and {}", count(*delete_markers, "delete marker", "delete markers")));
     let recovery = match bucket {
         Some(bucket) => {
-            format!("The bucket {bucket} keeps them. To copy them back, first delete its policy, which denies all access")
+            format!(
+                "The bucket {bucket} keeps them, those from before the switch only for the trash's retention. To copy them back, \
+                 first delete its policy, which denies all access"
+            )
         }
         None => "The bucket that kept them has been deleted".to_owned(),
     };
     format!(
-        "After the switch, the import removed {}{} that the source had deleted or changed. {recovery}",
+        "The import removed {}{} that the source had deleted or changed. {recovery}",
         count(*versions, "version", "versions"),
         markers.unwrap_or_default()
     )
+}
+
+/// The line on what an import leaves behind at its end.
+pub fn kept_bucket(import: &Import) -> String {
+    match import.removed.as_ref().and_then(|removed| removed.bucket.as_ref()) {
+        Some(kept) => format!("The bucket {kept} stays. It has the copies that the import removed from {}.\n", import.bucket),
+        None => String::new(),
+    }
 }
 
 /// The buckets that a remote has now.

@@ -79,7 +79,7 @@ async fn wait_before_the_switch(seed: u64, world: &World, id: BucketId) -> usize
             let reported = world.imports.reported_keys(id, None, 100).await.unwrap().items;
             assert!(status.last_pass.unwrap().failed_keys == 0 && reported.is_empty(), "seed {seed}: {reported:?}");
             assert!(status.changing_keys.iter().all(|key| key == STATE || key == LOCK), "seed {seed}: {status:?}");
-            assert!(status.checked_at >= Some(began) && status.removed.is_none(), "seed {seed}: {status:?}");
+            assert!(status.checked_at >= Some(began), "seed {seed}: {status:?}");
             let [mut copied, mut original] = [versions(&world.copy).await, versions(real).await];
             let has_state = copied.iter().any(|version| version.0 == STATE);
             assert!(has_state || status.changing_keys.iter().any(|key| key == STATE), "seed {seed}: a key is left out silently");
@@ -108,13 +108,29 @@ async fn clean_up(real: &Endpoint) -> History {
     lost
 }
 
-/// I9: the verdict counts exactly what the source has lost since the switch, and all of it can be read.
+/// Reads the second bucket, whose policy must deny that at first.
+async fn read_kept(seed: u64, client: &Endpoint, kept: &str) -> History {
+    assert_eq!(client.call(Request::bucket(Method::GET, kept)).await.unwrap_err().code, "AccessDenied", "seed {seed}");
+    client.call(Request::bucket(Method::DELETE, kept).subresource("policy")).await.unwrap();
+    client.history(kept).await
+}
+
+/// I9: the verdict counts exactly what the source has lost, and all of it can be read.
 async fn wait_after_the_switch(seed: u64, world: &World, id: BucketId, is_versioned: bool) {
     let World { source, store, imports, client, .. } = world;
     let real = &source.real;
     assert_eq!(wait(seed, imports, id).await.changing_keys, [""; 0], "seed {seed}");
     store.jobs().set_paused(Author::TEST, "import", true).await.unwrap();
-    // An overwrite before the switch loses nothing.
+    // The application's keys have lost versions before the switch too.
+    let kept = imports.status(id).await.unwrap().removed.and_then(|removed| removed.bucket);
+    let mut earlier = History::new();
+    if let Some(kept) = &kept {
+        earlier = read_kept(seed, client, kept).await;
+        assert!(earlier.keys().all(|key| key == STATE || key == LOCK), "seed {seed}: {earlier:?}");
+    }
+    if !is_versioned {
+        earlier.entry(STATE.to_owned()).or_default().splice(..0, real.history(BUCKET).await.remove(STATE).unwrap());
+    }
     write(real, STATE, false).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
     imports.switch(Author::TEST, id).await.unwrap();
@@ -148,13 +164,16 @@ async fn wait_after_the_switch(seed: u64, world: &World, id: BucketId, is_versio
     let pass = status.last_pass.unwrap();
     assert_eq!(pass.versions, versions(real).await.len() as u64, "seed {seed}");
     assert_eq!((pass.changed_keys, status.source_can_be_turned_off), (is_overwritten.into(), !is_overwritten), "seed {seed}");
+    lost.extend(earlier);
     let removed = status.removed.unwrap_or_default();
     let count = |has_data| lost.values().flatten().filter(|row| row.is_some() == has_data).count() as u64;
     assert_eq!((removed.versions, removed.delete_markers), (count(true), count(false)), "seed {seed}");
-    let Some(kept) = removed.bucket else { return };
-    assert_eq!(client.call(Request::bucket(Method::GET, &kept)).await.unwrap_err().code, "AccessDenied", "seed {seed}");
-    client.call(Request::bucket(Method::DELETE, &kept).subresource("policy")).await.unwrap();
-    assert_eq!(client.history(&kept).await, lost, "seed {seed}");
+    let found = match (&kept, &removed.bucket) {
+        (Some(kept), _) => client.history(kept).await,
+        (None, Some(kept)) => read_kept(seed, client, kept).await,
+        (None, None) => History::new(),
+    };
+    assert_eq!(found, lost, "seed {seed}");
 }
 
 async fn run(seed: u64) -> usize {
