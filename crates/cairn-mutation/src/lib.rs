@@ -124,28 +124,33 @@ pub enum Rule {
 
 #[cfg(feature = "switches")]
 mod switch {
-    use std::cell::Cell;
+    use std::cell::RefCell;
 
     use super::Rule;
 
     thread_local! {
-        static OUT: Cell<Option<Rule>> = const { Cell::new(None) };
+        static OUT: RefCell<Vec<Rule>> = const { RefCell::new(Vec::new()) };
     }
 
     /// Whether the rule is enabled on this thread.
     #[must_use]
     pub fn holds(rule: Rule) -> bool {
-        OUT.get() != Some(rule)
+        OUT.with_borrow(|out| !out.contains(&rule))
     }
 
     /// Disables a rule for this thread (a simulation is single-threaded). `None` enables all rules.
     pub fn disable_rule(rule: Option<Rule>) {
-        OUT.set(rule);
+        disable_rules(rule.as_slice());
+    }
+
+    /// Disables these rules for this thread, and enables all others.
+    pub fn disable_rules(rules: &[Rule]) {
+        OUT.set(rules.to_vec());
     }
 }
 
 #[cfg(feature = "switches")]
-pub use switch::{disable_rule, holds};
+pub use switch::{disable_rule, disable_rules, holds};
 
 /// Always true: rules cannot be disabled in this build.
 #[cfg(not(feature = "switches"))]

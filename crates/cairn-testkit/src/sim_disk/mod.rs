@@ -114,9 +114,20 @@ impl SimDisk {
     /// A machine with one empty file system, and its first process.
     #[must_use]
     pub fn new(seed: u64) -> Self {
+        Self::with_state(State::new(seed))
+    }
+
+    /// Another machine, whose disks are block snapshots of this one's frozen file systems. It has the same inodes, and none of
+    /// the faults and locks.
+    #[must_use]
+    pub fn snapshot(&self, seed: u64) -> Self {
+        Self::with_state(self.machine.lock().state.snapshot(seed))
+    }
+
+    fn with_state(state: State) -> Self {
         Self {
             machine: Arc::new(Mutex::new(Machine {
-                state: State::new(seed),
+                state,
                 process: 0,
                 faults: BTreeMap::new(),
                 fault_next: 0,

@@ -11,6 +11,7 @@ use rand_chacha::ChaCha8Rng;
 
 pub(super) type Inode = u64;
 
+#[derive(Clone)]
 pub(super) struct State {
     pub(super) random: ChaCha8Rng,
     files: BTreeMap<Inode, FileNode>,
@@ -27,7 +28,7 @@ struct Mount {
     capacity_bytes: Option<u64>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct FileNode {
     current: Vec<u8>,
     durable: Vec<u8>,
@@ -45,7 +46,7 @@ enum Change {
     Length(u64),
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct DirectoryNode {
     current: BTreeMap<String, Inode>,
     durable: BTreeMap<String, Inode>,
@@ -115,6 +116,12 @@ impl State {
             mounts,
             device_next: 2,
         }
+    }
+
+    pub(super) fn snapshot(&self, seed: u64) -> Self {
+        let mut copy = Self { random: ChaCha8Rng::seed_from_u64(seed), ..self.clone() };
+        copy.make_durable_below(Path::new("/"));
+        copy
     }
 
     pub(super) fn lose_power(&mut self) {

@@ -67,6 +67,20 @@ async fn kill_keeps_the_page_cache_and_old_handles_fail() {
 }
 
 #[tokio::test]
+async fn a_snapshot_is_durable_and_keeps_the_inodes_but_shares_nothing() {
+    for seed in 0..20 {
+        let disk = SimDisk::new(seed);
+        let expected = written(&disk, false).await;
+        let metadata = disk.metadata(Path::new(FILE)).await.unwrap();
+        let copy = disk.snapshot(seed).crash();
+        assert_eq!(content(&disk).await, expected);
+        disk.remove_tree(Path::new("/zone"));
+        assert_eq!(content(&copy).await, expected);
+        assert_eq!(copy.metadata(Path::new(FILE)).await.unwrap().inode, metadata.inode);
+    }
+}
+
+#[tokio::test]
 async fn names_need_a_directory_sync() {
     let mut vanished = 0;
     for seed in 0..50 {
