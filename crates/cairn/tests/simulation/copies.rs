@@ -79,6 +79,7 @@ fn refuse_and_choose(world: &mut World, zone: usize) -> Result<(), String> {
         candidates.choose(&history).await.map_err(|error| error.to_string())
     })?;
     world.disk = world.disk.crash();
+    world.may_be_copy = true;
     Ok(())
 }
 

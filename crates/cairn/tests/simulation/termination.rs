@@ -37,7 +37,7 @@ use tokio::time::{Instant, sleep};
 use self::belongings::{Belongings, COPY, Lock, PLAIN};
 use self::oracle::{Customer, Moment, Order};
 use crate::settings::{self, path};
-use crate::world::set_up;
+use crate::world::{confirm, set_up};
 
 /// The error is a violation, or a request that has failed without a fault.
 type Checked<T = ()> = Result<T, Box<dyn std::error::Error>>;
@@ -62,7 +62,7 @@ struct Faults {
     beginning: Option<String>,
 }
 
-/// The embedded catalog, with the review that a restored PostgreSQL catalog needs (P5).
+/// The embedded catalog, whose need for a review the seed decides (P5).
 struct Faulty {
     engines: Arc<Engines>,
     disk: SimDisk,
@@ -190,6 +190,7 @@ impl World {
         let engines =
             Arc::new(Engines::open(&environment, &settings::locations(), engine_settings).await.map_err(|it| it.to_string())?);
         let keys = cairn_engines::master_key::load_or_make(&engines).await.map_err(|error| error.to_string())?;
+        confirm(&engines).await?;
         let catalog = Arc::new(BackendCatalog::new(Faulty {
             engines: engines.clone(),
             disk: self.disk.clone(),
@@ -423,7 +424,7 @@ fn run(seed: u64) -> Checked<BTreeMap<&'static str, u32>> {
             world.disk = SimDisk::new(world.random.random());
             (0..).zip(&zones).for_each(|(zone, files)| world.disk.restore(&path(zone), files));
             world.customers = customers;
-            // Only a clustered store can be reviewed. An embedded one relies on the wait at startup.
+            // Nothing reveals a rollback to a block snapshot, so such a store relies on the wait at startup.
             world.faults.lock().awaits_review = world.random.random_bool(0.7);
             world.count("restored");
         } else if backup.is_none() {

@@ -7,10 +7,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_catalog::MaintenanceCatalog;
 use cairn_disk::{Clock, Environment};
 use cairn_engines::embedded::Engines;
 use cairn_store::administration::Credentials;
-use cairn_store::api::{Author, CreateBucket, ObjectOwnership, ObjectStore, StoreError, Versioning};
+use cairn_store::api::{Author, Bucket, CreateBucket, ObjectOwnership, ObjectStore, StoreError, Versioning};
 use cairn_store::{Store, StoreParts};
 use cairn_testkit::sim_disk::{Drive, FaultId, IsIgnored, Operation, SimDisk};
 use cairn_testkit::sim_engine::SimEngine;
@@ -59,6 +60,8 @@ pub struct World {
     faults: Vec<(Fault, tokio::time::Instant)>,
     /// The next calm run replaces this zone's directory with these files once it serves.
     pub restore_while_serving: Option<(usize, BTreeMap<PathBuf, Vec<u8>>)>,
+    /// Whether the next calm run confirms the store (P5). Any other store must heal without that.
+    pub may_be_copy: bool,
 }
 
 enum Fault {
@@ -140,6 +143,7 @@ impl World {
             is_mounted,
             faults: Vec::new(),
             restore_while_serving: None,
+            may_be_copy: false,
             random,
         }
     }
@@ -156,6 +160,7 @@ impl World {
         copy.engine = self.engine.boot(&copy.disk);
         copy.history = Arc::new(Mutex::new(self.history.lock().clone()));
         copy.wall = self.wall;
+        copy.may_be_copy = true;
         copy
     }
 
@@ -295,6 +300,9 @@ impl World {
         let process = self.start(clock).await.map_err(|error| Ended::Bug(format!("it did not start: {error}")))?;
         if let Err(unanswered) = process.handle.check_all(&mut self.random).await {
             return Err(Ended::Bug(format!("{unanswered} requests got no response although there are no faults")));
+        }
+        if std::mem::take(&mut self.may_be_copy) {
+            confirm(&process.engines).await.map_err(Ended::Bug)?;
         }
         if let Some((zone, files)) = self.restore_while_serving.take() {
             self.disk.restore(&path(zone), &files);
@@ -438,6 +446,15 @@ impl World {
     }
 }
 
+/// Does what `cairn admin catalog reviewed` does, if the store awaits that (P5).
+pub async fn confirm(engines: &Engines) -> Result<(), String> {
+    let seen = engines.catalog.generations().await.map_err(|error| error.to_string())?;
+    if seen.has_unreviewed_loss() {
+        engines.catalog.note_reviewed(seen).await.map_err(|error| error.to_string())?;
+    }
+    Ok(())
+}
+
 /// Creates the account and the two buckets if they do not exist.
 pub async fn set_up(store: &Arc<Store>) -> Result<(AccountId, BucketId, BucketId), StoreError> {
     let unknown = |error: cairn_store::administration::AdministrationError| StoreError::Unavailable(error.to_string());
@@ -446,29 +463,28 @@ pub async fn set_up(store: &Arc<Store>) -> Result<(AccountId, BucketId, BucketId
     let account = store.ensure_root(&tenant, "root", &root).await.map_err(unknown)?;
     let mut buckets = Vec::new();
     for name in ["plain", "versioned"] {
-        let bucket = if let Some(bucket) = store.bucket(TenantId::DEFAULT, name).await? {
-            bucket
-        } else {
-            let name = name.parse().map_err(|_| StoreError::Internal("a name".to_owned()))?;
-            store
-                .create_bucket(
-                    Author::TEST,
-                    CreateBucket {
-                        tenant: TenantId::DEFAULT,
-                        name,
-                        owner: account,
-                        tags: Vec::new(),
-                        config: Vec::new(),
-                        object_ownership: ObjectOwnership::default(),
-                        lock: None,
-                    },
-                )
-                .await?
-        };
+        let bucket = ensure_bucket(store, account, name).await?;
         if name == "versioned" && bucket.versioning != Versioning::Enabled {
             store.set_versioning(Author::TEST, bucket.id, Versioning::Enabled).await?;
         }
         buckets.push(bucket.id);
     }
     Ok((account, buckets[0], buckets[1]))
+}
+
+/// Creates a bucket if it does not exist.
+pub async fn ensure_bucket(store: &Store, owner: AccountId, name: &str) -> Result<Arc<Bucket>, StoreError> {
+    if let Some(bucket) = store.bucket(TenantId::DEFAULT, name).await? {
+        return Ok(bucket);
+    }
+    let request = CreateBucket {
+        tenant: TenantId::DEFAULT,
+        name: name.parse().map_err(|_| StoreError::Internal("a name".to_owned()))?,
+        owner,
+        tags: Vec::new(),
+        config: Vec::new(),
+        object_ownership: ObjectOwnership::default(),
+        lock: None,
+    };
+    store.create_bucket(Author::TEST, request).await
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use cairn_mutation::{Rule, disable_rule};
+use cairn_mutation::{Rule, disable_rule, disable_rules};
 use cairn_store::jobs::scrub::SCRUB_SCANS;
 use cairn_testkit::sim_environment::simulate;
 use tokio::time::{Instant, sleep};
@@ -13,6 +13,7 @@ use super::faults::Fault;
 use super::objects::{INLINE, Subject, UPLOAD};
 use super::oracle::{Scan, files_aside};
 use super::site::{CHECK_INTERVAL, End, Gateway, Pace, Site, Stored};
+use crate::world::confirm;
 
 /// Faults while the store is stopped, and then one run of the process.
 #[derive(Debug, Clone)]
@@ -61,8 +62,8 @@ impl Schedule {
         let mut faults = self.stages.iter().flat_map(|stage| stage.faults.iter().chain(&stage.while_serving));
         let has_diverged_copy = faults.any(|(fault, _)| fault.needs_diverged_copy());
         if has_diverged_copy {
-            // Only the blobs of releases up to 0.6.0 have the same IDs in two histories.
-            disable_rule(Some(Rule::S8));
+            // Only releases up to 0.6.0 give a copy's blobs the same IDs as the original's.
+            disable_rules(&[Rule::S8, Rule::P5Origin]);
         }
         let site = Site::filled(self.seed, self.stored, self.subject, has_diverged_copy);
         disable_rule(None);
@@ -84,7 +85,8 @@ impl Schedule {
                 site.disk.crash_after(operations);
             }
             let serving = async |site: &mut Site, gateway: &Gateway| {
-                // Without a quorum the job stays as it is.
+                // Without a quorum the review and the job stay as they are.
+                let _ = confirm(&gateway.engines).await;
                 let _ = gateway.set_paused("recovery", self.pauses_recovery || stage.drops_locators).await;
                 serve(site, gateway, stage, self.has_backups).await
             };
@@ -126,6 +128,8 @@ impl Schedule {
     async fn settle(&self, site: &mut Site, gateway: &Gateway) -> Result<BTreeSet<usize>, String> {
         let resumes = async |_: &mut Site, _: &Scan| Ok(gateway.set_paused("recovery", self.pauses_recovery).await.is_ok());
         site.wait(gateway, "the catalog accepts a write", resumes).await?;
+        // After faults in two zones, the store may look like a copy.
+        confirm(&gateway.engines).await?;
         site.wait(gateway, "the scrub has finished a scan, or a disk is short of space", async |site, _| {
             Ok(gateway.client.store.jobs().counts()[SCRUB_SCANS] >= 2 || site.silent.is_empty() || is_short(site))
         })
