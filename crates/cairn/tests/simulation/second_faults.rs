@@ -9,6 +9,7 @@
 mod backups;
 mod coverage;
 mod faults;
+mod histories;
 mod objects;
 mod oracle;
 mod pairs;

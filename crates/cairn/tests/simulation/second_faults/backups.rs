@@ -20,7 +20,7 @@ use super::objects::{Objects, key, number_of};
 use super::site::{End, Gateway, Pace, Site, Stored};
 use crate::settings::locations;
 
-const DIRECTORY: &str = "/backup";
+pub const DIRECTORY: &str = "/backup";
 const HOLD: Duration = Duration::from_hours(1);
 
 /// The backup's disk, which has no faults, and what its last complete backup must hold.
@@ -54,23 +54,18 @@ fn numbers(objects: &[NamedObject]) -> BTreeSet<usize> {
 }
 
 #[allow(clippy::needless_pass_by_value, reason = "passed to `map_err`")]
-fn text(error: impl ToString) -> String {
+pub fn text(error: impl ToString) -> String {
     error.to_string()
 }
 
 impl Site {
     /// Runs a backup. Whether or not it completes, the directory must then restore its last complete backup.
     pub async fn back_up(&mut self, gateway: &Gateway, demand: Demand) -> Result<(), String> {
-        let (lost, log) = (self.scan().lost_objects(), gateway.engines.log.clone());
-        let environment = Environment { disk: Arc::new(self.backups.disk.clone()), ..self.environment() };
-        let run = BackupRun::new(environment, log.store(), DIRECTORY.into());
-        let snapshot = move || log.reader().map(|state| state.snapshot()).map_err(|error| CatalogError::Unavailable(text(error)));
-        let result = Box::pin(run.run(&gateway.client.store, snapshot, HOLD)).await.map_err(text);
-        tracing::info!("the backup ended with {result:?}");
+        let lost = self.scan().lost_objects();
+        let result = self.run_backup(gateway, self.backups.disk.clone()).await;
         self.note_write(gateway);
         match result {
-            Ok(()) => {
-                let lacking = numbers(&run.progress().lacking);
+            Ok(lacking) => {
                 if let Some(number) = lacking.difference(&self.accepted).next() {
                     return Err(format!("the backup lacks object {number}, which is no accepted loss"));
                 }
@@ -92,6 +87,17 @@ impl Site {
             return Ok(());
         }
         Box::pin(self.check_restore()).await.map_err(|reason| format!("in the restored store: {reason}"))
+    }
+
+    /// Backs the store up to the directory on this disk. Returns the objects that the backup reports as missing.
+    pub async fn run_backup(&mut self, gateway: &Gateway, disk: SimDisk) -> Result<BTreeSet<usize>, String> {
+        let log = gateway.engines.log.clone();
+        let environment = Environment { disk: Arc::new(disk), ..self.environment() };
+        let run = BackupRun::new(environment, log.store(), DIRECTORY.into());
+        let snapshot = move || log.reader().map(|state| state.snapshot()).map_err(|error| CatalogError::Unavailable(text(error)));
+        let result = Box::pin(run.run(&gateway.client.store, snapshot, HOLD)).await.map_err(text);
+        tracing::info!("the backup ended with {result:?}");
+        result.map(|()| numbers(&run.progress().lacking))
     }
 
     async fn check_restore(&mut self) -> Result<(), String> {
@@ -122,7 +128,7 @@ impl Site {
     }
 
     /// Fills this empty site as `cairn backup restore` does. Returns the objects that it reports as missing.
-    async fn restore(&mut self, backup: &Backup) -> Result<BTreeSet<usize>, String> {
+    pub async fn restore(&mut self, backup: &Backup) -> Result<BTreeSet<usize>, String> {
         let (environment, exported) = (self.environment(), KeyRing::new(self.key.clone().ok_or("no key was exported")?));
         let engines = Engines::open(&environment, &locations(), self.engine_settings(Pace::Stalled)).await.map_err(text)?;
         Backup::begin_restore(&*engines.catalog).await.map_err(text)?;

@@ -11,7 +11,7 @@ use cairn_store::api::{
     Author, CompleteUpload, CopyPart, CreateUpload, DeleteTarget, DeleteVersion, Digests, GetObject, ListParts, ObjectStore,
     PutObject, SourceVersion, StorageClass, StoreResult, UploadAttributes, UploadName, UploadPart, WriteCondition,
 };
-use cairn_types::{AccountId, BucketId, ETag, ObjectKey, ObjectMetadata};
+use cairn_types::{AccountId, BucketId, ETag, ObjectKey, ObjectMetadata, VersionId};
 use futures::StreamExt;
 use md5::{Digest, Md5};
 use rand::RngCore;
@@ -109,6 +109,14 @@ impl Object {
         let chunks = parts.iter().flat_map(|part| part.chunks(data_bytes).map(|data| pieces(part.slice_ref(data))));
         Self { chunks: chunks.collect(), parts, upload }
     }
+
+    /// The ETag of an ordinary or inline object.
+    pub fn etag(&self) -> ETag {
+        match &self.parts[..] {
+            [bytes] => body(bytes).etag,
+            parts => multipart_etag(parts),
+        }
+    }
 }
 
 /// No key is a part of another, so a message that contains one names that object.
@@ -131,6 +139,11 @@ fn pieces(data: Bytes) -> Pieces {
 fn body(bytes: &Bytes) -> Body {
     let etag = ETag::of_bytes(Md5::digest(bytes).into());
     Body { bytes: bytes.clone(), length: bytes.len() as u64, piece: bytes.len(), etag, fails: false }
+}
+
+fn multipart_etag(parts: &[Bytes]) -> ETag {
+    let digests = parts.iter().fold(Md5::new(), |digests, part| digests.chain_update(body(part).etag.digest));
+    ETag { digest: digests.finalize().into(), part_count: parts.len() as u32 }
 }
 
 /// A client of one bucket.
@@ -208,12 +221,11 @@ impl Client {
     }
 
     async fn complete(&self, upload: UploadName, parts: &[Bytes]) -> StoreResult<()> {
-        let digests = parts.iter().fold(Md5::new(), |digests, part| digests.chain_update(body(part).etag.digest));
         let listed = self.store.list_parts(ListParts { upload: upload.clone(), after: 0, limit: 10 }).await?;
         let request = CompleteUpload {
             upload,
             parts: listed.entries.iter().map(|part| (part.part_number, part.sequence)).collect(),
-            digests: Digests { etag: ETag { digest: digests.finalize().into(), part_count: parts.len() as u32 }, checksum: None },
+            digests: Digests { etag: multipart_etag(parts), checksum: None },
             condition: WriteCondition::None,
         };
         self.store.complete_upload(Author::TEST, request).await.map(drop)
@@ -229,8 +241,12 @@ impl Client {
     }
 
     pub async fn delete(&self, number: usize) -> Result<(), String> {
+        self.delete_version(number, None).await
+    }
+
+    pub async fn delete_version(&self, number: usize, version_id: Option<VersionId>) -> Result<(), String> {
         let key = key(number);
-        let target = DeleteTarget { key, version_id: None, condition: WriteCondition::None, bypasses_governance: false };
+        let target = DeleteTarget { key, version_id, condition: WriteCondition::None, bypasses_governance: false };
         let deleted = self.store.delete_object(Author::TEST, DeleteVersion { bucket: self.bucket, target }).await;
         deleted.map(drop).map_err(|error| format!("cannot delete object {number}: {error}"))
     }
@@ -241,7 +257,16 @@ impl Client {
 
     /// Reads an object. The outer error is a wrong byte, and the inner one is the store's.
     pub async fn read(&self, number: usize, object: &Object) -> Result<StoreResult<()>, String> {
-        let opened = match self.store.get_object(self.get(number)).await {
+        self.read_version(number, None, object).await
+    }
+
+    pub async fn read_version(
+        &self,
+        number: usize,
+        version_id: Option<VersionId>,
+        object: &Object,
+    ) -> Result<StoreResult<()>, String> {
+        let opened = match self.store.get_object(GetObject { version_id, ..self.get(number) }).await {
             Ok(opened) => opened,
             Err(error) => return Ok(Err(error)),
         };

@@ -15,10 +15,11 @@ use cairn_replica::redundancy::Verdict;
 use cairn_store::api::Author;
 use cairn_store::losses::Cursor;
 use cairn_store::secrets::{KeyRing, MasterKey};
-use cairn_store::{Store, StoreConfig, StoreParts};
+use cairn_store::{LifecycleConfig, Store, StoreConfig, StoreParts};
 use cairn_testkit::sim_disk::SimDisk;
 use cairn_testkit::sim_engine::SimEngine;
 use cairn_testkit::sim_environment::{SimClock, environment, simulate};
+use cairn_types::lifecycle::Day;
 use cairn_types::records::{Layout, StorageClass, StorageClassRecord};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -116,6 +117,8 @@ pub struct Site {
     /// Whether the blobs exceed one page, so that only a survey gives the verdict's figures.
     needs_surveys: bool,
     next_object: usize,
+    /// The length of a day in lifecycle rules and of a bucket's time in the trash, if they are shortened.
+    pub day: Option<Duration>,
     pub wall: Duration,
 }
 
@@ -197,8 +200,37 @@ impl Site {
             margins: BTreeMap::new(),
             needs_surveys: seed % 4 >= 2,
             next_object: 0,
+            day: None,
             wall: Duration::ZERO,
         }
+    }
+
+    /// Another machine with a block snapshot of the disks, which nothing distinguishes from them. The store may be serving.
+    pub fn snapshot(&self, seed: u64) -> Self {
+        let disk = self.disk.snapshot(seed);
+        for directory in (0..3).flat_map(|zone| self.engine.directories(&path(zone))) {
+            disk.restore(&directory, &self.engine.backup(&self.disk, &directory));
+        }
+        Self {
+            engine: self.engine.boot(&disk),
+            disk,
+            zones: self.zones.clone(),
+            key: self.key.clone(),
+            needs_key_file: self.needs_key_file,
+            day: self.day,
+            wall: self.wall,
+            ..Self::empty(seed, self.stored, self.subject)
+        }
+    }
+
+    /// Another machine with a copy of the zones' files, which have new inodes there.
+    pub fn file_copy(&self, seed: u64) -> Self {
+        let mut copy = self.snapshot(seed);
+        for zone in 0..3 {
+            let files = copy.disk.backup(&path(zone));
+            copy.install(zone, &files);
+        }
+        copy
     }
 
     /// A healthy store that has just lost power. `first_half` is the layout of its older copy.
@@ -361,6 +393,14 @@ impl Site {
     /// Starts the store. If it has no quorum, the administrator adds space, makes the files readable, or chooses the zone that
     /// has every write.
     pub async fn start(&mut self, pace: Pace) -> Result<Gateway, String> {
+        let (engines, store) = self.start_store(pace, self.config(pace)).await?;
+        store.finalize_if_new().await.map_err(|error| format!("cannot set the format: {error}"))?;
+        let (account, bucket, _) = set_up(&store).await.map_err(|error| format!("cannot find the bucket: {error}"))?;
+        Ok(Gateway { engines, client: Client { store, account, bucket } })
+    }
+
+    /// Like [`Site::start`], but it creates no tenant and no bucket.
+    pub async fn start_store(&mut self, pace: Pace, config: StoreConfig) -> Result<(Engines, Arc<Store>), String> {
         let mut has_chosen = false;
         let ((engines, keys), environment) = loop {
             let environment = self.environment();
@@ -382,11 +422,9 @@ impl Site {
             return Err("the store has started with another master key".to_owned());
         }
         let (catalog, zones, random) = (engines.catalog.clone(), engines.zones(), environment.random.clone());
-        let store = Store::start(StoreParts { catalog, zones, random, keys, config: self.config(pace) });
+        let store = Store::start(StoreParts { catalog, zones, random, keys, config });
         engines.serve(&store);
-        store.finalize_if_new().await.map_err(|error| format!("cannot set the format: {error}"))?;
-        let (account, bucket, _) = set_up(&store).await.map_err(|error| format!("cannot find the bucket: {error}"))?;
-        Ok(Gateway { engines, client: Client { store, account, bucket } })
+        Ok((engines, store))
     }
 
     pub fn config(&self, pace: Pace) -> StoreConfig {
@@ -401,6 +439,11 @@ impl Site {
         config.conversion.idle_pause = Duration::from_secs(2);
         config.repair.lost_pause = Duration::from_secs(5);
         config.scrub.pause = Duration::from_secs(5);
+        if let Some(day) = self.day {
+            config.lifecycle = LifecycleConfig { check_interval: CHECK_INTERVAL, ..LifecycleConfig::with_day(Day::new(day)) };
+            config.trash.keep_for = day;
+            config.trash.check_interval = CHECK_INTERVAL;
+        }
         if self.needs_surveys {
             config.replicator.survey_page = 2;
         }
