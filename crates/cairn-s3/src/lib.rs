@@ -16,7 +16,6 @@ pub mod auth;
 pub mod body;
 pub mod checksum;
 pub mod config;
-pub mod digest;
 pub mod error;
 pub mod feature;
 pub mod form;

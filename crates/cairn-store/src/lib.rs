@@ -10,6 +10,7 @@
 //!   ([`entities`]), suspensions ([`standing`]), the settings cache (R3), and the encryption of secrets (K1, [`secrets`],
 //!   [`key_shares`]).
 //! - [`encryption`]: server-side encryption of objects, and the keys for it.
+//! - [`checksum`] and [`digest`]: the hash functions of S3.
 //! - [`storage_classes`]: the layout of each storage class, and the scan that applies it.
 //! - [`metering`]: the usage history, rate limits and the quotas of tenants.
 //! - [`requests`]: the record of a request, and the views that receive it.
@@ -23,9 +24,11 @@
 pub mod api;
 mod author;
 mod batches;
+pub mod checksum;
 pub mod config;
 mod core;
 mod databases;
+pub mod digest;
 pub mod encryption;
 mod error;
 pub mod history;

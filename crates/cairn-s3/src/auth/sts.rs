@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use cairn_s3_wire::sigv4::{SigningKey, Variant, canonical_request, string_to_sign};
 use cairn_store::api::{AccessKey, ObjectStore};
+use cairn_store::digest::Sha256;
 use http::header::AUTHORIZATION;
 
 use super::request::seconds_iso8601;
@@ -12,7 +13,6 @@ use super::{
     CLOCK_SKEW_SECONDS_MAX, Request, coverage, is_presigned, keys, parse_authorization_header, parse_presigned_query,
     request_timestamp,
 };
-use crate::digest::Sha256;
 use crate::error::{S3Error, S3Result, code};
 use crate::text::date;
 

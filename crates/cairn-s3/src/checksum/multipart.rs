@@ -1,9 +1,8 @@
 //! Derives a multipart object's ETag and checksum from those of its parts, without reading the data again.
 
+use cairn_store::checksum::{Hasher, crc_checksum};
 use cairn_types::{Checksum, ChecksumAlgorithm, ChecksumType, ETag};
 use md5::{Digest as _, Md5};
-
-use super::{Hasher, crc_checksum};
 
 /// Returns the multipart ETag: the MD5 of the parts' MD5 digests, and the part count.
 #[must_use]

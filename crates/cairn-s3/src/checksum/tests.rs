@@ -1,3 +1,4 @@
+use cairn_store::checksum::{crc_algorithm, crc_checksum};
 use cairn_types::{ChecksumType, ETag};
 use futures::FutureExt as _;
 use http::{HeaderMap, HeaderName, HeaderValue};
