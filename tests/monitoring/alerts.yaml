@@ -153,6 +153,8 @@ tests:
         values: 0+100x240
       - series: 'cairn_catalog_commit_duration_seconds_bucket{job="cairn", stage="queued", le="+Inf"}'
         values: 0+100x240
+      - series: 'cairn_wrong_versions{job="cairn"}'
+        values: 0+0x119 3+0x120
       - series: 'cairn_catalog_time_lag_seconds{job="cairn"}'
         values: 90+0x119 -7200+0x120
       - series: 'process_resident_memory_bytes{job="cairn"}'
@@ -173,6 +175,7 @@ tests:
           - {labels: '{alertname="CairnVaultRejectsMasterKey"}', value: 1}
           - {labels: '{alertname="CairnVaultUnavailable"}', value: 1}
           - {labels: '{alertname="CairnDataWithoutCopy"}', value: 1}
+          - {labels: '{alertname="CairnWrongObjects"}', value: 1}
           - {labels: '{alertname="CairnZoneNotVoting"}', value: 1}
           - {labels: '{alertname="CairnZoneLostItsMemory"}', value: 1}
           - {labels: '{alertname="CairnDataAtRisk"}', value: 1}

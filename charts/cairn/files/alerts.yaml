@@ -33,6 +33,10 @@ groups:
               unless on (namespace, job, instance) cairn_data_bytes{job="cairn"})
         labels: {severity: page}
         annotations: {summary: "Some data has no valid copy. Bring offline zones back and delete nothing."}
+      - alert: CairnWrongObjects
+        expr: max by (namespace, job) (cairn_wrong_versions{job="cairn"}) > 0
+        labels: {severity: page}
+        annotations: {summary: "An audit has found objects with other bytes than were stored."}
       - alert: CairnDataAtRisk
         expr: |
           max by (namespace, job) (cairn_data_bytes{job="cairn", condition="at_risk"}) > 0

@@ -4,8 +4,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 crate::endpoint::endpoints! {
-    /// Start verifying every object and every chunk copy. Repair replaces corrupt copies.
-    StartAudit body(NewAudit) -> Audit = post("/v1/audit", "start an audit").fails(&[Exists]);
+    /// Start verifying every object and every chunk copy. Corrupt and wrong copies are replaced.
+    StartAudit body(NewAudit) -> Audit = post("/v1/audit", "start an audit").fails(&[NotFound, Exists]);
 
     /// Get the running or most recent audit. Findings are provisional until it ends.
     GetAudit -> Audit = get("/v1/audit").fails(&[NotFound]);
@@ -26,6 +26,12 @@ pub struct NewAudit {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = 3600))]
     pub settle_seconds: Option<u64>,
+    /// The only bucket to audit. By default, the audit covers the whole store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bucket: Option<String>,
+    /// The tenant of that bucket. Defaults to the default tenant.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
 }
 
 /// The current step of an audit, or its outcome.
@@ -38,7 +44,7 @@ pub enum AuditState {
     Copies,
     /// Checking that each copy in the zones is referenced.
     Zones,
-    /// Waiting, then rechecking the findings and naming the damaged objects.
+    /// Waiting and rechecking the findings, then comparing each object with its checksum or ETag.
     SecondLook,
     /// The audit is complete.
     Done,
@@ -70,10 +76,16 @@ pub struct Audit {
     pub awaits_review: bool,
     /// The elapsed time in seconds, without the time in which no gateway ran.
     pub seconds: u64,
-    /// Whether the audit is complete and found all data intact in all three zones.
+    /// Whether the audit is complete, covers the whole store, and found all data intact in all three zones.
     pub whole: bool,
+    /// Present if the audit covers only one bucket. It then counts no unreferenced copies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bucket: Option<AuditedBucket>,
     /// The objects checked, including noncurrent versions.
     pub objects: AuditedObjects,
+    /// The comparison of their bytes with their checksums and ETags. Absent if a release up to 0.6.0 has started the audit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub contents: Option<AuditedContents>,
     /// The number of referenced chunks.
     pub chunks: u64,
     /// Referenced chunks with no intact copy in any reachable zone. Any value above 0 needs an administrator.
@@ -82,7 +94,7 @@ pub struct Audit {
     pub zones: Vec<AuditedZone>,
     /// Descriptions of the first problems found.
     pub findings: Vec<String>,
-    /// The number of versions that cannot be read in full.
+    /// The number of versions that cannot be read in full, or are wrong.
     #[serde(default)]
     pub damaged_object_count: u64,
     /// Those versions, at most 10,000, sorted by tenant, bucket and key.
@@ -93,7 +105,57 @@ pub struct Audit {
     pub damaged_objects_truncated: bool,
 }
 
-/// An object version that cannot be read in full.
+/// The bucket that an audit is limited to.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AuditedBucket {
+    /// The tenant's name.
+    pub tenant: String,
+    /// The bucket's name.
+    pub name: String,
+    /// Whether the audit is complete and found all data of this bucket intact in all three zones.
+    pub intact: bool,
+}
+
+/// The results of comparing the bytes of each version with the checksum or ETag that it was stored with.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AuditedContents {
+    /// Versions that match. An encrypted version matches if all of it passes authentication.
+    pub verified: u64,
+    /// Versions for which a read may return other bytes than were stored. They are among the damaged objects.
+    pub wrong: u64,
+    /// Versions that could not be compared.
+    pub unchecked: UncheckedVersions,
+    /// Wrong copies and shards that the audit replaced, because others had the right bytes.
+    pub replaced_copies: u64,
+    /// Chunks whose copies still differ from each other at the end of the audit.
+    pub differing_chunks: u64,
+}
+
+/// The versions that an audit could not compare, by the reason.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct UncheckedVersions {
+    /// They use SSE-C, so only their client has the key.
+    pub customer_key: u64,
+    /// Their KMS key is disabled or deleted.
+    pub key_unavailable: u64,
+    /// They have no checksum of their bytes, and their ETag may be no MD5. Imports and copies can store such versions.
+    pub no_digest: u64,
+    /// Their data or their key could not be read. Only this reason makes the audit fail.
+    pub unreadable: u64,
+}
+
+impl UncheckedVersions {
+    /// Their number for all reasons together.
+    #[must_use]
+    pub fn total(&self) -> u64 {
+        self.customer_key + self.key_unavailable + self.no_digest + self.unreadable
+    }
+}
+
+/// An object version that cannot be read in full, or for which a read may return other bytes than were stored.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DamagedObject {

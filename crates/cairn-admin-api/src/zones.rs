@@ -314,6 +314,9 @@ pub struct Repair {
     pub copies_failed: u64,
     /// Chunks that are known to be unreadable, apart from accepted losses. Any value above 0 needs an administrator.
     pub chunks_without_copy: u64,
+    /// Object versions in which an audit has found other bytes than were stored. Any value above 0 needs an administrator.
+    #[serde(default)]
+    pub wrong_versions: u64,
     /// Corrupt copies found, each counted once.
     pub damage_found: u64,
     /// Corrupt copies that are currently waiting for repair.

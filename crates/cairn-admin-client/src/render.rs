@@ -332,6 +332,9 @@ fn repair(repair: &Repair, all_online: bool) -> String {
         let found = count(repair.damage_found, "corrupt copy", "corrupt copies");
         let _ = writeln!(text, "Repair: {found} found since the gateway started, {} replaced.", number(repair.damage_cleared));
     }
+    if let Some(warning) = wrong_versions(repair) {
+        let _ = writeln!(text, "ATTENTION: {warning}");
+    }
     text + &lost_chunks(repair.chunks_without_copy)
 }
 
@@ -344,6 +347,13 @@ pub(crate) fn repair_pace(repair: &Repair) -> Option<String> {
     let rate = repair.bytes_per_second.map_or_else(|| "rate unknown".to_owned(), |rate| format!("at {}/s", bytes(rate)));
     let limit = repair.limit_bytes_per_second.map(|limit| format!(" (this gateway's limit is {}/s)", bytes(limit)));
     (repair.rebuilding || repair.incomplete_blobs > 0).then(|| format!("{left}, {rate}{}", limit.unwrap_or_default()))
+}
+
+/// A warning about the versions in which an audit has found wrong bytes. `None` if there are none.
+pub(crate) fn wrong_versions(repair: &Repair) -> Option<String> {
+    let versions = count(repair.wrong_versions, "object version", "object versions");
+    (repair.wrong_versions > 0)
+        .then(|| format!("An audit has found {versions} with other bytes than were stored; see `cairn admin data-audit status`."))
 }
 
 /// A warning about chunks that have no intact copy. Empty if there are none.

@@ -1,24 +1,32 @@
 //! The audit: a full check of everything that is stored, from objects down to each copy.
 //!
 //! 1. Every version's data is in the catalog, or in blobs that exist, are long enough and are not pending deletion.
-//! 2. Every copy of every chunk is read and verified ([`cairn_replica::audit`]).
+//! 2. Every copy of every chunk is read, verified and compared with the others ([`cairn_replica::audit`]).
 //! 3. Every copy that a zone lists is referenced by a record, or belongs to a write in progress.
 //! 4. Suspected problems are checked again after a delay, because clients keep writing meanwhile.
-//! 5. If chunks have no good copy, the versions are scanned again to name those that need them.
+//! 5. Every version's bytes are compared with its digests (B13). This scan names the versions that are wrong or need a lost
+//!    chunk, and replaces the wrong ones among copies that differ.
+//!
+//! An audit of one bucket reads only the chunks of its versions, and skips step 3.
 //!
 //! One audit runs at a time. Its remaining work and its findings are in the catalog, so all gateways share it and a restart does
 //! not end it.
 //!
 //! - `plan`: the shared state. `notes` stores it.
 //! - `job`: claims and does the work.
-//! - `objects`: the scan of the versions.
+//! - `objects`: the scan of the versions' records.
+//! - `contents`: the scans of their data. `bodies` compares one object or part, and `findings` counts the results.
 
+mod bodies;
+mod contents;
+mod findings;
 mod job;
 mod notes;
 mod objects;
 mod plan;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use cairn_catalog::{CatalogError, CatalogResult};
@@ -27,11 +35,12 @@ use cairn_replica::audit::{AuditConfig, AuditFindings};
 use cairn_store::Store;
 use cairn_store::api::StoreResult;
 use cairn_store::storage::{Storage, store_error};
-use cairn_types::WallTime;
+use cairn_types::{BucketId, WallTime};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
+pub use self::findings::{ContentFindings, WrongVersions};
 pub use self::job::{CHUNKS_AUDITED, NAME as JOB_NAME};
 use self::notes::Notes;
 
@@ -43,7 +52,7 @@ pub const DAMAGED_LISTED_MAX: usize = 10_000;
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What an administrator chooses for an audit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditOptions {
     /// The read rate limit in stored bytes, for all zones together.
     pub bytes_per_second: u64,
@@ -51,12 +60,26 @@ pub struct AuditOptions {
     pub is_rate_per_gateway: bool,
     /// The delay before suspected problems are checked again.
     pub settle: Duration,
+    /// The only bucket to audit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bucket: Option<AuditedBucket>,
+}
+
+/// The bucket that an audit is limited to, with its names at the start.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuditedBucket {
+    /// Its ID.
+    pub id: BucketId,
+    /// The name of its tenant.
+    pub tenant: String,
+    /// Its name.
+    pub name: String,
 }
 
 impl Default for AuditOptions {
     fn default() -> Self {
         let AuditConfig { bytes_per_second, settle, .. } = AuditConfig::default();
-        Self { bytes_per_second, is_rate_per_gateway: true, settle }
+        Self { bytes_per_second, is_rate_per_gateway: true, settle, bucket: None }
     }
 }
 
@@ -69,7 +92,7 @@ pub enum AuditStep {
     Copies,
     /// Checking that every copy that the zones list is referenced.
     Zones,
-    /// Checking suspected problems again, and naming the versions that they affect.
+    /// Checking suspected problems again, comparing the versions with their digests, and naming the damaged ones.
     SecondLook,
 }
 
@@ -84,11 +107,11 @@ pub struct ObjectFindings {
     pub bytes: u64,
     /// The number of versions whose records do not account for all their data.
     pub broken: u64,
-    /// The number of versions that cannot be read in full: the broken ones, and those that need a chunk without a good copy.
+    /// The number of versions that are broken or wrong, or that need a chunk without a good copy.
     pub damaged: u64,
 }
 
-/// A version that cannot be read in full.
+/// A version that cannot be read in full, or whose bytes may be wrong.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct DamagedVersion {
     /// The ID of the bucket's tenant.
@@ -116,8 +139,12 @@ pub struct AuditReport {
     pub started: WallTime,
     /// The elapsed catalog time, which leaves out the time in which no gateway ran.
     pub took: Duration,
+    /// The only bucket that it covers.
+    pub bucket: Option<AuditedBucket>,
     /// The findings about objects.
     pub objects: ObjectFindings,
+    /// The findings about their contents. `None` in an audit that release 0.6.0 has started.
+    pub contents: Option<ContentFindings>,
     /// The findings about chunks and their copies.
     pub copies: AuditFindings,
     /// The first problems that were found.
@@ -129,10 +156,19 @@ pub struct AuditReport {
 }
 
 impl AuditReport {
-    /// Whether the audit finished and found every object intact in all three zones.
+    /// Whether the audit finished and found every object that it covers intact in all three zones.
+    #[must_use]
+    pub fn is_intact(&self) -> bool {
+        self.end == Some(RunEnd::Done)
+            && self.objects.broken == 0
+            && self.copies.is_whole()
+            && self.contents.as_ref().is_none_or(ContentFindings::is_whole)
+    }
+
+    /// Whether it also covers the whole store.
     #[must_use]
     pub fn is_whole(&self) -> bool {
-        self.end == Some(RunEnd::Done) && self.objects.broken == 0 && self.copies.is_whole()
+        self.is_intact() && self.bucket.is_none()
     }
 }
 
@@ -143,13 +179,20 @@ pub struct Audits {
     started: Notify,
     /// The last result of [`Audits::report`].
     last_report: Mutex<Option<AuditReport>>,
+    /// The last result of [`Audits::wrong_versions`].
+    last_wrong: AtomicU64,
 }
 
 impl Audits {
     /// Adds the job that does this gateway's share of each audit. Call it once for each store.
     #[must_use]
     pub fn attach(store: &Store) -> Arc<Self> {
-        let audits = Arc::new(Self { storage: store.storage().clone(), started: Notify::new(), last_report: Mutex::default() });
+        let audits = Arc::new(Self {
+            storage: store.storage().clone(),
+            started: Notify::new(),
+            last_report: Mutex::default(),
+            last_wrong: AtomicU64::new(0),
+        });
         store.jobs().start(job::job(&audits));
         audits
     }
@@ -180,6 +223,15 @@ impl Audits {
             }
             Err(error) => self.last_report.lock().clone().map(Some).ok_or_else(|| store_error(error)),
         }
+    }
+
+    /// The number of versions that audits have found to be wrong, until a later audit of their bucket no longer does. If the
+    /// catalog does not respond within `timeout`, it repeats this gateway's last result.
+    pub async fn wrong_versions(&self, timeout: Duration) -> u64 {
+        if let Ok(Ok(count)) = tokio::time::timeout(timeout, self.notes().wrong_versions()).await {
+            self.last_wrong.store(count, Ordering::Relaxed);
+        }
+        self.last_wrong.load(Ordering::Relaxed)
     }
 
     async fn read_report(&self) -> CatalogResult<Option<AuditReport>> {

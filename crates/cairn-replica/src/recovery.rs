@@ -16,8 +16,6 @@ use crate::data_path::rewrite::contents_of;
 use crate::jobs::salvage;
 use crate::replicator::Replicator;
 
-/// The name of the contents that orphans belong to.
-const CURRENT: &str = "segments";
 /// The most combinations of contents that are tried for one body.
 const SELECTIONS_MAX: usize = 128;
 
@@ -25,7 +23,9 @@ const SELECTIONS_MAX: usize = 128;
 #[derive(Debug, Clone)]
 pub struct Candidate {
     slot: (u32, ZoneIndex),
+    /// The name of its retired contents. Orphans that may come from different histories have different names too.
     contents: String,
+    is_orphan: bool,
     replica: Replica,
 }
 
@@ -72,15 +72,19 @@ impl Replicator {
 
     /// The copies and shards with this chunk's ID, in both layouts.
     pub async fn candidates(&self, id: ChunkId) -> Vec<Candidate> {
-        let orphans = self.salvage.of(id).into_iter();
-        let mut found: Vec<_> =
-            orphans.map(|(slot, replica)| Candidate { slot, contents: CURRENT.to_owned(), replica }).collect();
+        let mut found = Vec::new();
+        for (slot, orphans) in self.salvage.of(id) {
+            for (number, replica) in orphans.into_iter().enumerate() {
+                let contents = format!("orphan {number} of {:?}", Layout::of_stored(slot.0).0);
+                found.push(Candidate { slot, contents, is_orphan: true, replica });
+            }
+        }
         for slot in [Layout::ThreeCopies, Layout::ErasureCoded].into_iter().flat_map(|layout| layout.slots(id.ordinal)) {
             let Some(retired) = self.zones.retired(slot.1) else { continue };
             for copy in retired.find(ChunkId { ordinal: slot.0, ..id }).await.unwrap_or_default() {
                 // Another history's incarnation can have any number. Incarnation 0 is never current.
                 let replica = Replica { incarnation: Incarnation(0), locator: copy.locator };
-                found.push(Candidate { slot, contents: copy.contents, replica });
+                found.push(Candidate { slot, contents: copy.contents, is_orphan: false, replica });
             }
         }
         found
@@ -145,7 +149,7 @@ impl Replicator {
                 count += 1;
                 continue;
             }
-            for Candidate { replica, .. } in candidates.iter().filter(|found| found.slot == slot && found.contents != CURRENT) {
+            for Candidate { replica, .. } in candidates.iter().filter(|found| found.slot == slot && !found.is_orphan) {
                 if self.read_slot(blob, slot, replica).await == Some(expected.concat()) {
                     match blob.content.replica(ordinal, zone).filter(|from| !self.is_retired(zone, from)).cloned() {
                         Some(from) => moves.push(MoveLocator { chunk: blob.chunk_id(ordinal), zone, from, to: replica.clone() }),
@@ -178,6 +182,7 @@ mod tests {
         let found = [(0, "retired-1-0"), (0, "diverged-2-0"), (2, "retired-1-0")].map(|(zone, name)| Candidate {
             slot: (0, ZoneIndex(zone)),
             contents: name.to_owned(),
+            is_orphan: false,
             replica: replica.clone(),
         });
         let taken = |selection: &Selection| found.each_ref().map(|candidate| u8::from(selection.takes(candidate)));

@@ -12,7 +12,7 @@
 //!   once as the store reads it. At the end the store calls [`ObjectBody::poll_finish`] (or [`finish`](ObjectBodyExt::finish)),
 //!   which checks the lengths, digests and signatures from the headers and the trailer. If the body fails, the store discards
 //!   what it wrote (rule S) and returns [`StoreError::Body`].
-//! - **The store computes no digests** except its own frame checksums. ETags and checksums come from the body or the request.
+//! - **A write computes no digests** except its own frame checksums. ETags and checksums come from the body or the request.
 //! - **Futures may be dropped at any time.** A dropped request commits completely or not at all, and leaves at most orphaned
 //!   chunks for the garbage collector.
 //! - **Every change has an [`Author`].** A wrapper passes on the one that it was given.

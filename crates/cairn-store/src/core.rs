@@ -31,6 +31,8 @@ pub(crate) struct Core {
     pub(crate) stopping: AtomicBool,
     pub(crate) classes: crate::storage_classes::Shared,
     pub(crate) parts: crate::objects::parts::PartCache,
+    /// The store of the first database, which has the encryption keys of all.
+    pub(crate) key_store: parking_lot::Mutex<std::sync::Weak<crate::store::Store>>,
     /// The history owns the first database, so this reference is weak.
     pub(crate) history: std::sync::OnceLock<std::sync::Weak<crate::history::History>>,
 }

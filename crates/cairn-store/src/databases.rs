@@ -21,9 +21,12 @@ const ROWS_PAGE: u32 = 1000;
 pub struct Databases(Arc<[Arc<Store>]>);
 
 impl Databases {
-    /// Makes the additional databases use the settings of the first.
+    /// Makes the additional databases use the settings and the encryption keys of the first.
     pub fn new(first: &Arc<Store>, additional: impl IntoIterator<Item = Arc<Store>>) -> Self {
-        let additional = additional.into_iter().inspect(|store| store.core.classes.use_settings_of(&first.core.catalog));
+        let additional = additional.into_iter().inspect(|store| {
+            store.core.classes.use_settings_of(&first.core.catalog);
+            *store.core.key_store.lock() = Arc::downgrade(first);
+        });
         Self(std::iter::once(Arc::clone(first)).chain(additional).collect())
     }
 

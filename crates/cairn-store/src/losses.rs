@@ -3,6 +3,7 @@
 //! A blob does not record the versions that reference it, so there is no shorter way.
 
 pub(crate) mod census;
+mod proof;
 mod recovery;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,8 +27,9 @@ use cairn_types::records::{Body, Extent, InlineId, ManifestId, PartRecord, Salt,
 use cairn_types::{BlobId, BucketId, ETag, ObjectMetadata, UploadId, VersionId};
 use tokio::time::Instant;
 
+pub use self::proof::{Evidence, Proof};
 pub(crate) use self::recovery::{job, recover_with_key};
-use crate::api::{StoreError, StoreResult};
+use crate::api::{Digests, StoreError, StoreResult};
 use crate::core::Core;
 use crate::encryption::frames::WHOLE_OBJECT;
 use crate::error::store_error;
@@ -90,7 +92,7 @@ pub struct UnreadableVersion {
 
 /// A whole object or one part: the unit that has an ETag and a frame key.
 struct StoredBody {
-    etag: ETag,
+    digests: Digests,
     /// Its part number and salt.
     name: (u32, Salt),
     pieces: Vec<Piece>,
@@ -133,7 +135,7 @@ fn unavailable(error: PortError) -> StoreError {
 struct Row {
     /// Its condition and its bodies are not set yet.
     found: UnreadableVersion,
-    etag: ETag,
+    digests: Digests,
     extents: Vec<Extent>,
     /// The owner of its parts, if it has parts.
     parts: Option<ManifestId>,
@@ -160,13 +162,14 @@ impl Row {
         if stage == Stage::Uploads {
             let upload = UploadRecord::decode(value)?;
             let found = found(Holder::Upload(upload_id(upload.nonce, number)), 0, upload.attributes.metadata);
-            return Ok(Some(Self { found, etag: ETag::of_bytes([0; 16]), extents: Vec::new(), parts: Some(ManifestId(number)) }));
+            let digests = Digests { etag: ETag::of_bytes([0; 16]), checksum: None };
+            return Ok(Some(Self { found, digests, extents: Vec::new(), parts: Some(ManifestId(number)) }));
         }
         let VersionRow::Version(version) = VersionRow::decode(value)? else { return Ok(None) };
         let (summary, details) = (version.summary, version.details);
         Ok(Some(Self {
             found: found(Holder::Version(summary.id), summary.length, details.metadata),
-            etag: summary.etag,
+            digests: Digests { etag: summary.etag, checksum: summary.checksum },
             parts: if let Body::Manifest { id, .. } = details.body { Some(id) } else { None },
             extents: extents_of(details.body, summary.length),
         }))
@@ -216,7 +219,8 @@ impl Classifier<'_> {
             for (number, part) in parts {
                 length += part.length;
                 let name = (number, part.salt.unwrap_or_default());
-                let body = StoredBody { etag: part.etag, name, pieces: pieces(&part.extents, &blobs) };
+                let digests = Digests { etag: part.etag, checksum: part.checksum };
+                let body = StoredBody { digests, name, pieces: pieces(&part.extents, &blobs) };
                 bodies.extend(self.worst(&body).is_unreadable().then_some(body));
             }
         }
@@ -245,10 +249,10 @@ impl Store {
         }
         let extents = rows.iter().flat_map(|row| &row.extents).collect();
         let (blobs, mut unreadable) = (classifier.blobs_of(extents).await?, Vec::new());
-        for Row { mut found, etag, extents, parts } in rows {
+        for Row { mut found, digests, extents, parts } in rows {
             match parts {
                 Some(owner) => (found.bodies, found.length) = classifier.unreadable_parts(owner).await?,
-                None => found.bodies.push(StoredBody { etag, name: WHOLE_OBJECT, pieces: pieces(&extents, &blobs) }),
+                None => found.bodies.push(StoredBody { digests, name: WHOLE_OBJECT, pieces: pieces(&extents, &blobs) }),
             }
             found.condition = found.bodies.iter().map(|body| classifier.worst(body)).max().unwrap_or(Condition::Healthy);
             unreadable.extend(found.condition.is_unreadable().then_some(found));

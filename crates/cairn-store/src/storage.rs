@@ -8,10 +8,11 @@ use cairn_catalog::{Catalog, CatalogFuture, CatalogResult};
 use cairn_disk::Random;
 use cairn_replica::{Replicator, WriterSession};
 
-use crate::api::StoreResult;
+use crate::api::{StoreError, StoreResult};
 use crate::config::StoreConfig;
 use crate::core::Core;
 pub use crate::core::RetryBudget;
+use crate::encryption::{DataKey, KeyService as _, ObjectEncryptionRecord};
 pub use crate::error::store_error;
 
 /// What a store is built on. It does not keep the store alive, so one of the store's jobs may own a clone.
@@ -41,6 +42,12 @@ impl Storage {
     #[must_use]
     pub fn config(&self) -> &StoreConfig {
         &self.0.config
+    }
+
+    /// Unwraps the data key of an SSE-S3 or SSE-KMS version. Errors: [`StoreError::Key`].
+    pub async fn data_key(&self, record: &ObjectEncryptionRecord) -> StoreResult<DataKey> {
+        let store = self.0.key_store.lock().upgrade();
+        store.ok_or_else(|| StoreError::Unavailable("the store has stopped".to_owned()))?.unwrap_key(record).await
     }
 
     /// Starts the deadline of one request.

@@ -117,6 +117,7 @@ impl Store {
             stopping: AtomicBool::new(false),
             classes: crate::storage_classes::Shared::default(),
             parts: crate::objects::parts::PartCache::default(),
+            key_store: Mutex::default(),
             history: OnceLock::new(),
         });
         let store = Arc::new(Self {
@@ -129,6 +130,7 @@ impl Store {
             sessions,
             write_freeze: Mutex::default(),
         });
+        *store.core.key_store.lock() = Arc::downgrade(&store);
         if store.core.config.runs_jobs {
             store.jobs.start(crate::losses::job(&store));
         }

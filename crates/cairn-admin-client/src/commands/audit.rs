@@ -6,17 +6,27 @@ use std::time::Duration;
 use cairn_config::value;
 use clap::{Args, Subcommand};
 
+use super::DEFAULT_TENANT;
 use crate::output::Output;
 use crate::progress::{POLL_INTERVAL, Progress, percent, store_size};
 use crate::render::{bytes, count, count_and_size, lost_chunks, number, printable, row, table};
 use crate::{Client, ClientResult};
-use cairn_admin_api::{Audit, AuditState, AuditedZone, Failure, FailureCode, NewAudit, endpoints};
+use cairn_admin_api::{Audit, AuditState, AuditedContents, AuditedZone, Failure, FailureCode, NewAudit, endpoints};
+
+const NOT_COMPARED: &str = "An earlier release started this audit, so it does not compare objects with their checksums. To do \
+                            that, run `cairn admin data-audit start`.\n";
 
 /// The subcommands of `cairn admin data-audit`.
-#[derive(Debug, Clone, Copy, Subcommand)]
+#[derive(Debug, Clone, Subcommand)]
 pub enum AuditCommand {
     /// Read and verify every object and every copy of its data; exits with 1 if it finds problems
     Start {
+        /// Audit only this bucket, in --tenant or the default tenant [default: the whole store]
+        #[arg(long)]
+        bucket: Option<String>,
+        /// The bucket's tenant [default: the default tenant]
+        #[arg(long, requires = "bucket")]
+        tenant: Option<String>,
         /// Bytes per second that all gateways read together, such as 200MB/s [default: 64MiB/s for each]
         #[arg(long, value_name = "RATE", value_parser = value::rate_in(1 << 10..=1 << 40))]
         bandwidth: Option<u64>,
@@ -36,8 +46,8 @@ pub enum AuditCommand {
 impl From<AuditCommand> for AuditOptions {
     fn from(command: AuditCommand) -> Self {
         match command {
-            AuditCommand::Start { bandwidth, settle, no_wait } => {
-                Self { bytes_per_second: bandwidth, settle_seconds: settle, no_wait, ..Self::default() }
+            AuditCommand::Start { bucket, tenant, bandwidth, settle, no_wait } => {
+                Self { bucket, tenant, bytes_per_second: bandwidth, settle_seconds: settle, no_wait, ..Self::default() }
             }
             AuditCommand::Status => Self { show: true, ..Self::default() },
             AuditCommand::Stop => Self { stop: true, ..Self::default() },
@@ -48,6 +58,12 @@ impl From<AuditCommand> for AuditOptions {
 /// The same as options, which the released command `audit` has.
 #[derive(Debug, Clone, Default, Args)]
 pub struct AuditOptions {
+    /// The only bucket to audit
+    #[arg(skip)]
+    pub bucket: Option<String>,
+    /// The bucket's tenant
+    #[arg(skip)]
+    pub tenant: Option<String>,
     /// Read rate limit per second for all zones and gateways together, such as 200MB or 1GiB; a bare number is MiB. By default,
     /// each gateway reads 64MiB
     #[arg(long = "mebibytes-per-second", value_name = "SIZE", value_parser = parse_rate)]
@@ -90,36 +106,79 @@ pub async fn run(client: &Client, output: Output, options: AuditOptions) -> Clie
         let audit = client.call(endpoints::StopAudit()).await?;
         return output.result(&audit, || text(&audit));
     }
-    let mut audit = if options.show {
-        client.call(endpoints::GetAudit()).await?
-    } else {
-        let request = NewAudit { bytes_per_second: options.bytes_per_second, settle_seconds: options.settle_seconds };
-        match client.call(endpoints::StartAudit(request)).await {
-            Err(failure) if failure.code == FailureCode::Exists => {
-                output.remark("An audit is already running, so that one is shown. `cairn admin data-audit stop` stops it.");
-                client.call(endpoints::GetAudit()).await?
-            }
-            response => response?,
-        }
-    };
+    let mut audit =
+        if options.show { client.call(endpoints::GetAudit()).await? } else { start(client, output, &options).await? };
     if !options.show && !options.no_wait {
         output.remark("Reading all data. The audit continues after Ctrl-C; `cairn admin data-audit status` shows its progress.");
         let (size, mut display) = (store_size(client).await, Progress::new(output));
         while is_running(audit.state) {
-            let size = size.filter(|_| audit.state == AuditState::Copies);
+            let size = if audit.state == AuditState::Copies && audit.bucket.is_none() { size } else { None };
             display.show(&progress(&audit), size.and_then(|size| percent(audit.chunks, size.count)));
             tokio::time::sleep(POLL_INTERVAL).await;
             audit = client.call(endpoints::GetAudit()).await?;
+            check_scope(&audit, &options)?;
         }
     }
     output.result(&audit, || text(&audit))?;
     let message = match audit.state {
-        AuditState::Done if !audit.whole => "The audit found problems; see above. Nothing was deleted.",
+        AuditState::Done if !is_intact(&audit) => "The audit found problems; see above. Nothing was deleted.",
         AuditState::Failed => "The audit could not check all data; see above.",
         AuditState::Stopped if !options.show => "The audit was stopped before it finished.",
         _ => return Ok(()),
     };
     Err(Failure::new(FailureCode::Internal, message))
+}
+
+/// Starts an audit, or returns the running one if it covers the same data.
+async fn start(client: &Client, output: Output, options: &AuditOptions) -> ClientResult<Audit> {
+    let request = NewAudit {
+        bytes_per_second: options.bytes_per_second,
+        settle_seconds: options.settle_seconds,
+        bucket: options.bucket.clone(),
+        tenant: options.tenant.clone(),
+    };
+    match client.call(endpoints::StartAudit(request)).await {
+        Err(failure) if failure.code == FailureCode::Exists => {
+            let running = client.call(endpoints::GetAudit()).await?;
+            check_scope(&running, options)?;
+            output.remark("An audit is already running, so that one is shown. `cairn admin data-audit stop` stops it.");
+            Ok(running)
+        }
+        response => response,
+    }
+}
+
+/// Fails if another administrator's audit covers other data than these options ask for.
+fn check_scope(audit: &Audit, options: &AuditOptions) -> ClientResult<()> {
+    let is_same = match (&audit.bucket, &options.bucket) {
+        (None, None) => true,
+        (Some(bucket), Some(name)) => {
+            bucket.name == *name && options.tenant.as_ref().is_none_or(|tenant| *tenant == bucket.tenant)
+        }
+        _ => false,
+    };
+    if is_same {
+        return Ok(());
+    }
+    let message = format!(
+        "Another audit has started, which covers {}. Wait until it ends or run `cairn admin data-audit stop`, and try again.",
+        scope(audit)
+    );
+    Err(Failure::new(FailureCode::Exists, message))
+}
+
+/// What an audit covers.
+fn scope(audit: &Audit) -> String {
+    match &audit.bucket {
+        None => "the whole store".to_owned(),
+        Some(bucket) if bucket.tenant == DEFAULT_TENANT => format!("only the bucket {}", bucket.name),
+        Some(bucket) => format!("only the bucket {} of the tenant {}", bucket.name, bucket.tenant),
+    }
+}
+
+/// Whether the audit is complete, and found no problem in what it covers.
+fn is_intact(audit: &Audit) -> bool {
+    audit.bucket.as_ref().map_or(audit.whole, |bucket| bucket.intact)
 }
 
 fn is_running(state: AuditState) -> bool {
@@ -130,6 +189,7 @@ fn is_running(state: AuditState) -> bool {
 fn progress(audit: &Audit) -> String {
     let read: u64 = audit.zones.iter().map(|zone| zone.good_bytes).sum();
     let versions = count(audit.objects.versions, "object", "objects");
+    let compared = audit.contents.map_or(0, |contents| contents.verified + contents.wrong + contents.unchecked.total());
     match audit.state {
         _ if audit.paused => "It waits until you run `cairn admin job resume audit`.".to_owned(),
         AuditState::Objects => format!("Checking objects: {versions} so far."),
@@ -137,16 +197,17 @@ fn progress(audit: &Audit) -> String {
             format!("Reading copies: {} read, {} so far.", bytes(read), count(audit.chunks, "chunk", "chunks"))
         }
         AuditState::Zones => "Searching the zones for orphaned copies.".to_owned(),
+        _ if compared > 0 => format!("Comparing objects with their checksums: {} of {versions}.", number(compared)),
         _ => "Waiting for writes in progress to finish, then rechecking the findings.".to_owned(),
     }
 }
 
-fn zone(zone: &AuditedZone, awaits_review: bool) -> Vec<String> {
+fn zone(zone: &AuditedZone, is_uncounted: bool) -> Vec<String> {
     let damaged = match zone.replaced {
         0 => number(zone.damaged),
         replaced => format!("{} ({} replaced)", number(zone.damaged), number(replaced)),
     };
-    let unreferenced = |count, size| if awaits_review { "unknown".to_owned() } else { count_and_size(count, size) };
+    let unreferenced = |count, size| if is_uncounted { "unknown".to_owned() } else { count_and_size(count, size) };
     let listed = match zone.listed {
         Some(_) => unreferenced(zone.left_over, zone.left_over_bytes),
         None => "not listed".to_owned(),
@@ -165,9 +226,10 @@ fn zone(zone: &AuditedZone, awaits_review: bool) -> Vec<String> {
 /// The verdict, the totals, a row per zone, and the findings.
 pub fn text(audit: &Audit) -> String {
     let mut text = match audit.state {
-        AuditState::Done if audit.whole => {
+        AuditState::Done if audit.whole && audit.contents.is_some_and(|contents| contents.unchecked.total() == 0) => {
             "Healthy: all objects are complete, and every chunk is intact in all three zones.\n".to_owned()
         }
+        AuditState::Done if is_intact(audit) => "No problem was found in what the audit has checked.\n".to_owned(),
         AuditState::Done => "PROBLEMS FOUND.\n".to_owned(),
         AuditState::Stopped => "The audit was stopped before it finished.\n".to_owned(),
         AuditState::Failed => {
@@ -175,6 +237,9 @@ pub fn text(audit: &Audit) -> String {
         }
         _ => format!("The audit is running. {} These results are provisional.\n", progress(audit)),
     };
+    if audit.bucket.is_some() {
+        let _ = writeln!(text, "This audit covers {}, and says nothing about the rest of the store.", scope(audit));
+    }
     let objects = &audit.objects;
     let _ = writeln!(
         text,
@@ -188,6 +253,7 @@ pub fn text(audit: &Audit) -> String {
     if let Some(started) = &audit.started {
         let _ = writeln!(text, "The audit started at {started}.");
     }
+    text += &audit.contents.as_ref().map_or_else(|| NOT_COMPARED.to_owned(), contents);
     if objects.broken > 0 {
         let broken = count(objects.broken, "object refers", "objects refer");
         let _ = writeln!(text, "ATTENTION: {broken} to data that no online zone can read.");
@@ -195,7 +261,7 @@ pub fn text(audit: &Audit) -> String {
     text += &lost_chunks(audit.chunks_without_copy);
     text.push('\n');
     let mut rows = vec![row(["ZONE", "INTACT", "MISSING", "CORRUPT", "NOT READ", "UNCOMMITTED", "ORPHANED"])];
-    rows.extend(audit.zones.iter().map(|each| zone(each, audit.awaits_review)));
+    rows.extend(audit.zones.iter().map(|each| zone(each, audit.awaits_review || audit.bucket.is_some())));
     text += &table(&rows);
     if audit.awaits_review {
         text +=
@@ -210,7 +276,39 @@ pub fn text(audit: &Audit) -> String {
     text + &damaged_objects(audit)
 }
 
-/// A row for each version that cannot be read, and the next step.
+/// What the comparison with the checksums has found. Empty if every version matches.
+fn contents(contents: &AuditedContents) -> String {
+    let mut text = String::new();
+    let unchecked = contents.unchecked;
+    for (versions, reason) in [
+        (unchecked.customer_key, "only the client has the SSE-C key"),
+        (unchecked.key_unavailable, "the KMS key is disabled or deleted"),
+        (unchecked.no_digest, "no checksum or MD5 covers the bytes"),
+        (unchecked.unreadable, "the data or the key could not be read. Bring back what is offline, and run the audit again"),
+    ] {
+        if versions > 0 {
+            let _ = writeln!(text, "The content of {} was not checked: {reason}.", count(versions, "object", "objects"));
+        }
+    }
+    if contents.replaced_copies > 0 {
+        let replaced = count(contents.replaced_copies, "copy had wrong bytes, and was", "copies had wrong bytes, and were");
+        let _ = writeln!(text, "{replaced} replaced. Clients may have read those bytes.");
+    }
+    if contents.wrong > 0 {
+        let _ = writeln!(
+            text,
+            "ATTENTION: {} return other bytes than were stored.",
+            count(contents.wrong, "object may", "objects may")
+        );
+    }
+    if contents.differing_chunks > 0 {
+        let chunks = count(contents.differing_chunks, "chunk has", "chunks have");
+        let _ = writeln!(text, "ATTENTION: {chunks} copies that differ (docs/operations/runbooks.md#cairnwrongobjects).");
+    }
+    text
+}
+
+/// A row for each damaged version, and the next step.
 fn damaged_objects(audit: &Audit) -> String {
     if audit.damaged_objects.is_empty() {
         let is_unused = audit.state == AuditState::Done && audit.chunks_without_copy > 0 && !audit.damaged_objects_truncated;
@@ -223,7 +321,15 @@ fn damaged_objects(audit: &Audit) -> String {
         row([&object.tenant, &(object.bucket.clone() + &trash), &printable(&object.key), &object.version_id, &object.problem])
     }));
     let damaged = count(audit.damaged_object_count, "object version", "object versions");
-    let mut text = format!("\n{damaged} cannot be read in full:\n{}", table(&rows));
+    let (wrong, differing) = audit.contents.map_or((0, 0), |contents| (contents.wrong, contents.differing_chunks));
+    let problem = if wrong > 0 { "cannot be read as stored" } else { "cannot be read in full" };
+    let mut text = format!("\n{damaged} {problem}:\n{}", table(&rows));
+    if differing > 0 {
+        text.push_str(
+            "Cairn replaces a wrong copy only while all zones are online and the catalog awaits no review. If that was not so, \
+             correct it and run the audit again first.\n",
+        );
+    }
     // B12: a restored catalog may reference the old form of a chunk, while the zones hold the new one as orphans.
     let has_orphans = audit.zones.iter().any(|zone| zone.left_over > 0);
     if audit.chunks_without_copy > 0 && (audit.awaits_review || has_orphans) {
@@ -233,6 +339,11 @@ fn damaged_objects(audit: &Audit) -> String {
             "{text}{incomplete}Delete nothing yet: after a catalog restore, Cairn may recover these objects from unreferenced \
              copies. {first} for the next sweep of the job `orphans`, and run the audit again \
              (docs/operations/clustered-backup.md).\n"
+        );
+    }
+    if audit.chunks_without_copy > 0 && audit.bucket.is_some() {
+        text.push_str(
+            "After a catalog restore, audit the whole store first, which shows whether Cairn may still recover them.\n",
         );
     }
     if audit.damaged_objects_truncated {

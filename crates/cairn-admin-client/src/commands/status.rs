@@ -97,7 +97,7 @@ pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
         facts.add("Repair", pace);
     }
     let report = Report {
-        safe: status.is_fully_replicated() && has_weak_points == Some(false),
+        safe: status.is_fully_replicated() && status.repair.wrong_versions == 0 && has_weak_points == Some(false),
         usage: facts.fetched("Stored", usage, stored).map(|found| found.usage),
         traffic: facts.fetched("Traffic", traffic, Traffic::text),
         upgrade: facts.fetched("Upgrade", upgrade, pending_upgrade),
@@ -107,6 +107,7 @@ pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
     output.result(&report, || format!("{}\n{}", facts.text(), findings(&report.attention)))?;
     Ok(match &report.status {
         status if !status.ready || status.data_state() == DataState::Unreadable => ExitCode::FAILURE,
+        status if status.repair.wrong_versions > 0 => ExitCode::FAILURE,
         status if status.is_fully_replicated() => ExitCode::SUCCESS,
         _ => ExitCode::from(3),
     })
@@ -114,6 +115,7 @@ pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
 
 fn safety(status: &StoreStatus, has_weak_points: Option<bool>) -> String {
     let summary = match (status.data_state(), has_weak_points) {
+        (state, _) if state != DataState::Unreadable && status.repair.wrong_versions > 0 => "some objects have WRONG BYTES",
         (DataState::Healthy, _) if !status.is_fully_replicated() => "readable, but the store is not healthy",
         (DataState::Healthy, Some(false)) => "safe: it survives the loss of any one zone",
         (DataState::Healthy, Some(true)) => "intact, but one failure could lose it or stop the store",

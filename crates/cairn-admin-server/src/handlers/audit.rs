@@ -3,12 +3,15 @@
 use std::time::Duration;
 
 use cairn_jobs::RunEnd;
-use cairn_maintenance::audit::{AuditOptions, AuditReport, AuditStep, DAMAGED_LISTED_MAX, JOB_NAME, Problem, ZoneFindings};
+use cairn_maintenance::audit::{
+    AuditOptions, AuditReport, AuditStep, AuditedBucket, ContentFindings, DAMAGED_LISTED_MAX, JOB_NAME, Problem, ZoneFindings,
+};
 use cairn_store::jobs::JobState;
 use cairn_types::TenantId;
 use futures::future::try_join_all;
 
-use super::directory::{TenantNames, iso8601, wall_time};
+use super::buckets::find_with_settings;
+use super::directory::{TenantNames, find_tenant, iso8601, wall_time};
 use crate::error::{ApiError, ApiResult};
 use crate::router::Routes;
 use crate::{Admin, Database};
@@ -41,14 +44,23 @@ pub async fn start(admin: &Admin, first: &Database, request: &NewAudit) -> ApiRe
         Some(seconds) => config.settle = Duration::from_secs(seconds),
         None => {}
     }
-    config.bytes_per_second = (config.bytes_per_second / (1 + first.additional.len() as u64)).max(1);
+    match (&request.bucket, request.tenant.as_deref()) {
+        // The other databases find nothing to do.
+        (Some(name), tenant) => {
+            let tenant = find_tenant(&first.store, tenant).await?;
+            let bucket = find_with_settings(first, &tenant, name).await?;
+            config.bucket = Some(AuditedBucket { id: bucket.id, tenant: tenant.name.to_string(), name: bucket.name.to_string() });
+        }
+        (None, Some(_)) => return Err(ApiError::invalid("an audit cannot be limited to a tenant; name one of its buckets too")),
+        (None, None) => config.bytes_per_second = (config.bytes_per_second / (1 + first.additional.len() as u64)).max(1),
+    }
     let running = || ApiError::new(FailureCode::Exists, "an audit is already running; wait for it or stop it");
     if reports(first).await?.iter().flatten().any(|report| report.end.is_none()) {
         return Err(running());
     }
     let date = wall_time();
     for database in first.databases() {
-        if !database.audits.start(config, date).await? {
+        if !database.audits.start(config.clone(), date).await? {
             return Err(running());
         }
     }
@@ -73,6 +85,9 @@ pub async fn get(admin: &Admin, database: &Database) -> ApiResult<api::Audit> {
     if all.state == AuditState::Done && reports.len() < database.databases().count() {
         let reason = "it did not cover every catalog database. Run it again".to_owned();
         (all.state, all.reason, all.whole) = (AuditState::Failed, Some(reason), false);
+        if let Some(bucket) = &mut all.bucket {
+            bucket.intact = false;
+        }
     }
     all.paused = reports.iter().any(|report| report.end.is_none())
         && database.store.jobs().statuses().iter().any(|job| job.name == JOB_NAME && job.state == JobState::Paused);
@@ -105,6 +120,21 @@ fn merge(all: &mut api::Audit, additional: api::Audit) {
     }
     all.seconds = all.seconds.max(additional.seconds);
     all.whole &= additional.whole;
+    if let Some(bucket) = &mut all.bucket {
+        bucket.intact &= additional.bucket.is_some_and(|other| other.intact);
+    }
+    all.contents = all.contents.zip(additional.contents).map(|(one, other)| api::AuditedContents {
+        verified: one.verified + other.verified,
+        wrong: one.wrong + other.wrong,
+        unchecked: api::UncheckedVersions {
+            customer_key: one.unchecked.customer_key + other.unchecked.customer_key,
+            key_unavailable: one.unchecked.key_unavailable + other.unchecked.key_unavailable,
+            no_digest: one.unchecked.no_digest + other.unchecked.no_digest,
+            unreadable: one.unchecked.unreadable + other.unchecked.unreadable,
+        },
+        replaced_copies: one.replaced_copies + other.replaced_copies,
+        differing_chunks: one.differing_chunks + other.differing_chunks,
+    });
     all.objects.buckets += additional.objects.buckets;
     all.objects.versions += additional.objects.versions;
     all.objects.bytes += additional.objects.bytes;
@@ -134,6 +164,21 @@ fn merge(all: &mut api::Audit, additional: api::Audit) {
 pub async fn stop(admin: &Admin, first: &Database) -> ApiResult<api::Audit> {
     try_join_all(first.databases().map(|database| database.audits.stop())).await?;
     get(admin, first).await
+}
+
+fn contents(found: &ContentFindings) -> api::AuditedContents {
+    api::AuditedContents {
+        verified: found.verified,
+        wrong: found.wrong.total(),
+        unchecked: api::UncheckedVersions {
+            customer_key: found.customer_key,
+            key_unavailable: found.key_unavailable,
+            no_digest: found.no_digest,
+            unreadable: found.unreadable,
+        },
+        replaced_copies: found.replaced,
+        differing_chunks: found.differing,
+    }
 }
 
 fn shown(report: &AuditReport, names: &[String]) -> api::Audit {
@@ -176,6 +221,12 @@ fn shown(report: &AuditReport, names: &[String]) -> api::Audit {
         awaits_review: report.copies.awaits_review,
         seconds: report.took.as_secs(),
         whole: report.is_whole(),
+        bucket: report.bucket.clone().map(|AuditedBucket { tenant, name, .. }| api::AuditedBucket {
+            tenant,
+            name,
+            intact: report.is_intact(),
+        }),
+        contents: report.contents.as_ref().map(contents),
         objects: api::AuditedObjects {
             buckets: objects.buckets,
             versions: objects.versions,

@@ -131,6 +131,7 @@ fn merge(all: &mut api::StoreStatus, number: usize, additional: api::StoreStatus
     repair.copied_bytes += other.copied_bytes;
     repair.copies_failed += other.copies_failed;
     repair.chunks_without_copy += other.chunks_without_copy;
+    repair.wrong_versions += other.wrong_versions;
     repair.damage_found += other.damage_found;
     repair.damage_waiting += other.damage_waiting;
     repair.damage_cleared += other.damage_cleared;
@@ -188,7 +189,9 @@ async fn status_of(admin: &Admin, database: &Database, reason: Option<String>) -
         });
     }
     let verdict = database.store.replicator().verdict_within(CATALOG_TIMEOUT);
-    let (backlog, verdict, catalog_time_lag_seconds) = tokio::join!(backlog(database), verdict, catalog_time_lag(database));
+    let wrong_versions = database.audits.wrong_versions(CATALOG_TIMEOUT);
+    let (backlog, verdict, wrong_versions, catalog_time_lag_seconds) =
+        tokio::join!(backlog(database), verdict, wrong_versions, catalog_time_lag(database));
     // What is still in the index then is lost, and either accepted or unneeded.
     let settle = |backlog: Backlog| Backlog { refilling: ZoneSet::EMPTY, incomplete_blobs: 0, ..backlog };
     let has_only_accepted = verdict.is_healthy() && verdict.has_losses;
@@ -201,7 +204,7 @@ async fn status_of(admin: &Admin, database: &Database, reason: Option<String>) -
         let lacks_data = |backlog: Backlog| backlog.scanning.contains(index) || (is_smaller && backlog.refilling.contains(index));
         zone.rebuild = (database.backend.is_online(index) && backlog.is_some_and(lacks_data)).then(api::Rebuild::default);
     }
-    let repair = repair(&database.store, backlog, verdict.unreadable_chunks());
+    let repair = repair(&database.store, backlog, verdict.unreadable_chunks(), wrong_versions);
     let reason = reason.or_else(|| space::shortage(admin, database, full));
     let store = database.backend.store().to_string();
     api::StoreStatus {
@@ -269,7 +272,7 @@ async fn backlog(database: &Database) -> Option<Backlog> {
     tokio::time::timeout(CATALOG_TIMEOUT, query).await.ok().flatten()
 }
 
-fn repair(store: &Store, backlog: Option<Backlog>, chunks_without_copy: u64) -> api::Repair {
+fn repair(store: &Store, backlog: Option<Backlog>, chunks_without_copy: u64, wrong_versions: u64) -> api::Repair {
     let counts = store.jobs().counts();
     api::Repair {
         known: backlog.is_some(),
@@ -279,6 +282,7 @@ fn repair(store: &Store, backlog: Option<Backlog>, chunks_without_copy: u64) -> 
         copied_bytes: counts[repair::BYTES_REPAIRED],
         copies_failed: counts[repair::REPAIRS_FAILED],
         chunks_without_copy,
+        wrong_versions,
         damage_waiting: store.status().corruption_reports,
         damage_found: store.counters().damage_found.load(Ordering::Relaxed),
         damage_cleared: counts[repair::CORRUPT_COPIES_CLEARED],

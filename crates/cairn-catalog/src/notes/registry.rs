@@ -71,7 +71,7 @@ pub const BUCKET_CLASSES: Note<Bytes> = Kind::new("bucket-classes", 1, Discard, 
 
 /// The latest audit.
 pub const AUDIT: Kind = Kind::new("audit-1", 1, Discard, Retry(usize::MAX));
-/// The ID of an audit, and the lost chunks that it has found.
+/// The ID of an audit, and the chunks that it has found to be lost or to have copies that differ.
 pub const AUDIT_LOST: Kind = Kind::new("audit-1 lost", 1, Discard, Retry(usize::MAX));
 /// The ID of an audit, and the damaged versions that it has found.
 pub const AUDIT_DAMAGED: Kind = Kind::new("audit-1 damaged", 1, Discard, Retry(usize::MAX));

@@ -23,6 +23,7 @@ const OBSERVATION_GAP_MAX: u64 = 300;
 enum Verdict {
     Unwritable,
     Unreadable,
+    Wrong,
     Unknown,
     Review,
     AtRisk,
@@ -79,6 +80,8 @@ fn verdict(status: &StoreStatus, databases: &[CatalogStatus]) -> Verdict {
         Verdict::Unwritable
     } else if data == DataState::Unreadable {
         Verdict::Unreadable
+    } else if status.repair.wrong_versions > 0 {
+        Verdict::Wrong
     } else if data == DataState::Unknown || databases.is_empty() || databases.iter().any(|database| database.problem.is_some()) {
         Verdict::Unknown
     } else if databases.iter().any(|database| database.may_lack) {

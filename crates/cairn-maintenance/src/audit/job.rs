@@ -8,15 +8,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_jobs::{Context, Counter, Job, JobError, Registration, Round, RunEnd, catch_panic};
-use cairn_replica::audit::{Audit, AuditConfig};
+use cairn_replica::audit::{Audit, AuditConfig, Loss};
 use cairn_types::{CatalogTime, ZoneIndex};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use super::Audits;
+use super::bodies::{Comparer, SharedBodies};
+use super::contents::{DataScan, Purpose};
 use super::objects::{LostChunks, Scan, Scanned};
 use super::plan::{Outcome, Run, Work};
+use super::{Audits, ContentFindings};
 
 /// The job's name.
 pub const NAME: &str = "audit";
@@ -41,6 +44,7 @@ pub(crate) fn job(audits: &Arc<Audits>) -> Registration {
         audits: Arc::clone(&audits),
         opening_until: Some(Instant::now() + OPENING_MAX),
         share: None,
+        replaced: None,
     };
     Registration::new(NAME, POLL_INTERVAL, create).progress(CHUNKS_AUDITED).pausable().cancellable()
 }
@@ -51,6 +55,8 @@ struct Auditor {
     /// Set until the job has seen that no audit runs.
     opening_until: Option<Instant>,
     share: Option<Share>,
+    /// The last audit that had replaced wrong copies, and their number.
+    replaced: Option<(u64, u64)>,
 }
 
 /// This gateway's work on one audit.
@@ -60,6 +66,9 @@ struct Share {
     config: AuditConfig,
     /// The template of the parts, which has their rate limit.
     reader: Arc<Audit>,
+    shared_bodies: SharedBodies,
+    /// Whether the audit compares contents, which one that release 0.6.0 has started does not.
+    compares: bool,
     /// The task in progress, with the work that follows its last part.
     current: Option<(u64, Work)>,
     /// The parts that are not saved yet, oldest first.
@@ -77,10 +86,23 @@ struct Part {
     due: Instant,
 }
 
+impl Auditor {
+    /// Empties this gateway's chunk cache after any gateway has replaced a wrong copy.
+    fn forget_wrong_frames(&mut self, run: &Run) {
+        let replaced = (run.id, run.contents().map_or(0, |contents| contents.replaced));
+        if replaced.1 > 0 && self.replaced.replace(replaced) != Some(replaced) {
+            self.audits.storage.replicator().clear_chunk_cache();
+        }
+    }
+}
+
 impl Job for Auditor {
     fn round(&mut self) -> Round<'_> {
         Box::pin(async {
             let latest = self.audits.notes().load().await?.1;
+            if let Some((run, _)) = &latest {
+                self.forget_wrong_frames(run);
+            }
             let Some((run, now)) = latest.filter(|(run, _)| run.is_running()) else {
                 (self.share, self.opening_until) = (None, None);
                 return Ok(false);
@@ -126,7 +148,17 @@ impl Share {
         let config = AuditConfig { bytes_per_second, settle, ..AuditConfig::default() };
         let reader = Arc::new(Audit::new(Arc::clone(audits.storage.replicator()), config.clone()));
         let worker = audits.storage.random().next_u64();
-        Self { run: run.id, worker, config, reader, current: None, parts: VecDeque::new(), failures: 0 }
+        Self {
+            run: run.id,
+            worker,
+            config,
+            reader,
+            shared_bodies: SharedBodies::default(),
+            compares: run.contents().is_some(),
+            current: None,
+            parts: VecDeque::new(),
+            failures: 0,
+        }
     }
 
     /// The tasks of which something is in memory.
@@ -180,7 +212,7 @@ impl Share {
         let work = async {
             match (ready, self.current.clone()) {
                 (Some(index), _) => self.save(audits, context, index).await.map(|()| true),
-                (None, Some((task, work))) => self.do_part(audits, task, work).await.map(|()| true),
+                (None, Some((task, work))) => self.do_part(audits, (run, now), task, work).await.map(|()| true),
                 (None, None) => self.claim(audits, run, now).await,
             }
         };
@@ -217,32 +249,96 @@ impl Share {
         let Some(task) = run.free_task(self.worker, &self.busy(), now, audits.storage.catalog().is_shared()) else {
             return Ok(false);
         };
-        let rate = run.rate(self.worker, now);
-        self.reader.set_rate(rate);
-        let split = match task.work {
-            Work::Copies(blobs) => self.reader.split(blobs, rate.saturating_mul(PART.as_secs())).await?,
-            _ => None,
-        };
+        self.reader.set_rate(run.rate(self.worker, now));
+        let split = self.split(audits, (run, now), &task.work).await?;
         let (id, worker) = (self.run, self.worker);
-        let work =
-            audits.notes().update(|run, now| if run.id == id { run.claim(worker, task, split, now) } else { None }).await?;
+        let work = audits
+            .notes()
+            .update(|run, now| if run.id == id { run.claim(worker, task, split.clone(), now) } else { None })
+            .await?;
         self.current = work.flatten().map(|work| (task.id, work));
         Ok(true)
     }
 
-    async fn do_part(&mut self, audits: &Audits, task: u64, work: Work) -> Result<(), JobError> {
-        let lost = if matches!(work, Work::Naming(_)) { audits.notes().lost(self.run).await? } else { LostChunks::new() };
-        let scan = Scan { storage: &audits.storage, config: &self.config, lost: &lost, findings: Mutex::default() };
-        let (audit, deadline) = (self.reader.next_part(), Instant::now() + PART);
+    /// The bytes that this gateway may read in one part.
+    fn part_bytes(&self, run: &Run, now: CatalogTime) -> u64 {
+        run.rate(self.worker, now).saturating_mul(PART.as_secs())
+    }
+
+    fn scan<'a>(&'a self, audits: &'a Audits, run: &Run, lost: &'a LostChunks) -> Scan<'a> {
+        Scan { storage: &audits.storage, config: &self.config, only: run.only(), lost, findings: Mutex::default() }
+    }
+
+    fn data_scan<'a>(
+        &'a self,
+        scan: &'a Scan<'a>,
+        audit: &'a Audit,
+        (run, now): (&Run, CatalogTime),
+        work: &Work,
+    ) -> DataScan<'a> {
+        let (purpose, reads) = match work {
+            Work::BucketCopies(_) => (Purpose::ReadCopies, ZoneIndex::ALL.len() as u64),
+            _ => (Purpose::Compare, 1),
+        };
+        DataScan {
+            scan,
+            comparer: Comparer { audit, shared: &self.shared_bodies, replaced: Mutex::default() },
+            purpose,
+            started: run.started(),
+            part_bytes: self.part_bytes(run, now) / reads,
+            readers: Semaphore::new(self.config.at_once),
+            seen: Mutex::default(),
+        }
+    }
+
+    /// Divides work that takes longer than a part, so that other gateways can claim the rest.
+    async fn split(
+        &self,
+        audits: &Audits,
+        (run, now): (&Run, CatalogTime),
+        work: &Work,
+    ) -> Result<Option<(Work, Work)>, JobError> {
+        let lost = LostChunks::new();
+        let scan = self.scan(audits, run, &lost);
+        let data = self.data_scan(&scan, &self.reader, (run, now), work);
+        Ok(match work {
+            Work::Copies(blobs) => {
+                let halves = self.reader.split(*blobs, self.part_bytes(run, now)).await?;
+                halves.map(|(first, rest)| (Work::Copies(first), Work::Copies(rest)))
+            }
+            _ if !audits.storage.catalog().is_shared() => None,
+            Work::BucketCopies(range) => {
+                data.split(range).await?.map(|(first, rest)| (Work::BucketCopies(first), Work::BucketCopies(rest)))
+            }
+            Work::Contents(range) => data.split(range).await?.map(|(first, rest)| (Work::Contents(first), Work::Contents(rest))),
+            _ => None,
+        })
+    }
+
+    async fn do_part(&mut self, audits: &Audits, (run, now): (&Run, CatalogTime), task: u64, work: Work) -> Result<(), JobError> {
+        let needs_losses = matches!(work, Work::Contents(_) | Work::Differing(_) | Work::Naming(_));
+        let lost = if needs_losses { audits.notes().lost(self.run).await? } else { LostChunks::new() };
+        if needs_losses && lost.is_empty() && run.has_lost_chunks() {
+            return Err("the catalog's list of lost chunks cannot be read".into());
+        }
+        let scan = self.scan(audits, run, &lost);
+        let audit = self.reader.next_part();
+        let data = self.data_scan(&scan, &audit, (run, now), &work);
+        let deadline = Instant::now() + PART;
         let rest = match work.clone() {
             Work::Objects(position) => scan.run(position, deadline).await?.map(Work::Objects),
             Work::Copies(blobs) => audit.read_copies(blobs).await.map(|()| None)?,
             Work::Zone(listing) => audit.list_zone(listing, deadline).await?.map(Work::Zone),
-            Work::Naming(_) if lost.is_empty() => return Err("the catalog's list of lost chunks cannot be read".into()),
+            Work::BucketCopies(range) => data.run(range, deadline).await?.map(Work::BucketCopies),
+            Work::Contents(range) => data.run(range, deadline).await?.map(Work::Contents),
+            Work::Differing(from) => data.recheck_differing(from, deadline).await?.map(Work::Differing),
             Work::Naming(position) => scan.run(position, deadline).await?.map(Work::Naming),
         };
+        let replaced = data.comparer.replaced.into_inner();
+        let mut scanned = scan.findings.into_inner();
+        scanned.contents.replaced = replaced;
         self.current = rest.clone().map(|rest| (task, rest));
-        let (scanned, due) = (scan.findings.into_inner(), Instant::now() + self.config.settle);
+        let due = Instant::now() + self.config.settle;
         self.parts.push_back(Part { task, work, rest, scanned, audit, due });
         Ok(())
     }
@@ -254,10 +350,20 @@ impl Share {
             audit.recheck().await?;
         }
         let (id, notes) = (self.run, audits.notes());
-        notes.add_lost(id, &audit.lost_chunks()).await?;
+        let mut lost = audit.lost_chunks();
+        lost.retain(|_, loss| self.compares || *loss != Loss::Differing);
+        let has_overflowed = !notes.add_lost(id, &lost).await?;
+        let contents = ContentFindings { has_overflowed, ..scanned.contents };
         notes.add_damaged(id, &scanned.damaged).await?;
-        let outcome =
-            Outcome { task, work, rest, objects: scanned.counts, object_problems: scanned.wrong, copies: audit.findings() };
+        let outcome = Outcome {
+            task,
+            work,
+            rest,
+            objects: scanned.counts,
+            object_problems: scanned.wrong,
+            contents,
+            copies: audit.findings(),
+        };
         if notes.update(|run, now| run.id == id && run.add(&outcome, now)).await? == Some(true) {
             context.advance(CHUNKS_AUDITED, outcome.copies.chunks);
         } else {

@@ -46,16 +46,22 @@ impl Notes<'_> {
         Ok((revision, Some((run, now))))
     }
 
+    /// The number of versions that audits have found to be wrong. It asks the catalog once.
+    pub async fn wrong_versions(&self) -> CatalogResult<u64> {
+        Ok(RUN.load(self.0.catalog()).await?.1.map_or(0, |run| run.wrong_versions().total()))
+    }
+
     /// Replaces an audit that has ended. Returns `false` if one is running.
     pub async fn start(&self, options: AuditOptions, date: WallTime) -> CatalogResult<bool> {
         loop {
             let (revision, latest) = self.load().await?;
-            if latest.is_some_and(|(run, _)| run.is_running()) {
+            if latest.as_ref().is_some_and(|(run, _)| run.is_running()) {
                 return Ok(false);
             }
+            let earlier = latest.map(|(run, _)| run.wrong_versions()).unwrap_or_default();
             let now = self.0.with_retries(|catalog| catalog.time()).await?;
             let view = self.0.with_retries(|catalog| catalog.sessions()).await?;
-            if self.save(revision, &Run::new(revision + 1, options, date, now, &view)).await? {
+            if self.save(revision, &Run::new(revision + 1, options.clone(), date, now, &view, earlier)).await? {
                 return Ok(true);
             }
         }
@@ -107,10 +113,15 @@ impl Notes<'_> {
         Ok(self.list(|| LOST, run).await?.into_iter().map(chunk).collect())
     }
 
-    pub async fn add_lost(&self, run: u64, lost: &LostChunks) -> CatalogResult<()> {
+    /// Returns `false` if the list is full.
+    pub async fn add_lost(&self, run: u64, lost: &LostChunks) -> CatalogResult<bool> {
+        if lost.is_empty() {
+            return Ok(true);
+        }
         let entries: Vec<LostChunk> =
             lost.iter().map(|(id, loss)| (id.blob.session, id.blob.counter, id.ordinal, *loss)).collect();
-        self.extend(|| LOST, run, &entries, LOST_CHUNKS_MAX).await
+        self.extend(|| LOST, run, &entries, LOST_CHUNKS_MAX).await?;
+        Ok(self.list(|| LOST, run).await?.len() < LOST_CHUNKS_MAX)
     }
 
     pub async fn damaged(&self, run: u64) -> CatalogResult<Vec<DamagedVersion>> {
@@ -149,7 +160,20 @@ mod tests {
             r#""wrong":[{"zone":2,"words":"what"}]}}"#
         );
         cairn_testkit::notes::assert_stable(|| RUN, "audit-1", text).await;
-        let text = r#"[1,[[2,3,4,"Unreachable"],[2,3,5,"Corrupt"]]]"#;
+        let comparing = concat!(
+            r#""comparing":{"stage":"Contents","findings":{"verified":1,"wrong":{"7":2},"customer_key":3,"key_unavailable":4,"#,
+            r#""no_digest":5,"unreadable":6,"replaced":7,"differing":8,"has_overflowed":false},"earlier":{"8":1}}"#
+        );
+        let work = concat!(
+            r#"{"Contents":{"position":{"after":6,"within":[7,"key",""]},"last":[7,"last"],"#,
+            r#""unfinished":{"sequence":1,"ordinal":2,"finding":"Wrong"}}}"#
+        );
+        let text = text
+            .replace(r#""has_named":true"#, comparing)
+            .replace(r#"{"Naming":{"after":null,"within":null}}"#, work)
+            .replace(r#""nanos":5}},"generation""#, r#""nanos":5},"bucket":{"id":7,"tenant":"t","name":"b"}},"generation""#);
+        cairn_testkit::notes::assert_stable(|| RUN, "audit-1", &text).await;
+        let text = r#"[1,[[2,3,4,"Unreachable"],[2,3,5,"Corrupt"],[2,3,6,"Differing"]]]"#;
         cairn_testkit::notes::assert_stable(|| LOST, "audit-1 lost", text).await;
         let text = r#"[1,[{"tenant":2,"bucket":"b","trash_id":null,"key":"k","version_id":"null","problem":"what"}]]"#;
         cairn_testkit::notes::assert_stable(|| DAMAGED, "audit-1 damaged", text).await;

@@ -1,12 +1,13 @@
-//! The audit's scan of all versions. It checks their records, or names those that need a lost chunk.
+//! The audit's scan of all versions. It checks their records. In an audit that release 0.6.0 has started, it also
+//! names those that need a lost chunk.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use cairn_catalog::state::tables::{BUCKETS, read_number};
 use cairn_catalog::{
-    Catalog, CatalogError, CatalogFuture, CatalogResult, FoundContent, FoundExtents, GetVersion, ListEntry, ListRows, ListScope,
-    ListVersions, ListedRow, ListedVersion, ManifestParts, ManifestPosition, VersionPosition,
+    Catalog, CatalogError, CatalogFuture, CatalogResult, FoundContent, FoundExtents, GetVersion, ListEntry, ListPosition,
+    ListRows, ListScope, ListVersions, ListedRow, ListedVersion, ManifestParts, ManifestPosition, VersionPosition,
 };
 use cairn_replica::audit::{AuditConfig, Loss, Problem, WRONG_MAX};
 use cairn_replica::catalog_port::with_timeout;
@@ -20,32 +21,54 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use super::{DAMAGED_LISTED_MAX, DamagedVersion, ObjectFindings};
+use super::{ContentFindings, DAMAGED_LISTED_MAX, DamagedVersion, ObjectFindings};
 
 /// The page size for versions.
 const VERSIONS_PAGE: u32 = 500;
 /// The concurrent lookups in PostgreSQL, whose backend combines them into four statements.
 const SHARED_LOOKUPS: usize = 128;
 /// The page size for parts.
-const PARTS_PAGE: u32 = 64;
+pub(super) const PARTS_PAGE: u32 = 64;
 /// The page size for buckets.
 const BUCKETS_PAGE: u32 = 1000;
 
-/// The chunks without a good copy.
+/// The chunks without a good copy, and those whose copies differ.
 pub(super) type LostChunks = BTreeMap<ChunkId, Loss>;
 
 /// Where a scan continues.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Position {
     /// The last bucket that is complete.
-    after: Option<BucketId>,
-    /// The bucket that is in progress, with the key and the ID of its last version so far.
+    pub after: Option<BucketId>,
+    /// The bucket that is in progress, with the key and the ID of its last version so far. An empty ID stands for all versions
+    /// of the key.
     within: Option<(BucketId, String, String)>,
 }
 
 impl Position {
-    fn in_bucket(&self, bucket: BucketId) -> Option<VersionPosition> {
+    /// The start of a bucket.
+    pub fn before(bucket: BucketId) -> Self {
+        Self { after: bucket.0.checked_sub(1).map(BucketId), within: None }
+    }
+
+    pub fn after_bucket(bucket: BucketId) -> Self {
+        Self { after: Some(bucket), within: None }
+    }
+
+    pub fn after_key(bucket: BucketId, key: &str) -> Self {
+        Self { within: Some((bucket, key.to_owned(), String::new())), ..Self::before(bucket) }
+    }
+
+    pub fn after_version(bucket: BucketId, version: &ListedVersion) -> Self {
+        let within = (bucket, version.key.as_str().to_owned(), version.row.version_id().to_string());
+        Self { within: Some(within), ..Self::before(bucket) }
+    }
+
+    pub fn in_bucket(&self, bucket: BucketId) -> Option<VersionPosition> {
         let (_, key, version) = self.within.as_ref().filter(|(id, ..)| *id == bucket)?;
+        if version.is_empty() {
+            return Some(VersionPosition::Name(ListPosition::Key(key.clone())));
+        }
         Some(VersionPosition::Version(key.parse().ok()?, VersionId::parse_any(version)?))
     }
 }
@@ -54,6 +77,7 @@ impl Position {
 #[derive(Default)]
 pub(super) struct Scanned {
     pub counts: ObjectFindings,
+    pub contents: ContentFindings,
     pub wrong: Vec<Problem>,
     pub damaged: Vec<DamagedVersion>,
 }
@@ -62,14 +86,16 @@ pub(super) struct Scanned {
 pub(super) struct Scan<'a> {
     pub storage: &'a Storage,
     pub config: &'a AuditConfig,
-    /// If it is empty, the scan checks and counts the versions. Otherwise it finds those that need one of these chunks.
+    /// The only bucket to scan.
+    pub only: Option<BucketId>,
+    /// If it is empty, [`Scan::run`] checks and counts the versions. Otherwise it finds those that need one of these chunks.
     pub lost: &'a LostChunks,
     pub findings: Mutex<Scanned>,
 }
 
 impl Scan<'_> {
     /// Runs a query, with a limited number of retries.
-    async fn query<'a, T>(&'a self, query: impl Fn(&'a dyn Catalog) -> CatalogFuture<'a, T>) -> CatalogResult<T> {
+    pub async fn query<'a, T>(&'a self, query: impl Fn(&'a dyn Catalog) -> CatalogFuture<'a, T>) -> CatalogResult<T> {
         let mut attempts = 1;
         loop {
             let result = with_timeout(self.storage.config().catalog_deadline, query(self.storage.catalog())).await;
@@ -88,16 +114,21 @@ impl Scan<'_> {
         if !self.lost.is_empty() {
             return;
         }
-        let mut findings = self.findings.lock();
-        findings.counts.broken += 1;
-        if findings.wrong.len() < WRONG_MAX {
-            findings.wrong.push(Problem { zone: None, words: format!("object {}/{}: {problem}", bucket.name, listed.key) });
-        }
-        drop(findings);
+        self.findings.lock().counts.broken += 1;
+        self.describe(format!("object {}/{}: {problem}", bucket.name, listed.key));
         self.report_corrupt(bucket, listed, problem);
     }
 
-    fn report_corrupt(&self, bucket: &BucketRecord, listed: &ListedVersion, problem: String) {
+    /// Adds a line to the problems that the report describes.
+    pub fn describe(&self, words: String) {
+        let mut findings = self.findings.lock();
+        if findings.wrong.len() < WRONG_MAX {
+            findings.wrong.push(Problem { zone: None, words });
+        }
+    }
+
+    /// Counts and names a damaged version.
+    pub fn report_corrupt(&self, bucket: &BucketRecord, listed: &ListedVersion, problem: String) {
         let mut findings = self.findings.lock();
         findings.counts.damaged += 1;
         if findings.damaged.len() >= DAMAGED_LISTED_MAX {
@@ -120,6 +151,9 @@ impl Scan<'_> {
                 .await?;
             for (key, value) in &page.rows {
                 let (id, record) = (BucketId(read_number(key)?), BucketRecord::decode(value)?);
+                if self.only.is_some_and(|only| id > only) {
+                    return Ok(None);
+                }
                 // The buckets of other databases are covered by those databases' audits.
                 let mut has_more = id.database() == self.storage.config().database;
                 if has_more && position.in_bucket(id).is_none() {
@@ -150,13 +184,13 @@ impl Scan<'_> {
         }
     }
 
-    /// Checks a page of versions. Returns its last version if more follow.
-    async fn versions(
-        &self,
-        bucket: BucketId,
-        record: &BucketRecord,
-        after: Option<VersionPosition>,
-    ) -> CatalogResult<Option<ListedVersion>> {
+    /// The number of versions that are looked up concurrently.
+    pub fn lookups(&self) -> usize {
+        if self.storage.catalog().is_shared() { SHARED_LOOKUPS } else { self.config.at_once }
+    }
+
+    /// A page of a bucket's versions, and whether more follow.
+    pub async fn list(&self, bucket: BucketId, after: Option<VersionPosition>) -> CatalogResult<(Vec<ListedVersion>, bool)> {
         let scope = ListScope { bucket, prefix: String::new(), delimiter: None, limit: VERSIONS_PAGE };
         let request = ListVersions { scope, after };
         let page = self.query(|catalog| catalog.list_versions(request.clone())).await?;
@@ -167,12 +201,22 @@ impl Scan<'_> {
                 listed.push(version);
             }
         }
+        Ok((listed, page.is_truncated))
+    }
+
+    /// Checks a page of versions. Returns its last version if more follow.
+    async fn versions(
+        &self,
+        bucket: BucketId,
+        record: &BucketRecord,
+        after: Option<VersionPosition>,
+    ) -> CatalogResult<Option<ListedVersion>> {
+        let (mut listed, is_truncated) = self.list(bucket, after).await?;
         let checks = stream::iter(listed.iter().map(Ok).collect::<Vec<_>>());
-        let lookups = if self.storage.catalog().is_shared() { SHARED_LOOKUPS } else { self.config.at_once };
         // Each query for parts takes a connection that clients need too.
         let manifests = Semaphore::new(self.config.at_once);
-        checks.try_for_each_concurrent(lookups, |version| self.version(bucket, record, version, &manifests)).await?;
-        Ok(listed.pop().filter(|_| page.is_truncated))
+        checks.try_for_each_concurrent(self.lookups(), |version| self.version(bucket, record, version, &manifests)).await?;
+        Ok(if is_truncated { listed.pop() } else { None })
     }
 
     async fn version(
@@ -228,13 +272,11 @@ impl Scan<'_> {
             objects.bytes += length;
         }
         match stored_bytes {
-            Ok(stored_bytes) if stored_bytes == expected => match loss {
-                None => {}
-                Some(Loss::Corrupt) => self.report_corrupt(record, listed, "a chunk has no intact copy".to_owned()),
-                Some(Loss::Unreachable) => {
-                    self.report_corrupt(record, listed, "a chunk has no intact copy in the zones that respond".to_owned());
+            Ok(stored_bytes) if stored_bytes == expected => {
+                if let Some(loss) = loss {
+                    self.report_corrupt(record, listed, problem_of(loss).to_owned());
                 }
-            },
+            }
             Ok(stored_bytes) => {
                 self.broken(record, listed, format!("only {stored_bytes} of its {expected} bytes are stored"));
             }
@@ -279,8 +321,17 @@ impl Scan<'_> {
     }
 }
 
+/// What is wrong with a version that needs such a chunk.
+pub(super) fn problem_of(loss: Loss) -> &'static str {
+    match loss {
+        Loss::Differing => "the copies of a chunk differ",
+        Loss::Unreachable => "a chunk has no intact copy in the zones that respond",
+        Loss::Corrupt => "a chunk has no intact copy",
+    }
+}
+
 /// The number of stored bytes in these extents, or the first problem.
-fn stored_bytes(extents: &FoundExtents, blobs: &[(BlobId, BlobRecord)]) -> Result<u64, String> {
+pub(super) fn stored_bytes(extents: &FoundExtents, blobs: &[(BlobId, BlobRecord)]) -> Result<u64, String> {
     let blobs: BTreeMap<BlobId, &BlobRecord> = blobs.iter().map(|(id, record)| (*id, record)).collect();
     let mut inline = extents.inline.iter();
     let mut bytes: u64 = 0;
@@ -310,7 +361,7 @@ fn stored_bytes(extents: &FoundExtents, blobs: &[(BlobId, BlobRecord)]) -> Resul
 }
 
 /// The worst loss among the chunks that these extents cover. A copied part may use only a range of its blob.
-fn worst_loss(extents: &FoundExtents, blobs: &[(BlobId, BlobRecord)], lost: &LostChunks) -> Option<Loss> {
+pub(super) fn worst_loss(extents: &FoundExtents, blobs: &[(BlobId, BlobRecord)], lost: &LostChunks) -> Option<Loss> {
     let mut worst = None;
     for extent in &extents.extents {
         let Extent::Blob { id, offset, length } = *extent else { continue };

@@ -9,11 +9,12 @@ use std::time::Duration;
 use cairn_catalog::SessionView;
 use cairn_jobs::RunEnd;
 use cairn_replica::audit::{AuditFindings, Blobs, Listing, Problem, WRONG_MAX};
-use cairn_types::{CatalogTime, WallTime, ZoneIndex};
+use cairn_types::{BucketId, CatalogTime, WallTime, ZoneIndex};
 use serde::{Deserialize, Serialize};
 
+use super::contents::Versions;
 use super::objects::Position;
-use super::{AuditOptions, AuditReport, AuditStep, DamagedVersion, ObjectFindings};
+use super::{AuditOptions, AuditReport, AuditStep, ContentFindings, DamagedVersion, ObjectFindings, WrongVersions};
 
 /// How long a claim lasts. Its holder renews it after half of that.
 const CLAIM_PERIOD: Duration = Duration::from_secs(20);
@@ -29,8 +30,38 @@ pub(super) enum Work {
     Copies(Blobs),
     /// Searches a zone for unreferenced copies.
     Zone(Listing),
-    /// Finds the versions that need a lost chunk. A blob does not record the versions that reference it.
+    /// Reads the copies that these versions need, in an audit of one bucket.
+    BucketCopies(Versions),
+    /// Compares these versions with their digests, and finds those that need a lost chunk. A blob does not record the versions
+    /// that reference it.
+    Contents(Versions),
+    /// Counts the chunks whose copies still differ, from this position in the list of lost chunks.
+    Differing(usize),
+    /// Finds the versions that need a lost chunk, in an audit that release 0.6.0 has started.
     Naming(Position),
+}
+
+impl Work {
+    fn reads_data(&self) -> bool {
+        matches!(self, Self::Copies(_) | Self::BucketCopies(_) | Self::Contents(_) | Self::Differing(_))
+    }
+}
+
+/// Each stage begins when all tasks of the one before are done.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+enum Stage {
+    Copies,
+    Contents,
+    Differing,
+}
+
+/// What an audit has that release 0.6.0 has not started.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Comparing {
+    stage: Stage,
+    findings: ContentFindings,
+    /// What earlier audits have found. It counts until an audit of those buckets is done.
+    earlier: WrongVersions,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +88,7 @@ pub(super) struct Outcome {
     pub rest: Option<Work>,
     pub objects: ObjectFindings,
     pub object_problems: Vec<Problem>,
+    pub contents: ContentFindings,
     pub copies: AuditFindings,
 }
 
@@ -76,14 +108,26 @@ pub(super) struct Run {
     tasks: Vec<Task>,
     /// The number of tasks that were ever created.
     task_count: u64,
-    has_named: bool,
+    /// Only in an audit that release 0.6.0 has started. That release cannot decode the others, and ignores them (U1). It would
+    /// skip their comparisons, and report wrong versions or one bucket as a healthy store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    has_named: Option<bool>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    comparing: Option<Comparing>,
     pub objects: ObjectFindings,
     object_problems: Vec<Problem>,
     copies: AuditFindings,
 }
 
 impl Run {
-    pub fn new(id: u64, options: AuditOptions, date: WallTime, now: CatalogTime, view: &SessionView) -> Self {
+    pub fn new(
+        id: u64,
+        options: AuditOptions,
+        date: WallTime,
+        now: CatalogTime,
+        view: &SessionView,
+        earlier: WrongVersions,
+    ) -> Self {
         let mut run = Self {
             id,
             options,
@@ -93,16 +137,79 @@ impl Run {
             end: None,
             tasks: Vec::new(),
             task_count: 0,
-            has_named: false,
+            has_named: None,
+            comparing: Some(Comparing { stage: Stage::Copies, findings: ContentFindings::default(), earlier }),
             objects: ObjectFindings::default(),
             object_problems: Vec::new(),
             copies: AuditFindings::default(),
         };
-        let listings = ZoneIndex::ALL.map(|zone| Work::Zone(Listing::of(zone)));
-        for work in [Work::Objects(Position::default()), Work::Copies(Blobs::all(view))].into_iter().chain(listings) {
+        let mut works = vec![Work::Objects(run.first_position())];
+        if run.options.bucket.is_some() {
+            works.push(Work::BucketCopies(Versions::after(run.first_position())));
+        } else {
+            works.push(Work::Copies(Blobs::all(view)));
+            works.extend(ZoneIndex::ALL.map(|zone| Work::Zone(Listing::of(zone))));
+        }
+        for work in works {
             run.insert(run.tasks.len(), work);
         }
         run
+    }
+
+    /// The only bucket that it covers.
+    pub fn only(&self) -> Option<BucketId> {
+        self.options.bucket.as_ref().map(|bucket| bucket.id)
+    }
+
+    fn first_position(&self) -> Position {
+        self.only().map(Position::before).unwrap_or_default()
+    }
+
+    pub fn has_lost_chunks(&self) -> bool {
+        self.copies.without_copy > 0
+    }
+
+    /// Its start in both clocks.
+    pub fn started(&self) -> (CatalogTime, WallTime) {
+        (CatalogTime(self.started_ms), WallTime(self.date_ms))
+    }
+
+    /// `None` in an audit that release 0.6.0 has started.
+    pub fn contents(&self) -> Option<&ContentFindings> {
+        self.comparing.as_ref().map(|comparing| &comparing.findings)
+    }
+
+    /// The wrong versions that this audit and the earlier ones have found, and that no later one has missed.
+    pub fn wrong_versions(&self) -> WrongVersions {
+        let united = |comparing: &Comparing| comparing.earlier.clone().united(&comparing.findings.wrong);
+        self.comparing.as_ref().map(united).unwrap_or_default()
+    }
+
+    /// Moves to the next stage, and returns its work. `None` at the end of the audit.
+    fn next_stage(&mut self) -> Option<Work> {
+        let first = self.first_position();
+        let only = self.only();
+        let Some(comparing) = &mut self.comparing else {
+            let has_named = self.has_named.replace(true) == Some(true);
+            return (self.copies.without_copy > 0 && !has_named).then_some(Work::Naming(first));
+        };
+        match comparing.stage {
+            Stage::Copies => {
+                comparing.stage = Stage::Contents;
+                Some(Work::Contents(Versions::after(first)))
+            }
+            Stage::Contents => {
+                comparing.stage = Stage::Differing;
+                Some(Work::Differing(0))
+            }
+            Stage::Differing => {
+                // A wrong copy in a zone that did not respond is still there.
+                if comparing.findings.unreadable == 0 && self.copies.zones.iter().all(|zone| zone.unread == 0) {
+                    comparing.earlier.forget(only);
+                }
+                None
+            }
+        }
     }
 
     fn insert(&mut self, index: usize, work: Work) {
@@ -136,12 +243,12 @@ impl Run {
         self.tasks.iter().find(|task| !busy.contains(&task.id) && task.claim.is_none_or(is_free))
     }
 
-    /// Claims a task if it is still as `seen`, and returns its work. With `split`, the second range becomes a new task.
-    pub fn claim(&mut self, worker: u64, seen: &Task, split: Option<(Blobs, Blobs)>, now: CatalogTime) -> Option<Work> {
+    /// Claims a task if it is still as `seen`, and returns its work. With `split`, the second half becomes a new task.
+    pub fn claim(&mut self, worker: u64, seen: &Task, split: Option<(Work, Work)>, now: CatalogTime) -> Option<Work> {
         let index = self.tasks.iter().position(|task| task == seen)?;
         if let Some((first, rest)) = split {
-            self.tasks[index].work = Work::Copies(first);
-            self.insert(index + 1, Work::Copies(rest));
+            self.tasks[index].work = first;
+            self.insert(index + 1, rest);
         }
         self.tasks[index].claim = Some(Claim { worker, until_ms: now.after(CLAIM_PERIOD).0, is_settling: false });
         Some(self.tasks[index].work.clone())
@@ -164,9 +271,9 @@ impl Run {
         self.tasks.iter().filter(|task| task.claim.is_some_and(|claim| claim.worker == worker)).map(|task| task.id).collect()
     }
 
-    /// The bytes per second for a worker that reads copies.
+    /// The bytes per second for a worker that reads data.
     pub fn rate(&self, worker: u64, now: CatalogTime) -> u64 {
-        let claims = self.tasks.iter().filter(|task| matches!(task.work, Work::Copies(_))).filter_map(|task| task.claim);
+        let claims = self.tasks.iter().filter(|task| task.work.reads_data()).filter_map(|task| task.claim);
         let others = claims.filter(|claim| claim.worker != worker && !claim.is_settling && claim.until_ms > now.0).count();
         self.options.bytes_per_second / if self.options.is_rate_per_gateway { 1 } else { 1 + others as u64 }
     }
@@ -189,12 +296,14 @@ impl Run {
         self.object_problems.extend_from_slice(&outcome.object_problems);
         self.object_problems.truncate(WRONG_MAX);
         self.copies.add(&outcome.copies);
-        if self.tasks.is_empty() && self.copies.without_copy > 0 && !self.has_named {
-            self.has_named = true;
-            self.insert(0, Work::Naming(Position::default()));
+        if let Some(comparing) = &mut self.comparing {
+            comparing.findings.add(&outcome.contents);
         }
         if self.tasks.is_empty() {
-            self.finish(RunEnd::Done, now);
+            match self.next_stage() {
+                Some(work) => self.insert(0, work),
+                None => self.finish(RunEnd::Done, now),
+            }
         }
         true
     }
@@ -203,10 +312,12 @@ impl Run {
         let step = |task: &Task| match task.work {
             _ if task.claim.is_some_and(|claim| claim.is_settling) => AuditStep::SecondLook,
             Work::Objects(_) => AuditStep::Objects,
-            Work::Copies(_) => AuditStep::Copies,
+            Work::Copies(_) | Work::BucketCopies(_) => AuditStep::Copies,
             Work::Zone(_) => AuditStep::Zones,
-            Work::Naming(_) => AuditStep::SecondLook,
+            Work::Contents(_) | Work::Differing(_) | Work::Naming(_) => AuditStep::SecondLook,
         };
+        let contents = self.contents().cloned();
+        let has_overflowed = contents.as_ref().is_some_and(|contents| contents.has_overflowed);
         AuditReport {
             step: self.tasks.iter().map(step).min().unwrap_or(AuditStep::SecondLook),
             started: WallTime(self.date_ms),
@@ -214,7 +325,11 @@ impl Run {
             end: self.end.map(|(end, _)| end),
             objects: self.objects,
             wrong: self.object_problems.into_iter().chain(self.copies.wrong.iter().cloned()).collect(),
-            is_truncated: self.objects.damaged > damaged.len() as u64 || self.copies.without_copy > LOST_CHUNKS_MAX as u64,
+            is_truncated: has_overflowed
+                || self.objects.damaged > damaged.len() as u64
+                || self.copies.without_copy > LOST_CHUNKS_MAX as u64,
+            bucket: self.options.bucket,
+            contents,
             copies: self.copies,
             damaged,
         }
@@ -230,7 +345,7 @@ mod tests {
 
     fn run() -> Run {
         let options = AuditOptions { bytes_per_second: 100, is_rate_per_gateway: false, ..AuditOptions::default() };
-        Run::new(1, options, WallTime(0), START, &SessionView::default())
+        Run::new(1, options, WallTime(0), START, &SessionView::default(), WrongVersions::default())
     }
 
     /// Claims the first free task, and returns an outcome with one chunk that finishes it.
@@ -239,7 +354,16 @@ mod tests {
         let work = run.claim(worker, &task, None, now).unwrap();
         assert_eq!(run.claim(worker + 1, &task, None, now), None, "another worker saw the same task");
         let copies = AuditFindings { chunks: 1, ..AuditFindings::default() };
-        Outcome { task: task.id, work, rest: None, objects: ObjectFindings::default(), object_problems: Vec::new(), copies }
+        let contents = ContentFindings::default();
+        Outcome {
+            task: task.id,
+            work,
+            rest: None,
+            objects: ObjectFindings::default(),
+            object_problems: Vec::new(),
+            contents,
+            copies,
+        }
     }
 
     #[test]

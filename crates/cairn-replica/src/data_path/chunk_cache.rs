@@ -63,6 +63,11 @@ impl ChunkCache {
         })
     }
 
+    /// Drops every frame.
+    pub fn clear(&self) {
+        self.frames.clear();
+    }
+
     /// Returns the longest cached prefix of the range.
     pub fn leading(&self, id: ChunkId, data: &Range<u64>) -> Vec<Bytes> {
         let mut found = Vec::new();

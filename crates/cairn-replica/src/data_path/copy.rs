@@ -57,8 +57,20 @@ pub(crate) async fn verify_stored(
     chunk: &ChunkRecord,
 ) -> Result<(), CopyError> {
     let shape = blob.shape(chunk).map_err(|error| CopyError::Record(error.to_string()))?;
+    read_in_steps(zones, zone, replica, blob.chunk_id(ordinal), shape, drop).await
+}
+
+/// Reads one whole copy, and passes the verified data of each step to `receive`.
+pub(crate) async fn read_in_steps(
+    zones: &Zones,
+    zone: ZoneIndex,
+    replica: &Replica,
+    id: ChunkId,
+    shape: ChunkShape,
+    mut receive: impl FnMut(Vec<Bytes>),
+) -> Result<(), CopyError> {
     for span in steps(shape) {
-        read_span(zones, zone, replica, blob.chunk_id(ordinal), shape, &span?).await?;
+        receive(read_span(zones, zone, replica, id, shape, &span?).await?.1);
     }
     Ok(())
 }

@@ -215,7 +215,7 @@ impl<'a> ShardRead<'a> {
 }
 
 /// Returns the `wanted` shards, and computes those that are not known.
-pub(super) fn complete(mut known: [Option<Vec<Bytes>>; SHARDS], wanted: &[usize], length: usize) -> Option<Vec<Vec<Bytes>>> {
+pub(crate) fn complete(mut known: [Option<Vec<Bytes>>; SHARDS], wanted: &[usize], length: usize) -> Option<Vec<Vec<Bytes>>> {
     let absent: Vec<usize> = wanted.iter().copied().filter(|index| known[*index].is_none()).collect();
     if !absent.is_empty() {
         for (index, shard) in absent.iter().zip(cairn_erasure::compute(&known, &absent, length)?) {

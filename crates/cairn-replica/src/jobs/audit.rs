@@ -5,9 +5,11 @@
 //! straggler that is not registered yet. The audit therefore records anomalies and rechecks them after in-flight changes have
 //! finished. It reports only those that remain.
 //!
-//! An [`Audit`] covers one part of the store, and its findings are added to those of the other parts. It writes and deletes
-//! nothing. Like any reader, it reports corrupt copies to the repair worker. Memory is bounded: beyond the limit, chunks
-//! are counted by the result of their first check.
+//! An [`Audit`] covers one part of the store, and its findings are added to those of the other parts. Like any reader, it reports
+//! corrupt copies to the repair worker. It also compares the intact copies of a chunk with each other (`variants`). Memory is
+//! bounded: beyond the limit, chunks are counted by the result of their first check.
+
+mod variants;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,8 +25,10 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use self::variants::Comparison;
+pub use self::variants::{ChunkData, Variant};
 use crate::catalog_port::{Blob, Layout, PerZone, PortResult, Replica, SessionView};
-use crate::data_path::copy::{self, CopyError};
+use crate::data_path::copy::CopyError;
 use crate::data_path::read::ReadError;
 use crate::replicator::Replicator;
 
@@ -123,9 +127,11 @@ pub struct Problem {
     pub words: String,
 }
 
-/// Why a chunk has no good copy.
+/// Why a chunk has no copy that is known to be good.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Loss {
+    /// Its intact copies or shards differ. Only a version that needs the chunk can show which are right (B13).
+    Differing,
     /// A zone that may have a good copy did not respond.
     Unreachable,
     /// Every copy is corrupt or missing.
@@ -233,6 +239,10 @@ struct Checked {
     verified: Vec<(usize, Replica)>,
     /// Whether too few copies or shards are intact, and their good frames still give the chunk (B11).
     is_combined: bool,
+    /// The digest that each slot must have to agree with the first intact ones. Empty if too few were intact.
+    expected: Vec<u128>,
+    /// Whether an intact copy or shard has another digest.
+    differs: bool,
 }
 
 /// A copy that was unreferenced when it was listed.
@@ -287,7 +297,7 @@ impl Audit {
         self.findings.lock().clone()
     }
 
-    /// The chunks that have no good copy, at most [`AuditConfig::anomalies_max`].
+    /// The chunks that have no good copy or whose copies differ, at most [`AuditConfig::anomalies_max`].
     #[must_use]
     pub fn lost_chunks(&self) -> BTreeMap<ChunkId, Loss> {
         self.lost.lock().clone()
@@ -353,8 +363,7 @@ impl Audit {
             let chunks = blobs.iter().flat_map(|blob| blob.content.ordinals().map(move |ordinal| (blob, ordinal)));
             let chunks: Vec<_> = chunks.filter(|(blob, ordinal)| !unneeded.contains_key(&blob.chunk_id(*ordinal))).collect();
             let checks = stream::iter(chunks).for_each_concurrent(self.config.at_once, |(blob, ordinal)| async move {
-                self.findings.lock().chunks += 1;
-                self.first_check(blob, ordinal).await;
+                self.read_copies_of(blob, ordinal).await;
             });
             checks.await;
             self.findings.lock().blobs += blobs.len() as u64;
@@ -362,7 +371,9 @@ impl Audit {
         Ok(())
     }
 
-    async fn first_check(&self, blob: &Blob, ordinal: u32) {
+    /// Reads, verifies and compares the copies of one chunk.
+    pub async fn read_copies_of(&self, blob: &Blob, ordinal: u32) {
+        self.findings.lock().chunks += 1;
         let (id, first) = (blob.chunk_id(ordinal), self.check(blob, ordinal, None).await);
         if first.slots.iter().any(|(_, state, _)| *state != CopyState::Good) {
             let mut anomalies = self.anomalies.lock();
@@ -380,6 +391,8 @@ impl Audit {
         let layout = blob.content.layout;
         let mut slots: Vec<_> = layout.slots(chunk).into_iter().map(|(_, zone)| (zone, CopyState::Absent, 0)).collect();
         let mut verified = Vec::new();
+        let mut comparison = Comparison::new(layout);
+        let first = first.filter(|first| first.layout == layout && !first.expected.is_empty());
         for (index, ((ordinal, zone), (_, state, stored_bytes))) in layout.slots(chunk).into_iter().zip(&mut slots).enumerate() {
             let Some(chunk) = blob.chunk(ordinal) else { continue };
             let replica = blob.content.replica(ordinal, zone).filter(|replica| self.replicator.is_source(zone, replica));
@@ -390,9 +403,8 @@ impl Audit {
                 (*state, *stored_bytes) = (CopyState::Good, bytes);
                 continue;
             }
-            let pause = self.limiter.lock().take(self.replicator.zones.now(), bytes);
-            tokio::time::sleep(pause).await;
-            let read = copy::verify_stored(&self.replicator.zones, zone, replica, blob, ordinal, chunk).await;
+            self.throttle(bytes).await;
+            let read = comparison.read(&self.replicator.zones, blob, index, (ordinal, zone), replica).await;
             (*state, *stored_bytes) = match read {
                 Ok(()) if is_retired => (CopyState::Retired, 0),
                 Ok(()) => {
@@ -411,11 +423,23 @@ impl Audit {
                 }
             };
         }
+        let expected = match first {
+            Some(first) => first.expected.clone(),
+            None => comparison.first_expected(),
+        };
+        let differs = first.is_some_and(|first| first.differs) || comparison.differs_from(&expected);
+        drop(comparison);
         let count = |state| slots.iter().filter(|slot| slot.1 == state).count();
         let is_combined = count(CopyState::Good) + count(CopyState::Retired) < layout.needed()
             && count(CopyState::Corrupt) > 0
             && self.replicator.combine_frames(blob, chunk, blob.whole(chunk), ReadError::Unavailable).await.is_ok();
-        Checked { layout, slots, verified, is_combined }
+        Checked { layout, slots, verified, is_combined, expected, differs }
+    }
+
+    /// Waits until the rate limit allows a read of this many bytes.
+    async fn throttle(&self, bytes: u64) {
+        let pause = self.limiter.lock().take(self.replicator.zones.now(), bytes);
+        tokio::time::sleep(pause).await;
     }
 
     /// Adds a chunk's final results to the findings. `first` holds the results of its first check.
@@ -460,6 +484,11 @@ impl Audit {
                 lost.insert(id, if is_unreachable { Loss::Unreachable } else { Loss::Corrupt });
             }
             findings.report(None, format!("chunk {} has NO GOOD COPY in any reachable zone", chunk_name(id)));
+        } else if checks.differs {
+            let mut lost = self.lost.lock();
+            if lost.len() < self.config.anomalies_max {
+                lost.insert(id, Loss::Differing);
+            }
         }
     }
 
@@ -594,7 +623,8 @@ impl Audit {
 }
 
 /// Formats a chunk ID for messages.
-fn chunk_name(id: ChunkId) -> String {
+#[must_use]
+pub fn chunk_name(id: ChunkId) -> String {
     let ChunkId { blob: BlobId { session, counter }, ordinal } = id;
     format!("{}.{counter}.{ordinal}", session.0)
 }

@@ -2,10 +2,10 @@
 //!
 //! A restored record can reference copies or shards that a conversion or a move has since deleted. Their replacements look like
 //! orphans. After a restore, an orphan of a live blob is therefore garbage only if everything that the record references for its
-//! chunk verifies. Otherwise it is kept, and the chunk is written again as soon as enough of it has been found.
+//! chunk verifies. Otherwise it is kept. If its ID is unique (S8), the chunk is written again as soon as enough of it has been
+//! found. An orphan with an older ID may be from another history, so only [`crate::recovery`] uses it, after a proof (B13).
 //!
-//! Without a restore, an orphan is kept while its chunk is not safe without it. It may be from another history, so only
-//! [`crate::recovery`] uses it.
+//! Without a restore, an orphan is kept while its chunk is not safe without it, and only [`crate::recovery`] uses it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,12 +24,17 @@ use crate::replicator::Replicator;
 /// The most chunks whose orphans are remembered. The lowest IDs stay, so that each sweep recovers at least this many.
 const CHUNKS_MAX: usize = 100_000;
 
-/// The orphans of one chunk, by stored ordinal and zone.
+/// The most orphans that are remembered for one copy or shard. Several histories may have left one.
+const ORPHANS_PER_SLOT_MAX: usize = 3;
+
+/// One orphan for each stored ordinal and zone of a chunk.
 pub(crate) type Orphans = BTreeMap<(u32, ZoneIndex), Replica>;
+/// The orphans of one chunk, by stored ordinal and zone, in the order in which they were found.
+pub(crate) type Kept = BTreeMap<(u32, ZoneIndex), Vec<Replica>>;
 
 /// The orphans of chunks that are not recovered yet.
 #[derive(Default)]
-pub(crate) struct Salvage(parking_lot::Mutex<BTreeMap<ChunkId, Orphans>>);
+pub(crate) struct Salvage(parking_lot::Mutex<BTreeMap<ChunkId, Kept>>);
 
 impl Salvage {
     /// Removes the orphans that must be kept from `orphans`. Returns the number of chunks that were recovered.
@@ -63,11 +68,15 @@ impl Salvage {
             let of_chunk = orphans.iter().filter(|found| chunk_of(found) == id);
             let found = of_chunk.map(|found| ((found.id.ordinal, zone), Replica { incarnation, locator: found.locator.clone() }));
             let found = self.remember(id, found);
-            if let Some(good) = good
-                && recover(replicator, &blob, good, id.ordinal, &found).await?
-            {
+            let Some(good) = good else { continue };
+            let is_proved = id.blob.is_unique() || !holds(Rule::B13);
+            let usable = if is_proved { found } else { Orphans::new() };
+            if recover(replicator, &blob, good, id.ordinal, &usable).await? {
                 self.0.lock().remove(&id);
                 recovered += 1;
+            } else if !is_proved {
+                // The job `recovery` looks only for the versions that need a known loss.
+                replicator.record_if_lost(id).await?;
             }
         }
         orphans.retain(|found| !needed.contains(&chunk_of(found)));
@@ -75,7 +84,7 @@ impl Salvage {
     }
 
     /// The orphans that are kept for a chunk.
-    pub fn of(&self, id: ChunkId) -> Orphans {
+    pub fn of(&self, id: ChunkId) -> Kept {
         self.0.lock().get(&id).cloned().unwrap_or_default()
     }
 
@@ -84,16 +93,24 @@ impl Salvage {
         self.0.lock().len()
     }
 
-    /// Returns everything that was found for the chunk so far.
+    /// Returns the latest orphan of each of the chunk's copies and shards that were found so far.
     fn remember(&self, id: ChunkId, found: impl Iterator<Item = ((u32, ZoneIndex), Replica)>) -> Orphans {
         let mut chunks = self.0.lock();
         let all = chunks.entry(id).or_default();
-        all.extend(found);
-        let all = all.clone();
+        for (slot, replica) in found {
+            let kept = all.entry(slot).or_default();
+            if !kept.contains(&replica) {
+                kept.push(replica);
+            }
+            if kept.len() > ORPHANS_PER_SLOT_MAX {
+                kept.remove(0);
+            }
+        }
+        let latest = all.iter().filter_map(|(slot, kept)| Some((*slot, kept.last()?.clone()))).collect();
         if chunks.len() > CHUNKS_MAX {
             chunks.pop_last();
         }
-        all
+        latest
     }
 }
 

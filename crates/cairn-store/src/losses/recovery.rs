@@ -1,7 +1,7 @@
 //! The job that makes lost chunks readable again, from copies that it finds by ID and proves with their version (B13).
 //!
-//! Plaintext is proved by the ETag of its object or part. Ciphertext is proved by the authentication of every frame (C3). Only
-//! the chunks that lie wholly within the proved body are adopted.
+//! A unique ID proves a copy by itself (S8). A copy with an older ID needs the [`Proof`] of its object or part, and only the
+//! chunks that lie wholly within the proved body are adopted.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -13,19 +13,16 @@ use cairn_catalog::{FoundExtents, InlineBody};
 use cairn_jobs::{Context, Counter, Job, JobError, Registration, Round};
 use cairn_mutation::{Rule, holds};
 use cairn_replica::recovery::{Candidate, Selection};
-use cairn_types::frame::FRAME_DATA_LENGTH;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{ChunkId, ETag};
-use md5::{Digest as _, Md5};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{Cursor, Figures, Losses, Piece, Stage, StoredBody, UnreadableVersion, by_id, pieces, unavailable};
-use crate::api::StoreResult;
+use super::{Cursor, Figures, Losses, Piece, Proof, Stage, StoredBody, UnreadableVersion, by_id, pieces, unavailable};
+use crate::api::{Digests, StoreResult};
 use crate::core::Core;
-use crate::encryption::frames::FrameKey;
-use crate::encryption::{DataKey, EncryptionMode, KeyService as _, Salt, record_of};
+use crate::encryption::{DataKey, EncryptionMode, Salt, record_of};
 use crate::store::Store;
 
 /// Chunks that are readable again.
@@ -135,14 +132,25 @@ impl Recovery {
     }
 
     async fn recover(&self, store: &Store, version: &UnreadableVersion, losses: &Losses) -> StoreResult<()> {
+        let mut unproved = Vec::new();
+        for body in &version.bodies {
+            let (adopted, rest) = adopt_unique(&store.core, body, losses).await?;
+            self.context.advance(CHUNKS_ADOPTED, adopted);
+            if !rest.is_empty() {
+                unproved.push((body, rest));
+            }
+        }
+        if unproved.is_empty() {
+            return Ok(());
+        }
         let key = match record_of(&version.metadata)? {
             None => None,
             // The next read with the customer's key recovers it.
             Some(record) if record.mode == EncryptionMode::Customer => return Ok(()),
-            Some(record) => Some(store.unwrap_key(record).await?),
+            Some(record) => Some(store.storage().data_key(record).await?),
         };
-        for body in &version.bodies {
-            match recover(&store.core, body, key.as_ref(), losses).await? {
+        for (body, candidates) in unproved {
+            match adopt_proved(&store.core, body, key.as_ref(), &candidates).await? {
                 Some(adopted) => self.context.advance(CHUNKS_ADOPTED, adopted),
                 None => self.context.advance(BODIES_UNPROVED, 1),
             }
@@ -158,21 +166,46 @@ pub(crate) async fn recover_with_key(core: &Core, found: &FoundExtents, name: (u
     }
     let losses = core.replicator.losses().await.map_err(unavailable)?;
     let pieces = pieces(&found.extents, &by_id(found.blobs.clone()));
-    recover(core, &StoredBody { etag: ETag::of_bytes([0; 16]), name, pieces }, Some(key), &losses).await.map(drop)
+    let body = StoredBody { digests: Digests { etag: ETag::of_bytes([0; 16]), checksum: None }, name, pieces };
+    let (_, candidates) = adopt_unique(core, &body, &losses).await?;
+    adopt_proved(core, &body, Some(key), &candidates).await.map(drop)
+}
+
+/// Adopts the candidates of the unreadable chunks that have unique IDs. Returns the number of chunks that are readable again,
+/// and the candidates of the other unreadable chunks.
+async fn adopt_unique(core: &Core, body: &StoredBody, losses: &Losses) -> StoreResult<(u64, Candidates)> {
+    let replicator = &core.replicator;
+    let mut adopted = 0;
+    let mut rest = Candidates::new();
+    for piece in &body.pieces {
+        let Piece::Chunk(blob, chunk, _) = piece else { continue };
+        if !replicator.condition(blob, *chunk, losses).is_unreadable() {
+            continue;
+        }
+        let found = replicator.candidates(blob.chunk_id(*chunk)).await;
+        if blob.id.is_unique()
+            && !found.is_empty()
+            && let Some(data) = replicator.read_candidates((blob, *chunk), &found, &Selection::default()).await
+        {
+            adopted += u64::from(replicator.adopt((blob, *chunk), &found, data).await.map_err(unavailable)?);
+        } else {
+            rest.insert(blob.chunk_id(*chunk), found);
+        }
+    }
+    Ok((adopted, rest))
 }
 
 /// Returns the number of chunks that are readable again, or `None` if no candidates give the body's data.
-async fn recover(core: &Core, body: &StoredBody, key: Option<&DataKey>, losses: &Losses) -> StoreResult<Option<u64>> {
-    let (replicator, mut candidates) = (&core.replicator, Candidates::new());
-    for piece in &body.pieces {
-        if let Piece::Chunk(blob, chunk, _) = piece
-            && replicator.condition(blob, *chunk, losses).is_unreadable()
-        {
-            candidates.insert(blob.chunk_id(*chunk), replicator.candidates(blob.chunk_id(*chunk)).await);
-        }
-    }
+async fn adopt_proved(
+    core: &Core,
+    body: &StoredBody,
+    key: Option<&DataKey>,
+    candidates: &Candidates,
+) -> StoreResult<Option<u64>> {
+    let replicator = &core.replicator;
     for selection in Selection::all(candidates.values().flatten()) {
-        let Some(proved) = prove(core, body, (&candidates, &selection), Proof::new(body, key)?).await else { continue };
+        let Some(proof) = Proof::new(&body.digests, Some(body.name), key)? else { break };
+        let Some(proved) = prove(core, body, (candidates, &selection), proof).await else { continue };
         let mut adopted = 0;
         for piece in &body.pieces {
             let Piece::Chunk(blob, chunk, _) = piece else { continue };
@@ -218,53 +251,10 @@ async fn prove(
             return None;
         }
     }
-    (proof.holds() || !holds(Rule::B13)).then_some(digests)
+    (proof.finish().is_some() || !holds(Rule::B13)).then_some(digests)
 }
 
 type Candidates = BTreeMap<ChunkId, Vec<Candidate>>;
-
-/// Checks that a body's stored bytes are those that its version was written with.
-enum Proof {
-    Plaintext(Md5, ETag),
-    /// The key, the index of the next frame, and the bytes from that frame on.
-    Ciphertext(Box<FrameKey>, u64, Vec<u8>),
-}
-
-impl Proof {
-    fn new(body: &StoredBody, key: Option<&DataKey>) -> StoreResult<Self> {
-        Ok(match key {
-            Some(key) => Self::Ciphertext(Box::new(key.frame_key(body.name)?), 0, Vec::new()),
-            None => Self::Plaintext(Md5::new(), body.etag),
-        })
-    }
-
-    /// Returns `false` if the proof has already failed.
-    fn add(&mut self, data: &[u8]) -> bool {
-        match self {
-            Self::Plaintext(digest, _) => digest.update(data),
-            Self::Ciphertext(key, index, pending) => {
-                pending.extend_from_slice(data);
-                // The last frame is authenticated differently, so one stays until more data follows.
-                let whole = pending.len().saturating_sub(1) / FRAME_DATA_LENGTH * FRAME_DATA_LENGTH;
-                for frame in pending[..whole].chunks(FRAME_DATA_LENGTH) {
-                    if key.open(frame, *index, false).is_err() {
-                        return false;
-                    }
-                    *index += 1;
-                }
-                pending.drain(..whole);
-            }
-        }
-        true
-    }
-
-    fn holds(self) -> bool {
-        match self {
-            Self::Plaintext(digest, etag) => ETag::of_bytes(digest.finalize().into()) == etag,
-            Self::Ciphertext(key, index, last) => key.open(&last, index, true).is_ok(),
-        }
-    }
-}
 
 #[cfg(test)]
 mod tests {

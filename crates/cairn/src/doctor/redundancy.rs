@@ -49,6 +49,12 @@ pub(super) fn data(status: &StoreStatus) -> Finding {
     let found = |summary: &str| [&[summary.to_owned()][..], &figures].concat().join(" ");
     let wait = "Do not take a zone offline until `cairn admin zone wait` succeeds.";
     match status.data_state() {
+        state if state != DataState::Unreadable && status.repair.wrong_versions > 0 => Finding::problem(
+            "repair",
+            format!("An audit has found wrong bytes in {} object versions.", status.repair.wrong_versions),
+            "Reads of those versions may return the bytes of other objects.",
+            "Replace the versions that `cairn admin data-audit status` names, and run the audit again.",
+        ),
         DataState::Healthy => Finding::good("repair", found("Nothing needs repair.")),
         DataState::Unreadable if status.repair.chunks_without_copy == 0 => Finding::problem(
             "repair",

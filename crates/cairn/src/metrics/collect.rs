@@ -436,6 +436,7 @@ fn repair(text: &mut Exposition, repair: &api::Repair) {
     text.family(&REPAIR_COPIES).sample(&["made"], repair.copies_made).sample(&["failed"], repair.copies_failed);
     text.single(&REPAIR_BYTES, repair.copied_bytes);
     text.single(&WITHOUT_COPY, repair.chunks_without_copy);
+    text.single(&WRONG_VERSIONS, repair.wrong_versions);
     text.single(&DAMAGE_FOUND, repair.damage_found);
     text.single(&DAMAGE_WAITING, repair.damage_waiting);
     text.single(&DAMAGE_CLEARED, repair.damage_cleared);

@@ -190,6 +190,8 @@ families! {
     REPAIR_BYTES = "cairn_repair_copied_bytes_total" Counter [] "Stored bytes copied by repair.";
     WITHOUT_COPY = "cairn_chunks_without_copy" Gauge []
         "Chunks that are known to be unreadable, apart from accepted losses. Any value above 0 needs an administrator.";
+    WRONG_VERSIONS = "cairn_wrong_versions" Gauge []
+        "Object versions in which an audit has found other bytes than were stored. Any value above 0 needs an administrator.";
     DATA_STATE = "cairn_data_state" Gauge ["state"]
         "1 for the verdict on the stored data, and 0 for the other states: healthy, degraded, at_risk, unknown or unreadable.";
     DATA_BYTES = "cairn_data_bytes" Gauge ["condition"]

@@ -142,6 +142,9 @@ impl Gateway {
         ensure!(audit["state"] == "done" && audit["chunks"] != 0 && audit["chunksWithoutCopy"] == lost, "{audit}");
         let damaged = audit["damagedObjects"].as_array().into_iter().flatten().filter_map(|object| object["key"].as_str());
         ensure!(damaged.eq(fixture.lost_keys().iter().copied()), "{audit}");
+        let contents = &audit["contents"];
+        ensure!(contents["wrong"] == 0 && contents["replacedCopies"] == 0 && contents["differingChunks"] == 0, "{audit}");
+        ensure!(contents["verified"] != 0 && contents["unchecked"]["unreadable"] == 0, "{audit}");
         let good = audit["chunks"].as_u64().context("the audit has no chunks")? + 2 * fixture.coded_chunks() - lost;
         for zone in audit["zones"].as_array().context("the audit has no zones")? {
             ensure!(zone["good"] == good && zone["replaced"] == 0 && zone["leftOver"] == 0, "{audit}");

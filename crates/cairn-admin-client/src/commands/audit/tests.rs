@@ -1,5 +1,5 @@
 use super::*;
-use cairn_admin_api::{AuditedObjects, DamagedObject};
+use cairn_admin_api::{AuditedBucket, AuditedObjects, DamagedObject, UncheckedVersions};
 
 fn zone(name: &str) -> AuditedZone {
     let (good, good_bytes) = (1200, 4 << 20);
@@ -15,6 +15,8 @@ fn audit() -> Audit {
         awaits_review: false,
         seconds: 61,
         whole: true,
+        bucket: None,
+        contents: Some(AuditedContents { verified: 1500, ..AuditedContents::default() }),
         objects: AuditedObjects { buckets: 2, versions: 1500, bytes: 3 << 20, broken: 0 },
         chunks: 1200,
         chunks_without_copy: 0,
@@ -70,6 +72,25 @@ fn problems_are_rendered() {
         "{}",
         super::text(&running)
     );
+}
+
+#[test]
+fn only_an_audit_that_has_checked_everything_says_healthy() {
+    let unchecked = UncheckedVersions { customer_key: 2, key_unavailable: 1, ..UncheckedVersions::default() };
+    let encrypted = Audit { contents: Some(AuditedContents { unchecked, ..AuditedContents::default() }), ..audit() };
+    let bucket = AuditedBucket { tenant: "acme".to_owned(), name: "films".to_owned(), intact: true };
+    let limited = Audit { whole: false, bucket: Some(bucket), ..audit() };
+    for (audit, reason) in [
+        (&encrypted, "The content of 2 objects was not checked: only the client has the SSE-C key."),
+        (&encrypted, "The content of 1 object was not checked: the KMS key is disabled or deleted."),
+        (&limited, "covers only the bucket films of the tenant acme"),
+        (&Audit { contents: None, ..audit() }, "does not compare objects with their checksums"),
+    ] {
+        let text = text(audit);
+        assert!(text.starts_with("No problem was found") && text.contains(reason), "{text}");
+    }
+    assert!(check_scope(&limited, &AuditOptions::default()).is_err());
+    assert!(check_scope(&limited, &AuditOptions { bucket: Some("films".to_owned()), ..AuditOptions::default() }).is_ok());
 }
 
 /// P5, B12.

@@ -33,6 +33,7 @@ pub fn of_zones(status: &StoreStatus) -> Vec<String> {
     if status.data_state() == DataState::Unreadable {
         findings.push("Some data cannot be read. Do not delete any zone's files; see `cairn admin loss list`.".to_owned());
     }
+    findings.extend(crate::render::wrong_versions(&status.repair));
     for zone in &status.zones {
         let name = &zone.name;
         findings.extend(next::step_with(zone, status, "in `cairn admin zone status`").map(|step| format!("Zone {name} {step}")));

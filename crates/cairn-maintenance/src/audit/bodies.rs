@@ -1,0 +1,291 @@
+//! Compares one body, which is a whole object or a part, with the digests that it was stored with (B13).
+//!
+//! It reads one copy of each chunk, because the audit has already compared the copies with each other. If they differ, or the
+//! proof fails, it tries each of their contents, and replaces the copies that differ from the proved one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use cairn_catalog::FoundExtents;
+use cairn_jobs::JobError;
+use cairn_replica::audit::{Audit, ChunkData, Variant};
+use cairn_replica::catalog_port::Blob;
+use cairn_store::api::Digests;
+use cairn_store::encryption::{DataKey, Salt};
+use cairn_store::losses::{Evidence, Proof};
+use cairn_types::records::{BlobRecord, Extent};
+use cairn_types::{BlobId, Checksum, ChecksumAlgorithm, ChunkId, ETag, ZoneIndex};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::OnceCell;
+
+/// The most combinations of variants that are tried for one body. One erasure-coded chunk has up to 126 variants.
+const CHOICES_MAX: usize = 128;
+/// The most shared bodies whose findings a gateway remembers.
+const SHARED_MAX: usize = 16_384;
+/// The most extents of such a body.
+const SHARED_EXTENTS_MAX: usize = 4;
+/// The bytes that are hashed before other tasks get a turn.
+const HASH_STEP: usize = 1 << 20;
+
+/// What the audit has found for a body. A version has the last of its bodies' findings in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum Finding {
+    Right,
+    /// It was written after the start of the audit.
+    TooNew,
+    NoDigest,
+    /// It does not match its digests, but an import may have taken those from a source that computes them differently.
+    ForeignDigests,
+    CustomerKey,
+    KeyUnavailable,
+    Unreadable,
+    /// Its copies differ, and nothing shows which are right.
+    Undecided,
+    /// Its copies differ, and the wrong ones could not be replaced.
+    NotReplaced,
+    Unreachable,
+    Lost,
+    Wrong,
+    /// It was deleted meanwhile, or the check of the records has reported it.
+    Skipped,
+}
+
+/// A whole object or a part.
+pub(super) struct Body<'a> {
+    pub found: &'a FoundExtents,
+    /// The records of its blobs, and perhaps of others.
+    pub blobs: &'a [(BlobId, BlobRecord)],
+    pub digests: Digests,
+    /// The number and the salt of a part.
+    pub part: Option<(u32, Salt)>,
+    /// Its data key if it is encrypted. The error says why the audit has none.
+    pub key: Result<Option<&'a DataKey>, Finding>,
+    /// Whether its ETag is known to be an MD5, if it has the form of one.
+    pub has_md5: bool,
+    /// Whether other versions have its manifest.
+    pub has_shared_manifest: bool,
+}
+
+pub(super) enum Piece {
+    Inline(Bytes),
+    /// A range of one chunk.
+    Chunk(Arc<Blob>, u32, Range<usize>),
+}
+
+impl Body<'_> {
+    fn records(&self) -> impl Iterator<Item = &(BlobId, BlobRecord)> {
+        let is_used = |id| self.found.extents.iter().any(|extent| matches!(extent, Extent::Blob { id: own, .. } if *own == id));
+        self.blobs.iter().filter(move |(id, _)| is_used(*id))
+    }
+
+    /// Cuts its extents at the ends of chunks.
+    pub fn pieces(&self) -> Vec<Piece> {
+        let blobs: BTreeMap<BlobId, Arc<Blob>> = self.records().map(|found| (found.0, Blob::new(found.clone()))).collect();
+        let mut inline = self.found.inline.iter().cloned();
+        let mut pieces = Vec::new();
+        for extent in &self.found.extents {
+            match *extent {
+                Extent::Inline { .. } => pieces.extend(inline.next().map(Piece::Inline)),
+                Extent::Blob { id, offset, length } => {
+                    let Some(blob) = blobs.get(&id) else { continue };
+                    let chunks = blob.content.chunks_within(offset, length);
+                    pieces.extend(chunks.map(|(chunk, range)| Piece::Chunk(Arc::clone(blob), chunk, range)));
+                }
+            }
+        }
+        pieces
+    }
+
+    fn has_shared_blob(&self) -> bool {
+        self.records().any(|(_, record)| record.references > 1)
+    }
+
+    /// Whether a failed proof shows that the bytes are wrong. Every write by a client stores a checksum.
+    fn is_decisive(&self) -> bool {
+        let Digests { etag, checksum } = self.digests;
+        let is_single = etag.part_count == 0;
+        // Some sources of imports omit the number of parts from a composite checksum. CRC64NVME is never composite.
+        let covers_bytes =
+            |sum: Checksum| sum.part_count() == 0 && (is_single || sum.algorithm() == ChecksumAlgorithm::Crc64Nvme);
+        matches!(self.key, Ok(Some(_))) || (is_single && self.has_md5) || checksum.is_some_and(covers_bytes)
+    }
+
+    /// Whether this evidence speaks for every version that shares its chunks. A copy by reference computes the digests of a
+    /// part, or a new checksum, from what it reads, which may be a wrong copy.
+    fn may_replace_copies(&self, evidence: Evidence) -> bool {
+        match evidence {
+            Evidence::Authentication => true,
+            Evidence::ETag if self.part.is_none() => true,
+            Evidence::ETag | Evidence::Checksum => !self.has_shared_blob(),
+        }
+    }
+
+    /// What the bodies of its copies by reference have in common. `None` if it has no such copies, or cannot be remembered.
+    fn identity(&self) -> Option<Identity> {
+        if !(self.has_shared_manifest || self.has_shared_blob()) || self.found.extents.len() > SHARED_EXTENTS_MAX {
+            return None;
+        }
+        let range_of = |extent: &Extent| match *extent {
+            Extent::Inline { .. } => None,
+            Extent::Blob { id, offset, length } => Some((id, offset, length)),
+        };
+        Some(Identity {
+            extents: self.found.extents.iter().map(range_of).collect::<Option<_>>()?,
+            etag: self.digests.etag,
+            checksum: self.digests.checksum.map(|checksum| checksum.value().to_vec()),
+            is_part: self.part.is_some(),
+            has_md5: self.has_md5,
+        })
+    }
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Identity {
+    extents: Vec<(BlobId, u64, u64)>,
+    etag: ETag,
+    checksum: Option<Vec<u8>>,
+    is_part: bool,
+    has_md5: bool,
+}
+
+/// The findings of bodies that several versions share, so that a gateway reads each of them once.
+#[derive(Default)]
+pub(super) struct SharedBodies(Mutex<BTreeMap<Identity, Arc<OnceCell<Finding>>>>);
+
+impl SharedBodies {
+    fn cell(&self, identity: Identity) -> Arc<OnceCell<Finding>> {
+        let mut cells = self.0.lock();
+        if cells.len() >= SHARED_MAX && !cells.contains_key(&identity) {
+            cells.pop_first();
+        }
+        Arc::clone(cells.entry(identity).or_default())
+    }
+}
+
+/// The chunks of a body whose copies differ, each with its variants.
+type Differing = BTreeMap<ChunkId, Vec<Variant>>;
+/// The variant to read for each of them.
+type Choice<'a> = BTreeMap<ChunkId, &'a Variant>;
+
+/// The choices that are worth trying: the most frequent variants, then those of each zone, then every combination.
+fn choices(differing: &Differing) -> Vec<Choice<'_>> {
+    let mut all = vec![vec![0; differing.len()]];
+    for zone in ZoneIndex::ALL {
+        all.push(
+            differing.values().map(|variants| variants.iter().position(|variant| variant.suits(zone)).unwrap_or(0)).collect(),
+        );
+    }
+    for mut number in 1..CHOICES_MAX {
+        let mut digits = Vec::new();
+        for variants in differing.values() {
+            digits.push(number % variants.len());
+            number /= variants.len();
+        }
+        all.push(digits);
+    }
+    let mut seen = BTreeSet::new();
+    all.retain(|indices| seen.insert(indices.clone()));
+    let choice = |indices: Vec<usize>| differing.iter().zip(indices).map(|((id, variants), at)| (*id, &variants[at])).collect();
+    all.into_iter().map(choice).collect()
+}
+
+/// Compares bodies, at the rate limit of an audit.
+pub(super) struct Comparer<'a> {
+    pub audit: &'a Audit,
+    pub shared: &'a SharedBodies,
+    /// The wrong copies and shards that it has replaced.
+    pub replaced: Mutex<u64>,
+}
+
+impl Comparer<'_> {
+    /// `is_suspect` says whether the audit has seen that copies of its chunks differ.
+    pub async fn check(&self, body: &Body<'_>, is_suspect: bool) -> Result<Finding, JobError> {
+        match body.identity() {
+            Some(identity) if body.key.is_ok() => {
+                let cell = self.shared.cell(identity);
+                cell.get_or_try_init(|| self.compare(body, is_suspect)).await.copied()
+            }
+            _ => self.compare(body, is_suspect).await,
+        }
+    }
+
+    async fn compare(&self, body: &Body<'_>, is_suspect: bool) -> Result<Finding, JobError> {
+        let pieces = body.pieces();
+        if !is_suspect {
+            match self.prove(body, &pieces, &Choice::new()).await? {
+                Ok(_) => return Ok(Finding::Right),
+                // A zone that was offline during the check of the copies may have the right bytes.
+                Err(Finding::Wrong) => {}
+                Err(finding) => return Ok(finding),
+            }
+        }
+        let mut differing = Differing::new();
+        for piece in &pieces {
+            let Piece::Chunk(blob, chunk, _) = piece else { continue };
+            let variants = self.audit.variants(blob.chunk_id(*chunk)).await?;
+            if variants.len() > 1 {
+                differing.insert(blob.chunk_id(*chunk), variants);
+            }
+        }
+        // Even if no copies differ, this reads the body again, because another gateway may just have replaced a wrong one.
+        let mut finding = Finding::Wrong;
+        for choice in choices(&differing) {
+            finding = match self.prove(body, &pieces, &choice).await? {
+                Ok(evidence) => return self.replace_others(&choice, body.may_replace_copies(evidence)).await,
+                Err(finding) => finding,
+            };
+            if !matches!(finding, Finding::Wrong | Finding::ForeignDigests) {
+                break;
+            }
+        }
+        Ok(if differing.is_empty() { finding } else { finding.max(Finding::Undecided) })
+    }
+
+    async fn replace_others(&self, proved: &Choice<'_>, may_replace: bool) -> Result<Finding, JobError> {
+        let mut finding = Finding::Right;
+        for variant in proved.values() {
+            let replaced = if may_replace { self.audit.replace_differing(variant).await? } else { None };
+            match replaced {
+                Some(count) => *self.replaced.lock() += count,
+                None => finding = Finding::NotReplaced,
+            }
+        }
+        Ok(finding)
+    }
+
+    /// Reads a body once. Returns what confirms its bytes, or why nothing does.
+    async fn prove(&self, body: &Body<'_>, pieces: &[Piece], choice: &Choice<'_>) -> Result<Result<Evidence, Finding>, JobError> {
+        let key = match body.key {
+            Ok(key) => key,
+            Err(finding) => return Ok(Err(finding)),
+        };
+        let Some(mut proof) = Proof::new(&body.digests, body.part, key)? else { return Ok(Err(Finding::NoDigest)) };
+        let mismatch = if body.is_decisive() { Finding::Wrong } else { Finding::ForeignDigests };
+        for piece in pieces {
+            let mut data = match piece {
+                Piece::Inline(bytes) => bytes.clone(),
+                Piece::Chunk(blob, chunk, range) => {
+                    let read = match choice.get(&blob.chunk_id(*chunk)) {
+                        Some(variant) => self.audit.read_variant(variant).await,
+                        None => self.audit.read_data(blob, *chunk).await?,
+                    };
+                    match read {
+                        ChunkData::Read(data) => Bytes::from(data.concat()).slice(range.clone()),
+                        ChunkData::Unreadable => return Ok(Err(Finding::Unreadable)),
+                        ChunkData::Deleted => return Ok(Err(Finding::Skipped)),
+                    }
+                }
+            };
+            while !data.is_empty() {
+                if !proof.add(&data.split_to(data.len().min(HASH_STEP))) {
+                    return Ok(Err(mismatch));
+                }
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(proof.finish().ok_or(mismatch))
+    }
+}
