@@ -151,7 +151,7 @@ pub fn describe_lacking(contents: &BackupContents, listed: &[BackupObject]) -> S
         rest => format!("`cairn backup verify DIR` also lists the other {rest}.\n"),
     };
     let lost = count(contents.lacking_objects, "object", "objects");
-    format!("\nThe backup LACKS the data of {lost} that the store had lost:\n{}{rest}", objects(listed))
+    format!("\nThe backup LACKS the data of {lost}:\n{}{rest}", objects(listed))
 }
 
 fn describe_preserved(listed: &[BackupObject]) -> String {

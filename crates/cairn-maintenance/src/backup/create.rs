@@ -25,8 +25,8 @@ use cairn_types::records::{BlobContent, BlobRecord};
 use cairn_types::{BlobId, ChunkId, StoreId};
 use parking_lot::Mutex;
 
-use super::files::{BLOBS, CATALOG_PREFIX, Directory, FORMAT, MANIFEST, Manifest, OWNER, Owner, Records, UNFINISHED};
-use super::files::{blob_directory, blob_file_length, blob_name, blob_of, catalog_name};
+use super::files::{BLOBS, Directory, FORMAT, MANIFEST, Manifest, OWNER, Owner, Records, UNFINISHED};
+use super::files::{blob_directory, blob_file_length, blob_name, blob_of, catalog_name, run_of};
 use super::needs::{Data, NamedObject, Need, objects_needing};
 use super::rows::{RowWriter, WrittenRows};
 use super::{BackupError, BackupResult, at};
@@ -331,7 +331,7 @@ impl BackupRun {
 
     async fn remove_catalogs_except(&self, run: Option<u64>) -> BackupResult<()> {
         for name in self.directory.list("").await? {
-            let number = name.strip_prefix(CATALOG_PREFIX).and_then(|rest| u64::from_str_radix(rest.split('.').next()?, 16).ok());
+            let number = run_of(&name);
             if number.is_some() && number != run {
                 self.directory.remove(&self.directory.path.join(name)).await?;
             }
@@ -346,7 +346,7 @@ impl BackupRun {
             self.check_stop()?;
             for name in self.directory.list(&subdirectory).await? {
                 let is_unfinished = name.rsplit_once('.').is_some_and(|(_, extension)| extension == UNFINISHED);
-                if is_unfinished || blob_of(&name).is_some_and(|id| blobs.binary_search(&id).is_err()) {
+                if blob_of(&subdirectory, &name).is_some_and(|id| is_unfinished || blobs.binary_search(&id).is_err()) {
                     self.directory.remove(&self.directory.path.join(&subdirectory).join(name)).await?;
                 }
             }

@@ -11,6 +11,7 @@
 //! A record holds its length (4 bytes), its checksum (8) and its payload. Numbers are little-endian. The checksum is XXH3, seeded
 //! with the store, the file's name and the record's offset, so a record is valid in one place only.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -38,6 +39,8 @@ const HEADER_BYTES: usize = 12;
 /// More than a chunk or a page of rows. It limits what a corrupt length can allocate.
 const PAYLOAD_BYTES_MAX: usize = 64 << 20;
 const DOCUMENT_BYTES_MAX: usize = 1 << 20;
+/// How each row of inline bodies starts.
+const INLINE_KEY_LENGTH: [u8; 4] = 8_u32.to_le_bytes();
 const CORRUPT: &str = "is corrupt";
 
 /// Which store writes to a directory (S7).
@@ -101,16 +104,28 @@ impl Page {
     fn decode(mut payload: Bytes) -> Option<Self> {
         let number = payload.try_get_u8().ok()?;
         let table = copied_tables().find(|table| table.number() == number)?;
-        let field = |payload: &mut Bytes| {
-            let length = payload.try_get_u32_le().ok()? as usize;
-            (length <= payload.len()).then(|| payload.split_to(length))
-        };
         let mut rows = Vec::new();
         while !payload.is_empty() {
             rows.push((field(&mut payload)?, field(&mut payload)?));
         }
         Some(Self { table, rows })
     }
+}
+
+/// Takes a key or a value from the start of a page's rows.
+fn field(rows: &mut Bytes) -> Option<Bytes> {
+    let length = rows.try_get_u32_le().ok()? as usize;
+    (length <= rows.len()).then(|| rows.split_to(length))
+}
+
+/// What may be the bodies in a corrupt page. A row is found by its key's length, so a corrupt length costs only its own row.
+fn possible_bodies(page: &Bytes) -> impl Iterator<Item = Bytes> {
+    let rows = page.windows(INLINE_KEY_LENGTH.len()).enumerate().filter(|(_, found)| *found == INLINE_KEY_LENGTH);
+    rows.filter_map(|(start, _)| {
+        let mut row = page.slice(start..);
+        field(&mut row)?;
+        field(&mut row)
+    })
 }
 
 /// The tables that a backup holds.
@@ -130,10 +145,24 @@ pub(super) fn blob_name(id: BlobId) -> String {
     format!("{}/{:x}-{:x}", blob_directory(id.counter as u8), id.session.0, id.counter)
 }
 
-/// The blob that a file in a [`blob_directory`] holds.
-pub(super) fn blob_of(file_name: &str) -> Option<BlobId> {
-    let (session, counter) = file_name.split_once('-')?;
-    Some(BlobId { session: SessionId(u64::from_str_radix(session, 16).ok()?), counter: u64::from_str_radix(counter, 16).ok()? })
+/// The name of a file without the extension that it has while it is being written.
+fn finished_name(name: &str) -> &str {
+    name.strip_suffix(UNFINISHED).and_then(|rest| rest.strip_suffix('.')).unwrap_or(name)
+}
+
+/// The run of a finished or unfinished catalog file. `None` for a name that Cairn does not write (L15).
+pub(super) fn run_of(name: &str) -> Option<u64> {
+    let name = finished_name(name);
+    u64::from_str_radix(name.strip_prefix(CATALOG_PREFIX)?, 16).ok().filter(|run| catalog_name(*run) == name)
+}
+
+/// The blob of a finished or unfinished file in a [`blob_directory`]. `None` for a name that Cairn does not write there (L15).
+pub(super) fn blob_of(directory: &str, file_name: &str) -> Option<BlobId> {
+    let name = finished_name(file_name);
+    let (session, counter) = name.split_once('-')?;
+    let id =
+        BlobId { session: SessionId(u64::from_str_radix(session, 16).ok()?), counter: u64::from_str_radix(counter, 16).ok()? };
+    if blob_name(id) == format!("{directory}/{name}") { Some(id) } else { None }
 }
 
 pub(super) fn blob_file_length(content: &BlobContent) -> u64 {
@@ -197,7 +226,7 @@ impl Directory {
         let path = self.path.join(name).with_extension(UNFINISHED);
         self.remove(&path).await?;
         let file = self.disk.open(&path, OpenMode::CreateNew).await.map_err(at(&path))?;
-        Ok(Records { file, path, seed, offset: 0 })
+        Ok(Records::new(file, path, seed))
     }
 
     /// Syncs a file and then gives it its name, so that a file with its final name is always complete.
@@ -210,7 +239,7 @@ impl Directory {
     pub async fn reader(&self, store: StoreId, name: &str) -> BackupResult<Records> {
         let path = self.path.join(name);
         match self.disk.open(&path, OpenMode::Read).await {
-            Ok(file) => Ok(Records { file, path, seed: seed(store, name), offset: 0 }),
+            Ok(file) => Ok(Records::new(file, path, seed(store, name))),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Err(BackupError::Damaged(path, "is missing")),
             Err(error) => Err(BackupError::Io(path, error)),
         }
@@ -249,17 +278,40 @@ pub(super) struct Records {
     path: PathBuf,
     seed: u64,
     offset: u64,
+    /// Where else the next record may start, after records that could not be read.
+    other_offsets: BTreeSet<u64>,
+    /// Whether a record was read in spite of damage, or was skipped.
+    is_damaged: bool,
+    /// Unverified bodies from the pages that were skipped.
+    pub skipped_bodies: Vec<Bytes>,
+}
+
+fn header_of(length: usize, hasher: &Xxh3) -> Bytes {
+    [&(length as u32).to_le_bytes()[..], &hasher.digest().to_le_bytes()].concat().into()
+}
+
+/// Whether a header that may be corrupt confirms the payload that `expected` was computed from. Half of the checksum is as strong
+/// as the checksums in a zone.
+fn confirms(header: &[u8], expected: &[u8]) -> bool {
+    header.len() == HEADER_BYTES && (header[4..8] == expected[4..8] || header[8..] == expected[8..])
 }
 
 impl Records {
+    fn new(file: Arc<dyn File>, path: PathBuf, seed: u64) -> Self {
+        Self { file, path, seed, offset: 0, other_offsets: BTreeSet::new(), is_damaged: false, skipped_bodies: Vec::new() }
+    }
+
+    fn hasher(&self) -> Xxh3 {
+        Xxh3::with_seed(xxh3_64_with_seed(&self.offset.to_le_bytes(), self.seed))
+    }
+
     /// The header of a record with this payload at the current offset.
     fn header(&self, payload: &[Bytes]) -> Bytes {
-        let mut hasher = Xxh3::with_seed(xxh3_64_with_seed(&self.offset.to_le_bytes(), self.seed));
+        let mut hasher = self.hasher();
         for piece in payload {
             hasher.update(piece);
         }
-        let length = payload.iter().map(Bytes::len).sum::<usize>() as u32;
-        [&length.to_le_bytes()[..], &hasher.digest().to_le_bytes()].concat().into()
+        header_of(payload.iter().map(Bytes::len).sum(), &hasher)
     }
 
     pub async fn append(&mut self, mut payload: Vec<Bytes>) -> BackupResult<()> {
@@ -297,34 +349,208 @@ impl Records {
         Ok(payload)
     }
 
-    /// Reads a record that must have this length, or be empty, which gives `None`. After an error, it continues where the next
-    /// record should be.
+    /// The damage that reads have worked around.
+    pub fn damage(&self) -> Option<BackupError> {
+        if self.is_damaged { Some(self.corrupt()) } else { None }
+    }
+
+    async fn read(&self, after: usize, length: usize) -> BackupResult<Bytes> {
+        self.file.read_at(self.offset + after as u64, length).await.map_err(at(&self.path))
+    }
+
+    /// Moves past the current record, if the header confirms this payload.
+    fn accept(&mut self, header: &Bytes, payload: &Bytes) -> bool {
+        let expected = self.header(std::slice::from_ref(payload));
+        let is_confirmed = confirms(header, &expected);
+        if is_confirmed {
+            self.is_damaged |= *header != expected;
+            self.offset += (HEADER_BYTES + payload.len()) as u64;
+        }
+        is_confirmed
+    }
+
+    /// Reads a record that must have this length, or be empty, which gives `None`. The caller can continue after an error.
+    ///
+    /// An unreadable record may have been a chunk or a gap, so the next one is sought after both. Its checksum tells which.
     pub async fn next_chunk(&mut self, length: u32) -> BackupResult<Option<Bytes>> {
-        let end = self.offset + HEADER_BYTES as u64 + u64::from(length);
-        let error = match self.next().await {
-            Ok(chunk) if chunk.is_empty() => return Ok(None),
-            Ok(chunk) if chunk.len() == length as usize => return Ok(Some(chunk)),
-            Ok(_) => self.corrupt(),
-            Err(error) => error,
-        };
-        self.offset = end;
+        let mut offsets = std::mem::take(&mut self.other_offsets);
+        offsets.insert(self.offset);
+        let mut error = self.corrupt();
+        for offset in offsets.iter().rev() {
+            self.offset = *offset;
+            // Only the likeliest place is worth reading a whole chunk for, whatever its length field says.
+            match self.chunk_here(length, offsets.last() == Some(offset)).await {
+                Ok(chunk) if chunk.is_empty() => return Ok(None),
+                Ok(chunk) => return Ok(Some(chunk)),
+                Err(failed @ BackupError::Io(..)) => error = failed,
+                Err(_) => {}
+            }
+        }
+        let ends = offsets.iter().flat_map(|offset| [0, length].map(|length| offset + HEADER_BYTES as u64 + u64::from(length)));
+        self.other_offsets = ends.collect();
+        self.offset = self.other_offsets.pop_last().unwrap_or_default();
         Err(error)
+    }
+
+    async fn chunk_here(&mut self, length: u32, ignores_length_field: bool) -> BackupResult<Bytes> {
+        let header = self.read(0, HEADER_BYTES).await?;
+        let has_length = header.starts_with(&length.to_le_bytes());
+        if (!has_length || length == 0) && self.accept(&header, &Bytes::new()) {
+            return Ok(Bytes::new());
+        }
+        if has_length || ignores_length_field {
+            let chunk = self.read(HEADER_BYTES, length as usize).await?;
+            if chunk.len() == length as usize && self.accept(&header, &chunk) {
+                return Ok(chunk);
+            }
+        }
+        Err(self.corrupt())
     }
 
     /// Reads the next page of a catalog file; `None` after the last.
     pub async fn next_page(&mut self) -> BackupResult<Option<Page>> {
         let payload = self.next().await?;
+        self.page_of(payload)
+    }
+
+    fn page_of(&self, payload: Bytes) -> BackupResult<Option<Page>> {
         if payload.is_empty() {
             return Ok(None);
         }
         let unknown = || BackupError::Damaged(self.path.clone(), "has rows that this version of Cairn cannot read");
         Page::decode(payload).map(Some).ok_or_else(unknown)
     }
+
+    /// Like [`Records::next_page`], but works around a corrupt header, and skips a corrupt page of inline bodies. No other page
+    /// can be skipped, because its rows may restrict access or keep data alive.
+    pub async fn next_usable_page(&mut self) -> BackupResult<Option<Page>> {
+        loop {
+            let error = match self.next().await {
+                Ok(payload) => return self.page_of(payload),
+                Err(error) => error,
+            };
+            let header = self.read(0, HEADER_BYTES).await?;
+            let rest = self.read(HEADER_BYTES, PAYLOAD_BYTES_MAX).await?;
+            let payload = rest.slice(..self.confirmed_length(&header, &rest));
+            if self.accept(&header, &payload) {
+                return self.page_of(payload);
+            }
+            let length = header.clone().try_get_u32_le().unwrap_or(0) as usize;
+            if length == 0 || length > rest.len() || !self.held_bodies(&header, &rest.slice(..length)) {
+                return Err(error);
+            }
+            self.is_damaged = true;
+            self.skipped_bodies.extend(possible_bodies(&Bytes::copy_from_slice(&rest[..length])));
+            self.offset += (HEADER_BYTES + length) as u64;
+        }
+    }
+
+    /// The length of the page at the start of `rest` that the header's checksum confirms, or 0. It tries the end of each field.
+    fn confirmed_length(&self, header: &[u8], rest: &[u8]) -> usize {
+        let mut hasher = self.hasher();
+        let mut start = 0;
+        let mut end = 1;
+        while let Some(field) = rest.get(start..end) {
+            hasher.update(field);
+            if confirms(header, &header_of(end, &hasher)) {
+                return end;
+            }
+            let Some(length) = rest[end..].first_chunk() else { break };
+            start = end;
+            end += 4 + u32::from_le_bytes(*length) as usize;
+        }
+        0
+    }
+
+    /// Whether a corrupt page is one of inline bodies, and not another page whose table number is corrupt.
+    fn held_bodies(&self, header: &[u8], payload: &Bytes) -> bool {
+        let is_of = |table: Table| confirms(header, &self.header(&[vec![table.number()].into(), payload.slice(1..)]));
+        let starts_like_bodies = payload[0] == tables::INLINE.number() && payload[1..].starts_with(&INLINE_KEY_LENGTH);
+        starts_like_bodies && !copied_tables().any(is_of)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    async fn written(root: &Path, payloads: &[Bytes]) -> (Directory, Vec<u8>) {
+        let directory = Directory { disk: Arc::new(cairn_disk::RealDisk::new()), path: root.to_owned() };
+        let mut writer = directory.writer(StoreId(1), "a").await.unwrap();
+        for payload in payloads {
+            writer.append(vec![payload.clone()]).await.unwrap();
+        }
+        directory.publish(writer.finish().await.unwrap()).await.unwrap();
+        (directory, std::fs::read(root.join("a")).unwrap())
+    }
+
+    /// S6: every run of 1 or 30 bytes is damaged in turn. The empty chunks are gaps.
+    #[tokio::test]
+    async fn damage_in_a_blob_file_costs_only_the_chunks_that_it_touches() {
+        const LENGTH: usize = 41;
+        let root = tempfile::tempdir().unwrap();
+        let chunks = [1, 0, 2, 0, 0, 3, 4].map(|fill| Bytes::from(vec![fill; if fill == 0 { 0 } else { LENGTH }]));
+        let (directory, bytes) = written(root.path(), &chunks).await;
+        for damage in (0..bytes.len()).flat_map(|start| [start..start + 1, start..bytes.len().min(start + 30)]) {
+            let mut damaged = bytes.clone();
+            damaged[damage.clone()].iter_mut().for_each(|byte| *byte ^= 0x55);
+            std::fs::write(root.path().join("a"), damaged).unwrap();
+            let mut reader = directory.reader(StoreId(1), "a").await.unwrap();
+            let mut end = 0;
+            let mut has_failed = false;
+            for chunk in &chunks {
+                let start = if damage.len() == 1 { end + HEADER_BYTES } else { end };
+                end += HEADER_BYTES + chunk.len();
+                if let Ok(found) = reader.next_chunk(LENGTH as u32).await {
+                    assert_eq!(found.unwrap_or_default(), chunk, "{damage:?}");
+                } else {
+                    assert!(damage.start < end && start < damage.end, "{damage:?} cost the chunk that ends at {end}");
+                    has_failed = true;
+                }
+            }
+            assert!(has_failed || reader.next_chunk(0).await.is_err() || reader.damage().is_some(), "{damage:?} is not reported");
+        }
+    }
+
+    /// S6.
+    #[tokio::test]
+    async fn a_catalog_file_survives_damage_only_in_headers_and_inline_bodies() {
+        let root = tempfile::tempdir().unwrap();
+        let page = |table| Page { table, rows: vec![(Bytes::from_static(b"12345678"), Bytes::from_static(b"value"))] };
+        let pages = [tables::INLINE, tables::BUCKETS].map(|table| page(table).encode());
+        let (directory, bytes) = written(root.path(), &pages).await;
+        let record = HEADER_BYTES + pages[0].len();
+        for index in 0..bytes.len() {
+            let mut damaged = bytes.clone();
+            damaged[index] ^= tables::INLINE.number() ^ tables::BUCKETS.number();
+            std::fs::write(root.path().join("a"), damaged).unwrap();
+            let mut reader = directory.reader(StoreId(1), "a").await.unwrap();
+            let mut found = Vec::new();
+            let is_complete = loop {
+                match reader.next_usable_page().await {
+                    Ok(Some(page)) => found.push(page.encode()),
+                    ended => break ended.is_ok(),
+                }
+            };
+            if index % record < HEADER_BYTES {
+                assert!(is_complete && found == pages && reader.damage().is_some(), "{index}");
+            } else if (HEADER_BYTES + 5..record).contains(&index) {
+                assert!(is_complete && found == pages[1..] && reader.damage().is_some(), "{index}");
+            } else {
+                assert!(!is_complete, "{index}");
+            }
+        }
+    }
+
+    /// L15.
+    #[test]
+    fn only_whole_names_are_those_of_a_backup() {
+        let id = BlobId { session: SessionId(10), counter: 0x1ff };
+        assert_eq!(["a-1ff", "a-1ff.new"].map(|name| blob_of("blobs/ff", name)), [Some(id); 2]);
+        assert_eq!(["notes.new", "a-1fe", "0a-1ff", "a-1ff.txt"].map(|name| blob_of("blobs/ff", name)), [None; 4]);
+        assert_eq!([catalog_name(7), catalog_name(7) + ".new"].map(|name| run_of(&name)), [Some(7); 2]);
+        assert_eq!(["catalog-2024", "catalog-2024.pdf", "catalog-0000000000000007.copy"].map(run_of), [None; 3]);
+    }
 
     /// Invariant 8: these bytes are backup format 1.
     #[tokio::test]

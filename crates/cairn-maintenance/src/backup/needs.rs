@@ -12,6 +12,7 @@ use cairn_types::records::{
     BlobContent, BlobRecord, Body, BucketRecord, Extent, InlineId, ManifestId, PartRecord, TenantRecord, UploadRecord, VersionRow,
 };
 use cairn_types::{BlobId, BucketId, ChunkId};
+use md5::{Digest as _, Md5};
 
 use super::BackupResult;
 use super::files::{Directory, Manifest, Page, catalog_name};
@@ -53,9 +54,33 @@ pub(super) struct Bodies {
     present: Vec<InlineId>,
     /// The length of each missing body.
     pub absent: BTreeMap<InlineId, u64>,
+    /// What was found in corrupt pages, by MD5.
+    unverified: BTreeMap<[u8; 16], Bytes>,
 }
 
 impl Bodies {
+    pub fn add_unverified(&mut self, bodies: Vec<Bytes>) {
+        self.unverified.extend(bodies.into_iter().map(|body| (Md5::digest(&body).into(), body)));
+    }
+
+    /// The absent bodies of this page's versions whose ETags prove an unverified body. They are then no longer absent.
+    pub fn take_proved(&mut self, page: &Page) -> Vec<(InlineId, Bytes)> {
+        let mut proved = Vec::new();
+        if self.unverified.is_empty() || !matches!(page.table, tables::CURRENT | tables::NONCURRENT) {
+            return proved;
+        }
+        for (_, value) in &page.rows {
+            if let Ok(VersionRow::Version(version)) = VersionRow::decode(value)
+                && let Body::Inline(id) = version.details.body
+                && let Some(body) = self.unverified.get(&version.summary.etag.digest)
+                && self.absent.remove(&id).is_some()
+            {
+                proved.push((id, body.clone()));
+            }
+        }
+        proved
+    }
+
     pub fn add(&mut self, page: &Page) -> BackupResult<()> {
         for (key, value) in &page.rows {
             // A row that cannot be decoded must not prevent a backup.
@@ -97,7 +122,7 @@ pub(super) async fn objects_needing(directory: &Directory, manifest: &Manifest, 
     }
     let mut search = Search { data, ..Search::default() };
     let mut catalog = directory.reader(manifest.store, &catalog_name(manifest.run)).await?;
-    while let Some(page) = catalog.next_page().await? {
+    while let Some(page) = catalog.next_usable_page().await? {
         for (key, value) in &page.rows {
             search.add(page.table, key, value)?;
         }

@@ -37,7 +37,7 @@ const MARGINS: AssignedNumbers = AssignedNumbers { sequence: 1 << 32, session: 1
 pub struct Findings {
     /// The files that are missing, corrupt or unreadable.
     pub damage: Vec<BackupError>,
-    /// The objects that were already lost when the backup was made (S6).
+    /// The objects that were already lost when the backup was made, or whose inline bodies are corrupt (S6).
     pub lacking: Vec<NamedObject>,
 }
 
@@ -142,8 +142,13 @@ impl Backup {
         let mut catalog = self.directory.reader(self.manifest.store, &catalog_name(self.manifest.run)).await?;
         let (mut damage, mut bytes) = (Vec::new(), 0);
         let (mut missing, mut bodies) = (BTreeSet::new(), Bodies::default());
-        while let Some(page) = catalog.next_page().await? {
+        while let Some(page) = if skips_damage { catalog.next_usable_page().await? } else { catalog.next_page().await? } {
             bodies.add(&page)?;
+            bodies.add_unverified(std::mem::take(&mut catalog.skipped_bodies));
+            let proved = bodies.take_proved(&page).into_iter();
+            let mut pending: Vec<_> = proved
+                .map(|(id, body)| ImportedRow::Plain { table: tables::INLINE, key: tables::inline_key(id), value: Some(body) })
+                .collect();
             let session = match store {
                 Some(store) => Some(store.storage().session().await?),
                 None => None,
@@ -157,7 +162,7 @@ impl Backup {
                 }
             });
             let at_once = store.map_or(BLOB_CONCURRENCY, |store| store.config().replicator.copies_at_once);
-            let (mut rows, mut pending) = (rows.buffered(at_once), Vec::new());
+            let mut rows = rows.buffered(at_once);
             // Nothing is committed meanwhile, because the blobs in flight make progress only while they are polled.
             while let Some(row) = rows.next().await {
                 let ReadRow { row, damage: damaged, gaps } = row?;
@@ -176,6 +181,7 @@ impl Backup {
                 import(target, pending).await?;
             }
         }
+        damage.extend(catalog.damage());
         missing.extend(bodies.absent.keys().copied().map(Data::Body));
         let needs = objects_needing(&self.directory, &self.manifest, missing.clone()).await?;
         if let Some(store) = store.filter(|_| !missing.is_empty()) {
@@ -184,29 +190,28 @@ impl Backup {
         Ok(Findings { damage, lacking: needs.into_iter().map(|need| need.object).collect() })
     }
 
-    /// Verifies a blob's file, and writes its chunks to the target.
+    /// Verifies a blob's file, and writes its intact chunks to the target.
     async fn read_blob(&self, target: Option<Target<'_>>, key: &[u8], value: &Bytes) -> BackupResult<ReadRow> {
         let (id, record) = (tables::read_blob_key(key)?, BlobRecord::decode(value)?);
         let mut blob = Blob { id, content: record.content.clone(), pending_deletion: false };
         let mut gaps = Vec::new();
-        let copied = async {
-            let mut file = self.directory.reader(self.manifest.store, &blob_name(id)).await?;
-            for (ordinal, chunk) in (0..).zip(&record.content.chunks) {
-                let Some(data) = file.next_chunk(chunk.data_length).await? else {
-                    gaps.push(ChunkId { blob: id, ordinal });
-                    continue;
-                };
-                if let Some((store, session)) = target {
-                    write_chunk(store.storage().replicator(), session, &mut blob, ordinal, vec![data]).await?;
+        let mut damage = None;
+        match self.directory.reader(self.manifest.store, &blob_name(id)).await {
+            Ok(mut file) => {
+                for (ordinal, chunk) in (0..).zip(&record.content.chunks) {
+                    match (file.next_chunk(chunk.data_length).await, target) {
+                        (Ok(Some(data)), Some((store, session))) => {
+                            write_chunk(store.storage().replicator(), session, &mut blob, ordinal, vec![data]).await?;
+                        }
+                        (Ok(Some(_)), None) => {}
+                        (Ok(None), _) => gaps.push(ChunkId { blob: id, ordinal }),
+                        (Err(error), _) => damage = Some(error),
+                    }
                 }
+                damage = damage.or(file.next_chunk(0).await.err()).or(file.damage());
             }
-            file.next_chunk(0).await
-        };
-        let damage = match copied.await {
-            Ok(_) => None,
-            Err(error @ (BackupError::Damaged(..) | BackupError::Io(..))) => Some(error),
-            Err(error) => return Err(error),
-        };
+            Err(error) => damage = Some(error),
+        }
         Ok(ReadRow { row: ImportedRow::Blob { id, record: Some(BlobRecord { content: blob.content, ..record }) }, damage, gaps })
     }
 }

@@ -299,6 +299,33 @@ async fn damage_is_reported_and_an_unfinished_restore_is_not_served() {
     scratch.json(&service.data, "verify backup");
 }
 
+// S6
+#[tokio::test]
+async fn a_restore_that_skips_damage_keeps_what_is_intact_in_the_same_files() {
+    let service = Service::with_bucket("bucket").await;
+    for (key, fill, length) in [("large", 1, 9 << 20), ("before", 2, 1000), ("hit", 3, 1000), ("after", 4, 1000)] {
+        put(&service, key, vec![fill; length]).await;
+    }
+    let scratch = Scratch::of(&service);
+    scratch.json(&service.data, "create backup");
+    for (start, fill) in [("blobs", 1), ("catalog", 3)] {
+        let file = scratch.files_named(start).remove(0);
+        let mut bytes = std::fs::read(&file).unwrap();
+        let offset = bytes.windows(100).position(|run| run == [fill; 100]).unwrap();
+        bytes[offset + 50] = 0;
+        std::fs::write(file, bytes).unwrap();
+    }
+    let target = tempfile::tempdir().unwrap();
+    scratch.assert_fails(&target.path().join("refused"), RESTORE, &["is corrupt"]);
+    let outcome = Outcome::of(&mut scratch.command(&target.path().join("data"), &format!("{RESTORE} --skip-damaged")));
+    assert!(outcome.output.contains("1 object:") && outcome.output.contains(" hit "), "{outcome:?}");
+    let restored = Service::try_start::<&str>(target, &[], &[]).unwrap();
+    assert_eq!(get(&restored.root, "before").await, Some(vec![2; 1000]));
+    assert_eq!(get(&restored.root, "after").await, Some(vec![4; 1000]));
+    let end = S3Request::new("GET", path("bucket", "large")).header("range", "bytes=-1000");
+    assert_eq!(restored.root.send(&end).await.unwrap().body, vec![1; 1000]);
+}
+
 // S7
 #[tokio::test]
 async fn wrong_directories_and_wrong_keys_are_refused() {
