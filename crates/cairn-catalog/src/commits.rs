@@ -66,7 +66,7 @@ impl<'a> Commits<'a> {
         delete_access_key = DeleteAccessKey(name: AccessKeyName) -> ();
         create_bucket = CreateBucket(request: CreateBucket) -> FoundBucket;
         delete_bucket = DeleteBucket(request: DeleteBucket) -> ();
-        trash_bucket = TrashBucket(bucket: BucketId) -> FoundBucket;
+        trash_bucket = TrashBucket(request: TrashBucket) -> FoundBucket;
         mark_bucket_for_purge = MarkBucketForPurge(bucket: BucketId) -> ();
         restore_bucket = RestoreBucket(request: RestoreBucket) -> FoundBucket;
         set_versioning = SetVersioning(request: SetVersioning) -> BucketRecord;

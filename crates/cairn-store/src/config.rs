@@ -110,7 +110,7 @@ pub struct ReaperConfig {
 /// How long deleted buckets can be restored ([`cairn_catalog::DirectoryCatalog::trash_bucket`]).
 #[derive(Debug, Clone)]
 pub struct TrashConfig {
-    /// The retention in the trash, in catalog time (T1).
+    /// The retention of the buckets that this gateway deletes, in catalog time (T1).
     pub keep_for: Duration,
     /// How often the trash is checked for expired buckets.
     pub check_interval: Duration,

@@ -42,6 +42,7 @@ mod model;
 mod objects;
 pub mod requests;
 pub mod sharding;
+mod start_delay;
 pub mod storage;
 pub mod storage_classes;
 mod store;

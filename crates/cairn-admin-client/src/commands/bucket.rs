@@ -52,7 +52,7 @@ pub enum BucketCommand {
     Access(BucketAccessCommand),
     /// Delete a bucket; one that is not empty goes to the trash
     ///
-    /// The name can be reused at once. A bucket in the trash can be restored until the gateway's --trash-retention has passed.
+    /// The name can be reused at once. A bucket in the trash can be restored until the date that `cairn admin trash list` shows.
     Delete(BucketArguments),
     /// Show who deleted keys or changed the bucket's settings, when and from where
     ///

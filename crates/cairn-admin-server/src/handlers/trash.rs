@@ -77,18 +77,18 @@ async fn views(database: &Database, all: Vec<Found>) -> ApiResult<Vec<TrashedBuc
     let ids: Vec<_> = all.iter().map(|found| found.id).collect();
     let usage = database.store.usages(&ids).await?;
     let names = TenantNames::read(&database.store, all.iter().map(|found| found.tenant)).await?;
-    Ok(all.into_iter().filter_map(|found| usage.get(&found.id).map(|usage| view(database, &names, found, usage))).collect())
+    Ok(all.into_iter().filter_map(|found| usage.get(&found.id).map(|usage| view(&names, found, usage))).collect())
 }
 
-fn view(database: &Database, names: &TenantNames, found: Found, usage: &UsageRecord) -> TrashedBucket {
-    let (store, tenants_period) = (&database.store, database.directory.tenants_period(&found));
-    let Found { id, tenant, name, since, terms } = found;
+fn view(names: &TenantNames, found: Found, usage: &UsageRecord) -> TrashedBucket {
+    let tenants_period = found.tenants_period();
+    let Found { id, tenant, name, since, period, terms } = found;
     TrashedBucket {
         id: trash_id(id),
         name: name.to_string(),
         tenant: names.get(tenant).unwrap_or_default().to_owned(),
         deleted: iso8601(since.wall.0),
-        expires: iso8601(since.wall.after(store.config().trash.keep_for).0),
+        expires: iso8601(since.wall.after(period).0),
         tenant_can_restore_until: (!terms.is_withheld).then(|| iso8601(since.wall.after(tenants_period).0)),
         objects: usage.objects,
         total_bytes: usage.total_bytes(),

@@ -82,7 +82,7 @@ pub trait DirectoryCatalog {
     fn delete_bucket(&self, request: DeleteBucket) -> CatalogFuture<'_, ()>;
     /// Moves a bucket to the trash with its contents; idempotent. Its name becomes free, and it accepts no writes or deletes.
     /// Errors: `ObjectLock` if it is not empty and a retention period or legal hold may still apply (K3).
-    fn trash_bucket(&self, bucket: BucketId) -> CatalogFuture<'_, FoundBucket>;
+    fn trash_bucket(&self, request: TrashBucket) -> CatalogFuture<'_, FoundBucket>;
     /// Ends a bucket's time in the trash. It can no longer be restored, so its contents may be deleted. Errors: `NotFound`.
     fn mark_bucket_for_purge(&self, bucket: BucketId) -> CatalogFuture<'_, ()>;
     /// Restores a bucket from the trash. Errors: `NotFound` (not in the trash, being purged, or its tenant is gone),
@@ -360,6 +360,15 @@ pub struct DeleteBucket {
     pub bucket: BucketId,
     /// Whether open uploads are aborted, as on AWS. Otherwise they prevent the deletion.
     pub abort_uploads: bool,
+}
+
+/// See [`crate::DirectoryCatalog::trash_bucket`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TrashBucket {
+    /// The bucket.
+    pub bucket: BucketId,
+    /// How long it stays in the trash. The commit stores this if the store's format allows it (M6).
+    pub period: std::time::Duration,
 }
 
 /// See [`crate::DirectoryCatalog::restore_bucket`].

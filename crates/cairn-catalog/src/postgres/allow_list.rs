@@ -13,7 +13,7 @@ use cairn_types::records::{
     AccelerationRecord, AclRecord, AppliedFieldsRecord, BlobContent, BucketRecord, BucketTagsRecord, CorsRecord,
     EncryptionRecord, ImportRecord, Layout, LifecycleRecord, LockConfiguration, LoggingRecord, MetadataQuotaRecord,
     MfaDeleteRecord, ObjectEncryptionRecord, OfBucket, OfVersion, OwnershipRecord, PolicyRecord, PublicPrefixesRecord, Quota,
-    RateLimitRecord, Registered, ReplicaRecord, TrashRecord, UploadHeadersRecord, UsageRecord, WebsiteRecord,
+    RateLimitRecord, Registered, ReplicaRecord, TrashPeriodRecord, TrashRecord, UploadHeadersRecord, UsageRecord, WebsiteRecord,
 };
 
 use super::columns::VersionColumns;
@@ -35,6 +35,7 @@ pub(super) const BUCKET_KINDS: &[u8] = &[
     <RateLimitRecord as Registered<OfBucket>>::KIND.number,
     <MetadataQuotaRecord as Registered<OfBucket>>::KIND.number,
     <TrashRecord as Registered<OfBucket>>::KIND.number,
+    <TrashPeriodRecord as Registered<OfBucket>>::KIND.number,
     <LoggingRecord as Registered<OfBucket>>::KIND.number,
     <MfaDeleteRecord as Registered<OfBucket>>::KIND.number,
     <AccelerationRecord as Registered<OfBucket>>::KIND.number,

@@ -312,9 +312,9 @@ impl Locks {
                     self.exclusive(Scope::Bucket, &request.bucket.0.to_be_bytes());
                 }
             }
-            Command::TrashBucket(bucket) => {
+            Command::TrashBucket(request) => {
                 self.exclusive(Scope::Directory, &[]);
-                self.exclusive(Scope::Bucket, &bucket.0.to_be_bytes());
+                self.exclusive(Scope::Bucket, &request.bucket.0.to_be_bytes());
             }
             Command::DeleteBucket(request) => {
                 self.exclusive(Scope::Directory, &[]);

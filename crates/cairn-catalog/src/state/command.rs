@@ -23,8 +23,8 @@ use crate::{
     Limits, ListAccessKeys, ListAfter, ListBlobs, ListBuckets, ListIncomplete, ListObjects, ListParts, ListPendingDeletion,
     ListRows, ListUploads, ListVersions, ManifestPage, ManifestParts, MoveLocatorsBatch, ObjectPage, OpenSession, Page,
     PendingDeletionPosition, PutPart, PutVersion, Reap, Reaped, RebuildProgress, ReleaseLease, RestoreBucket, RetireIncarnation,
-    RowPage, SaveNote, SessionView, SetVersioning, SourceVersion, TakeLease, UpdateAccessKey, UploadName, UploadPage,
-    UploadState, VersionPage, Written, ZoneView,
+    RowPage, SaveNote, SessionView, SetVersioning, SourceVersion, TakeLease, TrashBucket, UpdateAccessKey, UploadName,
+    UploadPage, UploadState, VersionPage, Written, ZoneView,
 };
 use crate::{AddTraffic, ExchangeDemand, ListMeters, MeterKey, MeteredBucket};
 use crate::{ApplyLifecycle, LifecycleApplied, LifecycleBuckets, LifecycleScan, ScanLifecycle};
@@ -120,7 +120,7 @@ operations! {
     DeleteAccessKey(AccessKeyName) -> ();
     CreateBucket(CreateBucket) -> FoundBucket;
     DeleteBucket(DeleteBucket) -> ();
-    TrashBucket(BucketId) -> FoundBucket;
+    TrashBucket(TrashBucket) -> FoundBucket;
     MarkBucketForPurge(BucketId) -> ();
     RestoreBucket(RestoreBucket) -> FoundBucket;
     SetVersioning(SetVersioning) -> BucketRecord;
@@ -290,7 +290,7 @@ fn change(transaction: &mut Transaction<'_>, command: Command) -> Result<Outcome
             directory::delete_bucket(transaction, request)?;
             Outcome::DeleteBucket(())
         }
-        Command::TrashBucket(bucket) => Outcome::TrashBucket(directory::trash_bucket(transaction, bucket)?),
+        Command::TrashBucket(request) => Outcome::TrashBucket(directory::trash_bucket(transaction, request)?),
         Command::MarkBucketForPurge(bucket) => {
             directory::mark_bucket_for_purge(transaction, bucket)?;
             Outcome::MarkBucketForPurge(())

@@ -19,11 +19,11 @@ use crate::UPLOADS_ABORTED_MAX;
 use crate::{
     AccessKeyName, AdoptTenant, BucketPart, BucketSetting, CatalogError, CatalogResult, ConfigureBucket, CreateAccessKey,
     CreateAccount, CreateBucket, CreateTenant, DeleteBucket, FoundAccessKey, FoundAccount, FoundBucket, FoundTenant, LimitTenant,
-    ListAccessKeys, ListAfter, ListBuckets, Page, RestoreBucket, SetVersioning, UpdateAccessKey,
+    ListAccessKeys, ListAfter, ListBuckets, Page, RestoreBucket, SetVersioning, TrashBucket, UpdateAccessKey,
 };
 use cairn_types::records::{
     AccessKeyRecord, AccountRecord, BucketConfig, BucketConfigChange, BucketRecord, BucketTagsRecord, GrantScope, LockRefusal,
-    ManifestId, PublicAccessBlock, Quota, Size, TenantRecord, Trashed, UsageRecord, Versioning,
+    ManifestId, PublicAccessBlock, Quota, Size, TenantRecord, TrashPeriodRecord, Trashed, UsageRecord, Versioning,
 };
 
 /// The maximum length of an access key id, in characters (as on AWS).
@@ -512,8 +512,9 @@ fn retained_until(transaction: &Transaction<'_>, id: BucketId) -> CatalogResult<
     rows_with_prefix(transaction, RETAINED, &bucket_key(id)).next().map(|row| read_retained_key(&row?.0)).transpose()
 }
 
-pub(super) fn trash_bucket(transaction: &mut Transaction<'_>, id: BucketId) -> CatalogResult<FoundBucket> {
-    let found = bucket(transaction, id)?.ok_or(CatalogError::NoSuchBucket)?;
+pub(super) fn trash_bucket(transaction: &mut Transaction<'_>, request: TrashBucket) -> CatalogResult<FoundBucket> {
+    let id = request.bucket;
+    let mut found = bucket(transaction, id)?.ok_or(CatalogError::NoSuchBucket)?;
     if found.record.trashed.is_some() {
         return Ok(found);
     }
@@ -528,11 +529,16 @@ pub(super) fn trash_bucket(transaction: &mut Transaction<'_>, id: BucketId) -> C
     let name = format!("trash-{}", id.0).parse().map_err(|_| CatalogError::Refused("invalid bucket id".to_owned()))?;
     let trashed =
         Trashed { tenant: found.record.tenant, name: found.record.name.clone(), since: transaction.now(), is_over: false };
+    let period = BucketConfigChange::put(&TrashPeriodRecord::new(trashed.since, request.period));
+    if period.kind.since <= super::upgrade::format(transaction)? {
+        found.config.apply(period.clone());
+        bucket_config::write(transaction, id, period)?;
+    }
     rename(transaction, found, TenantId::TRASH, name, Some(trashed))
 }
 
 pub(super) fn restore_bucket(transaction: &mut Transaction<'_>, request: RestoreBucket) -> CatalogResult<FoundBucket> {
-    let found = bucket(transaction, request.bucket)?.ok_or(CatalogError::NotFound("bucket"))?;
+    let mut found = bucket(transaction, request.bucket)?.ok_or(CatalogError::NotFound("bucket"))?;
     let Some(Trashed { tenant: scope, name, is_over: false, .. }) = found.record.trashed.clone() else {
         return Err(CatalogError::NotFound("bucket"));
     };
@@ -540,6 +546,11 @@ pub(super) fn restore_bucket(transaction: &mut Transaction<'_>, request: Restore
     let name = request.name.unwrap_or(name);
     if let Some(existing) = bucket_by_name(transaction, scope, &name)? {
         return Err(CatalogError::BucketExists { owner: existing.record.owner });
+    }
+    if !matches!(found.config.get::<TrashPeriodRecord>(), Ok(None)) {
+        let no_period = BucketConfigChange::delete::<TrashPeriodRecord>();
+        found.config.apply(no_period.clone());
+        bucket_config::write(transaction, found.id, no_period)?;
     }
     rename(transaction, found, scope, name, None)
 }

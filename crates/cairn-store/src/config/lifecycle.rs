@@ -12,8 +12,7 @@ pub struct LifecycleConfig {
     /// The interval between checks for due passes, for each page of buckets with rules. Every gateway checks, so a fixed interval
     /// would make the catalog's load grow with the buckets.
     pub check_interval: Duration,
-    /// How long after start-up the job leaves alone the rules that were stored earlier (E4). A restored catalog may have lost
-    /// their removal, and the administrator can record the restore only through a running gateway.
+    /// How long after start-up the jobs leave alone earlier rules (E4), buckets in the trash (M6) and terminations (M7).
     pub start_delay: Duration,
     /// The rate limit.
     pub actions_per_second: u64,

@@ -4,6 +4,7 @@
 //! include them (invariant 7).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use cairn_catalog as catalog;
 use cairn_catalog::CatalogError;
@@ -126,8 +127,18 @@ pub struct TrashedBucket {
     pub name: BucketName,
     /// The deletion time.
     pub since: cairn_types::Now,
+    /// How long after its deletion it expires.
+    pub period: Duration,
     /// The limits on its tenant's right to restore it. An unreadable record withholds it.
     pub terms: TrashRecord,
+}
+
+impl TrashedBucket {
+    /// How long its tenant can restore it after the deletion: its period, less what earlier stays have used (M6).
+    #[must_use]
+    pub fn tenants_period(&self) -> Duration {
+        self.period.saturating_sub(self.terms.settled.since(self.since.catalog))
+    }
 }
 
 /// An access key without its secret.
@@ -294,11 +305,12 @@ pub fn key_scope(record: &KeyScopeRecord) -> Result<Scope, String> {
     Ok(Scope { prefix, no_delete, deletable_prefix, policy: policy.map_err(|error| error.to_string())? })
 }
 
-fn trashed(found: catalog::FoundBucket) -> Option<TrashedBucket> {
+fn trashed(found: catalog::FoundBucket, retention: Duration) -> Option<TrashedBucket> {
+    let period = crate::objects::trash::stored_period(&found).unwrap_or(retention);
     let Trashed { tenant, name, since, is_over } = found.record.trashed?;
     let withheld = TrashRecord { is_withheld: true, ..TrashRecord::default() };
     let terms = found.config.get().map_or(withheld, |terms| terms.copied().unwrap_or_default());
-    (!is_over).then_some(TrashedBucket { id: found.id, tenant, name, since, terms })
+    (!is_over).then_some(TrashedBucket { id: found.id, tenant, name, since, period, terms })
 }
 
 /// Canonical ids are not secret. The tenant's creation time keeps them distinct between stores.
@@ -704,9 +716,10 @@ impl Store {
     /// while a version may be locked.
     pub(crate) async fn trash_bucket(&self, author: &Author, bucket: BucketId) -> AdministrationResult<TrashedBucket> {
         let recording = self.record_change(author, bucket, Detail::Trashed).await?;
-        let found = self.administer(author, |catalog| catalog.trash_bucket(bucket)).await;
+        let period = self.config().trash.keep_for;
+        let found = self.administer(author, |catalog| catalog.trash_bucket(catalog::TrashBucket { bucket, period })).await;
         recording.end(&found);
-        trashed(found?).ok_or(AdministrationError::NotFound("bucket"))
+        trashed(found?, period).ok_or(AdministrationError::NotFound("bucket"))
     }
 
     /// Restores a bucket from the trash, under its former name or a new one. Errors: [`AdministrationError::NotFound`],
@@ -724,7 +737,11 @@ impl Store {
 
     /// Returns a bucket that can be restored from the trash.
     pub(super) async fn trashed_bucket(&self, bucket: BucketId) -> StoreResult<Option<TrashedBucket>> {
-        Ok(self.core.query(|catalog| catalog.bucket(bucket)).await?.and_then(trashed))
+        Ok(self
+            .core
+            .query(|catalog| catalog.bucket(bucket))
+            .await?
+            .and_then(|found| trashed(found, self.config().trash.keep_for)))
     }
 
     /// Ends a bucket's time in the trash, so that its contents are deleted. Errors: [`AdministrationError::NotFound`].
@@ -739,7 +756,8 @@ impl Store {
         loop {
             let page = self.core.query(|catalog| catalog.list_buckets(request.clone())).await?;
             request.after = page.entries.last().map(|last| last.record.name.to_string());
-            let entries: Vec<_> = page.entries.into_iter().filter_map(trashed).collect();
+            let entries: Vec<_> =
+                page.entries.into_iter().filter_map(|found| trashed(found, self.config().trash.keep_for)).collect();
             // A page with only buckets that are being purged would give the caller no position to resume from (R2).
             if !entries.is_empty() || !page.is_truncated || request.after.is_none() {
                 return Ok(Page { entries, is_truncated: page.is_truncated });

@@ -3,7 +3,7 @@
 //! The job holds no state that matters: the catalog stores each bucket's cursor, and the commit decides every action (E1).
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,6 +24,7 @@ use crate::api::{Author, Bucket, StoreResult};
 use crate::config::LifecycleConfig;
 use crate::core::Core;
 use crate::requests::{Deletion, DeletionOutcome};
+use crate::start_delay::StartDelay;
 use crate::store::Store;
 
 /// The page size for buckets.
@@ -78,7 +79,7 @@ pub(crate) fn job(core: &Arc<Core>) -> Registration {
         context,
         config: config.clone(),
         deadline,
-        first_check: OnceLock::new(),
+        start_delay: StartDelay::new(config.start_delay),
         idle_until: Instant::now(),
     };
     let job = Registration::new("lifecycle", check_interval, create).lease("lifecycle").progress(counters::EXAMINED);
@@ -94,8 +95,7 @@ struct Lifecycle {
     context: Arc<Context>,
     config: LifecycleConfig,
     deadline: Duration,
-    /// When the catalog first responded, in monotonic and in catalog time.
-    first_check: OnceLock<(Instant, CatalogTime)>,
+    start_delay: StartDelay,
     /// The next check, if the last round ended without work.
     idle_until: Instant,
 }
@@ -177,13 +177,12 @@ impl Lifecycle {
             pages += 1;
             let listing = self.catalog.lifecycle_buckets(ListAfter { after, limit: BUCKETS_AT_ONCE });
             let LifecycleBuckets { page, now, is_paused } = with_timeout(self.deadline, listing).await?;
-            let (first_check, first_time) = *self.first_check.get_or_init(|| (Instant::now(), now));
-            let is_starting = first_check.elapsed() < self.config.start_delay;
+            let delayed = self.start_delay.at(now);
             after = page.entries.last().map(|last| last.id);
             for bucket in page.entries.into_iter().filter(|bucket| bucket.record.trashed.is_none()) {
                 buckets += 1;
                 if let Some(late) = overdue(&bucket, self.config.day, now) {
-                    let must_wait = is_paused || (is_starting && bucket.progress.configured <= first_time);
+                    let must_wait = is_paused || delayed.includes(bucket.progress.configured);
                     late_buckets.push(LateBucket { bucket, late, must_wait });
                 }
             }

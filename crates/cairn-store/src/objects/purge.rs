@@ -7,6 +7,7 @@ use cairn_catalog::{
     ListUploads, ListVersions, VersionPosition, WriteCondition,
 };
 use cairn_jobs::{Context, Counter};
+use cairn_mutation::{Rule, holds};
 use cairn_replica::catalog_port::with_timeout;
 use cairn_types::BucketId;
 use cairn_types::records::{LockRefusal, VersionChange};
@@ -28,7 +29,7 @@ pub const VERSIONS_PURGED: Counter = Counter("versions_purged");
 pub enum Purged {
     /// The next turn continues here.
     Until(VersionPosition),
-    /// It has left locked versions, or the job is stopping.
+    /// It has left locked versions, the job is stopping, or the catalog awaits a review.
     Retained,
     /// It has reached the end, and left nothing.
     All,
@@ -69,6 +70,12 @@ impl Core {
         deleted
     }
 
+    /// P5: a catalog that awaits a review may hold orders to delete that had been undone. A purge checks this before each page.
+    pub(super) async fn awaits_review(&self) -> CatalogResult<bool> {
+        let generations = with_timeout(self.config.catalog_deadline, self.catalog.generations()).await?;
+        Ok(generations.has_unreviewed_loss() && holds(Rule::M7Review))
+    }
+
     async fn stored_name(&self, bucket: BucketId) -> CatalogResult<HistoryName> {
         let found = with_timeout(self.config.catalog_deadline, self.catalog.bucket(bucket)).await?;
         found.map(Into::into).ok_or(CatalogError::NoSuchBucket)
@@ -83,6 +90,9 @@ impl Purge<'_> {
         while !self.context.should_stop() {
             let scope = ListScope { bucket, prefix: String::new(), delimiter: None, limit };
             let page = with_timeout(self.deadline, self.catalog.list_versions(ListVersions { scope, after })).await?;
+            if self.core.awaits_review().await? {
+                break;
+            }
             let target = |entry: ListEntry<cairn_catalog::ListedVersion>| match entry {
                 ListEntry::Item(version) => Some(DeleteTarget {
                     version_id: Some(version.row.version_id()),
@@ -117,6 +127,9 @@ impl Purge<'_> {
         while !self.context.should_stop() {
             let scope = ListScope { bucket, prefix: String::new(), delimiter: None, limit: UPLOADS_AT_ONCE };
             let page = with_timeout(self.deadline, self.catalog.list_uploads(ListUploads { scope, after: None })).await?;
+            if !page.entries.is_empty() && self.core.awaits_review().await? {
+                break;
+            }
             for entry in page.entries {
                 if let ListEntry::Item(upload) = entry {
                     match with_timeout(self.deadline, self.catalog.abort_upload(upload.name)).await {

@@ -7,17 +7,27 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_catalog::{CatalogError, CatalogResult, FoundBucket, ListBuckets, VersionPosition};
+use cairn_catalog::{BucketSetting, CatalogError, CatalogResult, ConfigureBucket, FoundBucket, ListBuckets, VersionPosition};
 use cairn_jobs::{Context, Job, Registration, Round};
 use cairn_replica::catalog_port::with_timeout;
-use cairn_types::{BucketId, TenantId};
+use cairn_types::records::{BucketConfigChange, TrashPeriodRecord};
+use cairn_types::{BucketId, CatalogTime, TenantId};
 
 use super::purge::{Purged, VERSIONS_PURGED};
 use crate::api::Author;
 use crate::core::Core;
+use crate::start_delay::{Delayed, StartDelay};
 
 /// The page size for buckets.
 const BUCKETS_AT_ONCE: u32 = 100;
+
+/// The period that is stored for a bucket's present stay in the trash (M6). A bucket that was deleted by release 0.6.0 or before
+/// store format 5 has none, and the gateway's retention applies to it.
+pub(crate) fn stored_period(bucket: &FoundBucket) -> Option<Duration> {
+    let since = bucket.record.trashed.as_ref()?.since;
+    let record = bucket.config.get::<TrashPeriodRecord>().ok()??;
+    if record.since == since.catalog { Some(Duration::from_millis(record.period_ms)) } else { None }
+}
 
 pub(crate) fn job(core: &Arc<Core>) -> Registration {
     let core = Arc::clone(core);
@@ -27,6 +37,7 @@ pub(crate) fn job(core: &Arc<Core>) -> Registration {
         context,
         keep_for: core.config.trash.keep_for,
         deadline: core.config.catalog_deadline,
+        start_delay: StartDelay::new(core.config.lifecycle.start_delay),
         unfinished: BTreeMap::new(),
     };
     Registration::new("trash", interval, create).lease("trash").progress(VERSIONS_PURGED).pausable()
@@ -37,6 +48,7 @@ struct Trash {
     context: Arc<Context>,
     keep_for: Duration,
     deadline: Duration,
+    start_delay: StartDelay,
     /// Where each bucket continues whose turn ended in the last round.
     unfinished: BTreeMap<BucketId, VersionPosition>,
 }
@@ -44,10 +56,12 @@ struct Trash {
 impl Job for Trash {
     fn round(&mut self) -> Round<'_> {
         Box::pin(async {
+            let now = with_timeout(self.deadline, self.core.catalog.time()).await?;
+            let delayed = self.start_delay.at(now);
             if !self.core.wait_for_history().await || !self.context.has_lease().await? {
                 return Ok(false);
             }
-            let outcome = self.purge_expired().await;
+            let outcome = self.purge_expired(now, delayed).await;
             let has_more = !self.unfinished.is_empty();
             match outcome {
                 // The backoff of a failed round would delay the other buckets.
@@ -61,13 +75,11 @@ impl Job for Trash {
 
 impl Trash {
     /// Gives each expired bucket one turn. A failure does not block the other buckets, and the first error is returned.
-    async fn purge_expired(&mut self) -> CatalogResult<()> {
+    async fn purge_expired(&mut self, now: CatalogTime, delayed: Delayed) -> CatalogResult<()> {
         let mut positions = std::mem::take(&mut self.unfinished);
-        // After a rollback, the trash may hold buckets that had been restored (P5).
-        if with_timeout(self.deadline, self.core.catalog.generations()).await?.has_unreviewed_loss() {
+        if self.core.awaits_review().await? {
             return Ok(());
         }
-        let now = with_timeout(self.deadline, self.core.catalog.time()).await?;
         let (mut after, mut outcome) = (None, Ok(()));
         loop {
             let request =
@@ -77,10 +89,17 @@ impl Trash {
                 if self.context.should_stop() {
                     return outcome;
                 }
-                let trashed = bucket.record.trashed.as_ref();
-                let is_due =
-                    trashed.is_some_and(|trashed| trashed.is_over || now >= trashed.since.deadline(self.keep_for).catalog);
-                if is_due && let Err(error) = self.remove(bucket, positions.remove(&bucket.id)).await {
+                let Some(trashed) = &bucket.record.trashed else { continue };
+                let period = stored_period(bucket);
+                let has_expired = now >= trashed.since.deadline(period.unwrap_or(self.keep_for)).catalog;
+                let done = if trashed.is_over || (has_expired && !delayed.includes_unless_recent(trashed.since.catalog)) {
+                    self.remove(bucket, positions.remove(&bucket.id)).await
+                } else if period.is_none() && !has_expired {
+                    self.store_period(bucket, TrashPeriodRecord::new(trashed.since, self.keep_for)).await
+                } else {
+                    Ok(())
+                };
+                if let Err(error) = done {
                     tracing::warn!(bucket = bucket.id.0, %error, "cannot purge a bucket from the trash");
                     outcome = outcome.and(Err(error));
                 }
@@ -92,7 +111,25 @@ impl Trash {
         }
     }
 
+    /// Fixes the deadline of a bucket that has none, if the store's format allows it.
+    async fn store_period(&self, bucket: &FoundBucket, period: TrashPeriodRecord) -> CatalogResult<()> {
+        let settings = vec![BucketSetting::Config(BucketConfigChange::put(&period))];
+        let setting = BucketSetting::AtRevision { revision: bucket.record.revision, settings };
+        let request = ConfigureBucket { bucket: bucket.id, setting };
+        match with_timeout(self.deadline, self.core.catalog.configure_bucket(request)).await {
+            Ok(_) | Err(CatalogError::UpgradeRequired(_) | CatalogError::PreconditionFailed | CatalogError::NoSuchBucket) => {
+                Ok(())
+            }
+            Err(error) => Err(error),
+        }
+    }
+
     async fn remove(&mut self, bucket: &FoundBucket, after: Option<VersionPosition>) -> CatalogResult<()> {
+        // During the turns of other buckets, this one may have been restored and deleted again.
+        let current = with_timeout(self.deadline, self.core.catalog.bucket(bucket.id)).await?;
+        if current.is_none_or(|current| current.record.trashed != bucket.record.trashed) || self.core.awaits_review().await? {
+            return Ok(());
+        }
         // This comes first, so that a partly deleted bucket cannot be restored.
         match with_timeout(self.deadline, self.core.catalog.mark_bucket_for_purge(bucket.id)).await {
             Ok(()) => {}

@@ -101,7 +101,7 @@ async fn store_settings_and_buckets_by_id_are_at_most_a_second_stale() {
     assert_eq!(motto().await, None);
     assert_eq!(store.bucket_by_id(world.bucket.id).await.unwrap().unwrap().name, world.bucket.name);
     elsewhere("first").await;
-    world.catalog.trash_bucket(world.bucket.id).await.unwrap();
+    world.catalog.trash_bucket(cairn_catalog::TrashBucket { bucket: world.bucket.id, period: Duration::ZERO }).await.unwrap();
     assert_eq!(motto().await, None, "the absence is cached");
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(motto().await.as_deref(), Some("first"));

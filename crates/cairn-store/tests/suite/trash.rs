@@ -1,18 +1,21 @@
 //! A bucket in the trash can be restored intact until it expires, and never afterwards. Locked versions outlast the expiry (K3).
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::common::faulty_catalog::Fault;
 use crate::common::{Body, MIB, World, key, limits, new_bucket, quick, sample};
-use cairn_catalog::Limits;
 use cairn_catalog::prelude::*;
 use cairn_catalog::state::Command;
+use cairn_catalog::{BucketSetting, ConfigureBucket, Limits};
 use cairn_store::administration::AdministrationError;
 use cairn_store::api::{Author, ChangeVersion, CreateBucket, ObjectStore, PutObject, StoreError};
 use cairn_store::test_support::Unchecked as _;
-use cairn_types::records::{LockConfiguration, LockRefusal, Retention, RetentionMode, VersionChange};
-use cairn_types::{BucketId, TenantId, WallTime};
+use cairn_types::records::{
+    BucketConfigChange, LockConfiguration, LockRefusal, Retention, RetentionMode, TrashPeriodRecord, VersionChange,
+};
+use cairn_types::{BucketId, StoreFormat, TenantId, WallTime};
 use parking_lot::Mutex;
 
 const HOUR: Duration = Duration::from_hours(1);
@@ -42,6 +45,8 @@ async fn retain(world: &World, bucket: BucketId, name: &str, duration: Duration)
 
 /// Advances catalog time, which follows the wall clock here, and lets the store check its trash.
 async fn pass(world: &World, duration: Duration) {
+    // The job must have started by then, or it would take the jump for downtime (M6).
+    tokio::time::sleep(Duration::from_secs(1)).await;
     world.clock.jump_wall(i64::try_from(duration.as_secs()).unwrap());
     tokio::time::sleep(world.config.trash.check_interval * 2).await;
 }
@@ -157,4 +162,79 @@ async fn a_large_bucket_takes_turns_with_the_others() {
     pass(&world, 7 * DAY).await;
     assert!(!exists(&world, buckets[0]).await && !exists(&world, buckets[1]).await);
     assert_eq!(deletes.lock().chunk_by(PartialEq::eq).map(<[_]>::len).max(), Some(16));
+}
+
+/// M6.
+#[tokio::test(start_paused = true)]
+async fn a_gateway_with_a_shorter_retention_keeps_the_stored_deadline() {
+    let mut world = World::new().await;
+    world.store.raise_format(StoreFormat::CURRENT).await.unwrap();
+    let buckets = [make_bucket(&world, "new", None).await, make_bucket(&world, "old", None).await];
+    for bucket in buckets {
+        world.store.trash_bucket(Author::TEST, bucket).await.unwrap();
+    }
+    // An older release stores no period, so the job does.
+    let setting = BucketSetting::Config(BucketConfigChange::delete::<TrashPeriodRecord>());
+    world.catalog.configure_bucket(ConfigureBucket { bucket: buckets[1], setting }).await.unwrap();
+    pass(&world, HOUR).await;
+
+    world.config.trash.keep_for = HOUR;
+    world.restart();
+    pass(&world, 6 * DAY).await;
+    pass(&world, HOUR).await;
+    let trash = world.store.trash(None, 10).await.unwrap().entries;
+    assert_eq!(trash.iter().map(|found| [found.period, found.tenants_period()]).collect::<Vec<_>>(), [[7 * DAY; 2]; 2]);
+    world.store.restore_bucket(Author::TEST, buckets[0], None).await.unwrap();
+    assert_eq!(world.store.trash_bucket(Author::TEST, buckets[0]).await.unwrap().period, HOUR);
+    pass(&world, DAY).await;
+    assert!(!exists(&world, buckets[0]).await && !exists(&world, buckets[1]).await);
+}
+
+/// M6.
+#[tokio::test(start_paused = true)]
+async fn after_a_start_only_an_administrator_purges_at_once() {
+    let mut world = World::new().await;
+    let [expired, purged] = [make_bucket(&world, "expired", None).await, make_bucket(&world, "purged", None).await];
+    for bucket in [expired, purged] {
+        world.store.trash_bucket(Author::TEST, bucket).await.unwrap();
+    }
+    world.catalog.mark_bucket_for_purge(purged).await.unwrap();
+    world.config.trash.check_interval = Duration::from_secs(10);
+    world.clock.jump_wall(8 * 24 * 3600);
+    world.restart();
+    tokio::time::sleep(Duration::from_mins(14)).await;
+    assert!(!exists(&world, purged).await);
+    assert_eq!(world.store.trash(None, 10).await.unwrap().entries.len(), 1);
+    tokio::time::sleep(Duration::from_mins(2)).await;
+    assert!(!exists(&world, expired).await);
+}
+
+/// P5.
+#[tokio::test(start_paused = true)]
+async fn a_purge_under_way_stops_while_the_catalog_awaits_a_review() {
+    let world = World::with(quick(), Limits { delete_count_max: 1, ..limits() }).await;
+    let mut buckets = Vec::new();
+    for name in ["one", "other"] {
+        let bucket = make_bucket(&world, name, None).await;
+        for key in ["a", "b", "c"] {
+            put(&world, bucket, key).await;
+        }
+        world.store.trash_bucket(Author::TEST, bucket).await.unwrap();
+        buckets.push(bucket);
+    }
+    let faults = Arc::downgrade(&world.faults);
+    world.faults.on_commands(Fault::Offline, 1, move |command| {
+        if let (Command::DeleteVersions(_), Some(faults)) = (command, faults.upgrade()) {
+            faults.has_unreviewed_loss.store(true, Ordering::SeqCst);
+        }
+        false
+    });
+    pass(&world, 7 * DAY).await;
+    let left = world.store.usage(buckets[0]).await.unwrap().objects + world.store.usage(buckets[1]).await.unwrap().objects;
+    assert_eq!(left, 5);
+    assert_eq!(world.store.trash(None, 10).await.unwrap().entries.len(), 1, "the other bucket can still be restored");
+    world.faults.heal();
+    world.faults.has_unreviewed_loss.store(false, Ordering::SeqCst);
+    pass(&world, Duration::ZERO).await;
+    assert!(!exists(&world, buckets[0]).await && !exists(&world, buckets[1]).await);
 }

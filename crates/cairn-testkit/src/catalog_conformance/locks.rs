@@ -234,8 +234,9 @@ pub async fn takes_no_more_than_the_quota(world: &World<'_>) {
 pub async fn restores_a_bucket_from_the_trash(world: &World<'_>) {
     let catalog = &world.catalog;
     let written = world.put("a", 1, "kept").await;
-    let trashed = catalog.trash_bucket(world.bucket).await.unwrap();
-    assert_eq!(catalog.trash_bucket(world.bucket).await, Ok(trashed.clone()), "it is there already");
+    let trash = |bucket, period| catalog.trash_bucket(cairn_catalog::TrashBucket { bucket, period });
+    let trashed = trash(world.bucket, DAY).await.unwrap();
+    assert_eq!(trash(world.bucket, Duration::ZERO).await, Ok(trashed.clone()), "it is there already");
     let was = trashed.record.trashed.clone().expect("what it was");
     assert_eq!((was.tenant, was.name.as_str(), trashed.record.tenant), (world.tenant, "first", TenantId::TRASH));
     assert_eq!(catalog.bucket_by_name(world.tenant, was.name.clone()).await, Ok(None));
@@ -266,7 +267,7 @@ pub async fn restores_a_bucket_from_the_trash(world: &World<'_>) {
     let locked = world.in_bucket(make_bucket(world, by_default(RetentionMode::Governance, 2)).await);
     let written = locked.put("a", 1, "x").await;
     let until = lock_of(&locked, "a").await.and_then(|lock| lock.retention).expect("a retention").until;
-    match catalog.trash_bucket(locked.bucket).await {
+    match trash(locked.bucket, DAY).await {
         Err(CatalogError::ObjectLock(LockRefusal::Locked { until: Some(reported) })) => {
             assert!(reported >= until && reported.since(until) < DAY, "until {until:?}, but {reported:?} is reported");
         }
@@ -274,7 +275,7 @@ pub async fn restores_a_bucket_from_the_trash(world: &World<'_>) {
     }
     assert!(delete(&locked, "a", written.version_id, true).await.unwrap().changed);
     expect_error(catalog.mark_bucket_for_purge(locked.bucket).await, &CatalogError::NotFound("bucket"));
-    catalog.trash_bucket(locked.bucket).await.unwrap();
+    trash(locked.bucket, DAY).await.unwrap();
     catalog.mark_bucket_for_purge(locked.bucket).await.unwrap();
     let gone = RestoreBucket { bucket: locked.bucket, name: None };
     expect_error(catalog.restore_bucket(gone).await, &CatalogError::NotFound("bucket"));

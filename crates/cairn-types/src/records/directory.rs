@@ -192,6 +192,23 @@ pub struct TrashRecord {
     pub settled: CatalogTime,
 }
 
+/// The retention that applied when a bucket was deleted. It fixes the bucket's deadline in the trash for every gateway (M6).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TrashPeriodRecord {
+    /// The time of that deletion. An older release leaves the record in place when it restores the bucket.
+    pub since: CatalogTime,
+    /// The retention, in milliseconds.
+    pub period_ms: u64,
+}
+
+impl TrashPeriodRecord {
+    /// The record of a stay that began at `since`.
+    #[must_use]
+    pub fn new(since: Now, period: std::time::Duration) -> Self {
+        Self { since: since.catalog, period_ms: u64::try_from(period.as_millis()).unwrap_or(u64::MAX) }
+    }
+}
+
 /// A bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BucketRecord {
@@ -367,6 +384,8 @@ fields!(AccountRecord { tenant, name, created });
 fields!(Quota { objects, bytes });
 fields!(TrashRecord { is_withheld, settled });
 record!(TrashRecord, "terms of the trash");
+fields!(TrashPeriodRecord { since, period_ms });
+record!(TrashPeriodRecord, "period in the trash");
 fields!(Trashed { tenant, name, since, is_over });
 fields!(PublicAccessBlock { block_public_acls, ignore_public_acls, block_public_policy, restrict_public_buckets });
 fields!(UsageRecord { objects, object_bytes, noncurrent_versions, noncurrent_bytes, delete_markers, uploads, parts, part_bytes; text_bytes });

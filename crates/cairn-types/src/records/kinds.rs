@@ -16,7 +16,7 @@ use super::{BucketTagsRecord, CorsRecord, ReleasedNamesRecord, UploadHeadersReco
 use super::{DomainRecord, LoggingRecord, PublicBlockRecord, WebsiteRecord};
 use super::{EncryptionRecord, KeyRecord, MasterKeyRecord, ObjectEncryptionRecord, StoreEncryptionRecord};
 use super::{ImportRecord, JobRateRecord, LifecycleRecord, PausedJobRecord, RemoteRecord, StorageClassRecord};
-use super::{MetadataQuotaRecord, PeopleRecordedRecord, PersonRecord, RetiredTokenRecord, TrashRecord};
+use super::{MetadataQuotaRecord, PeopleRecordedRecord, PersonRecord, RetiredTokenRecord, TrashPeriodRecord, TrashRecord};
 use super::{NotificationRecord, RateLimitRecord, ReplicaRecord, ReplicationRecord, TenantLimitsRecord};
 use crate::StoreFormat;
 use crate::codec::{DecodeError, Field, Problem, Record};
@@ -55,6 +55,7 @@ register! { OfBucket;
     14 => MetadataQuotaRecord, "a quota for metadata", V4;
     15 => TrashRecord, "the terms of the trash", V4;
     16 => LoggingRecord, "server access logging", V5;
+    25 => TrashPeriodRecord, "a deadline in the trash", V5;
     30 => MfaDeleteRecord, "MFA delete", V5;
     31 => AccelerationRecord, "Transfer Acceleration", V5;
     32 => AppliedFieldsRecord, "a manifest", V5;

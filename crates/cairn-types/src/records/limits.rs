@@ -139,8 +139,8 @@ mod tests {
     use super::*;
     use crate::WallTime;
     use crate::codec::Record as _;
-    use crate::records::TrashRecord;
     use crate::records::tests::assert_encoding;
+    use crate::records::{TrashPeriodRecord, TrashRecord};
 
     /// Invariant 8: the first two are store format 3.
     #[test]
@@ -157,5 +157,6 @@ mod tests {
         assert_encoding(&RetiredTokenRecord { tenant: TenantId(5) }, &[1, 5]);
         assert_encoding(&MetadataQuotaRecord { counts_metadata: true }, &[1, 1]);
         assert_encoding(&TrashRecord { is_withheld: true, settled: CatalogTime(9) }, &[1, 1, 9]);
+        assert_encoding(&TrashPeriodRecord { since: CatalogTime(9), period_ms: 7 }, &[1, 9, 7]);
     }
 }

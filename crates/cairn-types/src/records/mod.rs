@@ -44,7 +44,7 @@ pub use changes::{
 };
 pub use directory::{
     Access, AccountRecord, BucketRecord, Grant, GrantScope, InvalidTenantName, ObjectOwnership, PublicAccessBlock, Quota,
-    TenantName, TenantRecord, TrashRecord, Trashed, UsageRecord, Versioning,
+    TenantName, TenantRecord, TrashPeriodRecord, TrashRecord, Trashed, UsageRecord, Versioning,
 };
 pub use disabled::{AccelerationRecord, MfaDeleteRecord};
 pub use encryption::{

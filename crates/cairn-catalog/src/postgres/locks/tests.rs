@@ -140,7 +140,7 @@ fn lifecycle_commit_excludes_what_it_depends_on() {
         batch(Vec::new()),
         Command::ConfigureBucket(crate::ConfigureBucket { bucket, setting }),
         Command::SetVersioning(crate::SetVersioning { bucket, versioning: Versioning::Enabled }),
-        Command::TrashBucket(bucket),
+        Command::TrashBucket(crate::TrashBucket { bucket, period: Duration::ZERO }),
         Command::DeleteVersion(crate::DeleteVersion { bucket, target }),
         Command::AbortUpload(upload),
     ] {

@@ -14,7 +14,7 @@ use cairn_types::records::{
     DomainRecord, EntityKind, ImportRecord, KeyRecord, NotificationRecord, PublicBlockRecord, ReplicationRecord, Suspension,
     TenantLimitsRecord, Termination,
 };
-use cairn_types::{BucketId, CatalogTime, Now, TenantId};
+use cairn_types::{BucketId, CatalogTime, TenantId};
 use tokio::time::Instant;
 
 use super::{Directory, PAGE};
@@ -22,6 +22,7 @@ use crate::administration::{AdministrationResult, Tenant};
 use crate::api::{Author, BucketConfigChange, SettingCondition, StoreError, StoreSettings as _, alias_bucket_id};
 use crate::entities::Refusal;
 use crate::objects::purge::{Purged, VERSIONS_PURGED};
+use crate::start_delay::StartDelay;
 
 const NAME: &str = "tenant-deletion";
 /// After an attempt that has left locked versions, the job waits this many times as long, up to the maximum.
@@ -29,16 +30,22 @@ const LOCKED_WAIT_FACTOR: u32 = 50;
 const LOCKED_WAIT_MAX: Duration = Duration::from_hours(1);
 
 pub(super) fn job(directory: &Arc<Directory>) -> Registration {
-    let (interval, directory) = (directory.store.config().lifecycle.check_interval, Arc::downgrade(directory));
-    let create = move |context| Deletion { directory: directory.clone(), context, started: None, attempts: BTreeMap::new() };
+    let interval = directory.store.config().lifecycle.check_interval;
+    let delay = directory.store.config().lifecycle.start_delay;
+    let directory = Arc::downgrade(directory);
+    let create = move |context| Deletion {
+        directory: directory.clone(),
+        context,
+        start_delay: StartDelay::new(delay),
+        attempts: BTreeMap::new(),
+    };
     Registration::new(NAME, interval, create).lease(NAME).progress(VERSIONS_PURGED).pausable()
 }
 
 struct Deletion {
     directory: Weak<Directory>,
     context: Arc<Context>,
-    /// When this gateway first looked for terminations.
-    started: Option<CatalogTime>,
+    start_delay: StartDelay,
     attempts: BTreeMap<TenantId, Attempt>,
 }
 
@@ -58,15 +65,13 @@ impl Job for Deletion {
         Box::pin(async {
             let Some(directory) = self.directory.upgrade() else { return Ok(false) };
             let now = directory.now().await?;
-            let started = *self.started.get_or_insert(now.catalog);
+            let delayed = self.start_delay.at(now.catalog);
             if !self.context.has_lease().await? {
                 return Ok(false);
             }
-            // After a long outage, administrators get time to undo what has become due.
-            let is_starting = now.catalog.since(started) < directory.store.config().lifecycle.start_delay;
             let mut due = directory.terminations().await?;
             due.retain(|(_, _, order)| {
-                let is_held = is_starting && order.ordered.after(Now::TOLERANCE) < started && holds(Rule::M7Start);
+                let is_held = delayed.includes_unless_recent(order.ordered) && holds(Rule::M7Start);
                 let is_due = (now.catalog >= order.due.catalog || !holds(Rule::M7CatalogTime))
                     && (now.wall >= order.due.wall || !holds(Rule::M7Wall));
                 order.has_begun || (is_due && !is_held)

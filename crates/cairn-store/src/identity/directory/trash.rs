@@ -1,7 +1,5 @@
 //! The trash: deleted buckets that can be restored with their contents.
 
-use std::time::Duration;
-
 use cairn_policy::{Policy, PolicyKind};
 use cairn_types::records::{PolicyRecord, Size, TrashRecord};
 use cairn_types::{BucketId, BucketName, TenantId};
@@ -91,11 +89,6 @@ impl Directory {
                 return Ok(found);
             }
         }
-    }
-
-    /// How long the tenant can restore a bucket after its deletion: the retention, less what earlier stays have used (M6).
-    pub fn tenants_period(&self, found: &TrashedBucket) -> Duration {
-        self.store.config().trash.keep_for.saturating_sub(found.terms.settled.since(found.since.catalog))
     }
 
     /// Moves a bucket to the trash. Errors: [`StoreError::ObjectLock`] while a version may be locked.
@@ -242,7 +235,7 @@ impl Directory {
             return refused("a store administrator has deleted this bucket");
         }
         let (now, since) = (self.now().await?.catalog, found.since.catalog);
-        if now.since(since) >= self.tenants_period(found) {
+        if now.since(since) >= found.tenants_period() {
             return refused("with its earlier stays, this bucket has been in the trash for the whole retention");
         }
         Ok(TrashRecord { is_withheld: false, settled: now.after(now.since(since) + found.terms.settled.since(since)) })
