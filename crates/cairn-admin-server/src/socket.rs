@@ -5,7 +5,7 @@
 
 use std::fs::Permissions;
 use std::io;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -38,6 +38,9 @@ impl Listener {
     /// replaced.
     pub fn bind(directory: &Path) -> io::Result<Self> {
         let path = directory.join(SOCKET_NAME);
+        if path.symlink_metadata().is_ok_and(|found| found.len() > 0 && !found.file_type().is_socket()) {
+            return Err(io::Error::other("another file has its name. Move that file away"));
+        }
         match std::fs::remove_file(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}

@@ -54,6 +54,17 @@ pub struct Metadata {
     pub links: u64,
 }
 
+/// What a name in a directory is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum EntryKind {
+    /// A regular file.
+    File,
+    /// A directory.
+    Directory,
+    /// Anything else, such as a symbolic link.
+    Other,
+}
+
 /// How [`Disk::open`] opens a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OpenMode {
@@ -74,6 +85,8 @@ pub trait Disk: Send + Sync + 'static {
     fn open<'a>(&'a self, path: &'a Path, mode: OpenMode) -> BoxFuture<'a, io::Result<Arc<dyn File>>>;
     /// The metadata of a path, or `NotFound`.
     fn metadata<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<Metadata>>;
+    /// What a path is, without following a symbolic link at its end. `None` if it does not exist.
+    fn entry_kind<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<Option<EntryKind>>>;
     /// The names in a directory, sorted.
     fn read_directory<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<Vec<String>>>;
     /// Creates a directory (mode 0700) and its parents, unless it exists. Parents are not synced.
@@ -84,8 +97,8 @@ pub trait Disk: Send + Sync + 'static {
     fn rename<'a>(&'a self, from: &'a Path, to: &'a Path) -> BoxFuture<'a, io::Result<()>>;
     /// Unlinks a file.
     fn remove_file<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<()>>;
-    /// Removes a directory recursively.
-    fn remove_directory_all<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<()>>;
+    /// Removes an empty directory, else `DirectoryNotEmpty`. There is no recursive form: a tree may hold foreign files (L15).
+    fn remove_directory<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<()>>;
     /// Makes the entries of this directory durable.
     fn sync_directory<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<()>>;
     /// Locks a file exclusively, creating it if necessary. Fails with `WouldBlock` if another process holds it (L10).

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use rustix::fs::{FallocateFlags, FlockOperation, OFlags};
 
-use crate::{Disk, File, LockGuard, Metadata, OpenMode, ReadBuffers};
+use crate::{Disk, EntryKind, File, LockGuard, Metadata, OpenMode, ReadBuffers};
 
 /// Shared by all zones of the process.
 static READ_BUFFERS: LazyLock<ReadBuffers> = LazyLock::new(ReadBuffers::default);
@@ -69,14 +69,24 @@ impl Disk for RealDisk {
         Box::pin(async move { Ok(convert(&fs::metadata(path)?)) })
     }
 
+    fn entry_kind<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<Option<EntryKind>>> {
+        Box::pin(async move {
+            match fs::symlink_metadata(path) {
+                Ok(metadata) if metadata.is_file() => Ok(Some(EntryKind::File)),
+                Ok(metadata) if metadata.is_dir() => Ok(Some(EntryKind::Directory)),
+                Ok(_) => Ok(Some(EntryKind::Other)),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+                Err(error) => Err(error),
+            }
+        })
+    }
+
     fn read_directory<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<Vec<String>>> {
         Box::pin(async move {
             let mut names = Vec::new();
             for entry in fs::read_dir(path)? {
-                // Cairn creates only UTF-8 names.
-                if let Ok(name) = entry?.file_name().into_string() {
-                    names.push(name);
-                }
+                // Cairn creates only UTF-8 names. Any other name still shows that the directory is not empty.
+                names.push(entry?.file_name().to_string_lossy().into_owned());
             }
             names.sort();
             Ok(names)
@@ -104,8 +114,8 @@ impl Disk for RealDisk {
         Box::pin(async move { fs::remove_file(path) })
     }
 
-    fn remove_directory_all<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<()>> {
-        Box::pin(async move { fs::remove_dir_all(path) })
+    fn remove_directory<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<()>> {
+        Box::pin(async move { fs::remove_dir(path) })
     }
 
     fn sync_directory<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<()>> {

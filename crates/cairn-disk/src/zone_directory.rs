@@ -6,7 +6,9 @@
 //! written to.
 
 mod aside;
+mod own;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,16 +20,15 @@ use cairn_types::{Incarnation, StoreId, ZoneName, crc};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-pub use self::aside::{Keep, diverged, remove_retired, retire_contents, retired, set_aside};
-use crate::{Disk, File, LockGuard, OpenMode};
+pub use self::aside::{Keep, Removal, diverged, remove_retired, retire_contents, retired, set_aside};
+use self::own::{Holding, IDENTITY, Layout, holding};
+pub use self::own::{free_catalog, is_log_file, logs, remove_log};
+use crate::{Disk, EntryKind, File, LockGuard, OpenMode};
 
 /// The newest format in an identity file that this build accepts.
 pub const IDENTITY_FORMAT: u32 = cairn_types::StoreFormat::CURRENT.0;
 /// The maximum length of an identity file.
 const IDENTITY_LENGTH_MAX: usize = 64 * 1024;
-/// What a zone directory may contain besides its identity. Anything else makes it foreign.
-const OWN_NAMES: [&str; 3] = ["lock", "segments", "identity.new"];
-const OWN_PREFIXES: [&str; 5] = ["log-", "checkpoint-", KEY_SHARE, aside::RETIRED, aside::DIVERGED];
 /// The prefix of the files that hold the zone's shares of the master keys (K1).
 pub const KEY_SHARE: &str = "key-share-";
 
@@ -89,7 +90,7 @@ pub struct Identity {
     pub state: ZoneState,
     /// The highest epoch that this zone has promised (L2).
     pub promise: u64,
-    /// The number N of the current catalog, in the directories `log-N` and `checkpoint-N`. A copy is built under the next number,
+    /// The number N of the current catalog, in the directories `log-N` and `checkpoint-N`. A copy is built under a higher number,
     /// and updating this field switches to it atomically.
     pub catalog: u64,
     /// The directory in which the zone last served (L12). A store that was copied or moved has none until its three zones have
@@ -128,7 +129,7 @@ pub enum Inspection {
     },
     /// A zone of some store.
     Identity(Identity),
-    /// Cairn's files without a readable identity. The zone has lost its data (L7).
+    /// Cairn's files without a readable identity. They cannot vote (L7), and may be another store's or another history's (L15).
     NoIdentity(String),
     /// Foreign contents, which must not be modified.
     Foreign(String),
@@ -235,10 +236,6 @@ impl Identity {
     }
 }
 
-fn is_own(name: &str) -> bool {
-    OWN_NAMES.contains(&name) || OWN_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
-}
-
 /// Inspects a zone's path and changes nothing.
 pub async fn inspect(disk: &dyn Disk, path: &Path) -> io::Result<Inspection> {
     let names = match disk.read_directory(path).await {
@@ -249,25 +246,42 @@ pub async fn inspect(disk: &dyn Disk, path: &Path) -> io::Result<Inspection> {
         }
         Err(error) => return Err(error),
     };
-    if names.iter().any(|name| name == "identity") {
-        let file = disk.open(&path.join("identity"), OpenMode::Read).await?;
-        let bytes = file.read_at(0, IDENTITY_LENGTH_MAX).await?;
-        return Ok(match Identity::decode(&bytes) {
-            Ok(identity) => Inspection::Identity(identity),
+    let mut problem = "the file identity is missing".to_owned();
+    if names.iter().any(|name| name == IDENTITY) {
+        if disk.entry_kind(&path.join(IDENTITY)).await?.is_some_and(|kind| kind != EntryKind::File) {
+            return Ok(Inspection::Foreign("its entry \"identity\" is not a regular file".to_owned()));
+        }
+        let file = disk.open(&path.join(IDENTITY), OpenMode::Read).await?;
+        match Identity::decode(&file.read_at(0, IDENTITY_LENGTH_MAX).await?) {
+            Ok(identity) => return Ok(Inspection::Identity(identity)),
             // A newer format must not be mistaken for data loss.
-            Err(error @ IdentityError::Newer(_)) => Inspection::Foreign(format!("the file identity cannot be read: {error}")),
-            Err(error) => Inspection::NoIdentity(format!("the file identity cannot be read: {error}")),
-        });
+            Err(error @ IdentityError::Newer(_)) => {
+                return Ok(Inspection::Foreign(format!("the file identity cannot be read: {error}")));
+            }
+            Err(error) => problem = format!("the file identity cannot be read: {error}"),
+        }
     }
-    // `lost+found` and the files created before initialization do not count as contents.
-    let mut meaningful = names.iter().filter(|name| !matches!(name.as_str(), "lost+found" | "lock" | "identity.new")).peekable();
-    if meaningful.peek().is_none() {
-        return Ok(Inspection::Empty { exists: true });
+    inspect_contents(disk, path, &names, problem).await
+}
+
+/// Inspects a directory that has no readable identity. Foreign files beside Cairn's do not prevent a rebuild, which leaves them.
+async fn inspect_contents(disk: &dyn Disk, path: &Path, names: &[String], problem: String) -> io::Result<Inspection> {
+    let mut found = Inspection::Empty { exists: true };
+    for name in names.iter().filter(|name| !matches!(name.as_str(), "lost+found" | "lock")) {
+        if aside::is_diverged(name) {
+            return Ok(Inspection::NoIdentity(problem));
+        }
+        let role = if aside::is_retired(name) { Some(aside::ROLE) } else { Layout::Contents.role(name) };
+        match holding(disk, &path.join(name), role).await? {
+            // An initialization was interrupted.
+            Holding::Own | Holding::Nothing if name == "identity.new" => {}
+            Holding::Own => return Ok(Inspection::NoIdentity(problem)),
+            _ if matches!(found, Inspection::Foreign(_)) => {}
+            Holding::Foreign => found = Inspection::Foreign(format!("it holds {name:?}, which does not belong in a zone")),
+            Holding::Nothing => found = Inspection::NoIdentity(problem.clone()),
+        }
     }
-    if let Some(foreign) = meaningful.find(|name| !is_own(name)) {
-        return Ok(Inspection::Foreign(format!("it holds {foreign:?}, which does not belong in a zone")));
-    }
-    Ok(Inspection::NoIdentity("the file identity is missing".to_owned()))
+    Ok(found)
 }
 
 async fn write_identity(disk: &dyn Disk, path: &Path, identity: &Identity, inode_next: Option<&AtomicU64>) -> io::Result<u64> {
@@ -404,17 +418,21 @@ impl ZoneDirectory {
         self.path.join(format!("checkpoint-{}", self.identity.lock().catalog))
     }
 
-    /// Deletes all catalogs except the current one: superseded catalogs and unfinished copies.
-    pub async fn remove_other_catalogs(&self) -> io::Result<()> {
+    /// Deletes the superseded catalogs and an unfinished copy. Returns the number for the next copy.
+    pub async fn remove_other_catalogs(&self) -> io::Result<u64> {
         self.check_present().await?;
-        let kept = [self.log_path(), self.checkpoint_path()];
-        for name in self.disk.read_directory(&self.path).await? {
-            let path = self.path.join(&name);
-            if (name.starts_with("log-") || name.starts_with("checkpoint-")) && !kept.contains(&path) {
-                self.disk.remove_directory_all(&path).await?;
-            }
+        let current = self.identity.lock().catalog;
+        let names = self.disk.read_directory(&self.path).await?;
+        let numbers: BTreeSet<u64> = names.iter().filter_map(|name| own::catalog_number(name)).collect();
+        for number in numbers.range(..current) {
+            own::remove_catalog(&*self.disk, &self.path, *number).await?;
         }
-        self.disk.sync_directory(&self.path).await
+        let mut next = current + 1;
+        if numbers.contains(&next) {
+            next = free_catalog(&*self.disk, &self.path, next).await?;
+        }
+        self.disk.sync_directory(&self.path).await?;
+        Ok(next)
     }
 
     /// Durably changes the identity. Calls must not overlap.

@@ -23,8 +23,8 @@ use parking_lot::Mutex;
 
 use crate::sim_disk::SimDisk;
 
-/// The file that ties a directory to a store.
-const FILE: &str = "store";
+/// The file that ties a directory to a store. The real engine has such a file too, so a zone takes it for its own (L15).
+pub const FILE: &str = "tree/current";
 
 /// The stores of a simulated machine as one process sees them.
 #[derive(Clone)]
@@ -132,7 +132,7 @@ impl SimEngine {
     #[must_use]
     pub fn directories(&self, path: &Path) -> Vec<PathBuf> {
         let files = self.disk.files(path).into_iter().filter(|(file, _)| file.ends_with(FILE));
-        files.filter_map(|(file, _)| file.parent().map(Path::to_path_buf)).collect()
+        files.filter_map(|(file, _)| file.ancestors().nth(2).map(Path::to_path_buf)).collect()
     }
 }
 

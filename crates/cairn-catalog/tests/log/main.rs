@@ -16,6 +16,7 @@ mod histories;
 mod listing_cost;
 mod machine;
 mod mutations;
+mod ownership;
 mod quota;
 mod rebuilds;
 mod refusals;

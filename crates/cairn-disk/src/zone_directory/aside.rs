@@ -7,16 +7,19 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::{KEY_SHARE, is_own};
-use crate::{Disk, OpenMode};
+use super::KEY_SHARE;
+use super::own::{self, Holding, IDENTITY, LOG, Layout, Role, SEGMENTS, holding, number_after};
+use crate::{Disk, EntryKind, OpenMode};
 
-pub(super) const RETIRED: &str = "retired-";
-pub(super) const DIVERGED: &str = "diverged-";
+/// What each of these directories holds.
+pub(super) const ROLE: Role = Role::Directory(Layout::Contents);
+const RETIRED: &str = "retired-";
+const DIVERGED: &str = "diverged-";
 /// Receives the files until all of them have been moved. Otherwise the rest would be retired after a crash, and then deleted.
 const UNFINISHED: &str = "diverged-new";
 
 /// Which of a zone's old contents stay after its rebuild.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Keep {
     /// The other zones hold the same history.
     Nothing,
@@ -26,30 +29,42 @@ pub enum Keep {
     Everything,
 }
 
-/// Empties the zone's directory for a new incarnation.
-pub async fn retire_contents(disk: &dyn Disk, path: &Path, label: &str, keep: Keep) -> io::Result<()> {
+/// What to delete of a retired directory.
+#[derive(Debug, Clone)]
+pub enum Removal {
+    /// All of Cairn's files.
+    Everything,
+    /// Its log and its key-value store.
+    Catalog,
+    /// The segment file with this name.
+    Segment(String),
+}
+
+/// Clears the zone's directory for a new incarnation. Returns the `diverged-` directory, if it made one.
+pub async fn retire_contents(disk: &dyn Disk, path: &Path, label: &str, keep: Keep) -> io::Result<Option<PathBuf>> {
+    let mut kept = None;
     if keep != Keep::Nothing || names(disk, path).await?.iter().any(|name| name == UNFINISHED) {
-        set_aside(disk, path, label, |name| keep != Keep::Catalog || name != "segments").await?;
+        kept = set_aside(disk, path, label, |name| keep != Keep::Catalog || name != SEGMENTS).await?;
     }
-    let rest = contents(&names(disk, path).await?);
-    if rest.is_empty() {
-        return Ok(());
+    let rest = contents(disk, path).await?;
+    if !rest.is_empty() {
+        let target = unused_name(disk, path, RETIRED, label).await?;
+        disk.create_subdirectory(&target).await?;
+        move_into(disk, path, &rest, &target).await?;
     }
-    let target = unused_name(disk, path, RETIRED, label).await?;
-    disk.create_subdirectory(&target).await?;
-    move_into(disk, path, &rest, &target).await
+    Ok(kept)
 }
 
 /// Moves the selected contents into a new `diverged-` directory. Returns its path, or `None` if there was nothing to move. Shares
 /// of the master key that are not selected are copied, because the history cannot be read without them.
 pub async fn set_aside(disk: &dyn Disk, path: &Path, label: &str, selects: impl Fn(&str) -> bool) -> io::Result<Option<PathBuf>> {
-    let (found, unfinished) = (names(disk, path).await?, path.join(UNFINISHED));
-    let (moved, left): (Vec<String>, Vec<String>) = contents(&found).into_iter().partition(|name| selects(name));
-    if !found.iter().any(|name| name == UNFINISHED) {
-        if moved.is_empty() {
-            return Ok(None);
-        }
-        disk.create_subdirectory(&unfinished).await?;
+    let unfinished = path.join(UNFINISHED);
+    let (moved, left): (Vec<String>, Vec<String>) = contents(disk, path).await?.into_iter().partition(|name| selects(name));
+    match disk.entry_kind(&unfinished).await? {
+        None if moved.is_empty() => return Ok(None),
+        None => disk.create_subdirectory(&unfinished).await?,
+        Some(EntryKind::Directory) => {}
+        Some(_) => return Err(io::Error::other(format!("{} is not a directory. Move it away", unfinished.display()))),
     }
     disk.sync_directory(path).await?;
     for share in left.iter().filter(|name| name.starts_with(KEY_SHARE)) {
@@ -82,11 +97,24 @@ async fn names(disk: &dyn Disk, path: &Path) -> io::Result<Vec<String>> {
     }
 }
 
-/// The names that belong to the current incarnation. The identity is first, because without it the rest cannot vote.
-fn contents(names: &[String]) -> Vec<String> {
-    let stays = |name: &str| name.starts_with(RETIRED) || name.starts_with(DIVERGED) || matches!(name, "lock" | "identity.new");
-    let identity = names.iter().filter(|name| *name == "identity");
-    identity.chain(names.iter().filter(|name| is_own(name) && !stays(name))).cloned().collect()
+/// The names that belong to the current incarnation, in the order of their moves. The identity is first, because without it the
+/// rest cannot vote. The logs are last, because after a crash they show whose the rest is (L15).
+async fn contents(disk: &dyn Disk, path: &Path) -> io::Result<Vec<String>> {
+    let mut contents = Vec::new();
+    for name in names(disk, path).await?.into_iter().filter(|name| name != "identity.new") {
+        // The next incarnation needs these two names, whatever they hold.
+        let is_needed = name == IDENTITY || name == SEGMENTS;
+        if is_needed || !is_foreign(disk, &path.join(&name), Layout::Contents.role(&name)).await {
+            contents.push(name);
+        }
+    }
+    contents.sort_by_key(|name| (name != IDENTITY, name.starts_with(LOG)));
+    Ok(contents)
+}
+
+/// What cannot be examined is moved and listed with Cairn's files. That is safe, because a deletion examines each file again.
+async fn is_foreign(disk: &dyn Disk, path: &Path, role: Option<Role>) -> bool {
+    matches!(holding(disk, path, role).await, Ok(Holding::Foreign))
 }
 
 async fn unused_name(disk: &dyn Disk, path: &Path, prefix: &str, label: &str) -> io::Result<PathBuf> {
@@ -105,29 +133,67 @@ async fn move_into(disk: &dyn Disk, path: &Path, names: &[String], target: &Path
     disk.sync_directory(path).await
 }
 
-async fn oldest_first(disk: &dyn Disk, path: &Path, prefix: &str) -> io::Result<Vec<String>> {
-    let mut names = names(disk, path).await?;
-    names.retain(|name| name.starts_with(prefix));
-    // Sort numerically: `retired-10-0` is newer than `retired-9-1`.
-    names.sort_by_key(|name| name.split('-').skip(1).map(|part| part.parse::<u64>().unwrap_or(0)).collect::<Vec<_>>());
-    Ok(names)
+/// The N and M of a name that is exactly `prefix` and `N-M`.
+fn numbers(prefix: &str, name: &str) -> Option<(u64, u64)> {
+    let (first, second) = name.rsplit_once('-')?;
+    Some((number_after(prefix, first)?, number_after("", second)?))
 }
 
-/// The `retired-` directories, oldest first.
+pub(super) fn is_retired(name: &str) -> bool {
+    numbers(RETIRED, name).is_some()
+}
+
+pub(super) fn is_diverged(name: &str) -> bool {
+    name == UNFINISHED || numbers(DIVERGED, name).is_some()
+}
+
+/// The `retired-` directories, oldest first, except those that hold only foreign files.
 pub async fn retired(disk: &dyn Disk, path: &Path) -> io::Result<Vec<String>> {
-    oldest_first(disk, path, RETIRED).await
+    let mut found = Vec::new();
+    for name in names(disk, path).await?.into_iter().filter(|name| is_retired(name)) {
+        if !is_foreign(disk, &path.join(&name), Some(ROLE)).await {
+            found.push(name);
+        }
+    }
+    found.sort_by_key(|name| numbers(RETIRED, name));
+    Ok(found)
 }
 
 /// The `diverged-` directories, oldest first.
 pub async fn diverged(disk: &dyn Disk, path: &Path) -> io::Result<Vec<String>> {
-    oldest_first(disk, path, DIVERGED).await
+    let mut found = names(disk, path).await?;
+    found.retain(|name| is_diverged(name));
+    found.sort_by_key(|name| numbers(DIVERGED, name));
+    Ok(found)
 }
 
-/// Deletes one of the [`retired`] directories. If interrupted, it leaves a remainder under the same name.
-pub async fn remove_retired(disk: &dyn Disk, path: &Path, name: &str) -> io::Result<()> {
-    if !name.starts_with(RETIRED) {
+/// Deletes Cairn's files in one of the [`retired`] directories. If interrupted, it leaves a remainder under the same name.
+pub async fn remove_retired(disk: &dyn Disk, path: &Path, name: &str, removal: Removal) -> io::Result<()> {
+    let contents = path.join(name);
+    if !is_retired(name) {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, format!("{name:?} is not a retired directory")));
     }
-    disk.remove_directory_all(&path.join(name)).await?;
-    disk.sync_directory(path).await
+    if holding(disk, &contents, Some(ROLE)).await? == Holding::Foreign {
+        return Ok(());
+    }
+    match removal {
+        Removal::Everything => {
+            // A corrupt identity has no marker. The files beside it identify it, so it goes first.
+            own::remove(disk, &contents.join(IDENTITY), Some(Role::PlainFile)).await?;
+            own::remove(disk, &contents, Some(ROLE)).await?;
+            disk.sync_directory(path).await?;
+        }
+        Removal::Catalog => {
+            for name in disk.read_directory(&contents).await?.iter().filter(|name| own::catalog_number(name).is_some()) {
+                own::remove(disk, &contents.join(name), Layout::Contents.role(name)).await?;
+            }
+        }
+        Removal::Segment(file) => {
+            let segments = contents.join(SEGMENTS);
+            if disk.entry_kind(&segments).await? == Some(EntryKind::Directory) {
+                own::remove(disk, &segments.join(&file), Layout::Segments.role(&file)).await?;
+            }
+        }
+    }
+    Ok(())
 }

@@ -12,7 +12,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cairn_catalog::embedded::log::supervisor::{ZonePhase, ZoneStatus};
-use cairn_disk::zone_directory::{self, Inspection};
+use cairn_disk::zone_directory::{self, Inspection, Removal};
 use cairn_disk::{Disk, Environment};
 use cairn_jobs::{Context, Job, JobError, Round};
 use cairn_mutation::{Rule, holds};
@@ -76,10 +76,14 @@ impl RetiredContents {
     /// Makes the zone's present contents readable, and returns the retired ones, oldest first.
     pub(super) async fn load(&self) -> io::Result<Vec<Directory>> {
         let (disk, path) = (self.environment.disk.clone(), self.path.clone());
+        let store = self.store;
         let listing = async move {
             let mut retired = Vec::new();
             for name in zone_directory::retired(&*disk, &path).await? {
-                retired.push((name.clone(), disk.metadata(&path.join(name)).await?.inode));
+                let contents = path.join(&name);
+                if !is_of_another_store(&*disk, &contents, store).await {
+                    retired.push((name, disk.metadata(&contents).await?.inode));
+                }
             }
             Ok((zone_directory::diverged(&*disk, &path).await?, retired))
         };
@@ -131,7 +135,7 @@ impl RetiredContents {
                 match self.chunks.chunks(&file).await {
                     None => has_unlisted = true,
                     Some(chunks) if replicator.are_intact(&chunks, context).await? => {
-                        self.remove(directory, Removal::File(file)).await?;
+                        self.remove(directory, segment(&file)).await?;
                     }
                     Some(_) => return Ok(false),
                 }
@@ -158,7 +162,7 @@ impl RetiredContents {
                     }
                 }
                 tracing::warn!(zone = %self.name, file = %file.display(), "low on space: deleting a retired segment that is safe elsewhere");
-                self.remove(directory, Removal::File(file)).await?;
+                self.remove(directory, segment(&file)).await?;
             }
         }
         Ok(())
@@ -171,12 +175,8 @@ impl RetiredContents {
     }
 }
 
-/// What to delete of a retired directory.
-enum Removal {
-    Everything,
-    /// Its log and its key-value store.
-    Catalog,
-    File(PathBuf),
+fn segment(file: &Path) -> Removal {
+    Removal::Segment(file.file_name().unwrap_or_default().to_string_lossy().into_owned())
 }
 
 async fn remove(
@@ -193,18 +193,11 @@ async fn remove(
     if !is_own || disk.metadata(&contents).await?.inode != *inode {
         return Err(io::Error::other(format!("{} is not this zone's retired directory", contents.display())));
     }
-    match removal {
-        Removal::Everything => zone_directory::remove_retired(disk, path, name).await,
-        Removal::File(file) => disk.remove_file(&file).await,
-        Removal::Catalog => {
-            for name in disk.read_directory(&contents).await? {
-                if name.starts_with("log-") || name.starts_with("checkpoint-") {
-                    disk.remove_directory_all(&contents.join(name)).await?;
-                }
-            }
-            Ok(())
-        }
-    }
+    zone_directory::remove_retired(disk, path, name, removal).await
+}
+
+async fn is_of_another_store(disk: &dyn Disk, contents: &Path, store: StoreId) -> bool {
+    matches!(zone_directory::inspect(disk, contents).await, Ok(Inspection::Identity(identity)) if identity.store != store)
 }
 
 async fn is_of(disk: &dyn Disk, path: &Path, (store, zone): (StoreId, &ZoneName)) -> io::Result<bool> {

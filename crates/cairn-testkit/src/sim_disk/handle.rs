@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_disk::{Disk, File, LockGuard, Metadata, OpenMode};
+use cairn_disk::{Disk, EntryKind, File, LockGuard, Metadata, OpenMode};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use rand::Rng;
@@ -110,6 +110,13 @@ impl Disk for SimDisk {
         })
     }
 
+    fn entry_kind<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<Option<EntryKind>>> {
+        Box::pin(async move {
+            self.enter(path, Operation::Lookup).await?;
+            self.with(|machine| Ok(machine.state.entry_kind(path)))
+        })
+    }
+
     fn read_directory<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<Vec<String>>> {
         Box::pin(async move {
             self.enter(path, Operation::Lookup).await?;
@@ -145,10 +152,10 @@ impl Disk for SimDisk {
         })
     }
 
-    fn remove_directory_all<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<()>> {
+    fn remove_directory<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(async move {
             self.enter(path, Operation::Name).await?;
-            self.with(|machine| machine.state.remove_directory_all(path))
+            self.with(|machine| machine.state.remove_directory(path))
         })
     }
 

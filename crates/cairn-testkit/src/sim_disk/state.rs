@@ -241,6 +241,11 @@ impl State {
         Ok(metadata)
     }
 
+    pub(super) fn entry_kind(&self, path: &Path) -> Option<cairn_disk::EntryKind> {
+        let is_file = self.files.contains_key(&self.lookup(path).ok()?);
+        Some(if is_file { cairn_disk::EntryKind::File } else { cairn_disk::EntryKind::Directory })
+    }
+
     pub(super) fn metadata_of(&self, inode: Inode) -> io::Result<cairn_disk::Metadata> {
         let (length, links) = match (self.files.get(&inode), self.directories.get(&inode)) {
             (Some(file), _) => (file.current.len() as u64, file.links),
@@ -331,7 +336,14 @@ impl State {
         Ok(())
     }
 
-    pub(super) fn remove_directory_all(&mut self, path: &Path) -> io::Result<()> {
+    pub(super) fn remove_directory(&mut self, path: &Path) -> io::Result<()> {
+        if !self.read_directory(path)?.is_empty() {
+            return Err(io::ErrorKind::DirectoryNotEmpty.into());
+        }
+        self.remove_directory_all(path)
+    }
+
+    fn remove_directory_all(&mut self, path: &Path) -> io::Result<()> {
         let inode = self.lookup(path)?;
         let (parent, name) = self.parent_of(path)?;
         self.unlink_below(inode);

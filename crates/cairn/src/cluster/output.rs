@@ -1,6 +1,6 @@
 //! The output directory. It holds secrets, so only its owner can enter it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
@@ -13,7 +13,8 @@ use super::state::State;
 
 const STATE: &str = "state.json";
 const SECRETS: &str = "secrets";
-/// Everything below it is generated.
+/// Lists the files below [`HOSTS`] that a run has written. No other file is deleted (L15).
+const GENERATED: &str = "generated";
 pub const HOSTS: &str = "hosts";
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
@@ -27,8 +28,11 @@ pub struct Output {
 impl Output {
     /// Refuses a directory that holds something else. Creates nothing.
     pub fn open(directory: PathBuf) -> Result<Self, String> {
-        let is_own = [STATE, SECRETS].iter().any(|name| directory.join(name).exists());
-        let is_free = !directory.exists() || fs::read_dir(&directory).is_ok_and(|mut entries| entries.next().is_none());
+        let is_own = directory.join(STATE).exists() || directory.join(SECRETS).join("cluster-id").exists();
+        // An administrator may have supplied secrets before the first run.
+        let has_only_secrets =
+            |mut entries: fs::ReadDir| entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == SECRETS));
+        let is_free = !directory.exists() || fs::read_dir(&directory).is_ok_and(has_only_secrets);
         if is_own || is_free {
             return Ok(Self { directory });
         }
@@ -71,12 +75,46 @@ impl Output {
             }
             fs::set_permissions(&self.directory, fs::Permissions::from_mode(0o700))?;
             replace(&self.directory.join(STATE), &(serde_json::to_string_pretty(state)? + "\n"))?;
-            if self.directory.join(HOSTS).exists() {
-                fs::remove_dir_all(self.directory.join(HOSTS))?;
-            }
+            self.remove_generated(files)?;
+            let list: Vec<&str> = files.keys().map(String::as_str).filter(|path| Path::new(path).starts_with(HOSTS)).collect();
+            replace(&self.directory.join(GENERATED), &(list.join("\n") + "\n"))?;
             files.iter().try_for_each(|(path, text)| create(&self.directory.join(path), text).map(drop))
         };
         write_all().map_err(|error: io::Error| format!("cannot write to {}: {error}", self.directory.display()))
+    }
+
+    /// Removes the previous run's files below [`HOSTS`]. Release 0.6.0 wrote no list of them, so what it has left besides `files`
+    /// is moved away: a host must not install a file that is no longer generated.
+    fn remove_generated(&self, files: &Files) -> io::Result<()> {
+        let hosts = self.directory.join(HOSTS);
+        let list = read(&self.directory.join(GENERATED)).map_err(io::Error::other)?;
+        let listed = list.iter().flat_map(|list| list.lines()).chain(files.keys().map(String::as_str));
+        if hosts.is_dir() {
+            remove_listed(&hosts, &listed.map(|path| self.directory.join(path)).collect())?;
+        }
+        if list.is_none() && hosts.exists() {
+            fs::rename(&hosts, hosts.with_extension("old"))?;
+        }
+        Ok(())
+    }
+}
+
+/// Removes the listed files below a directory, and their directories if these are then empty. It follows no link below it.
+fn remove_listed(directory: &Path, listed: &BTreeSet<PathBuf>) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        let path = entry.path();
+        if !entry.file_type()?.is_dir() {
+            if listed.contains(&path) {
+                fs::remove_file(&path)?;
+            }
+        } else if listed.iter().any(|file| file.starts_with(&path)) {
+            remove_listed(&path, listed)?;
+        }
+    }
+    match fs::remove_dir(directory) {
+        Err(error) if matches!(error.kind(), io::ErrorKind::DirectoryNotEmpty | io::ErrorKind::NotADirectory) => Ok(()),
+        removed => removed,
     }
 }
 

@@ -320,3 +320,23 @@ fn a_rotation_accepts_both_generations_while_the_hosts_change_from_one_to_the_ot
     assert!(workstation.rotate(Step::Trust).unwrap_err().contains("generation-3/ca.key is missing"));
     assert!(workstation.rotate(Step::Back).unwrap().contains("has the step `retire` of rotation 1") && presented() == new);
 }
+
+/// L15.
+#[test]
+fn files_that_no_run_has_written_are_kept() {
+    let workstation = Workstation::new();
+    fs::create_dir_all(workstation.path("secrets")).unwrap();
+    fs::write(workstation.path("README.md"), "another project").unwrap();
+    assert!(workstation.run(example(), false).unwrap_err().contains("was not written by this command"));
+    fs::remove_file(workstation.path("README.md")).unwrap();
+
+    workstation.run(example(), false).unwrap();
+    fs::write(workstation.path("hosts/gland-1/notes.txt"), "mine").unwrap();
+    workstation.run(example(), false).unwrap();
+    assert_eq!(workstation.read("hosts/gland-1/notes.txt"), "mine");
+    // As after release 0.6.0.
+    fs::remove_file(workstation.path("generated")).unwrap();
+    workstation.run(example(), false).unwrap();
+    assert_eq!(workstation.read("hosts.old/gland-1/notes.txt"), "mine");
+    assert!(!workstation.path("hosts.old/geneva-1").exists() && workstation.path("hosts/gland-1/install.sh").exists());
+}

@@ -249,7 +249,7 @@ async fn zones(environment: &Environment, found: Vec<(&ZoneLocation, std::io::Re
             Ok(Inspection::NoIdentity(reason)) => Finding::warning(
                 "zone",
                 format!("Zone {name} ({path}) has lost its data: {reason}."),
-                "Cairn sets its files aside and rebuilds it from the other two zones (L7).",
+                "Cairn sets its files aside and rebuilds it from the other two zones (L7), unless it is another store's (L15).",
                 "Check its disk. Do not change the other two zones.",
             ),
             Ok(Inspection::Foreign(reason)) => Finding::problem(

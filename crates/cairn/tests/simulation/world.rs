@@ -430,7 +430,7 @@ impl World {
         }
         let (file, length) = files[self.random.random_range(0..files.len())].clone();
         // The key-value model is not corrupted. The real store's response to corruption is tested on real files.
-        if length > 0 && !file.ends_with("store") {
+        if length > 0 && !file.ends_with(cairn_testkit::sim_engine::FILE) {
             let bit = self.random.random_range(0..length * 8);
             self.trace(&format!("bit {bit} of {} flips", file.display()));
             self.disk.flip_bit(&file, bit);

@@ -45,6 +45,12 @@ impl Entry {
 /// Checks that the manifest is intact and that every file in it exists, at about a microsecond per file. A directory without a
 /// store passes.
 pub(super) fn check(directory: &Path) -> Result<(), KeyValueError> {
+    // L15: the library would delete every file whose name starts with `v`, as an old manifest.
+    for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
+        if entry.file_name().to_string_lossy().strip_prefix('v').is_some_and(|rest| rest.parse::<u64>().is_err()) {
+            return Err(KeyValueError::corrupt(&entry.path(), "Cairn did not write this file; move it away"));
+        }
+    }
     for entry in entries(directory)? {
         match entry.file.metadata() {
             Ok(_) => {}

@@ -121,7 +121,7 @@ async fn spread(location: &Location, probed: Probed, emptied: Vec<(Location, Pro
             zone: other.name().clone(),
             incarnation: Incarnation(marks[other.zone.get()].incarnation),
             state: ZoneState::Rebuilding,
-            catalog: 0,
+            catalog: zone_directory::free_catalog(&*other.environment.disk, &other.path, 0).await?,
             origin: None,
             ..directory.identity()
         };

@@ -125,13 +125,15 @@ impl Location {
     }
 
     /// Fails if a foreign directory has appeared at the path since the last probe. It must not be modified (L9).
-    pub(super) async fn check_own(&self, store: StoreId) -> io::Result<()> {
-        let is_own = match self.inspect().await? {
-            Inspection::Identity(identity) => self.is_identified_by(&identity, Some(store)),
+    pub(super) async fn check_own(&self, store: StoreId) -> io::Result<Inspection> {
+        let inspection = self.inspect().await?;
+        let is_own = match &inspection {
+            Inspection::Identity(identity) => self.is_identified_by(identity, Some(store)),
             Inspection::Foreign(_) => false,
-            Inspection::Empty { .. } | Inspection::NoIdentity(_) => true,
+            Inspection::NoIdentity(_) => self.other_store(store).await.is_none(),
+            Inspection::Empty { .. } => true,
         };
-        if is_own || !holds(Rule::L9) { Ok(()) } else { Err(io::Error::other("its directory was replaced")) }
+        if is_own || !holds(Rule::L9) { Ok(inspection) } else { Err(io::Error::other("its directory was replaced")) }
     }
 
     /// Whether the identity names this zone and, if one is known, this store.
@@ -164,7 +166,14 @@ impl Location {
             Inspection::Identity(identity) => identity,
             Inspection::Foreign(reason) => return only(Found::Refused(reason)),
             Inspection::Empty { .. } => return only(Found::Empty),
-            Inspection::NoIdentity(reason) => return only(Found::DataLost(reason)),
+            Inspection::NoIdentity(reason) => {
+                if let Some(store) = store
+                    && let Some(other) = self.other_store(store).await
+                {
+                    return only(Found::Refused(format!("{reason}, and its log belongs to another store, {other}")));
+                }
+                return only(Found::DataLost(reason));
+            }
         };
         if !self.is_identified_by(&identity, store) {
             // The caller refuses it because of its identity (L9). Its log must not be opened.

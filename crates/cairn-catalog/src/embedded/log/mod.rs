@@ -20,6 +20,7 @@ mod spares;
 mod start;
 pub mod statistics;
 pub mod supervisor;
+mod unidentified;
 mod watchdog;
 pub mod worker;
 pub mod writes;

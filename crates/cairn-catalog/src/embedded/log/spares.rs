@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use cairn_disk::preallocation::Preallocation;
+use cairn_disk::zone_directory::is_log_file;
 use cairn_disk::{Disk, OpenMode};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -42,17 +43,21 @@ impl Spares {
     pub(super) async fn find(disk: Arc<dyn Disk>, path: PathBuf, file_bytes: u64, files_max: usize) -> io::Result<Arc<Self>> {
         let mut ready = Ready::default();
         for name in disk.read_directory(&path).await? {
-            let Some(number) = name.strip_prefix("spare-") else { continue };
-            if let Some(number) = number.parse::<u64>().ok().filter(|number| *number <= COUNT_MAX) {
+            let Some(number) = name.strip_prefix("spare-").and_then(|number| number.parse::<u64>().ok()) else { continue };
+            let is_in_range = number <= COUNT_MAX;
+            if is_in_range {
                 ready.number_next = ready.number_next.max(number + 1);
-                let file = path.join(&name);
-                if ready.files.len() < files_max && disk.metadata(&file).await?.length >= file_bytes {
-                    ready.files.push_back(file);
-                    continue;
-                }
             }
-            // The file is incomplete, too small, surplus or misnamed.
-            disk.remove_file(&path.join(&name)).await?;
+            if !is_log_file(&*disk, &path, &name).await? {
+                continue;
+            }
+            let file = path.join(&name);
+            if is_in_range && ready.files.len() < files_max && disk.metadata(&file).await?.length >= file_bytes {
+                ready.files.push_back(file);
+            } else {
+                // The file is incomplete, too small, surplus or misnumbered.
+                disk.remove_file(&file).await?;
+            }
         }
         let (wanted, has_grown, is_short) = Default::default();
         Ok(Arc::new(Self { disk, path, file_bytes, files_max, ready: Mutex::new(ready), wanted, has_grown, is_short }))

@@ -22,7 +22,7 @@ use cairn_types::{Backoff, Incarnation, StoreId};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use self::compare::{check_history, common_position, matches_log};
+use self::compare::{check_history, common_position, keep_unidentified, matches_log};
 pub(super) use self::task::Task;
 pub use self::task::ZonePhase;
 use self::task::{Failure, NO_LOG_TO_COMPARE, Old, gone};
@@ -552,7 +552,7 @@ impl<M: Machine> Supervisor<M> {
     }
 
     /// Gives the zone a new, empty incarnation and rebuilds its catalog.
-    async fn new_incarnation(&mut self, reason: &str, begun: Option<Incarnation>, keep: Keep) -> Result<Ended, Failure> {
+    async fn new_incarnation(&mut self, reason: &str, begun: Option<Incarnation>, mut keep: Keep) -> Result<Ended, Failure> {
         self.publish(ZonePhase::Rebuilding { reason: reason.to_owned(), rows: 0 }, None);
         self.wait_until_serving().await?;
         self.trusted_index = None;
@@ -569,10 +569,17 @@ impl<M: Machine> Supervisor<M> {
                 .map_err(|error| Failure::Retry(error.to_string()))?
         };
         self.location.check_mount(&self.mount_points).await?;
-        self.location.check_own(self.store).await?;
-        zone_directory::retire_contents(&*disk, &path, &old.to_string(), keep).await?;
-        if keep != Keep::Nothing {
-            tracing::warn!(directory = %path.display(), "the zone's other history is kept in a subdirectory named diverged-N-M");
+        if let Inspection::NoIdentity(_) = self.location.check_own(self.store).await? {
+            let logs = self.location.intact_logs(self.store).await;
+            keep = keep.max(keep_unidentified(&self.history().await?, logs, self.settings.source_timeout).await?);
+            // Reading the logs takes time.
+            self.location.check_own(self.store).await?;
+        }
+        if let Some(kept) = zone_directory::retire_contents(&*disk, &path, &old.to_string(), keep).await? {
+            tracing::warn!(
+                directory = %kept.display(),
+                "the zone may hold writes that the store lacks; its old contents stay here until an administrator deletes them"
+            );
         }
         let format = self.shared.format.borrow().0;
         let identity = Identity {

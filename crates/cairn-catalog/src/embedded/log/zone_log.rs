@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use cairn_disk::preallocation::{Preallocation, extend};
-use cairn_disk::zone_directory::ZoneDirectory;
+use cairn_disk::zone_directory::{self, ZoneDirectory};
 use cairn_disk::{Disk, File, OpenMode};
 use cairn_mutation::{Rule, holds};
 use cairn_types::StoreId;
@@ -181,13 +181,13 @@ fn file_name(generation: u64) -> String {
 }
 
 /// The inverse of [`file_name`]; `None` for any other name.
-fn generation_of(name: &str) -> Option<u64> {
+pub(super) fn generation_of(name: &str) -> Option<u64> {
     let generation = u64::from_str_radix(name.strip_suffix(".log")?, 16).ok()?;
     (file_name(generation) == name).then_some(generation)
 }
 
 impl ZoneLog {
-    /// Creates an empty log after `base` in a directory that is not in use yet, deleting its contents.
+    /// Creates an empty log after `base` in a directory that is not in use yet, deleting any log that it holds.
     pub async fn create(
         directory: Arc<ZoneDirectory>,
         path: PathBuf,
@@ -196,10 +196,7 @@ impl ZoneLog {
         cut_epoch: u64,
     ) -> io::Result<Self> {
         let disk = directory.disk().clone();
-        match disk.remove_directory_all(&path).await {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
+        zone_directory::remove_log(&*disk, &path).await?;
         disk.create_subdirectory(&path).await?;
         disk.sync_directory(directory.path()).await?;
         let spares = Spares::find(disk.clone(), path.clone(), settings.file_bytes, settings.spare_files).await?;
@@ -257,7 +254,8 @@ impl ZoneLog {
         };
         let mut generations: Vec<u64> = names.iter().filter_map(|name| generation_of(name)).collect();
         generations.sort_unstable();
-        let mut obsolete: Vec<String> = names.into_iter().filter(|name| name.strip_suffix(".new").is_some()).collect();
+        let mut obsolete: Vec<String> =
+            names.into_iter().filter(|name| name.strip_suffix(".new").and_then(generation_of).is_some()).collect();
         let generation_next = generations.last().map_or(1, |generation| generation.saturating_add(1));
         let mut scans: Vec<Scan> = Vec::new();
         for generation in generations.iter().copied() {

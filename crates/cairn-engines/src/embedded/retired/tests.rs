@@ -48,9 +48,9 @@ async fn third_incarnation(store: StoreId) -> (SimDisk, Environment) {
         origin: None,
     };
     drop(ZoneDirectory::create(environment.disk.clone(), &path(1), identity).await.unwrap());
-    let contents = |name: &str, length| (PathBuf::from(name), vec![1; length]);
+    let contents = |name: &str, length| (Path::new(name).join("segments/segment-00000000"), vec![0; length]);
     // Incarnation 10 must sort after incarnation 9.
-    let files = BTreeMap::from([contents("retired-10-0/segments/a", 2_000), contents("retired-9-0/segments/a", 1_000)]);
+    let files = BTreeMap::from([contents("retired-10-0", 2_000), contents("retired-9-0", 1_000)]);
     disk.write_inside(&path(1), &files);
     (disk, environment)
 }

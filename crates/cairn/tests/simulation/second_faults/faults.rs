@@ -180,7 +180,11 @@ impl Site {
         tracing::info!("{} is unreadable", file.display());
         let kind = *[ErrorKind::PermissionDenied, ErrorKind::Other].choose(&mut self.random).unwrap();
         self.disk.fail(file, &[Operation::Lookup, Operation::Read], kind, 1);
-        let store = file.parent().filter(|_| file.ends_with("store")).and_then(|directory| self.engine.number(directory));
+        let store = file
+            .ancestors()
+            .nth(2)
+            .filter(|_| file.ends_with(cairn_testkit::sim_engine::FILE))
+            .and_then(|directory| self.engine.number(directory));
         if let Some(store) = store {
             self.engine.damage(store).lock().is_unreadable = true;
         }

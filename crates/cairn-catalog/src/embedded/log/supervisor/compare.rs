@@ -9,7 +9,7 @@ use crate::embedded::log::batch::{Position, ZoneMark};
 use crate::embedded::log::decide::{DIVERGED, Member};
 use crate::embedded::log::divergence::{Evidence, with_mark};
 use crate::embedded::log::events::History;
-use crate::embedded::log::outline::Includes;
+use crate::embedded::log::outline::{Includes, Outline};
 use crate::embedded::log::worker::LogWorker;
 
 const NEEDS_CHOICE: &str = "it may hold writes that the other zones do not have. Stop the gateway and run `cairn admin zone \
@@ -37,6 +37,28 @@ pub(super) async fn check_history(
         Some(keep) => Some(Task::NewIncarnation(DIVERGED.to_owned(), None, keep)),
         None => Some(Task::Reprobe(ZonePhase::Refused(NEEDS_CHOICE.to_owned()))),
     })
+}
+
+/// L15: what to keep of a zone without an identity, given its intact logs. Only the serving log can prove that it is no newer.
+pub(super) async fn keep_unidentified(
+    history: &History,
+    logs: Option<Vec<(Position, Outline)>>,
+    timeout: Duration,
+) -> Result<Keep, Failure> {
+    let Some(logs) = logs else { return Ok(Keep::Everything) };
+    let mut keep = Keep::Nothing;
+    for (last, outline) in logs {
+        if includes(history, last, timeout).await? == Includes::Yes {
+            continue;
+        }
+        if includes(history, outline.changed(), timeout).await? != Includes::Yes {
+            return Ok(Keep::Everything);
+        }
+        if includes(history, outline.committed(), timeout).await? != Includes::Yes {
+            keep = Keep::Catalog;
+        }
+    }
+    Ok(keep)
 }
 
 /// Whether the serving log includes this batch.

@@ -65,8 +65,7 @@ impl<M: Machine> Supervisor<M> {
     }
 
     async fn copy_catalog_held(&mut self, directory: Arc<ZoneDirectory>, reason: &str, old: Old) -> Result<Ended, Failure> {
-        directory.remove_other_catalogs().await?;
-        let catalog = directory.identity().catalog + 1;
+        let catalog = directory.remove_other_catalogs().await?;
         let made = self.make_catalog(&directory, catalog, reason, old).await;
         if made.is_err() {
             // The partial copy may have filled the disk.

@@ -1,0 +1,47 @@
+//! Reads the logs of a zone whose identity file is missing or corrupt. They show whose zone it is, and how new (L15).
+
+use std::sync::atomic::AtomicU64;
+
+use cairn_disk::{OpenMode, zone_directory};
+use cairn_types::StoreId;
+
+use super::batch::{FILE_HEADER_LENGTH, FileHeader, Position};
+use super::location::Location;
+use super::outline::Outline;
+use super::zone_log::{OpenError, ZoneLog, generation_of};
+
+impl Location {
+    /// A store other than this one that a readable log file names.
+    pub(super) async fn other_store(&self, store: StoreId) -> Option<StoreId> {
+        let disk = &*self.environment.disk;
+        for log in zone_directory::logs(disk, &self.path).await.unwrap_or_default() {
+            let path = self.path.join(log);
+            let names = disk.read_directory(&path).await.unwrap_or_default();
+            for name in names.iter().filter(|name| generation_of(name).is_some()) {
+                let read =
+                    async { disk.open(&path.join(name), OpenMode::Read).await?.read_at(0, FILE_HEADER_LENGTH as usize).await };
+                if let Some(header) = read.await.ok().and_then(|bytes| FileHeader::decode(&bytes))
+                    && header.store != store
+                {
+                    return Some(header.store);
+                }
+            }
+        }
+        None
+    }
+
+    /// The last batch and the outline of each log. `None` unless the zone has a log, and each is an intact one of this store.
+    pub(super) async fn intact_logs(&self, store: StoreId) -> Option<Vec<(Position, Outline)>> {
+        let disk = &*self.environment.disk;
+        let mut logs = Vec::new();
+        for name in zone_directory::logs(disk, &self.path).await.ok()? {
+            match ZoneLog::scan(disk, self.path.join(name), store, self.find_change, &AtomicU64::new(0)).await {
+                Ok((log, outline)) => logs.push((log.end().position, outline)),
+                // A copy of the catalog was interrupted before its log had a file.
+                Err(OpenError::Missing) => {}
+                Err(_) => return None,
+            }
+        }
+        if logs.is_empty() { None } else { Some(logs) }
+    }
+}
