@@ -172,7 +172,8 @@ impl Turn<'_> {
         };
         client(self.gateway, bucket).put(key, &object).await.map_err(text)?;
         if bucket != self.ledger.expiring {
-            store.storage().catalog().trash_bucket(bucket).await.map_err(text)?;
+            let request = cairn_catalog::TrashBucket { bucket, period: store.config().trash.keep_for };
+            store.storage().catalog().trash_bucket(request).await.map_err(text)?;
         }
         self.ledger.add_doomed(bucket, key, object, since);
         Ok(())
