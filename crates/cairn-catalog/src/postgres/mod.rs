@@ -50,6 +50,7 @@ pub use backups::{BackupReport, Backups, PendingRestore};
 pub use failover::cloudnativepg::{CloudNativePg, CloudNativePgSettings, CloudNativePgState};
 pub use failover::decisions;
 pub use failover::election::Divergence;
+pub use failover::gate;
 pub use failover::patroni::{ElectionSettings, EtcdUser, Patroni, PatroniSettings};
 pub use failover::server_reports::{ServerReport, ServerRole};
 pub use failover::witness::{EarlyFailover, Witness};

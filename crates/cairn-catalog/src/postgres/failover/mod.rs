@@ -7,6 +7,7 @@
 //!   votes.
 //! - **Reads from the standbys** (P6, P10): `probes` feeds `standbys`, and `early_reads` serves old rows sooner.
 //! - **Elections** (P11, P12): `election` compares each server's `history` with the `receipts`.
+//! - **Approvals** (ADR 108): [`gate`] decides before a promotion. Only the model calls it.
 //! - **Lost commits** (P5): `acked_commits` and `major_upgrade`.
 //! - **Reports** for administrators: `members` and `server_reports`.
 
@@ -15,6 +16,7 @@ pub(super) mod cloudnativepg;
 pub mod decisions;
 pub(super) mod early_reads;
 pub(super) mod election;
+pub mod gate;
 pub(super) mod heartbeat;
 mod history;
 mod major_upgrade;
