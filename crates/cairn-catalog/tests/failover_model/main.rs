@@ -1,6 +1,7 @@
 //! A model of the PostgreSQL failover (P3 to P13), checked with Stateright. See docs/development/failover-model.md.
 
 mod cloudnativepg;
+mod gate;
 mod gateways;
 mod oracle;
 mod patroni;

@@ -64,12 +64,13 @@ pub const STEPS: &[Step] = &[
         paths: &[
             "crates/cairn-catalog/tests/failover_model",
             "crates/cairn-catalog/src/postgres/failover/decisions.rs",
+            "crates/cairn-catalog/src/postgres/failover/gate.rs",
             "crates/cairn-catalog/src/postgres/failover/cloudnativepg/rejoin/decisions.rs",
             "crates/cairn-types/src/failover.rs",
         ],
         load: Load::Background,
-        seconds: 360,
-        cpu_seconds: 360,
+        seconds: 430,
+        cpu_seconds: 430,
         run: cargo::failover_model,
         ..SUITE
     },

@@ -1,0 +1,152 @@
+//! A model of the promotion gate under an arbitrary cluster manager (ADR 108). It calls the product's `decide` and `permits`.
+
+mod driver;
+mod recovery;
+mod scenario;
+mod server;
+mod state;
+mod unmodelled;
+
+use self::scenario::Event::{Read, SlowReplay, TornPromotion};
+use self::scenario::{Condition, Scenario};
+
+/// Exhaustive searches. Each one also checks from every state that elections resume.
+mod safety {
+    use super::*;
+
+    #[test]
+    fn one_promotion_with_every_event() {
+        Scenario::patroni(&[SlowReplay, TornPromotion, Read]).verify();
+        Scenario::cloudnativepg(&[SlowReplay, TornPromotion, Read]).verify();
+    }
+
+    #[test]
+    fn two_promotions() {
+        Scenario::patroni(&[TornPromotion]).promotions(2).verify();
+        Scenario::cloudnativepg(&[TornPromotion]).promotions(2).verify();
+    }
+
+    #[test]
+    #[ignore = "suite: failover-model"]
+    fn two_writes_with_every_event() {
+        Scenario::patroni(&[SlowReplay, TornPromotion, Read]).writes(2).verify();
+        Scenario::cloudnativepg(&[SlowReplay, TornPromotion, Read]).writes(2).verify();
+    }
+
+    #[test]
+    #[ignore = "suite: failover-model"]
+    fn two_promotions_with_every_event() {
+        Scenario::patroni(&[SlowReplay, TornPromotion, Read]).promotions(2).verify();
+        Scenario::cloudnativepg(&[SlowReplay, TornPromotion, Read]).promotions(2).verify();
+    }
+
+    #[test]
+    #[ignore = "suite: failover-model"]
+    fn two_promotions_with_two_writes() {
+        Scenario::patroni(&[]).promotions(2).writes(2).verify();
+        Scenario::cloudnativepg(&[]).promotions(2).writes(2).verify();
+    }
+
+    #[test]
+    #[ignore = "suite: failover-model"]
+    fn three_promotions() {
+        Scenario::patroni(&[]).promotions(3).verify();
+        Scenario::cloudnativepg(&[]).promotions(3).verify();
+    }
+}
+
+/// Each condition is needed. A search in `safety` covers each of these scenarios with all conditions, and finds nothing.
+mod without {
+    use super::*;
+
+    #[test]
+    fn the_end_of_every_lease() {
+        Scenario::patroni(&[]).without(Condition::Fenced).find(|_, state| state.has_lost_write());
+    }
+
+    #[test]
+    fn a_second_server() {
+        Scenario::patroni(&[]).without(Condition::SecondServer).find(|_, state| state.has_lost_write());
+    }
+
+    #[test]
+    fn the_comparison_of_positions() {
+        Scenario::patroni(&[]).without(Condition::Position).find(|_, state| state.has_lost_write());
+    }
+
+    #[test]
+    fn a_final_position() {
+        Scenario::patroni(&[SlowReplay]).without(Condition::FinalPosition).find(|_, state| state.has_lost_write());
+    }
+
+    #[test]
+    fn the_timeline_of_received_wal() {
+        let scenario = Scenario::patroni(&[SlowReplay]).promotions(2);
+        scenario.without(Condition::ReceivedTimeline).find(|_, state| state.has_incomplete_approval());
+    }
+
+    #[test]
+    fn the_approved_timeline() {
+        let scenario = Scenario::patroni(&[]).promotions(2);
+        scenario.without(Condition::ApprovedTimeline).find(|_, state| state.has_reused_timeline());
+    }
+
+    #[test]
+    fn the_replay_of_the_approved_timeline() {
+        let scenario = Scenario::patroni(&[]).promotions(2);
+        scenario.without(Condition::ReplayedTimeline).find(|_, state| state.has_incomplete_approval());
+    }
+
+    #[test]
+    fn comparing_the_fence() {
+        Scenario::patroni(&[]).without(Condition::SameFence).find(|_, state| state.has_lost_write());
+    }
+
+    #[test]
+    fn comparing_the_record() {
+        Scenario::patroni(&[]).without(Condition::SameRecord).find(|_, state| state.has_reused_timeline());
+    }
+
+    #[test]
+    fn the_check_by_gateways() {
+        Scenario::patroni(&[]).without(Condition::GatewaysCheck).find(|_, state| state.has_lost_write());
+        Scenario::patroni(&[]).without(Condition::GatewaysCheck).find(|_, state| state.has_stale_read());
+    }
+
+    #[test]
+    fn the_check_before_a_rewind() {
+        Scenario::patroni(&[]).without(Condition::RewindsCheck).find(|_, state| state.has_lost_write());
+    }
+
+    #[test]
+    fn withdrawals() {
+        for scenario in [Scenario::patroni(&[]), Scenario::cloudnativepg(&[])] {
+            scenario.without(Condition::Withdrawal).find(|scenario, state| !recovery::keeps_running_primary(scenario, state));
+        }
+    }
+
+    #[test]
+    fn a_response_before_a_withdrawal() {
+        Scenario::patroni(&[]).without(Condition::ApprovedResponds).find(|_, state| state.has_lost_write());
+    }
+
+    #[test]
+    fn an_unused_timeline_before_a_withdrawal() {
+        Scenario::patroni(&[]).without(Condition::Unused).find(|_, state| state.has_lost_write());
+    }
+
+    #[test]
+    fn a_restart_before_a_withdrawal() {
+        Scenario::patroni(&[]).without(Condition::Restarted).find(|_, state| state.has_lost_write());
+    }
+
+    #[test]
+    fn a_revocation_before_a_withdrawal() {
+        Scenario::cloudnativepg(&[]).without(Condition::Revoked).find(|_, state| state.has_lost_write());
+    }
+
+    #[test]
+    fn a_query_after_the_revocation() {
+        Scenario::cloudnativepg(&[]).without(Condition::QueriedAfterRevocation).find(|_, state| state.has_lost_write());
+    }
+}

@@ -1,0 +1,93 @@
+//! Shows that elections resume once the faults end.
+//!
+//! Stateright's `eventually` overlooks cycles, and this model is full of them. Instead, each state is the start of runs without
+//! faults, which must end in a lease. The search's bounds do not apply to these runs. The cluster manager starts with any
+//! candidate, and chooses the next server after each refusal.
+
+use cairn_catalog::postgres::gate::Decision;
+
+use super::driver;
+use super::scenario::Scenario;
+use super::server::Role;
+use super::state::{Action, State};
+use crate::scenario::Manager;
+use crate::servers::{NAMES, Name};
+
+/// Two revocations, a restart, a withdrawal, an approval, and the decision to keep the new primary.
+const DECISIONS_MAX: usize = 6;
+
+/// A stalled driver either ends or writes, and the search visits both results without a run.
+pub fn resumes(scenario: &Scenario, state: &State) -> bool {
+    state.run.is_some() || resumes_with(scenario, state, &NAMES)
+}
+
+/// A cluster manager holds no election while its primary runs. If no successor has started, that primary must serve again.
+pub fn keeps_running_primary(scenario: &Scenario, start: &State) -> bool {
+    let newest = NAMES.map(|name| start[name].newest_timeline).into_iter().max();
+    let primary = NAMES.into_iter().find(|name| start[*name].is_primary() && Some(start[*name].newest_timeline) == newest);
+    let mut state = *start;
+    start.run.is_some() || primary.is_none_or(|primary| elect(scenario, &mut state, &NAMES, primary))
+}
+
+/// While a gateway has a lease, any two servers can continue without the third.
+pub fn survives_any_loss(scenario: &Scenario, state: &State) -> bool {
+    state.run.is_some() || !state.has_lease() || NAMES.into_iter().all(|lost| resumes_with(scenario, state, &lost.others()))
+}
+
+fn resumes_with(scenario: &Scenario, start: &State, running: &[Name]) -> bool {
+    (0..running.len()).all(|first| {
+        let mut state = *start;
+        for name in NAMES {
+            state[name].is_leased = false;
+        }
+        let mut candidates = running.iter().cycle().skip(first).take(running.len());
+        candidates.any(|candidate| elect(scenario, &mut state, running, *candidate))
+    })
+}
+
+/// Follows the gate's decisions on one candidate. Returns whether a gateway gets a lease.
+fn elect(scenario: &Scenario, state: &mut State, running: &[Name], candidate: Name) -> bool {
+    for _ in 0..DECISIONS_MAX {
+        for &name in running {
+            if state[name].role == Role::Promoting {
+                state.take(scenario, Action::Promote(name));
+            }
+            // Patroni demotes a primary that lacks the leader lock.
+            if scenario.manager == Manager::Patroni && name != candidate && state[name].is_primary() {
+                state.take(scenario, Action::Restart(name));
+            }
+            state[name].replay_all();
+        }
+        let reports = running.iter().map(|name| state[*name].report(*name)).collect();
+        let decision = driver::ask(scenario, state.record, candidate, true, reports);
+        if let Some((record, is_approval)) = driver::to_write(decision) {
+            driver::write(state, record, is_approval);
+        }
+        match decision {
+            Decision::Keep => return serve(scenario, state, running, candidate),
+            Decision::Approve(_) => {
+                state.take(scenario, Action::Admit);
+                state.take(scenario, Action::Promote(candidate));
+            }
+            Decision::Restart(name) => {
+                state.take(scenario, Action::Restart(name));
+            }
+            Decision::Revoke(_) | Decision::Withdraw(_) => {}
+            Decision::Refuse(_) => return false,
+        }
+    }
+    false
+}
+
+/// Every running server must be able to follow the primary.
+fn serve(scenario: &Scenario, state: &mut State, running: &[Name], primary: Name) -> bool {
+    for &standby in running.iter().filter(|name| **name != primary) {
+        state.take(scenario, Action::Rewind { target: standby, source: primary });
+        while state.take(scenario, Action::Receive { standby, primary }).is_some() {}
+        state[standby].replay_all();
+        if state[standby].wal != state[primary].wal {
+            return false;
+        }
+    }
+    state.take(scenario, Action::TakeLease(primary)).is_some()
+}
