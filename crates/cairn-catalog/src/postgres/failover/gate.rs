@@ -1,11 +1,11 @@
 //! The promotion gate: which server may become the primary, decided before its promotion (ADR 108).
 //!
-//! The witness holds one [`Record`]. Gateways use, and the cluster manager rewinds towards, only the primary that the record
-//! [permits](Record::permits). A *driver* changes the record in these steps, which the model in `tests/failover_model/gate`
-//! follows too:
+//! The witness holds one [`Record`]. Gateways use, and the cluster manager rewinds towards or copies, only the primary that the
+//! record [permits](Record::permits). A *driver* changes the record in these steps, which the model in
+//! `tests/failover_model/gate` follows too:
 //!
 //! 1. It reads the record and the fence from the witness.
-//! 2. It queries the servers, in any order, and calls [`decide`].
+//! 2. It queries the servers, in any order, and calls [`decide`], or [`decide_override`] for an administrator.
 //! 3. It writes the result with a compare-and-swap, which fails if the record or the fence has changed since step 1.
 //!
 //! No driver exists yet, and no gateway reads the record. `Name` is the cluster manager's name for a server.
@@ -16,7 +16,8 @@ use super::decisions::Lsn;
 
 /// Identifies one run of the process that promotes a server. A promotion that has not happened yet ends with that run.
 ///
-/// Under Patroni it is the postmaster's start time. Under CloudNativePG it is a hash of the instance manager's `sessionID`.
+/// Under Patroni it is the postmaster's start time, provided that only Patroni starts the postmaster. Under CloudNativePG it is a
+/// hash of the instance manager's `sessionID`.
 pub type Incarnation = i64;
 
 /// Which incarnations of an approved server can promote it.
@@ -53,23 +54,42 @@ pub struct Approval<Name> {
 pub struct Record<Name> {
     /// The cluster's system identifier.
     pub system: i64,
-    /// The timeline at which the record was created. Every later timeline was approved.
+    /// The timeline at which the record was created or last overridden. Every later timeline was approved.
     pub first_timeline: i64,
     /// The approval in force.
     pub approved: Approval<Name>,
     /// The approval that a withdrawal restores.
     pub previous: Option<Approval<Name>>,
+    /// The servers that have had no new copy since an override. Their timeline numbers can belong to another history.
+    pub excluded: [Option<Name>; 2],
 }
 
 impl<Name: PartialEq> Record<Name> {
-    /// Whether a gateway may take a lease on this primary, and whether another server may be rewound towards it.
+    /// Whether a gateway may take a lease on this primary, and whether another server may be rewound towards it or copy it.
     pub fn permits(&self, system: i64, server: &Name, timeline: i64) -> bool {
         system == self.system && *server == self.approved.server && timeline == self.approved.timeline
     }
+
+    /// Whether this server can be neither a candidate nor a second server.
+    pub fn excludes(&self, server: &Name) -> bool {
+        self.excluded.iter().flatten().any(|excluded| excluded == server)
+    }
+
+    /// Ends a server's exclusion. The caller has replaced all its data with a copy of a primary that this record permits.
+    pub fn readmit(&mut self, server: &Name) {
+        for excluded in &mut self.excluded {
+            excluded.take_if(|excluded| excluded == server);
+        }
+    }
+
+    /// No other server can have been approved since the override, so the approved one needs no proof.
+    fn excludes_both_others(&self) -> bool {
+        self.excluded.iter().all(Option::is_some)
+    }
 }
 
-/// A server's response. The server keeps running during the queries, so a driver must read the fields in this order, and
-/// discard the report if the server restarts meanwhile.
+/// A server's response. The server keeps running during the queries, so a driver must read the fields in this order. One SQL
+/// session must last for the whole report, because a backend's crash restarts recovery within the same incarnation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Report<Name> {
     /// The server.
@@ -95,6 +115,14 @@ pub struct Report<Name> {
 impl<Name> Report<Name> {
     fn position(&self) -> Lsn {
         self.replayed.max(self.received.unwrap_or(0))
+    }
+
+    /// The approved server has all the WAL of its own timeline, even if it died after it had written only the history file.
+    fn timeline_under(&self, approved: &Approval<Name>) -> i64
+    where
+        Name: PartialEq,
+    {
+        if self.server == approved.server { self.newest_timeline } else { self.timeline }
     }
 
     /// A timeline and a position that its WAL does not exceed. `None` while a restarted standby replays its local WAL, whose end
@@ -141,7 +169,7 @@ pub enum Decision<Name> {
     Approve(Record<Name>),
     /// Write this record, which narrows the permit, and start again.
     Revoke(Record<Name>),
-    /// Restart this server, which could still use its approval, and start again.
+    /// Restart this server, which could still use its approval, and start again. For an override, restart it as a standby.
     Restart(Name),
     /// Write this record, which lacks an approval that can never be used, and start again.
     Withdraw(Record<Name>),
@@ -160,15 +188,20 @@ pub enum Refusal<Name> {
     NoSecondServer,
     /// This server may have more WAL. The driver proposes it to the cluster manager.
     Behind(Name),
-    /// The candidate is not on the approved timeline. The driver makes the cluster manager choose another server.
-    WrongTimeline,
-    /// This server belongs to another cluster, or knows a timeline that was never approved. An administrator must decide.
+    /// The candidate is excluded, or is not on the approved timeline. The driver proposes this server to the cluster manager.
+    WrongTimeline(Name),
+    /// This server belongs to another cluster, or its timeline contradicts the record. An administrator must decide.
     Unapproved(Name),
 }
 
 /// Decides whether the candidate may become the primary.
 pub fn decide<Name: Clone + PartialEq>(record: &Record<Name>, observation: &Observation<'_, Name>) -> Decision<Name> {
     let approved = &record.approved;
+    let reports: Vec<_> = observation.reports.iter().filter(|report| !record.excludes(&report.server)).cloned().collect();
+    let observation = &Observation { reports: &reports, ..*observation };
+    if record.excludes(observation.candidate) {
+        return redirect(record, observation);
+    }
     let Some(candidate) = observation.report(observation.candidate) else {
         return Decision::Refuse(Refusal::Silent(observation.candidate.clone()));
     };
@@ -183,19 +216,43 @@ pub fn decide<Name: Clone + PartialEq>(record: &Record<Name>, observation: &Obse
     if candidate.is_primary {
         return withdraw(record, observation);
     }
-    let is_approved = candidate.server == approved.server;
-    // The approved server has all the WAL of its own timeline, even if it died after it had written only the history file.
-    let timeline = if is_approved { candidate.newest_timeline } else { candidate.timeline };
+    let timeline = candidate.timeline_under(approved);
     if timeline == approved.timeline {
         return approve(record, observation, candidate);
     }
-    if is_approved && !approved.permit.excludes(candidate) && timeline + 1 == approved.timeline {
+    let has_permit = !approved.permit.excludes(candidate) || record.excludes_both_others();
+    if candidate.server == approved.server && has_permit && timeline + 1 == approved.timeline {
         // No gateway has had a lease since the approval, so its proof still holds.
         let mut renewed = record.clone();
         renewed.approved.permit = observation.permit(candidate);
         return Decision::Approve(renewed);
     }
     withdraw(record, observation)
+}
+
+/// Chooses the candidate without proof, because an administrator accepts the loss of the writes that it lacks.
+///
+/// The caller has stopped the two `others`, which ends their permits. The candidate can start a timeline whose number one of them
+/// has used, and the other one can still follow that one. The new record therefore excludes both.
+pub fn decide_override<Name: Clone + PartialEq>(observation: &Observation<'_, Name>, others: [Name; 2]) -> Decision<Name> {
+    let Some(candidate) = observation.report(observation.candidate) else {
+        return Decision::Refuse(Refusal::Silent(observation.candidate.clone()));
+    };
+    if !observation.is_fenced {
+        return Decision::Refuse(Refusal::NotFenced);
+    }
+    // Without a new timeline, a copy of the candidate could follow an excluded server that has forked from the current one.
+    if candidate.is_primary {
+        return Decision::Restart(candidate.server.clone());
+    }
+    let timeline = candidate.newest_timeline + 1;
+    Decision::Approve(Record {
+        system: candidate.system,
+        first_timeline: timeline,
+        approved: Approval { server: candidate.server.clone(), timeline, permit: observation.permit(candidate) },
+        previous: None,
+        excluded: others.map(Some),
+    })
 }
 
 /// For a candidate on the approved timeline, which has every commit of the earlier ones. Two servers have each commit of this
@@ -208,19 +265,21 @@ fn approve<Name: Clone + PartialEq>(
     if !observation.is_fenced {
         return Decision::Refuse(Refusal::NotFenced);
     }
+    let approved = Approval {
+        server: candidate.server.clone(),
+        timeline: record.approved.timeline + 1,
+        permit: observation.permit(candidate),
+    };
+    let approval = Decision::Approve(Record { approved, previous: Some(record.approved.clone()), ..record.clone() });
+    if record.excludes_both_others() {
+        return approval;
+    }
     // A promotion replays all local WAL, so the candidate's own position need not be final.
     let own = (record.approved.timeline, candidate.position());
     let mut refusal = Refusal::NoSecondServer;
     for other in observation.reports.iter().filter(|other| other.server != candidate.server) {
         match other.upper_bound() {
-            Some(bound) if bound <= own => {
-                let approved = Approval {
-                    server: candidate.server.clone(),
-                    timeline: record.approved.timeline + 1,
-                    permit: observation.permit(candidate),
-                };
-                return Decision::Approve(Record { approved, previous: Some(record.approved.clone()), ..record.clone() });
-            }
+            Some(bound) if bound <= own => return approval,
             Some(_) => refusal = Refusal::Behind(other.server.clone()),
             None => {}
         }
@@ -233,10 +292,10 @@ fn approve<Name: Clone + PartialEq>(
 fn withdraw<Name: Clone + PartialEq>(record: &Record<Name>, observation: &Observation<'_, Name>) -> Decision<Name> {
     let approved = &record.approved;
     let Some(previous) = &record.previous else {
-        return Decision::Refuse(Refusal::WrongTimeline);
+        return redirect(record, observation);
     };
     if observation.reports.iter().any(|report| report.newest_timeline == approved.timeline) {
-        return Decision::Refuse(Refusal::WrongTimeline);
+        return redirect(record, observation);
     }
     let Some(report) = observation.report(&approved.server) else {
         return Decision::Refuse(Refusal::Silent(approved.server.clone()));
@@ -256,4 +315,20 @@ fn withdraw<Name: Clone + PartialEq>(record: &Record<Name>, observation: &Observ
         Permit::Only(_) => return Decision::Restart(report.server.clone()),
     };
     Decision::Revoke(revoked)
+}
+
+/// Refuses the candidate in favour of the approved server, or else of the most advanced server on the approved timeline.
+fn redirect<Name: Clone + PartialEq>(record: &Record<Name>, observation: &Observation<'_, Name>) -> Decision<Name> {
+    let approved = &record.approved;
+    let best = observation
+        .reports
+        .iter()
+        .filter(|report| report.timeline_under(approved) == approved.timeline)
+        .max_by_key(|report| (report.server == approved.server, report.position()))
+        .or_else(|| observation.report(&approved.server));
+    Decision::Refuse(match best {
+        None => Refusal::Silent(approved.server.clone()),
+        Some(report) if report.server == *observation.candidate => Refusal::Unapproved(report.server.clone()),
+        Some(report) => Refusal::WrongTimeline(report.server.clone()),
+    })
 }

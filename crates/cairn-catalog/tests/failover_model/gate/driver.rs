@@ -3,7 +3,7 @@
 //! One run at a time is enough. Of concurrent runs, only the first compare-and-swap succeeds, and a refusal changes nothing. For
 //! the same reason, the model drops a run when the witness changes, and needs no revision numbers.
 
-use cairn_catalog::postgres::gate::{Decision, Observation, Permit, Record, Report, decide};
+use cairn_catalog::postgres::gate::{Decision, Observation, Permit, Record, Report, decide, decide_override};
 
 use super::scenario::{Condition, Scenario};
 use super::server::{ENDED, RUNNING, Role, Server};
@@ -40,14 +40,15 @@ pub fn offer(scenario: &Scenario, state: &State, actions: &mut Vec<Action>) {
     let mut offer = |step| actions.push(Action::Driver(step));
     for name in NAMES {
         match state.run {
-            None => offer(Step::Begin(name)),
+            // An excluded server's report is always among the later ones. Outdated copies of it would only multiply the states.
+            None if !state.record.excludes(&name) => offer(Step::Begin(name)),
             Some(Run::Querying { .. }) => {
                 for responds in [[false, false], [false, true], [true, false], [true, true]] {
                     offer(Step::Decide { candidate: name, responds });
                 }
             }
             Some(Run::Writing { .. }) if scenario.lacks(Condition::SameRecord) => offer(Step::Overtake { candidate: name }),
-            Some(Run::Writing { .. }) => {}
+            None | Some(Run::Writing { .. }) => {}
         }
     }
     offer(Step::CompareAndSwap);
@@ -111,11 +112,13 @@ pub fn ask(
     mut reports: Vec<Report<Name>>,
 ) -> Decision<Name> {
     let approved = record.approved;
+    let excluded = record.excluded;
     let absent = |name: Name| Report { incarnation: ENDED + 1, ..Server::new(Role::Standby).report(name) };
     let is_silent = |reports: &[Report<Name>], name| reports.iter().all(|report| report.server != name);
     match scenario.removed {
         Some(Condition::SecondServer) if reports.len() == 1 => reports.push(absent(reports[0].server.others()[0])),
         Some(Condition::ApprovedResponds) if is_silent(&reports, approved.server) => reports.push(absent(approved.server)),
+        Some(Condition::Excluded) => record.excluded = [None; 2],
         Some(Condition::Withdrawal) => record.previous = None,
         Some(Condition::Restarted) if candidate != approved.server => record.approved.permit = Permit::Only(ENDED + 1),
         Some(Condition::QueriedAfterRevocation) if approved.permit == Permit::Standing => {
@@ -141,7 +144,20 @@ pub fn ask(
         has_standing_permits: scenario.manager == Manager::CloudNativePg,
         reports: &reports,
     };
-    decide(&record, &observation)
+    let mut decision = decide(&record, &observation);
+    if scenario.lacks(Condition::Excluded)
+        && let Decision::Approve(record) | Decision::Revoke(record) | Decision::Withdraw(record) = &mut decision
+    {
+        record.excluded = excluded;
+    }
+    decision
+}
+
+/// The record of an override. Under Patroni, the chosen server must still pass `pre_promote`.
+pub fn ask_override(scenario: &Scenario, chosen: Report<Name>, is_fenced: bool) -> Option<Record<Name>> {
+    let has_standing_permits = scenario.manager == Manager::CloudNativePg;
+    let observation = Observation { candidate: &chosen.server, is_fenced, has_standing_permits, reports: &[chosen] };
+    to_write(decide_override(&observation, chosen.server.others())).map(|(record, _)| record)
 }
 
 /// Marks every stored copy of a server's incarnation as ended. Two copies that differed must still differ.

@@ -1,4 +1,4 @@
-//! A model of the promotion gate under an arbitrary cluster manager (ADR 108). It calls the product's `decide` and `permits`.
+//! A model of the promotion gate under an arbitrary cluster manager (ADR 108). It calls the product's decisions.
 
 mod driver;
 mod recovery;
@@ -7,7 +7,7 @@ mod server;
 mod state;
 mod unmodelled;
 
-use self::scenario::Event::{Read, SlowReplay, TornPromotion};
+use self::scenario::Event::{LateOverride, NewDisk, Override, Read, SlowReplay, TornPromotion};
 use self::scenario::{Condition, Scenario};
 
 /// Exhaustive searches. Each one also checks from every state that elections resume.
@@ -22,8 +22,26 @@ mod safety {
 
     #[test]
     fn two_promotions() {
-        Scenario::patroni(&[TornPromotion]).promotions(2).verify();
+        Scenario::patroni(&[TornPromotion, NewDisk]).promotions(2).verify();
         Scenario::cloudnativepg(&[TornPromotion]).promotions(2).verify();
+    }
+
+    #[test]
+    fn an_override() {
+        Scenario::patroni(&[Override, LateOverride, TornPromotion, Read]).verify();
+        Scenario::cloudnativepg(&[Override, LateOverride, TornPromotion, Read]).verify();
+    }
+
+    #[test]
+    fn an_election_after_an_override() {
+        Scenario::patroni(&[Override]).promotions(2).verify();
+    }
+
+    #[test]
+    #[ignore = "suite: failover-model"]
+    fn an_override_among_two_promotions() {
+        Scenario::patroni(&[Override, LateOverride, NewDisk]).promotions(2).verify();
+        Scenario::cloudnativepg(&[Override, LateOverride]).promotions(2).verify();
     }
 
     #[test]
@@ -116,6 +134,39 @@ mod without {
     #[test]
     fn the_check_before_a_rewind() {
         Scenario::patroni(&[]).without(Condition::RewindsCheck).find(|_, state| state.has_lost_write());
+    }
+
+    #[test]
+    fn the_check_before_a_copy() {
+        Scenario::patroni(&[NewDisk]).without(Condition::CopiesCheck).find(|_, state| state.has_lost_write());
+    }
+
+    #[test]
+    fn the_check_before_a_read_from_the_standbys() {
+        Scenario::patroni(&[Read]).without(Condition::ReadsCheck).find(|_, state| state.has_lost_write());
+    }
+
+    #[test]
+    fn the_exclusion_after_an_override() {
+        let scenario = Scenario::patroni(&[Override]).promotions(2);
+        scenario.without(Condition::Excluded).find(|_, state| state.is_overridden() && state.has_lost_write());
+    }
+
+    #[test]
+    fn the_exclusion_of_the_third_server() {
+        Scenario::patroni(&[LateOverride]).without(Condition::BothExcluded).find(|_, state| state.has_reused_timeline());
+    }
+
+    #[test]
+    #[ignore = "suite: failover-model"]
+    fn stopping_the_other_servers_for_an_override() {
+        let scenario = Scenario::patroni(&[Override]).promotions(2);
+        scenario.without(Condition::OthersStopped).find(|_, state| state.has_reused_timeline());
+    }
+
+    #[test]
+    fn the_pause_of_reads_from_excluded_standbys() {
+        Scenario::patroni(&[Override, Read]).without(Condition::NoReadsWhileExcluded).find(|_, state| state.has_stale_read());
     }
 
     #[test]

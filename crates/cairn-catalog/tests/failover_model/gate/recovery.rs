@@ -18,7 +18,18 @@ const DECISIONS_MAX: usize = 6;
 
 /// A stalled driver either ends or writes, and the search visits both results without a run.
 pub fn resumes(scenario: &Scenario, state: &State) -> bool {
-    state.run.is_some() || resumes_with(scenario, state, &NAMES)
+    state.run.is_some() || resumes_with(scenario, state, &NAMES) || resumes_after_second_override(scenario, state)
+}
+
+/// An excluded server's history file can make another server skip the approved timeline. Nothing else may need a second override.
+fn resumes_after_second_override(scenario: &Scenario, start: &State) -> bool {
+    let mut state = *start;
+    for name in NAMES {
+        state[name].is_leased = false;
+    }
+    start.has_followed_excluded
+        && state.take(scenario, Action::Override(start.record.approved.server)).is_some()
+        && resumes_with(scenario, &state, &NAMES)
 }
 
 /// A cluster manager holds no election while its primary runs. If no successor has started, that primary must serve again.
@@ -26,12 +37,15 @@ pub fn keeps_running_primary(scenario: &Scenario, start: &State) -> bool {
     let newest = NAMES.map(|name| start[name].newest_timeline).into_iter().max();
     let primary = NAMES.into_iter().find(|name| start[*name].is_primary() && Some(start[*name].newest_timeline) == newest);
     let mut state = *start;
-    start.run.is_some() || primary.is_none_or(|primary| elect(scenario, &mut state, &NAMES, primary))
+    start.run.is_some()
+        || start.has_followed_excluded
+        || primary.is_none_or(|primary| start.record.excludes(&primary) || elect(scenario, &mut state, &NAMES, primary))
 }
 
-/// While a gateway has a lease, any two servers can continue without the third.
+/// While a gateway has a lease and no server is excluded, any two servers can continue without the third.
 pub fn survives_any_loss(scenario: &Scenario, state: &State) -> bool {
-    state.run.is_some() || !state.has_lease() || NAMES.into_iter().all(|lost| resumes_with(scenario, state, &lost.others()))
+    let is_healthy = state.has_lease() && state.record.excluded == [None; 2] && !state.has_followed_excluded;
+    state.run.is_some() || !is_healthy || NAMES.into_iter().all(|lost| resumes_with(scenario, state, &lost.others()))
 }
 
 fn resumes_with(scenario: &Scenario, start: &State, running: &[Name]) -> bool {
@@ -82,6 +96,9 @@ fn elect(scenario: &Scenario, state: &mut State, running: &[Name], candidate: Na
 /// Every running server must be able to follow the primary.
 fn serve(scenario: &Scenario, state: &mut State, running: &[Name], primary: Name) -> bool {
     for &standby in running.iter().filter(|name| **name != primary) {
+        if state.record.excludes(&standby) {
+            state.take(scenario, Action::Copy { target: standby, source: primary });
+        }
         state.take(scenario, Action::Rewind { target: standby, source: primary });
         while state.take(scenario, Action::Receive { standby, primary }).is_some() {}
         state[standby].replay_all();

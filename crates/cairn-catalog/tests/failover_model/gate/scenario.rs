@@ -16,6 +16,12 @@ pub enum Event {
     TornPromotion,
     /// A gateway without a lease reads from the standbys (P6).
     Read,
+    /// A server gets an empty disk, and Patroni copies the holder of the leader lock.
+    NewDisk,
+    /// An administrator overrides the gate once, before the search's last promotion has been approved.
+    Override,
+    /// The same, after that approval.
+    LateOverride,
 }
 
 /// What a search can remove. To remove a condition of `decide`, the driver falsifies the input that the condition tests.
@@ -32,12 +38,18 @@ pub enum Condition {
     SameRecord,
     GatewaysCheck,
     RewindsCheck,
+    CopiesCheck,
+    ReadsCheck,
     Withdrawal,
     ApprovedResponds,
     Unused,
     Restarted,
     Revoked,
     QueriedAfterRevocation,
+    Excluded,
+    BothExcluded,
+    OthersStopped,
+    NoReadsWhileExcluded,
 }
 
 #[derive(Clone)]
@@ -102,6 +114,12 @@ impl Scenario {
                 next.is_some_and(|next| next.promised != state.promised)
             }));
         }
+        if self.allows(Event::Override) {
+            self.properties.push(Property::<Self>::sometimes("a write follows an override", |scenario, state| {
+                let is_last = state.record.approved.timeline > i64::from(scenario.promotions);
+                state.is_overridden() && is_last && state.record.excluded == [None; 2] && state.has_lease() && state.promised != 0
+            }));
+        }
         let checker = self.checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
         // A counterexample comes first, because it leaves the other properties undecided.
         for property in &checker.model().properties {
@@ -156,6 +174,9 @@ fn describe(path: Path<State, Action>) -> String {
         lines.extend(action.map(|action| format!("{action:?}")));
         for name in NAMES.into_iter().filter(|name| before[*name].wal != after[*name].wal) {
             lines.push(format!("    {name:?}: {:?}", after[name].wal.entries()));
+        }
+        if before.record.excluded != after.record.excluded {
+            lines.push(format!("    excluded: {:?}", after.record.excluded));
         }
         if before.record.approved != after.record.approved {
             lines.push(format!("    {:?}", after.record.approved));

@@ -20,12 +20,16 @@ pub struct State {
     servers: [Server; 3],
     pub record: Record<Name>,
     pub run: Option<Run>,
-    /// The writes that a gateway has acknowledged, or that a client has read.
+    /// The writes that a gateway has acknowledged, or that a client has read. An override gives up the earlier ones.
     pub promised: Writes,
     writes: u8,
     /// The primary and the timeline of one gateway's last heartbeat, while both other servers have stayed standbys (P6).
     last_heartbeat: Option<(Name, u8)>,
     was_standby_read_stale: bool,
+    /// Limits a search to one copy that the gate would refuse. Two lost disks can lose a write under any protocol.
+    has_unchecked_copy: bool,
+    /// A server that is not excluded has received a history file or WAL from one that is.
+    pub has_followed_excluded: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,11 +42,17 @@ pub enum Action {
     },
     Replay(Name),
     Restart(Name),
-    /// A rewind or a new copy.
+    /// A rewind, or a new copy that ends no exclusion.
     Rewind {
         target: Name,
         source: Name,
     },
+    /// A new copy onto an empty disk. A server without data is silent, so the loss of its data needs no step of its own.
+    Copy {
+        target: Name,
+        source: Name,
+    },
+    Override(Name),
     /// The admission policy lets the approved server take CloudNativePG's Lease.
     Admit,
     Promote(Name),
@@ -74,12 +84,14 @@ impl State {
         let approved = Approval { server: Name::A, timeline: 1, permit };
         Self {
             servers: [Role::Primary, Role::Standby, Role::Standby].map(Server::new),
-            record: Record { system: SYSTEM, first_timeline: 1, approved, previous: None },
+            record: Record { system: SYSTEM, first_timeline: 1, approved, previous: None, excluded: [None; 2] },
             run: None,
             promised: 0,
             writes: 0,
             last_heartbeat: None,
             was_standby_read_stale: false,
+            has_unchecked_copy: false,
+            has_followed_excluded: false,
         }
     }
 
@@ -102,6 +114,14 @@ impl State {
             if server.replayed < server.wal.end {
                 actions.push(Action::Replay(name));
             }
+            if scenario.allows(Event::NewDisk) || self.record.excludes(&name) {
+                actions.extend(name.others().map(|source| Action::Copy { target: name, source }));
+            }
+            let is_late = self.record.approved.timeline > i64::from(scenario.promotions);
+            let event = if is_late { Event::LateOverride } else { Event::Override };
+            if scenario.allows(event) && !self.is_overridden() && server.newest_timeline <= scenario.promotions {
+                actions.push(Action::Override(name));
+            }
         }
         if scenario.manager == Manager::CloudNativePg {
             actions.push(Action::Admit);
@@ -121,6 +141,7 @@ impl State {
                 self.writes += 1;
             }
             Action::Receive { standby, primary } => {
+                self.has_followed_excluded |= self.record.excludes(&primary) && !self.record.excludes(&standby);
                 let primary = self[primary];
                 self[standby].receive(&primary)?;
             }
@@ -130,6 +151,8 @@ impl State {
             }
             Action::Restart(name) => self.restart(scenario, name)?,
             Action::Rewind { target, source } => self.rewind(scenario, target, source)?,
+            Action::Copy { target, source } => self.copy(scenario, target, source)?,
+            Action::Override(chosen) => self.override_gate(scenario, chosen)?,
             Action::Admit => {
                 let server = self.record.approved.server;
                 require(self.record.approved.permit == Permit::Standing || scenario.lacks(Condition::Revoked))?;
@@ -150,11 +173,14 @@ impl State {
     }
 
     /// Gateways acknowledge each commit as early as they may, which is the worst case. The filler (P11) keeps a diverged standby
-    /// from acknowledging, provided that no timeline number is used twice.
+    /// from acknowledging, provided that no timeline number is used twice. An excluded standby can thus acknowledge anything.
     fn acknowledge(&mut self) {
         for primary in NAMES {
             if self[primary].is_leased {
-                let replicated = primary.others().map(|other| self[other].wal.writes());
+                let replicated = primary.others().map(|other| {
+                    let is_unreliable = self.record.excludes(&other) && self[other].is_standby();
+                    if is_unreliable { Writes::MAX } else { self[other].wal.writes() }
+                });
                 self.promised |= self[primary].wal.writes() & (replicated[0] | replicated[1]);
             }
         }
@@ -184,13 +210,53 @@ impl State {
     }
 
     /// CloudNativePG has no hook for the check, but rewinds only towards a later timeline. Both managers get both choices.
+    /// Neither rewinds towards an excluded server, which is not permitted and cannot get CloudNativePG's Lease.
     fn rewind(&mut self, scenario: &Scenario, target: Name, source: Name) -> Option<()> {
         require(!self[target].wal.is_prefix_of(&self[source].wal) || !self[target].is_standby())?;
-        let is_later = self[source].newest_timeline > self[target].newest_timeline;
+        let is_later = self[source].newest_timeline > self[target].newest_timeline && !self.record.excludes(&source);
         require(is_later || self.is_permitted(source) || scenario.lacks(Condition::RewindsCheck))?;
         self[target] = self[source];
         self.start(target, Role::Standby);
         Some(())
+    }
+
+    fn copy(&mut self, scenario: &Scenario, target: Name, source: Name) -> Option<()> {
+        if !self[source].is_primary() || !self.is_permitted(source) {
+            require(scenario.lacks(Condition::CopiesCheck) && !self.has_unchecked_copy)?;
+            self.has_unchecked_copy = true;
+        }
+        self[target] = self[source];
+        self.start(target, Role::Standby);
+        if self.record.excludes(&target) {
+            self.record.readmit(&target);
+            self.run = None;
+        }
+        Some(())
+    }
+
+    /// The administrator stops the other servers. In the worst case, they start again at once, and a primary stays a primary.
+    fn override_gate(&mut self, scenario: &Scenario, chosen: Name) -> Option<()> {
+        let is_fenced = !self.has_lease();
+        self.start(chosen, Role::Standby);
+        if !scenario.lacks(Condition::OthersStopped) {
+            for other in chosen.others() {
+                self.start(other, if self[other].is_primary() { Role::Primary } else { Role::Standby });
+            }
+        }
+        let awaited = self.record.approved.server;
+        self.record = driver::ask_override(scenario, self[chosen].report(chosen), is_fenced)?;
+        if scenario.lacks(Condition::BothExcluded) {
+            for other in chosen.others().into_iter().filter(|other| *other != awaited) {
+                self.record.readmit(&other);
+            }
+        }
+        self.run = None;
+        self.promised = 0;
+        Some(())
+    }
+
+    pub fn is_overridden(&self) -> bool {
+        self.record.first_timeline > 1
     }
 
     fn promote(&mut self, scenario: &Scenario, name: Name) -> Option<()> {
@@ -218,7 +284,9 @@ impl State {
         self[primary].is_leased = true;
         self.lift_fence(scenario);
         // The reader keeps its old heartbeat, as if other gateways had taken the later leases.
-        if scenario.allows(Event::Read) && others.iter().all(|other| other.is_standby() && !other.is_starting) {
+        let trusts_standbys = self.record.excluded == [None; 2] || scenario.lacks(Condition::NoReadsWhileExcluded);
+        if scenario.allows(Event::Read) && trusts_standbys && others.iter().all(|other| other.is_standby() && !other.is_starting)
+        {
             self.last_heartbeat.get_or_insert((primary, self[primary].wal.timeline()));
         }
         Some(())
@@ -236,7 +304,7 @@ impl State {
         });
         let mut durable = None;
         if asks_witness {
-            require(self.record.permits(SYSTEM, &primary, timeline.into()))?;
+            require(self.record.permits(SYSTEM, &primary, timeline.into()) || scenario.lacks(Condition::ReadsCheck))?;
             self.lift_fence(scenario);
             durable = Some(progress[0].received.max(progress[1].received));
         }
@@ -265,9 +333,10 @@ impl State {
         self.promised & !self[self.record.approved.server].wal.writes() != 0
     }
 
+    /// Among the servers that are not excluded.
     pub fn has_reused_timeline(&self) -> bool {
-        NAMES.into_iter().any(|name| {
-            let [one, other] = name.others().map(|name| self[name].wal);
+        NAMES.into_iter().map(Name::others).filter(|pair| !pair.iter().any(|name| self.record.excludes(name))).any(|pair| {
+            let [one, other] = pair.map(|name| self[name].wal);
             one.timeline() == other.timeline() && !one.is_prefix_of(&other) && !other.is_prefix_of(&one)
         })
     }

@@ -1,12 +1,12 @@
 //! What the searches cannot reach: the record's encoding, the reasons for refusals, and servers that break the assumptions.
 
-use cairn_catalog::postgres::gate::{Approval, Decision, Observation, Permit, Record, Refusal, Report, decide};
+use cairn_catalog::postgres::gate::{Approval, Decision, Observation, Permit, Record, Refusal, Report, decide, decide_override};
 
 use super::server::{Entry, RUNNING, Role, SYSTEM, Server};
 use crate::servers::Name::{self, A, B, C};
 
 const FIRST: Approval<Name> = Approval { server: A, timeline: 1, permit: Permit::Standing };
-const SERVING: Record<Name> = Record { system: SYSTEM, first_timeline: 1, approved: FIRST, previous: None };
+const SERVING: Record<Name> = Record { system: SYSTEM, first_timeline: 1, approved: FIRST, previous: None, excluded: [None; 2] };
 const PENDING: Record<Name> =
     Record { approved: Approval { server: B, timeline: 2, permit: Permit::Only(RUNNING) }, previous: Some(FIRST), ..SERVING };
 
@@ -28,6 +28,33 @@ fn a_refusal_names_the_server_that_the_store_needs() {
     assert_eq!(refusal(&SERVING, B, &[standby(B), ahead.report(C)]), Refusal::Behind(C));
     assert_eq!(refusal(&SERVING, B, &[standby(A), standby(C)]), Refusal::Silent(B));
     assert_eq!(refusal(&PENDING, C, &[standby(A), standby(C)]), Refusal::Silent(B));
+}
+
+#[test]
+fn a_wrong_timeline_names_a_server_to_propose() {
+    let on_second = |name, replayed| Report { timeline: 2, newest_timeline: 2, replayed, ..standby(name) };
+    let resumed = Report { is_primary: true, replayed: 9, ..standby(A) };
+    assert_eq!(refusal(&PENDING, A, &[resumed, on_second(B, 1), on_second(C, 1)]), Refusal::WrongTimeline(B));
+    assert_eq!(refusal(&PENDING, A, &[resumed, on_second(C, 1)]), Refusal::WrongTimeline(C));
+    assert_eq!(refusal(&PENDING, A, &[resumed, Report { newest_timeline: 2, ..standby(C) }]), Refusal::Silent(B));
+
+    let overridden = Record { previous: None, excluded: [Some(A), Some(C)], ..PENDING };
+    assert_eq!(refusal(&overridden, C, &[standby(B), on_second(C, 9)]), Refusal::WrongTimeline(B));
+    assert_eq!(refusal(&overridden, C, &[standby(A), on_second(C, 9)]), Refusal::Silent(B));
+    assert_eq!(refusal(&overridden, B, &[Report { is_primary: true, ..standby(B) }]), Refusal::Unapproved(B));
+}
+
+#[test]
+fn an_override_needs_a_fence_and_a_standby_that_responds() {
+    let fenced = Observation { candidate: &C, is_fenced: true, has_standing_permits: false, reports: &[standby(C)] };
+    let primary = [Report { is_primary: true, ..standby(C) }];
+    let decision = |observation| decide_override(&observation, [A, B]);
+    assert_eq!(decision(Observation { is_fenced: false, ..fenced }), Decision::Refuse(Refusal::NotFenced));
+    assert_eq!(decision(Observation { reports: &[], ..fenced }), Decision::Refuse(Refusal::Silent(C)));
+    assert_eq!(decision(Observation { reports: &primary, ..fenced }), Decision::Restart(C));
+    let approved = Approval { server: C, timeline: 2, permit: Permit::Only(RUNNING) };
+    let record = Record { system: SYSTEM, first_timeline: 2, approved, previous: None, excluded: [Some(A), Some(B)] };
+    assert_eq!(decision(fenced), Decision::Approve(record));
 }
 
 #[test]
@@ -58,8 +85,10 @@ fn a_second_primary_of_the_previous_timeline_keeps_its_approval() {
 
 #[test]
 fn the_record_is_json() {
-    let text =
-        r#"{"system":7,"first_timeline":1,"approved":{"server":"gland","timeline":2,"permit":{"only":9}},"previous":null}"#;
+    let text = concat!(
+        r#"{"system":7,"first_timeline":1,"approved":{"server":"gland","timeline":2,"permit":{"only":9}},"#,
+        r#""previous":null,"excluded":[null,"nyon"]}"#
+    );
     let record: Record<String> = serde_json::from_str(text).unwrap();
     assert!(record.permits(7, &"gland".to_owned(), 2));
     assert_eq!(serde_json::to_string(&record).unwrap(), text);
