@@ -124,7 +124,7 @@ pub enum ImportCommand {
         /// The buckets.
         #[command(flatten)]
         selection: Selection,
-        /// End it although the source has lost data, or although the bucket still reads from the source
+        /// End it although the source has lost data or cannot be checked, or although the bucket still reads from the source
         #[arg(long)]
         force: bool,
         /// Delete the copy at once instead of moving it to the trash

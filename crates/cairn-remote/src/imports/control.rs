@@ -226,7 +226,7 @@ impl Imports {
                     .await
                     .map_err(advise_force)?
                     .unwrap_or(WallTime(self.remotes.environment.clock.wall().as_millis() as u64));
-                // No pass has set the baseline yet, and clients are about to add their own versions (I7).
+                // The baseline lacks the running page, and clients are about to add their own versions (I7).
                 if progress.finished.is_none() {
                     self.running(id).await?.raise_baseline(progress.survey.versions).await?;
                 }

@@ -104,14 +104,19 @@ impl Imports {
         Ok(api::Import { phase, trashed, ..status })
     }
 
-    /// Whether I7 suspects the source. One that does not respond is not suspected for that.
-    async fn suspects_source(&self, id: BucketId) -> RemoteResult<bool> {
+    /// Why the copy may be the only one. `None` only if a check of the source has passed (I7).
+    async fn doubt(&self, id: BucketId) -> RemoteResult<Option<String>> {
+        const SUSPECTED: &str = "the source is much emptier than it was, or is another server";
         if is_emptied(&self.store(id.database())?.import_progress(id).await?) {
-            return Ok(true);
+            return Ok(Some(SUSPECTED.to_owned()));
         }
-        let Ok(import) = self.running(id).await else { return Ok(false) };
-        let checked = tokio::time::timeout(PROBE_TIMEOUT, Box::pin(import.check_source())).await;
-        Ok(matches!(checked, Ok(Err(RemoteError::Conflict(_)))))
+        let check = async { self.running(id).await?.check_before_stop().await };
+        Ok(match tokio::time::timeout(PROBE_TIMEOUT, Box::pin(check)).await {
+            Ok(Ok(())) => None,
+            Ok(Err(RemoteError::Conflict(_))) => Some(SUSPECTED.to_owned()),
+            Ok(Err(error)) => Some(format!("Cairn cannot check the source ({error})")),
+            Err(_) => Some(format!("Cairn cannot check the source within {} s", PROBE_TIMEOUT.as_secs())),
+        })
     }
 
     /// Moves the copy to the trash. Returns `false` if the trash cannot take it, and it is empty.
@@ -119,10 +124,12 @@ impl Imports {
         let api::Import { remote, bucket, versions, .. } = status;
         let keep = format!("Keep it with `cairn admin import switch {remote}/{bucket} --force`");
         // The trash expires.
-        if !force && *versions > 0 && self.suspects_source(id).await? {
+        if !force
+            && *versions > 0
+            && let Some(doubt) = self.doubt(id).await?
+        {
             return Err(RemoteError::Conflict(format!(
-                "the copy may be the only one, because the source is much emptier than it was, or is another server. {keep}, or \
-                 move it to the trash with --force"
+                "the copy may be the only one, because {doubt}. {keep}, or move it to the trash with --force"
             )));
         }
         match trash_cancelled_import(self.store(0)?, author, id).await {

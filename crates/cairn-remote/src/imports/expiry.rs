@@ -106,7 +106,7 @@ impl ExpiryScan {
             }
             let version_id = Some(version.id);
             let head = store.head_object(GetObject { bucket, key: listed.key.clone(), version_id, part_number: None }).await?;
-            match retention_of(&head.metadata) {
+            match retention_of(&listed.key, &head.metadata) {
                 Some(retention) if age >= retention => {
                     let condition = WriteCondition::None;
                     expired.push(DeleteTarget { key: listed.key, version_id, condition, bypasses_governance: false });

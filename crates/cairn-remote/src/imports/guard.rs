@@ -9,15 +9,16 @@ use cairn_types::BucketId;
 use cairn_types::records::{ImportProgress, ImportRecord, ImportSurvey};
 use xxhash_rust::xxh3::xxh3_128;
 
+use super::removed::kept_copies;
 use super::source::{Entry, SourceBucket};
-use super::verdict::{change_note, load_note};
+use super::verdict::{ImportNote, change_note, load_note};
 use super::{Import, Imports};
 use crate::{RemoteError, RemoteResult};
 
 /// The entry of [`ImportRecord::documents`] that identifies the source bucket.
 pub const SOURCE: &str = "source";
 const PAGE: u32 = 1000;
-/// A confirmation counts about this many versions while its request waits. A pass before the switch counts the rest.
+/// A confirmation counts about this many versions while its request waits. The next pass counts the rest.
 const CONFIRMED_VERSIONS_MAX: u64 = 20_000;
 
 /// The stored mark of an emptied source. Older gateways write and read it too, so it must never change.
@@ -87,6 +88,29 @@ impl Import {
         self.check_not_emptied().await
     }
 
+    /// Like [`Self::check_source`], before the switch. The baseline lacks what the running page has copied.
+    pub(super) async fn check_before_stop(&self) -> RemoteResult<()> {
+        self.check_identity(Duration::ZERO).await?;
+        self.check_half_of(self.baseline().await?.max(self.copied_versions(u64::MAX).await?)).await
+    }
+
+    /// Starts a pass. The first one after a confirmation finishes the count of the source.
+    pub(super) async fn check_before_pass(&self) -> RemoteResult<()> {
+        let before = load_note(&self.store, self.bucket.id).await?;
+        if before.needs_count {
+            let count = self.count_versions(u64::MAX).await?;
+            let finish = |note: &mut ImportNote| {
+                // Another confirmation may have reset the baseline meanwhile.
+                if note.baseline == before.baseline {
+                    note.baseline = note.baseline.max(Some(count));
+                    note.needs_count = false;
+                }
+            };
+            change_note(&self.store, self.bucket.id, finish).await?;
+        }
+        self.check_not_emptied().await
+    }
+
     /// The part of [`Self::check_not_emptied`] that needs only one request.
     pub(super) async fn check_not_empty(&self) -> RemoteResult<()> {
         if self.source.is_empty().await? {
@@ -112,7 +136,10 @@ impl Import {
 
     /// Fails if the source has fewer than half of the baseline's versions.
     pub(super) async fn check_not_emptied(&self) -> RemoteResult<()> {
-        let baseline = self.baseline().await?;
+        self.check_half_of(self.baseline().await?).await
+    }
+
+    async fn check_half_of(&self, baseline: u64) -> RemoteResult<()> {
         let half = baseline.div_ceil(2);
         let count = self.count_versions(half).await?;
         if count < half {
@@ -140,12 +167,17 @@ impl Import {
         Ok(count)
     }
 
-    /// The most versions that the import has had from the source. Release 0.6.0 recorded no such number.
+    /// The most versions that the import has had from the source.
     async fn baseline(&self) -> RemoteResult<u64> {
-        match load_note(&self.store, self.bucket.id).await?.baseline {
-            Some(baseline) => Ok(baseline),
-            None => self.raise_baseline(self.store.import_progress(self.bucket.id).await?.survey.versions).await,
+        if let Some(baseline) = load_note(&self.store, self.bucket.id).await?.baseline {
+            return Ok(baseline);
         }
+        // Backups, migrations and release 0.6.0 leave no baseline. The source may have had all the removed copies at once.
+        let listed = self.store.import_progress(self.bucket.id).await?.survey.versions;
+        let kept = kept_copies(&self.remotes, &self.bucket, &self.record).await?;
+        let estimate = self.copied_versions(listed).await? + kept.versions;
+        change_note(&self.store, self.bucket.id, |note| note.baseline = note.baseline.or(Some(estimate))).await?;
+        Ok(estimate)
     }
 
     /// The copy's versions without delete markers, but at most the `listed` entries of the source.
@@ -154,11 +186,13 @@ impl Import {
         Ok(listed.min(usage.objects + usage.noncurrent_versions))
     }
 
-    /// Raises the baseline to the versions that the copy has now, and returns their number.
-    pub(super) async fn raise_baseline(&self, listed: u64) -> RemoteResult<u64> {
+    /// Raises the baseline to the versions that the copy has now.
+    pub(super) async fn raise_baseline(&self, listed: u64) -> RemoteResult<()> {
         let copied = self.copied_versions(listed).await?;
-        change_note(&self.store, self.bucket.id, |note| note.baseline = note.baseline.max(Some(copied))).await?;
-        Ok(copied)
+        if copied > self.baseline().await? {
+            change_note(&self.store, self.bucket.id, |note| note.baseline = note.baseline.max(Some(copied))).await?;
+        }
+        Ok(())
     }
 
     /// Ends a pass that has `listed` entries. The source may have lost its data after the count at the start of the pass.
@@ -193,7 +227,11 @@ impl Imports {
         self.adopt_source(author, &import).await?;
         let survey = import.survey(ImportSurvey::default()).await?;
         let count = import.count_versions(CONFIRMED_VERSIONS_MAX).await?;
-        self.change_note(id, |note| note.baseline = Some(count)).await?;
+        let reset = |note: &mut ImportNote| {
+            note.baseline = Some(count);
+            note.needs_count = true;
+        };
+        self.change_note(id, reset).await?;
         import.store.change_import(id, |progress| (progress.survey, progress.running) = (survey.clone(), None)).await?;
         // Gateways serve clients with the record in their cache.
         self.objects.wait_for_cache_expiry().await;

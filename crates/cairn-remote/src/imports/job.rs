@@ -19,7 +19,7 @@ use super::check::CHECKING;
 use super::expiry::ExpiryScan;
 use super::guard::recorded_source;
 use super::key::{Known, count};
-use super::losses::{Loss, LossCheck};
+use super::losses::{Loss, LossCheck, Search};
 use super::removed::{kept_copies, second_bucket};
 use super::source::Entry;
 use super::{Import, Imports, copy};
@@ -92,6 +92,7 @@ pub fn registration(imports: &Arc<Imports>) -> Registration {
         delays: Mutex::default(),
         expiries: Mutex::default(),
         losses: Mutex::default(),
+        searches: Mutex::default(),
     };
     Registration::new(NAME, POLL_INTERVAL, create).lease("import").progress(counters::KEYS).pausable().cancellable()
 }
@@ -108,6 +109,8 @@ struct Importer {
     expiries: Mutex<HashMap<BucketId, ExpiryScan>>,
     /// For each complete import, the time and the result of the last check for lost objects.
     losses: Mutex<HashMap<BucketId, (Instant, Option<Loss>)>>,
+    /// The unfinished searches for lost objects.
+    searches: Mutex<HashMap<BucketId, Search>>,
 }
 
 /// What a round has found out about one import.
@@ -135,6 +138,7 @@ impl Job for Importer {
             let ids: HashSet<_> = all.iter().map(|(id, _)| *id).collect();
             self.expiries.lock().retain(|id, _| ids.contains(id));
             self.losses.lock().retain(|id, _| ids.contains(id));
+            self.searches.lock().retain(|id, _| ids.contains(id));
             let losses = LossCheck::new(&imports.remotes);
             let visits: Vec<_> = all.into_iter().map(|(id, progress)| self.visit(&imports, id, progress, &losses)).collect();
             let reports: Vec<_> = stream::iter(visits).buffer_unordered(IMPORTS_AT_ONCE).collect().await;
@@ -175,6 +179,11 @@ impl Importer {
         let last = self.losses.lock().get(&id).cloned();
         if let Some((_, loss)) = last.filter(|(checked, _)| checked.elapsed() < LOSS_CHECK_INTERVAL) {
             return loss;
+        }
+        let search = self.searches.lock().remove(&id);
+        match Box::pin(losses.search(id, search)).await {
+            Ok(rest) => self.searches.lock().extend(rest.map(|rest| (id, rest))),
+            Err(error) => self.context.record_error(&error),
         }
         let loss = losses.of(id).await;
         self.losses.lock().insert(id, (Instant::now(), loss.clone()));
@@ -266,7 +275,7 @@ impl Importer {
         import.check_identity(Duration::ZERO).await?;
         if pass.position.is_none() {
             if pass.phase != ImportPhase::Complete {
-                import.check_not_emptied().await?;
+                import.check_before_pass().await?;
             }
             let now = imports.remotes.environment.clock.wall().as_millis() as u64;
             imports.change_note(id, |note| note.begin_pass(now)).await?;
@@ -297,6 +306,9 @@ impl Importer {
         // The survey is only an estimate, so the pass does not depend on it.
         let (paged, _) = tokio::join!(Box::pin(page), survey);
         paged?;
+        if pass.phase == ImportPhase::Copying && before.finished.is_none() {
+            import.raise_baseline(pass.counts.versions).await?;
+        }
         let changing = std::mem::take(&mut *import.changing.lock());
         if !changing.is_empty() {
             imports.change_note(id, |note| note.add_changing(&changing)).await?;
@@ -316,16 +328,20 @@ impl Importer {
         let (is_finished, ImportCounts { failed, imported, versions, bytes, .. }) = (pass.position.is_none(), pass.counts);
         let is_second =
             before.finished.as_ref().is_some_and(|last| last.phase == ImportPhase::Switched && last.counts.failed == 0);
-        if is_finished && pass.phase == ImportPhase::Switched && is_second && failed + imported == 0 {
+        let completes = is_finished && pass.phase == ImportPhase::Switched && is_second && failed + imported == 0;
+        if completes {
             // Until the next commit, the status must not take the previous pass for the answer.
             import.store.change_import(id, |progress| progress.finished.iter_mut().for_each(|last| last.request = 0)).await?;
             copy::abort_uploads(&import.store, id).await?;
-            if let Some(kept) = second_bucket(&imports.remotes, &import.bucket, &import.record).await? {
-                imports.change_note(id, |note| note.expiring_bucket = Some(kept.id.0)).await?;
-            }
             imports
                 .change_record(Author::IMPORT, id, ImportPhase::Switched, |record| record.phase = ImportPhase::Complete)
                 .await?;
+        }
+        // This lets copies expire without a check of the source, so it follows the commit. After a crash, the next pass does it.
+        if (completes || (is_finished && pass.phase == ImportPhase::Complete))
+            && let Some(kept) = second_bucket(&imports.remotes, &import.bucket, &import.record).await?
+        {
+            imports.change_note(id, |note| note.expiring_bucket = Some(kept.id.0)).await?;
         }
         let save = |progress: &mut ImportProgress| {
             (progress.error, progress.running) = (None, Some(pass.clone()));

@@ -5,12 +5,38 @@ use cairn_store::Store;
 use cairn_store::api::{StoreError, StoreResult};
 use cairn_store::losses::{Cursor, Stage, Verdict};
 use cairn_types::BucketId;
+use serde::{Deserialize, Serialize};
 use tokio::sync::OnceCell;
 
-use crate::Remotes;
+use super::verdict::{change_note, load_note};
+use crate::{RemoteResult, Remotes};
 
 /// The most pages of rows that one check reads. Every request for an import's status may repeat it.
 const PAGES_MAX: usize = 20;
+/// The most pages of rows that the job's search reads in one step.
+const SEARCH_PAGES: usize = 200;
+
+/// The chunks and bytes that are unreadable in a catalog database, and those of its accepted losses.
+type Amounts = [u64; 4];
+
+/// The job's search for unreadable versions in a bucket that is too large for one check.
+pub struct Search {
+    amounts: Amounts,
+    next: Cursor,
+}
+
+/// What a finished search has found. It holds only while the amounts stay the same.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SearchResult {
+    amounts: Amounts,
+    lost_key: Option<String>,
+}
+
+enum Scanned {
+    /// With the first key that has an unreadable version.
+    Finished(Option<String>),
+    Until(Cursor),
+}
 
 /// Why a complete copy does not replace the source.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,7 +45,7 @@ pub enum Loss {
     Found(String),
     /// Some data cannot be read, and it may be this bucket's.
     Possible,
-    /// The verdict on health is unknown for now (B16).
+    /// The verdict on health is unknown for now (B16), or the job has not finished its search.
     Unknown,
 }
 
@@ -55,10 +81,8 @@ impl<'a> LossCheck<'a> {
         if verdict.has_unreadable_rows {
             return Some(Loss::Possible);
         }
-        // To accept a loss does not bring the object back.
-        let has_accepted = verdict.figures.is_some_and(|figures| figures.accepted.chunks > 0);
-        if (verdict.unreadable_chunks() > 0 || has_accepted)
-            && let Some(loss) = Box::pin(scan(store, bucket)).await.unwrap_or(Some(Loss::Possible))
+        if has_losses(verdict)
+            && let Some(loss) = Box::pin(find(store, bucket, verdict)).await.unwrap_or(Some(Loss::Possible))
         {
             return Some(loss);
         }
@@ -66,26 +90,67 @@ impl<'a> LossCheck<'a> {
         let is_known = verdict.figures.is_some_and(|figures| verdict.reports == 0 || figures.at_risk.chunks == 0);
         if is_known { None } else { Some(Loss::Unknown) }
     }
+
+    /// Continues or starts the search in a bucket, and returns it unless it has finished.
+    pub async fn search(&self, bucket: BucketId, search: Option<Search>) -> RemoteResult<Option<Search>> {
+        let Some((store, verdict)) = self.databases.get(bucket.database()) else { return Ok(None) };
+        let verdict = verdict.get_or_init(|| Box::pin(store.replicator().verdict())).await;
+        let Some(amounts) = amounts(verdict) else { return Ok(search) };
+        let mut result = None;
+        if has_losses(verdict) {
+            let from = search.filter(|search| search.amounts == amounts).map_or_else(|| start(bucket), |search| search.next);
+            match scan(store, bucket, from, SEARCH_PAGES).await? {
+                Scanned::Until(next) => return Ok(Some(Search { amounts, next })),
+                Scanned::Finished(lost_key) => result = Some(SearchResult { amounts, lost_key }),
+            }
+        }
+        if load_note(store, bucket).await?.loss_search != result {
+            change_note(store, bucket, |note| note.loss_search.clone_from(&result)).await?;
+        }
+        Ok(None)
+    }
 }
 
-/// Reads the rows of the bucket's versions. A blob does not record its bucket.
-async fn scan(store: &Store, bucket: BucketId) -> StoreResult<Option<Loss>> {
+/// To accept a loss does not bring the object back.
+fn has_losses(verdict: &Verdict) -> bool {
+    verdict.unreadable_chunks() > 0 || verdict.figures.is_some_and(|figures| figures.accepted.chunks > 0)
+}
+
+fn amounts(verdict: &Verdict) -> Option<Amounts> {
+    let figures = verdict.figures?;
+    Some([figures.unreadable.chunks, figures.unreadable.bytes, figures.accepted.chunks, figures.accepted.bytes])
+}
+
+/// Scans a small bucket, and takes the result of the job's search for a large one.
+async fn find(store: &Store, bucket: BucketId, verdict: &Verdict) -> RemoteResult<Option<Loss>> {
+    if let Scanned::Finished(lost_key) = scan(store, bucket, start(bucket), PAGES_MAX).await? {
+        return Ok(lost_key.map(Loss::Found));
+    }
+    Ok(match load_note(store, bucket).await?.loss_search {
+        Some(result) if Some(result.amounts) == amounts(verdict) => result.lost_key.map(Loss::Found),
+        _ => Some(Loss::Unknown),
+    })
+}
+
+fn start(bucket: BucketId) -> Cursor {
+    Cursor { stage: Stage::Current, after: Some(bucket_key(bucket)) }
+}
+
+/// Reads some pages of the rows of the bucket's versions. A blob does not record its bucket.
+async fn scan(store: &Store, bucket: BucketId, mut cursor: Cursor, pages: usize) -> StoreResult<Scanned> {
     let losses = store.replicator().losses().await.map_err(|error| StoreError::Unavailable(error.to_string()))?;
     let prefix = bucket_key(bucket);
-    let mut pages = 0;
-    for stage in [Stage::Current, Stage::Noncurrent] {
-        let mut next = Some(Cursor { stage, after: Some(prefix.clone()) });
-        while let Some(cursor) = next {
-            if pages == PAGES_MAX {
-                return Ok(Some(Loss::Possible));
-            }
-            pages += 1;
-            let (unreadable, rest) = store.unreadable_versions(cursor, &losses).await?;
-            if let Some(version) = unreadable.into_iter().find(|version| version.bucket == bucket) {
-                return Ok(Some(Loss::Found(version.key)));
-            }
-            next = rest.filter(|rest| rest.after.as_ref().is_some_and(|row| row.starts_with(&prefix)));
+    for _ in 0..pages {
+        let stage = cursor.stage;
+        let (unreadable, rest) = store.unreadable_versions(cursor, &losses).await?;
+        if let Some(version) = unreadable.into_iter().find(|version| version.bucket == bucket) {
+            return Ok(Scanned::Finished(Some(version.key)));
         }
+        cursor = match rest.filter(|rest| rest.after.as_ref().is_some_and(|row| row.starts_with(&prefix))) {
+            Some(rest) => rest,
+            None if stage == Stage::Current => Cursor { stage: Stage::Noncurrent, ..start(bucket) },
+            None => return Ok(Scanned::Finished(None)),
+        };
     }
-    Ok(None)
+    Ok(Scanned::Until(cursor))
 }

@@ -17,6 +17,7 @@ use cairn_store::sharding::ShardedStore;
 use cairn_types::records::{ImportPhase, ImportRecord, ImportedKeyRecord, PolicyRecord};
 use cairn_types::{BucketId, BucketName, ObjectKey, ObjectMetadata, VersionId};
 use serde_json::json;
+use xxhash_rust::xxh3::xxh3_128;
 
 use super::Import;
 use crate::{RemoteError, RemoteResult, Remotes};
@@ -25,17 +26,24 @@ use crate::{RemoteError, RemoteResult, Remotes};
 const ORIGIN: &str = "cairn-removed-version";
 /// The user metadata that has its former sequence number. Two `null` versions can have the same date.
 const SEQUENCE: &str = "cairn-removed-sequence";
-/// The user metadata that has the trash's retention at the time of the removal, in seconds. A copy without it never expires.
+/// The user metadata that has a copy's retention in seconds, and the digest of its key. A copy without it never expires.
 const RETENTION: &str = "cairn-removed-retention";
+/// A copy's retention exceeds the trash's by this fraction, so that another attempt at the removal can use the copy.
+const RETRY_DIVISOR: u32 = 10;
 
 fn user_value<'a>(metadata: &'a ObjectMetadata, name: &str) -> Option<&'a Bytes> {
     metadata.user.iter().find(|(found, _)| found == name).map(|(_, value)| value)
 }
 
+/// `CopyObject` copies user metadata, so the mark must not hold for another key.
+fn mark_suffix(key: &ObjectKey) -> String {
+    format!(" {:032x}", xxh3_128(key.as_bytes()))
+}
+
 /// The least time for which a copy is kept. `None` if it never expires.
-pub fn retention_of(metadata: &ObjectMetadata) -> Option<Duration> {
-    let seconds = str::from_utf8(user_value(metadata, RETENTION)?).ok()?;
-    seconds.parse().ok().map(Duration::from_secs)
+pub fn retention_of(key: &ObjectKey, metadata: &ObjectMetadata) -> Option<Duration> {
+    let mark = str::from_utf8(user_value(metadata, RETENTION)?).ok()?;
+    mark.strip_suffix(&mark_suffix(key))?.parse().ok().map(Duration::from_secs)
 }
 
 fn bucket_name(imported: BucketId) -> StoreResult<BucketName> {
@@ -105,7 +113,8 @@ impl Keeper<'_> {
             copy.metadata.user.retain(|(name, _)| name != ORIGIN && name != SEQUENCE && name != RETENTION);
             copy.metadata.user.extend([(ORIGIN.into(), origin.into()), (SEQUENCE.into(), former)]);
             if let Some(retention) = self.import.retention() {
-                copy.metadata.user.push((RETENTION.into(), retention.as_secs().to_string().into()));
+                let seconds = retention.saturating_add(retention / RETRY_DIVISOR).as_secs();
+                copy.metadata.user.push((RETENTION.into(), format!("{seconds}{}", mark_suffix(self.key)).into()));
             }
             copy.metadata.user.sort();
             store.copy_object(Author::IMPORT, copy).await?.sequence
@@ -144,8 +153,13 @@ impl Import {
             let former = match row {
                 ListedRow::Version(version) => {
                     let metadata = self.head(bucket, key, version.id).await?.metadata;
-                    if self.retention().is_none() && retention_of(&metadata).is_some() {
-                        continue;
+                    if let Some(retention) = retention_of(key, &metadata) {
+                        let now = self.store.storage().query(|catalog| catalog.time()).await?;
+                        let left = retention.saturating_sub(now.since(version.created));
+                        // The retention counts from the removal, which has not happened yet.
+                        if self.retention().is_none_or(|needed| left < needed) {
+                            continue;
+                        }
                     }
                     Some(user_value(&metadata, SEQUENCE).cloned().unwrap_or_default())
                 }

@@ -18,7 +18,7 @@ use super::check::has_finding;
 use super::configuration::default_retention_days;
 use super::control::no_import;
 use super::key::is_accepted;
-use super::losses::{Loss, LossCheck};
+use super::losses::{Loss, LossCheck, SearchResult};
 use super::removed::kept_copies;
 use super::{Import, Imports, suggested_policy};
 use crate::{RemoteError, RemoteResult};
@@ -53,6 +53,12 @@ pub struct ImportNote {
     /// The ID of the second bucket, from the completion of the import until its last copy has expired (I9).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expiring_bucket: Option<u64>,
+    /// Whether the baseline is from a confirmation, which counts only a part of a large source (I7).
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub needs_count: bool,
+    /// The job's last search for unreadable versions in the whole bucket (I6).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub loss_search: Option<SearchResult>,
 }
 
 const NOTE: Note<ImportNote> = IMPORT.json();

@@ -42,6 +42,8 @@ struct Faults {
     /// The source's address leads to the other server.
     is_replaced: bool,
     is_lossy: bool,
+    /// Every `GET` whose path ends like this fails.
+    failing_path: Option<String>,
     /// Each of these keys is missing from one listing of versions.
     omissions: Vec<&'static str>,
     /// No listing of versions shows these IDs.
@@ -73,6 +75,10 @@ impl Transport for Source {
             let delay = Duration::from_millis(1 + self.real.random_below(30));
             tokio::time::sleep(delay).await;
             if self.faults.lock().is_lossy && self.real.random_below(5) == 0 {
+                return Err(Error::TimedOut(delay));
+            }
+            let failing_path = self.faults.lock().failing_path.clone();
+            if request.method() == Method::GET && failing_path.is_some_and(|path| request.uri().path().ends_with(&path)) {
                 return Err(Error::TimedOut(delay));
             }
             let server = if self.faults.lock().is_replaced { &self.other } else { &self.real };

@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_admin_api as api;
+use cairn_catalog::notes::IMPORT;
 use cairn_catalog::state::{Command, Outcome, Query, QueryResult};
 use cairn_catalog::{
     Backend, BackendCatalog, CatalogError, CatalogFuture, Fence, Generations, InMemoryCatalog, Limits, SharedRequester,
 };
 use cairn_disk::Environment;
 use cairn_s3_wire::client::Request;
-use cairn_store::api::{Author, ObjectStore as _};
+use cairn_store::api::{Author, DeleteTarget, ObjectStore as _, WriteCondition};
 use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_store::test_support::Unchecked as _;
 use cairn_store::{Databases, Store, StoreConfig, StoreParts};
@@ -38,6 +39,8 @@ const STOP: api::CancelImport = api::CancelImport { force: false, purge: false }
 struct Reviewable {
     catalog: InMemoryCatalog,
     needs_review: AtomicBool,
+    /// Whether every change of a bucket's configuration fails.
+    refuses_changes: AtomicBool,
 }
 
 impl Backend for Reviewable {
@@ -58,6 +61,9 @@ impl Backend for Reviewable {
     }
 
     fn submit(&self, command: Command, requester: SharedRequester) -> CatalogFuture<'_, Outcome> {
+        if self.refuses_changes.load(Ordering::Relaxed) && matches!(command, Command::ConfigureBucket(_)) {
+            return Box::pin(std::future::ready(Err(CatalogError::BucketNotEmpty)));
+        }
         self.catalog.machine().submit(command, requester)
     }
 
@@ -78,7 +84,8 @@ impl Database {
     async fn start(environment: &Environment, keys: &KeyRing, database: usize) -> Self {
         let catalog = InMemoryCatalog::in_memory(Limits::default(), environment.clock.clone());
         register_zones(&catalog, Incarnation(1)).await;
-        let catalog = Arc::new(BackendCatalog::new(Reviewable { catalog, needs_review: AtomicBool::new(false) }));
+        let catalog = Reviewable { catalog, needs_review: AtomicBool::new(false), refuses_changes: AtomicBool::new(false) };
+        let catalog = Arc::new(BackendCatalog::new(catalog));
         let zones = ZoneIndex::ALL.map(|_| Arc::new(MemoryZone::new(Incarnation(1))) as Arc<dyn Zone>);
         let mut config = StoreConfig { database, runs_jobs: false, ..StoreConfig::default() };
         config.trash.keep_for = RETENTION;
@@ -131,6 +138,13 @@ async fn delete(store: &Endpoint, key: &str, version: Option<&str>) {
 impl Case {
     /// The source has `count` objects, whose data is their key.
     async fn new(setup: Setup, count: usize) -> Self {
+        let case = Self::start(setup, count, None).await;
+        wait(0, &case.world.imports, case.id).await;
+        case
+    }
+
+    /// Like [`Self::new`], and does not wait for the first pass.
+    async fn start(setup: Setup, count: usize, bytes_per_second: Option<u64>) -> Self {
         let environment = environment(&SimDisk::new(0), Arc::new(SimClock::new()), 0);
         let keys = KeyRing::new(MasterKey::generate(&*environment.random));
         let mut database = Database::start(&environment, &keys, 0).await;
@@ -145,8 +159,7 @@ impl Case {
         }
         // A bucket of the same account from the same second would pass for the source itself (I7).
         sleep(Duration::from_secs(1)).await;
-        let id = world.start_import(None).await;
-        wait(0, &world.imports, id).await;
+        let id = world.start_import(bytes_per_second).await;
         Self { world, database, id }
     }
 
@@ -177,6 +190,11 @@ impl Case {
     async fn assert_stops(&self, counts: &str) {
         let error = self.pass().await.error.unwrap_or_default();
         assert!(error.contains(&format!("much emptier: it lists {counts}")), "{error:?}");
+    }
+
+    async fn assert_refuses_stop(&self, why: &str) {
+        let refusal = self.world.imports.cancel(Author::TEST, self.id, STOP).await.unwrap_err().to_string();
+        assert!(refusal.contains("may be the only one") && refusal.contains(why), "{refusal}");
     }
 
     async fn pause(&self, is_paused: bool) {
@@ -382,8 +400,7 @@ fn an_early_end_destroys_no_copy_that_may_be_the_last() {
         case.lose(3..4).await;
         case.pass().await;
         case.lose(1..3).await;
-        let refusal = imports.cancel(Author::TEST, case.id, STOP).await.unwrap_err();
-        assert!(refusal.to_string().contains("may be the only one"), "{refusal}");
+        case.assert_refuses_stop("much emptier").await;
         assert!(imports.cancel(Author::TEST, case.id, api::CancelImport { force: true, ..STOP }).await.unwrap().trashed);
         sleep(2 * RETENTION).await;
         assert_eq!(case.kept().await, Some(keys(3..4)));
@@ -428,5 +445,161 @@ fn the_source_is_needed_while_an_imported_object_is_lost_or_that_is_unknown() {
         let status = case.status().await;
         assert!(!status.source_can_be_turned_off && !status.up_to_date, "{status:?}");
         assert_eq!(case.gauges().await, [1, 0]);
+    }));
+}
+
+/// I6: a request scans only 10,000 rows.
+#[test]
+fn a_large_bucket_is_searched_for_losses_to_its_end() {
+    simulate(Box::pin(async {
+        let case = Case::new(Setup::Versioned, 1).await;
+        let World { client, store, .. } = &case.world;
+        case.switch().await;
+        assert!(case.pass().await.source_can_be_turned_off);
+        for page in 0..21 {
+            let marker = |number| DeleteTarget {
+                key: format!("a{page}/{number}").parse().unwrap(),
+                version_id: None,
+                condition: WriteCondition::None,
+                bypasses_governance: false,
+            };
+            store.delete_objects(Author::TEST, case.id, (0..500).map(marker).collect()).await.unwrap();
+        }
+        let large = Bytes::from(vec![7; 70_000]);
+        client.call(Request::bucket(Method::PUT, "other")).await.unwrap();
+        client.call(Request::object(Method::PUT, "other", "large").body(large.clone())).await.unwrap();
+        case.lose_newest_chunk().await;
+        store.accept_losses(false).await.unwrap();
+        let status = case.pass().await;
+        assert!(status.source_can_be_turned_off, "{status:?}");
+
+        put(client, "large", large).await;
+        case.lose_newest_chunk().await;
+        assert!(!case.status().await.source_can_be_turned_off);
+        assert!(case.pass().await.problem.unwrap().contains("\"large\""));
+    }));
+}
+
+/// I9.
+#[test]
+fn a_stop_needs_force_if_the_source_cannot_be_checked() {
+    simulate(Box::pin(async {
+        let case = Case::new(Setup::Plain, 2).await;
+        case.world.source.faults.lock().failing_path = Some(String::new());
+        case.assert_refuses_stop("cannot check the source").await;
+        case.world.source.faults.lock().failing_path = None;
+        assert!(case.world.imports.cancel(Author::TEST, case.id, STOP).await.unwrap().trashed);
+    }));
+}
+
+/// I7, I9: within the first page, and after some pages.
+#[test]
+fn a_loss_during_the_first_pass_is_suspected() {
+    for page_size in [None, Some(2)] {
+        simulate(Box::pin(async {
+            let case = Case::start(Setup::Plain, 20, Some(6)).await;
+            case.world.source.faults.lock().page_size = page_size;
+            while case.status().await.versions < 14 {
+                sleep(Duration::from_millis(100)).await;
+            }
+            case.lose(1..20).await;
+            assert_eq!(case.status().await.last_pass, None);
+            case.assert_refuses_stop("much emptier").await;
+            case.assert_stops("1 versions").await;
+        }));
+    }
+}
+
+/// I7: the versions that a confirmation has not counted are here those that the source gets after it.
+#[test]
+fn the_pass_after_a_confirmation_counts_the_whole_source() {
+    simulate(Box::pin(async {
+        let case = Case::new(Setup::Plain, 2).await;
+        case.pause(true).await;
+        case.world.imports.confirm_source(Author::TEST, case.id).await.unwrap();
+        for number in 2..10 {
+            put(case.source(), &key(number), key(number)).await;
+        }
+        case.switch().await;
+        // A key that fails keeps the import from completing.
+        case.world.source.faults.lock().failing_path = Some(key(9));
+        case.pause(false).await;
+        case.pass().await;
+        case.lose(3..10).await;
+        sleep(RETENTION).await;
+        case.assert_stops("3 versions, and had 10").await;
+    }));
+}
+
+/// I7, I9: a backup does not have the import's note.
+#[test]
+fn a_missing_baseline_includes_the_removed_copies() {
+    simulate(Box::pin(async {
+        let case = Case::new(Setup::Plain, 10).await;
+        case.lose(6..10).await;
+        case.pass().await;
+        let note = IMPORT.json::<serde_json::Value>().of(case.id.0);
+        note.update(case.database.store.note_access(), |_| Some(serde_json::json!({}))).await.unwrap();
+        case.lose(4..6).await;
+        sleep(2 * RETENTION).await;
+        assert_eq!(case.kept().await, Some(keys(6..10)));
+        case.assert_stops("4 versions, and had 10").await;
+    }));
+}
+
+/// I9.
+#[test]
+fn the_retention_counts_from_the_removal_that_succeeds() {
+    simulate(Box::pin(async {
+        let case = Case::new(Setup::Plain, 1).await;
+        put(case.source(), &key(0), "overwritten").await;
+        case.world.source.faults.lock().failing_path = Some(key(0));
+        case.world.imports.request_pass(Author::TEST, case.id).await.unwrap();
+        sleep(RETENTION * 3 / 4).await;
+        assert_eq!([case.data_in(BUCKET).await, case.kept().await.unwrap()], [keys(0..1), keys(0..1)]);
+        case.world.source.faults.lock().failing_path = None;
+        case.pass().await;
+        sleep(RETENTION * 3 / 4).await;
+        assert_eq!(case.kept().await, Some(keys(0..1)));
+        sleep(RETENTION).await;
+        assert_eq!(case.kept().await, Some(keys(0..0)));
+    }));
+}
+
+/// I9.
+#[test]
+fn nothing_expires_after_an_import_has_failed_to_complete() {
+    simulate(Box::pin(async {
+        let case = Case::new(Setup::Plain, 4).await;
+        let refuses_changes = &case.database.catalog.machine().refuses_changes;
+        case.lose(3..4).await;
+        case.pass().await;
+        case.switch().await;
+        refuses_changes.store(true, Ordering::Relaxed);
+        sleep(RETENTION / 5).await;
+        assert_eq!(case.status().await.phase, api::ImportPhase::Switched);
+        case.world.source.faults.lock().is_replaced = true;
+        sleep(RETENTION / 5).await;
+        refuses_changes.store(false, Ordering::Relaxed);
+        assert_eq!(case.world.imports.force_switch(Author::TEST, case.id).await.unwrap().phase, api::ImportPhase::Closed);
+        sleep(2 * RETENTION).await;
+        assert_eq!(case.kept().await, Some(keys(3..4)));
+    }));
+}
+
+/// I9.
+#[test]
+fn a_copy_under_another_key_of_the_second_bucket_does_not_expire() {
+    simulate(Box::pin(async {
+        let case = Case::new(Setup::Plain, 4).await;
+        case.lose(2..4).await;
+        case.pass().await;
+        assert_eq!(case.kept().await, Some(keys(2..4)));
+        let name = format!("import-{}-removed", case.id.0);
+        let source = format!("{name}/{}", key(2));
+        let rescue = Request::object(Method::PUT, &name, "rescued").header("x-amz-copy-source", source.as_str());
+        case.world.copy.call(rescue).await.unwrap();
+        sleep(2 * RETENTION).await;
+        assert_eq!(case.kept().await, Some(keys(2..3)));
     }));
 }
