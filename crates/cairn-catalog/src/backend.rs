@@ -71,6 +71,11 @@ pub trait Backend: Send + Sync + 'static {
         change_history(self, HistoryChange::Reviewed(seen.now))
     }
 
+    /// See [`MaintenanceCatalog::advance_time`].
+    fn advance_time(&self, _time: CatalogTime) -> CatalogFuture<'_, ()> {
+        Box::pin(std::future::ready(Err(CatalogError::Refused("this catalog cannot set its time".to_owned()))))
+    }
+
     /// Which binaries may use the stored rows (U2).
     fn fence(&self) -> CatalogFuture<'_, Fence>;
 
@@ -416,6 +421,10 @@ impl<Machine: Backend> MaintenanceCatalog for BackendCatalog<Machine> {
 
     fn skip_numbers(&self, count: u64) -> CatalogFuture<'_, ()> {
         self.machine.skip_numbers(count)
+    }
+
+    fn advance_time(&self, time: CatalogTime) -> CatalogFuture<'_, ()> {
+        self.machine.advance_time(time)
     }
 
     fn freeze_writes(&self) -> CatalogFuture<'_, WriteFreeze> {

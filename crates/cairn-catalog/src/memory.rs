@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use cairn_disk::Clock;
 use cairn_types::{CatalogTime, Now, StoreFormat, WallTime};
@@ -20,6 +21,8 @@ pub struct MemoryMachine {
     limits: Limits,
     clock: Arc<dyn Clock>,
     lag: usize,
+    /// How far catalog time is ahead of the wall clock.
+    ahead_ms: AtomicU64,
     state: Mutex<MemoryState>,
 }
 
@@ -46,14 +49,14 @@ impl InMemoryCatalog {
     /// behind a log.
     #[must_use]
     pub fn in_memory_with_lag(limits: Limits, clock: Arc<dyn Clock>, lag: usize) -> Self {
-        Self::new(MemoryMachine { limits, clock, lag, state: Mutex::default() })
+        Self::new(MemoryMachine { limits, clock, lag, ahead_ms: AtomicU64::new(0), state: Mutex::default() })
     }
 }
 
 impl MemoryMachine {
     fn now(&self) -> Now {
         let milliseconds = u64::try_from(self.clock.wall().as_millis()).unwrap_or(u64::MAX);
-        Now { catalog: CatalogTime(milliseconds), wall: WallTime(milliseconds) }
+        Now { catalog: CatalogTime(milliseconds + self.ahead_ms.load(Ordering::Relaxed)), wall: WallTime(milliseconds) }
     }
 
     /// Applies all pending writes and returns a snapshot of the rows, for invariant checks.
@@ -106,6 +109,11 @@ impl Backend for MemoryMachine {
 
     fn submit(&self, command: Command, requester: SharedRequester) -> CatalogFuture<'_, Outcome> {
         Box::pin(async move { self.state.lock().submit(&self.limits, self.now(), self.lag, command, requester) })
+    }
+
+    fn advance_time(&self, time: CatalogTime) -> CatalogFuture<'_, ()> {
+        self.ahead_ms.fetch_max(time.0.saturating_sub(self.now().wall.0), Ordering::Relaxed);
+        Box::pin(std::future::ready(Ok(())))
     }
 
     fn fence(&self) -> CatalogFuture<'_, Fence> {

@@ -396,7 +396,7 @@ impl StoreMigration {
             drop(settled.map_err(|error| MigrationError::Catalog(Side::Target, error))?);
             self.pass().await?;
             if self.report.lock().rows_changed_last == 0 {
-                self.compare_times().await?;
+                self.advance_time().await?;
                 self.pass_on_review().await?;
                 self.check_claim().await?;
                 return self.check_sole_writer().await;
@@ -429,25 +429,10 @@ impl StoreMigration {
         }
     }
 
-    /// Catalog time must never go back (T1). On a target whose clock is behind, retentions would last longer and new rows would
-    /// be older than existing ones.
-    async fn compare_times(&self) -> Result<(), MigrationError> {
+    /// Catalog time must never go back (T1), and the target's stands still between two runs.
+    async fn advance_time(&self) -> Result<(), MigrationError> {
         let source = self.from.storage().catalog().time().await.map_err(|error| MigrationError::Catalog(Side::Source, error))?;
-        loop {
-            let target =
-                self.to.storage().catalog().time().await.map_err(|error| MigrationError::Catalog(Side::Target, error))?;
-            let lag = source.since(target);
-            if lag.is_zero() {
-                return Ok(());
-            }
-            if lag > Duration::from_secs(60) {
-                return Err(MigrationError::Refused(format!(
-                    "the target store's clock is {} s behind this store's: correct it. This store keeps serving.",
-                    lag.as_secs()
-                )));
-            }
-            tokio::time::sleep(lag).await;
-        }
+        self.to.storage().catalog().advance_time(source).await.map_err(|error| MigrationError::Catalog(Side::Target, error))
     }
 
     /// Makes every row of the target equal to the source's.

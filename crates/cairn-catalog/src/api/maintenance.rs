@@ -1,8 +1,8 @@
 //! Operations on the catalog as a whole: restores, migrations and upgrades.
 
 use bytes::Bytes;
-use cairn_types::StoreFormat;
 use cairn_types::records::InlineId;
+use cairn_types::{CatalogTime, StoreFormat};
 
 use crate::{AssignedNumbers, CatalogError, CatalogFuture, ImportRows, ListRows, RowPage};
 
@@ -21,6 +21,9 @@ pub trait MaintenanceCatalog {
 
     /// Leaves `count` sequence numbers unused (S8). A shared catalog assigns numbers meanwhile, so `count` must be at least 2^31.
     fn skip_numbers(&self, count: u64) -> CatalogFuture<'_, ()>;
+
+    /// Moves catalog time forward to `time`, unless it is later already. Only a migration's target may jump (T1).
+    fn advance_time(&self, time: CatalogTime) -> CatalogFuture<'_, ()>;
 
     /// Returns a page of one table's raw rows in key order, for `import_rows` of another catalog. Each page is its own snapshot.
     fn rows(&self, request: ListRows) -> CatalogFuture<'_, RowPage>;

@@ -370,6 +370,12 @@ impl Backend for LogMachine {
         self.log.copies().read_only_outage()
     }
 
+    fn advance_time(&self, time: CatalogTime) -> CatalogFuture<'_, ()> {
+        self.log.advance_time(time.0);
+        // The next batch records the time.
+        self.settled()
+    }
+
     fn fence(&self) -> CatalogFuture<'_, Fence> {
         Box::pin(std::future::ready(Ok(Fence { oldest_allowed: self.log.fence(), has_older_gateways: false })))
     }

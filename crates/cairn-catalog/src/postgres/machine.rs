@@ -228,6 +228,13 @@ impl Backend for PostgresMachine {
         Box::pin(Self::note_restored(self))
     }
 
+    fn advance_time(&self, time: cairn_types::CatalogTime) -> CatalogFuture<'_, ()> {
+        // As in a heartbeat, a jump does not count towards the timeline's age (P4).
+        let statement = "UPDATE clock SET catalog_ms = $1, \
+            stepped_ms = CASE WHEN $1 > catalog_ms + 5000 THEN $1 ELSE stepped_ms END WHERE catalog_ms < $1";
+        Box::pin(async move { self.inner.pool.execute(statement, &[&time.0.cast_signed()]).await.map(drop) })
+    }
+
     fn skip_numbers(&self, count: u64) -> CatalogFuture<'_, ()> {
         Box::pin(async move {
             let lock = super::locks::new_session(self.inner.pool.settings());

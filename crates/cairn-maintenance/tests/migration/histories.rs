@@ -101,3 +101,14 @@ async fn p5_the_target_awaits_a_review_if_its_source_does() {
         assert_eq!(target.catalog.generations().await.unwrap().has_unreviewed_loss(), is_copy);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn t1_a_target_that_was_closed_for_a_day_gets_the_time_of_the_source() {
+    let store = history([1, 2, 3]).await;
+    let target = Other::new(&store).await;
+    follow(&store, &target).await.1.abort();
+    let later = store.catalog.time().await.unwrap().after(Duration::from_hours(24));
+    store.catalog.advance_time(later).await.unwrap();
+    migrate(&store, &target).await;
+    assert!(target.catalog.time().await.unwrap() >= later);
+}

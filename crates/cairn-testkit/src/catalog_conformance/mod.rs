@@ -128,6 +128,7 @@ pub async fn run_all(make: &Make) {
         leases::are_held_while_their_session_sends_heartbeats;
         restore::collects_nothing_until_a_review;
         restore::skips_sequence_numbers;
+        restore::time_is_advanced_on_request;
         leases::end_with_their_session;
         locks::keeps_locked_versions_until_their_retention_ends;
         locks::validates_changes_of_locks;

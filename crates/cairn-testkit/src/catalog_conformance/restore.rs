@@ -62,3 +62,17 @@ pub async fn skips_sequence_numbers(world: &World<'_>) {
     assert!(catalog.assigned_numbers().await.unwrap().sequence > skipped);
     assert!(!catalog.generations().await.unwrap().has_unreviewed_loss());
 }
+
+/// T1: a migration can move its target's time forward, but not back. Commits continue from the new time.
+pub async fn time_is_advanced_on_request(world: &World<'_>) {
+    let catalog = &world.catalog;
+    let before = catalog.time().await.unwrap();
+    let later = before.after(std::time::Duration::from_mins(30));
+    catalog.advance_time(later).await.unwrap();
+    catalog.advance_time(before).await.unwrap();
+    assert!(catalog.time().await.unwrap() >= later);
+    let session = catalog.open_session(OpenSession { gateway: "next".to_owned() }).await.unwrap();
+    let open = catalog.sessions().await.unwrap().open;
+    assert!(open.iter().any(|(id, record)| *id == session && record.opened >= later), "{open:?}");
+    assert!(!catalog.generations().await.unwrap().has_unreviewed_loss());
+}

@@ -317,6 +317,11 @@ impl<M: Machine> Replicated<M> {
         self.shared.time_ms.load(Ordering::Acquire)
     }
 
+    /// Moves catalog time forward to this time, unless it is later already.
+    pub fn advance_time(&self, time_ms: u64) {
+        self.shared.time_ms.fetch_max(time_ms, Ordering::AcqRel);
+    }
+
     /// A zone's current incarnation.
     pub fn incarnation(&self, zone: ZoneIndex) -> Incarnation {
         self.shared.incarnations[zone.get()].lock().incarnation

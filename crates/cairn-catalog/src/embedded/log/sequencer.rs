@@ -677,8 +677,11 @@ impl<M: Machine> Sequencer<M> {
 
     fn now_ms(&mut self) -> u64 {
         let now = self.time.advance(self.clock.monotonic(), self.clock.wall());
-        self.shared.time_ms.store(now, Ordering::Release);
-        now
+        let published = self.shared.time_ms.fetch_max(now, Ordering::AcqRel);
+        if published > now {
+            self.time = CatalogTime::resume(published, self.clock.monotonic());
+        }
+        now.max(published)
     }
 
     fn append_batch(&mut self, writes: Arc<Vec<Write>>, payload: &[u8], releases: Vec<Release>) {
