@@ -133,7 +133,7 @@ pub struct NewImport {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct CancelImport {
-    /// Required between the switch and the end of the import, and before it unless a check of the source passes.
+    /// Required between the switch and the end of the import. Before the switch, it lets a copy expire that may be the only one.
     #[serde(default)]
     pub force: bool,
     /// Before the switch, deletes the copy at once instead of moving it to the trash.

@@ -124,7 +124,7 @@ pub enum ImportCommand {
         /// The buckets.
         #[command(flatten)]
         selection: Selection,
-        /// End it although the source has lost data or cannot be checked, or although the bucket still reads from the source
+        /// End it although the bucket still reads from the source; before the switch, let a copy expire that may be the only one
         #[arg(long)]
         force: bool,
         /// Delete the copy at once instead of moving it to the trash
@@ -282,8 +282,9 @@ pub async fn run(client: &Client, output: Output, command: ImportCommand) -> Cli
                     let undo = format!("`cairn admin trash restore {}`", import.bucket);
                     let undo = cairn_config::command::complete_for(&import.tenant, &undo);
                     format!(
-                        "Cancelled the import of {}, and moved the copy to the trash. {undo} brings it back.\n",
-                        import.bucket
+                        "Cancelled the import of {}, and moved the copy to the trash. {undo} brings it back.\n{}",
+                        import.bucket,
+                        report::notes([import])
                     )
                 }
                 ImportPhase::Cancelled => format!("Cancelled the import of {}, and deleted the copy.\n", import.bucket),

@@ -7,8 +7,8 @@ use cairn_s3_wire::text::date;
 use cairn_store::administration::AdministrationError;
 use cairn_store::api::{Author, StoreError};
 use cairn_store::directory::trash_cancelled_import;
-use cairn_types::BucketId;
 use cairn_types::records::ImportPhase;
+use cairn_types::{BucketId, StoreFormat};
 
 use super::Imports;
 use super::control::no_import;
@@ -17,6 +17,8 @@ use crate::{RemoteError, RemoteResult};
 
 /// A source that does not respond for this long counts as lost.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long the trash keeps a copy that may be the only one: 100 years.
+const UNTIL_PURGED: Duration = Duration::from_hours(100 * 365 * 24);
 
 impl Imports {
     /// Why the source cannot supply the bucket now, if it cannot.
@@ -75,9 +77,9 @@ impl Imports {
         api::CancelImport { force, purge }: api::CancelImport,
     ) -> RemoteResult<api::Import> {
         let (bucket, record) = self.stored(id).await?.ok_or_else(no_import)?;
-        let status = self.status(id).await?;
+        let mut status = self.status(id).await?;
         let (to, phase, trashed) = match record.phase {
-            ImportPhase::Copying if !purge && self.trash(author, id, &status, force).await? => {
+            ImportPhase::Copying if !purge && self.trash(author, id, &mut status, force).await? => {
                 (ImportPhase::Closed, api::ImportPhase::Cancelled, true)
             }
             ImportPhase::Copying | ImportPhase::Cancelled => (ImportPhase::Cancelled, api::ImportPhase::Cancelled, false),
@@ -119,21 +121,27 @@ impl Imports {
         })
     }
 
-    /// Moves the copy to the trash. Returns `false` if the trash cannot take it, and it is empty.
-    async fn trash(&self, author: &Author, id: BucketId, status: &api::Import, force: bool) -> RemoteResult<bool> {
-        let api::Import { remote, bucket, versions, .. } = status;
+    /// Moves the copy to the trash, where it does not expire if it may be the only one. The notes of `status` then say so. Returns
+    /// `false` if the trash cannot take the copy, and it is empty.
+    async fn trash(&self, author: &Author, id: BucketId, status: &mut api::Import, force: bool) -> RemoteResult<bool> {
+        let api::Import { remote, bucket, versions, notes, .. } = status;
         let keep = format!("Keep it with `cairn admin import switch {remote}/{bucket} --force`");
-        // The trash expires.
-        if !force
-            && *versions > 0
-            && let Some(doubt) = self.doubt(id).await?
+        let doubt = if force || *versions == 0 { None } else { self.doubt(id).await? };
+        let store = self.store(0)?;
+        if let Some(doubt) = &doubt
+            && store.format_status().await?.format < StoreFormat::V5
         {
             return Err(RemoteError::Conflict(format!(
-                "the copy may be the only one, because {doubt}. {keep}, or move it to the trash with --force"
+                "the copy may be the only one, because {doubt}. {keep}, or let it expire in the trash with --force"
             )));
         }
-        match trash_cancelled_import(self.store(0)?, author, id).await {
-            Ok(_) => Ok(true),
+        match trash_cancelled_import(store, author, id, doubt.as_ref().map(|_| UNTIL_PURGED)).await {
+            Ok(_) => {
+                let kept =
+                    |doubt| format!("The copy may be the only one, because {doubt}. It stays in the trash until you purge it");
+                *notes = doubt.map(kept).into_iter().collect();
+                Ok(true)
+            }
             Err(AdministrationError::Store(StoreError::BucketState(_))) if *versions == 0 => Ok(false),
             Err(AdministrationError::Store(StoreError::BucketState(why))) => Err(RemoteError::Conflict(format!(
                 "the copy may have objects that the source has lost, and {why}. {keep}, or delete it with --purge"

@@ -715,8 +715,17 @@ impl Store {
     /// Moves a bucket to the trash with its contents. Errors: [`AdministrationError::NotFound`], and [`StoreError::ObjectLock`]
     /// while a version may be locked.
     pub(crate) async fn trash_bucket(&self, author: &Author, bucket: BucketId) -> AdministrationResult<TrashedBucket> {
+        self.trash_bucket_for(author, bucket, self.config().trash.keep_for).await
+    }
+
+    /// Like [`Self::trash_bucket`], with another retention. A store before format 5 does not record that.
+    pub(crate) async fn trash_bucket_for(
+        &self,
+        author: &Author,
+        bucket: BucketId,
+        period: Duration,
+    ) -> AdministrationResult<TrashedBucket> {
         let recording = self.record_change(author, bucket, Detail::Trashed).await?;
-        let period = self.config().trash.keep_for;
         let found = self.administer(author, |catalog| catalog.trash_bucket(catalog::TrashBucket { bucket, period })).await;
         recording.end(&found);
         trashed(found?, period).ok_or(AdministrationError::NotFound("bucket"))

@@ -1,5 +1,7 @@
 //! The trash: deleted buckets that can be restored with their contents.
 
+use std::time::Duration;
+
 use cairn_policy::{Policy, PolicyKind};
 use cairn_types::records::{PolicyRecord, Size, TrashRecord};
 use cairn_types::{BucketId, BucketName, TenantId};
@@ -51,9 +53,15 @@ fn change_to(terms: TrashRecord) -> BucketConfigChange {
     if terms == TrashRecord::default() { BucketConfigChange::delete::<TrashRecord>() } else { BucketConfigChange::put(&terms) }
 }
 
-/// Moves the copy of a cancelled import to the trash. Unlike [`Directory::trash_bucket`], it sets no terms (M6).
-pub async fn trash_cancelled_import(store: &Store, author: &Author, bucket: BucketId) -> AdministrationResult<TrashedBucket> {
-    store.trash_bucket(author, bucket).await
+/// Moves the copy of a cancelled import to the trash, for `period` or else for the configured retention. Unlike
+/// [`Directory::trash_bucket`], it sets no terms (M6).
+pub async fn trash_cancelled_import(
+    store: &Store,
+    author: &Author,
+    bucket: BucketId,
+    period: Option<Duration>,
+) -> AdministrationResult<TrashedBucket> {
+    store.trash_bucket_for(author, bucket, period.unwrap_or(store.config().trash.keep_for)).await
 }
 
 impl Directory {

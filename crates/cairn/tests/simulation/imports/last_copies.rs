@@ -21,7 +21,7 @@ use cairn_store::{Databases, Store, StoreConfig, StoreParts};
 use cairn_testkit::sim_disk::SimDisk;
 use cairn_testkit::sim_environment::{SimClock, environment, simulate};
 use cairn_testkit::test_store::{ACCOUNT, FULL_ACCESS, ROOT, add_account, add_key, register_zones};
-use cairn_types::records::KeyDetails;
+use cairn_types::records::{KeyDetails, TrashPeriodRecord};
 use cairn_types::{BucketId, Incarnation, SessionId, StoreFormat, TenantId, ZoneIndex};
 use cairn_zone::Zone;
 use cairn_zone::memory::MemoryZone;
@@ -192,9 +192,19 @@ impl Case {
         assert!(error.contains(&format!("much emptier: it lists {counts}")), "{error:?}");
     }
 
-    async fn assert_refuses_stop(&self, why: &str) {
-        let refusal = self.world.imports.cancel(Author::TEST, self.id, STOP).await.unwrap_err().to_string();
-        assert!(refusal.contains("may be the only one") && refusal.contains(why), "{refusal}");
+    /// Stops the import. Returns its notes, and how long the trash keeps the copy.
+    async fn stop(&self, request: api::CancelImport) -> (String, Duration) {
+        let stopped = self.world.imports.cancel(Author::TEST, self.id, request).await.unwrap();
+        assert!(stopped.trashed);
+        let trashed = self.database.store.storage().catalog().bucket(self.id).await.unwrap().unwrap();
+        let period = trashed.config.get::<TrashPeriodRecord>().unwrap().unwrap().period_ms;
+        (stopped.notes.concat(), Duration::from_millis(period))
+    }
+
+    async fn assert_stop_keeps_the_copy(&self, why: &str) {
+        let (notes, period) = self.stop(STOP).await;
+        assert!(notes.contains("may be the only one") && notes.contains(why), "{notes}");
+        assert!(period > 1_000_000 * RETENTION, "{period:?}");
     }
 
     async fn pause(&self, is_paused: bool) {
@@ -396,12 +406,10 @@ fn an_early_end_destroys_no_copy_that_may_be_the_last() {
     }));
     simulate(Box::pin(async {
         let case = Case::new(Setup::Plain, 4).await;
-        let imports = &case.world.imports;
         case.lose(3..4).await;
         case.pass().await;
         case.lose(1..3).await;
-        case.assert_refuses_stop("much emptier").await;
-        assert!(imports.cancel(Author::TEST, case.id, api::CancelImport { force: true, ..STOP }).await.unwrap().trashed);
+        case.assert_stop_keeps_the_copy("much emptier").await;
         sleep(2 * RETENTION).await;
         assert_eq!(case.kept().await, Some(keys(3..4)));
     }));
@@ -482,20 +490,24 @@ fn a_large_bucket_is_searched_for_losses_to_its_end() {
 
 /// I9.
 #[test]
-fn a_stop_needs_force_if_the_source_cannot_be_checked() {
-    simulate(Box::pin(async {
-        let case = Case::new(Setup::Plain, 2).await;
-        case.world.source.faults.lock().failing_path = Some(String::new());
-        case.assert_refuses_stop("cannot check the source").await;
-        case.world.source.faults.lock().failing_path = None;
-        assert!(case.world.imports.cancel(Author::TEST, case.id, STOP).await.unwrap().trashed);
-    }));
+fn a_stopped_copy_expires_only_if_the_source_was_checked_or_the_stop_is_forced() {
+    for (is_down, force) in [(true, false), (true, true), (false, false)] {
+        simulate(Box::pin(async {
+            let case = Case::new(Setup::Plain, 2).await;
+            case.world.source.faults.lock().failing_path = is_down.then(String::new);
+            if is_down && !force {
+                case.assert_stop_keeps_the_copy("cannot check the source").await;
+            } else {
+                assert_eq!(case.stop(api::CancelImport { force, ..STOP }).await, (String::new(), RETENTION));
+            }
+        }));
+    }
 }
 
 /// I7, I9: within the first page, and after some pages.
 #[test]
 fn a_loss_during_the_first_pass_is_suspected() {
-    for page_size in [None, Some(2)] {
+    for (page_size, is_stopped) in [(None, false), (None, true), (Some(2), false), (Some(2), true)] {
         simulate(Box::pin(async {
             let case = Case::start(Setup::Plain, 20, Some(6)).await;
             case.world.source.faults.lock().page_size = page_size;
@@ -504,8 +516,11 @@ fn a_loss_during_the_first_pass_is_suspected() {
             }
             case.lose(1..20).await;
             assert_eq!(case.status().await.last_pass, None);
-            case.assert_refuses_stop("much emptier").await;
-            case.assert_stops("1 versions").await;
+            if is_stopped {
+                case.assert_stop_keeps_the_copy("much emptier").await;
+            } else {
+                case.assert_stops("1 versions").await;
+            }
         }));
     }
 }
