@@ -7,6 +7,7 @@ use std::io;
 use std::path::Path;
 
 use futures::future::BoxFuture;
+use rustix::io::Errno;
 
 use super::KEY_SHARE;
 use crate::{Disk, EntryKind, OpenMode, SECTOR_BYTES};
@@ -117,9 +118,17 @@ async fn has_marker(disk: &dyn Disk, path: &Path, markers: Markers) -> io::Resul
     let head = async { disk.open(path, OpenMode::Read).await?.read_at(0, HEAD_BYTES).await };
     match head.await {
         Ok(head) => Ok(is_marked(&head, markers)),
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Err(error),
         // On a failing disk, the path has to be enough.
-        Err(_) => Ok(true),
+        Err(error) if is_disk_fault(&error) => Ok(true),
+        Err(error) => Err(error),
+    }
+}
+
+/// Other errors, such as a lack of file descriptors, say nothing about the file.
+fn is_disk_fault(error: &io::Error) -> bool {
+    match Errno::from_io_error(error) {
+        Some(number) => [Errno::IO, Errno::UCLEAN, Errno::BADMSG].contains(&number),
+        None => error.kind() != io::ErrorKind::PermissionDenied,
     }
 }
 
