@@ -149,6 +149,10 @@ class Store:
     def wait(self) -> str:
         return self.admin("zone wait --timeout 2m")
 
+    def confirm(self) -> None:
+        """Ends the review that a copied or restored store awaits (P5)."""
+        self.admin(f"catalog reviewed {self.gateway.admin('catalog status')['generation']}")
+
     def job(self, name: str) -> Any:
         return next(job for job in self.gateway.admin("job list")["items"] if job["name"] == name)
 

@@ -1,15 +1,16 @@
-"""Stores in which Cairn 0.3.0 has retired zones with the last copies. tests/fixtures/README.md says how to run this file."""
+"""Stores in which a released Cairn has set zones aside. tests/fixtures/README.md says how to run this file."""
 
 import time
 from pathlib import Path
 
-from faults.embedded import ENCRYPTED, MIB, SMALL, Faults, Store, content
+from faults.embedded import ENCRYPTED, MIB, SMALL, Faults, Store, content, records
 from harness import ZONES, eventually
 
 FIXTURES = Path(__file__).parents[1] / "fixtures/retired-zones"
 SIZES = {
     "three": {"plain-0": 9 * MIB, "encrypted-0": 70_000, "parts": 5 * MIB + SMALL, "encrypted-parts": SMALL},
     "two": {"plain-0": 9 * MIB, "encrypted-0": MIB, "parts": 6 * MIB},
+    "diverged": {"shared-0": SMALL, "lost-plain-0": SMALL, "lost-encrypted-0": SMALL},
 }
 
 
@@ -39,6 +40,9 @@ class Freeze(Faults):
         time.sleep(30)
         self.assertEqual(store.unreadable(), list(SIZES[name]))
         store.stop()
+        self.archive(store, name)
+
+    def archive(self, store: Store, name: str) -> None:
         self.output(f"mkdir -p {FIXTURES}; find {store.disks} -type f -size +1M -exec fallocate --dig-holes {{}} ';'")
         archive = f"--sparse --owner=0 --group=0 --file {FIXTURES}/{name}.tar.xz"
         self.output(f"tar --create --xz {archive} --directory {store.disks} {' '.join(ZONES)}", XZ_OPT="-9")
@@ -57,3 +61,23 @@ class Freeze(Faults):
 
         eventually("the replaced copies are deleted", has_only_shards)
         self.freeze(store, "two", ZONES[:2])
+
+    def test_a_diverged_history_with_the_same_ids(self) -> None:
+        store = Store(self).start()
+        store.put("shared", size=SMALL, **ENCRYPTED)
+        store.wait()
+        store.stop()
+        clone = store.copy("clone")
+        for history in [store, clone]:
+            history.start().put("lost-plain", size=SMALL)
+            history.put("lost-encrypted", size=SMALL, **ENCRYPTED)
+            history.wait()
+            history.stop()
+        for zone, path in store.zones.items():
+            # The highest chunk IDs, because compaction may have written an older chunk last.
+            own, other = (sorted(records(each), key=lambda record: record.chunk)[-2:] for each in (path, clone.zones[zone]))
+            self.assertEqual(*({(record.chunk, record.length) for record in found} for found in (own, other)))
+            for record in own:
+                record.overwrite(4096, bytes(512))
+            clone.zones[zone].rename(path / "diverged-1-0")
+        self.archive(store, "diverged")

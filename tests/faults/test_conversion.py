@@ -68,6 +68,7 @@ class Restored(Faults):
         restored.start(grace="10s")
         eventually("the status has the shards", lambda: "6.0 MiB are erasure-coded" in restored.run("zone status").stdout)
         self.assertIn("GLACIER still has 6.0 MiB of erasure-coded data", restored.admin("storage-class list"))
+        restored.confirm()
         restored.admin("job resume conversion")
         restored.wait_for_conversions(3)
         eventually("no shard is reported", lambda: "erasure-coded" not in restored.run("zone status").stdout)

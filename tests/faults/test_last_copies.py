@@ -3,7 +3,7 @@
 import shutil
 import time
 
-from faults.embedded import ENCRYPTED, MIB, SMALL, WATCH_SECONDS, Faults, Store, digests, records
+from faults.embedded import MIB, WATCH_SECONDS, Faults, Store, digests, records
 from faults.retired_stores import thaw
 from harness import ZONES, eventually
 
@@ -39,6 +39,7 @@ class BadSectors(Faults):
 class RetiredByRelease030(Faults):
     def assert_recovers(self, store: Store) -> None:
         eventually("every object is readable", lambda: not store.unreadable())
+        store.confirm()
         store.assert_repaired()
         eventually("the retired contents are deleted", lambda: not list(store.disks.glob("*/retired-*")))
         store.stop()
@@ -53,6 +54,7 @@ class RetiredByRelease030(Faults):
     def test_the_last_shards_are_not_deleted_to_make_space(self) -> None:
         store = thaw(Store(self, mebibytes=1024), "two").start()
         store.pause("repair")
+        store.confirm()
         segments = list(store.disks.glob("*/retired-*/segments/*"))
         needed = {record.path for retired in store.disks.glob("*/retired-*") for record in records(retired)}
         self.assertTrue(needed, segments)
@@ -68,27 +70,11 @@ class RetiredByRelease030(Faults):
 
 class AnotherHistory(Faults):
     def test_its_chunks_with_the_same_ids_are_never_served_or_deleted(self) -> None:
-        store = Store(self).start()
-        store.put("shared", size=SMALL, **ENCRYPTED)
-        store.wait()
-        store.stop()
-        clone = store.copy("clone")
-        for history in [store, clone]:
-            history.start().put("lost-plain", size=SMALL)
-            history.put("lost-encrypted", size=SMALL, **ENCRYPTED)
-            history.wait()
-            history.stop()
-        for zone, path in store.zones.items():
-            # The highest chunk IDs, because compaction may have written an older chunk last.
-            own, other = (sorted(records(each), key=lambda record: record.chunk)[-2:] for each in (path, clone.zones[zone]))
-            self.assertEqual(*({(record.chunk, record.length) for record in found} for found in (own, other)))
-            for record in own:
-                record.overwrite(4096, bytes(512))
-            clone.zones[zone].rename(path / "diverged-1-0")
+        store = thaw(Store(self), "diverged")
         before = [digests(path / "diverged-1-0") for path in store.zones.values()]
 
         lost = ["lost-plain-0", "lost-encrypted-0"]
-        store.start()
+        store.start().confirm()
         eventually("the loss is known", lambda: store.unreadable() == lost and store.metric("cairn_chunks_without_copy") == 2)
         deadline = time.monotonic() + WATCH_SECONDS
         while time.monotonic() < deadline:

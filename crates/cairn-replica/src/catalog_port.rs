@@ -311,6 +311,11 @@ impl BlobCatalog {
         self.call(self.catalog.clear_locators(ClearLocatorsBatch { clearances })).await
     }
 
+    /// Whether garbage collection and moves are paused (P5). Nothing would collect a copy that is written for a move.
+    pub async fn awaits_review(&self) -> PortResult<bool> {
+        Ok(self.sessions().await?.newest == SessionId(0))
+    }
+
     /// Replaces old copies with new ones ([`cairn_catalog::ChunkCatalog::move_locators`]) and returns one result per request, in
     /// order. `true` means that the record references the new copy, now or from before. `false` means that it does not, and that
     /// this request will never change that.

@@ -161,7 +161,9 @@ impl Replicator {
             }
         }
         if count >= layout.needed() {
-            self.catalog.move_locators(session.id(), moves).await?;
+            if !moves.is_empty() {
+                self.catalog.move_locators(session.id(), moves).await?;
+            }
             self.catalog.add_locators(session.id(), additions).await?;
         } else {
             salvage::write_again(self, blob, intact, (chunk, data)).await?;

@@ -279,6 +279,11 @@ impl Replicator {
         Arc::new(Gateway { catalog, session, zone: self.config.preference[0] })
     }
 
+    /// Whether the catalog awaits a review (P5), or cannot say.
+    pub async fn awaits_review(&self) -> bool {
+        self.catalog.awaits_review().await.unwrap_or(true)
+    }
+
     /// The jobs that drain the replicator's queues.
     #[must_use]
     pub fn queue_jobs(&self) -> Vec<Arc<Context>> {

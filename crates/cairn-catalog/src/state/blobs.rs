@@ -449,12 +449,16 @@ pub(super) fn move_locators(transaction: &mut Transaction<'_>, batch: MoveLocato
     if holds(Rule::B4) {
         super::sessions::check_open(transaction, batch.session)?;
     }
-    if super::sessions::has_unreviewed_loss(transaction)? {
+    let incarnations = incarnations(transaction)?;
+    // A recovery replaces a lost copy by one that a zone has kept from a retired incarnation (B13). It deletes nothing.
+    let is_retired =
+        |moved: &MoveLocator| incarnations.get(moved.zone.get()).is_some_and(|current| moved.to.incarnation < *current);
+    let is_recovery = !batch.moves.is_empty() && batch.moves.iter().all(is_retired);
+    if super::sessions::has_unreviewed_loss(transaction)? && !is_recovery {
         let why = "chunk moves are paused until an administrator has reviewed the catalog's possible loss of commits (P5)";
         return Err(CatalogError::Unavailable(why.to_owned()));
     }
     super::notes::index_volumes(transaction, &batch.index_keys)?;
-    let incarnations = incarnations(transaction)?;
     batch
         .moves
         .into_iter()

@@ -111,6 +111,9 @@ impl RetiredContents {
         // They are listed before the verdict, which then covers their retirement.
         let retired = self.load().await?;
         let Some(replicator) = self.replicator.lock().upgrade().filter(|_| !retired.is_empty()) else { return Ok(()) };
+        if replicator.awaits_review().await {
+            return Ok(());
+        }
         let is_short = self.free_bytes().await? < self.free_bytes_min;
         let are_all_online = ZoneIndex::ALL.into_iter().all(|zone| self.votes(zone) && replicator.zones().serves_reads(zone));
         let is_healthy = are_all_online && replicator.needs_no_retired_copy().await;

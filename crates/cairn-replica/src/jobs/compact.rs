@@ -209,8 +209,7 @@ impl Compaction {
                 return Ok(false);
             }
         };
-        // The commit would be refused, and nothing would collect what was written for it (P5).
-        if !page.found.is_empty() && self.replicator.catalog.sessions().await?.newest == SessionId(0) {
+        if !page.found.is_empty() && self.replicator.catalog.awaits_review().await? {
             return Ok(false);
         }
         match self.move_all(&session, incarnation, page.found).await {

@@ -140,8 +140,7 @@ impl Conversion {
         let from = std::mem::take(&mut self.from);
         let Entries { value, page, next, .. } = CONVERSIONS.entries(catalog.notes(), &[], &from, self.config.page).await?;
         let Some(settings) = value.filter(|_| !page.entries.is_empty()) else { return Ok((false, None)) };
-        // The commits would be refused, and nothing would collect what was written for them (P5).
-        if catalog.sessions().await?.newest == SessionId(0) {
+        if catalog.awaits_review().await? {
             let reason = "the catalog awaits review. Run `cairn admin catalog status`".to_owned();
             return Ok((false, Some(Wait { zone: None, reason })));
         }

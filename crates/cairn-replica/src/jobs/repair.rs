@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_jobs::{Context, Counter, Job, RateUnit, Registration, Round};
-use cairn_types::{BlobId, ChunkId, SessionId, ZoneIndex};
+use cairn_types::{BlobId, ChunkId, ZoneIndex};
 use cairn_zone::RetiredContents;
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::{Semaphore, mpsc};
@@ -409,7 +409,7 @@ impl Repair {
             return self.record_if_lost(blob.chunk_id(chunk)).await.map(|()| 0);
         };
         // The commit would be refused, and nothing would collect what was written for it (P5).
-        if replicator.catalog.sessions().await?.newest == SessionId(0) {
+        if replicator.catalog.awaits_review().await? {
             return Ok(0);
         }
         let intact = replicator.intact(blob, chunk).await;
@@ -587,6 +587,7 @@ impl Repair {
                 self.register_copies(session, vec![copy]).await;
             }
         } else if blob.content.margin(id.ordinal, &self.replicator.incarnations()).is_none_or(|margin| margin == 0)
+            && !self.replicator.catalog.awaits_review().await?
             && let Some(NewCopy { replica: to, .. }) = self.write_copy(session, report.id, zone, pieces, used).await
         {
             // The good copies are retired, so the record keeps the corrupt locator until another replaces it (B11).
