@@ -18,7 +18,7 @@ use cairn_store::api::StoreError;
 use cairn_store::losses::{Condition, LostBody};
 use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_types::codec::Record;
-use cairn_types::records::BlobRecord;
+use cairn_types::records::{BlobRecord, QueueRecord};
 use cairn_types::{ChunkId, StoreFormat, ZoneIndex};
 use futures::StreamExt;
 
@@ -158,6 +158,7 @@ impl Backup {
                 if table == tables::BLOBS {
                     self.read_blob(target, &key, &value).await
                 } else {
+                    let value = if table == tables::QUEUES { in_first_generation(&value)? } else { value };
                     Ok(ReadRow { row: ImportedRow::Plain { table, key, value: Some(value) }, damage: None, gaps: Vec::new() })
                 }
             });
@@ -246,4 +247,11 @@ async fn import((store, session): Target<'_>, rows: Vec<ImportedRow>) -> BackupR
         }
     }
     Ok(())
+}
+
+/// The new catalog counts its generations from 0. A queue of its generation would not be compared with its destination (P5).
+fn in_first_generation(row: &Bytes) -> BackupResult<Bytes> {
+    let mut queue = QueueRecord::decode(row)?;
+    queue.state.generation = 0;
+    Ok(queue.encode())
 }
