@@ -69,7 +69,7 @@ pub const STEPS: &[Step] = &[
             "crates/cairn-types/src/failover.rs",
         ],
         load: Load::Background,
-        seconds: 430,
+        seconds: 460,
         cpu_seconds: 430,
         run: cargo::failover_model,
         ..SUITE
