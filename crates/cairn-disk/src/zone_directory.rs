@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 pub use self::aside::{Keep, Removal, diverged, remove_retired, retire_contents, retired, set_aside};
 use self::own::{Holding, IDENTITY, Layout, holding};
 pub use self::own::{free_catalog, is_log_file, logs, remove_log};
-use crate::{Disk, EntryKind, File, LockGuard, OpenMode};
+use crate::{Disk, EntryKind, File, LockGuard, Metadata, OpenMode};
 
 /// The newest format in an identity file that this build accepts.
 pub const IDENTITY_FORMAT: u32 = cairn_types::StoreFormat::CURRENT.0;
@@ -97,6 +97,26 @@ pub struct Identity {
     /// all voted there. Releases before 0.3.0 ignore this field, and drop it when they open the zone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<Origin>,
+    /// The file to which Cairn wrote this identity. Releases before 0.7.0 ignore this field, and drop it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub file: Option<IdentityFile>,
+}
+
+/// Reveals that another program has copied an identity, also over the zone's own files (P5). Cairn writes a new file at each start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IdentityFile {
+    inode: u64,
+    /// A copy that replaces a deleted file can get the same inode.
+    created: Option<u64>,
+    /// How often the identity was found in another file.
+    copies: u64,
+}
+
+impl IdentityFile {
+    fn found_in(self, file: &Metadata) -> Self {
+        let is_as_old = self.created.zip(file.created).is_none_or(|(recorded, found)| recorded == found);
+        Self { copies: self.copies + u64::from(self.inode != file.inode || !is_as_old), ..self }
+    }
 }
 
 /// Identifies a directory. A copy of the directory has another inode, and a moved one has another path.
@@ -105,17 +125,12 @@ pub struct Origin {
     path: String,
     /// The inode of the lock file, which Cairn never replaces.
     inode: u64,
-    /// When the lock file was created. A copy that replaces a deleted directory can get the same inode. Releases before 0.7.0
-    /// omit this field.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    created: Option<u64>,
 }
 
 impl Origin {
     /// Whether both identify the same directory.
     pub fn matches(&self, other: &Self) -> bool {
-        let is_as_old = self.created.zip(other.created).is_none_or(|(own, other)| own == other);
-        Path::new(&self.path) == Path::new(&other.path) && self.inode == other.inode && is_as_old
+        Path::new(&self.path) == Path::new(&other.path) && self.inode == other.inode
     }
 }
 
@@ -139,7 +154,6 @@ pub enum Inspection {
 pub struct ZoneLock {
     /// The inode of the lock file. An emptied directory has a different one or none.
     inode: u64,
-    created: Option<u64>,
     _guard: Box<dyn LockGuard>,
 }
 
@@ -151,8 +165,8 @@ impl ZoneLock {
             io::ErrorKind::WouldBlock => io::Error::new(error.kind(), "another process uses it"),
             _ => error,
         })?;
-        let metadata = disk.metadata(&file).await?;
-        Ok(Arc::new(Self { inode: metadata.inode, created: metadata.created, _guard: guard }))
+        let inode = disk.metadata(&file).await?.inode;
+        Ok(Arc::new(Self { inode, _guard: guard }))
     }
 
     /// Like [`ZoneLock::take`], but returns `None` if the lock file does not exist, in which case no process holds it.
@@ -166,7 +180,7 @@ impl ZoneLock {
 
     /// Identifies the locked directory, which is at `path`.
     fn origin(&self, path: &Path) -> Origin {
-        Origin { path: path.to_string_lossy().into_owned(), inode: self.inode, created: self.created }
+        Origin { path: path.to_string_lossy().into_owned(), inode: self.inode }
     }
 
     /// Whether this lock belongs to the directory that is now at this path.
@@ -211,6 +225,11 @@ impl Identity {
         lock.zip(self.origin.as_ref()).is_some_and(|(lock, origin)| origin.matches(&lock.origin(path)))
     }
 
+    /// How often the zone's files were found to be copies (P5).
+    pub fn copies(&self) -> u64 {
+        self.file.map_or(0, |file| file.copies)
+    }
+
     fn encode(&self) -> io::Result<Bytes> {
         let mut text = serde_json::to_vec_pretty(self).map_err(io::Error::other)?;
         let checksum = crc::of(&text);
@@ -253,7 +272,11 @@ pub async fn inspect(disk: &dyn Disk, path: &Path) -> io::Result<Inspection> {
         }
         let file = disk.open(&path.join(IDENTITY), OpenMode::Read).await?;
         match Identity::decode(&file.read_at(0, IDENTITY_LENGTH_MAX).await?) {
-            Ok(identity) => return Ok(Inspection::Identity(identity)),
+            Ok(mut identity) => {
+                let metadata = file.metadata().await?;
+                identity.file = identity.file.map(|recorded| recorded.found_in(&metadata));
+                return Ok(Inspection::Identity(identity));
+            }
             // A newer format must not be mistaken for data loss.
             Err(error @ IdentityError::Newer(_)) => {
                 return Ok(Inspection::Foreign(format!("the file identity cannot be read: {error}")));
@@ -284,16 +307,22 @@ async fn inspect_contents(disk: &dyn Disk, path: &Path, names: &[String], proble
     Ok(found)
 }
 
-async fn write_identity(disk: &dyn Disk, path: &Path, identity: &Identity, inode_next: Option<&AtomicU64>) -> io::Result<u64> {
+async fn write_identity(
+    disk: &dyn Disk,
+    path: &Path,
+    identity: &mut Identity,
+    inode_next: Option<&AtomicU64>,
+) -> io::Result<u64> {
     let new = path.join("identity.new");
     match disk.remove_file(&new).await {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
     let file = disk.open(&new, OpenMode::CreateNew).await?;
+    let Metadata { inode, created, .. } = file.metadata().await?;
+    identity.file = Some(IdentityFile { inode, created, copies: identity.copies() });
     file.write_at(0, &[identity.encode()?]).await?;
     file.sync_data().await?;
-    let inode = file.metadata().await?.inode;
     if let Some(inode_next) = inode_next {
         inode_next.store(inode, Ordering::Release);
     }
@@ -323,7 +352,7 @@ impl ZoneDirectory {
     pub async fn create_with(
         disk: Arc<dyn Disk>,
         path: &Path,
-        identity: Identity,
+        mut identity: Identity,
         lock: Option<Arc<ZoneLock>>,
     ) -> io::Result<Self> {
         disk.create_directory(path).await?;
@@ -336,7 +365,7 @@ impl ZoneDirectory {
             }
         }
         let lock = lock_for(&*disk, path, lock).await?;
-        let inode = write_identity(&*disk, path, &identity, None).await?;
+        let inode = write_identity(&*disk, path, &mut identity, None).await?;
         Self::new(disk, path, identity, inode, lock).await
     }
 
@@ -440,7 +469,7 @@ impl ZoneDirectory {
         self.check_present().await?;
         let mut identity = self.identity();
         change(&mut identity);
-        let inode = write_identity(&*self.disk, &self.path, &identity, Some(&self.inode_next)).await?;
+        let inode = write_identity(&*self.disk, &self.path, &mut identity, Some(&self.inode_next)).await?;
         self.inode.store(inode, Ordering::Release);
         *self.identity.lock() = identity;
         Ok(())

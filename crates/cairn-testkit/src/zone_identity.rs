@@ -21,5 +21,6 @@ pub fn identity(store: StoreId, zone: usize) -> Identity {
         promise: 1,
         catalog: 0,
         origin: None,
+        file: None,
     }
 }

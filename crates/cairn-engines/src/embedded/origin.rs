@@ -6,17 +6,47 @@ use std::time::Duration;
 use cairn_catalog::embedded::machine::LogCatalog;
 use cairn_catalog::{CatalogError, CatalogResult};
 use cairn_disk::Random;
-use cairn_disk::zone_directory::Origin;
+use cairn_disk::zone_directory::{Origin, ZoneDirectory};
 use cairn_jobs::{Job, Registration, Round};
 use cairn_types::ids::ZONE_COUNT;
+use serde::{Deserialize, Serialize};
 
 use crate::origin;
 
 /// How often the zones' directories are compared with the recorded ones. The comparison needs no I/O.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Directory {
+    origin: Origin,
+    /// See [`cairn_disk::zone_directory::Identity::copies`].
+    copies: u64,
+}
+
+impl Directory {
+    fn of(open: &ZoneDirectory) -> Self {
+        Self { origin: open.origin(), copies: open.identity().copies() }
+    }
+
+    /// A rebuild and an older release reset the number of copies.
+    fn matches(&self, found: &Self) -> bool {
+        self.origin.matches(&found.origin) && found.copies <= self.copies
+    }
+}
+
 /// Each zone's directory, if it is known.
-type Directories = [Option<Origin>; ZONE_COUNT];
+type Directories = [Option<Directory>; ZONE_COUNT];
+
+fn found_at_start(catalog: &LogCatalog) -> Directories {
+    let voters = catalog.machine().log().first_voters().clone();
+    voters.map(|voter| voter.map(|voter| Directory { origin: voter.origin, copies: voter.identity.copies() }))
+}
+
+/// Where the zones last served, by their identity files. These forget a move at once, so the catalog's own record comes first.
+fn recorded_in_identities(catalog: &LogCatalog) -> Directories {
+    let voters = catalog.machine().log().first_voters().clone();
+    voters.map(|voter| Some(Directory { origin: voter?.identity.origin?, copies: 0 }))
+}
 
 /// Two zones that have stayed in their directories have every acknowledged write, whatever has replaced the third.
 fn may_be_copy(recorded: &Directories, found: &Directories) -> bool {
@@ -27,15 +57,14 @@ fn may_be_copy(recorded: &Directories, found: &Directories) -> bool {
 
 /// Runs before the catalog serves a request or a job.
 pub(super) async fn check(catalog: &LogCatalog, random: &dyn Random) -> CatalogResult<()> {
-    let start = catalog.machine().log().start_origins();
-    // The identity files forget a move at once, so they serve only if the catalog has no readable record.
-    let recorded: Directories = unless_corrupt(origin::load(catalog).await)?.unwrap_or_else(|| start.recorded.clone());
+    let found = found_at_start(catalog);
+    let recorded = unless_corrupt(origin::load(catalog).await)?.unwrap_or_else(|| recorded_in_identities(catalog));
     origin::skip_numbers(catalog, random).await?;
-    if may_be_copy(&recorded, &start.found) {
-        origin::pause_deletions(catalog, "its zones are not in the directories where they last served").await?;
-        return unless_corrupt(origin::record(catalog, |_| start.found.clone()).await);
+    if may_be_copy(&recorded, &found) {
+        origin::pause_deletions(catalog, "its zones are not the directories that it last had").await?;
+        return unless_corrupt(origin::record(catalog, |_| found.clone()).await);
     }
-    unless_corrupt(record(catalog, &start.found).await)
+    unless_corrupt(record(catalog, &found).await)
 }
 
 /// A row that is corrupt in all zones must not keep the rest of the store from serving (B15).
@@ -57,7 +86,7 @@ async fn record(catalog: &LogCatalog, found: &Directories) -> CatalogResult<()> 
 
 /// Records the directory of a zone that was rebuilt or has returned, so that a restart after new disks needs no review.
 pub(super) fn job(catalog: Arc<LogCatalog>) -> Registration {
-    let recorded = catalog.machine().log().start_origins().found.clone();
+    let recorded = found_at_start(&catalog);
     Registration::new("origin", CHECK_INTERVAL, move |_| Recorder { catalog: catalog.clone(), recorded: recorded.clone() })
         .cancellable()
 }
@@ -72,7 +101,7 @@ impl Job for Recorder {
         Box::pin(async {
             let zones = self.catalog.machine().log().zones();
             let found: Directories = std::array::from_fn(|zone| {
-                let open = zones[zone].borrow().directory.as_ref().map(|directory| directory.origin());
+                let open = zones[zone].borrow().directory.as_deref().map(Directory::of);
                 open.or_else(|| self.recorded[zone].clone())
             });
             if found != self.recorded {
@@ -91,34 +120,34 @@ mod tests {
     use super::*;
 
     /// Inode 0 stands for an unknown directory.
-    fn directories(path: &str, inodes: [u64; ZONE_COUNT], created: Option<u64>) -> Directories {
+    fn directories(path: &str, inodes: [u64; ZONE_COUNT], copies: u64) -> Directories {
         inodes.map(|inode| {
-            let origin = serde_json::from_value(json!({ "path": path, "inode": inode, "created": created })).unwrap();
-            (inode > 0).then_some(origin)
+            let origin = serde_json::from_value(json!({ "path": path, "inode": inode })).unwrap();
+            (inode > 0).then_some(Directory { origin, copies })
         })
     }
 
     #[test]
     fn p5_a_store_is_a_copy_unless_two_zones_have_stayed() {
-        let recorded = directories("/data", [1, 2, 3], Some(7));
-        for (path, inodes, created, expected) in [
-            ("/data", [1, 2, 3], Some(7), false),
-            ("/data/", [1, 2, 3], None, false),
-            ("/data", [1, 2, 0], Some(7), false),
-            ("/data", [1, 2, 9], Some(7), false),
-            ("/data", [1, 8, 9], Some(7), true),
-            ("/data", [0, 8, 9], Some(7), true),
-            ("/data", [1, 2, 3], Some(8), true),
-            ("/snapshot", [1, 2, 3], Some(7), true),
+        let recorded = directories("/data", [1, 2, 3], 1);
+        for (path, inodes, copies, expected) in [
+            ("/data", [1, 2, 3], 1, false),
+            ("/data/", [1, 2, 3], 0, false),
+            ("/data", [1, 2, 0], 1, false),
+            ("/data", [1, 2, 9], 1, false),
+            ("/data", [1, 8, 9], 1, true),
+            ("/data", [0, 8, 9], 1, true),
+            ("/data", [1, 2, 3], 2, true),
+            ("/snapshot", [1, 2, 3], 1, true),
         ] {
-            assert_eq!(may_be_copy(&recorded, &directories(path, inodes, created)), expected, "{path} {inodes:?} {created:?}");
+            assert_eq!(may_be_copy(&recorded, &directories(path, inodes, copies)), expected, "{path} {inodes:?} {copies}");
         }
         assert!(!may_be_copy(&Directories::default(), &recorded), "a new store, or one of release 0.2.0");
     }
 
     #[tokio::test]
     async fn the_note_is_stable() {
-        let text = r#"{"format":1,"place":[{"path":"/data/a","inode":1,"created":7},{"path":"/data/b","inode":2},null]}"#;
+        let text = r#"{"format":1,"place":[{"origin":{"path":"/data/a","inode":1},"copies":2},null,null]}"#;
         cairn_testkit::notes::assert_stable(origin::note::<Directories>, "origin", text).await;
     }
 }

@@ -60,6 +60,7 @@ fn identity_seeds() -> Vec<Vec<u8>> {
         promise: 4,
         catalog: 5,
         origin: None,
+        file: None,
     };
     vec![[&[0; 4][..], &document(&identity)].concat()]
 }

@@ -104,3 +104,23 @@ async fn two_copies_issue_different_version_ids() {
         }
     }
 }
+
+/// Each directory and its lock file stay, as they do with `rsync --delete`.
+#[tokio::test]
+async fn a_restore_over_the_files_of_the_zones_awaits_a_review() {
+    let scratch = tempfile::tempdir().unwrap();
+    let copy = scratch.path().join("copy");
+    let service = Service::with_bucket("bucket").await.stop_and_restart(|data| crate::copy(data, &copy)).unwrap();
+    assert!(!awaits_review(&service));
+    let restore = |data: &Path| {
+        for zone in ["geneva", "gland", "lucerne"] {
+            let entries = std::fs::read_dir(data.join(zone)).unwrap().map(|entry| entry.unwrap().path());
+            entries.filter(|path| path.is_dir()).for_each(|path| std::fs::remove_dir_all(path).unwrap());
+            crate::copy(&copy.join(zone).join("."), &data.join(zone));
+        }
+    };
+    let service = service.stop_and_restart(restore).unwrap();
+    assert!(awaits_review(&service));
+    confirm(&service);
+    assert!(!awaits_review(&service.kill_and_restart()));
+}

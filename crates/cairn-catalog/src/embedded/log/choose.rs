@@ -123,6 +123,7 @@ async fn spread(location: &Location, probed: Probed, emptied: Vec<(Location, Pro
             state: ZoneState::Rebuilding,
             catalog: zone_directory::free_catalog(&*other.environment.disk, &other.path, 0).await?,
             origin: None,
+            file: None,
             ..directory.identity()
         };
         let created =

@@ -111,7 +111,7 @@ fn the_epoch_is_above_every_promise() {
     assert_eq!(serve(&found).1, 10);
     let mut voteless = identity(0);
     voteless.promise = 30;
-    found[0] = Found::Voteless(voteless, "damaged".to_owned());
+    found[0] = Found::Voteless(Box::new(voteless), "damaged".to_owned());
     assert_eq!(serve(&found).1, 31);
 }
 
@@ -177,7 +177,7 @@ fn foreign_and_swapped_zones_are_refused() {
 #[test]
 fn a_corrupt_zone_keeps_its_incarnation_and_gets_a_new_catalog() {
     let mut found = members([(3, 50); 3]);
-    found[1] = Found::Voteless(identity(1), "the log is damaged".to_owned());
+    found[1] = Found::Voteless(Box::new(identity(1)), "the log is damaged".to_owned());
     let (_, _, roles) = serve(&found);
     assert!(matches!(roles[1], Role::RebuildCatalog(_)));
     found[2] = Found::DataLost("the file identity is missing".to_owned());
@@ -199,7 +199,7 @@ fn no_combination_serves_with_fewer_than_two_voters() {
             Found::DataLost(String::new()),
             Found::Offline(String::new()),
             Found::Refused(String::new()),
-            Found::Voteless(identity(zone), String::new()),
+            Found::Voteless(Box::new(identity(zone)), String::new()),
             Found::Member(member(zone, 3, 50)),
             Found::Member(member(zone, 4, 51)),
             Found::Member(old),

@@ -23,7 +23,7 @@ pub enum Found {
     /// A zone whose log can be read.
     Member(Box<Member>),
     /// A zone that cannot vote because it is corrupt or not yet rebuilt.
-    Voteless(Identity, String),
+    Voteless(Box<Identity>, String),
 }
 
 /// A zone with a log.

@@ -177,7 +177,7 @@ impl Location {
         };
         if !self.is_identified_by(&identity, store) {
             // The caller refuses it because of its identity (L9). Its log must not be opened.
-            return only(Found::Voteless(identity, "it is another zone or belongs to another store".to_owned()));
+            return only(Found::Voteless(Box::new(identity), "it is another zone or belongs to another store".to_owned()));
         }
         let is_in_place = identity.has_origin(lock, &self.path);
         if lock.is_some() && identity.origin.is_some() && !is_in_place && disk.metadata(&self.path.join("lock")).await?.links > 1
@@ -186,7 +186,7 @@ impl Location {
             return only(Found::Refused(reason.to_owned()));
         }
         if identity.state == ZoneState::Rebuilding {
-            return only(Found::Voteless(identity, "its rebuild was not finished".to_owned()));
+            return only(Found::Voteless(Box::new(identity), "its rebuild was not finished".to_owned()));
         }
         let path = self.path.join(format!("log-{}", identity.catalog));
         match ZoneLog::scan(disk, path, identity.store, self.find_change, progress).await {
@@ -195,7 +195,7 @@ impl Location {
                 Ok((Found::Member(Box::new(Member { identity, last, cut_epoch, marks, outline, is_in_place })), Some(log)))
             }
             Err(OpenError::Io(error)) => Err(error),
-            Err(error) => only(Found::Voteless(identity, error.to_string())),
+            Err(error) => only(Found::Voteless(Box::new(identity), error.to_string())),
         }
     }
 

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use cairn_disk::Environment;
-use cairn_disk::zone_directory::{Keep, Origin};
+use cairn_disk::zone_directory::{Identity, Keep, Origin};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::{Incarnation, StoreFormat, StoreId, ZoneIndex};
 use parking_lot::{Mutex, RwLock};
@@ -57,16 +57,16 @@ pub struct Replicated<M: Machine> {
     zones: [watch::Receiver<ZoneStatus>; ZONE_COUNT],
     store: StoreId,
     epoch: u64,
-    origins: StartOrigins,
+    voters: [Option<Voter>; ZONE_COUNT],
 }
 
-/// The directories of the zones that could vote at startup.
+/// A zone that could vote at startup.
 #[derive(Debug, Clone)]
-pub struct StartOrigins {
-    /// Where each zone is.
-    pub found: [Option<Origin>; ZONE_COUNT],
-    /// Where it last served, according to its identity file (L12).
-    pub recorded: [Option<Origin>; ZONE_COUNT],
+pub struct Voter {
+    /// Where it was found.
+    pub origin: Origin,
+    /// Its identity at that time, which says where it last served (L12).
+    pub identity: Identity,
 }
 
 /// How long startup waits for two zones to agree while no zone makes progress.
@@ -124,10 +124,8 @@ impl<M: Machine> Replicated<M> {
         });
         // A raised fence is in two zones, so any two voters include one that has it (U2).
         let format = ready.iter().flatten().map(|(directory, _)| directory.identity().format).max();
-        let origins = StartOrigins {
-            found: ready.each_ref().map(|ready| Some(ready.as_ref()?.0.origin())),
-            recorded: ready.each_ref().map(|ready| ready.as_ref()?.0.identity().origin),
-        };
+        let voter = |(directory, _): &Ready| Voter { origin: directory.origin(), identity: directory.identity() };
+        let voters = ready.each_ref().map(|ready| ready.as_ref().map(voter));
         let shared = Arc::new(Shared {
             reader: RwLock::new(None),
             copies: Copies::default(),
@@ -170,7 +168,7 @@ impl<M: Machine> Replicated<M> {
             };
             environment.executor.spawn_worker(&name, Box::pin(supervisor.run(task)));
         }
-        Self { commands, events, shared, zones, store, epoch, origins }
+        Self { commands, events, shared, zones, store, epoch, voters }
     }
 
     /// Waits for two zones to agree. Times out only if there is no progress, however long a copy takes.
@@ -292,9 +290,9 @@ impl<M: Machine> Replicated<M> {
         self.store
     }
 
-    /// The directories from which the log was opened.
-    pub fn start_origins(&self) -> &StartOrigins {
-        &self.origins
+    /// The zones from which the log was opened.
+    pub fn first_voters(&self) -> &[Option<Voter>; ZONE_COUNT] {
+        &self.voters
     }
 
     /// The epoch of this process.

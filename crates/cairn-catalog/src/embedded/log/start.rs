@@ -147,6 +147,7 @@ async fn form_now(
             promise: 0,
             catalog: 0,
             origin: None,
+            file: None,
         };
         let directory = Arc::new(ZoneDirectory::create_with(disk.clone(), &location.path, identity, lock.take()).await?);
         *lock = Some(directory.lock().clone());

@@ -593,6 +593,7 @@ impl<M: Machine> Supervisor<M> {
             promise: history.epoch,
             catalog: 0,
             origin: None,
+            file: None,
         };
         let directory = Arc::new(ZoneDirectory::create_with(disk, &path, identity, self.lock.take()).await?);
         self.lock = Some(directory.lock().clone());
