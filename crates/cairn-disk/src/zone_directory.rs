@@ -102,7 +102,7 @@ pub struct Identity {
     pub file: Option<IdentityFile>,
 }
 
-/// Reveals that another program has copied an identity, also over the zone's own files (P5). Cairn writes a new file at each start.
+/// Reveals that another program has copied an identity, also over the zone's own files (P5). Each start writes a new file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdentityFile {
     inode: u64,

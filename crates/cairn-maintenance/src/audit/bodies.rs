@@ -113,14 +113,10 @@ impl Body<'_> {
         matches!(self.key, Ok(Some(_))) || (is_single && self.has_md5) || checksum.is_some_and(covers_bytes)
     }
 
-    /// Whether this evidence speaks for every version that shares its chunks. A copy by reference computes the digests of a
-    /// part, or a new checksum, from what it reads, which may be a wrong copy.
+    /// Whether this evidence is older than any wrong copy. A copy by reference computes the digests of a part, or a new checksum,
+    /// from what it reads, which may be a wrong copy. Its source may have been deleted since.
     fn may_replace_copies(&self, evidence: Evidence) -> bool {
-        match evidence {
-            Evidence::Authentication => true,
-            Evidence::ETag if self.part.is_none() => true,
-            Evidence::ETag | Evidence::Checksum => !self.has_shared_blob(),
-        }
+        evidence == Evidence::Authentication || (evidence == Evidence::ETag && self.part.is_none())
     }
 
     /// What the bodies of its copies by reference have in common. `None` if it has no such copies, or cannot be remembered.
@@ -223,32 +219,48 @@ impl Comparer<'_> {
             }
         }
         let mut differing = Differing::new();
+        let mut is_incomplete = false;
         for piece in &pieces {
             let Piece::Chunk(blob, chunk, _) = piece else { continue };
             let variants = self.audit.variants(blob.chunk_id(*chunk)).await?;
-            if variants.len() > 1 {
-                differing.insert(blob.chunk_id(*chunk), variants);
+            is_incomplete |= variants.is_incomplete;
+            if variants.found.len() > 1 {
+                differing.insert(blob.chunk_id(*chunk), variants.found);
             }
         }
-        // Even if no copies differ, this reads the body again, because another gateway may just have replaced a wrong one.
-        let mut finding = Finding::Wrong;
-        for choice in choices(&differing) {
-            finding = match self.prove(body, &pieces, &choice).await? {
-                Ok(evidence) => return self.replace_others(&choice, body.may_replace_copies(evidence)).await,
-                Err(finding) => finding,
-            };
-            if !matches!(finding, Finding::Wrong | Finding::ForeignDigests) {
-                break;
-            }
-        }
-        Ok(if differing.is_empty() { finding } else { finding.max(Finding::Undecided) })
+        let finding = self.choose(body, &pieces, &differing).await?;
+        Ok(if is_incomplete { finding.max(Finding::Unreadable) } else { finding })
     }
 
-    async fn replace_others(&self, proved: &Choice<'_>, may_replace: bool) -> Result<Finding, JobError> {
+    /// Searches for the variants that are right, and replaces the others.
+    async fn choose(&self, body: &Body<'_>, pieces: &[Piece], differing: &Differing) -> Result<Finding, JobError> {
+        // Even if no copies differ, this reads the body again, because another gateway may just have replaced a wrong one.
+        let mut finding = Finding::Wrong;
+        let mut has_match = false;
+        for choice in choices(differing) {
+            match self.prove(body, pieces, &choice).await? {
+                Ok(evidence) if choice.is_empty() || body.may_replace_copies(evidence) => {
+                    return self.replace_others(&choice).await;
+                }
+                Ok(_) => has_match = true,
+                Err(mismatch @ (Finding::Wrong | Finding::ForeignDigests)) => finding = mismatch,
+                Err(other) => {
+                    finding = other;
+                    break;
+                }
+            }
+        }
+        Ok(match finding {
+            _ if differing.is_empty() => finding,
+            Finding::Wrong if has_match => Finding::Undecided,
+            _ => finding.max(Finding::Undecided),
+        })
+    }
+
+    async fn replace_others(&self, proved: &Choice<'_>) -> Result<Finding, JobError> {
         let mut finding = Finding::Right;
         for variant in proved.values() {
-            let replaced = if may_replace { self.audit.replace_differing(variant).await? } else { None };
-            match replaced {
+            match self.audit.replace_differing(variant).await? {
                 Some(count) => *self.replaced.lock() += count,
                 None => finding = Finding::NotReplaced,
             }

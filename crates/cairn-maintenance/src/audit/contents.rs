@@ -394,14 +394,15 @@ impl DataScan<'_> {
         }
     }
 
-    /// Counts the chunks whose copies still differ, from this position in the list of lost chunks until about `deadline`. Returns
-    /// where to continue, or `None` at the end.
+    /// Counts the chunks whose copies may still differ, from this position in the list of lost chunks until about `deadline`.
+    /// Returns where to continue, or `None` at the end.
     pub async fn recheck_differing(&self, from: usize, deadline: Instant) -> Result<Option<usize>, JobError> {
         for (index, (id, loss)) in self.scan.lost.iter().enumerate().skip(from) {
             if *loss != Loss::Differing {
                 continue;
             }
-            if self.comparer.audit.variants(*id).await?.len() > 1 {
+            let variants = self.comparer.audit.variants(*id).await?;
+            if variants.found.len() > 1 || variants.is_incomplete {
                 self.scan.findings.lock().contents.differing += 1;
                 self.scan.describe(format!("chunk {} has copies that differ", chunk_name(*id)));
             }

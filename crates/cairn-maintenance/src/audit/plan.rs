@@ -203,8 +203,10 @@ impl Run {
                 Some(Work::Differing(0))
             }
             Stage::Differing => {
-                // A wrong copy in a zone that did not respond is still there.
-                if comparing.findings.unreadable == 0 && self.copies.zones.iter().all(|zone| zone.unread == 0) {
+                // What this audit could not read or decrypt may still be wrong.
+                let ContentFindings { unreadable, key_unavailable, has_overflowed, .. } = comparing.findings;
+                let unread: u64 = self.copies.zones.iter().map(|zone| zone.unread).sum();
+                if unreadable + key_unavailable + unread == 0 && !has_overflowed {
                     comparing.earlier.forget(only);
                 }
                 None

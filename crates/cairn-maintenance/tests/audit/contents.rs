@@ -156,11 +156,38 @@ async fn b13_digests_that_were_computed_from_a_wrong_copy_replace_no_right_one()
     let report = site.audit().await;
     assert_eq!((named(&report), contents(&report).replaced), (vec!["derived", "source"], 0));
 
-    site.world.delete("derived", None).await;
+    site.world.delete("source", None).await;
     // Its part references the blob until the grace period ends.
     sleep(Duration::from_mins(15)).await;
-    assert_eq!(contents(&site.audit().await).replaced, 2);
-    assert!(site.world.get("source").await.unwrap() == bytes);
+    let report = site.audit().await;
+    assert_eq!((named(&report), contents(&report).replaced, contents(&report).differing), (vec!["derived"], 0, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn b13_a_wrong_copy_whose_zone_goes_offline_during_the_audit_is_still_reported() {
+    let site = Site::new().await;
+    site.put("object", &sample(LENGTH, 1)).await;
+    site.falsify(&*site.last_blob().await, &[(0, ZoneIndex(2))]).await;
+    assert!(site.audits.start(AuditOptions { bytes_per_second: LENGTH as u64 / 10, ..options() }, WallTime(0)).await.unwrap());
+    while site.audits.report().await.unwrap().unwrap().copies.chunks == 0 {
+        sleep(Duration::from_millis(100)).await;
+    }
+    site.world.zones[2].go_offline("test");
+    let report = wait_for_end(&site.audits).await;
+    assert_eq!((report.is_whole(), contents(&report).verified, contents(&report).differing), (false, 0, 1), "{report:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wrong_version_stays_counted_while_its_key_is_disabled() {
+    let site = Site::new().await;
+    site.store().create_named_key(Author::TEST, TenantId::DEFAULT, "app", WallTime(1)).await.unwrap();
+    let mode = EncryptionMode::Kms { tenant: TenantId::DEFAULT, key: Some("app".to_owned()), context: None, bucket_key: false };
+    site.world.put_encrypted("kms", mode, Body::new(&sample(LENGTH, 1))).await.unwrap();
+    site.falsify_last().await;
+    assert_eq!(named(&site.audit().await), ["kms"]);
+    site.store().enable_named_key(Author::TEST, TenantId::DEFAULT, "app", false).await.unwrap();
+    assert_eq!(contents(&site.audit().await).key_unavailable, 1);
+    assert_eq!(site.audits.wrong_versions(TIMEOUT).await, 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -121,8 +121,8 @@ impl Imports {
         })
     }
 
-    /// Moves the copy to the trash, where it does not expire if it may be the only one. The notes of `status` then say so. Returns
-    /// `false` if the trash cannot take the copy, and it is empty.
+    /// Moves the copy to the trash, where it does not expire if it may be the only one. The notes of `status` then say so.
+    /// Returns `false` if the trash cannot take the copy, and it is empty.
     async fn trash(&self, author: &Author, id: BucketId, status: &mut api::Import, force: bool) -> RemoteResult<bool> {
         let api::Import { remote, bucket, versions, notes, .. } = status;
         let keep = format!("Keep it with `cairn admin import switch {remote}/{bucket} --force`");

@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use self::variants::Comparison;
-pub use self::variants::{ChunkData, Variant};
+pub use self::variants::{ChunkData, Variant, Variants};
 use crate::catalog_port::{Blob, Layout, PerZone, PortResult, Replica, SessionView};
 use crate::data_path::copy::CopyError;
 use crate::data_path::read::ReadError;

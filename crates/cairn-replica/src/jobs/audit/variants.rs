@@ -130,6 +130,15 @@ impl Variant {
     }
 }
 
+/// The contents that the copies or shards of a chunk give.
+#[derive(Debug, Default)]
+pub struct Variants {
+    /// The most frequent first. If the intact copies agree, there is one.
+    pub found: Vec<Variant>,
+    /// Whether a zone did not respond, so that its copy or shard may have yet another content.
+    pub is_incomplete: bool,
+}
+
 /// The result of reading a chunk's data.
 #[derive(Debug)]
 pub enum ChunkData {
@@ -147,17 +156,19 @@ impl Audit {
         Ok(blob.filter(|blob| !blob.pending_deletion))
     }
 
-    /// Reads all copies or shards of a chunk, and returns their contents, the most frequent first. If they agree, there is one.
-    pub async fn variants(&self, id: ChunkId) -> PortResult<Vec<Variant>> {
-        let Some(blob) = self.live_blob(id).await? else { return Ok(Vec::new()) };
+    /// Reads all copies or shards of a chunk, and returns their contents.
+    pub async fn variants(&self, id: ChunkId) -> PortResult<Variants> {
+        let Some(blob) = self.live_blob(id).await? else { return Ok(Variants::default()) };
+        let mut is_incomplete = false;
         let slots = blob.content.layout.slots(id.ordinal);
         let mut comparison = Comparison::new(blob.content.layout);
         for (index, &(ordinal, zone)) in slots.iter().enumerate() {
             let Some(replica) = blob.content.replica(ordinal, zone) else { continue };
             if self.replicator.is_source(zone, replica) {
                 self.throttle(blob.chunk(ordinal).map_or(0, |stored| stored.data_length.into())).await;
-                // A copy that cannot be read takes no part. The check of the copies has counted it.
-                let _ = comparison.read(&self.replicator.zones, &blob, index, (ordinal, zone), replica).await;
+                let read = comparison.read(&self.replicator.zones, &blob, index, (ordinal, zone), replica).await;
+                // A corrupt copy is never served, and the check of the copies has counted it.
+                is_incomplete |= matches!(read, Err(CopyError::Unavailable(_)));
             }
         }
         let mut groups: Vec<u32> = Vec::new();
@@ -180,7 +191,7 @@ impl Audit {
             agreeing: slots_in(group),
             differing: slots_in(intact & !group),
         };
-        Ok(groups.into_iter().map(variant).collect())
+        Ok(Variants { found: groups.into_iter().map(variant).collect(), is_incomplete })
     }
 
     /// Reads a chunk from any of its copies.
