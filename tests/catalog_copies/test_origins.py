@@ -9,32 +9,32 @@ from harness import BUCKET, ZONES, Cluster, Gateway, Machine, Master, Postgres, 
 UNTIL_DELETION = 40
 
 
-def awaits_review(gateway):
+def awaits_review(gateway: Gateway) -> bool:
     return gateway.admin("catalog status")["mayLack"]
 
 
 class Origins(Machine):
-    def setUp(self):
+    def setUp(self) -> None:
         super().setUp()
         self.postgres = Postgres(self, "postgres")
         self.catalog = self.postgres.create("cairn")
 
-    def start_store(self):
+    def start_store(self) -> Gateway:
         self.clusters = [Cluster(self, zone) for zone in ZONES]
         store = self.serve("live", self.catalog)
         store.wait_for("serving")
         store.s3.create_bucket(Bucket=BUCKET)
         return store
 
-    def serve(self, name, database, **options):
-        return Gateway.on(self, name, database, self.clusters, **options)
+    def serve(self, name: str, database: str) -> Gateway:
+        return Gateway.on(self, name, database, self.clusters)
 
-    def put_back(self, template):
+    def put_back(self, template: str) -> None:
         """Replaces the catalog in its place, as a snapshot of its disk would."""
         self.postgres.execute("DROP DATABASE cairn WITH (FORCE)")
         self.postgres.create("cairn", template=template)
 
-    def test_a_copy_of_the_final_state_deletes_nothing_without_the_option(self):
+    def test_a_copy_of_the_final_state_deletes_nothing_without_the_option(self) -> None:
         store = self.start_store()
         store.put("object")
         eventually("the third copy is made", lambda: store.run("zone wait").returncode == 0)
@@ -46,7 +46,7 @@ class Origins(Machine):
         copy.stop()
         self.serve("live", self.catalog).assert_intact("object")
 
-    def test_restarts_and_gateways_with_other_names_need_no_review(self):
+    def test_restarts_and_gateways_with_other_names_need_no_review(self) -> None:
         store = self.start_store()
         other_name = self.catalog.replace("127.0.0.1", "localhost")
         self.serve("other", other_name).stop()
@@ -64,7 +64,7 @@ class Origins(Machine):
         restored.stop()
         self.assertFalse(awaits_review(self.serve("live", self.catalog)))
 
-    def test_two_restores_of_one_backup_issue_different_version_ids(self):
+    def test_two_restores_of_one_backup_issue_different_version_ids(self) -> None:
         store = self.start_store()
         store.s3.put_bucket_versioning(Bucket=BUCKET, VersioningConfiguration={"Status": "Enabled"})
         store.stop()
@@ -77,11 +77,11 @@ class Origins(Machine):
             store.stop()
         self.assertEqual(len(set(ids)), len(ids))
 
-    def test_a_snapshot_from_before_the_first_volume_is_refused_under_the_same_names(self):
+    def test_a_snapshot_from_before_the_first_volume_is_refused_under_the_same_names(self) -> None:
         self.clusters = [Master(self, zone) for zone in ZONES]
         tables = "".join(f'[[zones]]\nname = "{one.name}"\nmasters = ["{one.address}"]\n' for one in self.clusters)
 
-        def serve():
+        def serve() -> Gateway:
             catalog = f'[postgresql]\nconnection = "{self.catalog}"\nreplication = "waived"\n'
             return Gateway.configured(self, "live", catalog + tables)
 
