@@ -12,6 +12,8 @@ use tokio::time::Instant;
 /// How long a cluster is observed before the gateway concludes that no other catalog uses it. Such a catalog renews a seal every
 /// 10 s, and the second renewal deletes the seal that this catalog has recorded.
 pub const OBSERVATION_PERIOD: Duration = Duration::from_secs(25);
+/// The size of a volume without needles. A master can create such volumes long after the gateway that asked for them has stopped.
+const EMPTY_VOLUME_BYTES: u64 = 8;
 
 /// Whether a cluster has the seals that the catalog has recorded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -110,7 +112,8 @@ impl Ownership {
         // This catalog's gateways write to the remaining volumes unless the cluster is refused.
         let has_grown = before.as_ref().is_some_and(|before| {
             let mut watched = probe.sizes.iter().filter(|(volume, _)| before.is_refused || before.volumes.contains(volume));
-            watched.any(|(volume, size)| before.sizes.get(volume).is_none_or(|earlier| size > earlier))
+            watched
+                .any(|(volume, size)| *size > EMPTY_VOLUME_BYTES && before.sizes.get(volume).is_none_or(|earlier| size > earlier))
         });
         let unchanged_since = before.as_ref().filter(|_| !has_grown).map_or(now, |before| before.unchanged_since);
         let foreign_writes = before.map_or(0, |before| before.foreign_writes) + u32::from(has_grown);
@@ -201,9 +204,17 @@ mod tests {
         assert_eq!(at_startup([Match, Unknown], &[(Volume::Behind, 1); 4]), [Observe, Observe, Observe, Quarantine]);
         assert_eq!(at_startup([Match, Match], &[(Volume::Ahead, 1); 4]), [Refuse, Refuse, Refuse, Quarantine]);
         for volume in [Volume::Behind, Volume::Ahead] {
-            let (mut ownership, growing) = (Ownership::default(), [1, 2, 3, 4, 5].map(|size| (volume, size)));
+            let (mut ownership, growing) = (Ownership::default(), [100, 200, 300, 400, 500].map(|size| (volume, size)));
             assert!(!decisions(&mut ownership, [Match, Match], &growing).contains(&Quarantine));
             assert_eq!((ownership.foreign_writes(), ownership.is_idle()), (4, false));
         }
+    }
+
+    /// P8.
+    #[test]
+    fn a_new_volume_without_needles_is_no_write_of_another_catalog() {
+        let mut ownership = Ownership::default();
+        decisions(&mut ownership, [Differ, Differ], &[0, 0, 8, 8].map(|size| (Volume::Ahead, size)));
+        assert_eq!((ownership.foreign_writes(), ownership.is_idle()), (0, true));
     }
 }
