@@ -25,7 +25,7 @@ class Growth(enum.Enum):
     # It reads all tenants, buckets or blobs, many in each statement.
     PAGED = (0.6, 30)
     # It has its own statements for each of them.
-    EACH = (40, 60)
+    EACH = (50, 60)
 
     def allows(self, small: Cost, large: Cost, added: int) -> bool:
         statements, rows = self.value

@@ -30,7 +30,7 @@ use super::bodies::{Body, Comparer, Finding, Piece};
 use super::objects::{PARTS_PAGE, Position, Scan, problem_of, stored_bytes, worst_loss};
 
 /// The page size for buckets. Usually the first one has the next version.
-const BUCKETS_PAGE: u32 = 16;
+const BUCKETS_PAGE: u32 = 4;
 /// The most versions in the first result of [`DataScan::split`].
 const RANGE_VERSIONS_MAX: usize = 4_096;
 
