@@ -67,6 +67,7 @@ class ChooseHistory(Faults):
         for history in [store, clone]:
             history.start(grace="10s").put("same-key", size=SMALL)
             history.put("same-key", size=SMALL)
+        clone.confirm()
         clone.s3.delete_object(Bucket=BUCKET, Key="archive-0", VersionId="null")
 
         def chunks() -> list[int]:
