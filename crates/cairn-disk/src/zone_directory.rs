@@ -389,7 +389,9 @@ impl ZoneDirectory {
         }
         let inode = disk.metadata(&path.join("identity")).await?.inode;
         match inspect(&*disk, path).await? {
-            Inspection::Identity(identity) if identity == *expected => Self::new(disk, path, identity, inode, lock).await,
+            Inspection::Identity(identity) if identity == (Identity { file: identity.file, ..expected.clone() }) => {
+                Self::new(disk, path, identity, inode, lock).await
+            }
             other => Err(io::Error::other(format!("the zone's identity changed while it was opened: {other:?}"))),
         }
     }
