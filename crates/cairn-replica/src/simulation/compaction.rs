@@ -320,6 +320,10 @@ async fn it_stops_within_a_page() {
 #[tokio::test(start_paused = true)]
 async fn a_reader_misses_moved_chunks_only_once() {
     let fixture = Fixture::with_object(60_000).await;
+    // A read then takes longer than the reload of a record.
+    for zone in &fixture.zones {
+        zone.state.lock().distance = Duration::from_millis(10);
+    }
     let old = fixture.blobs(1).await;
     // Only one zone is compacted, so the others can serve the read.
     fixture.zones[0].become_sparse();
@@ -422,7 +426,7 @@ async fn records_are_read_by_page_and_rate_limited() {
     let (began, requests) = (Instant::now(), fixture.catalog.requests.load(Ordering::Relaxed));
     settle(&worker).await;
     let requests = fixture.catalog.requests.load(Ordering::Relaxed) - requests;
-    // Three zones with ten pages of seven chunks. Each page needs two requests: the incarnations and the blob records.
-    assert_eq!(requests, 60);
+    // Three zones with ten pages of seven chunks. Each page needs three requests: the incarnations, the review (P5), the records.
+    assert_eq!(requests, 90);
     assert!(began.elapsed() >= Duration::from_secs(19), "{:?} for 210 chunks", began.elapsed());
 }

@@ -190,7 +190,9 @@ async fn b8_a_busy_session_is_rotated_early() {
     sleep(Duration::from_mins(6)).await;
     supervisor.tick().await.unwrap();
     assert_eq!(fixture.session(), session.id());
-    while session.next_blob().counter < BUSY_BLOBS {}
+    for _ in 0..BUSY_BLOBS {
+        let _ = session.next_blob();
+    }
     supervisor.tick().await.unwrap();
     assert_ne!(fixture.session(), session.id());
 }
