@@ -113,7 +113,7 @@ pub struct Report<Name> {
 }
 
 impl<Name> Report<Name> {
-    fn position(&self) -> Lsn {
+    fn wal_end(&self) -> Lsn {
         self.replayed.max(self.received.unwrap_or(0))
     }
 
@@ -132,8 +132,8 @@ impl<Name> Report<Name> {
             return None;
         }
         // A standby acknowledges the commits of a new timeline before it has replayed the switch to that timeline.
-        let timeline = if self.position() > self.replayed { self.newest_timeline } else { self.timeline };
-        Some((timeline, self.position()))
+        let timeline = if self.wal_end() > self.replayed { self.newest_timeline } else { self.timeline };
+        Some((timeline, self.wal_end()))
     }
 }
 
@@ -275,7 +275,7 @@ fn approve<Name: Clone + PartialEq>(
         return approval;
     }
     // A promotion replays all local WAL, so the candidate's own position need not be final.
-    let own = (record.approved.timeline, candidate.position());
+    let own = (record.approved.timeline, candidate.wal_end());
     let mut refusal = Refusal::NoSecondServer;
     for other in observation.reports.iter().filter(|other| other.server != candidate.server) {
         match other.upper_bound() {
@@ -324,7 +324,7 @@ fn redirect<Name: Clone + PartialEq>(record: &Record<Name>, observation: &Observ
         .reports
         .iter()
         .filter(|report| report.timeline_under(approved) == approved.timeline)
-        .max_by_key(|report| (report.server == approved.server, report.position()))
+        .max_by_key(|report| (report.server == approved.server, report.wal_end()))
         .or_else(|| observation.report(&approved.server));
     Decision::Refuse(match best {
         None => Refusal::Silent(approved.server.clone()),
