@@ -183,13 +183,16 @@ impl BackupRun {
             }
             let Some(written_in) = store.storage().query(|catalog| run_note(owner.run).load(catalog)).await?.1 else {
                 return Err(refused(
-                    "holds a backup of another history of this store: the store was copied or rolled back. Name a new directory",
+                    "holds a backup of another history of this store: the store was copied or rolled back, or a copy has taken \
+                     the backup over. Name a new directory",
                 ));
             };
-            if written_in != generation_text(store).await? && !self.takes_over {
+            let is_confirmed = !store.storage().query(|catalog| catalog.generations()).await?.has_unreviewed_loss();
+            if written_in != generation_text(store).await? && !(self.takes_over && is_confirmed) {
                 return Err(refused(
                     "holds a backup from before this store was copied or moved, so it may be the original's backup. Name a new \
-                     directory. If this store replaces the original, add --take-over",
+                     directory. If this store replaces the original, confirm it (see `cairn admin catalog status`), and then add \
+                     --take-over",
                 ));
             }
         }

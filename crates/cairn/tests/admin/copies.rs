@@ -76,6 +76,8 @@ async fn a_moved_store_takes_its_backup_over_and_a_moved_zone_needs_nothing() {
     let service = service.stop_and_restart(replace_by_copy).unwrap();
     assert!(awaits_review(&service));
     scratch.assert_fails(&service.data, "create backup", &["--take-over"]);
+    scratch.assert_fails(&service.data, "create backup --take-over", &["confirm it"]);
+    confirm(&service);
     scratch.json(&service.data, "create backup --take-over");
     scratch.json(&service.data, "create backup");
 }
