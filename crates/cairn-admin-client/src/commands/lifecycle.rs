@@ -201,7 +201,7 @@ fn status(items: &[LifecycleStatus]) -> String {
         row([&item.bucket, &item.tenant, state, &lag, &started, &examined, &deleted, &bytes(counts.deleted_bytes), &hidden])
     }));
     let paused = if items.iter().any(|item| item.paused) {
-        "\nLifecycle rules are paused because the catalog may have lost commits. See `cairn admin catalog status`.\n"
+        "\nLifecycle rules are paused until you review the catalog. See `cairn admin catalog status`.\n"
     } else {
         ""
     };
