@@ -78,7 +78,7 @@ fn write(context: &mut Context<'_>, binary: &Path, fixture: &Fixture) -> anyhow:
     }
     let gateway = store.serve(context, binary)?;
     fill(context, &gateway, fixture.release, "after-restart")?;
-    gateway.audit(fixture)?;
+    gateway.audit_copies(fixture)?;
     context.run(gateway.script(context, "snapshot.py").arg("record").arg(&fixture.snapshot))?;
     if let Some(usage) = &fixture.usage {
         context.run(gateway.script(context, "usage_history.py").arg("record").arg(usage))?;

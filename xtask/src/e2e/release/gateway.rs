@@ -132,7 +132,7 @@ impl Gateway {
 
     /// Runs a full audit, which must find exactly the fixture's losses and no orphaned copy. Each zone must have three good
     /// shards of each erasure-coded chunk, and a good copy of every other chunk that is not lost.
-    pub(super) fn audit(&self, fixture: &Fixture) -> anyhow::Result<()> {
+    pub(super) fn audit_copies(&self, fixture: &Fixture) -> anyhow::Result<Value> {
         self.wait_until_healthy()?;
         let output = self.admin_command("audit --settle-seconds 1 --mebibytes-per-second 4096").output()?;
         let audit: Value =
@@ -142,13 +142,19 @@ impl Gateway {
         ensure!(audit["state"] == "done" && audit["chunks"] != 0 && audit["chunksWithoutCopy"] == lost, "{audit}");
         let damaged = audit["damagedObjects"].as_array().into_iter().flatten().filter_map(|object| object["key"].as_str());
         ensure!(damaged.eq(fixture.lost_keys().iter().copied()), "{audit}");
-        let contents = &audit["contents"];
-        ensure!(contents["wrong"] == 0 && contents["replacedCopies"] == 0 && contents["differingChunks"] == 0, "{audit}");
-        ensure!(contents["verified"] != 0 && contents["unchecked"]["unreadable"] == 0, "{audit}");
         let good = audit["chunks"].as_u64().context("the audit has no chunks")? + 2 * fixture.coded_chunks() - lost;
         for zone in audit["zones"].as_array().context("the audit has no zones")? {
             ensure!(zone["good"] == good && zone["replaced"] == 0 && zone["leftOver"] == 0, "{audit}");
         }
+        Ok(audit)
+    }
+
+    /// Also checks the comparison of the contents, which releases up to 0.6.0 lack.
+    pub(super) fn audit(&self, fixture: &Fixture) -> anyhow::Result<()> {
+        let audit = self.audit_copies(fixture)?;
+        let contents = &audit["contents"];
+        ensure!(contents["wrong"] == 0 && contents["replacedCopies"] == 0 && contents["differingChunks"] == 0, "{audit}");
+        ensure!(contents["verified"] != 0 && contents["unchecked"]["unreadable"] == 0, "{audit}");
         Ok(())
     }
 

@@ -173,7 +173,7 @@ fn check(
     let roll_back = |store: &mut Store, context: &mut Context<'_>| {
         let gateway = store.serve(context, previous)?;
         context.run(gateway.script(context, "snapshot.py").args(["verify-rollback", "upgraded.json"]))?;
-        gateway.audit(fixture)?;
+        gateway.audit_copies(fixture)?;
         gateway.stop()
     };
     checks.run("after a rollback, the released binary reads all of that", |context| roll_back(&mut store, context))?;
