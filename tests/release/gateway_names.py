@@ -1,6 +1,6 @@
 """Prints the admin API's routes and fields, a running gateway's metrics, and the Helm chart's values.
 
-Usage: gateway_names.py VALUES_SCHEMA S3_PORT HEALTH_PORT METRICS_PORT ADMIN_API_PORT
+Usage: gateway_names.py VALUES_SCHEMA S3_PORT HEALTH_PORT METRICS_PORT ADMIN_API_PORT CONSOLE_PORT
 """
 
 import contextlib
@@ -23,7 +23,7 @@ from botocore.exceptions import ClientError
 from clients import admin, admin_request
 from names import cairn, document_fields, get, metrics, report, running, schema_fields, wait_until
 
-S3, HEALTH, METRICS, ADMIN_API = (f"127.0.0.1:{port}" for port in sys.argv[2:])
+S3, HEALTH, METRICS, ADMIN_API, CONSOLE = (f"127.0.0.1:{port}" for port in sys.argv[2:])
 ACCESS_KEY_ID = "PUBLICNAMESROOTKEY00"
 SECRET = secrets.token_hex(20)
 TOKEN = secrets.token_hex(32)
@@ -104,6 +104,7 @@ def main() -> None:
         "CAIRN_ADMIN_LISTEN": HEALTH,
         "CAIRN_METRICS_LISTEN": METRICS,
         "CAIRN_ADMIN_API_LISTEN": ADMIN_API,
+        "CAIRN_CONSOLE_LISTEN": CONSOLE,
         "CAIRN_TLS_CERT": "service.pem",
         "CAIRN_TLS_KEY": "service.key.pem",
     }

@@ -88,7 +88,7 @@ fn command_line(suite: &mut Suite<'_, '_>) -> anyhow::Result<String> {
 fn gateway(suite: &mut Suite<'_, '_>) -> anyhow::Result<String> {
     let mut command = script(suite, "gateway_names.py")?;
     command.arg(suite.context.workspace.root().join("charts/cairn/values.schema.json"));
-    names(suite, command.args((0..4).map(|_| ports::port().to_string())))
+    names(suite, command.args((0..5).map(|_| ports::port().to_string())))
 }
 
 fn sql(suite: &mut Suite<'_, '_>) -> anyhow::Result<String> {
