@@ -429,7 +429,7 @@ impl StoreMigration {
         }
     }
 
-    /// Catalog time must never go back (T1), and the target's stands still between two runs.
+    /// Catalog time must never go back (T1), and the target's does not advance between two runs.
     async fn advance_time(&self) -> Result<(), MigrationError> {
         let source = self.from.storage().catalog().time().await.map_err(|error| MigrationError::Catalog(Side::Source, error))?;
         self.to.storage().catalog().advance_time(source).await.map_err(|error| MigrationError::Catalog(Side::Target, error))
