@@ -114,6 +114,10 @@ class Gateway:
     def run(self, command: str) -> subprocess.CompletedProcess[str]:
         return self.machine.shell(f"cairn admin --data {self.name} {command}")
 
+    def succeeds(self, command: str) -> str:
+        """The output of a command that must succeed."""
+        return self.machine.output(f"cairn admin --data {self.name} {command}")
+
     def admin(self, command: str) -> Any:
         """The command's JSON output. Commands that report an unhealthy store fail, so the exit status is not checked."""
         result = self.run(f"--json {command}")

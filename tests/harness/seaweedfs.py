@@ -86,6 +86,10 @@ class Cluster(Master):
         options += [f"-volume.port={self.volume_port}", f"-volume.port.grpc={self.volume_grpc_port}"]
         self.spawn("server", *options, "-volume.max=32", "-volume.preStopSeconds=0", *self.more, prefix="master.")
 
+    def is_up(self) -> bool:
+        """Its own volume server can register later than the servers that a test has added."""
+        return f'"127.0.0.1:{self.volume_port}"' in self.request("/dir/status")
+
     def snapshot(self, name: str) -> str:
         shutil.copytree(self.directory, self.machine.directory / name)
         return name

@@ -102,7 +102,11 @@ class Coded(Store):
                 usage["waitingBytes"],
             ) == (size, 0)
 
-        eventually(f"{size} bytes of {name} are erasure-coded", is_done, 240)
+        try:
+            eventually(f"{size} bytes of {name} are erasure-coded", is_done, 240)
+        except AssertionError as error:
+            jobs = [job for job in gateway.admin("job list")["items"] if job["name"] in ("storage-classes", "conversion")]
+            raise AssertionError(f"{error}: {self.usage(gateway, name)}, {jobs}") from error
 
     def wait_for_deletion(self, gateway: Gateway, limit: float) -> int:
         def stored() -> int:
@@ -225,10 +229,7 @@ class Embedded(Coded):
         self.assert_readable(gateway)
         copy("parts", "parts-standard", "STANDARD")
         self.wait_until_coded(gateway, "DEEP_ARCHIVE", 2 * MIB)
-        self.assertEqual(
-            gateway.run("storage-class set DEEP_ARCHIVE --layout replicated").returncode,
-            0,
-        )
+        gateway.succeeds("storage-class set DEEP_ARCHIVE --layout replicated")
         self.wait_until_coded(gateway, "DEEP_ARCHIVE", 0)
         self.assert_whole(gateway)
 
@@ -237,10 +238,7 @@ class Clustered(Coded):
     def test_a_zone_and_a_volume_server_are_lost_and_repaired(self) -> None:
         gateway = self.start_with_three_servers()
         self.fill_with(gateway, SIZE)
-        self.assertEqual(
-            gateway.run("storage-class set STANDARD --layout erasure-coded").returncode,
-            0,
-        )
+        gateway.succeeds("storage-class set STANDARD --layout erasure-coded")
         self.wait_until_coded(gateway, "STANDARD", SIZE)
         self.assertEqual(self.usage(gateway, "STANDARD")["sharedDiskBytes"], 0)
         eventually(
@@ -310,7 +308,7 @@ class Clustered(Coded):
         source = self.start_embedded()
         source.s3.create_bucket(Bucket=BUCKET)
         self.fill_with(source, 24 * MIB)
-        source.run("storage-class set STANDARD --layout erasure-coded --accept-shared-disks")
+        source.succeeds("storage-class set STANDARD --layout erasure-coded --accept-shared-disks")
         self.wait_until_coded(source, "STANDARD", 24 * MIB)
         self.output("cairn admin --data embedded migrate start --to target.toml; cairn admin --data embedded migrate finish")
         source.stop()
@@ -324,9 +322,9 @@ class Clustered(Coded):
     def test_a_moved_volume_is_noticed_and_its_shards_are_spread(self) -> None:
         gateway = self.start_with_three_servers()
         self.fill_with(gateway, 24 * MIB)
-        gateway.run("storage-class set STANDARD --layout erasure-coded")
+        gateway.succeeds("storage-class set STANDARD --layout erasure-coded")
         self.wait_until_coded(gateway, "STANDARD", 24 * MIB)
-        gateway.run("job pause conversion")
+        gateway.succeeds("job pause conversion")
         source, target = self.servers[0]
         move = f"volume.move -source {source.address} -target {target.address}"
         moves = [f"{move} -volumeId {volume}" for volume in source.volumes()]
@@ -336,7 +334,7 @@ class Clustered(Coded):
             "shared disks are reported",
             lambda: "that share a disk" in gateway.run("zone status").stdout,
         )
-        gateway.run("job resume conversion")
+        gateway.succeeds("job resume conversion")
         eventually(
             "the shards are spread",
             lambda: "on its own disk" in gateway.run("zone status").stdout,
@@ -348,7 +346,7 @@ class Clustered(Coded):
         self.fill_with(gateway, 24 * MIB)
         self.assert_whole(gateway)
         self.output(f"pg_dump '{self.database}' > backup.sql")
-        gateway.run("storage-class set STANDARD --layout erasure-coded")
+        gateway.succeeds("storage-class set STANDARD --layout erasure-coded")
         self.wait_until_coded(gateway, "STANDARD", 24 * MIB)
         eventually(
             "the old copies are deleted",
