@@ -51,7 +51,9 @@ pub use failover::cloudnativepg::{CloudNativePg, CloudNativePgSettings, CloudNat
 pub use failover::decisions;
 pub use failover::election::Divergence;
 pub use failover::gate;
-pub use failover::patroni::{ElectionSettings, EtcdUser, Patroni, PatroniSettings};
+pub use failover::gate_report::{ReportSession, ServerLogin};
+pub use failover::gate_view;
+pub use failover::patroni::{ElectionSettings, EtcdUser, Patroni, PatroniSettings, etcd, key_prefix};
 pub use failover::server_reports::{ServerReport, ServerRole};
 pub use failover::witness::{EarlyFailover, Witness};
 pub use housekeeping::{Housekeeping, UsagePass};

@@ -8,7 +8,7 @@
 //! 2. It queries the servers, in any order, and calls [`decide`], or [`decide_override`] for an administrator.
 //! 3. It writes the result with a compare-and-swap, which fails if the record or the fence has changed since step 1.
 //!
-//! No driver exists yet, and no gateway reads the record. `Name` is the cluster manager's name for a server.
+//! `Name` is the cluster manager's name for a server.
 
 use serde::{Deserialize, Serialize};
 
@@ -90,7 +90,7 @@ impl<Name: PartialEq> Record<Name> {
 
 /// A server's response. The server keeps running during the queries, so a driver must read the fields in this order. One SQL
 /// session must last for the whole report, because a backend's crash restarts recovery within the same incarnation.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Report<Name> {
     /// The server.
     pub server: Name,

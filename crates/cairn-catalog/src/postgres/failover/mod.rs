@@ -17,6 +17,8 @@ pub mod decisions;
 pub(super) mod early_reads;
 pub(super) mod election;
 pub mod gate;
+pub(super) mod gate_report;
+pub mod gate_view;
 pub(super) mod heartbeat;
 mod history;
 mod major_upgrade;

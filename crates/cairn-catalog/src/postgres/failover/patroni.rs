@@ -13,7 +13,7 @@
 //! after stopping its server, or behind a fence that the second request reads too (P7).
 
 mod early_failover;
-mod etcd;
+pub mod etcd;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -287,7 +287,7 @@ impl std::fmt::Debug for Patroni {
 
 /// The prefix of Patroni's keys. Patroni joins the two settings and merges repeated slashes. It then adds one more, even after a
 /// scope that ends with a slash.
-fn key_prefix(namespace: &str, scope: &str) -> String {
+pub fn key_prefix(namespace: &str, scope: &str) -> String {
     let mut path: Vec<char> = format!("/{namespace}/{scope}").chars().collect();
     path.dedup_by(|next, previous| *next == '/' && *previous == '/');
     path.into_iter().chain(['/']).collect()

@@ -38,7 +38,7 @@ impl std::fmt::Debug for EtcdUser {
 }
 
 /// An etcd cluster.
-pub(super) struct Etcd {
+pub struct Etcd {
     endpoints: Vec<EtcdEndpoint>,
     /// The index of the endpoint that responded last.
     first: AtomicUsize,
@@ -61,7 +61,7 @@ enum Error {
 
 impl Etcd {
     /// Returns an error message if an endpoint is invalid or its scheme does not match `tls`.
-    pub(super) fn new(endpoints: &[String], tls: Option<&TlsSettings>, user: Option<EtcdUser>) -> Result<Self, String> {
+    pub fn new(endpoints: &[String], tls: Option<&TlsSettings>, user: Option<EtcdUser>) -> Result<Self, String> {
         let checked = |text: &String| {
             let endpoint = EtcdEndpoint::of(text, tls)?;
             match (endpoint.origin.is_https, tls) {
@@ -82,7 +82,7 @@ impl Etcd {
     }
 
     /// Tries the endpoints in turn and returns the first response. The request may therefore run more than once.
-    pub(super) async fn post(&self, path: &str, query: Value) -> Result<Value, String> {
+    pub async fn post(&self, path: &str, query: Value) -> Result<Value, String> {
         let first = self.first.load(Ordering::Relaxed);
         let (mut refusal, mut last_error) = (None, String::new());
         for (position, endpoint) in self.endpoints.iter().enumerate().cycle().skip(first).take(self.endpoints.len()) {
@@ -194,7 +194,7 @@ impl EtcdEndpoint {
 }
 
 /// Encodes a key or a value.
-pub(super) fn encode(bytes: impl AsRef<[u8]>) -> String {
+pub fn encode(bytes: impl AsRef<[u8]>) -> String {
     STANDARD.encode(bytes)
 }
 
@@ -202,12 +202,13 @@ pub(super) fn parse_error(what: &str) -> String {
     format!("cannot parse {what} in etcd")
 }
 
-pub(super) fn text<'a>(response: &'a Value, position: &str) -> Result<&'a str, String> {
+/// Returns the string at this JSON pointer.
+pub fn text<'a>(response: &'a Value, position: &str) -> Result<&'a str, String> {
     response.pointer(position).and_then(Value::as_str).ok_or_else(|| parse_error(position))
 }
 
 /// Decodes one key and value of a range response.
-pub(super) fn row(row: &Value) -> Result<(String, Bytes), String> {
+pub fn row(row: &Value) -> Result<(String, Bytes), String> {
     let decode = |position: &str| STANDARD.decode(text(row, position)?).map_err(|_| parse_error(position));
     Ok((String::from_utf8(decode("/key")?).map_err(|_| parse_error("a key"))?, decode("/value")?.into()))
 }

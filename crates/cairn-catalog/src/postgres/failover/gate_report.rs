@@ -1,0 +1,187 @@
+//! Queries one server's [`Report`] for the promotion gate (ADR 108).
+//!
+//! Only `IDENTIFY_SYSTEM` tells which timeline a standby replays. A session with `replication=database` accepts that command as
+//! well as SQL, in the simple query protocol. tokio-postgres cannot set that parameter, so this module negotiates TLS and sends
+//! the startup message itself. tokio-postgres does the rest, including the authentication.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use cairn_jobs::{OwnedTask, spawn_bounded};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::net::TcpStream;
+use tokio_postgres::config::SslMode;
+use tokio_postgres::{Client, Config, NoTls, SimpleQueryMessage};
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::pki_types::ServerName;
+
+use super::gate::Report;
+use crate::postgres::tls::TlsSettings;
+
+const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
+const PROTOCOL_VERSION: [u8; 4] = [0, 3, 0, 0];
+
+/// One statement for each field, because PostgreSQL does not promise an order within a statement. A server that is promoted
+/// meanwhile keeps the positions of its recovery.
+const STATE: &str = "SELECT (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint, \
+        has_function_privilege('pg_ls_waldir()', 'EXECUTE'); \
+    SELECT pg_is_in_recovery(); \
+    SELECT EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'startup' AND wait_event = 'RecoveryRetrieveRetryInterval'); \
+    SELECT pg_last_wal_receive_lsn() - '0/0'";
+const REPLAYED: &str = "SELECT pg_last_wal_replay_lsn() - '0/0'";
+const FLUSHED: &str = "SELECT pg_current_wal_flush_lsn() - '0/0'";
+/// The role `pg_monitor` may call the first function, and a role for `pg_rewind` the second one.
+const WAL_FILES: [&str; 2] = ["pg_ls_waldir()", "pg_ls_dir('pg_wal', false, false) AS name"];
+
+/// How to log in to one server.
+#[derive(Clone)]
+pub struct ServerLogin {
+    /// A host name or an IP address.
+    pub host: String,
+    /// The TCP port.
+    pub port: u16,
+    /// Any database that `pg_hba.conf` opens to the user.
+    pub database: String,
+    /// A superuser, or a role with `REPLICATION` that may list `pg_wal`. Only `pg_read_all_stats` shows it a wait for WAL.
+    pub user: String,
+    /// The user's password.
+    pub password: Option<String>,
+    /// Encrypts the session if the server offers TLS.
+    pub tls: Option<TlsSettings>,
+    /// Refuses a server that does not offer TLS.
+    pub requires_tls: bool,
+}
+
+/// A session on one server. No method has a timeout. Dropping the session closes it.
+pub struct ReportSession {
+    client: Client,
+    _connection: OwnedTask<Result<(), tokio_postgres::Error>>,
+}
+
+impl ReportSession {
+    /// Opens a session, which occupies one of the server's `max_wal_senders`.
+    pub async fn connect(login: &ServerLogin) -> Result<Self, String> {
+        let failed = |error: io::Error| format!("cannot connect to {}:{}: {error}", login.host, login.port);
+        let mut stream = TcpStream::connect((login.host.as_str(), login.port)).await.map_err(failed)?;
+        stream.set_nodelay(true).map_err(failed)?;
+        if let Some(tls) = &login.tls {
+            stream.write_all(&SSL_REQUEST).await.map_err(failed)?;
+            if stream.read_u8().await.map_err(failed)? == b'S' {
+                let name = ServerName::try_from(login.host.clone()).map_err(|error| failed(io::Error::other(error)))?;
+                return Self::start(TlsConnector::from(tls.config()).connect(name, stream).await.map_err(failed)?, login).await;
+            }
+        }
+        if login.requires_tls {
+            return Err(failed(io::Error::other("the server does not offer TLS")));
+        }
+        Self::start(stream, login).await
+    }
+
+    async fn start(
+        mut stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        login: &ServerLogin,
+    ) -> Result<Self, String> {
+        if login.user.contains('\0') || login.database.contains('\0') {
+            return Err("the name of the user or the database contains a null character".to_owned());
+        }
+        let parameters = format!(
+            "user\0{}\0database\0{}\0replication\0database\0application_name\0cairn-gate\0client_encoding\0UTF8\0\0",
+            login.user, login.database
+        );
+        let length = (parameters.len() as u32 + 8).to_be_bytes();
+        let message = [length.as_slice(), &PROTOCOL_VERSION, parameters.as_bytes()].concat();
+        stream.write_all(&message).await.map_err(|error| format!("cannot start a session: {error}"))?;
+        let mut config = Config::new();
+        config.user(&login.user).ssl_mode(SslMode::Disable);
+        if let Some(password) = &login.password {
+            config.password(password);
+        }
+        let started = Started { stream, has_skipped: false };
+        let (client, connection) = config.connect_raw(started, NoTls).await.map_err(|error| describe(&error))?;
+        Ok(Self { client, _connection: OwnedTask(spawn_bounded(connection)) })
+    }
+
+    /// Runs statements, and returns the rows of all of them as text.
+    pub async fn rows(&self, statements: &str) -> Result<Vec<Vec<Option<String>>>, String> {
+        let messages = self.client.simple_query(statements).await.map_err(|error| describe(&error))?;
+        let rows = messages.iter().filter_map(|message| match message {
+            SimpleQueryMessage::Row(row) => Some((0..row.len()).map(|column| row.get(column).map(str::to_owned)).collect()),
+            _ => None,
+        });
+        Ok(rows.collect())
+    }
+
+    /// Reads the fields in the order that [`Report`] requires.
+    pub async fn report<Name>(&self, server: Name) -> Result<Report<Name>, String> {
+        let state = self.rows(STATE).await?;
+        let is_primary = field(&state, 1, 0)? == "f";
+        let wal_files = WAL_FILES[usize::from(field(&state, 0, 1)? == "f")];
+        let histories = format!("SELECT max(name COLLATE \"C\") FROM {wal_files} WHERE name ~ '^[0-9A-F]{{8}}[.]history$'");
+        // The server runs pipelined queries in the order in which they were sent.
+        let (replayed, identity, newest) = futures::try_join!(
+            self.rows(if is_primary { FLUSHED } else { REPLAYED }),
+            self.rows("IDENTIFY_SYSTEM"),
+            self.rows(&histories)
+        )?;
+        let newest = field(&newest, 0, 0).map_or("1", |name| name.trim_end_matches(".history"));
+        Ok(Report {
+            server,
+            incarnation: number(field(&state, 0, 0)?)?,
+            // `pg_control_system()` shows the same bits as a signed number.
+            system: number::<u64>(field(&identity, 0, 0)?)?.cast_signed(),
+            is_primary,
+            is_waiting_for_wal: field(&state, 2, 0)? == "t",
+            received: field(&state, 3, 0).ok().filter(|_| !is_primary).map(number).transpose()?,
+            replayed: number(field(&replayed, 0, 0)?)?,
+            timeline: number(field(&identity, 0, 1)?)?,
+            newest_timeline: i64::from_str_radix(newest, 16).map_err(|_| format!("{newest} is not a timeline"))?,
+        })
+    }
+}
+
+fn field(rows: &[Vec<Option<String>>], row: usize, column: usize) -> Result<&str, String> {
+    rows.get(row).and_then(|row| row.get(column)?.as_deref()).ok_or_else(|| "the server's report is incomplete".to_owned())
+}
+
+fn number<Number: std::str::FromStr>(text: &str) -> Result<Number, String> {
+    text.parse().map_err(|_| format!("the server reported {text} instead of a number"))
+}
+
+fn describe(error: &tokio_postgres::Error) -> String {
+    match (error.as_db_error(), std::error::Error::source(error)) {
+        (Some(error), _) => error.message().to_owned(),
+        (None, Some(cause)) => format!("{error}: {cause}"),
+        (None, None) => error.to_string(),
+    }
+}
+
+/// A stream that already has a startup message. It discards the one of tokio-postgres, which is the first write.
+struct Started<Stream> {
+    stream: Stream,
+    has_skipped: bool,
+}
+
+impl<Stream: AsyncRead + Unpin> AsyncRead for Started<Stream> {
+    fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(context, buffer)
+    }
+}
+
+impl<Stream: AsyncWrite + Unpin> AsyncWrite for Started<Stream> {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        if std::mem::replace(&mut self.has_skipped, true) {
+            return Pin::new(&mut self.stream).poll_write(context, bytes);
+        }
+        let is_whole = bytes.starts_with(&(bytes.len() as u32).to_be_bytes());
+        Poll::Ready(if is_whole { Ok(bytes.len()) } else { Err(io::Error::other("the first write is not a startup message")) })
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
