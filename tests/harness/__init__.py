@@ -7,6 +7,8 @@ xtask passes the programs in these variables. A suite needs only those of the se
 | CAIRN_TEST_BINARY | The `cairn` program |
 | CAIRN_TEST_POSTGRES_PROGRAMS | The directory of `postgres`, `initdb` and `psql` |
 | CAIRN_TEST_WEED | The `weed` program |
+| CAIRN_TEST_ETCD | The `etcd` program |
+| CAIRN_TEST_PATRONI | The `patroni` program |
 | CAIRN_TEST_MINIO | The `minio` program |
 | CAIRN_TEST_NGINX | The `nginx` program |
 | CAIRN_TEST_DIRECTORY | The suite's directory, which keeps the servers' logs after the run |

@@ -10,7 +10,7 @@ use super::fresh_directory;
 use super::release::upgrade::RELEASES;
 use crate::history::Report;
 use crate::process;
-use crate::provision::{BOTO3, DATA_LAKE, KAFKA, MINIO, NGINX, POSTGRESQL, SEAWEEDFS, SIDECAR_BARMAN, STRACE};
+use crate::provision::{BOTO3, DATA_LAKE, ETCD, KAFKA, MINIO, NGINX, PATRONI, POSTGRESQL, SEAWEEDFS, SIDECAR_BARMAN, STRACE};
 use crate::pytest::Selection;
 use crate::steps::{self, Context};
 
@@ -100,6 +100,8 @@ fn run_under(context: &mut Context<'_>, wrapper: &[&str], tests: Selection<'_>) 
         .env("CAIRN_TEST_DIRECTORY", &directory)
         .env("CAIRN_TEST_BINARY", context.cairn())
         .env("CAIRN_TEST_WEED", SEAWEEDFS.program(&tools))
+        .env("CAIRN_TEST_ETCD", ETCD.program(&tools))
+        .env("CAIRN_TEST_PATRONI", PATRONI.program(&tools))
         .env("CAIRN_TEST_STRACE", STRACE.program(&tools))
         .env("CAIRN_TEST_BARMAN", SIDECAR_BARMAN.program(&tools).with_file_name(""))
         .env("CAIRN_TEST_LOAD", load)

@@ -8,7 +8,7 @@ use crate::provision::{
     BOTO3, CURL, DATA_LAKE, ETCD, GARAGE, KAFKA, KUBERNETES, MAVEN, MC, MINIO, NGINX, POSTGRESQL, RCLONE, RESTIC, SEAWEEDFS,
     Tool, VAULT,
 };
-use crate::provision::{HAPROXY, S3_LOG_PARSE, SIDECAR_BARMAN, STRACE};
+use crate::provision::{HAPROXY, PATRONI, S3_LOG_PARSE, SIDECAR_BARMAN, STRACE};
 use crate::steps::{BENCHMARK, Load, SUITE, Step, Tier};
 
 const CLUSTER: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS];
@@ -24,6 +24,16 @@ pub const STEPS: &[Step] = &[
         cpu_seconds: 120,
         minutes_max: 20,
         run: |context| run(context, all(&["catalog_copies"], 5)),
+        ..SUITE
+    },
+    Step {
+        name: "elections",
+        what: "Patroni promotes no server that lacks an acknowledged write, with or without the gate, and elections resume",
+        needs: &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &ETCD, &PATRONI],
+        seconds: 180,
+        cpu_seconds: 240,
+        minutes_max: 30,
+        run: |context| run(context, all(&["elections"], 5)),
         ..SUITE
     },
     Step {
