@@ -1,4 +1,4 @@
-"""Patroni's pre_promote script, against a real etcd (P7, P11)."""
+"""Patroni's pre_promote script, against a real etcd (P7, P11). `tests/elections` runs it under real Patroni members."""
 
 import base64
 import json
@@ -18,10 +18,22 @@ SCRIPT = Path(__file__).parents[2] / "packaging/hosts/holds_lock.py"
 CLIENT, PEER = (f"127.0.0.1:{port}" for port in os.environ["CAIRN_TEST_PORTS"].split())
 KEY = "/service/cairn/leader"
 PASSWORD = "a:b c"
+# The script waits for proof for Patroni's `ttl`. The long one outlasts any delay of a busy machine.
+STRICT = {"synchronous_mode": "quorum", "synchronous_mode_strict": True, "ttl": 600}
+SHORT_TTL = {"ttl": 1}
 
 
 def encode(text: str) -> str:
     return base64.b64encode(text.encode()).decode()
+
+
+def standby(timeline: int | None, received: int, replayed: int | None = None, **more: Any) -> dict[str, Any]:
+    """A response of Patroni's REST API."""
+    return {"timeline": timeline, "xlog": {"received_location": received, "replayed_location": replayed or received}, **more}
+
+
+def streaming(timeline: int | None, received: int, replayed: int | None = None, **more: Any) -> dict[str, Any]:
+    return standby(timeline, received, replayed, replication_state="streaming", **more)
 
 
 class HoldsLock(unittest.TestCase):
@@ -29,6 +41,7 @@ class HoldsLock(unittest.TestCase):
         self.directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
         self.url = f"http://{CLIENT}"
         self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        self.options: list[str] = []
 
     def start_etcd(self, *options: str) -> None:
         """Gives geneva the lock."""
@@ -75,8 +88,38 @@ class HoldsLock(unittest.TestCase):
         with client.open(f"{self.url}/v3/{path}", json.dumps(body).encode(), 30) as response:
             return json.load(response)
 
+    def put(self, name: str, document: dict[str, Any]) -> None:
+        self.post("kv/put", key=f"/service/cairn/{name}", value=json.dumps(document))
+
+    def report(self, member: str, status: Any, **member_key: Any) -> None:
+        """A file stands for the member's REST API."""
+        draft = self.directory / "draft"
+        draft.write_text(json.dumps(status))
+        self.put(f"members/{member}", {"api_url": draft.replace(self.directory / member).as_uri(), **member_key})
+
+    def start_election(self) -> None:
+        """geneva holds the lock in a strict cluster, and lucerne was the primary."""
+        self.start_etcd()
+        self.put("config", STRICT)
+        self.put("sync", {"leader": "lucerne", "sync_standby": "geneva,gland"})
+        self.put("status", {"retain_slots": ["geneva", "gland", "lucerne"]})
+        self.report("geneva", standby(2, 100))
+
+    def assert_no_proof(self, cause: str = "") -> None:
+        """On a busy machine, the script can give up before it has a response. It then names another cause."""
+        self.put("config", STRICT | SHORT_TTL)
+        for _ in range(30):
+            script = self.start_script("geneva")
+            log = script.communicate()[1]
+            self.assertEqual(script.returncode, 1, log)
+            self.assertNotIn("Traceback", log)
+            if cause in log:
+                break
+        self.assertIn(cause, log)
+        self.put("config", STRICT)
+
     def start_script(self, member: str, *files: str, user: str = "", log: Any = subprocess.PIPE) -> subprocess.Popen[str]:
-        command = [sys.executable, "-IS", SCRIPT, self.url, KEY, member, *files]
+        command = [sys.executable, "-IS", SCRIPT, *self.options, self.url, KEY, member, *files]
         environment = {"ETCDCTL_USER": user} if user else {}
         return self.enterContext(subprocess.Popen(command, cwd=self.directory, env=environment, stderr=log, text=True))
 
@@ -145,7 +188,7 @@ class HoldsLock(unittest.TestCase):
         with open("/dev/full", "w") as full:
             self.assertEqual([self.start_script(member, log=full).wait() for member in ["geneva", "gland"]], [0, 1])
 
-    def test_a_member_is_refused_if_its_key_was_released_or_a_standby_is_ahead(self) -> None:
+    def test_a_member_is_refused_if_its_key_was_released(self) -> None:
         self.start_etcd()
         lease = self.post("lease/grant", TTL="600")["ID"]
         self.post("kv/put", key=KEY, value="gland", lease=lease)
@@ -155,22 +198,95 @@ class HoldsLock(unittest.TestCase):
         self.assertFalse(self.may_promote("gland"))
         self.post("kv/put", key=KEY, value="geneva")
         self.assertEqual([self.may_promote("gland"), self.may_promote("geneva")], [False, True])
-        self.check_positions()
 
-    def check_positions(self) -> None:
-        """geneva holds the lock, and lucerne was the primary. Files stand for Patroni's REST API."""
-
-        def report(member: str, timeline: int, received: int) -> None:
-            status = {"timeline": timeline, "xlog": {"received_location": received, "replayed_location": 50}}
-            file = self.directory / member
-            file.write_text(json.dumps(status))
-            self.post("kv/put", key=f"/service/cairn/members/{member}", value=json.dumps({"api_url": file.as_uri()}))
-
-        self.post("kv/put", key="/service/cairn/sync", value=json.dumps({"leader": "lucerne", "sync_standby": "geneva"}))
-        report("geneva", 2, 100)
-        report("lucerne", 2, 900)
-        for timeline, received, is_allowed in [(2, 100, True), (1, 200, True), (2, 101, False)]:
-            report("gland", timeline, received)
-            self.assertEqual(self.may_promote("geneva"), is_allowed, (timeline, received))
-        self.post("kv/put", key="/service/cairn/config", value=json.dumps({"pause": True}))
+    def test_a_final_position_that_is_no_higher_is_proof(self) -> None:
+        self.start_election()
+        primary = {"timeline": 2, "xlog": {"location": 100}}
+        for status in [streaming(2, 100), streaming(1, 200), standby(2, 64, 90), primary]:
+            self.report("gland", status)
+            self.assertTrue(self.may_promote("geneva"), status)
+        self.report("gland", standby(2, 100), receive_lsn=100, xlog_location=100)
         self.assertTrue(self.may_promote("geneva"))
+        # Two servers lack the old primary's last WAL, so it was never acknowledged.
+        self.report("lucerne", standby(2, 900))
+        self.assertTrue(self.may_promote("geneva"))
+
+    def test_nothing_else_is_proof(self) -> None:
+        self.start_election()
+        self.assert_no_proof("no other member runs")
+        for status, cause in [
+            (streaming(2, 101), "gland has more WAL"),
+            (streaming(3, 90), "gland has more WAL"),
+            (streaming(1, 200, 50), "gland may still be replaying"),
+            (streaming(2, 100, database_system_identifier="7"), "gland belongs to another cluster"),
+            (streaming(None, 100), "gland reports no WAL position"),
+            ({"state": "stopped"}, "gland reports no WAL position (stopped)"),
+        ]:
+            self.report("gland", status)
+            self.assert_no_proof(cause)
+        # The key is from before the standby's restart.
+        self.report("gland", standby(2, 90), receive_lsn=100, xlog_location=100)
+        self.assert_no_proof("gland may still be replaying")
+        self.report("gland", streaming(2, 100))
+        self.report("geneva", {"state": "starting"})
+        self.assert_no_proof("it reports no WAL position (starting)")
+
+    def test_four_members_need_two_proofs(self) -> None:
+        self.start_election()
+        self.report("gland", streaming(2, 100))
+        self.report("zurich", streaming(2, 101))
+        self.assert_no_proof("zurich has more WAL")
+        self.report("zurich", streaming(2, 100))
+        self.assertTrue(self.may_promote("geneva"))
+
+    def test_a_silent_member_delays_no_proof_and_the_loss_of_the_lock_ends_the_wait(self) -> None:
+        self.start_election()
+        # Opening a pipe that has no writer blocks without a timeout.
+        os.mkfifo(pipe := self.directory / "pipe")
+        self.put("members/lucerne", {"api_url": pipe.as_uri()})
+        script = self.start_script("geneva")
+        self.assertRaises(subprocess.TimeoutExpired, script.wait, 1)
+        self.post("kv/put", key=KEY, value="gland")
+        self.assert_refuses(script, "gland holds the leader lock")
+        script = self.start_script("gland")
+        self.report("gland", standby(2, 100))
+        self.report("geneva", streaming(2, 100))
+        self.assertEqual(script.wait(), 0)
+
+    def test_a_server_whose_commits_need_no_second_one_is_promoted_alone(self) -> None:
+        self.start_election()
+        for sync in [{}, {"leader": "geneva", "sync_standby": None}]:
+            self.put("sync", sync)
+            self.assertTrue(self.may_promote("geneva"), sync)
+        # lucerne's key and its place in the quorum have gone, but not its slot.
+        self.put("sync", {"leader": "gland", "sync_standby": "geneva"})
+        self.assert_no_proof()
+        self.put("status", {"retain_slots": ["geneva", "gland"]})
+        self.assertTrue(self.may_promote("geneva"))
+
+    def test_without_strict_replication_only_a_standby_that_is_ahead_refuses(self) -> None:
+        self.start_election()
+        self.put("config", STRICT | {"synchronous_mode_strict": False})
+        self.report("lucerne", standby(2, 900))
+        for status, is_allowed in [({}, True), (standby(2, 100), True), (standby(1, 200), True), (standby(2, 101), False)]:
+            self.report("gland", status)
+            self.assertEqual(self.may_promote("geneva"), is_allowed, status)
+        self.put("config", STRICT | {"pause": True})
+        self.assertTrue(self.may_promote("geneva"))
+
+    def test_the_gate_decides_while_its_record_exists(self) -> None:
+        self.start_etcd()
+        binary = self.directory / "cairn"
+        gate = self.options = ["--gate", str(binary), "patroni.yml"]
+        self.assertTrue(self.may_promote("geneva"))
+        self.put("cairn-approval", {})
+        self.put("config", {"pause": True})
+        self.assert_refuses(self.start_script("geneva"), f"Check {binary}")
+        self.options = []
+        self.assert_refuses(self.start_script("geneva"), "lacks --gate")
+        self.options = gate
+        binary.touch(0o755)
+        binary.write_text('#!/bin/sh\necho "$@" >&2\nexit 1\n')
+        self.assert_refuses(self.start_script("geneva"), "promotion-gate approve patroni.yml")
+        binary.write_text("#!/bin/sh\n")
+        self.assertEqual([self.may_promote("geneva"), self.may_promote("gland")], [True, False])
