@@ -36,6 +36,7 @@ use crate::master_key::options::VaultOptions;
 use crate::oidc::OidcOptions;
 use crate::operator::cosi::CosiOptions;
 use crate::operator::{GroupOptions, OperatorOptions};
+use crate::promotion_gate::PromotionGateCommand;
 
 const MIB: u64 = 1 << 20;
 const GIB: u64 = 1 << 30;
@@ -93,6 +94,9 @@ pub enum Command {
     /// Set up a store on hosts in three datacentres
     #[command(subcommand)]
     Cluster(ClusterCommand),
+    /// Approve each promotion of a PostgreSQL server; runs beside Patroni
+    #[command(subcommand)]
+    PromotionGate(PromotionGateCommand),
     /// Run the Kubernetes operator, which creates a bucket and its credentials for each Bucket resource
     Operator(OperatorOptions),
     /// Print the CustomResourceDefinition of Bucket: cairn crd | kubectl apply --server-side -f -

@@ -31,6 +31,7 @@ mod minio;
 mod oidc;
 mod open_files;
 mod operator;
+mod promotion_gate;
 mod root_key;
 mod serve;
 mod sso;
@@ -88,6 +89,7 @@ pub fn run(commit: &str) -> ExitCode {
         Command::Doctor(options) => return doctor::run(&options),
         Command::Check(options) => return check::run(&options),
         Command::Cluster(command) => cluster::run(&command),
+        Command::PromotionGate(command) => promotion_gate::run(&command, log_format).map_err(ServeError),
         Command::Operator(options) => operator::run(options),
         Command::Crd(options) => operator::print_definition(&options),
         Command::Cosi(options) => operator::cosi::run(options),

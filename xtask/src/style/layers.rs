@@ -14,7 +14,7 @@ const LAYERS: &[&[&str]] = &[
     &["cairn-s3", "cairn-engines", "cairn-maintenance"],
     &["cairn-remote"],
     &["cairn-admin-server"],
-    &["cairn-console"],
+    &["cairn-console", "cairn-promotion"],
     &["cairn"],
 ];
 /// Only tests and this tool may depend on these crates. The test kit may depend on every crate except the binary.

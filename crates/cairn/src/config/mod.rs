@@ -201,6 +201,7 @@ impl<'a> Resolver<'a> {
             | Command::Check(_)
             | Command::MasterKey(_)
             | Command::Cluster(_)
+            | Command::PromotionGate(_)
             | Command::Crd(_)
             | Command::Completion(_)
             | Command::Man(_) => {}

@@ -24,7 +24,7 @@ const fn heading(command: &'static str, title: &'static str, names: &'static str
 
 pub(super) const HEADINGS: [Heading; 9] = [
     heading("cairn", "Everyday", "serve status admin backup doctor"),
-    heading("cairn", "Setup", "check cluster master-key-file completion man"),
+    heading("cairn", "Setup", "check cluster promotion-gate master-key-file completion man"),
     heading("cairn", "Kubernetes", "operator crd cosi"),
     heading("cairn admin", "Everyday", "bucket key lifecycle apply export usage trace trash console"),
     heading("cairn admin", "Identity", "tenant user group policy role person account"),

@@ -1,0 +1,168 @@
+//! The decision of Patroni's `pre_promote` hook. Only this module approves a server that Patroni has chosen.
+
+use std::time::Duration;
+
+use cairn_catalog::postgres::gate::{Decision, Record, Refusal};
+use cairn_catalog::postgres::gate_view::RECORD_KEY;
+use tokio::time::{Instant, sleep};
+
+use crate::cluster::{Cluster, LEADER, SERVERS};
+use crate::member::Member;
+use crate::refusal::explain;
+use crate::survey::Survey;
+
+/// The length of a gateway's lease (P4).
+pub const LEASE: Duration = Duration::from_secs(3);
+/// The key that gateways create when they release the leader lock (P7).
+const RELEASED: &str = "cairn-failover-cooldown";
+/// In a switchover, the old primary's last WAL may still be on its way to the candidate.
+const CATCH_UP: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+enum Outcome {
+    Approved,
+    Refused(String),
+    /// Another attempt may succeed.
+    Pending(String),
+}
+
+/// The error is a clause with the reason for the refusal.
+pub async fn run(member: &Member) -> Result<(), String> {
+    let start = Instant::now();
+    let mut hook = Hook { member, lock: None, patience: Cluster::default().ttl() };
+    let mut logged = String::new();
+    loop {
+        let reason = match hook.attempt().await {
+            Ok(Outcome::Approved) => return Ok(()),
+            Ok(Outcome::Refused(reason)) => return Err(reason),
+            Ok(Outcome::Pending(reason)) | Err(reason) => reason,
+        };
+        if start.elapsed() >= hook.patience {
+            return Err(reason);
+        }
+        if reason != logged {
+            tracing::info!("{} waits for its approval, because {reason}", member.name);
+            logged = reason;
+        }
+        sleep(RETRY_INTERVAL).await;
+    }
+}
+
+struct Hook<'a> {
+    member: &'a Member,
+    /// The revision of this member's leader key, and when the hook first saw it.
+    lock: Option<(i64, Instant)>,
+    /// Patroni's `ttl`. A refusal keeps the member out of the leader race for that long.
+    patience: Duration,
+}
+
+impl Hook<'_> {
+    async fn attempt(&mut self) -> Result<Outcome, String> {
+        let Member { name, keys, .. } = self.member;
+        let asked = Instant::now();
+        let cluster = keys.read().await?;
+        self.patience = cluster.ttl();
+        if cluster.leader() != Some(name) {
+            return Ok(Outcome::Refused(format!("{} holds the leader lock", cluster.leader().unwrap_or("no member"))));
+        }
+        let record = match cluster.record() {
+            Ok(Some(record)) => record,
+            Ok(None) => return Ok(Outcome::Refused("the promotion gate is off, so it approves nothing".to_owned())),
+            Err(reason) => return Ok(Outcome::Refused(reason)),
+        };
+        if cluster.members().len() > SERVERS {
+            return Ok(Outcome::Refused("Patroni has more than three members. Stop the one that is not needed".to_owned()));
+        }
+        self.lock.take_if(|(revision, _)| *revision != cluster.revision(LEADER));
+        let (_, seen) = *self.lock.get_or_insert((cluster.revision(LEADER), Instant::now()));
+        if asked < seen + LEASE && !leases_ended_with_lock(&cluster, &record) {
+            return Ok(Outcome::Pending("a gateway may still have a lease".to_owned()));
+        }
+
+        let is_enough = |survey: &Survey| !matches!(survey.decide(&record, name), Decision::Refuse(_));
+        let survey = Survey::until(self.member, &cluster, CATCH_UP, is_enough).await;
+        match survey.decide(&record, name) {
+            Decision::Keep => Ok(Outcome::Approved),
+            Decision::Approve(next) => {
+                if !keys.write_record(&cluster, &next).await? {
+                    return Ok(Outcome::Pending("the record or the leader lock has changed".to_owned()));
+                }
+                tracing::info!("{name} is approved for timeline {}", next.approved.timeline);
+                Ok(Outcome::Approved)
+            }
+            Decision::Withdraw(next) | Decision::Revoke(next) => {
+                keys.write_record(&cluster, &next).await?;
+                Ok(Outcome::Pending(format!("the unused approval of {} is being withdrawn", record.approved.server)))
+            }
+            Decision::Restart(server) => {
+                if !cluster.is_paused()
+                    && let Err(error) = self.member.restart(&cluster, &server).await
+                {
+                    tracing::warn!("{error}");
+                }
+                sleep(CATCH_UP).await;
+                Ok(Outcome::Pending(format!("{server} must restart before its approval can be withdrawn")))
+            }
+            Decision::Refuse(refusal) => self.refuse(&cluster, &record, &survey, &refusal).await,
+        }
+    }
+
+    async fn refuse(
+        &self,
+        cluster: &Cluster,
+        record: &Record<String>,
+        survey: &Survey,
+        refusal: &Refusal<String>,
+    ) -> Result<Outcome, String> {
+        let Member { name, keys, .. } = self.member;
+        let (reason, _) = explain(refusal, name, record, survey);
+        let timeline = record.approved.timeline;
+        let may_catch_up = !record.excludes(name)
+            && survey
+                .report(name)
+                .is_some_and(|own| !own.is_primary && own.timeline < timeline && own.newest_timeline == timeline);
+        Ok(match refusal {
+            Refusal::Silent(_) | Refusal::NoSecondServer | Refusal::NotFenced => Outcome::Pending(reason),
+            Refusal::WrongTimeline(_) if may_catch_up => Outcome::Pending(reason),
+            Refusal::Behind(better) | Refusal::WrongTimeline(better) => {
+                if !cluster.is_paused() {
+                    keys.propose(cluster, better).await?;
+                }
+                Outcome::Refused(reason)
+            }
+            Refusal::Unapproved(_) => Outcome::Refused(reason),
+        })
+    }
+}
+
+/// Whether no lease has outlasted the previous leader lock. Gateways that release a lock early have proven that (P7). So has a
+/// Patroni that reports its server as demoted: it has stopped that server, and needs a new approval to promote it again.
+fn leases_ended_with_lock(cluster: &Cluster, record: &Record<String>) -> bool {
+    let is_after_approval = |key: &str| cluster.revision(key) > cluster.revision(RECORD_KEY);
+    let server = &record.approved.server;
+    is_after_approval(RELEASED)
+        || (is_after_approval(&format!("members/{server}")) && cluster.member(server)["role"] == "demoted")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_release_or_a_demotion_since_the_approval_spares_the_wait() {
+        let approved = r#"{"system": 1, "first_timeline": 1, "previous": null, "excluded": [null, null],
+            "approved": {"server": "a", "timeline": 1, "permit": {"only": 1}}}"#;
+        let (record, released, demoted) = ((RECORD_KEY, approved), (RELEASED, "a"), r#"{"role": "demoted"}"#);
+        for (entries, expected) in [
+            ([record, released], true),
+            ([record, ("members/a", demoted)], true),
+            ([released, record], false),
+            ([("members/a", demoted), record], false),
+            ([record, ("members/b", demoted)], false),
+            ([record, ("members/a", r#"{"role": "replica"}"#)], false),
+        ] {
+            let cluster = Cluster::of(&entries);
+            assert_eq!(leases_ended_with_lock(&cluster, &cluster.record().unwrap().unwrap()), expected, "{entries:?}");
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! Creates the record, which turns the gate on. The first approval has no proof, so the cluster must be healthy and undisputed.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cairn_catalog::postgres::gate::{Approval, Permit, Record, Report};
+use cairn_catalog::postgres::gate_view::{OFF_KEY, RECORD_KEY, TAG};
+use http::Method;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use crate::cluster::{CONFIG, Cluster, LEADER, SERVERS, is_on};
+use crate::keys::Change;
+use crate::member::Member;
+use crate::survey::Survey;
+
+/// A review can be pending for days.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
+
+const STREAMING: &str = "SELECT application_name FROM pg_stat_replication WHERE state = 'streaming'";
+const DATABASES: &str = "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate AND datconnlimit <> -2";
+/// A superuser must not run code that the catalog's owner can replace. These queries therefore read only plain tables, instead
+/// of calling `is_held()` and `may_lack()`.
+const SEARCH_PATH: &str = "SET search_path = pg_catalog";
+const TABLES: &str =
+    "SELECT relname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname = 'cairn' AND relkind = 'r'";
+const HELD: &str = "SELECT 'the primary is held' FROM cairn.holds WHERE NOT is_accepted";
+const UNREVIEWED: &str = "SELECT 'the catalog awaits a review' \
+    WHERE EXISTS (SELECT FROM cairn.identity WHERE generation > reviewed) OR EXISTS (SELECT FROM cairn.timelines WHERE NOT attested)";
+
+/// The progress since this member first saw the current leader key, with every member tagged.
+#[derive(Default)]
+pub struct Creation {
+    leader_revision: i64,
+    /// The values of `dcs_last_seen` that each member has shown. Patroni sets it at the start of a cycle, so the third value
+    /// shows that a whole cycle has passed. That cycle has cancelled any promotion that an earlier hook permitted.
+    cycles: BTreeMap<String, Vec<i64>>,
+    failure: Option<(Instant, String)>,
+}
+
+impl Creation {
+    /// The error is a clause that says why there is no record yet.
+    pub async fn advance(&mut self, member: &Member, cluster: &Cluster) -> Result<(), String> {
+        let leader = ready_leader(cluster);
+        if leader.is_err() || self.leader_revision != cluster.revision(LEADER) {
+            *self = Self { leader_revision: cluster.revision(LEADER), ..Self::default() };
+        }
+        let leader = leader?;
+        self.count_cycles(member, cluster).await?;
+        if let Some((_, reason)) = self.failure.as_ref().filter(|(time, _)| time.elapsed() < RECHECK_INTERVAL) {
+            return Err(reason.clone());
+        }
+        let result = create(member, cluster, leader).await;
+        self.failure = result.clone().err().map(|reason| (Instant::now(), reason));
+        result
+    }
+
+    async fn count_cycles(&mut self, member: &Member, cluster: &Cluster) -> Result<(), String> {
+        let mut is_complete = true;
+        for name in cluster.members() {
+            let seen = self.cycles.entry(name.to_owned()).or_default();
+            if seen.len() < 3 {
+                let status = member.api(cluster, name, Method::GET, "/patroni", None).await?;
+                seen.extend(serde_json::from_slice::<Value>(&status).unwrap_or_default()["dcs_last_seen"].as_i64());
+                seen.dedup();
+            }
+            is_complete &= seen.len() == 3;
+        }
+        if is_complete { Ok(()) } else { Err("not every member's Patroni has finished a cycle yet".to_owned()) }
+    }
+}
+
+/// Checks the conditions that etcd shows.
+fn ready_leader(cluster: &Cluster) -> Result<&str, String> {
+    let (members, settings) = (cluster.members(), cluster.json(CONFIG));
+    let is_synchronous = is_on(&settings["synchronous_mode"]) || settings["synchronous_mode"] == "quorum";
+    Err(if cluster.entry(OFF_KEY).is_some() {
+        "an administrator has disabled the gate. `cairn promotion-gate enable` undoes that".to_owned()
+    } else if cluster.is_paused() {
+        "Patroni is paused".to_owned()
+    } else if members.len() != SERVERS {
+        format!("the gate needs three members, and Patroni has {}", members.len())
+    } else if let Some(name) = members.iter().find(|name| !is_on(&cluster.member(name)["tags"][TAG])) {
+        format!("{name} lacks the Patroni tag {TAG}")
+    } else if !is_synchronous || !is_on(&settings["synchronous_mode_strict"]) {
+        "Patroni's synchronous_mode or synchronous_mode_strict is off".to_owned()
+    } else {
+        return cluster.leader().ok_or_else(|| "no member holds the leader lock".to_owned());
+    })
+}
+
+async fn create(member: &Member, cluster: &Cluster, leader: &str) -> Result<(), String> {
+    let survey = Survey::take(member, cluster).await;
+    if let Some((name, error)) = survey.silent.first_key_value() {
+        return Err(format!("{name} does not respond ({error})"));
+    }
+    let primary = survey.report(leader).filter(|report| report.is_primary).ok_or_else(|| format!("{leader} is not a primary"))?;
+    let streaming = member.sql(cluster, leader, &member.config.database, STREAMING).await?.concat();
+    for report in &survey.reports {
+        let name = &report.server;
+        if report.newest_timeline > primary.timeline {
+            return Err(format!("{name} knows a later timeline than the primary's"));
+        }
+        let follows = !report.is_primary && (report.system, report.timeline) == (primary.system, primary.timeline);
+        if name != leader && !(follows && streaming.contains(name)) {
+            return Err(format!("{name} does not stream from {leader}"));
+        }
+    }
+    for database in member.sql(cluster, leader, &member.config.database, DATABASES).await?.concat() {
+        check_catalog(member, cluster, primary, &database).await?;
+    }
+    let record = Record {
+        system: primary.system,
+        first_timeline: primary.timeline,
+        approved: Approval { server: leader, timeline: primary.timeline, permit: Permit::Only(primary.incarnation) },
+        previous: None,
+        excluded: [None, None],
+    };
+    let change = Change::put(RECORD_KEY, json!(record).to_string());
+    if member.keys.transact(cluster, &[RECORD_KEY, OFF_KEY, LEADER, CONFIG], &[change]).await? {
+        tracing::info!("the promotion gate is on: {leader} is approved for timeline {}", primary.timeline);
+    }
+    Ok(())
+}
+
+/// Passes a database without a catalog. The catalog of an older release may have no table of holds.
+async fn check_catalog(member: &Member, cluster: &Cluster, primary: &Report<String>, database: &str) -> Result<(), String> {
+    let query = async |statements: &str| {
+        member.sql(cluster, &primary.server, database, &format!("{SEARCH_PATH}; {statements}")).await.map(|rows| rows.concat())
+    };
+    let tables = query(TABLES).await?;
+    let has = |name: &str| tables.iter().any(|table| table == name);
+    if !has("identity") || !has("timelines") {
+        return Ok(());
+    }
+    // A hold or a review arises only when a gateway first uses a primary.
+    let unused = format!(
+        "SELECT 'no gateway has used the primary yet' FROM cairn.timelines HAVING NOT bool_or(system = {} AND timeline = {})",
+        primary.system, primary.timeline
+    );
+    let objections = query(&format!("{}; {unused}; {UNREVIEWED}", if has("holds") { HELD } else { "" })).await?;
+    objections.into_iter().next().map_or(Ok(()), Err)
+}

@@ -1,0 +1,189 @@
+//! The process that runs on each member all the time. It does what no hook can, and publishes what it sees. It approves no
+//! candidate: Patroni runs no hook for a primary that resumes, nor while no member wants the leader lock.
+
+use std::path::Path;
+use std::time::Duration;
+
+use cairn_catalog::postgres::gate::{Decision, Record, Refusal};
+use cairn_catalog::postgres::gate_view::{GateView, RECORD_KEY, SERVERS_KEY, VIEWS_FOLDER};
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use crate::cluster::{Cluster, FAILOVER, LEADER, SERVERS, is_on};
+use crate::creation::Creation;
+use crate::keys::Change;
+use crate::member::Member;
+use crate::refusal::explain;
+use crate::survey::Survey;
+
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the watcher rereads its files, and queries the servers of a healthy cluster.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
+const VIEW_SECONDS: u64 = 30;
+/// Patroni's own election comes first. A `failover` key would slow it down.
+const ELECTION_TIME: Duration = Duration::from_secs(5);
+
+pub async fn run(path: &Path) -> Result<(), String> {
+    let name = Member::load(path)?.name;
+    tracing::info!("watching the promotion gate as the member {name}");
+    let mut watcher = Watcher::default();
+    tokio::join!(repeat(path, async |member, cluster| watcher.round(member, cluster).await));
+    Ok(())
+}
+
+/// Calls `round` for ever, each time with a new read of etcd. It logs an error once, until the error changes.
+async fn repeat(path: &Path, mut round: impl AsyncFnMut(&Member, &Cluster) -> Result<(), String>) {
+    let (mut loaded, mut last_error) = (None::<(Member, Instant)>, None);
+    loop {
+        let result = async {
+            loaded.take_if(|(_, time)| time.elapsed() >= REFRESH_INTERVAL);
+            let (member, _) = match &mut loaded {
+                Some(loaded) => loaded,
+                empty => empty.insert((Member::load(path)?, Instant::now())),
+            };
+            round(member, &member.keys.read().await?).await
+        };
+        let error = Box::pin(result).await.err();
+        if let Some(error) = error.as_ref().filter(|_| error != last_error) {
+            tracing::warn!("{error}");
+        }
+        last_error = error;
+        sleep(ROUND_INTERVAL).await;
+    }
+}
+
+#[derive(Default)]
+struct Watcher {
+    creation: Creation,
+    leaderless_since: Option<Instant>,
+    /// When the last view was published, and its problem.
+    published: Option<(Instant, Option<String>)>,
+}
+
+impl Watcher {
+    async fn round(&mut self, member: &Member, cluster: &Cluster) -> Result<(), String> {
+        let servers = json!(cluster.servers());
+        if cluster.members().len() == SERVERS && cluster.json(SERVERS_KEY) != servers {
+            member.keys.transact(cluster, &[SERVERS_KEY], &[Change::put(SERVERS_KEY, servers.to_string())]).await?;
+        }
+        self.leaderless_since = cluster.leader().is_none().then(|| self.leaderless_since.unwrap_or_else(Instant::now));
+        let problem = match cluster.record() {
+            Ok(None) => self.creation.advance(member, cluster).await.err(),
+            Ok(Some(record)) => {
+                self.creation = Creation::default();
+                if !is_settled(cluster, &record) {
+                    return self.intervene(member, cluster, &record).await;
+                }
+                (cluster.members().len() > SERVERS).then(|| "Patroni has more than three members".to_owned())
+            }
+            Err(reason) => Some(reason),
+        };
+        if self.published.as_ref().is_some_and(|(time, last)| *last == problem && time.elapsed() < REFRESH_INTERVAL) {
+            return Ok(());
+        }
+        self.publish(member, cluster, Survey::take(member, cluster).await, problem, Vec::new()).await
+    }
+
+    async fn intervene(&mut self, member: &Member, cluster: &Cluster, record: &Record<String>) -> Result<(), String> {
+        let survey = Survey::take(member, cluster).await;
+        let candidate = match cluster.leader() {
+            Some(leader) if cluster.members().contains(&leader) => leader,
+            // An override holds the leader key.
+            Some(_) => return self.publish(member, cluster, survey, None, Vec::new()).await,
+            None => best_candidate(cluster, record, &survey).unwrap_or(&record.approved.server),
+        };
+        let decision = survey.decide(record, candidate);
+        let (problem, waits_for) = match &decision {
+            Decision::Refuse(refusal) => Some(explain(refusal, candidate, record, &survey)),
+            Decision::Restart(name) => {
+                Some((format!("{name} must restart before its approval can be withdrawn"), vec![name.clone()]))
+            }
+            _ => None,
+        }
+        .unzip();
+        let is_primary = survey.report(candidate).is_some_and(|report| report.is_primary);
+        self.publish(member, cluster, survey, problem, waits_for.unwrap_or_default()).await?;
+        if !may_act(cluster) {
+            return Ok(());
+        }
+        let is_overdue = self.leaderless_since.is_some_and(|since| since.elapsed() >= ELECTION_TIME);
+        let better = match &decision {
+            Decision::Withdraw(next) => {
+                if member.keys.write_record(cluster, next).await? {
+                    tracing::info!("the unused approval of {} is withdrawn", record.approved.server);
+                }
+                return Ok(());
+            }
+            Decision::Restart(name) if *name == member.name => return member.restart(cluster, name).await,
+            Decision::Keep | Decision::Approve(_) if is_overdue => candidate,
+            // A standby with the leader lock runs the hook, which may still approve it.
+            Decision::Refuse(Refusal::Behind(name) | Refusal::WrongTimeline(name)) if is_primary || is_overdue => name,
+            _ => return Ok(()),
+        };
+        if member.keys.propose(cluster, better).await? {
+            tracing::info!("asked Patroni for a failover to {better}");
+        }
+        Ok(())
+    }
+
+    /// Drops a view whose record or leader is outdated, because a successful promotion would look like an unapproved one.
+    async fn publish(
+        &mut self,
+        member: &Member,
+        cluster: &Cluster,
+        Survey { reports, silent }: Survey,
+        problem: Option<String>,
+        waits_for: Vec<String>,
+    ) -> Result<(), String> {
+        let observed_ms = jiff::Timestamp::now().as_millisecond().cast_unsigned();
+        let view = GateView { observed_ms, problem, waits_for, reports, silent };
+        let lease = Some(member.keys.grant(VIEW_SECONDS).await?);
+        let change = Change::Put { key: format!("{VIEWS_FOLDER}/{}", member.name), value: json!(view).to_string(), lease };
+        if !member.keys.transact(cluster, &[RECORD_KEY, LEADER], &[change]).await? {
+            return Ok(());
+        }
+        match &view.problem {
+            problem if self.published.as_ref().is_some_and(|(_, last)| last == problem) => {}
+            Some(problem) if cluster.entry(RECORD_KEY).is_some() => tracing::warn!("no promotion is approved, because {problem}"),
+            Some(problem) => tracing::info!("the promotion gate is off, because {problem}"),
+            None => {}
+        }
+        self.published = Some((Instant::now(), view.problem));
+        Ok(())
+    }
+}
+
+/// During a pause, an administrator controls the servers.
+fn may_act(cluster: &Cluster) -> bool {
+    !cluster.is_paused()
+}
+
+/// Whether Patroni reports the approved primary as its leader.
+fn is_settled(cluster: &Cluster, record: &Record<String>) -> bool {
+    let Some(leader) = cluster.leader() else { return false };
+    let status = cluster.member(leader);
+    let system = cluster.entry("initialize").and_then(|entry| entry.value.parse().ok()).map(u64::cast_signed);
+    (status["role"] == "primary" || status["role"] == "master")
+        && system
+            .zip(status["timeline"].as_i64())
+            .is_some_and(|(system, timeline)| record.permits(system, &leader.into(), timeline))
+}
+
+/// The member that is closest to an approval. Among equals, an earlier proposal stands, so that the watchers agree.
+fn best_candidate<'a>(cluster: &'a Cluster, record: &Record<String>, survey: &Survey) -> Option<&'a str> {
+    let proposal = cluster.json(FAILOVER);
+    let may_lead = |name: &&str| {
+        let tags = &cluster.member(name)["tags"];
+        survey.report(name).is_some() && !is_on(&tags["nofailover"]) && tags["failover_priority"] != 0
+    };
+    cluster.members().into_iter().filter(may_lead).max_by_key(|name| {
+        let progress = match survey.decide(record, name) {
+            Decision::Keep | Decision::Approve(_) => 4,
+            Decision::Withdraw(_) | Decision::Revoke(_) => 3,
+            Decision::Restart(_) => 2,
+            Decision::Refuse(Refusal::Behind(_) | Refusal::WrongTimeline(_)) => 0,
+            Decision::Refuse(_) => 1,
+        };
+        (progress, proposal["member"] == *name, survey.report(name).map(|report| (report.timeline, report.replayed)))
+    })
+}
