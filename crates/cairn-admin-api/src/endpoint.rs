@@ -103,6 +103,8 @@ pub struct Operation {
     pub is_socket_only: bool,
     /// The response waits until no gateway can still have the removed bucket in its cache. The next mutation does not wait.
     pub removes_bucket: bool,
+    /// The mutation is refused until the gateway has opened the store.
+    pub needs_store: bool,
     /// What the mutation holds while it runs, in the order of [`Lock`].
     pub locks: &'static [Lock],
     /// The mutation accepts a precondition: the revision from the operation with this ID (R4).
@@ -137,6 +139,7 @@ pub(crate) const fn get(path: &'static str) -> Operation {
         body_bytes_max: BODY_BYTES_MAX,
         is_socket_only: false,
         removes_bucket: false,
+        needs_store: true,
         locks: &[Lock::Directory],
         revision_from: None,
     }
@@ -180,6 +183,10 @@ impl Operation {
 
     pub(crate) const fn removes_bucket(self) -> Self {
         Self { removes_bucket: true, ..self }
+    }
+
+    pub(crate) const fn without_store(self) -> Self {
+        Self { needs_store: false, ..self.concurrent() }
     }
 
     pub(crate) const fn concurrent(self) -> Self {

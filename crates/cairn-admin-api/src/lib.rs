@@ -32,6 +32,7 @@ mod metering;
 mod migration;
 mod openapi;
 mod parameters;
+mod promotion;
 mod public_access;
 mod redundancy;
 mod remotes;
@@ -73,8 +74,8 @@ macro_rules! resources {
 
 resources! {
     audit, backup, buckets, changes, console, drains, encryption, entities, explain, history, identity_imports, imports, jobs,
-    keys, lifecycle, manifests, metering, migration, openapi, public_access, redundancy, remotes, storage_classes, tenants, trace,
-    upgrade, usage, warnings, zones,
+    keys, lifecycle, manifests, metering, migration, openapi, promotion, public_access, redundancy, remotes, storage_classes,
+    tenants, trace, upgrade, usage, warnings, zones,
 }
 
 /// The account that owns a tenant's keys and buckets unless another is specified.

@@ -38,6 +38,7 @@ use std::sync::{Arc, OnceLock};
 
 use cairn_admin_api::ConsoleLink;
 use cairn_catalog::Catalog;
+use cairn_catalog::postgres::PostgresSettings;
 use cairn_disk::Random;
 use cairn_store::Store;
 use cairn_store::api::{ObjectOwnership, ObjectStore};
@@ -135,6 +136,8 @@ pub struct Admin {
     zone_locations: Vec<(ZoneName, String)>,
     /// The addresses of each zone's SeaweedFS masters, in the same order.
     masters: OnceLock<Vec<Vec<String>>>,
+    /// The settings of each PostgreSQL database, which are known before the store is open. An embedded store has none.
+    catalog_settings: OnceLock<Vec<PostgresSettings>>,
     database: OnceLock<Database>,
     /// The S3 service, which explains its access decisions. It holds this state for its health checks.
     s3: OnceLock<std::sync::Weak<cairn_s3::http::shared::Shared>>,
@@ -169,6 +172,7 @@ impl Admin {
         Arc::new(Self {
             zone_locations: zone_locations.into_iter().collect(),
             masters: OnceLock::new(),
+            catalog_settings: OnceLock::new(),
             database: OnceLock::new(),
             s3: OnceLock::new(),
             stopping: AtomicBool::new(false),
@@ -197,6 +201,11 @@ impl Admin {
     /// Sets the addresses of each zone's masters. Only the first call has an effect.
     pub fn set_masters(&self, masters: Vec<Vec<String>>) {
         let _ = self.masters.set(masters);
+    }
+
+    /// Sets how each PostgreSQL database is reached. Only the first call has an effect.
+    pub fn set_catalog_settings(&self, settings: Vec<PostgresSettings>) {
+        let _ = self.catalog_settings.set(settings);
     }
 
     /// Sets the check of the disks or the standbys. Only the first call has an effect.

@@ -168,13 +168,13 @@ async fn serve(operation: Operation, prepare: &Prepare, request: Request<Body>) 
     let Some(action) = operation.action else { return Ok(work.await?.response) };
     let entry = Entry::new(&operation, action, caller, inputs);
     let mutation = async move {
-        let database = admin.database()?;
-        let mutation_guard = admin.locks.take(database, operation.locks).await;
+        let mutation_guard =
+            if operation.needs_store { admin.locks.take(admin.database()?, operation.locks).await } else { Vec::new() };
         let outcome = work.await;
         entry.log(outcome.as_ref().map(|done| done.access_key_id.clone()));
         drop(mutation_guard);
         if operation.removes_bucket {
-            database.objects.wait_for_cache_expiry().await;
+            admin.database()?.objects.wait_for_cache_expiry().await;
         }
         Ok(outcome?.response)
     };

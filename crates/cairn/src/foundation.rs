@@ -10,6 +10,7 @@ use std::time::Duration;
 use cairn_admin_server::Backend;
 use cairn_catalog::embedded::keyvalue::lsm_tree::LsmTreeOptions;
 use cairn_catalog::embedded::log::replicated::{StartError, ZoneLocation};
+use cairn_catalog::postgres::PostgresSettings;
 use cairn_catalog::{Catalog, Limits};
 use cairn_disk::Environment;
 use cairn_engines::ServeError;
@@ -95,6 +96,12 @@ impl Foundation {
             Self::Directories(..) => Vec::new(),
             Self::Clusters(settings) => settings.zones.iter().map(|zone| zone.masters.clone()).collect(),
         }
+    }
+
+    /// The settings of each PostgreSQL database, in the order of their numbers.
+    pub fn catalog_settings(&self) -> Vec<PostgresSettings> {
+        let Self::Clusters(settings) = self else { return Vec::new() };
+        std::iter::once(&settings.database).chain(&settings.additional).map(|database| database.postgres.clone()).collect()
     }
 
     /// Like [`Foundation::open`], but never in the place of the store that the data directory has served (L9).

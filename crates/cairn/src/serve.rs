@@ -90,6 +90,7 @@ async fn serve(options: ServeOptions, manifests: Option<Startup>) -> Result<(), 
         admin.set_root_key(root.credentials.clone());
     }
     admin.set_masters(foundation.masters());
+    admin.set_catalog_settings(foundation.catalog_settings());
     admin.set_weak_points(crate::doctor::redundancy::weak_points(&environment, &foundation));
     admin.set_log_check(logging::warning);
     admin.set_oidc_issuers(oidc_issuers.iter().map(|issuer| issuer.name().to_owned()).collect());

@@ -4,6 +4,7 @@ use std::fmt::Write;
 
 use clap::Subcommand;
 
+use crate::arguments::Confirmation;
 use crate::output::Output;
 use crate::{Client, ClientResult, render};
 use cairn_admin_api::{CatalogBackup, CatalogRestore, CatalogStatus, Failure, RestoredCatalog, ReviewedCatalog, endpoints};
@@ -16,6 +17,20 @@ pub const BACKUP_AGE_SECONDS_MAX: u64 = 15 * 60;
 pub enum CatalogCommand {
     /// Show whether the catalog awaits a review, and in clustered mode its primary and its latest restorable point
     Status,
+    /// Choose the PostgreSQL primary, and accept the loss of the writes that it lacks
+    ///
+    /// Use it if the store waits for a server that cannot return, or if the primary is held. Stop the other two servers first,
+    /// unless you keep a held primary. Without --apply, the command shows each server and what the promotion can lose.
+    Promote {
+        /// The server's name in Patroni, or its pod
+        server: Option<String>,
+        /// Whether to make the change.
+        #[command(flatten)]
+        confirmation: Confirmation,
+        /// The catalog database, numbered from 0; required if the store has several
+        #[arg(long)]
+        database: Option<usize>,
+    },
     /// Record that the catalog was restored from a backup or rolled back to a snapshot
     ///
     /// Cairn deletes nothing until you run `cairn admin catalog reviewed`. In clustered mode, the restored catalog also takes
@@ -49,6 +64,10 @@ pub enum CatalogCommand {
 pub async fn run(client: &Client, output: Output, command: CatalogCommand) -> ClientResult<()> {
     let status = match command {
         CatalogCommand::Status => client.call(endpoints::GetCatalog()).await?,
+        CatalogCommand::Promote { server, confirmation, database } => {
+            let request = cairn_admin_api::PromoteServer { server, confirm: confirmation.apply, database };
+            return super::promote::run(client, output, request).await;
+        }
         CatalogCommand::Restored { database } => client.call(endpoints::NoteRestored(RestoredCatalog { database })).await?,
         CatalogCommand::Reviewed { generation, timeline, accept_incomplete_restore, database } => {
             let request = ReviewedCatalog { generation, accept_incomplete_restore, unattested: timeline, database };

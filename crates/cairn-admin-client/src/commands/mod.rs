@@ -27,6 +27,7 @@ pub mod limits;
 pub mod loss;
 pub mod migrate;
 pub mod person;
+mod promote;
 pub mod public_access;
 pub mod remote;
 mod replaced;

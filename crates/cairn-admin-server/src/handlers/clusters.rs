@@ -124,7 +124,11 @@ async fn query_status(database: &Database) -> ApiResult<CatalogStatus> {
 /// Selects a catalog database. With several there is no default: if the wrong one were marked as restored, garbage collection
 /// would continue on the right one.
 fn database(first: &Database, number: Option<usize>) -> ApiResult<&Database> {
-    let last = first.additional.len();
+    let number = database_number(first.additional.len(), number)?;
+    Ok(number.checked_sub(1).map_or(first, |index| &first.additional[index]))
+}
+
+pub(super) fn database_number(last: usize, number: Option<usize>) -> ApiResult<usize> {
     match number {
         None if last > 0 => Err(ApiError::invalid(format!(
             "the store has several catalog databases; choose one from 0 to {last} with --database"
@@ -132,7 +136,7 @@ fn database(first: &Database, number: Option<usize>) -> ApiResult<&Database> {
         number => {
             let number = number.unwrap_or_default();
             let none = || ApiError::invalid(format!("the store has no catalog database {number}; the last one is {last}"));
-            first.databases().nth(number).ok_or_else(none)
+            (number <= last).then_some(number).ok_or_else(none)
         }
     }
 }

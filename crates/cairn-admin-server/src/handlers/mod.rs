@@ -31,6 +31,7 @@ pub mod migration;
 pub mod people;
 pub mod prefixes;
 pub mod private;
+mod promotion;
 pub mod public_access;
 pub mod remotes;
 pub mod roles;
@@ -77,6 +78,7 @@ pub fn routes() -> Routes {
         people::routes,
         prefixes::routes,
         private::routes,
+        promotion::routes,
         public_access::routes,
         remotes::routes,
         roles::routes,

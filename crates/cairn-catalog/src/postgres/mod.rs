@@ -54,6 +54,7 @@ pub use failover::gate;
 pub use failover::gate_report::{ReportSession, ServerLogin};
 pub use failover::gate_view;
 pub use failover::patroni::{ElectionSettings, EtcdUser, Patroni, PatroniSettings, etcd, key_prefix};
+pub use failover::promote;
 pub use failover::server_reports::{ServerReport, ServerRole};
 pub use failover::witness::{EarlyFailover, Witness};
 pub use housekeeping::{Housekeeping, UsagePass};

@@ -95,7 +95,7 @@ pub enum AdminCommand {
     /// Show the state of the zones, and replace a lost disk or zone
     #[command(subcommand, after_help = REPLACE_A_DISK)]
     Zone(ZoneCommand),
-    /// Check the catalog, and record a restore or its review
+    /// Check the catalog, choose its primary, and record a restore or its review
     #[command(subcommand)]
     Catalog(catalog::CatalogCommand),
     /// Print a one-time link that signs you in to the web console as an administrator

@@ -11,10 +11,10 @@ use crate::cli::Cli;
 const PAGE: &str = include_str!("../../../../docs/reference/command-line.md");
 
 /// Actions that none of the page's verbs describes. Before you add one, try an option of `set` or `show`.
-const ACTIONS: &str = "abandon-volume accept adopt adopt-directory approve block can-stop choose-history compare confirm confirm-backup \
-    discard drain explain export failures finalize-format finish history import init lock make-private narrow pause policy \
-    publish purge replace restore restored resume retry reviewed rewind rewrap rotate run send-received suspend switch terminate \
-    unblock undrain unpublish unwrap users verify watch wrap";
+const ACTIONS: &str = "abandon-volume accept adopt adopt-directory approve block can-stop choose-history compare confirm \
+    confirm-backup discard drain explain export failures finalize-format finish history import init lock make-private narrow \
+    pause policy promote publish purge replace restore restored resume retry reviewed rewind rewrap rotate run send-received \
+    suspend switch terminate unblock undrain unpublish unwrap users verify watch wrap";
 
 /// Every visible command with its path.
 fn tree() -> Vec<(String, Command)> {
@@ -80,7 +80,7 @@ fn commands_use_one_set_of_verbs() {
         assert_eq!(names.contains(&"enable"), names.contains(&"disable"), "{path}");
     }
     let commands = tree.iter().filter(|(_, command)| !command.has_subcommands()).count();
-    assert!(commands <= 167, "{commands} commands: extend one instead of adding another");
+    assert!(commands <= 168, "{commands} commands: extend one instead of adding another");
 }
 
 #[test]

@@ -8,6 +8,7 @@
 //! - **Reads from the standbys** (P6, P10): `probes` feeds `standbys`, and `early_reads` serves old rows sooner.
 //! - **Elections** (P11, P12): `election` compares each server's `history` with the `receipts`.
 //! - **Approvals** (ADR 108): [`gate`] decides before a promotion. Only the model calls it.
+//! - **An administrator's choice** of the primary: [`promote`].
 //! - **Lost commits** (P5): `acked_commits` and `major_upgrade`.
 //! - **Reports** for administrators: `members` and `server_reports`.
 
@@ -27,6 +28,7 @@ pub(super) mod outage;
 pub(super) mod patroni;
 pub(super) mod primary_monitor;
 pub(super) mod probes;
+pub mod promote;
 pub(super) mod receipts;
 pub(super) mod server_reports;
 pub(super) mod standbys;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use cairn_types::StoreFormat;
 use futures::future::BoxFuture;
 
+use super::promote::{Situation, UNSUPPORTED};
 use crate::StandbyRepairs;
 use crate::postgres::{CloudNativePgState, ElectionSettings, Primary, Quorum, ServerInstance};
 
@@ -92,6 +93,17 @@ pub trait Witness: Send + Sync {
     /// The servers of the lock service. `None` if it is not part of the store, as Kubernetes' API server is not.
     fn quorum(&self) -> BoxFuture<'_, Result<Option<Quorum>, String>> {
         Box::pin(std::future::ready(Ok(None)))
+    }
+
+    /// The servers, for an administrator who chooses the primary.
+    fn situation(&self) -> BoxFuture<'_, Result<Situation, String>> {
+        Box::pin(std::future::ready(Err(UNSUPPORTED.to_owned())))
+    }
+
+    /// Promotes this server without proof. The caller has checked that the others do not run. With a record, the call ends when
+    /// a driver has executed or refused the request, and passes a refusal on unchanged.
+    fn promote<'a>(&'a self, _situation: &'a Situation, _server: &'a str) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(std::future::ready(Err(UNSUPPORTED.to_owned())))
     }
 }
 

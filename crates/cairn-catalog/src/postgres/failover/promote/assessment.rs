@@ -1,0 +1,195 @@
+//! What a gateway checks and does for `cairn admin catalog promote`. It needs no open catalog, and no lease.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{FULFILLED, Server, Situation, WAIT_MAX, is_approvable, is_overridden_for};
+use crate::postgres::connection::{INSTANCE, RawConnection, hosts, resolve_targets, target_for};
+use crate::postgres::failure::Failure;
+use crate::postgres::{Endpoint, PostgresSettings, ServerInstance, Witness, locks};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const HOLDERS: &str = "SELECT DISTINCT server FROM holds WHERE NOT is_accepted";
+
+/// A server that has responded to this gateway.
+#[derive(Debug, Clone)]
+pub(super) struct Sighting {
+    pub endpoint: Endpoint,
+    pub instance: ServerInstance,
+    /// The addresses of the servers for which it is held, if it is a primary (P12).
+    pub holders: Vec<String>,
+}
+
+/// The servers as the witness and this gateway see them.
+#[derive(Debug, Clone, Default)]
+pub struct Assessment {
+    /// The witness's view.
+    pub situation: Situation,
+    /// The name of the primary that is held (P12).
+    pub held: Option<String>,
+    /// The servers that have the changes which it lacks, by name, or else by address.
+    pub holders: Vec<String>,
+    pub(super) sightings: Vec<Sighting>,
+}
+
+/// What choosing a server takes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Step {
+    /// Nothing, because it has been promoted.
+    Nothing,
+    /// Ending its hold.
+    EndHold,
+    /// Its promotion.
+    Promote,
+}
+
+fn witness(settings: &PostgresSettings) -> Result<&dyn Witness, String> {
+    let none = "the gateway has no witness, so it cannot reach the cluster manager. Set patroni.etcd or cloudnativepg.cluster";
+    settings.witness.as_deref().ok_or_else(|| none.to_owned())
+}
+
+impl Assessment {
+    /// Reads the witness, and queries every server of the connection string.
+    pub async fn read(settings: &PostgresSettings) -> Result<Self, String> {
+        let (situation, sightings) = futures::join!(witness(settings)?.situation(), sightings(settings));
+        let mut assessment = Self { situation: situation?, sightings, ..Self::default() };
+        if let Some(held) = assessment.sightings.iter().find(|sighting| !sighting.holders.is_empty()) {
+            let servers = &assessment.situation.servers;
+            for holder in &held.holders {
+                assessment.holders.push(name_of(servers, holder).await.unwrap_or_else(|| holder.clone()));
+            }
+            assessment.held = name_of(servers, &held.endpoint.to_string()).await.or_else(|| assessment.situation.leader.clone());
+        }
+        Ok(assessment)
+    }
+
+    /// The server with this name.
+    pub fn server(&self, name: &str) -> Option<&Server> {
+        self.situation.servers.iter().find(|server| server.name == name)
+    }
+
+    /// The primary that gateways may use, provided that it has a standby.
+    pub fn primary(&self) -> Option<&str> {
+        let leader = self.situation.leader.as_ref().filter(|_| self.held.is_none())?;
+        // The witness can lag behind a promotion and behind a crash, so the gateway's own queries decide.
+        let mut primaries = self.sightings.iter().map(|sighting| sighting.instance).filter(ServerInstance::is_primary);
+        let record = self.situation.record.as_ref();
+        let is_permitted = |primary: ServerInstance| record.is_none_or(|it| it.permits(primary.system, leader, primary.timeline));
+        let is_reported = self.server(leader)?.position.is_some_and(|position| position.is_primary);
+        (is_reported && primaries.any(is_permitted)).then_some(leader.as_str())
+    }
+
+    /// Fails with the reason why this server cannot be chosen now.
+    pub fn step(&self, server: &Server) -> Result<Step, String> {
+        let (Situation { record, servers, reports, how_to_stop, .. }, name) = (&self.situation, &server.name);
+        let running: Vec<&str> = servers.iter().filter(|it| it.is_running && it.name != *name).map(|it| &*it.name).collect();
+        if self.held.as_ref() == Some(name) {
+            return Ok(Step::EndHold);
+        }
+        if let Some(primary) = self.primary() {
+            if primary == name && record.as_ref().map_or(running.is_empty(), |record| is_overridden_for(record, name)) {
+                return Ok(Step::Nothing);
+            }
+            return Err(format!(
+                "{primary} is the primary, and the store waits for no other. To move the primary, use the cluster manager's \
+                 switchover. If writes wait, see `cairn admin catalog status`"
+            ));
+        }
+        if let Some(record) = record.as_ref().filter(|record| !is_overridden_for(record, name) && self.held.is_none())
+            && let Some(report) = reports.iter().find(|report| is_approvable(record, &report.server, reports))
+        {
+            return Err(format!("the gate can approve {} without any loss. Wait for that election", report.server));
+        }
+        if server.position.is_none() {
+            return Err(format!("{name} does not respond. Start it, or choose another server"));
+        }
+        if !running.is_empty() {
+            return Err(format!("{} must be stopped first. {how_to_stop}", running.join(" and ")));
+        }
+        if self.sightings.len() > 1 {
+            let addresses: Vec<String> = self.sightings.iter().map(|sighting| sighting.endpoint.to_string()).collect();
+            return Err(format!("PostgreSQL responds at {}. Stop it everywhere except on {name}", addresses.join(" and ")));
+        }
+        Ok(Step::Promote)
+    }
+
+    /// Takes the step that [`Self::step`] has returned. Returns whether the server is the primary by now.
+    pub async fn take(&self, settings: &PostgresSettings, server: &str, step: Step) -> Result<bool, String> {
+        match step {
+            Step::Nothing => Ok(true),
+            Step::EndHold => {
+                let held = self.sightings.iter().find(|sighting| !sighting.holders.is_empty()).ok_or("the hold has ended")?;
+                commit(settings, held, "SELECT accept_loss()").await.map(|()| true)
+            }
+            Step::Promote => self.promote(settings, server).await,
+        }
+    }
+
+    async fn promote(&self, settings: &PostgresSettings, server: &str) -> Result<bool, String> {
+        let deadline = Instant::now() + WAIT_MAX;
+        match witness(settings)?.promote(&self.situation, server).await {
+            Err(refusal) if refusal != FULFILLED => return Err(refusal),
+            _ => tracing::warn!(server, "an administrator has chosen the primary, and accepted the loss of the writes it lacks"),
+        }
+        while Instant::now() < deadline {
+            let promoted = Self::read(settings).await.ok().filter(|now| now.primary() == Some(server));
+            if let Some(primary) = promoted.iter().flat_map(|now| &now.sightings).find(|it| it.instance.is_primary()) {
+                // With the gate, the record starts the review (P5).
+                if self.situation.record.is_none() {
+                    commit(settings, primary, &format!("SELECT has_forgotten({})", locks::new_session(settings))).await?;
+                }
+                return Ok(true);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(false)
+    }
+}
+
+/// One for each server that responds, even if it has several addresses.
+async fn sightings(settings: &PostgresSettings) -> Vec<Sighting> {
+    let hosts = hosts(settings).unwrap_or_default();
+    let targets = join_all(hosts.iter().map(|host| resolve_targets(settings, host))).await;
+    let queries = targets.into_iter().flatten().flatten().map(|target| {
+        timeout(settings.connect_wait_max, async move {
+            let connection = RawConnection::open_in_any_role(settings, &target).await.ok()?;
+            let row = connection.client().query_typed_one(&format!("SELECT {INSTANCE}"), &[]).await.ok()?;
+            let instance = ServerInstance::of(&row);
+            // The schema of release 0.5.0 lacks the table.
+            let holds = connection.client().query_typed(HOLDERS, &[]).await.unwrap_or_default();
+            let holders = holds.iter().filter(|_| instance.is_primary()).map(|row| row.get(0)).collect();
+            Some(Sighting { endpoint: target.endpoint, instance, holders })
+        })
+    });
+    let mut sightings: Vec<Sighting> = join_all(queries.collect::<Vec<_>>()).await.into_iter().flatten().flatten().collect();
+    sightings.sort_by_key(|sighting| sighting.instance.started_us);
+    sightings.dedup_by_key(|sighting| sighting.instance.started_us);
+    sightings
+}
+
+/// The name of the server at an IP address and port.
+async fn name_of(servers: &[Server], socket: &str) -> Option<String> {
+    for server in servers {
+        if let Some(address) = &server.address
+            && let Ok(mut found) = tokio::net::lookup_host(address.as_str()).await
+            && found.any(|found| found.to_string() == socket)
+        {
+            return Some(server.name.clone());
+        }
+    }
+    None
+}
+
+/// The commit waits for no standby, because the primary may have none.
+async fn commit(settings: &PostgresSettings, primary: &Sighting, statement: &str) -> Result<(), String> {
+    let attempt = async {
+        let connection =
+            RawConnection::open_instance(settings, target_for(settings, &primary.endpoint)?, primary.instance).await?;
+        connection.client().batch_execute(&format!("SET synchronous_commit = local; {statement}")).await?;
+        Ok::<(), Failure>(())
+    };
+    let outcome = timeout(settings.attempt_max(), attempt).await.unwrap_or(Err(Failure::Unknown("it timed out".to_owned())));
+    outcome.map_err(|error| format!("cannot record the loss on the primary: {error}. See `cairn admin catalog status`"))
+}
