@@ -19,6 +19,7 @@ pub struct Entry {
     pub value: String,
     /// The revision of its last change.
     pub revision: i64,
+    pub lease: Option<String>,
 }
 
 /// The keys are relative to Patroni's prefix.
@@ -94,7 +95,9 @@ pub fn is_on(setting: &Value) -> bool {
 impl Cluster {
     /// The keys get rising revisions.
     pub fn of(entries: &[(&str, &str)]) -> Self {
-        let entry = |((key, value), revision): (&(&str, &str), i64)| ((*key).into(), Entry { value: (*value).into(), revision });
+        let entry = |((key, value), revision): (&(&str, &str), i64)| {
+            ((*key).into(), Entry { value: (*value).into(), revision, lease: None })
+        };
         Self(entries.iter().zip(1..).map(entry).collect())
     }
 }

@@ -30,6 +30,7 @@ pub struct PatroniConfig {
     /// The prefix of Patroni's keys in etcd.
     pub prefix: String,
     pub etcd: EtcdConfig,
+    pub data_dir: Option<PathBuf>,
     pub database: String,
     pub superuser: Role,
     pub replication: Option<Role>,
@@ -88,6 +89,7 @@ impl PatroniConfig {
             name: document.required("name")?,
             prefix: key_prefix(&namespace, &document.required("scope")?),
             etcd: EtcdConfig::of(document, etcdctl_user)?,
+            data_dir: document.path("postgresql.data_dir")?,
             database: document.text("postgresql.database")?.unwrap_or_else(|| "postgres".to_owned()),
             superuser: Role::of(document, "superuser")?,
             replication: has_replication.then(|| Role::of(document, "replication")).transpose()?,

@@ -62,7 +62,8 @@ impl Keys {
             // etcd omits an empty value.
             let (key, value) = row(&json!({ "key": found["key"], "value": found["value"].as_str().unwrap_or_default() }))?;
             let revision = text(found, "/mod_revision")?.parse().map_err(|_| "cannot parse a revision in etcd")?;
-            let entry = Entry { value: String::from_utf8_lossy(&value).into_owned(), revision };
+            let lease = found["lease"].as_str().map(str::to_owned);
+            let entry = Entry { value: String::from_utf8_lossy(&value).into_owned(), revision, lease };
             cluster.0.insert(key.strip_prefix(&self.prefix).unwrap_or(&key).to_owned(), entry);
         }
         Ok(cluster)

@@ -3,7 +3,7 @@
 //! [`cairn_catalog::postgres::gate`] makes the decisions. This crate collects their inputs and acts on their results:
 //!
 //! - **Processes:** `approve` is Patroni's `pre_promote` hook. `wrapper` guards rewinds and copies. `watch` runs all the time, and
-//!   calls `creation` while there is no record.
+//!   calls `creation` while there is no record. It also runs `overriding` and `readmission`, for an administrator's choice.
 //! - **Clients:** `config` reads Patroni's file, from which `member` makes the clients. `keys` reads a `cluster` from etcd, and
 //!   writes to it. `survey` queries the servers.
 //!
@@ -16,6 +16,8 @@ mod config;
 mod creation;
 mod keys;
 mod member;
+mod overriding;
+mod readmission;
 mod refusal;
 mod survey;
 mod tls;

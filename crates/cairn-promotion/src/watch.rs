@@ -1,6 +1,7 @@
 //! The process that runs on each member all the time. It does what no hook can, and publishes what it sees. It approves no
 //! candidate: Patroni runs no hook for a primary that resumes, nor while no member wants the leader lock.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use crate::keys::Change;
 use crate::member::Member;
 use crate::refusal::explain;
 use crate::survey::Survey;
+use crate::{overriding, readmission};
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the watcher rereads its files, and queries the servers of a healthy cluster.
@@ -27,7 +29,11 @@ pub async fn run(path: &Path) -> Result<(), String> {
     let name = Member::load(path)?.name;
     tracing::info!("watching the promotion gate as the member {name}");
     let mut watcher = Watcher::default();
-    tokio::join!(repeat(path, async |member, cluster| watcher.round(member, cluster).await));
+    tokio::join!(
+        repeat(path, async |member, cluster| watcher.round(member, cluster).await),
+        repeat(path, overriding::round),
+        repeat(path, readmission::round)
+    );
     Ok(())
 }
 
@@ -58,6 +64,8 @@ struct Watcher {
     leaderless_since: Option<Instant>,
     /// When the last view was published, and its problem.
     published: Option<(Instant, Option<String>)>,
+    /// When each server last responded.
+    responded_ms: BTreeMap<String, u64>,
 }
 
 impl Watcher {
@@ -136,7 +144,9 @@ impl Watcher {
         waits_for: Vec<String>,
     ) -> Result<(), String> {
         let observed_ms = jiff::Timestamp::now().as_millisecond().cast_unsigned();
-        let view = GateView { observed_ms, problem, waits_for, reports, silent };
+        self.responded_ms.extend(reports.iter().map(|report| (report.server.clone(), observed_ms)));
+        let silent_since_ms = silent.keys().filter_map(|name| Some((name.clone(), *self.responded_ms.get(name)?))).collect();
+        let view = GateView { observed_ms, problem, waits_for, reports, silent, silent_since_ms };
         let lease = Some(member.keys.grant(VIEW_SECONDS).await?);
         let change = Change::Put { key: format!("{VIEWS_FOLDER}/{}", member.name), value: json!(view).to_string(), lease };
         if !member.keys.transact(cluster, &[RECORD_KEY, LEADER], &[change]).await? {

@@ -12,7 +12,8 @@ use crate::member::Member;
 
 /// Both programs act on these only as their first argument. Patroni disables rewinds if `--help` fails.
 const HARMLESS: [&str; 4] = ["--help", "-?", "--version", "-V"];
-const SOURCE_OPTIONS: [&str; 3] = ["--source-server", "--dbname", "-d"];
+const REWIND_OPTION: &str = "--source-server";
+const SOURCE_OPTIONS: [&str; 3] = [REWIND_OPTION, "--dbname", "-d"];
 
 pub fn run(config: &Path, program: &Path, arguments: &[OsString]) -> Result<(), String> {
     if !matches!(arguments, [only] if HARMLESS.iter().any(|harmless| only == harmless)) {
@@ -25,6 +26,9 @@ pub fn run(config: &Path, program: &Path, arguments: &[OsString]) -> Result<(), 
 async fn check(member: &Member, arguments: &[OsString]) -> Result<(), String> {
     let cluster = member.keys.read().await?;
     let Some(record) = cluster.record()? else { return Ok(()) };
+    if record.excludes(&member.name) && arguments.iter().any(|argument| argument.to_string_lossy().starts_with(REWIND_OPTION)) {
+        return Err("an override has excluded this member, which keeps its data until it gets a new copy".to_owned());
+    }
     let source = source(arguments).ok_or("the arguments must name one server with --source-server or --dbname")?;
     let (name, timeline) = (&record.approved.server, record.approved.timeline);
     if cluster.servers().get(name).and_then(|url| Address::of(url)).as_ref() != Some(&source) {

@@ -31,4 +31,6 @@ pub struct GateView {
     pub reports: Vec<Report<String>>,
     /// Every other server, with the error of its query.
     pub silent: BTreeMap<String, String>,
+    /// When each of those last responded to this member, if it has since the member's watcher started.
+    pub silent_since_ms: BTreeMap<String, u64>,
 }

@@ -14,6 +14,7 @@
 
 mod early_failover;
 pub mod etcd;
+mod promote;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -28,6 +29,7 @@ use tokio_postgres::config::Host;
 pub use self::etcd::EtcdUser;
 use self::etcd::{Etcd, EtcdEndpoint, encode, parse_error, row, text};
 use super::primary_monitor::POLL_INTERVAL;
+use super::promote::Situation;
 use crate::postgres::settings::Primary;
 use crate::postgres::tls::TlsSettings;
 use crate::postgres::{EarlyFailover, Witness};
@@ -276,6 +278,14 @@ impl Witness for Patroni {
 
     fn quorum(&self) -> BoxFuture<'_, Result<Option<crate::postgres::Quorum>, String>> {
         Box::pin(async { self.etcd.quorum(&self.key("leader")).await.map(Some) })
+    }
+
+    fn situation(&self) -> BoxFuture<'_, Result<Situation, String>> {
+        Box::pin(self.read_situation())
+    }
+
+    fn promote<'a>(&'a self, situation: &'a Situation, server: &'a str) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(self.choose(situation, server))
     }
 }
 

@@ -69,24 +69,24 @@ impl Patroni {
         self.transact(&conditions, &[unlisted, json!({ "requestDeleteRange": { "key": self.key("leader") } }), cooldown]).await
     }
 
-    async fn grant(&self, seconds: u64) -> Result<String, String> {
+    pub(super) async fn grant(&self, seconds: u64) -> Result<String, String> {
         text(&self.etcd.post("/v3/lease/grant", json!({ "TTL": seconds })).await?, "/ID").map(str::to_owned)
     }
 
-    async fn transact(&self, conditions: &[Value], changes: &[Value]) -> Result<bool, String> {
+    pub(super) async fn transact(&self, conditions: &[Value], changes: &[Value]) -> Result<bool, String> {
         let response = self.etcd.post("/v3/kv/txn", json!({ "compare": conditions, "success": changes })).await?;
         Ok(response["succeeded"] == true)
     }
 
-    fn put(&self, name: &str, value: &str, lease: &str) -> Value {
+    pub(super) fn put(&self, name: &str, value: &str, lease: &str) -> Value {
         json!({ "requestPut": { "key": self.key(name), "value": encode(value), "lease": lease } })
     }
 
-    fn has_revision(&self, name: &str, revision: &str) -> Value {
+    pub(super) fn has_revision(&self, name: &str, revision: &str) -> Value {
         json!({ "key": self.key(name), "target": "MOD", "mod_revision": revision })
     }
 
-    fn is_absent(&self, name: &str) -> Value {
+    pub(super) fn is_absent(&self, name: &str) -> Value {
         self.has_revision(name, "0")
     }
 }

@@ -1,0 +1,93 @@
+//! Executes an administrator's request to promote this member without proof (ADR 108).
+
+use std::time::Duration;
+
+use cairn_catalog::postgres::gate::{self, Decision, Observation};
+use cairn_catalog::postgres::gate_view::RECORD_KEY;
+use cairn_catalog::postgres::promote::{self, REQUEST_KEY, Request};
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use crate::approve::LEASE;
+use crate::cluster::{Cluster, Entry, FAILOVER, LEADER};
+use crate::keys::Change;
+use crate::member::Member;
+use crate::survey::Survey;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The holder of the leader lock during an override. It is no member, so gateways get no lease, Patroni holds no election, and it
+/// restarts a primary as a standby.
+const FENCE: &str = "cairn-override";
+
+pub async fn round(member: &Member, cluster: &Cluster) -> Result<(), String> {
+    if let Some(entry) = cluster.entry(REQUEST_KEY)
+        && let Ok(request) = serde_json::from_str::<Request>(&entry.value)
+        && request.server == member.name
+        && request.refusal.is_none()
+    {
+        return execute(member, entry, &request).await;
+    }
+    take_lock(member, cluster).await
+}
+
+/// Ends when the request does. The fence has the request's lease, so it cannot outlast the request.
+async fn execute(member: &Member, entry: &Entry, request: &Request) -> Result<(), String> {
+    let mut fenced_at: Option<Instant> = None;
+    loop {
+        let cluster = member.keys.read().await?;
+        if cluster.entry(REQUEST_KEY).is_none_or(|now| now.revision != entry.revision) {
+            return Ok(());
+        }
+        fenced_at = fenced_at.filter(|_| cluster.leader() == Some(FENCE));
+        let is_fenced = fenced_at.is_some_and(|time| time.elapsed() >= LEASE);
+        let reports = Survey::take(member, &cluster).await.reports;
+        if let Err(refusal) = check(&cluster, request, &reports) {
+            tracing::warn!(refusal, "refused an administrator's request to override the gate");
+            let value = json!(Request { refusal: Some(refusal), ..request.clone() }).to_string();
+            let mut changes = vec![Change::Put { key: REQUEST_KEY.to_owned(), value, lease: entry.lease.clone() }];
+            changes.extend((cluster.leader() == Some(FENCE)).then(|| Change::Delete(LEADER.to_owned())));
+            return member.keys.transact(&cluster, &[REQUEST_KEY, LEADER], &changes).await.map(drop);
+        }
+        let others = request.others.each_ref().map(|other| format!("members/{other}"));
+        let unchanged = [REQUEST_KEY, RECORD_KEY, LEADER, &others[0], &others[1]];
+        let observation = Observation { candidate: &member.name, is_fenced, has_standing_permits: false, reports: &reports };
+        if let Decision::Approve(record) = gate::decide_override(&observation, request.others.clone()) {
+            let delete = |key: &str| Change::Delete(key.to_owned());
+            let changes =
+                [Change::put(RECORD_KEY, json!(record).to_string()), delete(REQUEST_KEY), delete(LEADER), delete(FAILOVER)];
+            if member.keys.transact(&cluster, &unchanged, &changes).await? {
+                tracing::warn!(timeline = record.approved.timeline, "an administrator has overridden the gate for this member");
+                return Ok(());
+            }
+        } else if fenced_at.is_none() && !reports.is_empty() {
+            let fence = Change::Put { key: LEADER.to_owned(), value: FENCE.to_owned(), lease: entry.lease.clone() };
+            fenced_at = member.keys.transact(&cluster, &unchanged, &[fence]).await?.then(Instant::now);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn check(cluster: &Cluster, request: &Request, reports: &[gate::Report<String>]) -> Result<(), String> {
+    let record = cluster.record()?.ok_or("the gate has been turned off. Preview the promotion again")?;
+    request.check(&record, reports, promote::now())?;
+    if cluster.is_paused() {
+        return Err("Patroni is paused. Run `patronictl resume` first".to_owned());
+    }
+    match cluster.members().into_iter().find(|name| *name != request.server) {
+        Some(other) => Err(format!("Patroni still runs on {other}. Stop it first")),
+        None => Ok(()),
+    }
+}
+
+/// While both others are excluded, no other member can be approved. Patroni would not take the lock by itself on an earlier
+/// timeline, or for a `ttl` after a refusal. The hook still decides whether the server is promoted.
+async fn take_lock(member: &Member, cluster: &Cluster) -> Result<(), String> {
+    let Some(record) = cluster.record()? else { return Ok(()) };
+    let is_alone = record.approved.server == member.name && record.excluded.iter().all(Option::is_some);
+    if is_alone && cluster.leader().is_none() && !cluster.is_paused() && cluster.member(&member.name)["state"] == "running" {
+        let lease = member.keys.grant(cluster.ttl().as_secs()).await?;
+        let lock = Change::Put { key: LEADER.to_owned(), value: member.name.clone(), lease: Some(lease) };
+        member.keys.transact(cluster, &[RECORD_KEY, LEADER], &[lock]).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,95 @@
+//! Gives this member a new copy of the database after an override has excluded it, and then ends its exclusion (ADR 108).
+//!
+//! The member renames its data directory. Patroni then stops PostgreSQL and copies the primary, which the wrapper must permit. The
+//! renamed directory keeps the writes that the override gave up. It also shows a restarted process that the data is a new copy.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use cairn_catalog::postgres::gate::{Permit, Record};
+use cairn_catalog::postgres::gate_view::RECORD_KEY;
+use serde_json::json;
+
+use crate::cluster::Cluster;
+use crate::keys::Change;
+use crate::member::Member;
+
+/// Names the member whose turn it is. It has the lease of that member's Patroni, so a lost member delays no other.
+const TURN_KEY: &str = "cairn-readmission";
+
+pub async fn round(member: &Member, cluster: &Cluster) -> Result<(), String> {
+    let Some(record) = cluster.record()?.filter(|record| record.excludes(&member.name)) else { return Ok(()) };
+    let data = member.config.data_dir.as_deref().filter(|path| path.is_absolute());
+    let data = data.ok_or("this member needs a new copy. Set postgresql.data_dir in Patroni's file to an absolute path")?;
+    let aside = aside(data, &record);
+    if aside.exists() {
+        return readmit(member, cluster, record, data).await;
+    }
+    let failed = |error: io::Error| {
+        let (data, aside) = (data.display(), aside.display());
+        format!("this member needs a new copy, but {data} cannot be moved to {aside}: {error}. Stop Patroni, and empty {data}")
+    };
+    if is_empty(data).map_err(failed)? {
+        return fs::create_dir(&aside).map_err(failed);
+    }
+    // The copy would replace the link, and so be on another disk.
+    if data.is_symlink() {
+        return Err(failed(io::Error::other("it is a symbolic link")));
+    }
+    if !take_turn(member, cluster, &record).await? {
+        return Ok(());
+    }
+    if let Err(error) = fs::rename(data, &aside).and_then(|()| fs::File::open(aside.join(".."))?.sync_all()) {
+        member.keys.transact(cluster, &[], &[Change::Delete(TURN_KEY.to_owned())]).await?;
+        return Err(failed(error));
+    }
+    tracing::warn!(directory = %aside.display(), "moved the old database aside for a new copy; delete it after the review");
+    Ok(())
+}
+
+/// The name differs for each approval, because a copy proves nothing under another one.
+fn aside(data: &Path, record: &Record<String>) -> PathBuf {
+    let incarnation = if let Permit::Only(incarnation) = record.approved.permit { incarnation } else { 0 };
+    let name = data.file_name().unwrap_or_default().to_string_lossy();
+    data.with_file_name(format!("{name}.old-{incarnation}-{}-excluded", record.approved.timeline))
+}
+
+fn is_empty(directory: &Path) -> io::Result<bool> {
+    match fs::read_dir(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(true),
+        entries => Ok(entries?.next().is_none()),
+    }
+}
+
+/// Whether Patroni can copy the permitted primary now, and no other member is doing so.
+async fn take_turn(member: &Member, cluster: &Cluster, record: &Record<String>) -> Result<bool, String> {
+    let (source, own) = (&record.approved.server, cluster.entry(&format!("members/{}", member.name)));
+    let is_taken = cluster.entry(TURN_KEY).is_some_and(|turn| turn.value != member.name && record.excludes(&turn.value));
+    let Some(own) = own.filter(|_| !is_taken && !cluster.is_paused() && cluster.leader() == Some(source.as_str())) else {
+        return Ok(false);
+    };
+    let report = member.report(cluster, source).await?;
+    let turn = Change::Put { key: TURN_KEY.to_owned(), value: member.name.clone(), lease: own.lease.clone() };
+    Ok(report.is_primary
+        && record.permits(report.system, source, report.timeline)
+        && member.keys.transact(cluster, &[RECORD_KEY, TURN_KEY], &[turn]).await?)
+}
+
+async fn readmit(member: &Member, cluster: &Cluster, mut record: Record<String>, data: &Path) -> Result<(), String> {
+    // Patroni stops the old server before it copies, so the report below is that of the copy.
+    if !data.join("global/pg_control").exists() {
+        return Ok(());
+    }
+    let Ok(own) = member.report(cluster, &member.name).await else { return Ok(()) };
+    if own.is_primary || own.received.is_none() || !record.permits(own.system, &record.approved.server, own.timeline) {
+        return Ok(());
+    }
+    record.readmit(&member.name);
+    let mut changes = vec![Change::put(RECORD_KEY, json!(record).to_string())];
+    changes.extend(cluster.entry(TURN_KEY).filter(|turn| turn.value == member.name).map(|_| Change::Delete(TURN_KEY.to_owned())));
+    if member.keys.transact(cluster, &[RECORD_KEY, TURN_KEY], &changes).await? {
+        tracing::info!("this member has a new copy of the database, and can be promoted again");
+    }
+    Ok(())
+}
