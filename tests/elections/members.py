@@ -315,7 +315,8 @@ class PatroniCluster:
     def primary(self) -> Member | None:
         """The holder of the leader lock, if it has been promoted."""
         leader = self.leader()
-        return leader if leader and leader.request("/primary") else None
+        # Patroni's `/primary` succeeds already while the hook runs. Only a primary has this position.
+        return leader if leader and "location" in leader.status().get("xlog", {}) else None
 
     def wait_for_primary(self) -> Member:
         return eventually("a member is the primary", self.primary, seconds=180, interval_max=0.5)
