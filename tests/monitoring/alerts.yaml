@@ -51,6 +51,10 @@ tests:
         values: _x200 1+0x3 stale _x5 1+0x3 stale _x5 1+0x3 stale
       - series: 'cairn_zone_unsupported_servers{job="cairn", zone="a"}'
         values: 0+0x119 1+0x120
+      - series: 'cairn_catalog_gate_blocked{job="cairn", database="0"}'
+        values: 0+0x59 1 0+0x58 1+0x120
+      - series: 'cairn_catalog_gate_protects{job="cairn", database="0"}'
+        values: 0+0x29 1+0x89 0+0x120
       - series: 'cairn_catalog_primary_held{job="cairn"}'
         values: 0+0x119 1+0x120
       - series: 'cairn_catalog_servers_ahead{job="cairn"}'
@@ -189,6 +193,8 @@ tests:
           - {labels: '{alertname="CairnDiskSlowerThanPeers"}', value: 2}
           - {labels: '{alertname="CairnZoneReadOnly"}', value: 1}
           - {labels: '{alertname="CairnUnsupportedVolumeServer"}', value: 1}
+          - {labels: '{alertname="CairnPromotionBlocked"}', value: 1}
+          - {labels: '{alertname="CairnPromotionGateOff"}', value: 1}
           - {labels: '{alertname="CairnPrimaryHeld"}', value: 1}
           - {labels: '{alertname="CairnServerAhead"}', value: 1}
           - {labels: '{alertname="CairnCatalogNeedsReview"}', value: 1}

@@ -113,6 +113,16 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "Zone {{ $labels.zone }} has a SeaweedFS volume server whose writes may not be durable."}
+      - alert: CairnPromotionBlocked
+        expr: max by (namespace, job, database) (cairn_catalog_gate_blocked{job="cairn"}) == 1
+        for: 2m
+        labels: {severity: page}
+        annotations: {summary: "Writes fail: no PostgreSQL server can be approved as the primary. `cairn status` names the server that the store waits for."}
+      - alert: CairnPromotionGateOff
+        expr: max by (namespace, job, database) (cairn_catalog_gate_protects{job="cairn"}) == 0
+        for: 1h
+        labels: {severity: warning}
+        annotations: {summary: "The promotion gate does not protect catalog database {{ $labels.database }}, so an election could lose writes."}
       - alert: CairnPrimaryHeld
         expr: max by (namespace, job) (cairn_catalog_primary_held{job="cairn"}) == 1
         labels: {severity: page}

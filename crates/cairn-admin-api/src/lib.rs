@@ -21,6 +21,7 @@ mod encryption;
 mod endpoint;
 mod entities;
 mod explain;
+mod gate;
 mod history;
 mod identity_imports;
 mod imports;
@@ -54,6 +55,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::endpoint::{BODY_BYTES_MAX, Endpoint, Inputs, Lock, Message, Method, Needs, Operation, Selector};
+pub use self::gate::{PromotionGate, PromotionGateState};
 pub use self::parameters::*;
 pub use self::revision::{IF_REVISION_HEADER, REVISION_HEADER, Revision, Setting};
 

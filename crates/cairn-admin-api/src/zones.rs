@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{DataState, Drain, ErasureCoding, Figures, Verdict};
+use crate::{DataState, Drain, ErasureCoding, Figures, PromotionGate, Verdict};
 
 crate::endpoint::endpoints! {
     /// Get the status of the store and its three zones.
@@ -74,9 +74,19 @@ pub struct StoreStatus {
     /// Present if data is erasure-coded or waits for conversion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub erasure_coding: Option<ErasureCoding>,
+    /// The promotion gate of each catalog database, in the order of their numbers. Empty in embedded mode.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub promotion_gates: Vec<PromotionGate>,
 }
 
 impl StoreStatus {
+    /// What needs an administrator's attention at the promotion gates.
+    #[must_use]
+    pub fn gate_findings(&self) -> Vec<String> {
+        let number = |number| Some(number).filter(|_| self.promotion_gates.len() > 1);
+        self.promotion_gates.iter().enumerate().flat_map(|(index, gate)| gate.findings(number(index))).collect()
+    }
+
     /// The verdict's state, or what the progress of repair shows of it if the gateway gives no verdict.
     #[must_use]
     pub fn data_state(&self) -> DataState {
@@ -430,6 +440,9 @@ pub struct CatalogStatus {
     /// Why reads could not use the standbys, and no early failover could start, if the PostgreSQL primary were lost now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standby_reads_disabled: Option<String>,
+    /// Whether the promotion gate protects this database. Absent in embedded mode.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gate: Option<PromotionGate>,
     /// What the backup tool of a PostgreSQL catalog last reported. Absent if none has, and in embedded mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<CatalogBackup>,

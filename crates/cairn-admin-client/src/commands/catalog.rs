@@ -152,6 +152,9 @@ fn text_of(status: &CatalogStatus, number: Option<usize>) -> String {
             let _ = writeln!(text, "  {server}");
         }
     }
+    for sentence in status.gate.iter().flat_map(|gate| std::iter::once(gate.summary()).chain(gate.wait(number))) {
+        let _ = writeln!(text, "{sentence}");
+    }
     if let Some(reason) = &status.standby_reads_disabled {
         let _ = writeln!(text, "Standby reads and early failover are disabled: {reason}.");
     }

@@ -6,8 +6,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use cairn_admin_api::{
-    DataState, Failure, FailureCode, StoreStatus, TraceCounts, TracePage, TraceQuery, TraceTotal, TraceTotalKind, UpgradeStatus,
-    Usage, UsageSummary, Zone, ZonePhase, endpoints,
+    DataState, Failure, FailureCode, PromotionGateState, StoreStatus, TraceCounts, TracePage, TraceQuery, TraceTotal,
+    TraceTotalKind, UpgradeStatus, Usage, UsageSummary, Zone, ZonePhase, endpoints,
 };
 use serde::Serialize;
 use tokio::time::Instant;
@@ -93,6 +93,7 @@ pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
         .add("Data", safety(&status, has_weak_points))
         .add("Writes", status.reason.as_ref().map_or_else(|| "accepted".to_owned(), |reason| format!("REJECTED: {reason}")))
         .add("Zones", crate::render::table(&status.zones.iter().map(zone).collect::<Vec<_>>()));
+    facts.add("Failover", failover(&status));
     if let Some(pace) = crate::render::repair_pace(&status.repair) {
         facts.add("Repair", pace);
     }
@@ -124,6 +125,23 @@ fn safety(status: &StoreStatus, has_weak_points: Option<bool>) -> String {
     };
     let details = status.verdict.iter().flat_map(verdict::sentences);
     std::iter::once(summary.to_owned()).chain(details).collect::<Vec<_>>().join("\n")
+}
+
+/// A line for each PostgreSQL database.
+fn failover(status: &StoreStatus) -> String {
+    let lines = status.promotion_gates.iter().enumerate().map(|(number, gate)| {
+        let prefix = if status.promotion_gates.len() > 1 { format!("database {number}: ") } else { String::new() };
+        match gate.state {
+            _ if gate.blocked.is_some() => format!("{prefix}BLOCKED: no server can be approved"),
+            PromotionGateState::Protected => format!("{prefix}protected by the promotion gate"),
+            PromotionGateState::Unprotected => format!("{prefix}NOT PROTECTED by the promotion gate"),
+            PromotionGateState::Unavailable => {
+                format!("{prefix}no promotion gate ({})", gate.reason.as_deref().unwrap_or_default())
+            }
+            PromotionGateState::Unknown => format!("{prefix}unknown"),
+        }
+    });
+    lines.collect::<Vec<_>>().join("\n")
 }
 
 /// The share of a zone's space that its chunks take.
@@ -258,6 +276,19 @@ mod tests {
             "{findings:?}"
         );
         assert_eq!(stored(&summary), "at least 0 B in 269 objects and 5 buckets");
+    }
+
+    #[test]
+    fn each_database_has_its_own_gate() {
+        let mut store = status(["geneva", "gland", "lucerne"].map(|name| voting(name, 1, 1)).into());
+        assert_eq!(failover(&store), "", "embedded mode has no failover");
+        let gates = r#"[{"state": "protected"}, {"state": "unavailable", "reason": "no witness"}]"#;
+        store.promotion_gates = serde_json::from_str(gates).unwrap();
+        assert_eq!(failover(&store), "database 0: protected by the promotion gate\ndatabase 1: no promotion gate (no witness)");
+        assert!(attention::of_zones(&store).is_empty());
+        (store.promotion_gates[0].blocked, store.promotion_gates[0].waits_for) = (Some("why".to_owned()), vec!["a".to_owned()]);
+        let findings = attention::of_zones(&store);
+        assert!(findings[0].contains("waits for a.") && findings[0].contains("catalog promote --database 0`"), "{findings:?}");
     }
 
     #[test]

@@ -29,6 +29,7 @@ pub fn status(zones: Vec<Zone>) -> StoreStatus {
     StoreStatus {
         verdict: None,
         erasure_coding: None,
+        promotion_gates: Vec::new(),
         store: "0".repeat(32),
         ready: true,
         reason: None,

@@ -9,7 +9,7 @@ use cairn_catalog::{Generations, RetireIncarnation};
 use cairn_engines::clustered::{ClusterState, Phase, take_over};
 use cairn_types::{Incarnation, ZoneIndex};
 
-use super::impact;
+use super::{gate, impact};
 use crate::error::{ApiError, ApiResult};
 use crate::router::Routes;
 use crate::{Admin, Database, Mode};
@@ -31,11 +31,12 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 
 /// The status of all databases. An unavailable additional database is reported in its `problem` field.
 pub async fn catalog(first: &Database) -> ApiResult<CatalogStatus> {
-    let mut status = catalog_of(first).await?;
-    for database in &first.additional {
-        let outcome = catalog_of(database).await;
+    let mut status = catalog_of(first, (!first.additional.is_empty()).then_some(0)).await?;
+    for (number, database) in (1..).zip(&first.additional) {
+        let outcome = catalog_of(database, Some(number)).await;
         status.further.push(outcome.unwrap_or_else(|error| CatalogStatus {
             may_lack: true,
+            gate: gate::of(database),
             problem: Some(error.to_string()),
             ..CatalogStatus::default()
         }));
@@ -47,7 +48,7 @@ pub async fn catalog(first: &Database) -> ApiResult<CatalogStatus> {
 const PRIMARY_WAIT: Duration = Duration::from_secs(1);
 
 /// Without a primary, a query would wait for a failover, and that is when an administrator needs the status.
-async fn catalog_of(database: &Database) -> ApiResult<CatalogStatus> {
+async fn catalog_of(database: &Database, number: Option<usize>) -> ApiResult<CatalogStatus> {
     let Mode::Clusters { catalog, .. } = &database.backend.form else { return query_status(database).await };
     let no_primary = async {
         loop {
@@ -65,9 +66,10 @@ async fn catalog_of(database: &Database) -> ApiResult<CatalogStatus> {
     let servers = servers_of(catalog.machine());
     let Some(status) = status else {
         let lines: Vec<_> = servers.iter().map(ToString::to_string).collect();
+        let wait = gate::of(database).and_then(|gate| gate.wait(number)).map(|wait| wait + "\n").unwrap_or_default();
         return Err(ApiError::unavailable(format!(
-            "this gateway has no usable PostgreSQL primary. It last saw:\n  {}\nWrites need a primary, one of its standbys, and a \
-             majority of etcd or the Kubernetes API (docs/operations/runbooks.md)",
+            "this gateway has no usable PostgreSQL primary. It last saw:\n  {}\n{wait}Writes need a primary, one of its standbys, \
+             and a majority of etcd or the Kubernetes API (docs/operations/runbooks.md)",
             lines.join("\n  ")
         )));
     };
@@ -114,6 +116,7 @@ async fn query_status(database: &Database) -> ApiResult<CatalogStatus> {
         unattested,
         zones_differ: database.backend.differs_from_catalog(),
         standby_reads_disabled: database.backend.standby_reads_disabled(),
+        gate: gate::of(database),
         backup,
         restore: restore.map(|restore| api::CatalogRestore { complete: restore.is_complete, detail: restore.detail }),
         problem: None,

@@ -15,6 +15,7 @@ pub mod encryption;
 pub mod entities;
 mod existing_key;
 pub mod explain;
+pub mod gate;
 pub mod history;
 pub mod identity_imports;
 pub mod impact;

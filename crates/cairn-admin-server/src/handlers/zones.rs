@@ -96,6 +96,7 @@ fn largest_size(zones: &[api::Zone]) -> u64 {
 fn merge(all: &mut api::StoreStatus, number: usize, additional: api::StoreStatus) {
     let prefixed = |message: &str| format!("catalog database {number}: {message}");
     all.notices.extend(additional.reason.iter().map(|reason| prefixed(&format!("its buckets do not accept writes: {reason}"))));
+    all.promotion_gates.extend(additional.promotion_gates);
     for (zone, other) in all.zones.iter_mut().zip(additional.zones) {
         if zone.phase == ZonePhase::Serving {
             zone.phase = other.phase;
@@ -217,6 +218,7 @@ async fn status_of(admin: &Admin, database: &Database, reason: Option<String>) -
         verdict: Some(losses::verdict(&verdict)),
         catalog_time_lag_seconds,
         erasure_coding: None,
+        promotion_gates: super::gate::of(database).into_iter().collect(),
     }
 }
 

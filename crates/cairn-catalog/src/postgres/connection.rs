@@ -174,10 +174,11 @@ impl RawConnection {
 
     async fn configured(self, settings: &PostgresSettings) -> Result<Self, tokio_postgres::Error> {
         let lock_wait_ms = settings.lock_wait_max.as_millis();
-        let schema = quoted(&settings.schema);
+        let (schema, obeys_gate) = (quoted(&settings.schema), settings.witness.is_some());
         self.client
             .batch_execute(&format!(
-                "{SETTINGS}; {KEEP_HEAP}; SET lock_timeout = {lock_wait_ms}; SET search_path = {schema}, pg_temp"
+                "{SETTINGS}; {KEEP_HEAP}; SET lock_timeout = {lock_wait_ms}; SET search_path = {schema}, pg_temp; \
+                 SET cairn.obeys_gate = '{obeys_gate}'"
             ))
             .await?;
         Ok(self)

@@ -14,7 +14,7 @@ use tokio_postgres::Row;
 
 use super::allow_list;
 use super::columns::{attributes, blob_columns, encode, enum_number, part_content, signed, unsigned};
-use super::failover::receipts::CommitKind;
+use super::failover::holds::CommitKind;
 use super::failure::{Failure, WARNED};
 use super::locks::Locks;
 use super::pool::{Caller, Pool, PooledConnection, Resolution};

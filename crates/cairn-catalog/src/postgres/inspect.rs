@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
+use tokio_postgres::error::SqlState;
 
 use super::connection::RawConnection;
 use super::failure::{Failure, describe};
@@ -33,6 +34,8 @@ pub struct Inspected {
     pub upkeep: super::Upkeep,
     /// Whether the cluster manager's strict synchronous mode is on; `None` if unknown.
     pub is_strict: Option<bool>,
+    /// Whether a gateway that ignores the promotion gate has a session (P14).
+    pub has_ungated_sessions: bool,
 }
 
 /// A replication slot that no standby is using.
@@ -49,6 +52,17 @@ pub(super) async fn open_primary(settings: &PostgresSettings) -> CatalogResult<R
         Failure::Rejected(error) => error,
         Failure::Retry(reason) | Failure::Unreachable(reason) | Failure::Unknown(reason) => CatalogError::Unavailable(reason),
     })
+}
+
+/// Every session of an older schema ignores the gate, and a new database has none.
+async fn has_ungated_sessions(connection: &RawConnection) -> Result<bool, tokio_postgres::Error> {
+    for query in ["SELECT has_ungated_sessions()", "SELECT EXISTS (SELECT FROM sessions)"] {
+        match connection.client().query_typed_one(query, &[]).await {
+            Err(error) if matches!(error.code(), Some(&SqlState::UNDEFINED_FUNCTION | &SqlState::UNDEFINED_TABLE)) => {}
+            result => return Ok(result?.get(0)),
+        }
+    }
+    Ok(false)
 }
 
 /// Queries the first durable primary that is not known to have been replaced. Any error would also keep a gateway from serving.
@@ -88,6 +102,7 @@ pub async fn inspect(settings: &PostgresSettings) -> CatalogResult<Inspected> {
         slot_wal_limit_mib: u64::try_from(row.get::<_, i64>(5)).ok(),
         inactive_slots: slots.iter().map(slot).collect(),
         upkeep: super::upkeep::read(line.client()).await.map_err(failed)?,
+        has_ungated_sessions: has_ungated_sessions(&line).await.map_err(failed)?,
         is_strict: match &settings.witness {
             Some(witness) => witness.is_strict().await,
             None => None,

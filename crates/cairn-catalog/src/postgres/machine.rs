@@ -13,8 +13,9 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::columns::unsigned;
-use super::failover::election::{Divergence, accept_loss};
-use super::failover::receipts::CommitKind;
+use super::failover::approvals::{self, ApprovedTimelines};
+use super::failover::election::Divergence;
+use super::failover::holds::{CommitKind, accept_loss};
 use super::failure::Failure;
 use super::fast_path::{FastPath, JudgedBuckets};
 use super::locks::Locks;
@@ -96,6 +97,21 @@ impl PostgresMachine {
     /// The servers that need an administrator after an election (P11, P12).
     pub fn divergence(&self) -> Divergence {
         self.inner.pool.monitor().divergence()
+    }
+
+    /// Whether the promotion gate protects this database (P14), as of a few seconds ago. It needs no primary.
+    pub fn protection(&self) -> super::Protection {
+        self.inner.pool.monitor().protection()
+    }
+
+    /// The timelines that need a review only if the catalog was restored together with its witness (P5).
+    pub async fn approved_timelines(&self) -> CatalogResult<Option<ApprovedTimelines>> {
+        approvals::unattested(&self.inner.pool).await
+    }
+
+    /// Ends the review of these timelines. The caller must have found since that the zones are no newer than the catalog.
+    pub async fn attest(&self, approved: &ApprovedTimelines) -> CatalogResult<()> {
+        approvals::attest(&self.inner.pool, approved).await
     }
 
     /// The timeline of the verified primary (P4).

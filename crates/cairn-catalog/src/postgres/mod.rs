@@ -47,6 +47,7 @@ pub use machine::PostgresMachine;
 
 pub use crate::Generations;
 pub use backups::{BackupReport, Backups, PendingRestore};
+pub use failover::approvals::{Approvals, ApprovedTimelines};
 pub use failover::cloudnativepg::{CloudNativePg, CloudNativePgSettings, CloudNativePgState};
 pub use failover::decisions;
 pub use failover::election::Divergence;
@@ -55,8 +56,9 @@ pub use failover::gate_report::{ReportSession, ServerLogin};
 pub use failover::gate_view;
 pub use failover::patroni::{ElectionSettings, EtcdUser, Patroni, PatroniSettings, etcd, key_prefix};
 pub use failover::promote;
+pub use failover::protection::{Blocked, Coverage, GateState, Protection};
 pub use failover::server_reports::{ServerReport, ServerRole};
-pub use failover::witness::{EarlyFailover, Witness};
+pub use failover::witness::{Confirmation, EarlyFailover, Witness};
 pub use housekeeping::{Housekeeping, UsagePass};
 pub use inspect::{InactiveSlot, Inspected, inspect};
 pub use schema::migrate;

@@ -17,8 +17,8 @@ use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
 
 use super::connection::{Connection, Link, RawConnection, is_dns_name, target_for};
+use super::failover::holds::CommitKind;
 use super::failover::primary_monitor::{HEARTBEAT_INTERVAL, NOT_PROVEN, PrimaryMonitor, poll_until};
-use super::failover::receipts::CommitKind;
 use super::failover::standbys::Standbys;
 use super::failover::{heartbeat, outage, probes};
 use super::failure::{Failure, WARNED, describe};

@@ -18,7 +18,7 @@ use crate::{CatalogError, CatalogResult};
 /// The migrations. Each runs once, in order, in its own transaction, and never changes after a release. The number beside it is
 /// how many migrations a binary must know to run on the resulting schema, which lets the previous release start during an
 /// upgrade.
-const MIGRATIONS: [(&str, i32); 13] = [
+const MIGRATIONS: [(&str, i32); 14] = [
     (include_str!("schema/0001_rows.sql"), 1),
     (include_str!("schema/0002_notes.sql"), 1),
     (include_str!("schema/0003_lock_and_quota.sql"), 1),
@@ -32,6 +32,7 @@ const MIGRATIONS: [(&str, i32); 13] = [
     (include_str!("schema/0011_backups.sql"), 1),
     (include_str!("schema/0012_upkeep.sql"), 1),
     (include_str!("schema/0013_histories.sql"), 1),
+    (include_str!("schema/0014_gate.sql"), 1),
 ];
 
 /// A schema version that every release with this store format knows, and no earlier release does.

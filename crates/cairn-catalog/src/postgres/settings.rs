@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Witness;
+use super::failover::gate::Record;
 use super::failure::Failure;
 use super::tls::TlsSettings;
 
@@ -143,14 +144,18 @@ impl PostgresSettings {
         }
     }
 
-    /// Checks with the witness, if any, that the server's leader lock outlasts the lease of a heartbeat that is sent now.
-    pub(super) async fn check_witness(&self, primary: &Primary) -> Result<(), Failure> {
-        let Some(witness) = &self.witness else { return Ok(()) };
-        match witness.leader_lease_remaining(primary.clone()).await {
-            Ok(remaining) if remaining >= LEASE_DURATION => Ok(()),
-            Ok(_) => Err(Failure::Unreachable("the primary's leader lock is about to expire".to_owned())),
-            Err(reason) => Err(Failure::Unreachable(format!("cannot confirm that this server is the primary: {reason}"))),
+    /// Checks with the witness, if any, that the server's leader lock outlasts the lease of a heartbeat that is sent now (P4),
+    /// and that the record of approvals permits the server (P14). Returns that record, if it exists.
+    pub(super) async fn check_witness(&self, primary: &Primary) -> Result<Option<Record<String>>, Failure> {
+        let Some(witness) = &self.witness else { return Ok(None) };
+        let unconfirmed = |reason| Failure::Unreachable(format!("cannot confirm that this server is the primary: {reason}"));
+        let confirmation = witness.leader_lease_remaining(primary.clone()).await.map_err(unconfirmed)?;
+        if confirmation.remaining < LEASE_DURATION {
+            return Err(Failure::Unreachable("the primary's leader lock is about to expire".to_owned()));
         }
+        let Some(approvals) = confirmation.approvals else { return Ok(None) };
+        approvals.check(primary).map_err(Failure::Unreachable)?;
+        Ok(Some(approvals.record))
     }
 
     /// See [`Witness::readmit`].

@@ -133,7 +133,7 @@ impl Cluster {
     async fn expect(&self, expected: &str) {
         let mut result = String::new();
         for _ in 0..300 {
-            let lease = self.witness.leader_lease_remaining(self.primary()).await;
+            let lease = self.witness.leader_lease_remaining(self.primary()).await.map(|lock| lock.remaining);
             result = format!("{lease:?}, consults all: {}", self.witness.next_election_consults(self.primary(), 2).await);
             if result.contains(expected) {
                 return;

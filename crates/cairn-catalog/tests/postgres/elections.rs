@@ -35,7 +35,7 @@ fn gateway_on(servers: &[&Server]) -> Arc<PostgresCatalog> {
 }
 
 /// The position by which a cluster manager ranks a server.
-async fn position(server: &Server) -> i64 {
+pub async fn position(server: &Server) -> i64 {
     let query = "SELECT (CASE WHEN pg_is_in_recovery() THEN greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn()) \
         ELSE pg_current_wal_flush_lsn() END - '0/0')::bigint";
     server.connect().await.query_one(query, &[]).await.expect("a position").get(0)
@@ -52,7 +52,7 @@ async fn write_unacknowledged(server: &Server, bytes: i64) {
     server.connect().await.batch_execute(&write).await.expect("WAL");
 }
 
-async fn follow(standby: &Server, primary: &Server) {
+pub async fn follow(standby: &Server, primary: &Server) {
     standby.set(&standby.connect().await, "primary_conninfo", &primary.connection_text()).await;
 }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cairn_catalog::postgres::{
-    ConnectionString, PostgresCatalog, PostgresSettings, Primary, Replication, ServerInstance, Witness,
+    Confirmation, ConnectionString, PostgresCatalog, PostgresSettings, Primary, Replication, ServerInstance, Witness,
 };
 use cairn_catalog::prelude::*;
 use cairn_catalog::{CatalogError, CloseSilentSessions, CreateTenant, ListPendingDeletion, WriteCondition};
@@ -143,10 +143,14 @@ impl Scripted {
 }
 
 impl Witness for Scripted {
-    fn leader_lease_remaining(&self, primary: Primary) -> BoxFuture<'_, Result<Duration, String>> {
+    fn leader_lease_remaining(&self, primary: Primary) -> BoxFuture<'_, Result<Confirmation, String>> {
         let is_instance = self.instance.lock().expect("a lock").is_none_or(|instance| instance == primary.instance);
         let is_leader = is_instance && self.leader.lock().expect("a lock").as_ref() == Some(&primary.endpoint.host);
-        Box::pin(std::future::ready(if is_leader { Ok(Duration::from_secs(7)) } else { Err("Patroni is dead".to_owned()) }))
+        Box::pin(std::future::ready(if is_leader {
+            Ok(Duration::from_secs(7).into())
+        } else {
+            Err("Patroni is dead".to_owned())
+        }))
     }
 }
 

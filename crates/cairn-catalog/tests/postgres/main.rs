@@ -12,6 +12,7 @@ mod elections;
 mod failover;
 mod fast_path;
 mod fence;
+mod gate;
 mod gateways;
 mod housekeeping;
 mod inspect;

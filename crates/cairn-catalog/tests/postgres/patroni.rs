@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_catalog::postgres::{ConnectionString, Patroni, PostgresSettings, Witness, migrate};
+use cairn_catalog::postgres::{Confirmation, ConnectionString, Patroni, PostgresSettings, Witness, migrate};
 use cairn_testkit::{ports, process};
 use cairn_types::records::Versioning;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -164,8 +164,10 @@ async fn a_primary_whose_patroni_hangs_is_abandoned_before_its_lock_expires() {
     let leader = members.iter().find(|member| member.host == old.endpoint.host).expect("its member");
     // While Patroni renews the lock, its remaining time exceeds a heartbeat's lease.
     let mut remaining = Duration::ZERO;
-    until("the remaining time", async || witness.leader_lease_remaining(old.clone()).await.map(|left| remaining = left).is_ok())
-        .await;
+    until("the remaining time", async || {
+        witness.leader_lease_remaining(old.clone()).await.map(|lock| remaining = lock.remaining).is_ok()
+    })
+    .await;
     assert!(remaining >= Duration::from_secs(8) && remaining < Duration::from_secs(LOCK_SECONDS), "{remaining:?}");
     let another = hosts.iter().find(|host| **host != old.endpoint.host).expect("another");
     let mut elsewhere = old.clone();
@@ -178,7 +180,7 @@ async fn a_primary_whose_patroni_hangs_is_abandoned_before_its_lock_expires() {
     let (mut last, mut responded) = (Duration::from_secs(LOCK_SECONDS), tokio::time::Instant::now());
     loop {
         match witness.leader_lease_remaining(old.clone()).await {
-            Ok(left) => {
+            Ok(Confirmation { remaining: left, .. }) => {
                 assert!(left <= last, "{left:?} after {last:?}: the lock was renewed");
                 (last, responded) = (left, tokio::time::Instant::now());
             }

@@ -1,11 +1,13 @@
 //! Reads from the standbys while there is no usable primary (P6), and what a gateway does before it votes for a failover (P7).
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use cairn_catalog::postgres::gate::Record;
 use cairn_catalog::postgres::{
-    ConnectionString, EarlyFailover, PostgresCatalog, PostgresSettings, Primary, Replication, Witness,
+    Approvals, Confirmation, ConnectionString, EarlyFailover, GateState, PostgresCatalog, PostgresSettings, Primary, Replication,
+    Witness,
 };
 use cairn_catalog::prelude::*;
 use cairn_catalog::state::Query;
@@ -25,18 +27,33 @@ const LONG_ENOUGH: Duration = Duration::from_secs(6);
 
 /// A cluster manager that the test controls.
 #[derive(Default)]
-struct Manager {
+pub struct Manager {
     refuses_leases: AtomicBool,
     is_electing: AtomicBool,
     confirmations: AtomicU32,
     releases: AtomicU32,
+    /// The promotion gate's record. A server's name is its host.
+    record: Mutex<Option<Record<String>>>,
+}
+
+impl Manager {
+    pub fn record(&self) -> MutexGuard<'_, Option<Record<String>>> {
+        self.record.lock().expect("a lock")
+    }
 }
 
 impl Witness for Manager {
-    fn leader_lease_remaining(&self, _: Primary) -> BoxFuture<'_, Result<Duration, String>> {
-        let result = if self.refuses_leases.load(Ordering::SeqCst) { Err("refused".to_owned()) } else { Ok(LONG_ENOUGH) };
+    fn leader_lease_remaining(&self, primary: Primary) -> BoxFuture<'_, Result<Confirmation, String>> {
+        let approvals = self.record().clone().map(|record| Approvals { record, server: primary.endpoint.host });
+        let confirmation = Confirmation { remaining: LONG_ENOUGH, approvals };
+        let result = if self.refuses_leases.load(Ordering::SeqCst) { Err("refused".to_owned()) } else { Ok(confirmation) };
         self.confirmations.fetch_add(u32::from(result.is_ok()), Ordering::SeqCst);
         Box::pin(async { result })
+    }
+
+    fn gate(&self) -> BoxFuture<'_, GateState> {
+        let state = self.record().clone().map(|record| GateState::On { record, blocked: None });
+        Box::pin(async { state.unwrap_or_else(|| GateState::Off("no record".to_owned())) })
     }
 
     fn next_election_consults(&self, _: Primary, _: usize) -> BoxFuture<'_, bool> {
@@ -93,7 +110,7 @@ impl Drop for Suspended {
 
 pub struct Cluster {
     pub catalog: Arc<PostgresCatalog>,
-    manager: Arc<Manager>,
+    pub manager: Arc<Manager>,
     pub settings: PostgresSettings,
     pub bucket: BucketId,
     pub session: SessionId,
@@ -109,7 +126,7 @@ impl Cluster {
         observer.batch_execute(&format!("UPDATE catalog.fence SET format = {format}")).await.expect("a fence");
         // Only commits flush the WAL, so that a crash does not leave a standby with half a record.
         primary.set(&observer, "wal_writer_delay", "10s").await;
-        let standbys = [primary.standby(), primary.standby()];
+        let standbys = ["fsync=on"; 2].map(|setting| primary.standby_with(setting));
         primary.set(&observer, "synchronous_standby_names", "ANY 1 (*)").await;
         until_true(&observer, "SELECT count(*) = 2 FROM pg_stat_replication WHERE sync_state = 'quorum'").await;
         let (hosts, manager) = ([&primary, &standbys[0], &standbys[1]].map(Server::host).join(","), Arc::new(Manager::default()));
@@ -128,7 +145,7 @@ impl Cluster {
         cluster
     }
 
-    async fn heartbeats(&self, count: u32) {
+    pub async fn heartbeats(&self, count: u32) {
         let enough = self.manager.confirmations.load(Ordering::SeqCst) + count;
         until("heartbeats", async || self.manager.confirmations.load(Ordering::SeqCst) >= enough).await;
     }
@@ -139,7 +156,7 @@ impl Cluster {
     }
 
     /// Finds a key by a listing, which P10 does not serve.
-    fn read(&self, name: &'static str) -> JoinHandle<CatalogResult<()>> {
+    pub fn read(&self, name: &'static str) -> JoinHandle<CatalogResult<()>> {
         let (catalog, scope) =
             (self.catalog.clone(), ListScope { bucket: self.bucket, prefix: name.to_owned(), delimiter: None, limit: 1 });
         tokio::spawn(async move {
@@ -153,12 +170,12 @@ impl Cluster {
     }
 }
 
-async fn assert_waits(read: &mut JoinHandle<CatalogResult<()>>, why: &str) {
+pub async fn assert_waits(read: &mut JoinHandle<CatalogResult<()>>, why: &str) {
     let result = timeout(LONG_ENOUGH, read).await;
     assert!(result.is_err(), "{why}, but the read returned {result:?}");
 }
 
-async fn assert_found(read: JoinHandle<CatalogResult<()>>) {
+pub async fn assert_found(read: JoinHandle<CatalogResult<()>>) {
     read.await.expect("a task").expect("the object");
 }
 

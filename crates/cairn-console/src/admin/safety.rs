@@ -57,6 +57,7 @@ pub async fn overview(administrator: &Administrator<'_>) -> Outcome<impl Values>
         shared_notices, clustered: administrator.visit.database()?.catalog.is_shared(),
         figures: status.verdict.as_ref().map(cairn_admin_client::verdict_sentences),
         root_keys: root_keys.ok().and_then(Result::ok).as_ref().map(cairn_admin_client::root_key_warnings),
+        gate_findings: status.gate_findings(),
         time_notice: cairn_admin_client::catalog_time_notice(&status),
         upgrade: upgrade.ok().and_then(Result::ok), version: env!("CARGO_PKG_VERSION"),
         weak_points: weak_points.ok(), repairing: status.repair.is_at_work(), counted_max: COUNTED_MAX,

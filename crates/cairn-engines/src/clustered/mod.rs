@@ -4,6 +4,7 @@
 //! record of its cluster ([`cluster_record`]). Each gateway probes each cluster itself ([`supervisor`]) and writes only to a
 //! cluster that has proved to belong to its zone.
 
+mod attestation;
 mod cluster_record;
 mod housekeeping;
 mod identity;
@@ -160,6 +161,7 @@ impl Engines {
         jobs.start(housekeeping::job(catalog.clone()));
         jobs.start(wal_switch::job(catalog.clone()));
         let states = ZoneIndex::ALL.map(|_| Arc::new(ClusterState::new(settings.is_backup_test)));
+        jobs.start(attestation::job(catalog.clone(), states.clone()));
         let slot = || ZoneSlot::new(chunks.chunk_bytes_max, Some(seaweedfs::volume_of));
         let slots = states.clone().map(|state| Arc::new(slot().with_retired(state)));
         let supervisor = {

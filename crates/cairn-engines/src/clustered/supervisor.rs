@@ -100,6 +100,12 @@ impl ClusterState {
         self.0.read().ownership.seals() == Seals::Differ
     }
 
+    /// Whether the latest probe has checked every volume, and has found the seals that the catalog records (P8).
+    pub(super) fn has_every_seal(&self) -> bool {
+        let seen = self.0.read();
+        seen.phase == Phase::Serving && seen.ownership.seals() == Seals::Match && seen.unchecked == 0 && seen.notices.is_empty()
+    }
+
     /// The result of the latest probe.
     pub fn phase(&self) -> Phase {
         self.0.read().phase.clone()
@@ -373,7 +379,9 @@ impl ClusterSupervisor {
 
     /// The catalog may be the outdated side, so an administrator must review it (P5).
     async fn pause_garbage_collection(&self, volumes: &BTreeSet<u32>) -> CatalogResult<()> {
-        if self.catalog.generations().await?.has_unreviewed_loss() {
+        // An unattested timeline is not enough, because that review can end without an administrator.
+        let generations = self.catalog.generations().await?;
+        if generations.now > generations.reviewed {
             return Ok(());
         }
         tracing::error!(zone = %self.name, ?volumes, "the catalog may be older than the zone's data; garbage collection is paused, see `cairn admin catalog status`");

@@ -29,9 +29,9 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs all checks of a clustered store.
 pub async fn all(environment: &Environment, settings: &ClusteredSettings) -> Vec<Finding> {
-    let mut findings = database(&settings.database.postgres).await;
-    for additional in &settings.additional {
-        findings.extend(database(&additional.postgres).await);
+    let mut findings = database(&settings.database.postgres, (!settings.additional.is_empty()).then_some(0)).await;
+    for (number, additional) in (1..).zip(&settings.additional) {
+        findings.extend(database(&additional.postgres, Some(number)).await);
     }
     // All three zones use one test store, so a second zone on the same cluster finds the first one's collection.
     let store = test_store(environment);
@@ -69,16 +69,19 @@ fn timeout_message() -> String {
     format!("no response within {} s", TIMEOUT.as_secs())
 }
 
-async fn database(settings: &PostgresSettings) -> Vec<Finding> {
+async fn database(settings: &PostgresSettings, number: Option<usize>) -> Vec<Finding> {
     let inspected = match inspect(settings).await {
         Ok(inspected) => inspected,
         Err(error) => {
-            return vec![Finding::problem(
-                "database",
-                format!("Cannot use the catalog database: {error}."),
-                "Gateways with this configuration cannot start, and running ones make their clients wait.",
-                "Fix the reported cause. docs/how-to/manual-setup.md lists the database requirements.",
-            )];
+            return vec![
+                Finding::problem(
+                    "database",
+                    format!("Cannot use the catalog database: {error}."),
+                    "Gateways with this configuration cannot start, and running ones make their clients wait.",
+                    "Fix the reported cause. docs/how-to/manual-setup.md lists the database requirements.",
+                ),
+                super::gate::check(settings, None, number).await,
+            ];
         }
     };
     let address = inspected.address.as_deref().unwrap_or("this machine");
@@ -133,6 +136,7 @@ async fn database(settings: &PostgresSettings) -> Vec<Finding> {
             "Run `patronictl edit-config -s synchronous_mode=quorum -s synchronous_mode_strict=true`, or set dataDurability: required in the Cluster.",
         ));
     }
+    findings.push(super::gate::check(settings, Some(inspected.has_ungated_sessions), number).await);
     findings.extend(super::patroni::all(settings).await);
     findings.extend(super::cloudnativepg::all(settings).await);
     if inspected.locks_per_transaction < LOCKS_MIN {

@@ -12,6 +12,7 @@ mod clusters;
 mod disk;
 mod file_system;
 mod finding;
+mod gate;
 mod hardware;
 mod headroom;
 mod master_key;

@@ -333,10 +333,26 @@ fn zones(text: &mut Exposition, first: &Database, status: &api::StoreStatus, sto
     }
 }
 
+fn promotion_gates(text: &mut Exposition, first: &Database) {
+    let gates: Vec<_> = first.databases().filter_map(cairn_admin_server::gate_of).enumerate().collect();
+    let mut samples = text.family(&CATALOG_GATE_PROTECTS);
+    for (number, gate) in &gates {
+        let protects = gate.state == api::PromotionGateState::Protected;
+        if protects || gate.state == api::PromotionGateState::Unprotected {
+            samples.sample(&[&number.to_string()], u8::from(protects));
+        }
+    }
+    let mut samples = text.family(&CATALOG_GATE_BLOCKED);
+    for (number, gate) in gates.iter().filter(|(_, gate)| gate.server.is_some()) {
+        samples.sample(&[&number.to_string()], u8::from(gate.blocked.is_some()));
+    }
+}
+
 fn catalog(text: &mut Exposition, first: &Database) {
     text.single(&CATALOG_PRIMARY, u8::from(first.has_primaries()));
     let is_disabled = first.databases().any(|database| database.backend.standby_reads_disabled().is_some());
     text.single(&CATALOG_STANDBY_READS_DISABLED, u8::from(is_disabled));
+    promotion_gates(text, first);
     let divergences: Vec<_> = first.databases().map(|database| database.backend.divergence()).collect();
     text.single(&CATALOG_HELD, u8::from(divergences.iter().any(|divergence| !divergence.holders.is_empty())));
     text.single(&CATALOG_SERVERS_AHEAD, divergences.iter().map(|divergence| divergence.too_far_ahead.len() as u64).sum::<u64>());

@@ -154,6 +154,10 @@ families! {
         "1 if the gateway has a verified primary for every catalog database; otherwise requests wait. Always 1 in embedded mode.";
     CATALOG_STANDBY_READS_DISABLED = "cairn_catalog_standby_reads_disabled" Gauge []
         "1 if standby reads and early failover would not work if a PostgreSQL primary were lost now. Always 0 in embedded mode.";
+    CATALOG_GATE_PROTECTS = "cairn_catalog_gate_protects" Gauge ["database"]
+        "1 if the promotion gate protects a catalog database. Absent if that is unknown, or if the database cannot have the gate.";
+    CATALOG_GATE_BLOCKED = "cairn_catalog_gate_blocked" Gauge ["database"]
+        "1 while the promotion gate can approve no server as a catalog database's primary. Absent without the gate.";
     CATALOG_HELD = "cairn_catalog_primary_held" Gauge []
         "1 while requests fail because a PostgreSQL primary lacks acknowledged changes that another server has.";
     CATALOG_SERVERS_AHEAD = "cairn_catalog_servers_ahead" Gauge []

@@ -29,7 +29,7 @@ pub fn name(tenant: &str, bucket: &str) -> String {
 }
 
 pub fn of_zones(status: &StoreStatus) -> Vec<String> {
-    let mut findings = Vec::new();
+    let mut findings = status.gate_findings();
     if status.data_state() == DataState::Unreadable {
         findings.push("Some data cannot be read. Do not delete any zone's files; see `cairn admin loss list`.".to_owned());
     }

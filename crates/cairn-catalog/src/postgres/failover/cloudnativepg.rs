@@ -29,7 +29,7 @@ pub use self::status::fuzz_status;
 use self::status::{ClusterStatus, Verdict};
 use crate::StandbyRepairs;
 use crate::postgres::settings::{LEASE_DURATION, PostgresSettings, Primary, ServerInstance};
-use crate::postgres::{EarlyFailover, Witness};
+use crate::postgres::{Confirmation, EarlyFailover, Witness};
 
 /// What `cairn doctor` reports about CloudNativePG.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -160,8 +160,8 @@ impl CloudNativePg {
 }
 
 impl Witness for CloudNativePg {
-    fn leader_lease_remaining(&self, primary: Primary) -> BoxFuture<'_, Result<Duration, String>> {
-        Box::pin(async move { self.confirm(&primary).await.map(|()| LEASE_DURATION) })
+    fn leader_lease_remaining(&self, primary: Primary) -> BoxFuture<'_, Result<Confirmation, String>> {
+        Box::pin(async move { self.confirm(&primary).await.map(|()| LEASE_DURATION.into()) })
     }
 
     fn namespace(&self) -> Option<&str> {

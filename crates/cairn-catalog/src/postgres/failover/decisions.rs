@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use super::holds::rules::find_holds;
+pub use super::holds::rules::{Hold, Receipt};
+
 /// A position in the WAL, in bytes.
 pub type Lsn = i64;
 
 /// The most filler that a primary writes to overtake a server (P11).
 pub const OVERTAKE_MAX: Lsn = 1 << 30;
-/// A lane exists for an hour of catalog time after a commit. The margin covers the time until that commit was acknowledged.
-const LANE_EXISTS_MS: i64 = 50 * 60 * 1000;
-/// The time of a receipt precedes its commit by less than a lease. A primary with a later time has served since the loss.
-const RECEIPT_LAG_MS: i64 = 3000;
 /// A standby that is offline or missing from DNS may return, so one standby is never all of them.
 pub(super) const STANDBYS_MIN: usize = 2;
 
@@ -78,30 +77,6 @@ pub fn reader(standbys: &[Progress], durable: Option<Lsn>) -> Option<usize> {
     promoted.or_else(|| standbys.iter().position(|standby| standby.replayed == highest))
 }
 
-/// The record of a change that a gateway has acknowledged to a client (P12).
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Receipt {
-    /// The lane of the commit. A lane commits on one server only, so no other history can reach the same number.
-    pub lane: i64,
-    /// The number of the commit in its lane.
-    pub number: i64,
-    /// The catalog time of the gateway's last heartbeat before the acknowledgement.
-    pub time_ms: i64,
-    /// The gateway's store format.
-    pub format: i32,
-}
-
-/// A primary's record that another server has acknowledged changes which it lacks (P12).
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Hold {
-    /// The other server's address.
-    pub server: String,
-    /// The other server's catalog time.
-    pub until_ms: i64,
-    /// An administrator has given up the changes until that time.
-    pub is_accepted: bool,
-}
-
 /// What one server shows of its history.
 #[derive(Debug, Clone, Default)]
 pub struct History {
@@ -131,21 +106,6 @@ pub struct History {
     pub holds: Vec<Hold>,
 }
 
-impl History {
-    /// Whether it has this commit; `None` if its lane may have been deleted.
-    fn has(&self, receipt: &Receipt) -> Option<bool> {
-        match self.lanes.get(&receipt.lane) {
-            Some(committed) => Some(*committed >= receipt.number),
-            None if self.time_ms > receipt.time_ms + LANE_EXISTS_MS || self.format > receipt.format => None,
-            None => Some(false),
-        }
-    }
-
-    fn lacks(&self, receipt: &Receipt) -> bool {
-        self.has(receipt) == Some(false) && !self.holds.iter().any(|hold| hold.is_accepted && receipt.time_ms <= hold.until_ms)
-    }
-}
-
 /// What follows from a comparison of the primary with the other servers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Comparison {
@@ -162,27 +122,7 @@ pub struct Comparison {
 /// Compares a primary with the `others` that have responded, of `listed` other servers (P11, P12). The primary must have been
 /// queried last, so that it shows everything that its own standbys do. `own` are the receipts in the gateway's memory.
 pub fn compare(primary: &History, others: &[History], listed: usize, own: &[Receipt]) -> Comparison {
-    let stored = others.iter().chain([primary]).flat_map(|server| &server.receipts);
-    let lacking: Vec<&Receipt> = own.iter().chain(stored).filter(|receipt| primary.lacks(receipt)).collect();
-    let mut comparison = Comparison::default();
-    for hold in primary.holds.iter().filter(|hold| !hold.is_accepted) {
-        // Only a server that follows the primary can show the hold. Its address may have changed when it was rebuilt.
-        let followers: Vec<&History> = others.iter().filter(|other| other.holds.contains(hold)).collect();
-        if followers.len() >= listed.max(STANDBYS_MIN) || followers.iter().any(|follower| follower.server == hold.server) {
-            comparison.void_holds.push(hold.clone());
-        } else {
-            comparison.holds.push(hold.clone());
-        }
-    }
-    let is_loss_new = lacking.iter().any(|receipt| primary.time_ms <= receipt.time_ms + RECEIPT_LAG_MS);
-    for other in others {
-        let has_change = lacking.iter().any(|receipt| other.has(receipt).unwrap_or_else(|| other.receipts.contains(receipt)));
-        let may_have_change = is_loss_new && other.is_incomplete && other.timeline < primary.timeline;
-        if (has_change || may_have_change) && !comparison.holds.iter().any(|hold| hold.server == other.server) {
-            let until_ms = lacking.iter().map(|receipt| receipt.time_ms).fold(other.time_ms, i64::max);
-            comparison.holds.push(Hold { server: other.server.clone(), until_ms, is_accepted: false });
-        }
-    }
+    let mut comparison = find_holds(primary, others, listed, own);
     if comparison.holds.is_empty() {
         let reach = primary.position + 1..=primary.position + OVERTAKE_MAX;
         let positions = others.iter().map(|other| other.position).chain([primary.claimed]);

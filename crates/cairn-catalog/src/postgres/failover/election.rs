@@ -1,7 +1,7 @@
 //! Checks the result of an election, by comparing the primary with the other servers (ADR 79).
 //!
-//! The primary overtakes a server that is only ahead (P11). It is held if a server has acknowledged changes that it lacks (P12).
-//! A comparison is due for each new primary, and whenever a server appears or stops following.
+//! The primary overtakes a server that is only ahead (P11). Without the promotion gate, it is held if a server has acknowledged
+//! changes that it lacks (P12). A comparison is due for each new primary, and whenever a server appears or stops following.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use tokio_postgres::Client;
 
 use super::decisions::{self, Comparison, History, Lsn};
 use super::history;
+use super::holds::{self, HELD};
 use super::primary_monitor::{HEARTBEAT_INTERVAL, POLL_INTERVAL, PrimaryMonitor, poll_until};
 use crate::postgres::connection::{Link, RawConnection, target_for};
 use crate::postgres::failure::Failure;
@@ -23,14 +24,6 @@ const FIRST_PROBES_WAIT: Duration = Duration::from_secs(1);
 /// Heartbeats move a standby twice a second, so one that this many probes find unchanged does not follow.
 const STALLED_PROBES: u32 = 2;
 
-/// S3 clients may see this text.
-pub(super) const HELD: &str = "the PostgreSQL primary lacks acknowledged changes that another server has, so an administrator \
-    must choose between them (P12)";
-
-const ADD_HOLD: &str = "INSERT INTO holds (server, until_ms) VALUES ($1, $2) ON CONFLICT DO NOTHING";
-/// The changes are lost, so the catalog needs a review (P5).
-const REMOVE_HOLD: &str = "WITH void AS (DELETE FROM holds WHERE server = $1 AND until_ms = $2 AND NOT is_accepted RETURNING 1) \
-    SELECT has_forgotten($3) FROM void";
 const OVERTAKE: &str = "SELECT overtake('0/0'::pg_lsn + $1::bigint)";
 
 /// The servers that need an administrator after an election, by their addresses.
@@ -134,7 +127,7 @@ impl Comparisons {
         others
     }
 
-    fn record(&mut self, primary: &Primary, comparison: &Comparison) {
+    pub(super) fn record(&mut self, primary: &Primary, comparison: &Comparison) {
         let holders: Vec<String> = comparison.holds.iter().map(|hold| hold.server.clone()).collect();
         if !holders.is_empty() && holders != self.divergence.holders {
             tracing::error!(primary = %primary.endpoint, ?holders, "{HELD}; see docs/operations/failover.md");
@@ -173,18 +166,22 @@ pub(super) async fn check(
     let _ = timeout_at(first_probes_until, poll_until(are_all_probed)).await;
     let Some(scope) = monitor.comparisons.lock().due(primary) else { return Ok(()) };
 
-    let own = monitor.receipts.lock().all();
+    let has_receipts = timeout(LEASE_DURATION, holds::apply_to(monitor, client)).await.map_err(timed_out)??;
+    let own = if has_receipts { monitor.receipts.lock().all() } else { Vec::new() };
     let listed = monitor.servers.lock().outcomes().count().saturating_sub(1);
     let links = monitor.comparisons.lock().others(primary);
-    let reads: Vec<_> =
-        links.iter().map(|(server, link)| timeout(LEASE_DURATION, history::read(link.client(), server.clone()))).collect();
+    let reads: Vec<_> = links
+        .iter()
+        .map(|(server, link)| timeout(LEASE_DURATION, history::read(link.client(), server.clone(), has_receipts)))
+        .collect();
     let responses = join_all(reads).await;
     let have_all_responded = responses.iter().all(|response| matches!(response, Ok(Ok(_))));
     let mut others = Vec::new();
     for (server, response) in links.into_keys().zip(responses) {
         others.push(response.ok().and_then(Result::ok).unwrap_or(History { server, is_incomplete: true, ..History::default() }));
     }
-    let on_primary = timeout(LEASE_DURATION, history::read(client, primary.endpoint.to_string())).await.map_err(timed_out)??;
+    let on_primary =
+        timeout(LEASE_DURATION, history::read(client, primary.endpoint.to_string(), has_receipts)).await.map_err(timed_out)??;
     let mut comparison = decisions::compare(&on_primary, &others, listed, &own);
 
     if comparison != Comparison::default() {
@@ -210,26 +207,17 @@ pub(super) async fn check(
     Ok(())
 }
 
-fn timed_out(_: tokio::time::error::Elapsed) -> Failure {
+pub(super) fn timed_out(_: tokio::time::error::Elapsed) -> Failure {
     Failure::Unreachable("the comparison of the primary with the other servers timed out".to_owned())
 }
 
-/// Adds holds before it removes any, so that no gateway takes a lease in between.
 async fn apply(settings: &PostgresSettings, primary: &Primary, comparison: &Comparison) -> Result<(), Failure> {
     if comparison.holds.is_empty() && comparison.void_holds.is_empty() && comparison.overtake.is_none() {
         return Ok(());
     }
     let connection = connect(settings, primary).await?;
     let client = connection.client();
-    for hold in &comparison.holds {
-        client.execute(ADD_HOLD, &[&hold.server, &hold.until_ms]).await?;
-    }
-    for hold in &comparison.void_holds {
-        let lock = crate::postgres::locks::new_session(settings);
-        if client.execute(REMOVE_HOLD, &[&hold.server, &hold.until_ms, &lock]).await? > 0 {
-            tracing::error!(server = hold.server, "a PostgreSQL server was rewound or rebuilt, and lost acknowledged changes");
-        }
-    }
+    holds::store(settings, client, comparison).await?;
     if let Some(position) = comparison.overtake {
         client.execute(OVERTAKE, &[&position]).await?;
         tracing::info!(position, "the PostgreSQL primary is ahead of a server that has not followed its timeline");
@@ -238,23 +226,10 @@ async fn apply(settings: &PostgresSettings, primary: &Primary, comparison: &Comp
 }
 
 /// A connection whose commits wait for no standby, because a held primary may have none.
-async fn connect(settings: &PostgresSettings, primary: &Primary) -> Result<RawConnection, Failure> {
+pub(super) async fn connect(settings: &PostgresSettings, primary: &Primary) -> Result<RawConnection, Failure> {
     let connection = RawConnection::open_instance(settings, target_for(settings, &primary.endpoint)?, primary.instance).await?;
     connection.client().batch_execute("SET synchronous_commit = local").await?;
     Ok(connection)
-}
-
-/// Ends a hold, and gives up the changes that the primary lacks. Returns whether this gateway knew of a hold.
-pub(in crate::postgres) async fn accept_loss(monitor: &PrimaryMonitor, settings: &PostgresSettings) -> Result<bool, Failure> {
-    let Some(primary) = monitor.comparisons.lock().held().cloned() else { return Ok(false) };
-    let accept = async {
-        let connection = connect(settings, &primary).await?;
-        connection.client().batch_execute("SELECT accept_loss()").await?;
-        tracing::warn!("an administrator has accepted the loss of acknowledged changes");
-        monitor.comparisons.lock().record(&primary, &Comparison::default());
-        Ok(true)
-    };
-    timeout(settings.attempt_max(), accept).await.map_err(timed_out)?
 }
 
 /// Runs the comparisons that become due during a lease, so that they delay no heartbeat.

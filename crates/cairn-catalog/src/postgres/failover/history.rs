@@ -1,9 +1,11 @@
 //! Reads what a server shows of its history (P11, P12).
 
+use futures::future::try_join_all;
 use tokio_postgres::error::SqlState;
-use tokio_postgres::{Client, Error};
+use tokio_postgres::{Client, Error, Row};
 
-use super::decisions::{History, Hold, Receipt};
+use super::decisions::History;
+use super::holds;
 use crate::postgres::connection::INSTANCE;
 
 /// Follows [`INSTANCE`]. A promoted server keeps the positions of its recovery. A standby has no receive position until it has
@@ -15,29 +17,30 @@ const POSITIONS: &str = "(SELECT received_tli::bigint FROM pg_stat_wal_receiver)
     CASE WHEN pg_is_in_recovery() THEN (pg_last_wal_replay_lsn() - '0/0')::bigint END AS replayed";
 /// It is queried before the server's own position, which a real standby therefore never exceeds.
 const CLAIMED: &str = "SELECT coalesce(max(flush_lsn) - '0/0', 0)::bigint FROM pg_stat_replication";
-const STATE: &str = "SELECT catalog_ms, format, (SELECT max(t.timeline) FROM timelines t JOIN identity USING (system)), \
-    ARRAY (SELECT id FROM lanes ORDER BY id), ARRAY (SELECT committed FROM lanes ORDER BY id), \
-    (SELECT coalesce(max(seen_ms), 0) FROM timelines) FROM clock, fence";
-const RECEIPTS: &str = "SELECT DISTINCT u.*, format FROM receipts, unnest(lanes, numbers, times_ms) u";
-const HOLDS: &str = "SELECT server, until_ms, is_accepted FROM holds ORDER BY 1, 2";
+const TIMELINES: &str = "SELECT (SELECT max(t.timeline) FROM timelines t JOIN identity USING (system)), \
+    (SELECT coalesce(max(seen_ms), 0) FROM timelines)";
 
-/// Takes one round trip. The receipts are read before the lanes, so the lanes show their commits.
-pub(super) async fn read(client: &Client, server: String) -> Result<History, Error> {
-    let positions = format!("SELECT {INSTANCE}, {POSITIONS}");
-    let rows = async |query: &str| match client.query_typed(query, &[]).await {
+async fn rows(client: &Client, query: &str) -> Result<Vec<Row>, Error> {
+    match client.query_typed(query, &[]).await {
         // The server left the cluster before a migration of the schema.
         Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => Ok(Vec::new()),
         result => result,
-    };
-    let (claimed, positions, receipts, state, holds) = futures::try_join!(
+    }
+}
+
+/// Takes one round trip. Without `has_receipts`, it reads only what P11 needs.
+pub(super) async fn read(client: &Client, server: String, has_receipts: bool) -> Result<History, Error> {
+    let positions = format!("SELECT {INSTANCE}, {POSITIONS}");
+    let queries: &[&str] = if has_receipts { &holds::QUERIES } else { &[] };
+    let of_holds: Vec<_> = queries.iter().map(|query| rows(client, query)).collect();
+    let (claimed, positions, state, of_holds) = futures::try_join!(
         client.query_typed_one(CLAIMED, &[]),
         client.query_typed_one(&positions, &[]),
-        rows(RECEIPTS),
-        rows(STATE),
-        rows(HOLDS)
+        rows(client, TIMELINES),
+        try_join_all(of_holds)
     )?;
     let timelines: [Option<i64>; 3] =
-        [positions.get(1), positions.get("received_timeline"), state.first().and_then(|row| row.get(2))];
+        [positions.get(1), positions.get("received_timeline"), state.first().and_then(|row| row.get(0))];
     let mut history = History {
         server,
         timeline: timelines.into_iter().flatten().max().unwrap_or(0),
@@ -45,18 +48,9 @@ pub(super) async fn read(client: &Client, server: String) -> Result<History, Err
         is_incomplete: positions.get("is_replaying"),
         replayed: positions.get("replayed"),
         claimed: claimed.get(0),
-        receipts: receipts
-            .iter()
-            .map(|row| Receipt { lane: row.get(0), number: row.get(1), time_ms: row.get(2), format: row.get(3) })
-            .collect(),
-        holds: holds.iter().map(|row| Hold { server: row.get(0), until_ms: row.get(1), is_accepted: row.get(2) }).collect(),
+        opened_ms: state.first().map_or(0, |row| row.get(1)),
         ..History::default()
     };
-    if let Some(row) = state.first() {
-        history.time_ms = row.get(0);
-        history.opened_ms = row.get(5);
-        history.format = row.get(1);
-        history.lanes = std::iter::zip(row.get::<_, Vec<i64>>(3), row.get::<_, Vec<i64>>(4)).collect();
-    }
+    holds::add_to(&mut history, &of_holds);
     Ok(history)
 }

@@ -6,13 +6,14 @@
 //! - **Witnesses and fences** (P4, P7, P9): `witness` has the traits, which `patroni` and `cloudnativepg` implement. `outage`
 //!   votes.
 //! - **Reads from the standbys** (P6, P10): `probes` feeds `standbys`, and `early_reads` serves old rows sooner.
-//! - **Elections** (P11, P12): `election` compares each server's `history` with the `receipts`.
-//! - **Approvals** (ADR 108): [`gate`] decides before a promotion. Only the model calls it.
+//! - **Elections** (P11, P12): `election` compares each server's `history`. Only a store without the gate needs `holds`.
+//! - **The promotion gate** (P14): [`gate`] decides before a promotion, and `approvals` applies its record to a gateway.
 //! - **An administrator's choice** of the primary: [`promote`].
 //! - **Lost commits** (P5): `acked_commits` and `major_upgrade`.
-//! - **Reports** for administrators: `members` and `server_reports`.
+//! - **Reports** for administrators: `members`, `protection` and `server_reports`.
 
 mod acked_commits;
+pub(super) mod approvals;
 pub(super) mod cloudnativepg;
 pub mod decisions;
 pub(super) mod early_reads;
@@ -22,6 +23,7 @@ pub(super) mod gate_report;
 pub mod gate_view;
 pub(super) mod heartbeat;
 mod history;
+pub(super) mod holds;
 mod major_upgrade;
 pub(super) mod members;
 pub(super) mod outage;
@@ -29,7 +31,7 @@ pub(super) mod patroni;
 pub(super) mod primary_monitor;
 pub(super) mod probes;
 pub mod promote;
-pub(super) mod receipts;
+pub(super) mod protection;
 pub(super) mod server_reports;
 pub(super) mod standbys;
 pub(super) mod witness;

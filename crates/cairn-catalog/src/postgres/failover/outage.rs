@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use cairn_jobs::Registration;
 use futures::FutureExt as _;
-use futures::future::{OptionFuture, join, join3};
+use futures::future::{OptionFuture, join, join4};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::primary_monitor::{HEARTBEAT_INTERVAL, POLL_INTERVAL, PrimaryMonitor};
 use super::probes::are_unchanged;
+use super::protection;
 use crate::postgres::Witness;
 use crate::postgres::settings::{LEASE_DURATION, PostgresSettings, Replication};
 
@@ -26,6 +27,7 @@ const URGENT_REPAIR_INTERVAL: Duration = Duration::from_secs(2);
 /// Without probes, the gateway knows no standbys and can only report that.
 pub(in crate::postgres) fn job(monitor: Arc<PrimaryMonitor>, settings: &PostgresSettings, is_probed: bool) -> Registration {
     let (witness, is_replicated) = (settings.witness.clone(), settings.replication == Replication::Required);
+    let settings = settings.clone();
     Registration::watcher("catalog-failover", move |_| {
         let handling = is_probed.then(|| handle_outages(monitor.clone(), witness.clone()));
         let reporting = is_replicated.then(|| report_readiness(monitor.clone()));
@@ -33,7 +35,8 @@ pub(in crate::postgres) fn job(monitor: Arc<PrimaryMonitor>, settings: &Postgres
             .clone()
             .filter(|_| is_replicated)
             .map(|witness| join(maintain(monitor.clone(), witness.clone()), repair_standbys(monitor.clone(), witness)));
-        join3(OptionFuture::from(handling), OptionFuture::from(reporting), OptionFuture::from(maintaining)).map(drop)
+        let gate = protection::watch(monitor.clone(), settings.clone());
+        join4(OptionFuture::from(handling), OptionFuture::from(reporting), OptionFuture::from(maintaining), gate).map(drop)
     })
 }
 

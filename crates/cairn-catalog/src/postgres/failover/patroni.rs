@@ -5,7 +5,8 @@
 //! witness sends two requests, in this order:
 //!
 //! 1. The remaining time of the lease that held the leader key at the last check.
-//! 2. A linearizable read of the leader key, its lease, the leader's address and Patroni's `pause` setting.
+//! 2. A linearizable read of the leader key, its lease, the leader's address, Patroni's `pause` setting and the record of
+//!    approvals (P14).
 //!
 //! The second confirms the first. If both responses have the same Raft term, the member that served the first was still etcd's
 //! leader afterwards, and not a partitioned one with stale lease data. A lease never ends earlier than reported, and a new etcd
@@ -14,6 +15,7 @@
 
 mod early_failover;
 pub mod etcd;
+mod gate_state;
 mod promote;
 
 use std::collections::BTreeMap;
@@ -28,11 +30,14 @@ use tokio_postgres::config::Host;
 
 pub use self::etcd::EtcdUser;
 use self::etcd::{Etcd, EtcdEndpoint, encode, parse_error, row, text};
+use self::gate_state::parse_record;
+use super::gate::Record;
+use super::gate_view::RECORD_KEY;
 use super::primary_monitor::POLL_INTERVAL;
 use super::promote::Situation;
 use crate::postgres::settings::Primary;
 use crate::postgres::tls::TlsSettings;
-use crate::postgres::{EarlyFailover, Witness};
+use crate::postgres::{Approvals, Confirmation, EarlyFailover, GateState, Witness};
 
 /// Allows for clock drift and for rounding to whole seconds.
 const MARGIN: Duration = Duration::from_secs(1);
@@ -145,6 +150,8 @@ struct LeaderState {
     votes: BTreeMap<String, String>,
     /// The number of voting standbys, if a candidate must compare its position with all of them.
     consulted: Option<usize>,
+    /// The record of approvals (P14).
+    record: Option<Record<String>>,
 }
 
 /// What a member's Patroni has published.
@@ -158,6 +165,10 @@ struct MemberRecord {
 impl LeaderState {
     fn is_fenced(&self) -> bool {
         self.votes.len() >= FENCE_VOTES
+    }
+
+    fn approvals(&self) -> Option<Approvals> {
+        self.record.clone().map(|record| Approvals { record, server: self.leader.clone() })
     }
 
     /// Whether `check_timeline` already excludes the earlier timelines. Patroni derives the required one from its parent, which
@@ -193,7 +204,7 @@ impl Patroni {
         })
     }
 
-    async fn lease_remaining(&self, primary: &Primary) -> Result<Duration, String> {
+    async fn lease_remaining(&self, primary: &Primary) -> Result<Confirmation, String> {
         // Tries twice, because a member that has lost its lease takes a new one.
         for _ in 0..2 {
             let known = self.lease.lock().clone();
@@ -213,7 +224,8 @@ impl Patroni {
                 return Err(format!("gateways in two zones have voted to replace {}", state.leader));
             }
             let seconds: i64 = seconds.parse().map_err(|_| parse_error("the lease's TTL"))?;
-            return Ok(Duration::from_secs(u64::try_from(seconds).unwrap_or(0)).saturating_sub(MARGIN));
+            let remaining = Duration::from_secs(u64::try_from(seconds).unwrap_or(0)).saturating_sub(MARGIN);
+            return Ok(Confirmation { remaining, approvals: state.approvals() });
         }
         Err("the leader lock or etcd's own leader is changing".to_owned())
     }
@@ -222,28 +234,42 @@ impl Patroni {
         encode(format!("{}{name}", self.prefix))
     }
 
+    /// The request for one key.
+    fn range(&self, name: &str) -> Value {
+        json!({ "requestRange": { "key": self.key(name) } })
+    }
+
+    /// The request for the keys in a folder.
+    fn folder(&self, name: &str) -> Value {
+        // '0' is the character after '/'.
+        json!({ "requestRange": { "key": self.key(&format!("{name}/")), "range_end": self.key(&format!("{name}0")) } })
+    }
+
     /// Reads the leader key and everything that qualifies it in one transaction.
     async fn state(&self) -> Result<LeaderState, StateError> {
-        let key = |name: &str| json!({ "requestRange": { "key": self.key(name) } });
-        // '0' is the character after '/'.
-        let folder = |name: &str| json!({ "requestRange": { "key": self.key(&format!("{name}/")), "range_end": self.key(&format!("{name}0")) } });
-        let query =
-            json!({ "success": [key("leader"), key("config"), folder("members"), folder(VOTES), key("sync"), key("history")] });
-        let state = read(&self.etcd.post("/v3/kv/txn", query).await?, &self.prefix);
+        let (key, folder) = (|name| self.range(name), |name| self.folder(name));
+        let ranges =
+            [key("leader"), key("config"), folder("members"), folder(VOTES), key("sync"), key("history"), key(RECORD_KEY)];
+        let state = read(&self.etcd.post("/v3/kv/txn", json!({ "success": ranges })).await?, &self.prefix);
         self.was_paused.store(matches!(state, Err(StateError::Paused)), Ordering::Relaxed);
         state
     }
 }
 
 impl Witness for Patroni {
-    fn leader_lease_remaining(&self, primary: Primary) -> BoxFuture<'_, Result<Duration, String>> {
+    fn leader_lease_remaining(&self, primary: Primary) -> BoxFuture<'_, Result<Confirmation, String>> {
         Box::pin(async move { self.lease_remaining(&primary).await })
+    }
+
+    fn gate(&self) -> BoxFuture<'_, GateState> {
+        Box::pin(async { self.gate_state().await.unwrap_or_else(GateState::Unknown) })
     }
 
     fn next_election_consults(&self, primary: Primary, standbys: usize) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             let Ok(state) = self.state().await else { return false };
-            state.consulted == Some(standbys) && state.is_led_by(&primary).await.is_ok()
+            let is_allowed = state.approvals().is_none_or(|approvals| approvals.allow_standby_reads(&primary));
+            is_allowed && state.consulted == Some(standbys) && state.is_led_by(&primary).await.is_ok()
         })
     }
 
@@ -303,12 +329,15 @@ pub fn key_prefix(namespace: &str, scope: &str) -> String {
     path.into_iter().chain(['/']).collect()
 }
 
+/// The entries that one request of a transaction has found.
+fn rows(response: &Value, index: usize) -> &[Value] {
+    let found = response.pointer(&format!("/responses/{index}/response_range/kvs"));
+    found.and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
+}
+
 /// Parses the response to the query of [`Patroni::state`]. Fails if no member holds the lock, or if Patroni is paused.
 fn read(response: &Value, prefix: &str) -> Result<LeaderState, StateError> {
-    let rows = |position: usize| {
-        let found = response.pointer(&format!("/responses/{position}/response_range/kvs"));
-        found.and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
-    };
+    let rows = |index| rows(response, index);
     let document = |entry: &Value, what: &str| serde_json::from_slice::<Value>(&row(entry)?.1).map_err(|_| parse_error(what));
     let config = rows(1).first().ok_or_else(|| {
         format!(
@@ -348,9 +377,10 @@ fn read(response: &Value, prefix: &str) -> Result<LeaderState, StateError> {
         required_timeline: parent.unwrap_or(0).saturating_add(1),
         config_revision: text(config, "/mod_revision")?.to_owned(),
         ttl_seconds: settings["ttl"].as_u64().unwrap_or(DEFAULT_TTL_SECONDS),
-        is_strict: is_on(&settings["synchronous_mode"]) && is_on(&settings["synchronous_mode_strict"]),
+        is_strict: is_strict(&settings),
         election: ElectionSettings::of(&settings),
         votes,
+        record: rows(6).first().map(parse_record).transpose()?,
         consulted: voters.filter(|voters| sync["quorum"] == voters - 1 && sync["leader"] == leader),
         leader,
         // etcd omits a lease of 0, which means none.
@@ -360,6 +390,10 @@ fn read(response: &Value, prefix: &str) -> Result<LeaderState, StateError> {
             lease: text(entry, "/lease").unwrap_or("0").to_owned(),
         },
     })
+}
+
+fn is_strict(settings: &Value) -> bool {
+    is_on(&settings["synchronous_mode"]) && is_on(&settings["synchronous_mode_strict"])
 }
 
 /// Whether a setting has one of the values that Patroni takes as enabled.
@@ -382,11 +416,11 @@ async fn points_to(connection: &str, address: SocketAddr) -> bool {
     found.is_ok_and(|mut found| found.any(|found| found.ip() == address.ip()))
 }
 
-/// A fuzz target. The input is tried as an endpoint, as an etcd response, and as six lines with the values of the leader key,
-/// the configuration, the member `one`, a vote, the synchronous state and the history.
+/// A fuzz target. The input is tried as an endpoint, as an etcd response, and as seven lines with the values of the leader key,
+/// the configuration, the member `one`, a vote, the synchronous state, the history and the record of approvals.
 pub fn fuzz_etcd(data: &[u8]) {
     let _ = EtcdEndpoint::of(&String::from_utf8_lossy(data), None);
-    let rows = ["leader", "config", "members/one", "cairn-failover/a", "sync", "history"].into_iter().zip(data.split(|byte| *byte == b'\n')).map(|(key, value)| {
+    let rows = ["leader", "config", "members/one", "cairn-failover/a", "sync", "history", RECORD_KEY].into_iter().zip(data.split(|byte| *byte == b'\n')).map(|(key, value)| {
         json!({ "response_range": { "kvs": [{ "key": encode(key), "value": encode(value), "lease": "1", "mod_revision": "1" }] } })
     });
     if let Ok(state) = read(&json!({ "header": { "raft_term": "1" }, "responses": rows.collect::<Vec<_>>() }), "") {

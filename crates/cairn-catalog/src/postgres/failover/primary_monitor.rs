@@ -23,9 +23,12 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::acked_commits::AckedCommits;
+use super::approvals;
 use super::decisions::{self, LeaseDecision, ProvenHeartbeat, Receipt};
-use super::election::{Comparisons, Divergence, HELD};
-use super::receipts::{CommitKind, Receipts};
+use super::election::{Comparisons, Divergence};
+use super::gate::Record;
+use super::holds::{CommitKind, HELD, Receipts};
+use super::protection::{GateView, Protection};
 use super::standbys::{Mark, Membership, Servers, Standbys};
 use crate::postgres::Witness;
 use crate::postgres::columns::unsigned;
@@ -54,13 +57,13 @@ const SILENT_AFTER: Duration = HEARTBEAT_INTERVAL.saturating_add(Duration::from_
 const HEARTBEAT: &str = "SELECT *, pg_snapshot_xmin(pg_current_snapshot())::text::bigint AS oldest_running, \
     store_receipts($1, catalog_ms, $9, $10, $11) FROM beat($1, $2, $3, $4, $5, $6, $7, $8)";
 
-/// Whether a standby has the heartbeat (P3), the fence (U2), and the fields of a [`Membership`]. An asynchronous client counts
-/// only if it is a physical standby, which a cluster manager may make synchronous next.
+/// Whether a standby has the heartbeat (P3), the fence (U2), the fields of a [`Membership`], and whether a gateway ignores the
+/// gate (P14). An asynchronous client counts only if it is a physical standby, which a cluster manager may make synchronous next.
 const REPLICATION: &str = "SELECT was_awaited(), (SELECT format FROM fence), \
     count(*) FILTER (WHERE sync_state <> 'async' OR (replay_lsn IS NOT NULL \
         AND NOT EXISTS (SELECT FROM pg_replication_slots s WHERE s.active_pid = r.pid AND s.slot_type = 'logical'))), \
-    count(*) FILTER (WHERE sync_state = 'quorum' AND current_setting('synchronous_standby_names') ~* '^ *ANY +1 *[(]') \
-    FROM pg_stat_replication r";
+    count(*) FILTER (WHERE sync_state = 'quorum' AND current_setting('synchronous_standby_names') ~* '^ *ANY +1 *[(]'), \
+    has_ungated_sessions() FROM pg_stat_replication r";
 
 pub(in crate::postgres) const NOT_PROVEN: &str = "the catalog database has not recently proven that it is the primary (P4)";
 const REPLACED: &str = "another server is on a later timeline";
@@ -81,6 +84,8 @@ struct Beat {
     time: CatalogTime,
     /// `None` if some gateway's lease may not follow P6 and P7: replication is waived, or 0.1.0 is not locked out.
     membership: Option<Membership>,
+    /// The record of approvals excludes a server, whose history may differ from the primary's (P14).
+    has_excluded: bool,
     mark: Mark,
     /// The server has a successor or a hold. That ends the lease, but P6 still needs the membership.
     is_revoked: bool,
@@ -126,6 +131,7 @@ pub(in crate::postgres) struct PrimaryMonitor {
     time: Mutex<Timekeeper>,
     pub(super) acked: Mutex<AckedCommits>,
     pub(super) receipts: Mutex<Receipts>,
+    pub(super) gate: Mutex<GateView>,
     pub(super) comparisons: Mutex<Comparisons>,
     /// An error that an administrator must resolve before any server can be used.
     refused: Mutex<Option<CatalogError>>,
@@ -180,6 +186,7 @@ impl PrimaryMonitor {
             time: Mutex::default(),
             acked: Mutex::default(),
             receipts: Mutex::default(),
+            gate: Mutex::new(GateView::new(settings)),
             comparisons: Mutex::new(Comparisons::new()),
             refused: Mutex::default(),
             lapses: Counter::new(),
@@ -199,10 +206,17 @@ impl PrimaryMonitor {
     /// Checks that a server may become the verified primary: no probe has seen its replacement, and the witness confirms it.
     pub(super) async fn admit(&self, settings: &PostgresSettings, primary: &Primary) -> Result<(), Failure> {
         self.observe(&primary.endpoint, Some(primary.instance));
-        if self.is_replaced(primary) {
-            return Err(Failure::Unreachable(REPLACED.to_owned()));
+        let replaced = || Failure::Unreachable(REPLACED.to_owned());
+        if self.is_replaced(primary) && !self.gate.lock().is_on() {
+            return Err(replaced());
         }
-        settings.check_witness(primary).await
+        let record = settings.check_witness(primary).await?;
+        if record.as_ref().is_some_and(approvals::excludes_any) {
+            // An override can choose an earlier timeline than that of a server which never responds again.
+            self.probes.lock().retain(|_, probe| probe.responded.elapsed() < LEASE_DURATION);
+        }
+        self.gate.lock().record = record;
+        if self.is_replaced(primary) { Err(replaced()) } else { Ok(()) }
     }
 
     /// Sends one heartbeat, and renews the lease if it succeeds.
@@ -223,6 +237,10 @@ impl PrimaryMonitor {
         let proposed = self.time.lock().propose(monotonic, clock.wall()).cast_signed();
         let acked = self.acked.lock().snapshot(sent);
         super::major_upgrade::attest(connection, &acked).await?;
+        let first_timeline = self.gate.lock().record.as_ref().map(|record| record.first_timeline);
+        if let Some(first_timeline) = first_timeline.filter(|_| !self.has_lease(primary.instance, false)) {
+            approvals::note_break(settings, connection, first_timeline).await?;
+        }
         let known_ms = acked.time_ms.cast_signed();
         let known_timeline = acked.timeline_of(primary.instance.system);
         let (lanes, numbers): (Vec<i64>, Vec<i64>) = acked.commits.iter().map(|(lane, number)| (*lane, *number)).unzip();
@@ -245,12 +263,12 @@ impl PrimaryMonitor {
         // Pipelined right after the heartbeat, so that a standby that the commit did not wait for has no time to receive it.
         let proof = async {
             match &awaited {
-                Some(awaited) => connection.client().query_one(awaited, &[]).await.map(|row| (row.get(0), membership(&row))),
-                None => Ok((true, None)),
+                Some(awaited) => connection.client().query_one(awaited, &[]).await.map(Some),
+                None => Ok(None),
             }
         };
         // The witness is queried after `sent`, so its confirmation outlasts the lease.
-        let (row, proof, remaining) =
+        let (row, proof, record) =
             futures::join!(connection.client().query_one(&statement, &parameters), proof, settings.check_witness(primary));
         let row = row?;
         if connection.has_warned() {
@@ -259,13 +277,15 @@ impl PrimaryMonitor {
         if row.get::<_, i64>(0) != primary.instance.timeline {
             return Err(Failure::Unreachable("the server's timeline changed during the connection".to_owned()));
         }
-        remaining?;
+        let record = record?;
         if is_required && !row.get::<_, bool>(2) && !self.has_no_standby.swap(true, Ordering::AcqRel) {
             tracing::error!("synchronous_standby_names is empty: this gateway rejects all writes until it is restarted (P3)");
             self.last.send_modify(|_| {});
         }
-        let (is_awaited, membership) = proof?;
-        if !is_awaited {
+        let proof = proof?;
+        let has_excluded = record.as_ref().is_some_and(approvals::excludes_any);
+        self.note_gate(record, proof.as_ref().map(|proof| proof.get(4)));
+        if proof.as_ref().is_some_and(|proof| !proof.get::<_, bool>(0)) {
             // The cause may be another gateway's hold, or a diverged standby.
             self.comparisons.lock().request();
             return Err(Failure::Unreachable(
@@ -281,10 +301,20 @@ impl PrimaryMonitor {
         self.observe(&primary.endpoint, Some(primary.instance));
         let writes_from = self.writes_from(primary, age, sent);
         let mark = Mark { oldest_running: row.get("oldest_running"), commit: (connection.lane, number), sent };
-        let mut beat =
-            Beat { sent, primary: primary.clone(), writes_from, incarnations, epoch, time, membership, mark, is_revoked: false };
+        let mut beat = Beat {
+            sent,
+            primary: primary.clone(),
+            writes_from,
+            incarnations,
+            epoch,
+            time,
+            membership: proof.as_ref().and_then(membership),
+            has_excluded,
+            mark,
+            is_revoked: false,
+        };
         if !self.grant(&beat, is_required)? {
-            let ((), (), are_earlier_leases_over) = futures::try_join!(
+            let ((), _, are_earlier_leases_over) = futures::try_join!(
                 await_delayed_commits(connection),
                 settings.check_witness(primary),
                 settings.readmit(primary)
@@ -301,6 +331,18 @@ impl PrimaryMonitor {
             self.receipts.lock().note_stored(receipts);
         }
         Ok(())
+    }
+
+    /// Records what a heartbeat has found of the gate.
+    fn note_gate(&self, record: Option<Record<String>>, has_ungated_sessions: Option<bool>) {
+        self.receipts.lock().set_gated(record.is_some() && has_ungated_sessions == Some(false));
+        let mut gate = self.gate.lock();
+        (gate.record, gate.has_ungated_sessions) = (record, has_ungated_sessions);
+    }
+
+    pub(in crate::postgres) fn protection(&self) -> Protection {
+        let has_lease = self.verified_primary().is_some();
+        self.gate.lock().protection(has_lease)
     }
 
     /// Takes the heartbeat's lease. With `only_to_renew`, returns false instead unless the previous lease is still valid.
@@ -372,7 +414,7 @@ impl PrimaryMonitor {
     }
 
     fn standbys_at(&self, beat: &Beat) -> Option<Standbys<Link>> {
-        let membership = beat.membership.filter(|_| !self.has_no_standby.load(Ordering::Acquire))?;
+        let membership = beat.membership.filter(|_| !beat.has_excluded && !self.has_no_standby.load(Ordering::Acquire))?;
         let standbys = self.servers.lock().standbys(&beat.primary, membership, beat.sent).ok()?;
         // A successor that is none of these standbys may be committing.
         (!beat.is_revoked || standbys.promoted().next().is_some()).then_some(standbys)
@@ -383,6 +425,9 @@ impl PrimaryMonitor {
         let beat = self.last.borrow().clone()?;
         if self.has_no_standby.load(Ordering::Acquire) {
             return Some("synchronous_standby_names was empty; correct it and restart the gateway".to_owned());
+        }
+        if beat.has_excluded {
+            return Some("a server awaits a new copy of the primary after `cairn admin catalog promote`".to_owned());
         }
         let Some(membership) = beat.membership else {
             return Some("the store has format 1; run `cairn admin upgrade finalize`".to_owned());

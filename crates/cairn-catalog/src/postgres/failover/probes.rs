@@ -102,7 +102,10 @@ async fn probe_server(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, 
                 monitor.observe(endpoint, Some(ServerInstance::of(&row)).filter(ServerInstance::is_primary));
                 let status = match standby_status(&row) {
                     Some(status) if !status.is_promoted => Some(status),
-                    Some(_) if monitor.is_successor(ServerInstance::of(&row)) => readable_status(&link).await,
+                    Some(_) if monitor.is_successor(ServerInstance::of(&row)) => {
+                        let successor = Primary { endpoint: endpoint.clone(), instance: ServerInstance::of(&row) };
+                        successor_status(&monitor, &settings, &successor, &link).await
+                    }
                     _ => None,
                 };
                 monitor.servers.lock().responded(endpoint, status.map(|status| (status, link.clone())), Instant::now());
@@ -113,6 +116,20 @@ async fn probe_server(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, 
         }
         sleep_until(next).await;
     }
+}
+
+/// The status of a promoted server, if it may serve reads (P6). With the gate, the record must permit it.
+async fn successor_status(
+    monitor: &PrimaryMonitor,
+    settings: &PostgresSettings,
+    successor: &Primary,
+    link: &Link,
+) -> Option<StandbyStatus> {
+    let status = readable_status(link).await?;
+    if monitor.gate.lock().is_on() {
+        timeout(LEASE_DURATION, settings.check_witness(successor)).await.ok()?.ok()?;
+    }
+    Some(status)
 }
 
 /// A standby has no receive position until it has replayed its local WAL and started streaming. That position then starts at the

@@ -7,7 +7,22 @@ use futures::future::BoxFuture;
 
 use super::promote::{Situation, UNSUPPORTED};
 use crate::StandbyRepairs;
-use crate::postgres::{CloudNativePgState, ElectionSettings, Primary, Quorum, ServerInstance};
+use crate::postgres::{Approvals, CloudNativePgState, ElectionSettings, GateState, Primary, Quorum, ServerInstance};
+
+/// A witness's proof that a server is the leader.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Confirmation {
+    /// How long the server remains the leader at least.
+    pub remaining: Duration,
+    /// `None` if the record of approvals does not exist (P14).
+    pub approvals: Option<Approvals>,
+}
+
+impl From<Duration> for Confirmation {
+    fn from(remaining: Duration) -> Self {
+        Self { remaining, approvals: None }
+    }
+}
 
 /// The authority that decides which server is the primary (P4), such as Patroni's lock in etcd.
 pub trait Witness: Send + Sync {
@@ -21,10 +36,16 @@ pub trait Witness: Send + Sync {
     ///   is the time of a read, and a Patroni that cannot query its PostgreSQL keeps reading without renewing until the lock
     ///   expires.
     /// - While elections are disabled (Patroni's `pause`), the lock guarantees nothing, so the call fails.
+    /// - The call fails if the record of approvals is unreadable. The caller checks that the record permits the server.
     ///
     /// A witness without a lock may instead prove that no successor had been promoted at the time of the call, and return the
     /// length of one lease. The write delay after a promotion covers that lease (ADR 32).
-    fn leader_lease_remaining(&self, primary: Primary) -> BoxFuture<'_, Result<Duration, String>>;
+    fn leader_lease_remaining(&self, primary: Primary) -> BoxFuture<'_, Result<Confirmation, String>>;
+
+    /// Reads the state of the promotion gate, also while there is no leader.
+    fn gate(&self) -> BoxFuture<'_, GateState> {
+        Box::pin(std::future::ready(GateState::Unsupported("this cluster manager has no promotion gate".to_owned())))
+    }
 
     /// Where the servers' host names are resolved, if the same names lead to other servers elsewhere (P5).
     fn namespace(&self) -> Option<&str> {
@@ -32,7 +53,8 @@ pub trait Witness: Send + Sync {
     }
 
     /// Whether no election to replace this primary has started, and the next one will compare the positions of all its
-    /// `standbys`. WAL that one of them had before the call then survives a failover (P6).
+    /// `standbys`. WAL that one of them had before the call then survives a failover (P6). If the record of approvals
+    /// exists, it must [allow the reads](Approvals::allow_standby_reads) too.
     fn next_election_consults(&self, _primary: Primary, _standbys: usize) -> BoxFuture<'_, bool> {
         Box::pin(std::future::ready(false))
     }

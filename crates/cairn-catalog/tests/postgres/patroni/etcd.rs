@@ -6,7 +6,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use cairn_catalog::postgres::{
-    EarlyFailover, Endpoint, EtcdUser, Patroni, PatroniSettings, Primary, ServerInstance, TlsSettings, Witness,
+    EarlyFailover, Endpoint, EtcdUser, GateState, Patroni, PatroniSettings, Primary, ServerInstance, TlsSettings, Witness,
 };
 use cairn_http::{Client, Limits, Origin};
 use cairn_testkit::ports;
@@ -108,6 +108,41 @@ async fn vote(voters: &[&Patroni], has_no_leases: bool) {
     for voter in voters.repeat(2) {
         let _ = voter.vote(&primary(), Box::pin(async { has_no_leases })).await;
     }
+}
+
+/// P6, P14.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "suite: patroni"]
+async fn the_record_of_approvals_comes_with_the_lock() {
+    let etcd = Server::start("http", &[]).await;
+    etcd.elect().await;
+    let witness = Patroni::new(etcd.settings()).expect("a witness");
+    let record = r#"{"system":1,"first_timeline":1,"approved":{"server":"one","timeline":1,"permit":{"only":7}},"previous":null,
+        "excluded":[null,null]}"#;
+    for (from, to, is_permitted, allows_reads) in [
+        ("", "", true, true),
+        ("null]", r#""two"]"#, true, false),
+        (r#""one""#, r#""two""#, false, false),
+        (r#""timeline":1"#, r#""timeline":2"#, false, false),
+        (r#""system":1"#, r#""system":2"#, false, false),
+    ] {
+        etcd.put("cairn-approval", &record.replace(from, to)).await;
+        until(to, async || {
+            let approvals = witness.leader_lease_remaining(primary()).await.ok().and_then(|lock| lock.approvals);
+            approvals.is_some_and(|approvals| approvals.check(&primary()).is_ok() == is_permitted)
+                && witness.next_election_consults(primary(), 2).await == allows_reads
+        })
+        .await;
+    }
+    etcd.post("kv/deleterange", json!({ "key": key("leader") })).await;
+    etcd.put("cairn-gate/two", r#"{"problem":"one is silent","waits_for":["one"]}"#).await;
+    let waits = |state| matches!(state, GateState::On { blocked: Some(blocked), .. } if blocked.waits_for == ["one"]);
+    until("the refusal, without a leader", async || waits(witness.gate().await)).await;
+
+    etcd.elect().await;
+    etcd.put("cairn-approval", "{}").await;
+    assert_refuses(&witness, "cannot parse the promotion gate's key").await;
+    assert!(matches!(witness.gate().await, GateState::Unknown(_)));
 }
 
 /// P7.

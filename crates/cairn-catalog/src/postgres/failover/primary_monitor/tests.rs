@@ -21,6 +21,7 @@ fn beat(sent: Instant, instance: ServerInstance) -> Beat {
         epoch: 0,
         time,
         membership: None,
+        has_excluded: false,
         mark: Mark { oldest_running: 0, commit: (0, 0), sent },
         is_revoked: false,
     }

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::decisions::Receipt;
+use super::rules::Receipt;
 use crate::state::Command;
 
 /// A server that lacks a commit lacks all later ones, so the lanes that committed last are enough.
@@ -49,15 +49,20 @@ impl CommitKind {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Receipts {
+pub(in crate::postgres) struct Receipts {
     /// One for each lane, the oldest first.
     latest: VecDeque<Receipt>,
     /// The newest one that a heartbeat has stored.
     stored: Option<Receipt>,
+    /// The promotion gate protects the store, so none are kept.
+    is_gated: bool,
 }
 
 impl Receipts {
-    pub(super) fn add(&mut self, receipt: Receipt) {
+    pub(in crate::postgres) fn add(&mut self, receipt: Receipt) {
+        if self.is_gated {
+            return;
+        }
         self.latest.retain(|older| older.lane != receipt.lane);
         if self.latest.len() == LANES_MAX {
             self.latest.pop_front();
@@ -65,16 +70,22 @@ impl Receipts {
         self.latest.push_back(receipt);
     }
 
-    pub(super) fn all(&self) -> Vec<Receipt> {
+    pub(in crate::postgres) fn set_gated(&mut self, is_gated: bool) {
+        if is_gated != self.is_gated {
+            *self = Self { is_gated, ..Self::default() };
+        }
+    }
+
+    pub(in crate::postgres) fn all(&self) -> Vec<Receipt> {
         self.latest.iter().copied().collect()
     }
 
     /// What the next heartbeat stores. An idle gateway stores nothing.
-    pub(super) fn to_store(&self) -> Option<Vec<Receipt>> {
+    pub(in crate::postgres) fn to_store(&self) -> Option<Vec<Receipt>> {
         (self.latest.back() != self.stored.as_ref()).then(|| self.all())
     }
 
-    pub(super) fn note_stored(&mut self, receipts: &[Receipt]) {
+    pub(in crate::postgres) fn note_stored(&mut self, receipts: &[Receipt]) {
         self.stored = receipts.last().copied();
     }
 }

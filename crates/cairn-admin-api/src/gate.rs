@@ -1,0 +1,92 @@
+//! Whether the promotion gate protects a catalog database.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Whether a PostgreSQL server is promoted only with proof that it has every acknowledged write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum PromotionGateState {
+    /// No election loses an acknowledged write.
+    Protected,
+    /// The gate is off, or not everything obeys it. An administrator can change that.
+    Unprotected,
+    /// This database cannot have the gate, or its administrator has declined it.
+    Unavailable,
+    /// The gateway cannot find out.
+    Unknown,
+}
+
+/// The promotion gate of one PostgreSQL database.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct PromotionGate {
+    /// Whether it protects the database.
+    pub state: PromotionGateState,
+    /// Why the state is not `protected`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// The approved server, by the cluster manager's name for it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub server: Option<String>,
+    /// The approved timeline.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub timeline: Option<i64>,
+    /// Why no server can be approved now. Absent while the gateway has a primary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub blocked: Option<String>,
+    /// The servers that the store waits for, while no server can be approved.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub waits_for: Vec<String>,
+    /// The servers that need a new copy of the primary, because an administrator has promoted a server without proof.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub excluded: Vec<String>,
+}
+
+impl PromotionGate {
+    /// Whether the gate protects the database, in one sentence. It is followed by the next step, if the reason has one.
+    #[must_use]
+    pub fn summary(&self) -> String {
+        let verdict = match self.state {
+            PromotionGateState::Protected => "The promotion gate protects the catalog: no election loses an acknowledged write",
+            PromotionGateState::Unprotected => "The promotion gate does not protect the catalog",
+            PromotionGateState::Unavailable => "The catalog has no promotion gate",
+            PromotionGateState::Unknown => "Whether the promotion gate protects the catalog is unknown",
+        };
+        printable(&self.reason.as_ref().map_or_else(|| format!("{verdict}."), |reason| format!("{verdict}: {reason}.")))
+    }
+
+    /// What the store waits for, and the next step. `database` is its number if the store has several.
+    #[must_use]
+    pub fn wait(&self, database: Option<usize>) -> Option<String> {
+        let option = database.map(|number| format!(" --database {number}")).unwrap_or_default();
+        let text = match (&self.blocked, self.waits_for.join(" or ")) {
+            (Some(reason), servers) => {
+                let wait = if servers.is_empty() { servers } else { format!(" The store waits for {servers}.") };
+                format!(
+                    "No PostgreSQL server can be approved as the primary: {reason}.{wait} If a server is lost for good, \
+                     `cairn admin catalog promote{option}` shows the choices."
+                )
+            }
+            (None, _) if self.excluded.is_empty() => return None,
+            (None, _) => format!(
+                "A server was promoted without proof, so Cairn must copy the primary to {}. Keep all servers running.",
+                self.excluded.join(" and ")
+            ),
+        };
+        Some(printable(&text))
+    }
+
+    /// The sentences that need an administrator's attention.
+    #[must_use]
+    pub fn findings(&self, database: Option<usize>) -> Vec<String> {
+        let is_notable = matches!(self.state, PromotionGateState::Unprotected | PromotionGateState::Unknown);
+        let prefix = database.map(|number| format!("Catalog database {number}. ")).unwrap_or_default();
+        self.wait(database).into_iter().chain(is_notable.then(|| self.summary())).map(|text| format!("{prefix}{text}")).collect()
+    }
+}
+
+/// The names and the reasons come from the cluster manager.
+fn printable(text: &str) -> String {
+    text.replace(char::is_control, " ")
+}

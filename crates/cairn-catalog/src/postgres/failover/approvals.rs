@@ -1,0 +1,93 @@
+//! What follows from the record of approvals for a gateway: which primary it may use (P14), and which promotions need a review
+//! (P5).
+
+use super::gate::Record;
+use crate::CatalogResult;
+use crate::postgres::connection::Connection;
+use crate::postgres::failure::Failure;
+use crate::postgres::pool::Pool;
+use crate::postgres::settings::{PostgresSettings, Primary, ServerInstance};
+
+/// The catalog has no heartbeat since the chain of approvals began, so nothing proved that it kept its commits until then.
+const NOTE_BREAK: &str = "SELECT has_forgotten($3) FROM timelines WHERE system = $1 HAVING max(timeline) < $2";
+/// The unattested timelines from which approvals lead back to the previous timeline with a heartbeat.
+const APPROVED: &str = "SELECT ARRAY (SELECT t.timeline FROM timelines t \
+    WHERE t.system = $1 AND t.timeline <= $3 AND NOT t.attested AND NOT t.had_ungated_sessions \
+    AND (SELECT max(p.timeline) FROM timelines p WHERE p.system = $1 AND p.timeline < t.timeline) >= $2)";
+const ATTEST: &str = "UPDATE timelines SET attested = true WHERE system = $1 AND timeline = ANY ($2) AND NOT attested";
+
+/// The record, as a witness has read it for one server.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Approvals {
+    /// The record.
+    pub record: Record<String>,
+    /// The cluster manager's name for that server.
+    pub server: String,
+}
+
+impl Approvals {
+    /// Fails unless the record permits the server as this primary.
+    pub fn check(&self, primary: &Primary) -> Result<(), String> {
+        let (Self { record, server }, ServerInstance { system, timeline, .. }) = (self, primary.instance);
+        if record.permits(system, server, timeline) {
+            Ok(())
+        } else if system == record.system {
+            let (approved, its_timeline) = (&record.approved.server, record.approved.timeline);
+            Err(format!(
+                "the promotion gate has approved {approved} on timeline {its_timeline}, not {server} on timeline {timeline}"
+            ))
+        } else {
+            Err(format!(
+                "the promotion gate's record is of the cluster with the system identifier {}, not {system}",
+                record.system
+            ))
+        }
+    }
+
+    /// Whether the standbys of this primary may serve reads (P6, P10). An excluded server can have another history.
+    pub fn allow_standby_reads(&self, primary: &Primary) -> bool {
+        self.check(primary).is_ok() && !excludes_any(&self.record)
+    }
+}
+
+pub(super) fn excludes_any(record: &Record<String>) -> bool {
+    record.excluded.iter().any(Option::is_some)
+}
+
+/// Starts a review if the chain of approvals is broken, as by an override. Runs before a heartbeat without a lease, because that
+/// heartbeat would attest the timeline if only this gateway's own commits had survived.
+pub(super) async fn note_break(settings: &PostgresSettings, connection: &Connection, first_timeline: i64) -> Result<(), Failure> {
+    let (system, lock) = (connection.server.instance.system, crate::postgres::locks::new_session(settings));
+    if connection.client().execute(NOTE_BREAK, &[&system, &first_timeline, &lock]).await? > 0 {
+        tracing::warn!(
+            timeline = first_timeline,
+            "a PostgreSQL server was promoted without proof, so the catalog awaits a review"
+        );
+    }
+    Ok(())
+}
+
+/// Timelines that await a review, although every promotion that led to them was approved.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ApprovedTimelines {
+    system: i64,
+    timelines: Vec<i64>,
+}
+
+/// Returns `None` if there are no such timelines. It sends no query while the record has approved no promotion.
+pub(in crate::postgres) async fn unattested(pool: &Pool) -> CatalogResult<Option<ApprovedTimelines>> {
+    let record = pool.monitor().gate.lock().record.clone();
+    let Some(Record { system, first_timeline, approved, .. }) = record else { return Ok(None) };
+    if approved.timeline == first_timeline {
+        return Ok(None);
+    }
+    let timelines: Vec<i64> = pool.read_row(APPROVED, &[&system, &first_timeline, &approved.timeline]).await?.get(0);
+    Ok((!timelines.is_empty()).then_some(ApprovedTimelines { system, timelines }))
+}
+
+pub(in crate::postgres) async fn attest(pool: &Pool, approved: &ApprovedTimelines) -> CatalogResult<()> {
+    if pool.execute(ATTEST, &[&approved.system, &approved.timelines]).await? > 0 {
+        tracing::info!(timelines = ?approved.timelines, "every promotion was approved, so the catalog needs no review for them");
+    }
+    Ok(())
+}

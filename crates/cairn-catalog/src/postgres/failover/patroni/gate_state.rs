@@ -1,0 +1,111 @@
+//! Reads the promotion gate's keys in etcd (P14), which the members write.
+
+use serde_json::{Value, json};
+
+use super::etcd::{parse_error, row, text};
+use super::{Patroni, is_on, is_strict, rows};
+use crate::postgres::gate::Record;
+use crate::postgres::gate_view::{GateView, OFF_KEY, RECORD_KEY, SERVERS_KEY, TAG, VIEWS_FOLDER};
+use crate::postgres::{Blocked, GateState};
+
+const MEMBERS: usize = 3;
+
+pub(super) fn parse_record(entry: &Value) -> Result<Record<String>, String> {
+    serde_json::from_slice(&row(entry)?.1).map_err(|_| parse_error(&format!("the promotion gate's key {RECORD_KEY}")))
+}
+
+impl Patroni {
+    pub(super) async fn gate_state(&self) -> Result<GateState, String> {
+        let keys = [RECORD_KEY, OFF_KEY, SERVERS_KEY, "config"].map(|name| self.range(name));
+        let ranges: Vec<_> = keys.into_iter().chain(["members", VIEWS_FOLDER].map(|name| self.folder(name))).collect();
+        read(&self.etcd.post("/v3/kv/txn", json!({ "success": ranges })).await?)
+    }
+}
+
+/// Parses the response to the query of [`Patroni::gate_state`].
+fn read(response: &Value) -> Result<GateState, String> {
+    let [record, off, servers, config, members, views] = std::array::from_fn(|index| rows(response, index));
+    let document = |entry: &Value| row(entry).ok().and_then(|(_, value)| serde_json::from_slice::<Value>(&value).ok());
+    let settings = config.first().and_then(document).ok_or_else(|| parse_error("Patroni's configuration"))?;
+    let newest = views.iter().max_by_key(|view| text(view, "/mod_revision").ok().and_then(|text| text.parse::<i64>().ok()));
+    let view: GateView = newest.and_then(document).and_then(|view| serde_json::from_value(view).ok()).unwrap_or_default();
+    let untagged: Vec<String> = members
+        .iter()
+        .filter(|member| !document(member).is_some_and(|member| is_on(&member["tags"][TAG])))
+        .filter_map(|member| Some(row(member).ok()?.0.rsplit('/').next()?.to_owned()))
+        .collect();
+    let missing = if !is_strict(&settings) {
+        Some("Patroni's synchronous_mode or synchronous_mode_strict is off. Turn both on".to_owned())
+    } else if !untagged.is_empty() {
+        Some(format!("the Patroni tag {TAG} is missing on {}. Install the gate on every member", untagged.join(", ")))
+    } else {
+        None
+    };
+    if let Some(entry) = record.first() {
+        let record = parse_record(entry)?;
+        let blocked = view.problem.map(|reason| Blocked { waits_for: view.waits_for, reason });
+        return Ok(match missing {
+            Some(reason) if blocked.is_none() => GateState::Off(reason),
+            _ => GateState::On { record, blocked },
+        });
+    }
+    // Patroni does not list a member that is down, so a smaller number counts only if nothing shows a gate.
+    let shows_gate = !servers.is_empty() || !off.is_empty();
+    if members.len() > MEMBERS || (members.len() < MEMBERS && !shows_gate) {
+        return Ok(GateState::Unsupported(format!("the gate needs {MEMBERS} members, and Patroni lists {}", members.len())));
+    }
+    Ok(GateState::Off(if off.is_empty() {
+        let unwatched = || "no member has created the record. Check that `cairn promotion-gate watch` runs on each".to_owned();
+        missing.or(view.problem).unwrap_or_else(unwatched)
+    } else {
+        "the gate was turned off, as for a rollback. Run `cairn promotion-gate enable PATRONI_CONFIG` on a member".to_owned()
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::etcd::encode;
+    use super::*;
+
+    const STRICT: &str = r#"{"synchronous_mode":"quorum","synchronous_mode_strict":true}"#;
+    const TAGGED: &str = r#"{"tags":{"cairn_gate":true}}"#;
+    const RECORD: &str = r#"{"system":1,"first_timeline":1,"approved":{"server":"a","timeline":2,"permit":"standing"},
+        "previous":null,"excluded":[null,null]}"#;
+
+    /// The state of three tagged members, after these keys are written in this order. An empty value deletes a key.
+    fn state(changes: &[(&str, &str)]) -> String {
+        let mut keys = vec![("config", STRICT), ("members/a", TAGGED), ("members/b", TAGGED), ("members/c", TAGGED)];
+        keys.retain(|(key, _)| changes.iter().all(|(changed, _)| changed != key));
+        keys.extend(changes.iter().filter(|(_, value)| !value.is_empty()));
+        let responses = [RECORD_KEY, OFF_KEY, SERVERS_KEY, "config", "members", VIEWS_FOLDER].map(|name| {
+            let found = (8..).zip(&keys).filter(|(_, (key, _))| key.split('/').next() == Some(name));
+            let entries = found.map(|(revision, (key, value)): (i64, _)| {
+                json!({ "key": encode(key), "value": encode(value), "mod_revision": revision.to_string() })
+            });
+            json!({ "response_range": { "kvs": entries.collect::<Vec<_>>() } })
+        });
+        format!("{:?}", read(&json!({ "responses": responses })))
+    }
+
+    #[test]
+    fn each_missing_part_of_the_gate_is_named() {
+        let waiting = r#"{"problem":"a is silent","waits_for":["a"]}"#;
+        let cases: [(&[(&str, &str)], &str); 12] = [
+            (&[(RECORD_KEY, RECORD)], "blocked: None"),
+            (&[(RECORD_KEY, RECORD), ("cairn-gate/b", waiting)], r#"waits_for: ["a"], reason: "a is silent""#),
+            (&[(RECORD_KEY, RECORD), ("cairn-gate/c", waiting), ("cairn-gate/b", "{}")], "blocked: None"),
+            (&[(RECORD_KEY, RECORD), ("members/b", "{}")], r#"Off("the Patroni tag cairn_gate is missing on b."#),
+            (&[(RECORD_KEY, RECORD), ("config", "{}")], r#"Off("Patroni's synchronous_mode"#),
+            (&[(RECORD_KEY, "{}")], r#"Err("cannot parse the promotion gate's key"#),
+            (&[("config", "")], "Err("),
+            (&[], r#"Off("no member has created"#),
+            (&[("cairn-gate/b", waiting)], r#"Off("a is silent"#),
+            (&[(OFF_KEY, "1")], "promotion-gate enable"),
+            (&[("members/b", ""), ("members/c", "")], "Unsupported("),
+            (&[("members/c", ""), (SERVERS_KEY, "{}")], "Off("),
+        ];
+        for (changes, expected) in cases {
+            assert!(state(changes).contains(expected), "{changes:?}: {}", state(changes));
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! Whether the promotion gate protects the store (P14), for administrators.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::time::{sleep, timeout};
+
+use super::gate::{Approval, Record};
+use super::primary_monitor::PrimaryMonitor;
+use crate::postgres::settings::{PostgresSettings, Replication};
+
+const READ_INTERVAL: Duration = Duration::from_secs(2);
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+
+const UNGATED: &str = "a gateway that ignores the gate has a session. Upgrade every gateway, and configure the witness on each";
+
+/// What the witness shows of the gate. Each text is a clause without a final period, and may add the next step.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum GateState {
+    /// This installation cannot have the gate, or its administrator has declined it.
+    Unsupported(String),
+    /// This installation can have the gate, but lacks the record or another of its parts.
+    Off(String),
+    /// The record exists.
+    On {
+        /// The record.
+        record: Record<String>,
+        /// Set while a driver reports that it can approve no server.
+        blocked: Option<Blocked>,
+    },
+    /// The witness does not respond, or its record is unreadable.
+    Unknown(String),
+}
+
+/// Why no server can be approved.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Blocked {
+    /// The servers whose return can end the wait.
+    pub waits_for: Vec<String>,
+    /// A clause without a final period.
+    pub reason: String,
+}
+
+/// Whether an election can lose an acknowledged write, and why.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Coverage {
+    /// The record exists, and every gateway obeys it.
+    Protected,
+    /// An administrator can turn the protection on.
+    Unprotected(String),
+    /// See [`GateState::Unsupported`].
+    Unsupported(String),
+    /// This gateway cannot find out.
+    Unknown(String),
+}
+
+/// What administrators are told of the gate of one catalog database.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Protection {
+    /// The verdict.
+    pub coverage: Coverage,
+    /// The approval in force.
+    pub approved: Option<Approval<String>>,
+    /// The servers that await a new copy after an override.
+    pub excluded: Vec<String>,
+    /// Set while no server can be approved.
+    pub blocked: Option<Blocked>,
+}
+
+impl Protection {
+    /// `has_ungated_sessions` says whether a gateway that ignores the record has a session; `None` if unknown.
+    pub fn of(state: GateState, has_ungated_sessions: Option<bool>) -> Self {
+        let without_record = |coverage| Self { coverage, approved: None, excluded: Vec::new(), blocked: None };
+        match state {
+            GateState::Unsupported(reason) => without_record(Coverage::Unsupported(reason)),
+            GateState::Off(reason) => without_record(Coverage::Unprotected(reason)),
+            GateState::Unknown(reason) => without_record(Coverage::Unknown(reason)),
+            GateState::On { record, blocked } => Self {
+                coverage: match has_ungated_sessions {
+                    Some(false) => Coverage::Protected,
+                    Some(true) => Coverage::Unprotected(UNGATED.to_owned()),
+                    None => {
+                        Coverage::Unknown("the gate is on, but only a primary shows whether every gateway obeys it".to_owned())
+                    }
+                },
+                approved: Some(record.approved),
+                excluded: record.excluded.into_iter().flatten().collect(),
+                blocked,
+            },
+        }
+    }
+}
+
+impl PostgresSettings {
+    /// Asks the witness for the state of the gate. It needs no primary.
+    pub async fn gate(&self) -> GateState {
+        if let Some(state) = self.unsupported_gate() {
+            return state;
+        }
+        let read = async { timeout(READ_TIMEOUT, self.witness.as_ref()?.gate()).await.ok() };
+        read.await.unwrap_or_else(|| GateState::Unknown("the witness does not respond".to_owned()))
+    }
+
+    /// The state of the gate, if the settings alone rule it out.
+    pub(super) fn unsupported_gate(&self) -> Option<GateState> {
+        let reason = match (self.replication, &self.witness) {
+            (Replication::Waived, _) => "synchronous replication is waived",
+            (Replication::Required, None) => "no witness is configured for this database",
+            (Replication::Required, Some(_)) => return None,
+        };
+        Some(GateState::Unsupported(reason.to_owned()))
+    }
+}
+
+/// Keeps the monitor's view of the gate current, so that a status or a metric waits for no witness.
+pub(super) async fn watch(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings) {
+    loop {
+        let state = settings.gate().await;
+        monitor.gate.lock().state = state;
+        sleep(READ_INTERVAL).await;
+    }
+}
+
+/// What a gateway has last learned of the gate.
+pub(super) struct GateView {
+    /// From [`watch`].
+    state: GateState,
+    /// The record with which the witness last confirmed a primary.
+    pub record: Option<Record<String>>,
+    /// From the last heartbeat.
+    pub has_ungated_sessions: Option<bool>,
+}
+
+impl GateView {
+    pub(super) fn new(settings: &PostgresSettings) -> Self {
+        let unread = || GateState::Unknown("this gateway has not read the witness yet".to_owned());
+        Self { state: settings.unsupported_gate().unwrap_or_else(unread), record: None, has_ungated_sessions: None }
+    }
+
+    /// Whether the record existed at the last confirmation, or at the last read.
+    pub(super) fn is_on(&self) -> bool {
+        self.record.is_some() || matches!(self.state, GateState::On { .. })
+    }
+
+    /// A published refusal can outlast the outage by a few seconds, so it does not count while the gateway `has_lease`.
+    pub(super) fn protection(&self, has_lease: bool) -> Protection {
+        let protection = Protection::of(self.state.clone(), self.has_ungated_sessions);
+        Protection { blocked: protection.blocked.filter(|_| !has_lease), ..protection }
+    }
+}
