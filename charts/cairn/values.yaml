@@ -211,6 +211,12 @@ clusters:
     # failover. The operator may then patch pods in the release's namespace, which exposes the master key to it. `auto`
     # is true unless `operator.watchNamespaces` excludes that namespace.
     repairStandbys: auto
+    # Whether the operator must approve every promotion, so that no election loses an acknowledged write. The chart then
+    # creates a cluster-wide ValidatingAdmissionPolicy, and the operator may log in to PostgreSQL. It needs CloudNativePG
+    # 1.31, early failover, three instances and two replicas of the operator. `auto` is true for a new installation that
+    # has these, unless `operator.watchNamespaces` excludes the release's namespace. An upgrade does not turn it on. Set
+    # true under Argo CD or a plain `helm template`.
+    promotionGate: auto
     # Whether the installation checks the zones of the control plane, and the version and zones of CloudNativePG. It
     # lists the Nodes and reads CloudNativePG's pods for that.
     checkControlPlane: true

@@ -204,6 +204,23 @@ def test_a_mistake_is_refused_with_its_cause(setting: str, cause: str) -> None:
         render(example("trial"), f"--set={setting}")
 
 
+def test_only_the_promotion_gate_adds_a_policy_and_keeps_the_operators_apart() -> None:
+    def gate(*options: str) -> tuple[int, bool]:
+        resources = render(example("clusters"), *options).values()
+        policies = [resource for resource in resources if resource["kind"].startswith("ValidatingAdmissionPolicy")]
+        # An uninstallation must remove them.
+        assert not any("helm.sh/resource-policy" in policy["metadata"].get("annotations", {}) for policy in policies)
+        (operator,) = (it for it in resources if it["kind"] == "Deployment" and it["metadata"]["name"].endswith("-operator"))
+        return len(policies), "DoNotSchedule" in str(operator["spec"]["template"]["spec"]["topologySpreadConstraints"])
+
+    setting = "--set=clusters.cloudNativePG.promotionGate"
+    assert gate(f"{setting}=true") == (2, True)
+    assert gate(f"{setting}=false") == gate(ARGO_CD) == (0, False)
+    for obstacle in ["operator.replicas=1", "clusters.cloudNativePG.instances=5", "clusters.cloudNativePG.earlyFailover=false"]:
+        with pytest.raises(RefusedError, match="promotionGate needs"):
+            gate(f"{setting}=true", f"--set={obstacle}")
+
+
 def test_the_guides_values_render_the_same_resources_each_time() -> None:
     blocks = re.findall(r"```yaml\n(.*?)```", (REPOSITORY / "docs/how-to/kubernetes-platforms.md").read_text(), re.DOTALL)
     values = {key: value for block in blocks for key, value in yaml.safe_load(block).items()}

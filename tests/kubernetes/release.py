@@ -61,5 +61,12 @@ def wait_until_ready(is_clustered: bool = True) -> None:
     wait_for("all pods to be ready", lambda: all(map(is_settled, get(f"{kinds} --all-namespaces")["items"])), 900)
 
 
+def decline_promotion_gate() -> None:
+    """Removes the policy, as a rollback does, and waits until the operator has deleted its record."""
+    run("helm", "upgrade", "cairn", CHART, "--reuse-values", "--set=clusters.cloudNativePG.promotionGate=false")
+    wait_for("the record to go", lambda: "cairn/approval" not in get("lease/cairn-catalog")["metadata"]["annotations"], 60)
+    wait_until_ready()
+
+
 def secret(name: str) -> dict[str, str]:
     return {key: base64.b64decode(value).decode() for key, value in get(f"secret/{name}")["data"].items()}

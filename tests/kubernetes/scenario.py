@@ -237,5 +237,5 @@ class Scenario(unittest.TestCase):
         report(f"measured: {name}; Service: {requests} requests, {retries} retries, failed: {failures}")
         # These clients belong to the tenant that floods, so they can use up their retries.
         self.assertEqual([failure for failure in failures if not (flood_threads and "SlowDown" in failure)], [])
-        self.assertFalse(json.loads(admin("--json catalog status"))["mayLack"], "the catalog may have lost commits (P5)")
+        wait_for("a catalog that needs no review (P5)", lambda: not json.loads(admin("--json catalog status"))["mayLack"], 60)
         self.assertEqual(excesses, [])

@@ -142,6 +142,7 @@ class Standbys(Scenario):
 
     def test_held(self) -> None:
         """A standby that lacks a write is promoted. Its holder is kept, and the runbook brings the write back."""
+        release.decline_promotion_gate()
         old = primary()
         behind, holder = standbys()
         before = timeline()

@@ -26,6 +26,31 @@ certificate that the administrator supplies.
 {{- end }}
 
 {{- /*
+Whether the operator approves every promotion (ADR 108). `auto` never adds the cluster-wide policy to an existing release, and lets
+the operator read no Secret that it could not read anyway. CloudNativePG 1.31 added immediateShutdownTimeout.
+*/ -}}
+{{- define "cairn.hasPromotionGate" -}}
+{{- if include "cairn.hasDatabase" . -}}
+  {{- $settings := .Values.clusters.cloudNativePG -}}
+  {{- $choice := dig "promotionGate" "auto" $settings | toString -}}
+  {{- $hasThree := eq (int (dig "instances" $settings.instances $settings.spec)) 3 -}}
+  {{- $isPossible := and (include "cairn.hasEarlyFailover" .) $hasThree (ge (int .Values.operator.replicas) 2) -}}
+  {{- if eq $choice "true" -}}
+    {{- if not $isPossible -}}
+      {{- fail "clusters.cloudNativePG.promotionGate needs earlyFailover with the witness, exactly 3 instances and operator.replicas of at least 2. Change those values, or set promotionGate=false" -}}
+    {{- end -}}
+yes
+  {{- else if and (eq $choice "auto") $isPossible (has .Release.Namespace (.Values.operator.watchNamespaces | default (list .Release.Namespace))) -}}
+    {{- if .Release.IsInstall -}}
+      {{- if hasKey (include "cairn.clusterFields" . | fromJson) "immediateShutdownTimeout" }}yes{{ end -}}
+    {{- else if lookup "rbac.authorization.k8s.io/v1" "Role" .Release.Namespace (printf "%s-promotion-gate" (include "cairn.name" .)) -}}
+yes
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- end }}
+
+{{- /*
 Why the control plane may not survive the loss of a zone, or nothing. Reading Nodes needs cluster-wide permissions, and a managed
 control plane has none.
 */ -}}

@@ -18,6 +18,8 @@ rules:
   - {apiGroups: [postgresql.cnpg.io], resources: [clusters], resourceNames: [{{ include "cairn.databaseName" . | quote }}], verbs: [get]}
   # The votes for an early failover. Gateways that do not vote must still see those of the others.
   - {apiGroups: [""], resources: [configmaps], resourceNames: [{{ include "cairn.databaseName" . }}-failover], verbs: [get, update]}
+  # The record of the promotion gate. Gateways must also see that it is gone.
+  - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [{{ include "cairn.databaseName" . | quote }}], verbs: [get]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

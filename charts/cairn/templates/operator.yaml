@@ -6,6 +6,10 @@
 {{- $spread := list -}}
 {{- range list "topology.kubernetes.io/zone" "kubernetes.io/hostname" -}}
   {{- $constraint := dict "maxSkew" 1 "topologyKey" . "whenUnsatisfiable" "ScheduleAnyway" "labelSelector" (dict "matchLabels" (fromYaml $selector)) -}}
+  {{- /* With the gate, no failover completes without an operator, so its replicas must be as far apart as the catalog's instances. */ -}}
+  {{- if and (include "cairn.hasPromotionGate" $) (eq . (include "cairn.databaseDefaults" $ | fromYaml).affinity.topologyKey) -}}
+    {{- $constraint = merge (dict "whenUnsatisfiable" "DoNotSchedule" "nodeTaintsPolicy" "Honor") $constraint -}}
+  {{- end -}}
   {{- /* Old pods do not count during an upgrade, or all new ones could start in one zone. */ -}}
   {{- $spread = append $spread (set $constraint "matchLabelKeys" (list "pod-template-hash")) -}}
 {{- end -}}

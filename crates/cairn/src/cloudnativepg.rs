@@ -1,14 +1,16 @@
-//! The options of the CloudNativePG witness.
+//! The options of the CloudNativePG witness, and the settings of the promotion gate's driver.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use cairn_catalog::postgres::{CloudNativePg, CloudNativePgSettings, PostgresSettings};
+use cairn_catalog::postgres::{CloudNativePg, CloudNativePgSettings, GateDriver, PostgresSettings};
 use cairn_config::value::boolean;
 use cairn_engines::ServeError;
 use cairn_types::ZoneName;
 use clap::{ArgAction, Args};
+
+const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 /// The Cluster that holds the first catalog database, declared as [`crate::cli`] describes.
 #[derive(Debug, Clone, Args)]
@@ -27,7 +29,7 @@ pub struct CloudNativePgOptions {
     pub api_server: Option<String>,
     /// Directory with the files token and ca.crt for an https API server
     #[arg(id = "cloudnativepg.credentials", long = "cloudnativepg-credentials", env = "CAIRN_CLOUDNATIVEPG_CREDENTIALS")]
-    #[arg(value_name = "DIR", default_value = "/var/run/secrets/kubernetes.io/serviceaccount", hide_short_help = true)]
+    #[arg(value_name = "DIR", default_value = SERVICE_ACCOUNT, hide_short_help = true)]
     pub credentials: PathBuf,
     /// Vote for a failover when the primary is lost, without waiting for Kubernetes to notice its node
     ///
@@ -69,6 +71,19 @@ impl CloudNativePgOptions {
         database.witness = Some(Arc::new(witness.map_err(|reason| invalid(&reason))?));
         Ok(database)
     }
+}
+
+/// The driver for a Cluster in the operator's namespace. `None` outside a pod, because it must reach the instances' addresses.
+pub fn gate_driver(name: &str) -> Result<Option<GateDriver>, ServeError> {
+    let credentials = PathBuf::from(SERVICE_ACCOUNT);
+    // With a kubeconfig, the operator manages another cluster than that of its pod.
+    let api_server = api_server_of_pod().filter(|_| std::env::var_os("KUBECONFIG").is_none());
+    let (Some(api_server), Ok(namespace)) = (api_server, std::fs::read_to_string(credentials.join("namespace"))) else {
+        return Ok(None);
+    };
+    let cluster = format!("{}/{name}", namespace.trim());
+    let driver = GateDriver::new(&CloudNativePgSettings { cluster, api_server, credentials, voting_zone: None });
+    driver.map(Some).map_err(|reason| ServeError(format!("cannot start the promotion gate: {reason}")))
 }
 
 /// Uses the kubelet's variables, because the cluster's DNS may have failed together with the primary.

@@ -48,7 +48,7 @@ pub use machine::PostgresMachine;
 pub use crate::Generations;
 pub use backups::{BackupReport, Backups, PendingRestore};
 pub use failover::approvals::{Approvals, ApprovedTimelines};
-pub use failover::cloudnativepg::{CloudNativePg, CloudNativePgSettings, CloudNativePgState};
+pub use failover::cloudnativepg::{CloudNativePg, CloudNativePgSettings, CloudNativePgState, GateDriver};
 pub use failover::decisions;
 pub use failover::election::Divergence;
 pub use failover::gate;

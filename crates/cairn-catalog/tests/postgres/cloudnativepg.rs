@@ -32,6 +32,8 @@ struct Cluster {
     delay: Arc<Mutex<Duration>>,
     /// The ConfigMap with the votes.
     record: Arc<Mutex<Value>>,
+    /// CloudNativePG's Lease, which does not exist while it is null.
+    lease: Arc<Mutex<Value>>,
     witness: CloudNativePg,
     /// The witnesses of gateways that vote, in two zones.
     voters: [CloudNativePg; 2],
@@ -58,7 +60,8 @@ impl Cluster {
         let response = Arc::new(Mutex::new((403, String::new())));
         let record = Arc::new(Mutex::new(Value::Null));
         let delay = Arc::new(Mutex::new(Duration::ZERO));
-        tokio::spawn(serve_api(api, response.clone(), record.clone(), delay.clone()));
+        let lease = Arc::new(Mutex::new(Value::Null));
+        tokio::spawn(serve_api(api, response.clone(), record.clone(), lease.clone(), delay.clone()));
         let witness = |zone: Option<&str>| {
             let connection = ConnectionString::new(format!("host=localhost port={port} user=cairn dbname=postgres"));
             let settings = CloudNativePgSettings { voting_zone: zone.map(str::to_owned), ..settings.clone() };
@@ -74,6 +77,7 @@ impl Cluster {
             response,
             delay,
             record,
+            lease,
             witness: witness(None),
             voters: [Some("gland"), Some("lucerne")].map(witness),
         }
@@ -175,6 +179,7 @@ async fn serve_api(
     listener: TcpListener,
     response: Arc<Mutex<(u16, String)>>,
     record: Arc<Mutex<Value>>,
+    lease: Arc<Mutex<Value>>,
     delay: Arc<Mutex<Duration>>,
 ) {
     while let Ok((client, _)) = listener.accept().await {
@@ -187,6 +192,9 @@ async fn serve_api(
         }
         let (status, body) = if head.starts_with("GET /apis/postgresql.cnpg.io/v1/namespaces/storage/clusters/db HTTP") {
             response.lock().clone()
+        } else if head.starts_with("GET /apis/coordination.k8s.io/v1/namespaces/storage/leases/db HTTP") {
+            let lease = lease.lock();
+            if lease.is_null() { (404, String::new()) } else { (response.lock().0, lease.to_string()) }
         } else {
             assert!(head.contains(" /api/v1/namespaces/storage/configmaps/db-failover HTTP"), "{head}");
             let mut record = record.lock();
@@ -369,5 +377,41 @@ fn invalid_settings_are_explained() {
         let witness = CloudNativePg::new(&settings(cluster, api_server), PostgresSettings::new(ConnectionString::new("")));
         let error = witness.expect_err("invalid settings");
         assert!(error.contains(expected), "{error}");
+    }
+}
+
+/// P14
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "suite: postgres"]
+async fn no_gateway_takes_a_lease_behind_the_gates_fence_or_after_another_approval() {
+    let cluster = Cluster::start().await;
+    let (gateway, primary) = (&cluster.voters[0], cluster.primary());
+    let approve = |server: &str, timeline: i64, fence: Option<&str>| {
+        let approved = json!({ "server": server, "timeline": timeline, "permit": "standing" });
+        let record =
+            json!({ "system": primary.instance.system, "first_timeline": 1, "approved": approved, "excluded": [null, null] });
+        let annotations = json!({ "cairn/approval": record.to_string(), "cairn/fence": fence });
+        *cluster.lease.lock() = json!({ "metadata": { "annotations": annotations } });
+    };
+    let confirmation = async || gateway.leader_lease_remaining(primary.clone()).await;
+    *cluster.record.lock() = json!({ "metadata": { "resourceVersion": "1" } });
+    approve("db-1", 1, None);
+    // Without the API server, the standbys confirm the primary under the last record.
+    for code in [200, 503] {
+        cluster.report("db-1", "db-1");
+        cluster.response.lock().0 = code;
+        eventually(async || confirmation().await.is_ok_and(|it| it.approvals.is_some_and(|it| it.check(&primary).is_ok()))).await;
+    }
+    for (server, timeline, fence, reason) in [("db-1", 1, Some("5"), "has fenced"), ("db-2", 2, None, "not approved timeline 1")]
+    {
+        cluster.report("db-1", "db-1");
+        approve(server, timeline, fence);
+        eventually(async || confirmation().await.is_err_and(|error| error.contains(reason))).await;
+        eventually(async || gateway.readmit(&primary).await.is_err_and(|error| error.contains(reason))).await;
+        assert!(!gateway.next_election_consults(primary.clone(), 2).await);
+        // WAL receivers that started behind the fence are no evidence against it.
+        gateway.maintain(&primary).await;
+        cluster.fail_api();
+        assert!(gateway.readmit(&primary).await.is_err() && confirmation().await.is_err());
     }
 }

@@ -12,10 +12,12 @@ use cairn_admin_client::Client;
 use cairn_admin_client::endpoint::{Endpoint as AdminEndpoint, EndpointFiles, TOKEN_VARIABLE};
 use cairn_config::value::{choice, duration_in, listen_address};
 use cairn_engines::ServeError;
+use cairn_jobs::{OwnedTask, spawn_essential};
 use cairn_operator::{ApiGroup, Endpoint, Failpoint, Gateway, Metrics, OperatorError, Settings, definition};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 
+use crate::cloudnativepg::gate_driver;
 use crate::config::Sources;
 use crate::limits::days;
 use crate::listen::bind;
@@ -196,6 +198,8 @@ async fn operate(options: OperatorOptions) -> Result<(), ServeError> {
         cairn_operator::GROUP => "cairn-operator".to_owned(),
         other => format!("cairn-operator.{other}"),
     });
+    let driver = options.early_failover_cluster.as_deref().map(gate_driver).transpose()?.flatten();
+    let _driver = driver.map(|driver| OwnedTask(spawn_essential("promotion gate", driver.run())));
     let settings = Settings {
         group,
         // Removes duplicates.

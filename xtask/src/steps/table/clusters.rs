@@ -305,6 +305,15 @@ pub const STEPS: &[Step] = &[
         ..NODES
     },
     Step {
+        name: "pods-gate",
+        what: "CloudNativePG promotes only the instance that Cairn has approved, or that an administrator has chosen",
+        tier: Tier::Release,
+        seconds: 1300,
+        cpu_seconds: 1900,
+        run: |context| pods::three_nodes(context, "kubernetes/test_gate.py"),
+        ..NODES
+    },
+    Step {
         name: "pods-standbys",
         what: "a PostgreSQL standby that cannot follow is rewound or cloned, unless it has the only copy of a write",
         tier: Tier::Release,

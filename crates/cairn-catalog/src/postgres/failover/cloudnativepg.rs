@@ -2,10 +2,13 @@
 //!
 //! It proves that no successor had been elected when it was called. The Cluster's status shows that, and so do standbys that all
 //! still stream from the primary. Neither proof delays a promotion, so this witness relies on the write delay after one, or on a
-//! fence (P9).
+//! fence (P9). It reads the record of the promotion gate (P14) from the primary's `lease`, which the operator's `driver` writes.
 
 mod api;
+mod driver;
 mod early_failover;
+mod lease;
+mod promotion;
 mod receivers;
 mod rejoin;
 mod status;
@@ -21,15 +24,18 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 pub use self::api::CloudNativePgSettings;
-use self::api::{ClusterApi, REQUEST_TIMEOUT, TIMED_OUT};
+use self::api::{ClusterApi, REQUEST_TIMEOUT, TIMED_OUT, promptly};
+pub use self::driver::GateDriver;
 use self::early_failover::Evidence;
+use self::lease::PrimaryLease;
 use self::receivers::{Receiver, Receivers};
 use self::rejoin::Rejoin;
 pub use self::status::fuzz_status;
 use self::status::{ClusterStatus, Verdict};
 use crate::StandbyRepairs;
+use crate::postgres::promote::Situation;
 use crate::postgres::settings::{LEASE_DURATION, PostgresSettings, Primary, ServerInstance};
-use crate::postgres::{Confirmation, EarlyFailover, Witness};
+use crate::postgres::{Approvals, Confirmation, EarlyFailover, GateState, Witness};
 
 /// What `cairn doctor` reports about CloudNativePG.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -69,7 +75,7 @@ impl CloudNativePg {
     }
 
     /// A slow API server may still respond while the standbys are queried, because they confirm nothing while one is offline.
-    async fn confirm(&self, primary: &Primary) -> Result<(), String> {
+    async fn confirm(&self, primary: &Primary) -> Result<Confirmation, String> {
         let mut current = std::pin::pin!(self.refresh_status());
         if let Ok(result) = timeout(REQUEST_TIMEOUT, &mut current).await {
             return self.confirm_with(result, primary).await;
@@ -77,12 +83,12 @@ impl CloudNativePg {
         tokio::select! {
             biased;
             result = &mut current => self.confirm_with(result, primary).await,
-            Ok(()) = self.confirm_with(Err(TIMED_OUT.to_owned()), primary) => Ok(()),
+            Ok(confirmation) = self.confirm_with(Err(TIMED_OUT.to_owned()), primary) => Ok(confirmation),
         }
     }
 
     /// Without a current status, the last one names the standbys and can still refuse.
-    async fn confirm_with(&self, current: Result<ClusterStatus, String>, primary: &Primary) -> Result<(), String> {
+    async fn confirm_with(&self, current: Result<ClusterStatus, String>, primary: &Primary) -> Result<Confirmation, String> {
         let address = primary.endpoint.address.ok_or("a server on a Unix socket is not a CloudNativePG instance")?.ip();
         let (status, api_error) = match current {
             Ok(status) => (status, None),
@@ -94,9 +100,11 @@ impl CloudNativePg {
                 (status, Some(error))
             }
         };
+        status.lease.admit(primary.instance)?;
+        let confirmation = Confirmation { remaining: LEASE_DURATION, approvals: approvals(&status) };
         let doubt = match (status.verdict(address), api_error) {
             (Verdict::Refused(reason), _) => return Err(reason),
-            (Verdict::Confirmed, None) => return Ok(()),
+            (Verdict::Confirmed, None) => return Ok(confirmation),
             (Verdict::FailoverPending, None) => "CloudNativePG has started a failover".to_owned(),
             (_, Some(error)) => error,
         };
@@ -109,12 +117,28 @@ impl CloudNativePg {
                 None => return Err(format!("{doubt}, and only {streaming} of {needed} standbys stream from this server")),
             }
         }
-        Ok(())
+        Ok(confirmation)
+    }
+
+    /// The gate needs early failover, so other gateways disregard a record that no operator maintains.
+    async fn lease(&self) -> Result<PrimaryLease, String> {
+        if self.voting_zone.is_none() {
+            return Ok(PrimaryLease::default());
+        }
+        // Older charts do not permit the request. Once there was a record, a refusal does not mean that it is gone.
+        let is_required = self.last.lock().as_ref().is_some_and(|(_, last)| last.lease.has_record());
+        self.api.lease(is_required).await
+    }
+
+    async fn status_with_lease(&self) -> Result<ClusterStatus, String> {
+        let (mut status, lease) = futures::try_join!(self.api.status_within_lease(), self.lease())?;
+        status.lease = lease;
+        Ok(status)
     }
 
     async fn refresh_status(&self) -> Result<ClusterStatus, String> {
         let requested = Instant::now();
-        let status = self.api.status_within_lease().await?;
+        let status = self.status_with_lease().await?;
         if requested.elapsed() < REQUEST_TIMEOUT && self.is_api_failing.swap(false, Ordering::Relaxed) {
             tracing::info!("the CloudNativePG Cluster is readable again");
         }
@@ -159,9 +183,18 @@ impl CloudNativePg {
     }
 }
 
+/// For the Cluster's current primary.
+fn approvals(status: &ClusterStatus) -> Option<Approvals> {
+    status.lease.record().map(|record| Approvals { record: record.clone(), server: status.current_primary.clone() })
+}
+
 impl Witness for CloudNativePg {
     fn leader_lease_remaining(&self, primary: Primary) -> BoxFuture<'_, Result<Confirmation, String>> {
-        Box::pin(async move { self.confirm(&primary).await.map(|()| LEASE_DURATION.into()) })
+        Box::pin(async move { self.confirm(&primary).await })
+    }
+
+    fn gate(&self) -> BoxFuture<'_, GateState> {
+        Box::pin(async move { self.gate_state().await.unwrap_or_else(GateState::Unknown) })
     }
 
     fn namespace(&self) -> Option<&str> {
@@ -170,8 +203,11 @@ impl Witness for CloudNativePg {
 
     fn next_election_consults(&self, primary: Primary, standbys: usize) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            let (status, is_unfenced) = futures::join!(self.api.status(), self.is_unfenced());
+            let (status, is_unfenced) = futures::join!(promptly(self.status_with_lease()), self.is_unfenced());
             let (Some(address), Ok(status), true) = (primary.endpoint.address, status, is_unfenced) else { return false };
+            if status.lease.fence().is_some() || approvals(&status).is_some_and(|it| !it.allow_standby_reads(&primary)) {
+                return false;
+            }
             let compares_all = status.is_strict && status.has_failover_quorum && status.is_any_one;
             compares_all && status.standby_count() == standbys && status.verdict(address.ip()) == Verdict::Confirmed
         })
@@ -207,6 +243,14 @@ impl Witness for CloudNativePg {
 
     fn is_strict(&self) -> BoxFuture<'_, Option<bool>> {
         Box::pin(async move { self.api.status().await.ok().map(|status| status.is_strict) })
+    }
+
+    fn situation(&self) -> BoxFuture<'_, Result<Situation, String>> {
+        Box::pin(self.read_situation())
+    }
+
+    fn promote<'a>(&'a self, situation: &'a Situation, server: &'a str) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(self.request_override(situation, server))
     }
 }
 

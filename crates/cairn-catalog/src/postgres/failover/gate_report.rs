@@ -62,8 +62,13 @@ pub struct ReportSession {
 impl ReportSession {
     /// Opens a session, which occupies one of the server's `max_wal_senders`.
     pub async fn connect(login: &ServerLogin) -> Result<Self, String> {
-        let failed = |error: io::Error| format!("cannot connect to {}:{}: {error}", login.host, login.port);
-        let mut stream = TcpStream::connect((login.host.as_str(), login.port)).await.map_err(failed)?;
+        Self::connect_at(login, &login.host).await
+    }
+
+    /// The same at another address. The server's certificate must still have the login's host.
+    pub(super) async fn connect_at(login: &ServerLogin, address: &str) -> Result<Self, String> {
+        let failed = |error: io::Error| format!("cannot connect to {address}:{}: {error}", login.port);
+        let mut stream = TcpStream::connect((address, login.port)).await.map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
         if let Some(tls) = &login.tls {
             stream.write_all(&SSL_REQUEST).await.map_err(failed)?;

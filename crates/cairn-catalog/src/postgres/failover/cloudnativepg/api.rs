@@ -1,6 +1,7 @@
-//! The requests to the Kubernetes API server, for one Cluster and the ConfigMap with its failover record.
+//! The requests to the Kubernetes API server, for one Cluster, its Lease and the ConfigMap with its failover record.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use tokio::time::timeout;
 
+use super::lease::PrimaryLease;
 use super::status::ClusterStatus;
 use crate::postgres::settings::LEASE_DURATION;
 use crate::postgres::tls::TlsSettings;
@@ -20,6 +22,8 @@ use crate::postgres::tls::TlsSettings;
 /// Two requests that time out, and the interval between heartbeats, fit in a lease.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) const TIMED_OUT: &str = "the Kubernetes API server does not respond within 1 s";
+/// CloudNativePG has no setting for it.
+pub(super) const POSTGRESQL_PORT: u16 = 5432;
 /// The maximum size of a response, in bytes. etcd stores at most 1.5 MiB for a resource.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
@@ -58,11 +62,18 @@ struct ConfigMap {
     other: Map<String, Value>,
 }
 
+/// The pod of an instance.
+pub(super) struct Pod {
+    pub address: Option<IpAddr>,
+    pub is_deleted: bool,
+}
+
 pub(super) struct ClusterApi {
     client: Client,
     cluster: String,
     path: String,
     record_path: String,
+    lease_path: String,
     /// Read for each request, because the kubelet rotates the token.
     token_file: Option<PathBuf>,
 }
@@ -75,6 +86,7 @@ impl ClusterApi {
         let (namespace, name) = names.ok_or_else(|| format!("{cluster:?} does not name a Cluster: write NAMESPACE/NAME"))?;
         let path = format!("/apis/postgresql.cnpg.io/v1/namespaces/{namespace}/clusters/{name}");
         let record_path = format!("/api/v1/namespaces/{namespace}/configmaps/{}", config_map_name(name));
+        let lease_path = format!("/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases/{name}");
         let origin = settings.api_server.trim().parse().ok().and_then(|uri| Origin::of(&uri).ok());
         let origin = origin.ok_or("the API server's URL is invalid: write https://HOST:PORT")?;
         let (mut tls, mut token_file) = (None, None);
@@ -85,16 +97,21 @@ impl ClusterApi {
             authorization(token_file.insert(settings.credentials.join("token")))?;
         }
         let client = Client::new(Server::tcp(&origin, tls), Limits::new(LEASE_DURATION, RESPONSE_BYTES_MAX));
-        Ok(Self { client, cluster, path, record_path, token_file })
+        Ok(Self { client, cluster, path, record_path, lease_path, token_file })
     }
 
     pub(super) fn namespace(&self) -> Option<&str> {
         self.cluster.split('/').next()
     }
 
+    pub(super) fn name(&self) -> &str {
+        self.cluster.rsplit('/').next().unwrap_or_default()
+    }
+
     /// A `GET` is a linearizable read, because it names no resource version.
     async fn send(&self, method: Method, path: &str, body: Vec<u8>) -> Result<Response<Bytes>, String> {
-        let request = Request::builder().method(method).uri(path).header(CONTENT_TYPE, "application/json");
+        let content_type = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
+        let request = Request::builder().method(method).uri(path).header(CONTENT_TYPE, content_type);
         let mut request = request.body(Bytes::from(body)).map_err(|error| error.to_string())?;
         if let Some(file) = self.token_file.clone() {
             let value = tokio::task::spawn_blocking(move || authorization(&file)).await.map_err(|error| error.to_string())??;
@@ -158,6 +175,65 @@ impl ClusterApi {
         self.replace(changed, stored.record.clone()).await
     }
 
+    /// Returns the default if the Lease does not exist, or if it is forbidden and not required.
+    pub(super) async fn lease(&self, is_required: bool) -> Result<PrimaryLease, String> {
+        let response = self.send(Method::GET, &self.lease_path, Vec::new()).await?;
+        match response.status() {
+            StatusCode::OK => PrimaryLease::parse(response.body()),
+            StatusCode::NOT_FOUND => Ok(PrimaryLease::default()),
+            StatusCode::FORBIDDEN if !is_required => Ok(PrimaryLease::default()),
+            _ => Err(failure(&response)),
+        }
+    }
+
+    pub(super) async fn replace_lease(&self, lease: &PrimaryLease) -> Result<bool, String> {
+        self.write(Method::PUT, &self.lease_path, lease.resource()).await
+    }
+
+    /// A dry run of [`Self::replace_lease`].
+    pub(super) async fn try_lease(&self, lease: &PrimaryLease) -> Result<bool, String> {
+        self.write(Method::PUT, &format!("{}?dryRun=All", self.lease_path), lease.resource()).await
+    }
+
+    pub(super) async fn patch_status(&self, patch: &Value) -> Result<bool, String> {
+        self.write(Method::PATCH, &format!("{}/status", self.path), patch).await
+    }
+
+    /// Returns false unless the resource still has the version in `body`.
+    async fn write(&self, method: Method, path: &str, body: &Value) -> Result<bool, String> {
+        let response = self.send(method, path, body.to_string().into_bytes()).await?;
+        match response.status() {
+            StatusCode::OK => Ok(true),
+            StatusCode::CONFLICT | StatusCode::NOT_FOUND => Ok(false),
+            _ => Err(failure(&response)),
+        }
+    }
+
+    /// Reads from the core API group in the Cluster's namespace. `None` if the resource does not exist.
+    pub(super) async fn core(&self, resource: &str) -> Result<Option<Value>, String> {
+        let path = format!("/api/v1/namespaces/{}/{resource}", self.namespace().unwrap_or_default());
+        let response = self.send(Method::GET, &path, Vec::new()).await?;
+        match response.status() {
+            StatusCode::OK => {
+                serde_json::from_slice(response.body()).map_err(|error| format!("cannot parse {resource}: {error}"))
+            }
+            StatusCode::NOT_FOUND => Ok(None),
+            _ => Err(failure(&response)),
+        }
+    }
+
+    /// The Cluster's status has their addresses too, but CloudNativePG does not update it during an election.
+    pub(super) async fn pods(&self) -> Result<BTreeMap<String, Pod>, String> {
+        let resource = format!("pods?labelSelector=cnpg.io/cluster%3D{},cnpg.io/podRole%3Dinstance", self.name());
+        let list = self.core(&resource).await?.unwrap_or_default();
+        let pods = list["items"].as_array().into_iter().flatten().filter_map(|pod| {
+            let address = pod["status"]["podIP"].as_str().and_then(|address| address.parse().ok());
+            let is_deleted = !pod["metadata"]["deletionTimestamp"].is_null();
+            Some((pod["metadata"]["name"].as_str()?.to_owned(), Pod { address, is_deleted }))
+        });
+        Ok(pods.collect())
+    }
+
     fn record_error(&self, status: StatusCode) -> String {
         if status == StatusCode::FORBIDDEN {
             format!(
@@ -170,7 +246,13 @@ impl ClusterApi {
     }
 }
 
-async fn promptly<T>(request: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+/// The API server's message names a missing permission, or the admission policy.
+fn failure(response: &Response<Bytes>) -> String {
+    let status: Value = serde_json::from_slice(response.body()).unwrap_or_default();
+    format!("the Kubernetes API server returned {}: {}", response.status(), status["message"].as_str().unwrap_or("no details"))
+}
+
+pub(super) async fn promptly<T>(request: impl Future<Output = Result<T, String>>) -> Result<T, String> {
     timeout(REQUEST_TIMEOUT, request).await.map_err(|_| TIMED_OUT.to_owned())?
 }
 

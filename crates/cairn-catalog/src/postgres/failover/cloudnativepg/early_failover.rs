@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 
 use super::CloudNativePg;
-use super::api::StoredRecord;
+use super::api::{StoredRecord, promptly};
 use super::receivers::{Process, Receiver};
 use super::status::Verdict;
 use crate::postgres::EarlyFailover;
@@ -66,13 +66,16 @@ impl CloudNativePg {
         self.record().await.is_ok_and(|stored| stored.is_none_or(|stored| stored.record.fence().is_none()))
     }
 
-    /// Fails unless no fence can stand against this primary. Returns whether its predecessor is fenced.
+    /// Fails unless no fence can stand against this primary. Returns whether every lease on its predecessor has ended.
+    ///
+    /// The gate's driver relies on the order of the reads: the ConfigMap, and then the Lease.
     pub(super) async fn check_fence(&self, primary: &Primary) -> Result<bool, String> {
         self.evidence.lock().checked = None;
-        let record = match self.record().await {
-            Ok(stored) => {
+        let read = async { Ok::<_, String>((self.record().await?, promptly(self.lease()).await?)) };
+        let (record, lease) = match read.await {
+            Ok((stored, lease)) => {
                 self.void_later_primary(stored.as_ref(), timeline(primary)).await?;
-                self.without_votes(stored).await?
+                (self.without_votes(stored).await?, lease)
             }
             Err(_) if self.is_fence_excluded(primary).await => return Ok(false),
             Err(error) => return Err(format!("{error}, and the standbys have reconnected since the last check for a fence")),
@@ -84,7 +87,7 @@ impl CloudNativePg {
                 record.pod()
             ));
         }
-        Ok(record.fences(Timeline { number: own.number - 1, ..own }))
+        Ok(lease.admit(primary.instance)? || record.fences(Timeline { number: own.number - 1, ..own }))
     }
 
     /// A former primary that resumes its timeline makes a later one incomplete (P13).
@@ -108,7 +111,7 @@ impl CloudNativePg {
         self.receivers.query(&self.last_standbys(primary), primary).any(is_known).await
     }
 
-    /// Renews the evidence if that is due. The receivers must be queried before the record is read.
+    /// Renews the evidence if that is due. The receivers must be queried before the fences are read.
     pub(super) async fn note_receivers(&self, primary: &Primary) {
         if self.evidence.lock().checked.is_some_and(|checked| checked.elapsed() < CHECK_INTERVAL) {
             return;
@@ -118,7 +121,9 @@ impl CloudNativePg {
         let receivers: Vec<_> = self.receivers.query(&self.last_standbys(primary), primary).filter_map(streaming).collect().await;
         let Ok(stored) = self.record().await else { return };
         // A fence on an earlier primary leaves no room for votes against this one.
-        if self.without_votes(stored).await.is_ok_and(|record| !record.fences(timeline(primary))) {
+        if self.without_votes(stored).await.is_ok_and(|record| !record.fences(timeline(primary)))
+            && promptly(self.lease()).await.is_ok_and(|lease| lease.admit(primary.instance).is_ok())
+        {
             self.evidence.lock().receivers = receivers;
         }
     }

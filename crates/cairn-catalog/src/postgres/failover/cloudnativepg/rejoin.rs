@@ -17,6 +17,7 @@ use self::decisions::{Case, Comparison, Fault, REWIND_AFTER_S, Remedy, Successio
 use self::servers::{PrimaryState, Servers, Silence, StandbyState};
 use super::CloudNativePg;
 use super::api::StoredRecord;
+use crate::postgres::promote::Position;
 use crate::postgres::settings::{PostgresSettings, ServerInstance};
 use crate::{StandbyRepairs, StuckStandbys};
 
@@ -32,6 +33,18 @@ pub(super) struct Rejoin {
 impl Rejoin {
     pub(super) fn new(database: PostgresSettings) -> Self {
         Self { servers: Servers::new(database), stalls: Mutex::default(), repairs: Mutex::default() }
+    }
+
+    /// `None` if the server does not respond.
+    pub(super) async fn position(&self, address: IpAddr) -> Option<Position> {
+        if let Ok(standby) = self.servers.standby(address).await {
+            // It may have received more than it has replayed.
+            let wal_end = standby.is_replayed.then_some(standby.replayed);
+            return Some(Position { is_primary: false, timeline: Some(standby.timeline), wal_end });
+        }
+        let primary = self.servers.primary(address).await.ok()?;
+        let (timeline, wal_end) = (Some(primary.instance.timeline), Some(primary.flushed));
+        Some(Position { is_primary: true, timeline, wal_end })
     }
 }
 

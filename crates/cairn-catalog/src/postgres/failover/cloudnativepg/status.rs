@@ -6,8 +6,10 @@ use std::net::IpAddr;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::lease::PrimaryLease;
+
 /// The `targetPrimary` of a failover that has not yet elected an instance.
-const PENDING: &str = "pending";
+pub(super) const PENDING: &str = "pending";
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
@@ -21,11 +23,26 @@ pub(super) enum Verdict {
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct ClusterStatus {
     pub current_primary: String,
-    target_primary: String,
+    pub target_primary: String,
     /// Every instance that has a volume, including those without a pod.
     instance_names: BTreeSet<String>,
     instances_reported_state: BTreeMap<String, Instance>,
     diverged_instances: BTreeMap<String, Divergence>,
+    #[serde(rename = "systemID")]
+    system_id: String,
+    pub certificates: Certificates,
+    /// The Cluster's resource version.
+    #[serde(skip)]
+    pub version: String,
+    /// The Lease that a gateway has read together with the status.
+    #[serde(skip)]
+    pub lease: PrimaryLease,
+    /// From the spec: the Secret with the password of the catalog's owner, unless CloudNativePG generates it.
+    #[serde(skip)]
+    pub owner_secret: Option<String>,
+    /// From the spec: the number of instances.
+    #[serde(skip)]
+    size: Option<u64>,
     /// From the spec: commits wait for a standby even when all standbys are offline.
     #[serde(skip)]
     pub is_strict: bool,
@@ -35,6 +52,16 @@ pub(super) struct ClusterStatus {
     /// From the spec: any one standby acknowledges a commit, so that quorum consists of all standbys.
     #[serde(skip)]
     pub is_any_one: bool,
+}
+
+/// The names of Secrets.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Certificates {
+    #[serde(rename = "serverCASecret")]
+    pub authority: String,
+    #[serde(rename = "replicationTLSSecret")]
+    pub replication: String,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -59,10 +86,16 @@ impl ClusterStatus {
             status: ClusterStatus,
             #[serde(default)]
             spec: Value,
+            #[serde(default)]
+            metadata: Value,
         }
         let cluster: Cluster = serde_json::from_slice(resource).map_err(|error| format!("cannot parse the Cluster: {error}"))?;
         let setting = |name: &str| cluster.spec.pointer(&format!("/postgresql/synchronous/{name}")).unwrap_or(&Value::Null);
+        let mut bootstraps = cluster.spec["bootstrap"].as_object().into_iter().flatten();
         Ok(Self {
+            version: cluster.metadata["resourceVersion"].as_str().unwrap_or_default().to_owned(),
+            owner_secret: bootstraps.find_map(|(_, method)| method["secret"]["name"].as_str()).map(str::to_owned),
+            size: cluster.spec["instances"].as_u64(),
             is_strict: setting("method").is_string() && setting("dataDurability") != "preferred",
             has_failover_quorum: setting("failoverQuorum") == true,
             is_any_one: setting("method") == "any" && setting("number") == 1 && setting("maxStandbyNamesFromCluster").is_null(),
@@ -89,10 +122,25 @@ impl ClusterStatus {
         self.address_of(&self.current_primary).filter(|_| self.target_primary == self.current_primary)
     }
 
-    /// Every instance but the primary, with the address of its pod.
-    pub(super) fn others(&self) -> BTreeMap<String, Option<IpAddr>> {
+    /// Whether two of exactly three instances have each commit, as the promotion gate assumes.
+    pub(super) fn suits_gate(&self) -> bool {
+        self.size == Some(3) && self.is_strict && self.is_any_one
+    }
+
+    /// The system identifier, if the instances agree on one.
+    pub(super) fn system(&self) -> Option<i64> {
+        self.system_id.parse().ok()
+    }
+
+    /// Every instance, with the address of its pod.
+    pub(super) fn instances(&self) -> BTreeMap<String, Option<IpAddr>> {
         let names = self.instance_names.iter().chain(self.instances_reported_state.keys());
-        names.filter(|name| **name != self.current_primary).map(|name| (name.clone(), self.address_of(name))).collect()
+        names.map(|name| (name.clone(), self.address_of(name))).collect()
+    }
+
+    /// The same without the primary.
+    pub(super) fn others(&self) -> BTreeMap<String, Option<IpAddr>> {
+        self.instances().into_iter().filter(|(name, _)| *name != self.current_primary).collect()
     }
 
     /// The timelines of the standbys that CloudNativePG has stopped because they diverged. It does that from 1.31 on.

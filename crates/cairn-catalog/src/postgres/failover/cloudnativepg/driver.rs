@@ -1,0 +1,170 @@
+//! The driver of the promotion gate under CloudNativePG (P14, ADR 108). Every replica of Cairn's operator runs it.
+//!
+//! The chart's admission policy gives the primary Lease only to the approved instance, and an instance needs that Lease for its
+//! promotion. Each write requires the record and the fence that were read, so replicas can race or crash at any step.
+//!
+//! The driver never withdraws an approval. A withdrawal needs a response from the approved instance, and the driver can then make
+//! that instance the `targetPrimary` instead.
+
+mod overrides;
+mod survey;
+mod upkeep;
+
+use std::time::Duration;
+
+use cairn_types::failover::Timeline;
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use self::survey::{Quiescence, Survey};
+use super::api::{CloudNativePgSettings, ClusterApi};
+use super::lease::PrimaryLease;
+use super::status::{ClusterStatus, PENDING};
+use crate::postgres::gate::{self, Decision, Observation, Record, Refusal};
+
+/// The pauses between two rounds: during an election, otherwise, and without a record.
+const ELECTION_INTERVAL: Duration = Duration::from_millis(200);
+const INTERVAL: Duration = Duration::from_millis(500);
+const IDLE_INTERVAL: Duration = Duration::from_secs(2);
+/// How long the gate waits for a silent server, before it replaces CloudNativePG's choice.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// How often the same error is logged.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Approves the promotions of one Cluster.
+pub struct GateDriver {
+    api: ClusterApi,
+}
+
+/// What one replica remembers of the running election.
+#[derive(Default)]
+struct Election {
+    quiescence: Quiescence,
+    /// The candidate for which a response is missing, and since when.
+    stalled: Option<(String, Instant)>,
+}
+
+impl GateDriver {
+    /// Returns an error message if a setting or a credential is invalid.
+    pub fn new(settings: &CloudNativePgSettings) -> Result<Self, String> {
+        Ok(Self { api: ClusterApi::new(settings)? })
+    }
+
+    /// Never returns.
+    pub async fn run(self) {
+        futures::join!(self.follow_elections(), self.maintain_record());
+    }
+
+    async fn follow_elections(&self) {
+        let (mut election, mut errors) = (Election::default(), Errors::default());
+        loop {
+            let pause = self.elect(&mut election).await;
+            sleep(errors.log(pause).unwrap_or(INTERVAL)).await;
+        }
+    }
+
+    /// Returns the pause before the next round.
+    async fn elect(&self, election: &mut Election) -> Result<Duration, String> {
+        let lease = self.api.lease(false).await?;
+        let Some(record) = lease.record() else { return Ok(IDLE_INTERVAL) };
+        let status = self.api.status_within_lease().await?;
+        if status.current_primary.is_empty() {
+            return Ok(IDLE_INTERVAL);
+        }
+        let candidate = &status.target_primary;
+        if *candidate == record.approved.server {
+            *election = Election::default();
+            if lease.fence().is_some() && self.pending_override().await?.is_none() {
+                self.change(&lease, |lease| lease.set_fence(false)).await?;
+            }
+            return Ok(if lease.holder().is_some() { INTERVAL } else { ELECTION_INTERVAL });
+        }
+        let Some(fence) = lease.fence() else {
+            self.change(&lease, |lease| lease.set_fence(true)).await?;
+            return Ok(Duration::ZERO);
+        };
+        if candidate == PENDING && status.current_primary == record.approved.server {
+            election.stalled = None;
+            return Ok(ELECTION_INTERVAL);
+        }
+        // The fence of an early failover proves that every lease has ended (P9). It must be read after the gate's own fence.
+        let timeline = Timeline { system: record.system, number: record.approved.timeline };
+        let is_voted = self.api.record(true).await?.is_some_and(|stored| stored.record.fences(timeline));
+        let survey = self.survey(&status, Some(candidate)).await?;
+        let is_fenced = election.quiescence.observe(fence, &survey, 2) || is_voted;
+        let observation = Observation { candidate, is_fenced, has_standing_permits: true, reports: &survey.reports };
+        let successor = match gate::decide(record, &observation) {
+            Decision::Approve(approved) => {
+                if self.change(&lease, |lease| lease.approve(&approved)).await? {
+                    tracing::info!(pod = candidate, timeline = approved.approved.timeline, "approved a promotion");
+                }
+                return Ok(ELECTION_INTERVAL);
+            }
+            Decision::Refuse(Refusal::NotFenced) if survey.standbys().count() >= 2 => {
+                election.stalled = None;
+                return Ok(ELECTION_INTERVAL);
+            }
+            Decision::Refuse(Refusal::Behind(server) | Refusal::WrongTimeline(server)) => server,
+            Decision::Revoke(_) | Decision::Restart(_) | Decision::Withdraw(_) => record.approved.server.clone(),
+            Decision::Keep | Decision::Refuse(_) => {
+                let since = election.stalled.take().filter(|(earlier, _)| earlier == candidate).map(|(_, since)| since);
+                if election.stalled.insert((candidate.clone(), since.unwrap_or_else(Instant::now))).1.elapsed() < PATIENCE {
+                    return Ok(INTERVAL);
+                }
+                fallback(record, &status, &survey).clone()
+            }
+        };
+        if successor != *candidate && self.redirect(&status, &successor).await? {
+            election.stalled = None;
+            tracing::warn!(refused = candidate, successor, "refused a promotion, and replaced the targetPrimary");
+        }
+        Ok(ELECTION_INTERVAL)
+    }
+
+    /// Changes the Lease. Returns false if its record or its fence has changed since `read`.
+    async fn change(&self, read: &PrimaryLease, change: impl Fn(&mut PrimaryLease)) -> Result<bool, String> {
+        let mut lease = read.clone();
+        // The holder renews the Lease every second.
+        for _ in 0..3 {
+            change(&mut lease);
+            if self.api.replace_lease(&lease).await? {
+                return Ok(true);
+            }
+            lease = self.api.lease(true).await?;
+            if !lease.continues(read) {
+                break;
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns false if the Cluster has changed since `status`.
+    async fn redirect(&self, status: &ClusterStatus, pod: &str) -> Result<bool, String> {
+        let patch = json!({ "metadata": { "resourceVersion": status.version }, "status": { "targetPrimary": pod } });
+        self.api.patch_status(&patch).await
+    }
+}
+
+/// The `targetPrimary` while nothing can be approved. The approved instance starts only as the target, and needs no proof.
+/// CloudNativePG recreates a missing pod only while the target is its `currentPrimary`.
+fn fallback<'a>(record: &'a Record<String>, status: &'a ClusterStatus, survey: &Survey) -> &'a String {
+    if survey.active.contains(&record.approved.server) { &record.approved.server } else { &status.current_primary }
+}
+
+/// Logs the errors of a loop, without repeating one in every round.
+#[derive(Default)]
+struct Errors(Option<(String, Instant)>);
+
+impl Errors {
+    fn log<T>(&mut self, result: Result<T, String>) -> Option<T> {
+        let error = match result {
+            Ok(value) => return Some(value),
+            Err(error) => error,
+        };
+        if self.0.as_ref().is_none_or(|(last, at)| *last != error || at.elapsed() > LOG_INTERVAL) {
+            tracing::warn!(error, "a round of the promotion gate failed; retrying");
+            self.0 = Some((error, Instant::now()));
+        }
+        None
+    }
+}

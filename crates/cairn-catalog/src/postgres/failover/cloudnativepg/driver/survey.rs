@@ -1,0 +1,232 @@
+//! Queries the instances with the credentials that CloudNativePG has made for them, and proves that every lease has ended.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use tokio::time::{Instant, timeout};
+use tokio_postgres::Config;
+use tokio_postgres::config::SslMode;
+use tokio_rustls::rustls::ClientConfig;
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
+
+use super::super::api::POSTGRESQL_PORT;
+use super::super::status::ClusterStatus;
+use super::GateDriver;
+use crate::postgres::decisions::Lsn;
+use crate::postgres::failure::describe;
+use crate::postgres::gate::{Incarnation, Report};
+use crate::postgres::settings::LEASE_DURATION;
+use crate::postgres::tls::TlsSettings;
+use crate::postgres::{ReportSession, ServerLogin};
+
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// For clocks that run at different rates.
+const LEASE_MARGIN: Duration = Duration::from_millis(100);
+/// The view has a row from when a WAL receiver has connected until it exits.
+const RECEIVERS: &str = "SELECT pid FROM pg_stat_wal_receiver";
+const IS_SETTLED: &str = "SELECT NOT cairn.is_held() AND cairn.may_lack() = 0";
+
+pub(super) struct Survey {
+    started: Instant,
+    ended: Instant,
+    pub reports: Vec<Report<String>>,
+    /// The instances that have failed to respond, with the error.
+    pub silent: BTreeMap<String, String>,
+    /// The instances whose pod is not being deleted.
+    pub active: BTreeSet<String>,
+    /// The instances that have a connected WAL receiver.
+    pub receiving: BTreeSet<String>,
+}
+
+impl Survey {
+    pub(super) fn standbys(&self) -> impl Iterator<Item = &Report<String>> {
+        self.reports.iter().filter(|report| !report.is_primary)
+    }
+
+    pub(super) fn report(&self, server: &str) -> Option<&Report<String>> {
+        self.reports.iter().find(|report| report.server == server)
+    }
+}
+
+/// Each standby's incarnation and received position.
+type Marks = BTreeMap<String, (Incarnation, Option<Lsn>)>;
+
+/// The proof that no gateway has a lease, or can take one behind a fence.
+///
+/// A gateway that cannot read the fence still renews its lease while the standbys stream, and takes a new one while a WAL receiver
+/// that it knows is running (P9). The standbys must therefore have lost their receivers, and have received nothing for a lease.
+#[derive(Default)]
+pub(super) struct Quiescence(Option<(String, Marks, Instant)>);
+
+impl Quiescence {
+    /// Whether that held when the survey began, on the word of at least `needed` standbys. The survey followed the fence.
+    pub(super) fn observe(&mut self, fence: &str, survey: &Survey, needed: usize) -> bool {
+        let stopped = survey.standbys().filter(|report| !survey.receiving.contains(&report.server));
+        let marks: Marks = stopped.map(|report| (report.server.clone(), (report.incarnation, report.received))).collect();
+        if marks.len() < needed {
+            return false;
+        }
+        if let Some((_, _, since)) = self.0.as_ref().filter(|(earlier, known, _)| earlier == fence && *known == marks) {
+            return survey.started >= *since + LEASE_DURATION + LEASE_MARGIN;
+        }
+        self.0 = Some((fence.to_owned(), marks, survey.ended));
+        false
+    }
+}
+
+impl GateDriver {
+    /// With a `candidate`, it waits for no third server once that one and two standbys have responded.
+    pub(super) async fn survey(&self, status: &ClusterStatus, candidate: Option<&str>) -> Result<Survey, String> {
+        let started = Instant::now();
+        let (pods, tls) = futures::try_join!(self.api.pods(), self.tls(status))?;
+        let login = &ServerLogin {
+            host: self.host(),
+            port: POSTGRESQL_PORT,
+            database: "postgres".to_owned(),
+            user: "streaming_replica".to_owned(),
+            password: None,
+            tls: Some(tls),
+            requires_tls: true,
+        };
+        let pods = &pods;
+        let mut queries: FuturesUnordered<_> = status
+            .instances()
+            .into_keys()
+            .map(|name| async move {
+                let address = pods.get(&name).and_then(|pod| pod.address);
+                // A pod's status can show an address that another pod has by now.
+                let address = address.filter(|_| pods.values().filter(|pod| pod.address == address).count() == 1);
+                let result = timeout(TIMEOUT, query(login, &name, address)).await;
+                (name, result.unwrap_or_else(|_| Err("it does not respond".to_owned())))
+            })
+            .collect();
+        let active = pods.iter().filter(|(_, pod)| !pod.is_deleted).map(|(name, _)| name.clone()).collect();
+        let mut survey =
+            Survey { started, ended: started, reports: Vec::new(), silent: BTreeMap::new(), active, receiving: BTreeSet::new() };
+        while let Some((name, result)) = queries.next().await {
+            match result {
+                Ok((report, is_receiving)) => {
+                    survey.reports.push(report);
+                    survey.receiving.extend(is_receiving.then_some(name));
+                }
+                Err(error) => drop(survey.silent.insert(name, error)),
+            }
+            if survey.standbys().count() >= 2 && candidate.is_some_and(|candidate| survey.report(candidate).is_some()) {
+                break;
+            }
+        }
+        survey.reports.sort_by(|one, other| one.server.cmp(&other.server));
+        Ok(Survey { ended: Instant::now(), ..survey })
+    }
+
+    /// Whether this primary has neither a hold nor a pending review. Only the catalog's owner can find out.
+    pub(super) async fn is_settled(&self, status: &ClusterStatus, primary: IpAddr) -> Result<bool, String> {
+        let secret = status.owner_secret.clone().unwrap_or_else(|| format!("{}-app", self.api.name()));
+        let ([password], tls) = futures::try_join!(self.secret(&secret, ["password"]), self.tls(status))?;
+        let mut config = Config::new();
+        config.host(self.host()).hostaddr(primary).port(POSTGRESQL_PORT).ssl_mode(SslMode::Require);
+        config.user("cairn").password(password).dbname("cairn");
+        let read = async {
+            let (client, connection) = config.connect(tls).await?;
+            // The connection ends when the client is dropped.
+            let (row, _) = futures::join!(async move { client.query_typed_one(IS_SETTLED, &[]).await }, connection);
+            row?.try_get(0)
+        };
+        let result = timeout(TIMEOUT, read).await.map_err(|_| "the primary does not respond")?;
+        result.map_err(|error| format!("cannot read the catalog: {}", describe(&error)))
+    }
+
+    /// A name in the certificate of every instance.
+    fn host(&self) -> String {
+        format!("{}-rw", self.api.name())
+    }
+
+    /// Read for each survey, because CloudNativePG renews the certificates.
+    async fn tls(&self, status: &ClusterStatus) -> Result<TlsSettings, String> {
+        let (authority, client) = (&status.certificates.authority, &status.certificates.replication);
+        let ([authority], [certificate, key]) =
+            futures::try_join!(self.secret(authority, ["ca.crt"]), self.secret(client, ["tls.crt", "tls.key"]))?;
+        let trusted = TlsSettings::trusting(&authority).map_err(|error| error.to_string())?;
+        let mut config = Arc::unwrap_or_clone(trusted.config());
+        let identity =
+            identity(&certificate, &key, &config).ok_or_else(|| format!("the Secret {client} has no usable certificate"))?;
+        config.client_auth_cert_resolver = Arc::new(identity);
+        Ok(TlsSettings::with_config(config))
+    }
+
+    async fn secret<const COUNT: usize>(&self, name: &str, keys: [&str; COUNT]) -> Result<[Vec<u8>; COUNT], String> {
+        let secret = self.api.core(&format!("secrets/{name}")).await?.ok_or_else(|| format!("there is no Secret {name}"))?;
+        let values = keys.map(|key| secret["data"][key].as_str().and_then(|value| BASE64_STANDARD.decode(value).ok()));
+        if values.contains(&None) {
+            return Err(format!("the Secret {name} must have {}", keys.join(" and ")));
+        }
+        Ok(values.map(Option::unwrap_or_default))
+    }
+}
+
+fn identity(certificate: &[u8], key: &[u8], config: &ClientConfig) -> Option<SingleCertAndKey> {
+    let chain = CertificateDer::pem_slice_iter(certificate).collect::<Result<_, _>>().ok()?;
+    Some(CertifiedKey::from_der(chain, PrivateKeyDer::from_pem_slice(key).ok()?, config.crypto_provider()).ok()?.into())
+}
+
+/// Returns the report, and whether a WAL receiver was connected before it.
+async fn query(login: &ServerLogin, name: &str, address: Option<IpAddr>) -> Result<(Report<String>, bool), String> {
+    let session = ReportSession::connect_at(login, &address.ok_or("it has no running pod")?.to_string()).await?;
+    let is_receiving = !session.rows(RECEIVERS).await?.is_empty();
+    Ok((session.report(name.to_owned()).await?, is_receiving))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Two standbys at this position, queried from `second` on for half a second.
+    fn survey(origin: Instant, second: u64, received: Lsn, receiving: &[&str]) -> Survey {
+        let report = |server: &str| Report {
+            server: server.to_owned(),
+            incarnation: 1,
+            system: 7,
+            is_primary: false,
+            is_waiting_for_wal: false,
+            received: Some(received),
+            replayed: 0,
+            timeline: 1,
+            newest_timeline: 1,
+        };
+        let started = origin + Duration::from_secs(second);
+        Survey {
+            started,
+            ended: started + Duration::from_millis(500),
+            reports: vec![report("db-2"), report("db-3")],
+            silent: BTreeMap::new(),
+            active: BTreeSet::new(),
+            receiving: receiving.iter().map(|name| (*name).to_owned()).collect(),
+        }
+    }
+
+    /// P14
+    #[test]
+    fn leases_have_ended_once_both_standbys_were_cut_off_for_a_lease_behind_one_fence() {
+        let (origin, mut quiescence) = (Instant::now(), Quiescence::default());
+        for (second, fence, received, receiving, expected) in [
+            (0, "a", 10, ["db-3"].as_slice(), false),
+            (4, "a", 10, &["db-3"], false),
+            (5, "a", 10, &[], false),
+            (8, "a", 10, &[], false),
+            (9, "a", 10, &[], true),
+            (10, "a", 20, &[], false),
+            (14, "b", 20, &[], false),
+            (18, "b", 20, &[], true),
+        ] {
+            assert_eq!(quiescence.observe(fence, &survey(origin, second, received, receiving), 2), expected, "{second}");
+        }
+    }
+}

@@ -1,0 +1,146 @@
+"""The promotion gate (P14) with the real CloudNativePG operator and the chart's admission policy."""
+
+import json
+from collections.abc import Callable
+from typing import Any
+
+import release
+from client import BUCKET
+from commands import get, kubectl, report, wait_for
+from node import Node
+from scenario import (
+    Phase,
+    Scenario,
+    admin,
+    documented,
+    failover_record,
+    node_of,
+    node_of_cloudnativepg_leader,
+    primary,
+    psql,
+    set_target,
+    timeline,
+)
+from test_failover import FAILOVER_MAX, FAILOVER_WITH_LEADER_MAX
+from test_standbys import GUIDE, cluster_status, name, send, standbys, wait_until_all_follow, without_replication
+
+POSTMASTER = '$(head -1 "$PGDATA/postmaster.pid")'
+
+
+def record() -> Any:
+    return json.loads(get("lease/cairn-catalog")["metadata"].get("annotations", {}).get("cairn/approval", "null"))
+
+
+def catalog_status() -> Any:
+    return json.loads(admin("--json catalog status"))
+
+
+def wait_until_healthy() -> None:
+    wait_until_all_follow()
+    wait_for("the fence to go", lambda: not failover_record())
+    wait_for("a healthy Cluster", lambda: cluster_status()["phase"] == "Cluster in healthy state")
+
+
+class Gate(Scenario):
+    def setUp(self) -> None:
+        super().setUp()
+        wait_for("the gate", lambda: catalog_status()["gate"]["state"] == "protected", 120)
+
+    def assert_readable(self, key: str) -> None:
+        self.assertEqual(self.s3.get_object(Bucket=BUCKET, Key=key)["Body"].read(), bytes(40_000))
+
+    def refuse_lagging_standby(self) -> None:
+        old, (behind, ahead), before = primary(), standbys(), timeline()
+        title = "a wrong targetPrimary"
+        with self.under_load(title) as phases, without_replication(behind, old):
+            self.write("not-on-the-target")
+            phases.append(Phase(title, writes_max=FAILOVER_MAX))
+            set_target(behind, "Switchover in progress")
+            wait_for("a new primary", lambda: name(primary()) != name(old), 90)
+            self.assertEqual(name(primary()), name(ahead))
+        self.assert_readable("not-on-the-target")
+        self.assertEqual(timeline(), before + 1)
+
+    def refuse_without_second_server(self) -> None:
+        """The only standby with the write accepts no connection, and the old primary stops for the switchover."""
+        old, (behind, ahead) = primary(), standbys()
+        with self.under_load("a wrong targetPrimary, and a silent standby"), without_replication(behind, old):
+            self.write("only-on-silent-servers")
+            send(ahead, "STOP", POSTMASTER)
+            try:
+                set_target(behind, "Switchover in progress")
+                wait_for("another targetPrimary", lambda: cluster_status()["targetPrimary"] != name(behind), 90)
+                self.assertEqual(psql(behind, "SELECT pg_is_in_recovery()"), "t")
+            finally:
+                send(ahead, "CONT", POSTMASTER)
+            self.assert_readable("only-on-silent-servers")
+            self.write()
+
+    def lose_primary(self, fault: Callable[[Node], None], recovery: Callable[[Node], None]) -> None:
+        node = node_of(primary())
+        operators = [node_of(pod) for pod in get("pods --selector=app.kubernetes.io/component=operator")["items"]]
+        self.assertEqual(len(set(operators)), 2, "the operator's replicas share a zone")
+        has_leader = node_of_cloudnativepg_leader() == node
+        title = f"{fault.__name__} {node.name} (primary{', leader' * has_leader}{', operator' * (node in operators)})"
+        with self.under_load(title, node) as phases:
+            phases.append(Phase(title, writes_max=FAILOVER_WITH_LEADER_MAX if has_leader else FAILOVER_MAX))
+            fault(node)
+            try:
+                wait_for("a primary on another node", lambda: node_of(primary()) != node, 120)
+                self.write()
+            finally:
+                recovery(node)
+            wait_until_all_follow()
+
+    def drain_primary(self) -> None:
+        node = node_of(primary())
+        title = f"drain {node.name} (primary)"
+        with self.under_load(title, node) as phases:
+            phases.append(Phase(title, writes_max=FAILOVER_MAX))
+            try:
+                documented("operations/kubernetes.md", "drain a node", f"NODE={node.name}")
+                self.write()
+                self.assertNotEqual(node_of(primary()), node)
+            finally:
+                kubectl(f"uncordon {node.name}")
+
+    def test_elections(self) -> None:
+        first = record()["first_timeline"]
+        checks = {
+            "wrong target": self.refuse_lagging_standby,
+            "kill": lambda: self.lose_primary(Node.kill, Node.start),
+            "partition": lambda: self.lose_primary(Node.cut, Node.heal),
+            "drain": self.drain_primary,
+            "silent standby": self.refuse_without_second_server,
+        }
+        for title, check in checks.items():
+            with self.subTest(title):
+                wait_until_healthy()
+                check()
+                found = record()
+                self.assertEqual(found["first_timeline"], first, "the chain of approvals is broken")
+                self.assertEqual((found["approved"]["server"], found["approved"]["timeline"]), (name(primary()), timeline()))
+
+    def test_override(self) -> None:
+        """Two instances are stopped, and the administrator promotes the third. Afterwards, the gate is turned off."""
+        self.write("before-the-override")
+        wait_until_healthy()
+        chosen, stopped = (name(pod) for pod in standbys())
+        others = [name(primary()), stopped]
+        kubectl("annotate clusters/cairn-catalog", f"cnpg.io/fencedInstances={json.dumps(others)}")
+        wait_for("the preview", lambda: admin(f"catalog promote {chosen}"), 120)
+        report(admin(f"catalog promote {chosen} --apply"))
+        self.assertEqual((record()["approved"]["server"], sorted(record()["excluded"])), (chosen, sorted(others)))
+        wait_for("the promotion", lambda: name(primary()) == chosen, 120)
+        kubectl("annotate clusters/cairn-catalog cnpg.io/fencedInstances-")
+        for other in others:
+            documented(GUIDE, "replace a standby", f"POD={other}")
+            wait_for(f"the readmission of {other}", lambda other=other: other not in record()["excluded"], 180)
+        wait_until_all_follow()
+        self.assert_readable("before-the-override")
+        self.write()
+        self.assertTrue(catalog_status()["mayLack"], "an override needs a review (P5)")
+        release.decline_promotion_gate()
+        self.assertEqual(get("validatingadmissionpolicies")["items"], [])
+        wait_for("the status", lambda: catalog_status()["gate"]["state"] == "unavailable", 60)
+        self.write()
