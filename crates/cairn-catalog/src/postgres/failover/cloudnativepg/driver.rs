@@ -68,7 +68,8 @@ impl GateDriver {
         let lease = self.api.lease(false).await?;
         let Some(record) = lease.record() else { return Ok(IDLE_INTERVAL) };
         let status = self.api.status_within_lease().await?;
-        if status.current_primary.is_empty() {
+        // The other loop deletes such a record.
+        if status.current_primary.is_empty() || !status.suits_gate() {
             return Ok(IDLE_INTERVAL);
         }
         let candidate = &status.target_primary;

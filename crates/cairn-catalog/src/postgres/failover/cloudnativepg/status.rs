@@ -124,7 +124,7 @@ impl ClusterStatus {
 
     /// Whether two of exactly three instances have each commit, as the promotion gate assumes.
     pub(super) fn suits_gate(&self) -> bool {
-        self.size == Some(3) && self.is_strict && self.is_any_one
+        self.size == Some(3) && self.instance_names.len() <= 3 && self.is_strict && self.is_any_one
     }
 
     /// The system identifier, if the instances agree on one.
