@@ -4,6 +4,7 @@ import time
 
 from harness import Machine, eventually
 from members import Member, PatroniCluster
+from store import Store
 
 KEYS = {f"key-{number}" for number in range(10)}
 REFUSED = "Promotion cancelled because the pre-promote script failed"
@@ -92,3 +93,23 @@ class WithoutGate(Scenarios, Machine):
 
     def keys(self) -> set[str]:
         return set(self.cluster.wait_for_primary().sql("SELECT key FROM keys").split())
+
+
+class WithGate(Scenarios, Machine):
+    """A write is an object."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.store = Store(self, gate=True, early_failover=False)
+        self.cluster = self.store.cluster
+
+    def write(self, *keys: str) -> None:
+        self.store.put(*keys)
+
+    def keys(self) -> set[str]:
+        return self.store.keys()
+
+    def assert_kept_by(self, winner: Member, *standbys: Member) -> None:
+        super().assert_kept_by(winner, *standbys)
+        approved = self.cluster.record()["approved"]
+        assert (approved["server"], approved["timeline"]) == (winner.name, winner.status()["timeline"])
