@@ -73,6 +73,8 @@ check_etcd_support() {
 
 check_programs() {
     program cairn "Install the package cairn, or its tarball (docs/getting-started/install.md)." 0.4.0 --version
+    [ ! -d etc/promotion-gate ] || [ -z "$version" ] || "$path" promotion-gate --help >/dev/null 2>&1 ||
+        problem "$path is older than these files, and has no promotion gate. Upgrade it first (docs/operations/upgrade.md)."
     require python3 /usr/bin/python3 "Install the package python3." 3.9 --version
     [ -d etc/seaweedfs ] || return 0
     dependency SeaweedFS weed "Put it in /usr/local/bin, from a SeaweedFS release or the conda-forge package seaweedfs." version
@@ -204,8 +206,17 @@ install_service() {
     getent passwd "$user" >/dev/null || useradd --system --user-group --home-dir /nonexistent --shell /usr/sbin/nologin "$user"
     install -d -o root -g "$user" -m 750 "/etc/cairn/$configuration"
     for file in "etc/$configuration"/*; do
-        [ ! -e "$file" ] || put "$file" "/etc/cairn/${file#etc/}" "$user" 640
+        case $file in */pg_rewind | */pg_basebackup) mode=750 ;; *) mode=640 ;; esac
+        [ ! -e "$file" ] || put "$file" "/etc/cairn/${file#etc/}" "$user" "$mode"
     done
+    if [ "$unit" = cairn-promotion-gate ]; then
+        # Patroni's file comes next. Its tag must not survive a power cut without the files that it promises.
+        sh /etc/cairn/promotion-gate/promotion-gate.sh update
+        sync --file-system /etc/cairn "$programs"
+    elif [ "$unit" = cairn-patroni ]; then
+        install -d -m 755 "$systemd/$unit.service.d"
+        put etc/promotion-gate/patroni-drop-in.conf "$systemd/$unit.service.d/promotion-gate.conf" root 644
+    fi
     mark "$data.identity"
     install -d -o "$user" -g "$user" -m 700 "$data"
     # A reinstalled system may have given the user another ID.
@@ -242,6 +253,8 @@ start_service() {
         started="$started $unit"
     elif [ "$unit" = cairn-upkeep ] || [ "$unit" = cairn-backup ]; then
         ! is_outdated "$@" /etc/cairn/host.json "$programs/host" || systemctl restart "$unit"
+    elif [ "$unit" = cairn-promotion-gate ]; then
+        ! is_outdated "$@" /etc/cairn/patroni "$programs/promotion-gate" || systemctl restart "$unit"
     elif is_outdated "$@"; then
         outdated="$outdated $unit"
     fi

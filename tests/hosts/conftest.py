@@ -29,5 +29,6 @@ def empty_hosts() -> Iterator[None]:
 
 @pytest.fixture
 def store(empty_hosts: None) -> None:
-    """A healthy store with a load balancer, one object and a backup."""
+    """A healthy store with a load balancer, one object, a backup and the promotion gate."""
     three_hosts.install()
+    three_hosts.protected()

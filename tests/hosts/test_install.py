@@ -20,6 +20,7 @@ from three_hosts import (
     each,
     follow_steps,
     new_cluster,
+    protected,
     start_clients,
     use_binary,
 )
@@ -43,6 +44,7 @@ def test_installation() -> None:
     assert "waits for" not in LUCERNE.run(block("install"))
     start_clients()
     backed_up()
+    protected()
     assert GENEVA.run("systemd-analyze verify /etc/systemd/system/cairn*.service") == ""
     assert "is up to date" in GENEVA.run(block("install"))
     assert "Leader" in GENEVA.run(block("members"))

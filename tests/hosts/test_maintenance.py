@@ -5,7 +5,7 @@ import subprocess
 import load
 import pytest
 from machines import Host, eventually
-from three_hosts import ADMIN, GLAND, block, copy, each, healthy, others, primary, use_binary
+from three_hosts import ADMIN, GLAND, PATRONICTL, block, catalog, copy, each, healthy, others, primary, protected, use_binary
 
 pytestmark = pytest.mark.usefixtures("store")
 
@@ -35,6 +35,23 @@ def test_upgrades() -> None:
         GLAND.run(block("upgrade-seaweedfs"))
         assert "false exited with 1" in GLAND.run("sudo cairn-host maintain false", fails=True)
         healthy()
+
+
+def test_promotion_gate() -> None:
+    """A switchover needs no installed binary with the gate. A member that starts without the hook disables the gate."""
+    old = primary()
+    new = others(old)[0]
+    new.run("sudo ln -sfn /bin/false /usr/local/lib/cairn/cairn")
+    with load.running("an approved switchover"):
+        old.run(f"{PATRONICTL} switchover --force --candidate {new.name}")
+        assert protected() == new
+    new.run("sudo ln -sfn /usr/bin/cairn /usr/local/lib/cairn/cairn")
+    old.run("sudo sed -i '/^tags:/d; /cairn_gate/d' /etc/cairn/patroni/patroni.yml; sudo systemctl restart cairn-patroni")
+    eventually(lambda: catalog(new)["gate"]["state"] == "unprotected")
+    eventually(lambda: old.run("systemctl is-active cairn-promotion-gate", fails=True))
+    assert "the promotion gate is disabled" in old.run(block("install"))
+    old.run(f"sudo systemctl reload cairn-patroni; {block('enable-gate')}")
+    assert protected() == new
 
 
 def test_can_stop() -> None:

@@ -19,7 +19,7 @@ from three_hosts import (
     old_directories,
     others,
     primary,
-    review,
+    protected,
     sql,
 )
 
@@ -90,8 +90,7 @@ def test_power_cut() -> None:
     load.put(load.client())
     print(f"measured: the first write succeeded {time.monotonic() - began:.0f} s after the power returned", flush=True)
     healthy()
-    # No gateway has outlived the cut, so none can confirm that a new primary has every commit (P5).
+    # No gateway has outlived the cut, but the gate has approved every promotion.
+    protected()
     status = catalog(GENEVA)
-    assert status["generation"] == status["reviewed"] and status["mayLack"] == ("unattested" in status), status
-    if status["mayLack"]:
-        review(GENEVA)
+    assert status["generation"] == status["reviewed"] and not status["mayLack"], status

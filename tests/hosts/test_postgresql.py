@@ -22,6 +22,7 @@ from three_hosts import (
     healthy,
     others,
     primary,
+    protected,
     restore,
     sql,
 )
@@ -44,6 +45,8 @@ def check_runs(major: int, may_lack: bool = False) -> None:
     primary()
     assert each(lambda host: int(sql(host, "SHOW server_version_num")) // 10000) == [major] * 3
     assert eventually(lambda: catalog(GENEVA))["mayLack"] == may_lack
+    if not may_lack:
+        protected()
     load.verify()
 
 

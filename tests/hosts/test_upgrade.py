@@ -19,6 +19,8 @@ from three_hosts import (
     healthy,
     install,
     new_cluster,
+    primary,
+    protected,
     start_clients,
     use_binary,
 )
@@ -29,7 +31,18 @@ pytestmark = pytest.mark.usefixtures("empty_hosts")
 
 
 def test_from_latest() -> None:
+    """The rollback skips the step that disables the promotion gate, and replaces the files before the package."""
     upgrade("the latest release")
+    use_binary(RELEASED)
+    sh(block("init"))
+    each(copy)
+    with load.running("a rollback in the wrong order"):
+        each(lambda host: host.run(block("install")))
+        first = primary()
+        for host in sorted(HOSTS, key=lambda host: host != first):
+            host.run(block("upgrade-cairn").replace("--yes", "--yes --allow-downgrades"))
+        healthy()
+    each(lambda host: host.run("systemctl is-active cairn-promotion-gate", fails=True))
 
 
 def test_from_0_5_0() -> None:
@@ -52,6 +65,7 @@ def upgrade(release: str) -> None:
         assert "send-proxy-v2" in block("haproxy.cfg")
         assert json.loads(GENEVA.run(f"{ADMIN} --json upgrade finalize"))["finalized"]
         healthy()
+        protected()
         backed_up()
     assert set(each(lambda host: host.run("cairn --version"))) == {sh("cairn --version")}
     assert "The backup is good" in GENEVA.run(block("test-backup"))

@@ -82,6 +82,18 @@ def catalog(host: Host) -> Any:
     return json.loads(host.run(f"{ADMIN} --json catalog status"))
 
 
+def protected() -> Host:
+    """Waits until the promotion gate has approved the primary, and the gateways obey it. Returns the primary."""
+
+    def check() -> Host:
+        host = primary()
+        gate = catalog(host)["gate"]
+        assert (gate["state"], gate.get("server")) == ("protected", host.name), gate
+        return host
+
+    return eventually(check)
+
+
 def restorable_to(host: Host) -> float:
     point = catalog(host).get("backup", {}).get("restorableTo")
     return datetime.datetime.fromisoformat(point).timestamp() if point else 0
@@ -168,3 +180,4 @@ def review(host: Host) -> None:
     host.run(ADMIN + re.search(r"cairn admin( catalog reviewed .*)", host.run(block("backup-status")))[1])
     # A volume with a seal that the backup lacks is quarantined until the gateways' sessions have rotated.
     host.run(f"{ADMIN} zone wait --timeout 14m")
+    protected()

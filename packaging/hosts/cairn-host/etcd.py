@@ -13,6 +13,9 @@ from machine import Failure, Machine, Peer, run, say, wait
 
 CLIENT_PORT = 2379
 PATRONI_KEYS = "/service/cairn/"
+# The promotion gate's record, and the key that keeps the gate from creating one.
+APPROVAL = PATRONI_KEYS + "cairn-approval"
+APPROVAL_OFF = PATRONI_KEYS + "cairn-approval-off"
 DATA = Path("/var/lib/cairn-etcd")
 JOIN_SETTING = Path("/etc/systemd/system/cairn-etcd.service.d/join.conf")
 
@@ -50,11 +53,13 @@ def is_unchanged(read: Entry) -> dict[str, Any]:
 
 
 def replace_cluster(system: str, sync: str | None = None) -> list[dict[str, Any]]:
-    """Makes Patroni forget all but its configuration. With the key `initialize`, a host without data creates no cluster."""
+    """Makes Patroni forget all but its configuration. With the key `initialize`, a host without data creates no cluster.
+
+    The promotion gate's record would permit no server of the other cluster. The gate later creates a new one."""
     changes = [put(PATRONI_KEYS + "initialize", system)]
     changes.append(put(PATRONI_KEYS + "sync", sync) if sync else delete(PATRONI_KEYS + "sync"))
     changes += [delete(PATRONI_KEYS + name) for name in ("status", "history", "failover", "failsafe", "leader")]
-    return [*changes, delete(PATRONI_KEYS + "members/", PATRONI_KEYS + "members0")]
+    return [*changes, delete(APPROVAL), delete(PATRONI_KEYS + "members/", PATRONI_KEYS + "members0")]
 
 
 def post(machine: Machine, path: str, body: object, members: list[Peer] | None = None) -> Any:

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import archive
 import etcd
+import gate
 import rotation
 import versions
 from machine import (
@@ -81,6 +82,7 @@ def check_started(machine: Machine, has_gateway: bool) -> None:
         return
     tools = Tools()
     wait(lambda: check_database(machine, tools), START_SECONDS)
+    gate.warn_if_disabled(machine)
     if has_gateway and any(machine.member(host).get("replication") for host in machine.first_hosts):
         try:
             wait(lambda: admin("catalog", "status"), START_SECONDS)

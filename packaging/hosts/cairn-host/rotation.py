@@ -50,8 +50,8 @@ def check_services(machine: Machine, step: int) -> None:
         raise Failure(f"it has {describe(installed)}. Install the next step there; `--rotate back` writes an earlier one")
     if prerequisite(installed) >= step:
         return
-    # install.sh restarts these two itself.
-    units = [unit for unit in machine.units if unit not in ("cairn-upkeep", "cairn-backup")]
+    # install.sh restarts these itself.
+    units = [unit for unit in machine.units if unit not in ("cairn-upkeep", "cairn-backup", "cairn-promotion-gate")]
     running = run(["systemctl", "show", "--value", "--property=InvocationID", *units]).split()
     if set(running) & set((ETC / FILE).read_text().split()):
         raise Failure("its services still use the earlier files. Run there: sudo cairn-host restart")

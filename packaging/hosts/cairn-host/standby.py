@@ -10,6 +10,7 @@ import time
 from pathlib import Path
 
 import etcd
+import gate
 from archive import SEGMENT_BYTES, Segment
 from machine import (
     ASIDE,
@@ -147,6 +148,7 @@ class Standby:
             raise Failure(f"the catalog needs a review. See: {suggested('catalog status')}")
         if "primary" not in catalog or not others_carry_the_catalog(machine):
             raise Failure("the other two zones do not have a primary and a synchronous standby")
+        gate.check_other_primary(machine)
         # Patroni copies nothing without its own member of etcd.
         etcd.check_own_member(machine)
         for aside in machine.database.glob(f"{ASIDE}*-stuck"):

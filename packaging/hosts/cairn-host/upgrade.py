@@ -13,6 +13,7 @@ from typing import Any
 
 import archive
 import etcd
+import gate
 import maintenance
 import recovery
 import survey
@@ -70,6 +71,7 @@ def check_standbys(machine: Machine) -> None:
 def check_cluster(machine: Machine, major: int) -> None:
     if json.loads(etcd.get(machine, CONFIG) or "{}").get("pause"):
         raise Failure("Patroni is paused. Run: sudo patronictl -c /etc/cairn/patroni resume")
+    gate.check_none_is_excluded(machine)
     wait(lambda: check_standbys(machine), 30)
     survey.require(machine, SURVEY, major, machine.first_hosts)
     catalog = admin("catalog", "status")
@@ -257,11 +259,11 @@ def go_back(machine: Machine, upgrade: Upgrade) -> None:
     def check() -> None:
         primaries = filter(is_primary, map(machine.member, machine.first_hosts))
         if upgrade.old_system not in [one.get("database_system_identifier") for one in primaries if one.get("replication")]:
-            # The new primary may have published its position and timeline once more. Patroni would then elect no old server.
+            # The new primary may have published its position, timeline and approval once more. No old server could then win.
             if upgrade.old_timeline:
                 has_no_leader = etcd.holds(etcd.PATRONI_KEYS + "leader", None)
                 deletions = [etcd.delete(etcd.PATRONI_KEYS + name) for name in ("status", "history")]
-                etcd.transaction(machine, [has_no_leader], deletions)
+                etcd.transaction(machine, [has_no_leader], [*deletions, etcd.delete(etcd.APPROVAL)])
             raise Failure(f"PostgreSQL {upgrade.old_major} has no primary with a standby. See: journalctl -u {PATRONI}")
 
     wait(check, PATRONI_SECONDS)

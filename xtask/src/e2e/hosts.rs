@@ -49,6 +49,11 @@ pub fn unit(context: &mut Context<'_>) -> anyhow::Result<()> {
     command.current_dir(root.join("tests/hosts")).env("CAIRN_TEST_ETCD", ETCD.program(&context.workspace.tools()));
     command.env("CAIRN_TEST_PORTS", format!("{} {}", ports::port(), ports::port()));
     command.env("PYTHONPATH", root.join("packaging/hosts/cairn-host"));
-    Selection::of(&["hosts/test_cairn_host.py", "hosts/test_cairn_host_versions.py", "hosts/test_holds_lock.py"])
-        .run(context, &mut command)
+    Selection::of(&[
+        "hosts/test_cairn_host.py",
+        "hosts/test_cairn_host_gate.py",
+        "hosts/test_cairn_host_versions.py",
+        "hosts/test_holds_lock.py",
+    ])
+    .run(context, &mut command)
 }

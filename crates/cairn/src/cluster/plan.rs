@@ -59,9 +59,9 @@ pub fn describe(output: &Output, layout: &ClusterFile, previous: Option<&State>,
                 let unit = format!("{root}/units/{}.service", service.unit);
                 let is_installed = output.directory.join(&unit).exists();
                 let is_gateway_changed = service.unit == "cairn" && has_changed(&format!("{root}/etc/{GATEWAY_FILE}"));
-                // install.sh restarts the services of `cairn-host` itself.
+                // install.sh itself restarts the services that serve no requests.
                 is_installed
-                    && !matches!(service.configuration, "backup" | "upkeep")
+                    && !matches!(service.configuration, "backup" | "upkeep" | "promotion-gate")
                     && (has_changed(&unit)
                         || has_changed_settings(&format!("{root}/etc/{}/", service.configuration))
                         || is_gateway_changed)

@@ -4,6 +4,9 @@
 {% set method = "scram-sha-256 clientcert=verify-ca" if cluster.tls else "scram-sha-256" %}
 scope: cairn
 name: "{{ host.name }}"
+# The promotion gate turns itself on when all members have this tag. It promises the pre_promote and bin_name below.
+tags:
+  cairn_gate: true
 
 restapi:
   listen: {{ host.address }}:8008
@@ -65,8 +68,12 @@ postgresql:
   data_dir: {{ data }}/data
   pgpass: {{ data }}/pgpass
   bin_dir: /usr/local/lib/cairn/postgresql
+  bin_name:
+    pg_rewind: /etc/cairn/promotion-gate/pg_rewind
+    pg_basebackup: /etc/cairn/promotion-gate/pg_basebackup
   pre_promote: >-
-    /usr/bin/python3 -IS /etc/cairn/patroni/holds_lock.py {{ scheme }}://{{ host.address }}:2379 /service/cairn/leader {{ host.name }}
+    /usr/bin/python3 -IS /etc/cairn/promotion-gate/holds_lock.py --gate {{ gate }} /etc/cairn/patroni
+    {{ scheme }}://{{ host.address }}:2379 /service/cairn/leader {{ host.name }}
 {% if cluster.tls %}
     /etc/cairn/patroni/ca.crt /etc/cairn/patroni/host.crt /etc/cairn/patroni/host.key
 {% endif %}

@@ -17,6 +17,8 @@ GRANT cairn TO cairn{{ generation.suffix }};
 ALTER ROLE cairn{{ generation.suffix }} SET role = cairn;
 {% endif %}
 ALTER ROLE replicator{{ generation.suffix }} REPLICATION;
+-- The superuser has only one password, so the promotion gate queries the other servers with this role during a rotation.
+GRANT pg_monitor TO replicator{{ generation.suffix }};
 GRANT EXECUTE ON FUNCTION pg_ls_dir(text, boolean, boolean), pg_stat_file(text, boolean), pg_read_binary_file(text),
     pg_read_binary_file(text, bigint, bigint, boolean) TO rewinder{{ generation.suffix }};
 {% endfor %}

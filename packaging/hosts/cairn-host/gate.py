@@ -1,0 +1,42 @@
+"""What the other commands need to know of the promotion gate (ADR 108). The service cairn-promotion-gate maintains its record."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import etcd
+from machine import ETC, STDERR, Failure, Machine, is_primary, say, suggested
+
+
+def record(machine: Machine) -> dict[str, Any] | None:
+    """`None` while the gate is off."""
+    text = etcd.get(machine, etcd.APPROVAL)
+    try:
+        return None if text is None else dict(json.loads(text))
+    except (TypeError, ValueError):
+        raise Failure(f"the promotion gate's record is unreadable. See: {suggested('catalog status')}") from None
+
+
+def check_other_primary(machine: Machine) -> None:
+    """Fails unless the gate lets this host copy another host's primary. A gateway of an earlier release ignores the gate."""
+    if (found := record(machine)) is None:
+        return
+    approved = (str(found["system"]), found["approved"]["server"], found["approved"]["timeline"])
+    for host in machine.other_first_hosts:
+        member = machine.member(host)
+        if is_primary(member) and (member.get("database_system_identifier"), host.name, member.get("timeline")) == approved:
+            return
+    raise Failure(f"no other zone has the primary that the promotion gate has approved. See: {suggested('catalog status')}")
+
+
+def check_none_is_excluded(machine: Machine) -> None:
+    """For a command that deletes the record and may keep the data directories. An excluded one can have another history."""
+    if excluded := [name for name in (record(machine) or {}).get("excluded", []) if name]:
+        raise Failure(f"the promotion gate has yet to copy the database to {' and '.join(excluded)}. Wait for that")
+
+
+def warn_if_disabled(machine: Machine) -> None:
+    if machine.own.database and etcd.get(machine, etcd.APPROVAL_OFF) is not None:
+        enable = f"sudo cairn promotion-gate enable {ETC / 'patroni'}"
+        say(f"warning: the promotion gate is disabled. Once every host has this release, run: {enable}", STDERR)
