@@ -3,7 +3,8 @@
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::Value;
 
 use super::plan::{Name, Place, Zone, ports};
@@ -41,6 +42,18 @@ impl Member {
 pub fn etcd_has_quorum(lab: &Name, zone: Zone) -> bool {
     http::get(lab, Place::Zone(zone), zone.at(ports::ETCD), "/health")
         .is_ok_and(|response| response.json()["health"].as_str() == Some("true"))
+}
+
+/// The value of a key beside Patroni's, according to a datacentre's etcd member.
+///
+/// # Errors
+/// If that member has no quorum.
+pub fn key(lab: &Name, zone: Zone, key: &str) -> anyhow::Result<Option<String>> {
+    let query = serde_json::json!({"key": BASE64_STANDARD.encode(format!("/service/cairn/{key}"))}).to_string();
+    let response = http::request(lab, Place::Zone(zone), zone.at(ports::ETCD), "POST", "/v3/kv/range", query.as_bytes())?.json();
+    ensure!(response["header"].is_object(), "etcd returns {response}");
+    let Some(entry) = response["kvs"].get(0) else { return Ok(None) };
+    Ok(Some(String::from_utf8(BASE64_STANDARD.decode(entry["value"].as_str().unwrap_or_default())?)?))
 }
 
 /// Lists the members from a datacentre whose etcd has a quorum. A partitioned one would return stale data.

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::component::{Component, Home, State};
 use super::guard::Guard;
 use super::plan::{Name, Place, Zone, ports};
-use super::stack::{self, Programs, Shape, Stack, balancer, etcd, gateway, patroni, seaweedfs};
+use super::stack::{self, Programs, Shape, Stack, balancer, etcd, gate, gateway, patroni, seaweedfs};
 use super::{component, database, http, namespaces};
 use crate::clock;
 
@@ -120,6 +120,12 @@ impl Lab {
             let names: Vec<&str> = names.into_iter().collect();
             say(&format!("{:5.1} s  {}", started.elapsed().as_secs_f64(), names.join(", ")));
         }
+        if of.contains(&gateway::PHASE) && gate::turns_on(self) {
+            let took = wait_until("the promotion gate is on", START_SECONDS_MAX, || {
+                gate::approved(&self.name, Zone::Geneva)?.context("etcd has no record of approvals").map(drop)
+            })?;
+            say(&format!("{:5.1} s  the record of approvals", took.as_secs_f64()));
+        }
         Ok(())
     }
 
@@ -195,6 +201,7 @@ impl Lab {
             etcd::NAME if database::etcd_has_quorum(&self.name, zone) => Ok(()),
             etcd::NAME => bail!("etcd has no leader"),
             patroni::NAME => self.has_quorum(),
+            gate::NAME => Ok(()),
             gateway::NAME => self.returns_ok(zone, ports::ADMIN, "/readyz"),
             seaweedfs::FILER => self.returns_ok(zone, ports::FILER, "/"),
             seaweedfs::S3 => self.returns_ok(zone, ports::SEAWEEDFS_S3, "/status"),

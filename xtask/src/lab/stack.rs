@@ -2,6 +2,7 @@
 
 pub mod balancer;
 pub mod etcd;
+pub mod gate;
 pub mod gateway;
 mod generated;
 pub mod patroni;
@@ -106,6 +107,10 @@ pub struct Shape {
     #[arg(skip)]
     #[serde(default)]
     pub requests_max: Option<u32>,
+    /// Whether Patroni starts with the hook of release 0.6.0, and without the promotion gate's tag and wrappers.
+    #[arg(skip)]
+    #[serde(default)]
+    pub without_gate: bool,
 }
 
 fn one() -> u8 {
@@ -129,6 +134,7 @@ impl Default for Shape {
             gateways_later: false,
             filer_on_postgresql: false,
             skip_index_sync: false,
+            without_gate: false,
         }
     }
 }
@@ -162,7 +168,7 @@ pub struct Programs {
     pub haproxy: PathBuf,
     /// The gateways' binary.
     pub cairn: PathBuf,
-    /// The binary that runs `cairn cluster init`.
+    /// The binary that runs `cairn cluster init` and the promotion gate.
     pub generator: PathBuf,
 }
 
@@ -212,6 +218,7 @@ pub fn components(lab: &Name, shape: &Shape, programs: &Programs) -> anyhow::Res
         if shape.has_postgresql() {
             components.push(generated.component(zone, &etcd::UNIT)?);
             components.push(patroni::component(lab, &generated, zone)?);
+            components.extend(gate::component(lab, &generated, shape, zone)?);
         }
         if shape.has_gateways() {
             components.push(gateway::component(lab, &generated, shape, zone, &programs.cairn)?);

@@ -11,6 +11,7 @@ mod databases;
 mod elections;
 mod encryption;
 mod flood;
+mod gate;
 mod gateways;
 mod itself;
 mod lost;

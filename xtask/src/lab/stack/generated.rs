@@ -10,7 +10,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 
-use super::{ACCESS_KEY_ID, Programs, SECRET_ACCESS_KEY, Shape, Stack, configure, gateway, patroni};
+use super::{ACCESS_KEY_ID, Programs, SECRET_ACCESS_KEY, Shape, Stack, configure, gate, gateway, patroni};
 use crate::lab::component::{self, Component, Home};
 use crate::lab::namespaces;
 use crate::lab::plan::{Name, Place, Zone, ports};
@@ -61,6 +61,11 @@ impl<'a> Generated<'a> {
         std::fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))
     }
 
+    /// Whether a host has this service. That depends on the release of the generator.
+    pub fn has(&self, zone: Zone, unit: &Unit<'_>) -> bool {
+        self.directory.join(format!("hosts/{}/units/{}.service", zone.name(), unit.name)).exists()
+    }
+
     /// Sets a host's kernel parameters in its network. Releases up to 0.3.0 generate none.
     pub fn apply_sysctls(&self, zone: Zone) -> anyhow::Result<()> {
         let text = self.read(format!("hosts/{}/sysctl.conf", zone.name())).unwrap_or_default();
@@ -73,18 +78,23 @@ impl<'a> Generated<'a> {
         let (home, host) = (Home::Zone(zone), Path::new("hosts").join(zone.name()));
         let directory = component::directory(self.lab, home, unit.component);
         std::fs::create_dir_all(directory.join(unit.data.1))?;
-        let programs = [
+        // These two services name each other's files.
+        let [of_patroni, of_gate] = [patroni::NAME, gate::NAME].map(|name| component::directory(self.lab, home, name));
+        let shared = [
             ("/usr/local/lib/cairn/cairn", &*self.programs.cairn),
             ("/usr/local/lib/cairn/etcd", &self.programs.etcd),
             ("/usr/local/lib/cairn/patroni", &self.programs.patroni),
             ("/usr/local/lib/cairn/postgresql", Path::new(patroni::PROGRAMS)),
+            ("/usr/local/lib/cairn/promotion-gate/cairn", &self.programs.generator),
             ("/usr/local/lib/cairn/weed", &self.programs.weed),
+            ("/etc/cairn/patroni", &of_patroni),
+            ("/etc/cairn/promotion-gate", &of_gate),
         ];
         let (etc, data) = (format!("/etc/cairn/{}", unit.configuration), directory.join(unit.data.1));
         let own = [(&*etc, &*directory), ("/etc/cairn/cairn.toml", &directory.join("cairn.toml")), (unit.data.0, &data)];
         let relocate = |text: String| {
             own.iter()
-                .chain(&programs)
+                .chain(&shared)
                 .fold(text, |text, (from, to)| text.replace(from, to.to_string_lossy().trim_end_matches('/')))
         };
         let sources = std::fs::read_dir(self.directory.join(&host).join("etc").join(unit.configuration)).into_iter().flatten();
@@ -93,7 +103,8 @@ impl<'a> Generated<'a> {
         for source in sources {
             let name = source.file_name().context("a file has no name")?.to_string_lossy();
             let path = configure(self.lab, home, unit.component, &name, &relocate(self.read(&source)?))?;
-            std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o600))?;
+            let mode = if name.starts_with("pg_") { 0o700 } else { 0o600 };
+            std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))?;
         }
         let text = relocate(self.read(host.join(format!("units/{}.service", unit.name)))?).replace("\\\n", " ");
         let setting = |key: &str| text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));

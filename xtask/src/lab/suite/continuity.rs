@@ -7,7 +7,6 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use base64::prelude::{BASE64_STANDARD, Engine as _};
 
 use super::gateways::Fault;
 use super::{Programs, RECOVERY_SECONDS_MAX, ROUND_TRIP_MS, Shape, Suite};
@@ -130,18 +129,7 @@ impl Suite<'_, '_> {
     }
 
     pub(super) fn has_key(&self, zone: Zone, key: &str) -> anyhow::Result<bool> {
-        Ok(self.key(zone, key)?.is_some())
-    }
-
-    /// The value of one of Patroni's keys, according to a datacentre's etcd member.
-    pub(super) fn key(&self, zone: Zone, key: &str) -> anyhow::Result<Option<String>> {
-        let query = serde_json::json!({"key": BASE64_STANDARD.encode(format!("/service/cairn/{key}"))}).to_string();
-        let response =
-            http::request(self.name()?, Place::Zone(zone), zone.at(ports::ETCD), "POST", "/v3/kv/range", query.as_bytes())?
-                .json();
-        ensure!(response["header"].is_object(), "etcd returns {response}");
-        let Some(entry) = response["kvs"].get(0) else { return Ok(None) };
-        Ok(Some(String::from_utf8(BASE64_STANDARD.decode(entry["value"].as_str().unwrap_or_default())?)?))
+        Ok(database::key(self.name()?, zone, key)?.is_some())
     }
 
     /// An early failover prevents another one for a while (P7), which would add to the next scenario's pause.
@@ -156,10 +144,13 @@ impl Suite<'_, '_> {
     /// The primary's whole datacentre fails.
     pub fn primary_is_lost(&mut self, fault: Fault) -> anyhow::Result<Report> {
         self.wait_for_cooldown()?;
-        self.disturb(0, |suite, primary| {
+        let report = self.disturb(0, |suite, primary| {
             fault.inject(suite.lab()?, primary)?;
             suite.wait_for_successor_of(primary)
-        })
+        })?;
+        let pause = report.pauses.get("put").context("the client reports no pause of writes")?;
+        self.context.say(&format!("measured: writes paused for {pause} s when the primary's datacentre was {}", fault.word()))?;
+        Ok(report)
     }
 
     /// The same on a machine that runs nothing else. Beside other suites, a health check can time out and close connections.

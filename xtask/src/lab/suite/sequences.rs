@@ -1,4 +1,4 @@
-//! Random sequences of faults under load. One datacentre is faulty at a time, but the previous one may still be recovering.
+//! Random sequences of faults under load. At most one datacentre is lost at a time, but the previous one may still be recovering.
 
 mod schedule;
 
@@ -8,14 +8,15 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use rustix::process::Signal;
 
 use self::schedule::{Event, Milestone, Next, SEQUENCE_LENGTH, Step};
 use super::gateways::Fault;
 use super::{Programs, RECOVERY_SECONDS_MAX, ROUND_TRIP_MS, Shape, Suite, seconds};
 use crate::clock;
-use crate::lab::plan::Zone;
-use crate::lab::stack::patroni;
-use crate::lab::{database, life, wire};
+use crate::lab::plan::{Place, Zone, ports};
+use crate::lab::stack::{gate, patroni};
+use crate::lab::{database, life, namespaces, wire};
 use crate::process::{Running, Streams};
 
 const SEED: &str = "CAIRN_SEED";
@@ -59,6 +60,7 @@ impl Suite<'_, '_> {
                 })
                 .map(drop)
             })?;
+            suite.gate_protects()?;
             suite.audit()?;
             // A slow recovery needs an explanation even if it met the deadline.
             suite.keep_logs("random_faults")
@@ -167,8 +169,35 @@ impl Suite<'_, '_> {
                 self.wait_for_milestone(Milestone::Promotion, primary)?;
                 Ok(primary)
             }
-            Event::Switchover { standby } => self.switch_over_to(standby),
+            Event::RestartedStandby { stalled, lasts } => {
+                let primary = self.stall_replication(Some(stalled))?;
+                sleep(lasts);
+                Fault::Kill.inject(self.lab()?, primary)?;
+                self.stop_postgresql(primary.others().nth(1 - stalled).context("no such standby")?)?;
+                self.wait_for_milestone(Milestone::Promotion, primary)?;
+                Ok(primary)
+            }
+            Event::Switchover { standby, lag } => self.switch_over_to(standby, lag),
+            Event::DeathAfterApproval { standby, lasts } => {
+                let approved = self.switch_over_until_approved(standby)?;
+                Fault::Kill.inject(self.lab()?, approved)?;
+                sleep(lasts);
+                Ok(approved)
+            }
         }
+    }
+
+    /// Stops a server without a checkpoint. Its Patroni starts it again, and it replays its WAL.
+    fn stop_postgresql(&mut self, zone: Zone) -> anyhow::Result<()> {
+        let manager = self.lab()?.component(zone, patroni::NAME).context("the lab has no Patroni")?;
+        let file = std::fs::read_to_string(manager.directory(self.name()?).join("data/postmaster.pid")).unwrap_or_default();
+        let processes = namespaces::processes(&self.name()?.namespace(Place::Zone(zone)))?;
+        // After a kill, the file names a process that has ended.
+        match file.lines().next().and_then(|line| line.parse().ok()).filter(|postmaster| processes.contains(postmaster)) {
+            Some(postmaster) => life::signal(postmaster, Signal::QUIT),
+            None => self.context.say(&format!("       {}: PostgreSQL is still down after an earlier fault", zone.name()))?,
+        }
+        Ok(())
     }
 
     fn wait_for_milestone(&mut self, milestone: Milestone, old: Zone) -> anyhow::Result<()> {
@@ -184,28 +213,64 @@ impl Suite<'_, '_> {
     }
 
     fn has_lost_lock(&self, old: Zone) -> anyhow::Result<()> {
-        let leader = self.key(old.others().next().context("no other datacentre")?, "leader")?;
+        let leader = database::key(self.name()?, old.others().next().context("no other datacentre")?, "leader")?;
         ensure!(leader.as_deref() != Some(old.name()), "{} has the leader lock", old.name());
         Ok(())
     }
 
-    /// Returns the old primary's datacentre. Patroni refuses a switchover until it has a healthy candidate.
-    fn switch_over_to(&self, standby: usize) -> anyhow::Result<Zone> {
+    /// Patroni refuses a switchover until it has a healthy candidate. patronictl also exits with 0 then.
+    fn start_switchover(&self, old: Zone, standby: usize, lag: Duration) -> anyhow::Result<Running> {
+        let members = database::members(self.name()?)?;
+        let candidate = members.iter().filter(|member| member.follows()).cycle().nth(standby);
+        let candidate = candidate.with_context(|| format!("no standby is streaming: {members:?}"))?.zone;
+        if !lag.is_zero() {
+            self.slow(old, candidate, ports::POSTGRESQL, lag.as_millis().try_into()?)?;
+            sleep(lag);
+        }
+        let mut command =
+            self.patronictl_command(&["switchover", "--force", "--leader", old.name(), "--candidate", candidate.name()])?;
+        Running::start(&mut command, Streams::to_log(&self.context.log)?)
+    }
+
+    /// Returns the old primary's datacentre.
+    fn switch_over_to(&self, standby: usize, lag: Duration) -> anyhow::Result<Zone> {
         let old = self.primary()?;
+        let before = gate::approved(self.name()?, old)?;
+        // After a refusal, the old primary can win the election itself.
+        let has_begun = || match gate::approved(self.name()?, old) {
+            Ok(now) if now != before => Ok(()),
+            _ => self.has_lost_lock(old),
+        };
         life::wait_until("the switchover has begun", SERVICE_SECONDS_MAX.into(), || {
-            if self.has_lost_lock(old).is_ok() {
+            if has_begun().is_ok() {
                 return Ok(());
             }
-            let members = database::members(self.name()?)?;
-            let candidate = members.iter().filter(|member| member.follows()).cycle().nth(standby);
-            let candidate = candidate.with_context(|| format!("no standby is streaming: {members:?}"))?.zone.name();
-            let mut command =
-                self.patronictl_command(&["switchover", "--force", "--leader", old.name(), "--candidate", candidate])?;
-            let mut running = Running::start(&mut command, Streams::to_log(&self.context.log)?)?;
-            // patronictl also exits with 0 after a refusal.
+            let mut running = self.start_switchover(old, standby, lag)?;
             running.wait(clock::now() + Duration::from_secs(SERVICE_SECONDS_MAX.into()))?;
-            self.has_lost_lock(old)
+            wire::ask(self.name()?, "unslow")?;
+            has_begun()
         })?;
         Ok(old)
+    }
+
+    /// Returns the approved server's datacentre, at about the time of its promotion.
+    fn switch_over_until_approved(&self, standby: usize) -> anyhow::Result<Zone> {
+        let old = self.primary()?;
+        let approved = || gate::approved(self.name()?, old)?.context("the promotion gate is off");
+        let before = approved()?;
+        let (mut now, mut running) = (before, None);
+        life::wait_until("another promotion is approved", SERVICE_SECONDS_MAX.into(), || {
+            now = approved()?;
+            if now == before {
+                let switchover = running.insert(self.start_switchover(old, standby, Duration::ZERO)?);
+                // Each read takes a round trip, so this loop needs no pause.
+                while now == before && switchover.ended()?.is_none() {
+                    now = approved()?;
+                }
+            }
+            ensure!(now != before, "the approval is still {before:?}");
+            Ok(())
+        })?;
+        Ok(now.server)
     }
 }

@@ -75,8 +75,9 @@ pub const SUITES: &[(&str, &[Scenario])] = &[
             shared("sync", "aws s3 sync survives a killed datacentre, and doctor reports its replication slot", |suite| {
                 suite.sync()
             }),
-            shared("failover", "a failover loses no write and keeps requests linearizable", |suite| {
-                suite.primary_is_lost(Kill).map(drop)
+            shared("failover", "an approved failover loses no write and keeps requests linearizable", |suite| {
+                suite.primary_is_lost(Kill)?;
+                suite.gate_protects()
             }),
             shared("database_restore", "after a database restore, backed-up objects are readable and new writes work", |suite| {
                 suite.restored()
@@ -186,6 +187,9 @@ pub const SUITES: &[(&str, &[Scenario])] = &[
             shared("lagging_candidate", "a switchover to a standby that lags loses no write", |suite| suite.lagging_candidate()),
             shared("no_primary", "without a primary, the catalog's status names each server's error", |suite| {
                 suite.status_without_primary()
+            }),
+            own("gate_rollout", "the members get the promotion gate one by one, and still elect after its rollback", |suite| {
+                suite.gate_rollout()
             }),
         ],
     ),

@@ -33,11 +33,11 @@ fn install(binary: &Path, link: &Path) -> anyhow::Result<()> {
 }
 
 impl Suite<'_, '_> {
-    /// Runs in a separate lab that starts with `release`.
+    /// Runs in a separate lab that starts with `release`. On hosts too, the gateways are upgraded before Patroni gets the gate.
     pub fn rolling_upgrade(&mut self, release: &Release) -> anyhow::Result<()> {
         let (previous, link) = (release.binary(self.context)?, self.context.workspace.target().join("xtask/lab-cairn"));
         install(&previous, &link)?;
-        let shape = Shape { databases: 2, round_trip_ms: ROUND_TRIP_MS, ..Shape::default() };
+        let shape = Shape { databases: 2, round_trip_ms: ROUND_TRIP_MS, without_gate: true, ..Shape::default() };
         let programs = Programs { cairn: link.clone(), ..Programs::of(self.context) };
         self.in_new_lab("roll", shape, &programs, |suite| suite.upgrade_under_load(release.format, &previous, &link))
     }

@@ -14,9 +14,11 @@ const NODES: Step = Step { needs: pods::THREE_NODES, ..HOSTS };
 const FAILOVER_PATHS: &[&str] = &[
     "crates/cairn-catalog/src/postgres/",
     "crates/cairn/src/cluster/templates/",
+    "crates/cairn-promotion/",
     "packaging/hosts/holds_lock.py",
     "xtask/src/lab/suite/continuity.rs",
     "xtask/src/lab/suite/elections.rs",
+    "xtask/src/lab/suite/gate.rs",
     "tests/lab/continuity.py",
 ];
 const HOST_PATHS: &[&str] = &[
@@ -102,6 +104,7 @@ pub const STEPS: &[Step] = &[
         paths: &[
             "crates/cairn-catalog/src/postgres/",
             "crates/cairn/src/cluster/templates/",
+            "crates/cairn-promotion/",
             "packaging/hosts/holds_lock.py",
             "xtask/src/lab/suite/elections.rs",
             "xtask/src/lab/suite/sequences",

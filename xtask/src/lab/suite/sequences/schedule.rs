@@ -6,7 +6,7 @@ use crate::e2e::tree::Random;
 use crate::lab::suite::gateways::Fault;
 
 /// A sequence has each kind of fault once.
-pub const SEQUENCE_LENGTH: usize = 6;
+pub const SEQUENCE_LENGTH: usize = 9;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Step {
@@ -37,8 +37,20 @@ pub enum Event {
         standby: Option<usize>,
         lasts: Duration,
     },
+    /// Like `StallAndKill` with one standby. The other one, which has the last commits, restarts as the primary is killed.
+    RestartedStandby {
+        stalled: usize,
+        lasts: Duration,
+    },
+    /// The named standby gets its WAL late by `lag`.
     Switchover {
         standby: usize,
+        lag: Duration,
+    },
+    /// In a switchover, the datacentre of the approved server is killed as soon as etcd has the approval.
+    DeathAfterApproval {
+        standby: usize,
+        lasts: Duration,
     },
 }
 
@@ -81,7 +93,10 @@ impl Generator {
             self.outage(Fault::Cut),
             Event::Stall { standby: self.one_in(3).then(|| self.standby()), lasts: self.milliseconds(2000, 8000) },
             Event::StallAndKill { standby: self.one_in(2).then(|| self.standby()), lasts: self.milliseconds(1000, 7000) },
-            Event::Switchover { standby: self.standby() },
+            Event::RestartedStandby { stalled: self.standby(), lasts: self.milliseconds(1000, 3000) },
+            Event::Switchover { standby: self.standby(), lag: Duration::ZERO },
+            Event::Switchover { standby: self.standby(), lag: self.milliseconds(2000, 4000) },
+            Event::DeathAfterApproval { standby: self.standby(), lasts: self.milliseconds(0, 4000) },
         ];
         events.sort_by_cached_key(|_| self.0.next());
         let mut steps = Vec::new();
