@@ -106,7 +106,7 @@ def test_the_gateways_stay_out_if_another_host_has_cancelled(machine: Machine) -
 
 
 def test_a_cancellation_removes_what_the_new_primary_has_published_late(machine: Machine) -> None:
-    """Patroni elects no server that is behind the published position, or timeline, and the gate approves none of another cluster."""
+    """Patroni elects no server that is behind the published position or timeline, or that the record does not permit."""
     cancelled = dataclasses.replace(UPGRADE.at(Stage.CANCELLED), old_timeline=1)
     without_primary = mock.patch.multiple(upgrade, systemctl=mock.DEFAULT, is_primary=lambda _: False, PATRONI_SECONDS=0)
     with without_primary, mock.patch.object(Machine, "member"), mock.patch("etcd.transaction") as transaction:

@@ -53,6 +53,7 @@ impl Stack {
 
 /// The configuration of a lab.
 #[derive(Clone, Debug, clap::Args, Serialize, Deserialize)]
+#[allow(clippy::struct_excessive_bools, reason = "the options are independent")]
 pub struct Shape {
     /// The object store to run.
     #[arg(long, value_enum, default_value_t = Stack::Cairn)]
