@@ -15,7 +15,7 @@ update() {
     fi
 }
 
-# Runs before Patroni. A member without the hook would promote its server without an approval, and gateways would refuse it.
+# Runs before Patroni reads its files. A member without the hook would promote its server, which gateways would then refuse.
 retire() {
     if [ -e "$copy" ] && ! grep -q cairn_gate "$patroni/patroni.yml"; then
         "$copy" promotion-gate disable "$patroni"

@@ -38,20 +38,22 @@ def test_upgrades() -> None:
 
 
 def test_promotion_gate() -> None:
-    """A switchover needs no installed binary with the gate. A member that starts without the hook disables the gate."""
+    """A switchover needs no installed binary with the gate. A member that loses the hook disables the gate."""
     old = primary()
+    assert old.run("systemd-analyze verify /etc/systemd/system/cairn*.service") == ""
     new = others(old)[0]
     new.run("sudo ln -sfn /bin/false /usr/local/lib/cairn/cairn")
     with load.running("an approved switchover"):
         old.run(f"{PATRONICTL} switchover --force --candidate {new.name}")
         assert protected() == new
     new.run("sudo ln -sfn /usr/bin/cairn /usr/local/lib/cairn/cairn")
-    old.run("sudo sed -i '/^tags:/d; /cairn_gate/d' /etc/cairn/patroni/patroni.yml; sudo systemctl restart cairn-patroni")
-    eventually(lambda: catalog(new)["gate"]["state"] == "unprotected")
-    eventually(lambda: old.run("systemctl is-active cairn-promotion-gate", fails=True))
-    assert "the promotion gate is disabled" in old.run(block("install"))
-    old.run(f"sudo systemctl reload cairn-patroni; {block('enable-gate')}")
-    assert protected() == new
+    for verb in ("restart", "reload"):
+        old.run(f"sudo sed -i '/^tags:/d; /cairn_gate/d' /etc/cairn/patroni/patroni.yml; sudo systemctl {verb} cairn-patroni")
+        eventually(lambda: catalog(new)["gate"]["state"] == "unprotected")
+        eventually(lambda: old.run("systemctl is-active cairn-promotion-gate", fails=True))
+        assert "the promotion gate is disabled" in old.run(block("install"))
+        old.run(f"sudo systemctl reload cairn-patroni; {block('enable-gate')}")
+        assert protected() == new
 
 
 def test_can_stop() -> None:
