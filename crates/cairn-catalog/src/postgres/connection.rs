@@ -174,7 +174,7 @@ impl RawConnection {
 
     async fn configured(self, settings: &PostgresSettings) -> Result<Self, tokio_postgres::Error> {
         let lock_wait_ms = settings.lock_wait_max.as_millis();
-        let (schema, obeys_gate) = (quoted(&settings.schema), settings.witness.is_some());
+        let (schema, obeys_gate) = (quoted(&settings.schema), settings.witness.as_ref().is_some_and(|it| it.obeys_gate()));
         self.client
             .batch_execute(&format!(
                 "{SETTINGS}; {KEEP_HEAP}; SET lock_timeout = {lock_wait_ms}; SET search_path = {schema}, pg_temp; \

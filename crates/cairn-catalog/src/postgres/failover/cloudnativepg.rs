@@ -122,7 +122,7 @@ impl CloudNativePg {
 
     /// The gate needs early failover, so other gateways disregard a record that no operator maintains.
     async fn lease(&self) -> Result<PrimaryLease, String> {
-        if self.voting_zone.is_none() {
+        if !self.obeys_gate() {
             return Ok(PrimaryLease::default());
         }
         // Older charts do not permit the request. Once there was a record, a refusal does not mean that it is gone.
@@ -195,6 +195,10 @@ impl Witness for CloudNativePg {
 
     fn gate(&self) -> BoxFuture<'_, GateState> {
         Box::pin(async move { self.gate_state().await.unwrap_or_else(GateState::Unknown) })
+    }
+
+    fn obeys_gate(&self) -> bool {
+        self.voting_zone.is_some()
     }
 
     fn namespace(&self) -> Option<&str> {

@@ -47,6 +47,11 @@ pub trait Witness: Send + Sync {
         Box::pin(std::future::ready(GateState::Unsupported("this cluster manager has no promotion gate".to_owned())))
     }
 
+    /// Whether a confirmation includes the record of approvals, if one exists.
+    fn obeys_gate(&self) -> bool {
+        true
+    }
+
     /// Where the servers' host names are resolved, if the same names lead to other servers elsewhere (P5).
     fn namespace(&self) -> Option<&str> {
         None

@@ -68,7 +68,7 @@ impl GateDriver {
         let lease = self.api.lease(false).await?;
         let Some(record) = lease.record() else { return Ok(IDLE_INTERVAL) };
         let status = self.api.status_within_lease().await?;
-        // The other loop deletes such a record.
+        // The record does not describe such a Cluster.
         if status.current_primary.is_empty() || !status.suits_gate() {
             return Ok(IDLE_INTERVAL);
         }

@@ -9,6 +9,7 @@ use super::super::promotion::VIEW;
 use super::super::status::ClusterStatus;
 use super::survey::{Quiescence, Survey};
 use super::{Errors, GateDriver, PATIENCE};
+use crate::postgres::failover::approvals::excludes_any;
 use crate::postgres::gate::{self, Approval, Decision, Observation, Permit, Record, Refusal};
 use crate::postgres::gate_view::GateView;
 use crate::postgres::promote::now;
@@ -67,7 +68,10 @@ impl GateDriver {
             }
             None => self.create_record(&lease, &status).await.err().map(problem),
             Some(_) if status.current_primary.is_empty() => return self.delete_record(&lease, "the Cluster is new").await,
-            Some(_) if !status.suits_gate() => return self.delete_record(&lease, "the Cluster's replication has changed").await,
+            // An excluded instance must not win an election without the gate.
+            Some(record) if !status.suits_gate() && !excludes_any(record) => {
+                return self.delete_record(&lease, "the Cluster's replication has changed").await;
+            }
             Some(record) if status.system().is_some_and(|system| system != record.system) => {
                 return self.delete_record(&lease, "it has another system identifier").await;
             }
