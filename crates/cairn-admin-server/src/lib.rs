@@ -52,7 +52,7 @@ pub use self::endpoints::{Endpoints, PublicUrl};
 pub use self::error::{ApiError, ApiResult};
 pub use self::handlers::backup::{Backups, backup_contents, backup_objects};
 pub use self::handlers::directory::TenantNames;
-pub use self::handlers::gate::{of as gate_of, view as gate_view};
+pub use self::handlers::gate::{all as promotion_gates, view as gate_view};
 pub use self::handlers::keys::existing as existing_credentials;
 use self::handlers::migration;
 pub use self::handlers::zones::status as zone_status;

@@ -24,7 +24,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::GiveUpVolumes(name, body)| {
             decommission(&context.admin, context.database()?, &name, body).await
         })
-        .on(async |context, endpoints::GetCatalog()| catalog(context.database()?).await)
+        .on(async |context, endpoints::GetCatalog()| catalog(gate::open_database(&context.admin).await?).await)
         .on(async |context, endpoints::NoteRestored(body)| restored(context.database()?, body).await)
         .on(async |context, endpoints::NoteReviewed(body)| reviewed(context.database()?, body).await)
 }

@@ -1,12 +1,32 @@
 //! The promotion gate (P14), as the admin API shows it.
 
 use cairn_admin_api::{PromotionGate, PromotionGateState};
-use cairn_catalog::postgres::{Coverage, Protection};
+use cairn_catalog::postgres::{Coverage, PostgresSettings, Protection};
 
-use crate::{Database, Mode};
+use crate::{Admin, ApiError, ApiResult, Database, Mode};
+
+/// The gate of each database. A gateway that has started during an outage has no open database, and asks the witnesses.
+pub async fn all(admin: &Admin) -> Vec<PromotionGate> {
+    if let Ok(first) = admin.database() {
+        return first.databases().filter_map(of).collect();
+    }
+    let reads: Vec<_> = admin.catalog_settings.get().into_iter().flatten().map(PostgresSettings::gate).collect();
+    futures::future::join_all(reads).await.into_iter().map(|state| view(Protection::of(state, None))).collect()
+}
+
+/// Like [`Admin::database`], but the error also says which server the store waits for.
+pub(super) async fn open_database(admin: &Admin) -> ApiResult<&Database> {
+    if let Ok(first) = admin.database() {
+        return Ok(first);
+    }
+    let gates = all(admin).await;
+    let blocked = gates.iter().enumerate().filter(|(_, gate)| gate.blocked.is_some());
+    let waits = blocked.filter_map(|(number, gate)| gate.wait(Some(number).filter(|_| gates.len() > 1)));
+    Err(ApiError::unavailable(std::iter::once(admin.starting()).chain(waits).collect::<Vec<_>>().join("\n")))
+}
 
 /// The gate of one database, as of a few seconds ago. `None` in embedded mode.
-pub fn of(database: &Database) -> Option<PromotionGate> {
+pub(super) fn of(database: &Database) -> Option<PromotionGate> {
     match &database.backend.form {
         Mode::Directories(_) => None,
         Mode::Clusters { catalog, .. } => Some(view(catalog.machine().protection())),

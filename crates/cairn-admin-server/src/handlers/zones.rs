@@ -38,7 +38,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 
 /// The status, combined over all catalog databases.
 pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
-    let first = admin.database()?;
+    let first = super::gate::open_database(admin).await?;
     // A gateway stays ready while it waits for a failover, but a hold does not end by itself (P12).
     let hold = first.catalog.outage_cause().filter(|_| !first.backend.divergence().holders.is_empty());
     let reason = hold.map(str::to_owned).or_else(|| admin.readiness().err());

@@ -66,6 +66,7 @@ pub async fn collect(
         .sample(&["succeeded"], sign_ons.succeeded.get())
         .sample(&["refused"], sign_ons.refused.get())
         .sample(&["failed"], sign_ons.failed.get());
+    promotion_gates(&mut text, &cairn_admin_server::promotion_gates(admin).await);
     if let Ok(first) = admin.database() {
         audit_trail(&mut text, first);
         if let Some(service) = service {
@@ -333,17 +334,16 @@ fn zones(text: &mut Exposition, first: &Database, status: &api::StoreStatus, sto
     }
 }
 
-fn promotion_gates(text: &mut Exposition, first: &Database) {
-    let gates: Vec<_> = first.databases().filter_map(cairn_admin_server::gate_of).enumerate().collect();
+fn promotion_gates(text: &mut Exposition, gates: &[api::PromotionGate]) {
     let mut samples = text.family(&CATALOG_GATE_PROTECTS);
-    for (number, gate) in &gates {
+    for (number, gate) in gates.iter().enumerate() {
         let protects = gate.state == api::PromotionGateState::Protected;
         if protects || gate.state == api::PromotionGateState::Unprotected {
             samples.sample(&[&number.to_string()], u8::from(protects));
         }
     }
     let mut samples = text.family(&CATALOG_GATE_BLOCKED);
-    for (number, gate) in gates.iter().filter(|(_, gate)| gate.server.is_some()) {
+    for (number, gate) in gates.iter().enumerate().filter(|(_, gate)| gate.server.is_some()) {
         samples.sample(&[&number.to_string()], u8::from(gate.blocked.is_some()));
     }
 }
@@ -352,7 +352,6 @@ fn catalog(text: &mut Exposition, first: &Database) {
     text.single(&CATALOG_PRIMARY, u8::from(first.has_primaries()));
     let is_disabled = first.databases().any(|database| database.backend.standby_reads_disabled().is_some());
     text.single(&CATALOG_STANDBY_READS_DISABLED, u8::from(is_disabled));
-    promotion_gates(text, first);
     let divergences: Vec<_> = first.databases().map(|database| database.backend.divergence()).collect();
     text.single(&CATALOG_HELD, u8::from(divergences.iter().any(|divergence| !divergence.holders.is_empty())));
     text.single(&CATALOG_SERVERS_AHEAD, divergences.iter().map(|divergence| divergence.too_far_ahead.len() as u64).sum::<u64>());
