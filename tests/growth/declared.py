@@ -177,6 +177,7 @@ JOBS = {
 SCANS = ["audit", "bucket-sizes", "delivery", "history-pruning", "lifecycle", "scrub", "storage-classes", "tenant-deletion"]
 UNMEASURED_JOBS = {
     "they run only in embedded mode": "chunk-store free-space key-shares origin retired-contents",
-    "their statements are not logged": "attestation catalog-heartbeat catalog-housekeeping wal-switch",
+    "their statements are not logged": "catalog-heartbeat catalog-housekeeping wal-switch",
+    "it needs the promotion gate": "attestation",
     "it is never idle": "seals",
 }

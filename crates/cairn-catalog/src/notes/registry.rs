@@ -15,6 +15,8 @@ use super::{Kind, MigrationMark, Note};
 pub const IDENTITY: Kind = Kind::new("store", 1, Refuse, Retry(usize::MAX));
 /// Where the catalog is served: its zones' directories, or the names of its PostgreSQL servers (P5).
 pub const ORIGIN: Kind = Kind::new("origin", 1, Refuse, Retry(usize::MAX));
+/// When a gateway last served a PostgreSQL catalog, in seconds since the Unix epoch. It shows the length of an outage (P5).
+pub const LAST_SERVED: Note<u64> = Kind::new("last-served", 1, Discard, Yield).json();
 /// In the first database, the store IDs of the additional ones.
 pub const DATABASES: Kind = Kind::new("databases", 1, Refuse, Retry(usize::MAX));
 /// In an additional database, the store that it belongs to.

@@ -37,6 +37,7 @@ fn the_names_are_stable() {
     ];
     let disposable = [
         (LAST_BACKUP.kind, "backup"),
+        (LAST_SERVED.kind, "last-served"),
         (CENSUS, "census-1"),
         (RECOVERY, "recovery-1"),
         (PREVIEW, "preview-1-"),

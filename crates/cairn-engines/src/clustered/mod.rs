@@ -161,7 +161,7 @@ impl Engines {
         jobs.start(housekeeping::job(catalog.clone()));
         jobs.start(wal_switch::job(catalog.clone()));
         let states = ZoneIndex::ALL.map(|_| Arc::new(ClusterState::new(settings.is_backup_test)));
-        jobs.start(attestation::job(catalog.clone(), states.clone()));
+        jobs.start(attestation::job(catalog.clone(), states.clone(), environment.clock.clone()));
         let slot = || ZoneSlot::new(chunks.chunk_bytes_max, Some(seaweedfs::volume_of));
         let slots = states.clone().map(|state| Arc::new(slot().with_retired(state)));
         let supervisor = {

@@ -9,7 +9,9 @@ use crate::postgres::pool::Pool;
 use crate::postgres::settings::{PostgresSettings, Primary, ServerInstance};
 
 /// The catalog has no heartbeat since the chain of approvals began, so nothing proved that it kept its commits until then.
-const NOTE_BREAK: &str = "SELECT has_forgotten($3) FROM timelines WHERE system = $1 HAVING max(timeline) < $2";
+/// After an override (`$4`), that heartbeat may be an older gateway's. `has_forgotten` deletes the earlier timelines.
+const NOTE_BREAK: &str =
+    "SELECT has_forgotten($3) FROM timelines WHERE system = $1 HAVING max(timeline) < $2 OR ($4 AND min(timeline) < $2)";
 /// The unattested timelines from which approvals lead back to the previous timeline with a heartbeat.
 const APPROVED: &str = "SELECT ARRAY (SELECT t.timeline FROM timelines t \
     WHERE t.system = $1 AND t.timeline <= $3 AND NOT t.attested AND NOT t.had_ungated_sessions \
@@ -56,9 +58,14 @@ pub(super) fn excludes_any(record: &Record<String>) -> bool {
 
 /// Starts a review if the chain of approvals is broken, as by an override. Runs before a heartbeat without a lease, because that
 /// heartbeat would attest the timeline if only this gateway's own commits had survived.
-pub(super) async fn note_break(settings: &PostgresSettings, connection: &Connection, first_timeline: i64) -> Result<(), Failure> {
+pub(super) async fn note_break(
+    settings: &PostgresSettings,
+    connection: &Connection,
+    record: &Record<String>,
+) -> Result<(), Failure> {
+    let (first_timeline, is_override) = (record.first_timeline, excludes_any(record));
     let (system, lock) = (connection.server.instance.system, crate::postgres::locks::new_session(settings));
-    if connection.client().execute(NOTE_BREAK, &[&system, &first_timeline, &lock]).await? > 0 {
+    if connection.client().execute(NOTE_BREAK, &[&system, &first_timeline, &lock, &is_override]).await? > 0 {
         tracing::warn!(
             timeline = first_timeline,
             "a PostgreSQL server was promoted without proof, so the catalog awaits a review"

@@ -237,9 +237,9 @@ impl PrimaryMonitor {
         let proposed = self.time.lock().propose(monotonic, clock.wall()).cast_signed();
         let acked = self.acked.lock().snapshot(sent);
         super::major_upgrade::attest(connection, &acked).await?;
-        let first_timeline = self.gate.lock().record.as_ref().map(|record| record.first_timeline);
-        if let Some(first_timeline) = first_timeline.filter(|_| !self.has_lease(primary.instance, false)) {
-            approvals::note_break(settings, connection, first_timeline).await?;
+        let confirmed = self.gate.lock().record.clone();
+        if let Some(record) = confirmed.filter(|_| !self.has_lease(primary.instance, false)) {
+            approvals::note_break(settings, connection, &record).await?;
         }
         let known_ms = acked.time_ms.cast_signed();
         let known_timeline = acked.timeline_of(primary.instance.system);

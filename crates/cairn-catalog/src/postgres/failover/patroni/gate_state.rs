@@ -43,6 +43,9 @@ fn read(response: &Value) -> Result<GateState, String> {
     };
     if let Some(entry) = record.first() {
         let record = parse_record(entry)?;
+        if members.len() > MEMBERS {
+            return Ok(GateState::Off(format!("{}. Remove the others", wrong_number(members.len()))));
+        }
         let blocked = view.problem.map(|reason| Blocked { waits_for: view.waits_for, reason });
         return Ok(match missing {
             Some(reason) if blocked.is_none() => GateState::Off(reason),
@@ -52,7 +55,7 @@ fn read(response: &Value) -> Result<GateState, String> {
     // Patroni does not list a member that is down, so a smaller number counts only if nothing shows a gate.
     let shows_gate = !servers.is_empty() || !off.is_empty();
     if members.len() > MEMBERS || (members.len() < MEMBERS && !shows_gate) {
-        return Ok(GateState::Unsupported(format!("the gate needs {MEMBERS} members, and Patroni lists {}", members.len())));
+        return Ok(GateState::Unsupported(wrong_number(members.len())));
     }
     Ok(GateState::Off(if off.is_empty() {
         let unwatched = || "no member has created the record. Check that `cairn promotion-gate watch` runs on each".to_owned();
@@ -60,6 +63,10 @@ fn read(response: &Value) -> Result<GateState, String> {
     } else {
         "the gate was turned off, as for a rollback. Run `cairn promotion-gate enable PATRONI_CONFIG` on a member".to_owned()
     }))
+}
+
+fn wrong_number(members: usize) -> String {
+    format!("the gate needs {MEMBERS} members, and Patroni lists {members}")
 }
 
 #[cfg(test)]
@@ -90,12 +97,13 @@ mod tests {
     #[test]
     fn each_missing_part_of_the_gate_is_named() {
         let waiting = r#"{"problem":"a is silent","waits_for":["a"]}"#;
-        let cases: [(&[(&str, &str)], &str); 12] = [
+        let cases: [(&[(&str, &str)], &str); 13] = [
             (&[(RECORD_KEY, RECORD)], "blocked: None"),
             (&[(RECORD_KEY, RECORD), ("cairn-gate/b", waiting)], r#"waits_for: ["a"], reason: "a is silent""#),
             (&[(RECORD_KEY, RECORD), ("cairn-gate/c", waiting), ("cairn-gate/b", "{}")], "blocked: None"),
             (&[(RECORD_KEY, RECORD), ("members/b", "{}")], r#"Off("the Patroni tag cairn_gate is missing on b."#),
             (&[(RECORD_KEY, RECORD), ("config", "{}")], r#"Off("Patroni's synchronous_mode"#),
+            (&[(RECORD_KEY, RECORD), ("members/d", TAGGED), ("cairn-gate/b", waiting)], r#"Off("the gate needs 3"#),
             (&[(RECORD_KEY, "{}")], r#"Err("cannot parse the promotion gate's key"#),
             (&[("config", "")], "Err("),
             (&[], r#"Off("no member has created"#),
