@@ -97,7 +97,8 @@ impl Keys {
     /// Asks Patroni for a failover to this member. Returns whether that is a new request.
     pub async fn propose(&self, cluster: &Cluster, name: &str) -> Result<bool, String> {
         let request = json!({ "member": name });
-        if cluster.json(FAILOVER) == request {
+        // Patroni would shut a standby with the lock down, and that never ends while a server with more WAL streams from it.
+        if cluster.json(FAILOVER) == request || cluster.leader().is_some_and(|name| cluster.member(name)["role"] == "replica") {
             return Ok(false);
         }
         self.transact(cluster, &[RECORD_KEY, LEADER, CONFIG, FAILOVER], &[Change::put(FAILOVER, request.to_string())]).await
