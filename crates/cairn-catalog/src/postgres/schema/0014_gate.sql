@@ -8,7 +8,7 @@ SET LOCAL lock_timeout = '250ms';
 ALTER TABLE sessions ADD obeys_gate boolean NOT NULL DEFAULT false;
 ALTER TABLE sessions ALTER obeys_gate SET DEFAULT coalesce(current_setting('cairn.obeys_gate', true) = 'true', false);
 
-CREATE FUNCTION has_ungated_sessions() RETURNS boolean LANGUAGE sql STABLE SET search_path FROM CURRENT AS
+CREATE FUNCTION has_ungated_sessions() RETURNS boolean LANGUAGE sql SET search_path FROM CURRENT AS
     $$ SELECT EXISTS (SELECT FROM sessions s WHERE NOT s.obeys_gate) $$;
 
 -- Such a gateway may have used an unapproved primary before this timeline's first heartbeat. Its session may be closed by the time
