@@ -6,7 +6,7 @@ use cairn_catalog::postgres::gate::{Decision, Record, Refusal};
 use cairn_catalog::postgres::gate_view::RECORD_KEY;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Cluster, LEADER, SERVERS};
+use crate::cluster::{Cluster, LEADER};
 use crate::member::Member;
 use crate::refusal::explain;
 use crate::survey::Survey;
@@ -70,8 +70,8 @@ impl Hook<'_> {
             Ok(None) => return Ok(Outcome::Refused("the promotion gate is off, so it approves nothing".to_owned())),
             Err(reason) => return Ok(Outcome::Refused(reason)),
         };
-        if cluster.members().len() > SERVERS {
-            return Ok(Outcome::Refused("Patroni has more than three members. Stop the one that is not needed".to_owned()));
+        if let Err(reason) = cluster.check_size() {
+            return Ok(Outcome::Refused(reason));
         }
         self.lock.take_if(|(revision, _)| *revision != cluster.revision(LEADER));
         let (_, seen) = *self.lock.get_or_insert((cluster.revision(LEADER), Instant::now()));

@@ -1,6 +1,6 @@
 //! Patroni's keys and the gate's, as they were at one revision of etcd.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cairn_catalog::postgres::gate::Record;
@@ -76,6 +76,20 @@ impl Cluster {
         servers
     }
 
+    /// Fails if a fourth server may have a commit. A lost primary's key expires with its lock, but `sync` still names it.
+    pub fn check_size(&self) -> Result<(), String> {
+        let sync = self.json("sync");
+        let voters =
+            ["leader", "sync_standby"].into_iter().filter_map(|field| sync[field].as_str()).flat_map(|names| names.split(','));
+        let names: BTreeSet<_> =
+            voters.chain(self.members()).map(|name| name.trim().to_lowercase()).filter(|name| !name.is_empty()).collect();
+        if names.len() <= SERVERS {
+            return Ok(());
+        }
+        let names = Vec::from_iter(names).join(", ");
+        Err(format!("the gate needs three servers, and Patroni knows {names}. Remove one, or run `cairn promotion-gate disable`"))
+    }
+
     pub fn is_paused(&self) -> bool {
         is_on(&self.json(CONFIG)["pause"])
     }
@@ -113,5 +127,14 @@ mod tests {
         assert_eq!(servers.values().collect::<Vec<_>>(), ["new", "b", "c"]);
         let servers = Cluster::of(&[known, ("members/a", member), ("members/d", member)]).servers();
         assert_eq!(servers.keys().collect::<Vec<_>>(), ["a", "d"]);
+    }
+
+    #[test]
+    fn a_lost_primary_counts_as_a_fourth_server() {
+        let with =
+            |sync| Cluster::of(&[("members/B", "{}"), ("members/c", "{}"), ("members/d", "{}"), ("sync", sync)]).check_size();
+        assert!(with(r#"{"leader": "a", "sync_standby": "B,c,d"}"#).unwrap_err().contains("a, b, c, d"));
+        assert_eq!(with(r#"{"leader": "b", "sync_standby": "c,d"}"#), Ok(()));
+        assert_eq!(with(r#"{"leader": "B", "sync_standby": null}"#), Ok(()));
     }
 }

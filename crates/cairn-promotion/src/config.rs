@@ -10,7 +10,7 @@ use self::document::Document;
 use crate::address::{decode, split_port};
 use crate::tls::{Tls, Verification};
 
-/// Patroni deletes these variables before it starts the hook. A watcher that obeyed them would turn on a gate whose hook cannot work.
+/// Patroni deletes these variables before it starts the hook. A watcher that obeyed them would turn on a gate whose hook fails.
 const VARIABLES: [&str; 10] = [
     "PATRONI_CONFIGURATION",
     "PATRONI_NAME",

@@ -22,11 +22,11 @@ const DATABASES: &str = "SELECT datname FROM pg_database WHERE datallowconn AND 
 /// A superuser must not run code that the catalog's owner can replace. These queries therefore read only plain tables, instead
 /// of calling `is_held()` and `may_lack()`.
 const SEARCH_PATH: &str = "SET search_path = pg_catalog";
-const TABLES: &str =
-    "SELECT relname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname = 'cairn' AND relkind = 'r'";
-const HELD: &str = "SELECT 'the primary is held' FROM cairn.holds WHERE NOT is_accepted";
-const UNREVIEWED: &str = "SELECT 'the catalog awaits a review' \
-    WHERE EXISTS (SELECT FROM cairn.identity WHERE generation > reviewed) OR EXISTS (SELECT FROM cairn.timelines WHERE NOT attested)";
+const SCHEMAS: &str = "SELECT quote_ident(nspname), bool_or(relname = 'holds') \
+    FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace WHERE relkind = 'r' \
+    GROUP BY nspname HAVING array_agg(relname::text) @> '{identity, timelines, lanes}'";
+/// With these settings, Patroni deletes the data that the wrapper has refused to rewind.
+const REMOVALS: [&str; 2] = ["remove_data_directory_on_rewind_failure", "remove_data_directory_on_diverged_timelines"];
 
 /// The progress since this member first saw the current leader key, with every member tagged.
 #[derive(Default)]
@@ -84,7 +84,12 @@ fn ready_leader(cluster: &Cluster) -> Result<&str, String> {
         format!("{name} lacks the Patroni tag {TAG}")
     } else if !is_synchronous || !is_on(&settings["synchronous_mode_strict"]) {
         "Patroni's synchronous_mode or synchronous_mode_strict is off".to_owned()
+    } else if let Some(setting) = REMOVALS.iter().find(|setting| is_on(&settings["postgresql"][**setting])) {
+        format!("Patroni's {setting} is on")
+    } else if let Some(name) = members.iter().find(|name| is_on(&cluster.member(name)["tags"]["clonefrom"])) {
+        format!("{name} has the Patroni tag clonefrom, and the gate permits only copies of the primary")
     } else {
+        cluster.check_size()?;
         return cluster.leader().ok_or_else(|| "no member holds the leader lock".to_owned());
     })
 }
@@ -107,7 +112,7 @@ async fn create(member: &Member, cluster: &Cluster, leader: &str) -> Result<(), 
         }
     }
     for database in member.sql(cluster, leader, &member.config.database, DATABASES).await?.concat() {
-        check_catalog(member, cluster, primary, &database).await?;
+        check_catalogs(member, cluster, primary, &database).await?;
     }
     let record = Record {
         system: primary.system,
@@ -123,21 +128,26 @@ async fn create(member: &Member, cluster: &Cluster, leader: &str) -> Result<(), 
     Ok(())
 }
 
-/// Passes a database without a catalog. The catalog of an older release may have no table of holds.
-async fn check_catalog(member: &Member, cluster: &Cluster, primary: &Report<String>, database: &str) -> Result<(), String> {
-    let query = async |statements: &str| {
-        member.sql(cluster, &primary.server, database, &format!("{SEARCH_PATH}; {statements}")).await.map(|rows| rows.concat())
-    };
-    let tables = query(TABLES).await?;
-    let has = |name: &str| tables.iter().any(|table| table == name);
-    if !has("identity") || !has("timelines") {
-        return Ok(());
+/// Checks every catalog in a database, because the gateways' schema is configurable. An older catalog has no table of holds.
+async fn check_catalogs(member: &Member, cluster: &Cluster, primary: &Report<String>, database: &str) -> Result<(), String> {
+    let query =
+        async |statement: &str| member.sql(cluster, &primary.server, database, &format!("{SEARCH_PATH}; {statement}")).await;
+    let Report { system, timeline, .. } = primary;
+    for row in query(SCHEMAS).await? {
+        let [schema, has_holds] = row.as_slice() else { return Err(format!("cannot list the schemas of {database}")) };
+        let is_held =
+            if has_holds == "t" { &format!("EXISTS (SELECT FROM {schema}.holds WHERE NOT is_accepted)") } else { "false" };
+        // A hold or a review arises only when a gateway first uses a primary.
+        let objection = format!(
+            "SELECT CASE WHEN {is_held} THEN 'the primary is held' \
+            WHEN NOT bool_or(system = {system} AND timeline = {timeline}) THEN 'no gateway has used the primary yet' \
+            WHEN NOT bool_and(attested) OR EXISTS (SELECT FROM {schema}.identity WHERE generation > reviewed) \
+            THEN 'the catalog awaits a review' END FROM {schema}.timelines"
+        );
+        let objection = query(&objection).await?.concat().concat();
+        if !objection.is_empty() {
+            return Err(format!("{objection} (database {database}, schema {schema})"));
+        }
     }
-    // A hold or a review arises only when a gateway first uses a primary.
-    let unused = format!(
-        "SELECT 'no gateway has used the primary yet' FROM cairn.timelines HAVING NOT bool_or(system = {} AND timeline = {})",
-        primary.system, primary.timeline
-    );
-    let objections = query(&format!("{}; {unused}; {UNREVIEWED}", if has("holds") { HELD } else { "" })).await?;
-    objections.into_iter().next().map_or(Ok(()), Err)
+    Ok(())
 }

@@ -79,17 +79,18 @@ impl Watcher {
             Ok(None) => self.creation.advance(member, cluster).await.err(),
             Ok(Some(record)) => {
                 self.creation = Creation::default();
-                if !is_settled(cluster, &record) {
+                let problem = cluster.check_size().err();
+                if problem.is_none() && !is_settled(cluster, &record) {
                     return self.intervene(member, cluster, &record).await;
                 }
-                (cluster.members().len() > SERVERS).then(|| "Patroni has more than three members".to_owned())
+                problem
             }
             Err(reason) => Some(reason),
         };
         if self.published.as_ref().is_some_and(|(time, last)| *last == problem && time.elapsed() < REFRESH_INTERVAL) {
             return Ok(());
         }
-        self.publish(member, cluster, Survey::take(member, cluster).await, problem, Vec::new()).await
+        self.publish(member, cluster, Survey::take(member, cluster).await, problem, Vec::new()).await.map(drop)
     }
 
     async fn intervene(&mut self, member: &Member, cluster: &Cluster, record: &Record<String>) -> Result<(), String> {
@@ -97,7 +98,7 @@ impl Watcher {
         let candidate = match cluster.leader() {
             Some(leader) if cluster.members().contains(&leader) => leader,
             // An override holds the leader key.
-            Some(_) => return self.publish(member, cluster, survey, None, Vec::new()).await,
+            Some(_) => return self.publish(member, cluster, survey, None, Vec::new()).await.map(drop),
             None => best_candidate(cluster, record, &survey).unwrap_or(&record.approved.server),
         };
         let decision = survey.decide(record, candidate);
@@ -110,8 +111,8 @@ impl Watcher {
         }
         .unzip();
         let is_primary = survey.report(candidate).is_some_and(|report| report.is_primary);
-        self.publish(member, cluster, survey, problem, waits_for.unwrap_or_default()).await?;
-        if !may_act(cluster) {
+        let is_current = self.publish(member, cluster, survey, problem, waits_for.unwrap_or_default()).await?;
+        if !is_current || !may_act(cluster) {
             return Ok(());
         }
         let is_overdue = self.leaderless_since.is_some_and(|since| since.elapsed() >= ELECTION_TIME);
@@ -134,7 +135,8 @@ impl Watcher {
         Ok(())
     }
 
-    /// Drops a view whose record or leader is outdated, because a successful promotion would look like an unapproved one.
+    /// Returns whether the record and the leader are unchanged. Otherwise it drops the view, because a successful promotion would
+    /// look like an unapproved one.
     async fn publish(
         &mut self,
         member: &Member,
@@ -142,7 +144,7 @@ impl Watcher {
         Survey { reports, silent }: Survey,
         problem: Option<String>,
         waits_for: Vec<String>,
-    ) -> Result<(), String> {
+    ) -> Result<bool, String> {
         let observed_ms = jiff::Timestamp::now().as_millisecond().cast_unsigned();
         self.responded_ms.extend(reports.iter().map(|report| (report.server.clone(), observed_ms)));
         let silent_since_ms = silent.keys().filter_map(|name| Some((name.clone(), *self.responded_ms.get(name)?))).collect();
@@ -150,7 +152,7 @@ impl Watcher {
         let lease = Some(member.keys.grant(VIEW_SECONDS).await?);
         let change = Change::Put { key: format!("{VIEWS_FOLDER}/{}", member.name), value: json!(view).to_string(), lease };
         if !member.keys.transact(cluster, &[RECORD_KEY, LEADER], &[change]).await? {
-            return Ok(());
+            return Ok(false);
         }
         match &view.problem {
             problem if self.published.as_ref().is_some_and(|(_, last)| last == problem) => {}
@@ -159,7 +161,7 @@ impl Watcher {
             None => {}
         }
         self.published = Some((Instant::now(), view.problem));
-        Ok(())
+        Ok(true)
     }
 }
 
