@@ -6,7 +6,8 @@ use cairn_catalog::postgres::gate::{Decision, Record, Refusal};
 use cairn_catalog::postgres::gate_view::RECORD_KEY;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Cluster, LEADER};
+use crate::cluster::{Cluster, FAILOVER, LEADER};
+use crate::keys::Change;
 use crate::member::Member;
 use crate::refusal::explain;
 use crate::survey::Survey;
@@ -124,13 +125,14 @@ impl Hook<'_> {
         Ok(match refusal {
             Refusal::Silent(_) | Refusal::NoSecondServer | Refusal::NotFenced => Outcome::Pending(reason),
             Refusal::WrongTimeline(_) if may_catch_up => Outcome::Pending(reason),
-            Refusal::Behind(better) | Refusal::WrongTimeline(better) => {
-                if !cluster.is_paused() {
-                    keys.propose(cluster, better).await?;
+            Refusal::Behind(_) | Refusal::WrongTimeline(_) | Refusal::Unapproved(_) => {
+                // With this key, Patroni would shut the server down before it releases the lock. That never ends while a server
+                // with more WAL streams from this one. The watchers propose a server once the lock is free.
+                if cluster.entry(FAILOVER).is_some() && !cluster.is_paused() {
+                    keys.transact(cluster, &[LEADER], &[Change::Delete(FAILOVER.to_owned())]).await?;
                 }
                 Outcome::Refused(reason)
             }
-            Refusal::Unapproved(_) => Outcome::Refused(reason),
         })
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! [`cairn_catalog::postgres::gate`] makes the decisions. This crate collects their inputs and acts on their results:
 //!
-//! - **Processes:** `approve` is Patroni's `pre_promote` hook. `wrapper` guards rewinds and copies. `watch` runs all the time, and
-//!   calls `creation` while there is no record. It also runs `overriding` and `readmission`, for an administrator's choice.
+//! - **Processes:** `approve` is Patroni's `pre_promote` hook. `wrapper` guards rewinds and copies. `watch` runs all the time,
+//!   and calls `creation` while there is no record. It also runs `overriding` and `readmission`, for an administrator's choice.
 //! - **Clients:** `config` reads Patroni's file, from which `member` makes the clients. `keys` reads a `cluster` from etcd, and
 //!   writes to it. `survey` queries the servers.
 //!
