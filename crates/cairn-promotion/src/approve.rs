@@ -6,7 +6,8 @@ use cairn_catalog::postgres::gate::{Decision, Record, Refusal};
 use cairn_catalog::postgres::gate_view::RECORD_KEY;
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::{Cluster, LEADER, SERVERS};
+use crate::cluster::{Cluster, FAILOVER, LEADER};
+use crate::keys::Change;
 use crate::member::Member;
 use crate::refusal::explain;
 use crate::survey::Survey;
@@ -70,8 +71,8 @@ impl Hook<'_> {
             Ok(None) => return Ok(Outcome::Refused("the promotion gate is off, so it approves nothing".to_owned())),
             Err(reason) => return Ok(Outcome::Refused(reason)),
         };
-        if cluster.members().len() > SERVERS {
-            return Ok(Outcome::Refused("Patroni has more than three members. Stop the one that is not needed".to_owned()));
+        if let Err(reason) = cluster.check_size() {
+            return Ok(Outcome::Refused(reason));
         }
         self.lock.take_if(|(revision, _)| *revision != cluster.revision(LEADER));
         let (_, seen) = *self.lock.get_or_insert((cluster.revision(LEADER), Instant::now()));
@@ -124,13 +125,14 @@ impl Hook<'_> {
         Ok(match refusal {
             Refusal::Silent(_) | Refusal::NoSecondServer | Refusal::NotFenced => Outcome::Pending(reason),
             Refusal::WrongTimeline(_) if may_catch_up => Outcome::Pending(reason),
-            Refusal::Behind(better) | Refusal::WrongTimeline(better) => {
-                if !cluster.is_paused() {
-                    keys.propose(cluster, better).await?;
+            Refusal::Behind(_) | Refusal::WrongTimeline(_) | Refusal::Unapproved(_) => {
+                // With this key, Patroni would shut the server down before it releases the lock. That never ends while a server
+                // with more WAL streams from this one. The watchers propose a server once the lock is free.
+                if cluster.entry(FAILOVER).is_some() && !cluster.is_paused() {
+                    keys.transact(cluster, &[LEADER], &[Change::Delete(FAILOVER.to_owned())]).await?;
                 }
                 Outcome::Refused(reason)
             }
-            Refusal::Unapproved(_) => Outcome::Refused(reason),
         })
     }
 }
