@@ -92,7 +92,7 @@ fn outcome(promotion: &Promotion, name: &str) -> String {
         format!("{name} is chosen, but is not the primary yet. Repeat this command until it is.")
     };
     let next = if promotion.gated {
-        "Start the other servers now. Cairn gives each a new copy of the database."
+        "Start the other servers now. With Patroni, Cairn gives each a new copy of the database. On Kubernetes, replace both."
     } else {
         "Give each other server a new copy of the database (docs/operations/failover.md#promote-a-server)."
     };

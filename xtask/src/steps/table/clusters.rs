@@ -311,8 +311,8 @@ pub const STEPS: &[Step] = &[
         name: "pods-gate",
         what: "CloudNativePG promotes only the instance that Cairn has approved, or that an administrator has chosen",
         tier: Tier::Release,
-        seconds: 1300,
-        cpu_seconds: 1900,
+        seconds: 600,
+        cpu_seconds: 900,
         run: |context| pods::three_nodes(context, "kubernetes/test_gate.py"),
         ..NODES
     },
