@@ -53,9 +53,8 @@ fn run_note(run: u64) -> Note<Bytes> {
 }
 
 /// The text of a run's note. Releases before 0.7.0 leave it empty, and their embedded catalogs are all in generation 0.
-async fn generation_text(store: &Store) -> BackupResult<Bytes> {
-    let generation = store.storage().query(|catalog| catalog.generations()).await?.now;
-    Ok(if generation == 0 { Bytes::new() } else { generation.to_string().into() })
+fn generation_text(generation: i64) -> Bytes {
+    if generation == 0 { Bytes::new() } else { generation.to_string().into() }
 }
 
 /// How far a run is.
@@ -166,6 +165,9 @@ impl BackupRun {
     async fn claim(&self, store: &Store) -> BackupResult<Box<dyn LockGuard>> {
         let Directory { disk, path } = &self.directory;
         let refused = |reason: &str| BackupError::Refused(format!("{} {reason}", path.display()));
+        if self.takes_over && self.directory.owner().await?.is_none() {
+            return Err(refused("holds no backup to take over. Check the name, or omit --take-over to start a new backup"));
+        }
         disk.create_subdirectory(path).await.map_err(at(path))?;
         self.directory.sync("..").await?;
         let names = self.directory.list("").await?;
@@ -187,8 +189,9 @@ impl BackupRun {
                      the backup over. Name a new directory",
                 ));
             };
-            let is_confirmed = !store.storage().query(|catalog| catalog.generations()).await?.has_unreviewed_loss();
-            if written_in != generation_text(store).await? && !(self.takes_over && is_confirmed) {
+            let generations = store.storage().query(|catalog| catalog.generations()).await?;
+            let may_take_over = self.takes_over && !generations.has_unreviewed_loss();
+            if written_in != generation_text(generations.now) && !may_take_over {
                 return Err(refused(
                     "holds a backup from before this store was copied or moved, so it may be the original's backup. Name a new \
                      directory. If this store replaces the original, confirm it (see `cairn admin catalog status`), and then add \
@@ -253,7 +256,7 @@ impl BackupRun {
         };
         // After the snapshot, and before any of its data is in the directory (S7). Each snapshot therefore has its own note.
         let run = self.environment.random.next_u64();
-        let generation = generation_text(store).await?;
+        let generation = generation_text(store.storage().query(|catalog| catalog.generations()).await?.now);
         store.storage().change(|catalog| run_note(run).save(catalog, 0, &generation)).await?;
         self.directory.write_document(OWNER, &Owner { format: FORMAT, store: self.store_id, run }).await?;
         RowWriter::write(self, store, snapshot, manifest).await

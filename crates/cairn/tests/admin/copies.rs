@@ -78,6 +78,7 @@ async fn a_moved_store_takes_its_backup_over_and_a_moved_zone_needs_nothing() {
     scratch.assert_fails(&service.data, "create backup", &["--take-over"]);
     scratch.assert_fails(&service.data, "create backup --take-over", &["confirm it"]);
     confirm(&service);
+    scratch.assert_fails(&service.data, "create bakup --take-over", &["holds no backup to take over"]);
     scratch.json(&service.data, "create backup --take-over");
     scratch.json(&service.data, "create backup");
 }
