@@ -313,7 +313,7 @@ impl BlobCatalog {
 
     /// Whether garbage collection and moves are paused (P5). Nothing would collect a copy that is written for a move.
     pub async fn awaits_review(&self) -> PortResult<bool> {
-        Ok(self.sessions().await?.newest == SessionId(0))
+        Ok(self.sessions().await?.awaits_review())
     }
 
     /// Replaces old copies with new ones ([`cairn_catalog::ChunkCatalog::move_locators`]) and returns one result per request, in

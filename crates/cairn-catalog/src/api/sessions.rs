@@ -105,6 +105,12 @@ pub struct SessionView {
 }
 
 impl SessionView {
+    /// Whether the catalog may have lost commits, and no administrator has reviewed it (P5).
+    #[must_use]
+    pub fn awaits_review(&self) -> bool {
+        self.newest == SessionId(0)
+    }
+
     /// The ids of the open sessions, in ascending order.
     pub fn open_ids(&self) -> impl Iterator<Item = SessionId> {
         self.open.iter().map(|(id, _)| *id)

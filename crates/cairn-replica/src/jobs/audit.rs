@@ -149,14 +149,9 @@ impl Blobs {
     /// The blobs of all sessions in this view. Later ones are left out, because clients may write faster than the audit reads.
     #[must_use]
     pub fn all(view: &SessionView) -> Self {
-        let session = if awaits_review(view) { SessionId(u64::MAX) } else { view.newest };
+        let session = if view.awaits_review() { SessionId(u64::MAX) } else { view.newest };
         Self { after: None, last: BlobId { session, counter: u64::MAX } }
     }
-}
-
-/// A catalog that may have lost commits does not report its newest session (P5).
-fn awaits_review(view: &SessionView) -> bool {
-    view.newest == SessionId(0)
 }
 
 /// The progress of a zone's listing.
@@ -530,7 +525,7 @@ impl Audit {
                 self.unreferenced.lock().extend(unreferenced);
                 // A review may have become due, or have been given, during the query.
                 let before = std::mem::replace(&mut view, self.with_retries(|| self.replicator.catalog.sessions()).await?);
-                self.findings.lock().awaits_review |= awaits_review(&before) || awaits_review(&view);
+                self.findings.lock().awaits_review |= before.awaits_review() || view.awaits_review();
             }
             let Some(next) = page.next else {
                 if let Some(of_zone) = self.findings.lock().zones.get_mut(zone.get()) {
@@ -580,7 +575,7 @@ impl Audit {
         // (S2).
         let view = self.with_retries(|| self.replicator.catalog.sessions()).await?;
         let unreferenced = std::mem::take(&mut *self.unreferenced.lock());
-        self.findings.lock().awaits_review |= awaits_review(&view) && !unreferenced.is_empty();
+        self.findings.lock().awaits_review |= view.awaits_review() && !unreferenced.is_empty();
         let mut by_zone: PerZone<Vec<Unreferenced>> = Default::default();
         for copy in unreferenced {
             if let Some(copies) = by_zone.get_mut(copy.zone.get()) {

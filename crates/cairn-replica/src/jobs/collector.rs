@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_jobs::{Context, Counter, Job, Registration, Round};
-use cairn_types::{CatalogTime, ChunkId, Incarnation, Locator, SessionId, ZoneIndex};
+use cairn_types::{CatalogTime, ChunkId, Incarnation, Locator, ZoneIndex};
 use cairn_zone::{Found, ZoneError};
 
 use crate::catalog_port::{PerZone, PortResult, Replica, with_timeout};
@@ -233,7 +233,7 @@ impl Collector {
             *views = ViewHistory::default();
             *zones = saved.filter(|saved| saved.generation == view.generation).unwrap_or_default().zones.map(ZoneState::resume);
         }
-        let is_suspended = view.newest == SessionId(0);
+        let is_suspended = view.awaits_review();
         views.seen(view, now);
         let aged = views.aged(now, config.late_after);
         for zone in &mut *zones {
@@ -249,7 +249,7 @@ impl Collector {
             }
             for sweep in zone.incremental.iter_mut().chain(&mut zone.full) {
                 // A sweep would pass over all garbage while collection is suspended (P5), or while no view is old enough.
-                sweep.paused = is_suspended || aged.newest == SessionId(0);
+                sweep.paused = is_suspended || aged.awaits_review();
             }
         }
         *next_check = now + config.session_check_interval;

@@ -101,7 +101,7 @@ impl Indexer {
         // Taken before everything else, so that its generation covers all reads (P5) and its closed sessions add no blob (S2).
         let view = catalog.close_dead_sessions().await?;
         let found = NOTE.entries(catalog.notes(), &[], &[], 0).await?;
-        if !found.is_supported || view.newest == SessionId(0) {
+        if !found.is_supported || view.awaits_review() {
             return Ok(false);
         }
         let mut progress = found.value.unwrap_or_default();

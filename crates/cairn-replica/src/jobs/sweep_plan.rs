@@ -91,7 +91,7 @@ impl SweepHistory {
     /// Whether the caller must start a full sweep, because none that finished began in the last `whole_after`. It needs a view
     /// that is not empty.
     pub fn starts_full(&mut self, aged: &SessionView, now: Duration, whole_after: Duration) -> bool {
-        if aged.newest == SessionId(0) {
+        if aged.awaits_review() {
             return false;
         }
         self.settled.get_or_insert_with(|| ClosedSessions::of(aged));

@@ -9,7 +9,7 @@ use cairn_erasure::SHARDS;
 use cairn_types::{ChunkId, ZoneIndex};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{Audit, awaits_review};
+use super::Audit;
 use crate::catalog_port::{Blob, Layout, PortResult, Replica};
 use crate::data_path::copy::{self, CopyError};
 use crate::data_path::shard_read::complete;
@@ -217,7 +217,7 @@ impl Audit {
     /// they cannot be replaced now.
     pub async fn replace_differing(&self, proved: &Variant) -> PortResult<Option<u64>> {
         // The commit would be refused, and nothing would collect what was written for it (P5).
-        if awaits_review(&self.with_retries(|| self.replicator.catalog.sessions()).await?) {
+        if self.with_retries(|| self.replicator.catalog.awaits_review()).await? {
             return Ok(None);
         }
         let ChunkData::Read(data) = self.read_variant(proved).await else { return Ok(None) };
