@@ -6,8 +6,9 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
 
-use cairn_catalog::postgres::gate::{Permit, Record};
+use cairn_catalog::postgres::gate::{Incarnation, Permit, Record};
 use cairn_catalog::postgres::gate_view::RECORD_KEY;
 use serde_json::json;
 
@@ -24,7 +25,7 @@ pub async fn round(member: &Member, cluster: &Cluster) -> Result<(), String> {
     let data = data.ok_or("this member needs a new copy. Set postgresql.data_dir in Patroni's file to an absolute path")?;
     let aside = aside(data, &record);
     if aside.exists() {
-        return readmit(member, cluster, record, data).await;
+        return readmit(member, cluster, record, data, &aside).await;
     }
     let failed = |error: io::Error| {
         let (data, aside) = (data.display(), aside.display());
@@ -76,14 +77,23 @@ async fn take_turn(member: &Member, cluster: &Cluster, record: &Record<String>) 
         && member.keys.transact(cluster, &[RECORD_KEY, TURN_KEY], &[turn]).await?)
 }
 
-async fn readmit(member: &Member, cluster: &Cluster, mut record: Record<String>, data: &Path) -> Result<(), String> {
-    // Patroni stops the old server before it copies, so the report below is that of the copy.
+async fn readmit(
+    member: &Member,
+    cluster: &Cluster,
+    mut record: Record<String>,
+    data: &Path,
+    aside: &Path,
+) -> Result<(), String> {
+    // Until Patroni has begun to copy, the old server may still respond.
     if !data.join("global/pg_control").exists() {
         return Ok(());
     }
     let Ok(own) = member.report(cluster, &member.name).await else { return Ok(()) };
     if own.is_primary || own.received.is_none() || !record.permits(own.system, &record.approved.server, own.timeline) {
         return Ok(());
+    }
+    if !runs_new_copy(data, aside, own.incarnation) {
+        return Err(format!("this member does not run a new copy. Stop Patroni and PostgreSQL, and empty {}", data.display()));
     }
     record.readmit(&member.name);
     let mut changes = vec![Change::put(RECORD_KEY, json!(record).to_string())];
@@ -92,4 +102,29 @@ async fn readmit(member: &Member, cluster: &Cluster, mut record: Record<String>,
         tracing::info!("this member has a new copy of the database, and can be promoted again");
     }
     Ok(())
+}
+
+/// The old server can outlive a Patroni that has crashed, and a disk with the old data can be mounted late. Either may have the
+/// approved timeline's number. PostgreSQL keeps the label of a base backup when it first starts on it.
+fn runs_new_copy(data: &Path, aside: &Path, started_us: Incarnation) -> bool {
+    let Ok(copied) = fs::metadata(data.join("backup_label.old")).and_then(|label| label.modified()) else { return false };
+    // Not every file system records when a directory was created.
+    let since = fs::metadata(aside).and_then(|aside| aside.created()).unwrap_or(UNIX_EPOCH);
+    (since..=UNIX_EPOCH + Duration::from_micros(started_us.unsigned_abs())).contains(&copied)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_that_started_before_the_copy_does_not_run_it() {
+        let (aside, data) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let copied = cairn_catalog::postgres::promote::now() + 60;
+        let is_new = |seconds: u64| runs_new_copy(data.path(), aside.path(), seconds.cast_signed() * 1_000_000);
+        assert!(!is_new(copied + 1));
+        let label = fs::File::create(data.path().join("backup_label.old")).unwrap();
+        label.set_modified(UNIX_EPOCH + Duration::from_secs(copied)).unwrap();
+        assert!(is_new(copied + 1) && !is_new(copied - 1));
+    }
 }

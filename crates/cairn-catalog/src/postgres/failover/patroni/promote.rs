@@ -140,12 +140,16 @@ impl Patroni {
         self.submit(keys, &request).await
     }
 
-    /// Patroni promotes the server of a member that holds the leader lock, whatever its timeline. It moves the key to its own lease.
+    /// Patroni promotes the member that holds the leader lock, whatever its timeline, and moves the key to its own lease. Without
+    /// the `sync` key, the `pre_promote` script asks for no second server. The new primary writes that key again.
     async fn hand_over(&self, keys: &Keys, server: &str) -> Result<(), String> {
+        let mut changes = vec![json!({ "requestDeleteRange": { "key": self.key("sync") } })];
         if keys.leader().is_none() {
             let lease = self.grant(keys.json("config")["ttl"].as_u64().unwrap_or(DEFAULT_TTL_SECONDS)).await?;
-            let conditions = [self.is_absent("leader"), self.is_absent(RECORD_KEY)];
-            self.transact(&conditions, &[self.put("leader", server, &lease)]).await?;
+            changes.push(self.put("leader", server, &lease));
+        }
+        if keys.leader().is_none_or(|leader| leader == server) {
+            self.transact(&[self.has_revision("leader", keys.revision("leader")), self.is_absent(RECORD_KEY)], &changes).await?;
         }
         match self.keys().await?.leader() {
             Some(leader) if leader == server => Ok(()),

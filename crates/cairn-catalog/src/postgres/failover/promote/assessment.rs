@@ -37,7 +37,7 @@ pub struct Assessment {
 /// What choosing a server takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// Nothing, because it has been promoted.
+    /// No promotion, because that has happened.
     Nothing,
     /// Ending its hold.
     EndHold,
@@ -118,6 +118,8 @@ impl Assessment {
     /// Takes the step that [`Self::step`] has returned. Returns whether the server is the primary by now.
     pub async fn take(&self, settings: &PostgresSettings, server: &str, step: Step) -> Result<bool, String> {
         match step {
+            // The first command may have ended before the promotion. With the gate, the record then starts the review.
+            Step::Nothing if self.situation.record.is_none() => self.start_review(settings).await.map(|()| true),
             Step::Nothing => Ok(true),
             Step::EndHold => {
                 let held = self.sightings.iter().find(|sighting| !sighting.holders.is_empty()).ok_or("the hold has ended")?;
@@ -134,17 +136,18 @@ impl Assessment {
             _ => tracing::warn!(server, "an administrator has chosen the primary, and accepted the loss of the writes it lacks"),
         }
         while Instant::now() < deadline {
-            let promoted = Self::read(settings).await.ok().filter(|now| now.primary() == Some(server));
-            if let Some(primary) = promoted.iter().flat_map(|now| &now.sightings).find(|it| it.instance.is_primary()) {
-                // With the gate, the record starts the review (P5).
-                if self.situation.record.is_none() {
-                    commit(settings, primary, &format!("SELECT has_forgotten({})", locks::new_session(settings))).await?;
-                }
-                return Ok(true);
+            if let Some(now) = Self::read(settings).await.ok().filter(|now| now.primary() == Some(server)) {
+                return now.start_review(settings).await.map(|()| true);
             }
             sleep(POLL_INTERVAL).await;
         }
         Ok(false)
+    }
+
+    /// Otherwise a gateway whose own commits have survived would attest the new timeline (P5).
+    async fn start_review(&self, settings: &PostgresSettings) -> Result<(), String> {
+        let primary = self.sightings.iter().find(|sighting| sighting.instance.is_primary()).ok_or("the primary has stopped")?;
+        commit(settings, primary, &format!("SELECT has_forgotten({})", locks::new_session(settings))).await
     }
 }
 
