@@ -91,7 +91,7 @@ impl Hook<'_> {
                 tracing::info!("{name} is approved for timeline {}", next.approved.timeline);
                 Ok(Outcome::Approved)
             }
-            Decision::Withdraw(next) | Decision::Revoke(next) => {
+            Decision::Withdraw(next) => {
                 keys.write_record(&cluster, &next).await?;
                 Ok(Outcome::Pending(format!("the unused approval of {} is being withdrawn", record.approved.server)))
             }

@@ -191,7 +191,7 @@ fn best_candidate<'a>(cluster: &'a Cluster, record: &Record<String>, survey: &Su
     cluster.members().into_iter().filter(may_lead).max_by_key(|name| {
         let progress = match survey.decide(record, name) {
             Decision::Keep | Decision::Approve(_) => 4,
-            Decision::Withdraw(_) | Decision::Revoke(_) => 3,
+            Decision::Withdraw(_) => 3,
             Decision::Restart(_) => 2,
             Decision::Refuse(Refusal::Behind(_) | Refusal::WrongTimeline(_)) => 0,
             Decision::Refuse(_) => 1,

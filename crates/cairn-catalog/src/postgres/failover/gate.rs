@@ -16,8 +16,7 @@ use super::decisions::Lsn;
 
 /// Identifies one run of the process that promotes a server. A promotion that has not happened yet ends with that run.
 ///
-/// Under Patroni it is the postmaster's start time, provided that only Patroni starts the postmaster. Under CloudNativePG it is a
-/// hash of the instance manager's `sessionID`.
+/// It is the postmaster's start time, provided that only Patroni starts the postmaster. A standing permit does not depend on it.
 pub type Incarnation = i64;
 
 /// Which incarnations of an approved server can promote it.
@@ -26,10 +25,8 @@ pub type Incarnation = i64;
 pub enum Permit {
     /// Only this one.
     Only(Incarnation),
-    /// Every one, because an admission policy knows only the server's name.
+    /// Every one, because an admission policy knows only the server's name. Such an approval is never withdrawn.
     Standing,
-    /// Only the one that was running when a standing permit was revoked. A driver has yet to find out which one that is.
-    Revoked,
 }
 
 impl Permit {
@@ -167,8 +164,6 @@ pub enum Decision<Name> {
     Keep,
     /// Write this record, even if it is unchanged. The candidate may promote once the write has succeeded.
     Approve(Record<Name>),
-    /// Write this record, which narrows the permit, and start again.
-    Revoke(Record<Name>),
     /// Restart this server, which could still use its approval, and start again. For an override, restart it as a standby.
     Restart(Name),
     /// Write this record, which lacks an approval that can never be used, and start again.
@@ -307,14 +302,11 @@ fn withdraw<Name: Clone + PartialEq>(record: &Record<Name>, observation: &Observ
     if approved.permit.excludes(report) {
         return Decision::Withdraw(Record { approved: previous.clone(), previous: None, ..record.clone() });
     }
-    let mut revoked = record.clone();
-    revoked.approved.permit = match approved.permit {
-        // Until the revocation is written, a later incarnation than the reported one can still get the permit.
-        Permit::Standing => Permit::Revoked,
-        Permit::Revoked => Permit::Only(report.incarnation),
-        Permit::Only(_) => return Decision::Restart(report.server.clone()),
-    };
-    Decision::Revoke(revoked)
+    match approved.permit {
+        // No restart ends this permit. The server responds, so it can use the approval instead.
+        Permit::Standing => redirect(record, observation),
+        Permit::Only(_) => Decision::Restart(report.server.clone()),
+    }
 }
 
 /// Refuses the candidate in favour of the approved server, or else of the most advanced server on the approved timeline.

@@ -89,7 +89,7 @@ pub fn take(scenario: &Scenario, state: &mut State, step: Step) -> Option<()> {
 pub fn to_write(decision: Decision<Name>) -> Option<(Record<Name>, bool)> {
     match decision {
         Decision::Approve(record) => Some((record, true)),
-        Decision::Revoke(record) | Decision::Withdraw(record) => Some((record, false)),
+        Decision::Withdraw(record) => Some((record, false)),
         Decision::Keep | Decision::Restart(_) | Decision::Refuse(_) => None,
     }
 }
@@ -121,9 +121,6 @@ pub fn ask(
         Some(Condition::Excluded) => record.excluded = [None; 2],
         Some(Condition::Withdrawal) => record.previous = None,
         Some(Condition::Restarted) if candidate != approved.server => record.approved.permit = Permit::Only(ENDED + 1),
-        Some(Condition::QueriedAfterRevocation) if approved.permit == Permit::Standing => {
-            record.approved.permit = Permit::Revoked;
-        }
         _ => {}
     }
     for report in &mut reports {
@@ -146,7 +143,7 @@ pub fn ask(
     };
     let mut decision = decide(&record, &observation);
     if scenario.lacks(Condition::Excluded)
-        && let Decision::Approve(record) | Decision::Revoke(record) | Decision::Withdraw(record) = &mut decision
+        && let Decision::Approve(record) | Decision::Withdraw(record) = &mut decision
     {
         record.excluded = excluded;
     }

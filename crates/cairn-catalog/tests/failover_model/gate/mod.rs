@@ -171,9 +171,8 @@ mod without {
 
     #[test]
     fn withdrawals() {
-        for scenario in [Scenario::patroni(&[]), Scenario::cloudnativepg(&[])] {
-            scenario.without(Condition::Withdrawal).find(|scenario, state| !recovery::keeps_running_primary(scenario, state));
-        }
+        let scenario = Scenario::patroni(&[]).without(Condition::Withdrawal);
+        scenario.find(|scenario, state| !recovery::keeps_running_primary(scenario, state));
     }
 
     #[test]
@@ -189,15 +188,5 @@ mod without {
     #[test]
     fn a_restart_before_a_withdrawal() {
         Scenario::patroni(&[]).without(Condition::Restarted).find(|_, state| state.has_lost_write());
-    }
-
-    #[test]
-    fn a_revocation_before_a_withdrawal() {
-        Scenario::cloudnativepg(&[]).without(Condition::Revoked).find(|_, state| state.has_lost_write());
-    }
-
-    #[test]
-    fn a_query_after_the_revocation() {
-        Scenario::cloudnativepg(&[]).without(Condition::QueriedAfterRevocation).find(|_, state| state.has_lost_write());
     }
 }

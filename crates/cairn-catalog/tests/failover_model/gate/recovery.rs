@@ -13,8 +13,8 @@ use super::state::{Action, State};
 use crate::scenario::Manager;
 use crate::servers::{NAMES, Name};
 
-/// Two revocations, a restart, a withdrawal, an approval, and the decision to keep the new primary.
-const DECISIONS_MAX: usize = 6;
+/// A restart, a withdrawal, an approval, and the decision to keep the new primary.
+const DECISIONS_MAX: usize = 4;
 
 /// A stalled driver either ends or writes, and the search visits both results without a run.
 pub fn resumes(scenario: &Scenario, state: &State) -> bool {
@@ -86,7 +86,7 @@ fn elect(scenario: &Scenario, state: &mut State, running: &[Name], candidate: Na
             Decision::Restart(name) => {
                 state.take(scenario, Action::Restart(name));
             }
-            Decision::Revoke(_) | Decision::Withdraw(_) => {}
+            Decision::Withdraw(_) => {}
             Decision::Refuse(_) => return false,
         }
     }

@@ -44,8 +44,6 @@ pub enum Condition {
     ApprovedResponds,
     Unused,
     Restarted,
-    Revoked,
-    QueriedAfterRevocation,
     Excluded,
     BothExcluded,
     OthersStopped,
@@ -100,14 +98,19 @@ impl Scenario {
             Property::<Self>::always("the approved server has every write", |_, state| !state.has_incomplete_approval()),
             Property::<Self>::always("no timeline number is used twice", |_, state| !state.has_reused_timeline()),
             Property::<Self>::always("elections resume", recovery::resumes),
-            Property::<Self>::always("an unused approval yields to the running primary", recovery::keeps_running_primary),
             Property::<Self>::always("a serving store survives the loss of any server", recovery::survives_any_loss),
             Property::<Self>::sometimes("the last primary serves a write", |scenario, state| {
                 let primary = state[state.record.approved.server];
                 primary.is_leased && primary.wal.timeline() > scenario.promotions && state.promised != 0
             }),
-            Property::<Self>::sometimes("an approval is withdrawn", |_, state| state.is_withdrawing()),
         ];
+        // Under CloudNativePG, the driver makes the approved server the candidate instead.
+        if self.manager == Manager::Patroni {
+            self.properties.extend([
+                Property::<Self>::always("an unused approval yields to the running primary", recovery::keeps_running_primary),
+                Property::<Self>::sometimes("an approval is withdrawn", |_, state| state.is_withdrawing()),
+            ]);
+        }
         if self.allows(Event::Read) {
             self.properties.push(Property::<Self>::sometimes("the standbys serve a write", |scenario, state| {
                 let next = scenario.next_state(state, Action::ReadStandbys { asks_witness: false });

@@ -155,7 +155,6 @@ impl State {
             Action::Override(chosen) => self.override_gate(scenario, chosen)?,
             Action::Admit => {
                 let server = self.record.approved.server;
-                require(self.record.approved.permit == Permit::Standing || scenario.lacks(Condition::Revoked))?;
                 require(self[server].role == Role::Standby)?;
                 self[server].role = Role::Permitted;
             }

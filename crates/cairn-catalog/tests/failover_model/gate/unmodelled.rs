@@ -92,5 +92,5 @@ fn the_record_is_json() {
     let record: Record<String> = serde_json::from_str(text).unwrap();
     assert!(record.permits(7, &"gland".to_owned(), 2));
     assert_eq!(serde_json::to_string(&record).unwrap(), text);
-    assert_eq!(serde_json::to_string(&[Permit::Standing, Permit::Revoked]).unwrap(), r#"["standing","revoked"]"#);
+    assert_eq!(serde_json::to_string(&Permit::Standing).unwrap(), r#""standing""#);
 }

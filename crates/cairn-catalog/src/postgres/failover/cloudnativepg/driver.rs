@@ -106,8 +106,8 @@ impl GateDriver {
                 return Ok(ELECTION_INTERVAL);
             }
             Decision::Refuse(Refusal::Behind(server) | Refusal::WrongTimeline(server)) => server,
-            Decision::Revoke(_) | Decision::Restart(_) | Decision::Withdraw(_) => record.approved.server.clone(),
-            Decision::Keep | Decision::Refuse(_) => {
+            // A standing permit causes no restart and no withdrawal.
+            Decision::Keep | Decision::Restart(_) | Decision::Withdraw(_) | Decision::Refuse(_) => {
                 let since = election.stalled.take().filter(|(earlier, _)| earlier == candidate).map(|(_, since)| since);
                 if election.stalled.insert((candidate.clone(), since.unwrap_or_else(Instant::now))).1.elapsed() < PATIENCE {
                     return Ok(INTERVAL);
