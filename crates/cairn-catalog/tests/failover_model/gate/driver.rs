@@ -42,6 +42,8 @@ pub fn offer(scenario: &Scenario, state: &State, actions: &mut Vec<Action>) {
         match state.run {
             // An excluded server's report is always among the later ones. Outdated copies of it would only multiply the states.
             None if !state.record.excludes(&name) => offer(Step::Begin(name)),
+            // The operator leaves the approved instance alone, because its permit stands.
+            Some(Run::Querying { .. }) if scenario.manager == Manager::CloudNativePg && name == state.record.approved.server => {}
             Some(Run::Querying { .. }) => {
                 for responds in [[false, false], [false, true], [true, false], [true, true]] {
                     offer(Step::Decide { candidate: name, responds });
