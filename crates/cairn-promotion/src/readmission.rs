@@ -1,7 +1,8 @@
 //! Gives this member a new copy of the database after an override has excluded it, and then ends its exclusion (ADR 108).
 //!
-//! The member renames its data directory. Patroni then stops PostgreSQL and copies the primary, which the wrapper must permit. The
-//! renamed directory keeps the writes that the override gave up. It also shows a restarted process that the data is a new copy.
+//! The member renames its data directory. Patroni then stops PostgreSQL and copies the primary, which the wrapper must permit.
+//! The renamed directory keeps the writes that the override gave up. It also shows a restarted process that the data is a new
+//! copy.
 
 use std::fs;
 use std::io;

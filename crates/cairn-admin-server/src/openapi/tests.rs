@@ -128,6 +128,7 @@ fn only_requests_reject_unknown_fields() {
             "NewTenantState",
             "NewTermination",
             "RetentionLimit",
+            "PromoteServer",
         ]
         .contains(&name.as_str());
         assert_eq!(schema["additionalProperties"] == Value::Bool(false), is_request, "{name}");

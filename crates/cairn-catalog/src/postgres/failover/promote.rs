@@ -1,7 +1,7 @@
 //! An administrator's choice of the primary, at the risk of acknowledged writes (ADR 108).
 //!
-//! With the gate, a gateway stores a [`Request`] in the witness, and a driver executes it. Without the gate, the witness makes the
-//! cluster manager promote the server. [`Assessment`] is the gateway's side of both.
+//! With the gate, a gateway stores a [`Request`] in the witness, and a driver executes it. Without the gate, the witness makes
+//! the cluster manager promote the server. [`Assessment`] is the gateway's side of both.
 
 mod assessment;
 #[cfg(test)]

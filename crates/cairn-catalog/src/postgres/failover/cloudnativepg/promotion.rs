@@ -74,7 +74,7 @@ impl CloudNativePg {
         let (status, view) = futures::try_join!(self.refresh_status(), self.view())?;
         let servers = status.instances().into_iter().map(|(name, address)| async move {
             let position = match address {
-                Some(address) => self.rejoin.position(address).await,
+                Some(address) => self.rejoin.locate(address).await,
                 None => None,
             };
             let address = address.map(|address| SocketAddr::new(address, POSTGRESQL_PORT).to_string());

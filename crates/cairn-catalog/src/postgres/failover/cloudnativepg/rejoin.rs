@@ -36,7 +36,7 @@ impl Rejoin {
     }
 
     /// `None` if the server does not respond.
-    pub(super) async fn position(&self, address: IpAddr) -> Option<Position> {
+    pub(super) async fn locate(&self, address: IpAddr) -> Option<Position> {
         if let Ok(standby) = self.servers.standby(address).await {
             // It may have received more than it has replayed.
             let wal_end = standby.is_replayed.then_some(standby.replayed);

@@ -61,8 +61,9 @@ type Marks = BTreeMap<String, (Incarnation, Option<Lsn>)>;
 
 /// The proof that no gateway has a lease, or can take one behind a fence.
 ///
-/// A gateway that cannot read the fence still renews its lease while the standbys stream, and takes a new one while a WAL receiver
-/// that it knows is running (P9). The standbys must therefore have lost their receivers, and have received nothing for a lease.
+/// A gateway that cannot read the fence still renews its lease while the standbys stream, and takes a new one while a WAL
+/// receiver that it knows is running (P9). The standbys must therefore have lost their receivers, and have received nothing for a
+/// lease.
 #[derive(Default)]
 pub(super) struct Quiescence(Option<(String, Marks, Instant)>);
 
