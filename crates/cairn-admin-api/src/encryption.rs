@@ -59,6 +59,7 @@ crate::endpoint::endpoints! {
 /// The state of server-side encryption.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
+#[allow(clippy::struct_excessive_bools, reason = "independent facts of the API")]
 pub struct EncryptionStatus {
     /// Whether every new object that has no other encryption gets SSE-S3.
     pub encrypt_new_objects: bool,
@@ -66,11 +67,26 @@ pub struct EncryptionStatus {
     pub objects_depend_on_master_key: bool,
     /// Whether an administrator has confirmed a backup of the current master key.
     pub master_key_backed_up: bool,
+    /// Whether the current master key comes from a rotation. A backup of the key from before that lacks it.
+    #[serde(default)]
+    pub master_key_rotated: bool,
     /// The master keys that this gateway holds or that the catalog uses, the current one first.
     pub master_keys: Vec<MasterKey>,
     /// Whether Vault still unwraps this gateway's master keys. Absent if none is wrapped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vault: Option<VaultCheck>,
+}
+
+impl EncryptionStatus {
+    /// The next step, if a rotation has made the saved copy of the master key outdated.
+    pub fn step_after_rotation(&self) -> Option<&'static str> {
+        let step = if self.master_keys.iter().any(|key| key.shares.is_some()) {
+            "Run `cairn admin master-key export FILE`, keep that file, and run `cairn admin master-key confirm-backup`."
+        } else {
+            "Back up the master key file, and run `cairn admin master-key confirm-backup`."
+        };
+        (self.master_key_rotated && !self.master_key_backed_up).then_some(step)
+    }
 }
 
 /// A gateway's last attempt to unwrap the ciphertexts that it started with.

@@ -35,7 +35,7 @@ pub enum MasterKeyCommand {
     /// An embedded store generates the key and needs all three zones. In clustered mode or with Vault, first add the key as a new
     /// line to every gateway's master key file and restart them all. If a rotation is interrupted, run it again.
     Rotate,
-    /// Write the master keys of an embedded store to a new file, which `cairn backup restore` needs
+    /// Write the master keys of an embedded store to a new file, which is the only key that a recovery needs
     ///
     /// Run it on the gateway's machine, and again after each rotation. Keep the file apart from the store and its backups.
     /// Keys that Vault wraps stay wrapped, and the command fails if Vault rejects them.
@@ -192,8 +192,11 @@ fn master_keys(status: &EncryptionStatus) -> String {
         text += "\nA retired key is still in use. Run `cairn admin master-key rotate` to finish the rotation.\n";
     }
     if status.objects_depend_on_master_key && !status.master_key_backed_up {
-        text += "\nWARNING: losing the master key loses every object that is encrypted with SSE-S3 or SSE-KMS.\n\
-                 Back it up (docs/operations/backup-and-restore.md), then run `cairn admin master-key confirm-backup`.\n";
+        let step = "Back it up (docs/operations/backup-and-restore.md), then run `cairn admin master-key confirm-backup`.";
+        text += "\nWARNING: losing the master key loses every object that is encrypted with SSE-S3 or SSE-KMS.\n";
+        text = text + status.step_after_rotation().unwrap_or(step) + "\n";
+    } else if let Some(step) = status.step_after_rotation() {
+        text = text + "\nWARNING: a recovery of this store or of a new backup needs the new key.\n" + step + "\n";
     }
     text + &status.vault.as_ref().map(vault).unwrap_or_default()
 }

@@ -102,6 +102,7 @@ async fn status(admin: &Admin) -> ApiResult<EncryptionStatus> {
         encrypt_new_objects: setting.is_some_and(|setting| setting.encrypts_new_objects),
         objects_depend_on_master_key: keys.protect_objects(),
         master_key_backed_up: keys.is_backed_up,
+        master_key_rotated: !keys.retired.is_empty(),
         master_keys,
         vault: admin.vault_check(),
     })

@@ -53,7 +53,7 @@ pub async fn keys(
 async fn shares(environment: &Environment, locations: &[ZoneLocation; ZONE_COUNT], file: &FileKeys) -> Vec<Finding> {
     const MEANS: &str =
         "`cairn serve` does not start without a key that the store uses. Access keys and encrypted objects need it.";
-    const RESTORE: &str = "Restore the key-share-N files of two zones, or set --master-key-file if the store has used one \
+    const RESTORE: &str = "Start Cairn with --master-key-file and the exported key, or with the store's own file if it has one \
                            (docs/operations/backup-and-restore.md).";
     let keys = shared_keys(environment, locations, file).await;
     if keys.is_empty() && file.keys().next().is_none() {
@@ -129,6 +129,11 @@ pub fn findings(status: &EncryptionStatus) -> Vec<Finding> {
                 "Run `cairn admin master-key rotate` again.",
             ));
         }
+    }
+    if let Some(step) = status.step_after_rotation() {
+        let found = "The master key was rotated, and no backup of the new key is confirmed.";
+        findings.push(Finding::warning(CHECK, found, "A recovery of this store or of a new backup needs the new key.", step));
+        return findings;
     }
     findings.push(match (status.objects_depend_on_master_key, status.master_key_backed_up) {
         (false, _) => Finding::good(CHECK, "No object depends on the master key."),

@@ -146,6 +146,8 @@ fn of_master_keys(status: &EncryptionStatus) -> Option<String> {
         "A master key is missing"
     } else if status.vault.as_ref().is_some_and(|check| check.state != VaultState::Unwraps) {
         "Vault does not unwrap the master keys, so do not stop this gateway"
+    } else if let Some(step) = status.step_after_rotation() {
+        return Some(format!("The master key was rotated, so a recovery needs the new key. {step}"));
     } else if status.objects_depend_on_master_key && !status.master_key_backed_up {
         "The master key has no confirmed backup"
     } else {
