@@ -20,7 +20,7 @@ use cairn_store::api::StoreError;
 use cairn_types::codec::DecodeError;
 
 pub use self::create::{BackupProgress, BackupRun, last_backup_ms};
-pub use self::files::Manifest;
+pub use self::files::{ErasureCodedClass, Manifest};
 pub use self::needs::NamedObject;
 pub use self::restore::{Backup, Findings};
 

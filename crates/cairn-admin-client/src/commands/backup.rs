@@ -131,7 +131,8 @@ fn copied(backup: &Backup) -> String {
 pub fn describe(contents: &BackupContents) -> String {
     format!(
         "Store:        {}\nTaken:        {}\nContents:     {}, {} ({})\nMaster keys:  {} (not in the backup; a restore needs \
-         the file from `cairn admin master-key export FILE`)\n",
+         the file from `cairn admin master-key export FILE`)\nNot included: the gateway's configuration, and root-credentials \
+         and credentials/ in its data directory\n",
         contents.store,
         contents.taken,
         count(contents.rows, "catalog row", "catalog rows"),

@@ -21,11 +21,11 @@ use cairn_store::Store;
 use cairn_store::api::StoreError;
 use cairn_store::secrets::MasterKeyId;
 use cairn_types::codec::Record;
-use cairn_types::records::{BlobContent, BlobRecord};
+use cairn_types::records::{BlobContent, BlobRecord, Layout, StorageClass, StorageClassRecord};
 use cairn_types::{BlobId, ChunkId, StoreId};
 use parking_lot::Mutex;
 
-use super::files::{BLOBS, Directory, FORMAT, MANIFEST, Manifest, OWNER, Owner, Records, UNFINISHED};
+use super::files::{BLOBS, Directory, ErasureCodedClass, FORMAT, MANIFEST, Manifest, OWNER, Owner, Records, UNFINISHED};
 use super::files::{blob_directory, blob_file_length, blob_name, blob_of, catalog_name, run_of};
 use super::needs::{Data, NamedObject, Need, objects_needing};
 use super::rows::{RowWriter, WrittenRows};
@@ -55,6 +55,14 @@ fn run_note(run: u64) -> Note<Bytes> {
 /// The text of a run's note. Releases before 0.7.0 leave it empty, and their embedded catalogs are all in generation 0.
 fn generation_text(generation: i64) -> Bytes {
     if generation == 0 { Bytes::new() } else { generation.to_string().into() }
+}
+
+fn erasure_coded_classes(store: &Store) -> Vec<ErasureCodedClass> {
+    let if_coded = |class: StorageClass| {
+        let StorageClassRecord { layout, accepts_shared_disks } = store.config().classes.defaults.get(class);
+        (layout == Layout::ErasureCoded).then(|| ErasureCodedClass { name: class.name().to_owned(), accepts_shared_disks })
+    };
+    StorageClass::ALL.into_iter().filter_map(if_coded).collect()
 }
 
 /// How far a run is.
@@ -253,6 +261,7 @@ impl BackupRun {
             blobs: 0,
             blob_bytes: 0,
             lacking_objects: 0,
+            erasure_coded_classes: Some(erasure_coded_classes(store)),
         };
         // After the snapshot, and before any of its data is in the directory (S7). Each snapshot therefore has its own note.
         let run = self.environment.random.next_u64();

@@ -83,6 +83,20 @@ pub struct Manifest {
     /// The number of versions and incomplete uploads whose data was lost, and is not in the backup (S6).
     #[serde(default)]
     pub lacking_objects: u64,
+    /// The classes that the gateway's options make erasure-coded. The rows have only those that an administrator has set.
+    /// Releases before 0.7.0 neither write nor read this field.
+    #[serde(default)]
+    pub erasure_coded_classes: Option<Vec<ErasureCodedClass>>,
+}
+
+/// A storage class that the gateway's options make erasure-coded.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ErasureCodedClass {
+    /// Its S3 name.
+    pub name: String,
+    /// Whether shards of one chunk may share a disk.
+    pub accepts_shared_disks: bool,
 }
 
 /// Rows of one table.

@@ -14,11 +14,11 @@ use cairn_replica::catalog_port::Blob;
 use cairn_replica::redundancy::KnownLoss;
 use cairn_replica::transfer::write_chunk;
 use cairn_store::Store;
-use cairn_store::api::StoreError;
+use cairn_store::api::{Author, SettingCondition, StoreError, StoreSettings as _};
 use cairn_store::losses::{Condition, LostBody};
 use cairn_store::secrets::{KeyRing, MasterKey};
 use cairn_types::codec::Record;
-use cairn_types::records::{BlobRecord, QueueRecord};
+use cairn_types::records::{BlobRecord, Layout, QueueRecord, StorageClassRecord};
 use cairn_types::{ChunkId, StoreFormat, ZoneIndex};
 use futures::StreamExt;
 
@@ -115,10 +115,24 @@ impl Backup {
         let session = storage.session().await?;
         import((store, &session), vec![ImportedRow::Numbers(numbers)]).await?;
         let findings = self.read(Some(store), skips_damage, &mut progress).await?;
+        self.restore_classes(store).await?;
         // The backup can have lifecycle rules, trashed buckets and terminations that were withdrawn since (P5).
         storage.change(|catalog| catalog.note_restored()).await?;
         storage.change(|catalog| MIGRATION.update(catalog, |_| Some(MigrationMark::Clear))).await?;
         Ok(findings)
+    }
+
+    /// Saves the original gateway's options as settings. A gateway without those options would convert the data to three copies.
+    async fn restore_classes(&self, store: &Store) -> BackupResult<()> {
+        for class in self.manifest.erasure_coded_classes.iter().flatten() {
+            let record = StorageClassRecord { layout: Layout::ErasureCoded, accepts_shared_disks: class.accepts_shared_disks };
+            match store.put_setting(Author::SETUP, &class.name, &record, SettingCondition::Absent).await {
+                // An administrator's setting overrides the options, and an older format has no erasure coding (U1).
+                Ok(()) | Err(StoreError::PreconditionFailed | StoreError::UpgradeRequired(_)) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(())
     }
 
     async fn read(&self, store: Option<&Store>, skips_damage: bool, progress: &mut impl FnMut(u64)) -> BackupResult<Findings> {
