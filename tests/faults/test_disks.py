@@ -69,6 +69,21 @@ class Disks(Faults):
         store.wait()
         self.assertTrue(first.exists() and first.with_name("key-share-2").exists())
 
+    def test_a_mounted_disk_is_replaced_while_the_server_runs(self) -> None:
+        """The steps of docs/operations/recover-one-machine.md."""
+        store = Store(self, mebibytes=400).start()
+        store.put("small", size=100)
+        store.put("secret", ServerSideEncryption="AES256")
+        store.put_parts("parts", 6 * MIB)
+        store.wait()
+        self.output(f"umount --lazy {store.zones['gland']}")
+        try:
+            store.put("meanwhile")
+        finally:
+            self.output(f"mount -t tmpfs -o size=400m,mode=700 tmpfs {store.zones['gland']}")
+        store.wait_for_incarnations(1, 2, 1)
+        store.assert_repaired()
+
     def test_a_start_on_read_only_disks_says_how_to_copy_the_zones(self) -> None:
         self.mount(self.directory / "store-disks", 900)
         store = Store(self).start()

@@ -39,6 +39,7 @@ class Backups(Faults):
 
     def restore(self, store: Store, lacking: list[str]) -> Store:
         store.admin("master-key export key")
+        self.backup(store, "verify backup --master-key-file key --restore-in .", PARTIAL, "The backup restores", *lacking)
         restored = Store(self, "restored")
         restored.objects = store.objects
         self.backup(restored, f"restore backup --master-key-file key {restored.zone_options}", PARTIAL, "WITHOUT", *lacking)

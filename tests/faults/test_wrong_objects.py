@@ -21,6 +21,11 @@ class WrongObjects(Faults):
         current = store.s3.head_object(Bucket=BUCKET, Key="overwritten-0")["VersionId"]
         self.assertNotIn(current, [each["versionId"] for each in audit["damagedObjects"]])
 
+        # The checksums of a backup cover the wrong bytes, so only a restore finds them.
+        store.admin("master-key export key")
+        self.output(f"cairn backup --data {store.name} create backup && cairn backup verify backup --master-key-file key")
+        self.assert_fails(self.shell("cairn backup verify backup --master-key-file key --restore-in ."), *WRONG)
+
         # The audit of another bucket neither passes for the store nor ends the alert.
         store.s3.create_bucket(Bucket="other")
         store.s3.put_object(Bucket="other", Key="object", Body=bytes(SMALL))

@@ -33,7 +33,7 @@ set_up() {
 
 after() {
     case $1 in
-        test)
+        scratch)
             # A history is described by its last write, which would otherwise be the backup's note.
             client 'aws s3 cp object s3://data/before-the-backup'
             stop_store cairn-data
@@ -46,10 +46,14 @@ after() {
             rm -r cairn-data/gland cairn-data/lucerne
             cp -a copy/gland copy/lucerne cairn-data
             ;;
-        choose)
+        choose | survivor)
             start_store cairn-data
-            client 'aws s3 cp s3://data/after-the-backup restored'
-            cmp object restored
+            for key in before-the-backup after-the-backup; do
+                client "aws s3 cp s3://data/$key restored"
+                cmp object restored
+            done
+            stop_store cairn-data
+            rm -r cairn-data/gland cairn-data/lucerne
             ;;
     esac
 }

@@ -199,8 +199,8 @@ fn store_with_rows(status: &StoreStatus, row: impl Fn(&Zone) -> Vec<String>) -> 
         if !diverged.is_empty() {
             let _ = writeln!(
                 text,
-                "{name}: another history of the store is kept in {} under {path}. Delete it when `zone wait` succeeds and you \
-                 do not need that history.",
+                "{name}: another history of the store is kept in {} under {path}. `cairn admin zone export DIR` lists its \
+                 objects. Delete it when `zone wait` succeeds and you do not need that history.",
                 diverged.join(", ")
             );
         }

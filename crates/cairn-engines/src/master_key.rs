@@ -6,6 +6,7 @@
 mod file_keys;
 mod holders;
 mod share_files;
+mod stopped;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -19,16 +20,17 @@ use cairn_disk::zone_directory::ZoneDirectory;
 use cairn_jobs::{Job, Registration, Round};
 use cairn_store::Store;
 use cairn_store::encryption::master_keys_in_use;
-use cairn_store::key_shares::{KeyShare, THRESHOLD, read_shares, recover, removable, remove_share, split, write_share};
+use cairn_store::key_shares::{KeyShare, THRESHOLD, recover, removable, remove_share, split, write_share};
 use cairn_store::secrets::{KeyRing, MasterKey, MasterKeyId};
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::records::ZoneSet;
-use cairn_types::{StoreFormat, ZoneIndex, ZoneName};
+use cairn_types::{StoreFormat, ZoneIndex};
 
 pub use self::file_keys::{FileKey, FileKeys};
 use self::file_keys::{WRAPPED_COPY, copy_has, read_copy};
 pub use self::holders::{SharedKey, shared_keys};
 use self::share_files::Search;
+pub use self::stopped::MissingShares;
 use crate::ServeError;
 use crate::embedded::{Engines, blocking};
 
@@ -75,7 +77,8 @@ pub async fn load_with_file(engines: &Engines, file: &FileKeys) -> Result<KeyRin
         (None, Err(reason)) if !in_use.is_empty() => {
             return Err(supervisor.with_problems(ServeError(format!(
                 "cannot reconstruct the master key, which encrypts the access keys and the keys of encrypted objects: {reason}. \
-                 Nothing was changed. Restore the key-share-N files of at least two zones (docs/operations/backup-and-restore.md)."
+                 Nothing was changed. Start once with --master-key-file and the exported key \
+                 (docs/operations/backup-and-restore.md)."
             ))));
         }
         // This is a new store, or an earlier start ended before all three zones had their share.
@@ -96,7 +99,7 @@ fn shares_of(found: &[KeyShare], key: MasterKeyId) -> Vec<KeyShare> {
 }
 
 /// Every key that the shares yield.
-fn recover_all(found: &[KeyShare]) -> Vec<MasterKey> {
+pub(crate) fn recover_all(found: &[KeyShare]) -> Vec<MasterKey> {
     let ids: BTreeSet<MasterKeyId> = found.iter().map(|share| share.key_id).collect();
     ids.into_iter().filter_map(|id| recover(&shares_of(found, id)).ok()).map(|recovered| recovered.key).collect()
 }
@@ -109,30 +112,6 @@ fn next_generation(found: &[KeyShare]) -> u64 {
 /// (L12), so the shares must also fit together.
 fn is_held_by(found: &[KeyShare], zones: ZoneSet) -> bool {
     recover(found).is_ok_and(|recovered| recovered.generation + 1 == next_generation(found) && recovered.zones == zones)
-}
-
-/// Checks that the shares in a stopped store's directories yield every master key that `zone` has a share of. A key
-/// that any zone holds in wrapped form needs none.
-pub async fn check_recoverable(
-    environment: &Environment,
-    zones: &[ZoneLocation; ZONE_COUNT],
-    zone: &ZoneName,
-) -> Result<(), ServeError> {
-    let (mut found, mut wrapped) = (Vec::new(), String::new());
-    for (index, location) in ZoneIndex::ALL.into_iter().zip(zones) {
-        wrapped += &read_copy(&*environment.disk, &location.path).await.unwrap_or_default();
-        let shares = read_shares(&*environment.disk, &location.path).await.unwrap_or_default();
-        found.extend(shares.into_iter().filter_map(|(_, share)| share.ok()).filter(|share| share.zone == index));
-    }
-    found.retain(|share| !copy_has(&wrapped, share.key_id));
-    let mut own = found.iter().filter(|share| zones[share.zone.get()].name == *zone);
-    let checked = own.try_for_each(|share| recover(&shares_of(&found, share.key_id)).map(drop));
-    checked.and_then(|()| if wrapped.is_empty() { recover(&found).map(drop) } else { Ok(()) }).map_err(|reason| {
-        ServeError(format!(
-            "A master key of the history in zone {zone} cannot be reconstructed: {reason}. Copy another zone's key-share-N file \
-             of that generation from a backup into that zone's directory, and run the command again. Nothing was changed."
-        ))
-    })
 }
 
 /// Keeps the shares of the current and the retired master keys in the zones.
@@ -210,7 +189,8 @@ impl ShareSupervisor {
         if file.keys().next().is_some() {
             return Err(ServeError(format!(
                 "the store needs master key {id}, which is neither in the master key file nor in the zones' shares. Nothing was \
-                 changed. Add it to the file, or restore the key-share-N files of two zones (docs/operations/backup-and-restore.md)."
+                 changed. Add it to the file, or use a file that was exported after the last rotation \
+                 (docs/operations/backup-and-restore.md)."
             )));
         }
         Ok(())

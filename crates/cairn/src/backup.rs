@@ -1,5 +1,7 @@
 //! `cairn backup`. The gateway creates a backup. `verify` and `restore` work on the files, and need no gateway (ADR 44).
 
+mod trial;
+
 use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -7,6 +9,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_admin_api::socket::SOCKET_NAME;
 use cairn_admin_api::{BackupContents, BackupObject, Failure, FailureCode};
 use cairn_admin_client::commands::backup::{self as online, describe, describe_lacking, exit_status};
 use cairn_admin_client::output::Output;
@@ -24,12 +27,14 @@ use cairn_types::ids::ZONE_COUNT;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
+use self::trial::Restored;
 use crate::config::ZoneSettings;
 use crate::data_directory::last_store::BOOKKEEPING;
 use crate::data_directory::{DataDirectory, configured_locations, parse_zone};
 use crate::master_key::options::VaultOptions;
 use crate::master_key::{KeyFile, unwrap_once};
 use crate::memory::Budget;
+use crate::{manifests, root_key};
 
 /// How long the restored store may take to close its session.
 const STOP_MAX: Duration = Duration::from_secs(10);
@@ -68,6 +73,10 @@ enum BackupCommand {
         /// Also check that this file has the master keys that a restore needs
         #[arg(long, value_name = "FILE")]
         master_key_file: Option<PathBuf>,
+        /// Also restore the backup to a temporary store in this directory, audit that store, and delete it; needs three times the
+        /// backup's size
+        #[arg(long, value_name = "DIR", requires = "master_key_file")]
+        restore_in: Option<PathBuf>,
     },
     /// Build a new store from a backup; the data directory and the zones must be empty; exits with 3 if the backup lacks lost
     /// objects
@@ -99,14 +108,28 @@ struct Report {
     damaged: Vec<String>,
     /// The objects that were already lost when the backup was made.
     lacking: Vec<BackupObject>,
+    /// The result of `--restore-in`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    restored: Option<Restored>,
 }
 
 impl Report {
     /// Returns the exit status for a command that succeeds.
-    fn print(output: Output, backup: &Backup, Findings { damage, lacking }: Findings, summary: &str) -> ClientResult<ExitCode> {
+    fn print(
+        output: Output,
+        backup: &Backup,
+        findings: Findings,
+        restored: Option<Restored>,
+        summary: &str,
+    ) -> ClientResult<ExitCode> {
+        let Findings { damage, lacking } = findings;
         let contents = BackupContents { lacking_objects: lacking.len() as u64, ..backup_contents(&backup.manifest) };
-        let report =
-            Self { contents, damaged: damage.iter().map(ToString::to_string).collect(), lacking: backup_objects(lacking) };
+        let report = Self {
+            contents,
+            damaged: damage.iter().map(ToString::to_string).collect(),
+            lacking: backup_objects(lacking),
+            restored,
+        };
         output.result(&report, || {
             let lines: Vec<&str> = report.damaged.iter().map(String::as_str).chain([summary]).collect();
             format!("{}{}{}\n", describe(&report.contents), describe_lacking(&report.contents, &report.lacking), lines.join("\n"))
@@ -132,8 +155,8 @@ fn failed(error: impl Display) -> Failure {
 async fn dispatch(options: BackupOptions, output: Output) -> ClientResult<ExitCode> {
     let BackupOptions { file_zones, data, vault, command, .. } = options;
     match command {
-        BackupCommand::Verify { directory, master_key_file } => {
-            verify(&directory, master_key_file.as_deref(), &vault, output).await
+        BackupCommand::Verify { directory, master_key_file, restore_in } => {
+            Box::pin(verify(&directory, master_key_file.as_deref(), restore_in.as_deref(), &vault, output)).await
         }
         _ if file_zones.iter().any(|zone| zone.cluster.is_some()) => Err(Failure::invalid(
             "The configuration describes a clustered store, and this command is only for embedded stores. Back up and restore \
@@ -169,20 +192,36 @@ fn progress(output: Output, backup: &Backup, message: &'static str) -> impl FnMu
     }
 }
 
-async fn verify(directory: &Path, key_file: Option<&Path>, vault: &VaultOptions, output: Output) -> ClientResult<ExitCode> {
+async fn verify(
+    directory: &Path,
+    key_file: Option<&Path>,
+    restore_in: Option<&Path>,
+    vault: &VaultOptions,
+    output: Output,
+) -> ClientResult<ExitCode> {
     let backup = open(directory).await?;
-    if let Some(file) = key_file {
-        select_keys(&backup, file, vault).await?;
-    }
+    let keys = match key_file {
+        Some(file) => select_keys(&backup, file, vault).await?.0,
+        None => Vec::new(),
+    };
+    let restore_in = match restore_in {
+        Some(parent) => Some(trial::check_location(&backup, directory, parent).await?),
+        None => None,
+    };
     let findings = backup.verify(progress(output, &backup, "Verifying the backup.")).await.map_err(failed)?;
     let damaged = findings.damage.len() as u64;
+    let restored = match restore_in {
+        Some(parent) if damaged == 0 => Some(trial::run(&backup, &keys, &parent, output).await?),
+        _ => None,
+    };
     let subject = if findings.lacking.is_empty() { "The backup" } else { "The rest of the backup" };
-    let summary = match (damaged, key_file) {
-        (0, Some(_)) => format!("{subject} is intact, and the master key file has its keys."),
-        (0, None) => format!("{subject} is intact. Add --master-key-file to check the keys too."),
+    let summary = match (damaged, key_file, &restored) {
+        (0, _, Some(restored)) => restored.text(),
+        (0, Some(_), None) => format!("{subject} is intact, and the master key file has its keys."),
+        (0, None, None) => format!("{subject} is intact. Add --master-key-file to check the keys too."),
         _ => "The backup is DAMAGED.".to_owned(),
     };
-    let status = Report::print(output, &backup, findings, &summary)?;
+    let status = Report::print(output, &backup, findings, restored, &summary)?;
     if damaged == 0 {
         return Ok(status);
     }
@@ -216,12 +255,18 @@ async fn restore(
     // A gateway may have created a store before the lock was taken.
     check_empty(&directories, &options.directory)?;
     let zones = configured_locations(&locked.path, &options.zones, file_zones).map_err(Failure::invalid)?;
-    let findings = fill(&backup, (&locked, &zones), (&keys, &file), options.skip_damaged, output).await.map_err(|failure| {
+    let fill = async |engines: &Engines, store: &Store| {
+        locked.record_store(Some((engines.log.store(), &zones))).map_err(failed)?;
+        engines.key_shares.install(&keys, &file).await.map_err(failed)?;
+        let progress = progress(output, &backup, "Restoring the backup.");
+        let findings = backup.restore(store, options.skip_damaged, progress).await.map_err(failed)?;
+        ClientResult::Ok((findings, store.storage().query(|catalog| catalog.generations()).await.map_err(failed)?.now))
+    };
+    let (findings, generation) = Box::pin(with_new_store(&backup, &zones, &keys, fill)).await.map_err(|failure| {
         failed(format!(
-            "The restore failed: {}. Empty {} and the zones' directories before you try again. `cairn backup verify {}` lists \
-             damaged files, and --skip-damaged restores the rest.",
+            "The restore failed: {}. Empty the zones' directories before you try again. `cairn backup verify {}` lists damaged \
+             files, and --skip-damaged restores the rest.",
             failure.message,
-            data.display(),
             cairn_config::command::quoted_path(&options.directory)
         ))
     })?;
@@ -232,17 +277,39 @@ async fn restore(
         (false, false) => " WITHOUT the data of the objects and files above",
     };
     let with = if file.has_wrapped() { " with the same master key file and Vault options" } else { "" };
-    let keys = "Access keys that were disabled or deleted after the backup work again; see `cairn admin key list`.\n\
-                Cairn deletes nothing until you have reviewed the restored store; see `cairn admin catalog status`.";
     let summary = format!(
-        "Restored the store to {}{lost}. Start it{with}, and run `cairn admin data-audit start`.\n{keys}",
-        data.display()
+        "Restored the store to {}{lost}. Start it{with}.\n{}\
+         Access keys that were disabled or deleted after the backup work again; see `cairn admin key list`.\n\
+         Cairn deletes nothing until you have checked the store's settings \
+         (docs/operations/backup-and-restore.md#confirm-a-copy) and confirmed it:\n  cairn admin catalog reviewed {generation}",
+        data.display(),
+        describe_omissions(&backup, &data)
     );
-    Report::print(output, &backup, findings, &summary)
+    Report::print(output, &backup, findings, None, &summary)
 }
 
-/// Checks that the store's directories are outside the backup, and hold nothing but each other.
+/// A line for each difference from the original that the restored store's gateway will have.
+fn describe_omissions(backup: &Backup, data: &Path) -> String {
+    let mut text = String::new();
+    match backup.manifest.erasure_coded_classes.as_deref() {
+        None => text += "This backup does not record the option --erasure-coded-class. If the gateway had it, set it again.\n",
+        Some([]) => {}
+        Some(_) => {
+            text += "The options for erasure coding are now settings of the store; see `cairn admin storage-class list`.\n";
+        }
+    }
+    if !data.join(root_key::FILE_NAME).exists() {
+        text += "The data directory has no root-credentials. Put your copy there, unless the environment has the root key. \
+                 Otherwise the gateway creates another root key.\n";
+    }
+    text
+}
+
+/// Checks that the store's directories are outside the backup, and hold nothing but each other and the files that a backup omits.
+/// The data directory is the last one.
 fn check_empty(directories: &[&Path], backup: &Path) -> ClientResult<()> {
+    let of_data = |data: &&Path| [data.join(root_key::FILE_NAME), manifests::credentials_directory(data), data.join(SOCKET_NAME)];
+    let kept: Vec<PathBuf> = directories.last().into_iter().flat_map(of_data).collect();
     let backup = backup.canonicalize().map_err(failed)?;
     for directory in directories {
         let refused = |reason: &str| Failure::invalid(format!("{} {reason}. Nothing was changed.", directory.display()));
@@ -256,7 +323,8 @@ fn check_empty(directories: &[&Path], backup: &Path) -> ClientResult<()> {
         for entry in entries {
             let path = entry.map_err(failed)?.path();
             let is_bookkeeping = BOOKKEEPING.iter().any(|name| path.ends_with(name));
-            if !(path.ends_with("lost+found") || is_bookkeeping || directories.contains(&path.as_path())) {
+            if !(path.ends_with("lost+found") || is_bookkeeping || kept.contains(&path) || directories.contains(&path.as_path()))
+            {
                 return Err(refused("is not empty. Move its contents away, or name other directories with --data and --zone"));
             }
         }
@@ -281,14 +349,13 @@ impl Clock for ResumedClock {
     }
 }
 
-/// Creates a store in empty zones and fills it.
-async fn fill(
+/// Creates a store for the backup in empty zones, lets `fill` restore it, and closes it. The store runs no background jobs.
+async fn with_new_store<T>(
     backup: &Backup,
-    (data, zones): (&DataDirectory, &[ZoneLocation; ZONE_COUNT]),
-    (keys, file): (&[MasterKey], &FileKeys),
-    skips_damage: bool,
-    output: Output,
-) -> ClientResult<Findings> {
+    zones: &[ZoneLocation; ZONE_COUNT],
+    keys: &[MasterKey],
+    fill: impl AsyncFnOnce(&Engines, &Store) -> ClientResult<T>,
+) -> ClientResult<T> {
     let (first, others) = keys.split_first().ok_or_else(|| failed("the manifest names no master key"))?;
     let clock = ResumedClock { system: SystemClock::new(), start: Duration::from_millis(backup.manifest.catalog_time_ms) };
     let environment = Environment { clock: Arc::new(clock), ..Environment::real() };
@@ -296,8 +363,6 @@ async fn fill(
     let engines = Engines::open(&environment, zones, budget.engines(budget.key_value())).await.map_err(failed)?;
     let filled = async {
         Backup::begin_restore(&*engines.catalog).await.map_err(failed)?;
-        data.record_store(Some((engines.log.store(), zones))).map_err(failed)?;
-        engines.key_shares.install(keys, file).await.map_err(failed)?;
         let store = Store::start(StoreParts {
             catalog: engines.catalog.clone(),
             zones: engines.zones(),
@@ -305,9 +370,9 @@ async fn fill(
             keys: KeyRing::with_former(first.clone(), others.to_vec()),
             config: StoreConfig { runs_jobs: false, gateway: "a restore".to_owned(), ..budget.store(StoreConfig::default()) },
         });
-        let restored = backup.restore(&store, skips_damage, progress(output, backup, "Restoring the backup.")).await;
+        let filled = fill(&engines, &store).await;
         store.stop(STOP_MAX).await;
-        restored.map_err(failed)
+        filled
     };
     let filled = filled.await;
     engines.close().await;

@@ -132,6 +132,30 @@ pub async fn inspect(environment: &Environment, zone: &ZoneLocation) -> std::io:
     with_timeout(environment, INSPECT_TIMEOUT, async move { zone_directory::inspect(&*disk, &path).await }).await
 }
 
+/// Resolves a path that a command is going to write to. Its parent must exist. Fails if it is in a zone of any store, or in one
+/// of the directories that the command reads.
+pub async fn resolve_outside(path: &Path, sources: &[PathBuf]) -> Result<PathBuf, String> {
+    let resolve = || match path.canonicalize() {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound && !path.is_symlink() => {
+            let absolute = std::path::absolute(path)?;
+            let (parent, name) = absolute.parent().zip(absolute.file_name()).ok_or(error)?;
+            Ok(parent.canonicalize()?.join(name))
+        }
+        resolved => resolved,
+    };
+    let resolved = resolve().map_err(|error| format!("{}: {error}. Its parent directory must exist.", path.display()))?;
+    let sources: Vec<PathBuf> = sources.iter().filter_map(|source| source.canonicalize().ok()).collect();
+    for ancestor in resolved.ancestors() {
+        let is_zone = ancestor.join("identity").exists()
+            && matches!(zone_directory::inspect(&RealDisk::new(), ancestor).await, Ok(Inspection::Identity(_)));
+        if is_zone || sources.iter().any(|source| source == ancestor) {
+            let (path, ancestor) = (path.display(), ancestor.display());
+            return Err(format!("{path} is in {ancestor}, which this command must not change. Name another directory."));
+        }
+    }
+    Ok(resolved)
+}
+
 /// The three zones' directories: those in `zones`, or the default ones in `data` if `zones` is empty.
 pub fn zone_locations(data: &std::path::Path, zones: &[(ZoneName, PathBuf)]) -> Result<[ZoneLocation; ZONE_COUNT], ServeError> {
     let locations: Vec<ZoneLocation> = if zones.is_empty() {

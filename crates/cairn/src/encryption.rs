@@ -19,8 +19,8 @@ pub const BACKUP_WARNING: &str = "WARNING: this store has encryption keys. Losin
 fn failed(error: AdministrationError) -> ServeError {
     ServeError(match error {
         AdministrationError::Secret(SecretError::UnknownKey(id)) => format!(
-            "the store needs master key {id}, which this gateway does not have. Encrypted objects cannot be read without it. Add \
-             it to the master key file, or restore its key-share-N files in two zones (docs/operations/backup-and-restore.md). \
+            "the store needs master key {id}, which this gateway does not have. Encrypted objects cannot be read without it. Set \
+             --master-key-file to a file that has it, such as the exported one (docs/operations/backup-and-restore.md). \
              Nothing was changed."
         ),
         other => format!("cannot prepare the encryption keys: {other}. Start Cairn again when the catalog is available."),

@@ -16,7 +16,7 @@ use crate::logging::LogFormat;
 
 pub const ID_VARIABLE: &str = "CAIRN_ROOT_ACCESS_KEY_ID";
 pub const SECRET_VARIABLE: &str = "CAIRN_ROOT_SECRET_ACCESS_KEY";
-const FILE_NAME: &str = "root-credentials";
+pub const FILE_NAME: &str = "root-credentials";
 const FILE_BYTES_MAX: u64 = 1 << 20;
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 

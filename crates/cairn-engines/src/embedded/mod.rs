@@ -1,5 +1,6 @@
 //! The engines of embedded mode: the catalog on its replicated log, and three chunk stores that follow the zones' incarnations.
 
+pub mod diverged;
 mod metadata;
 mod origin;
 mod retired;

@@ -19,7 +19,7 @@ use crate::embedded::with_timeout;
 /// Startup continues without the shares of a zone that does not respond for this long.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// No store reaches this generation. Counting on from a file with such a name could overflow.
-const GENERATION_MAX: u64 = u64::MAX / 2;
+pub(super) const GENERATION_MAX: u64 = u64::MAX / 2;
 
 /// The generation and the contents of each share file of a zone.
 type ShareFiles = Vec<(u64, Result<KeyShare, ShareError>)>;

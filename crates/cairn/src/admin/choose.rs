@@ -3,30 +3,34 @@
 
 mod cost;
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use cairn_admin_api::{Failure, FailureCode};
 use cairn_admin_client::output::Output;
 use cairn_admin_client::{ClientResult, bytes, count};
-use cairn_catalog::embedded::log::choose::examine;
+use cairn_catalog::embedded::log::choose::{Candidates, examine};
 use cairn_catalog::embedded::log::divergence::History;
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
 use cairn_catalog::embedded::log::zone_log::LogSettings;
 use cairn_catalog::embedded::machine::CatalogMachine;
-use cairn_config::command::quoted;
+use cairn_config::command::{quoted, quoted_path};
 use cairn_disk::Environment;
-use cairn_engines::master_key::check_recoverable;
-use cairn_s3::text::date::iso8601;
+use cairn_engines::master_key::MissingShares;
+use cairn_s3::text::date::{iso8601, iso8601_string};
+use cairn_store::secrets::MasterKeyId;
 use cairn_types::ZoneName;
 use cairn_types::ids::ZONE_COUNT;
 use serde::Serialize;
 
 use self::cost::{Amount, Cost};
+use super::rows;
 use crate::data_directory::zone_locations;
+use crate::master_key::ExportedKeyOptions;
 
 /// The output of the command.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Report {
     done: bool,
@@ -38,6 +42,11 @@ struct Report {
     cost: Option<Cost>,
     /// Whether the choice needs `--accept-data-loss`.
     may_lose_data: bool,
+    /// The master keys that get new shares from the master key file.
+    restored_master_keys: Vec<String>,
+    /// For each history that was set aside, the command that exports what the choice has abandoned.
+    #[serde(skip)]
+    exports: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -103,6 +112,7 @@ pub async fn run(
     zones: &[(ZoneName, PathBuf)],
     name: Option<ZoneName>,
     (confirm, accepts_data_loss): (bool, bool),
+    keys: &ExportedKeyOptions,
     output: Output,
 ) -> ClientResult<()> {
     let zones = zone_locations(&std::path::absolute(data).map_err(Failure::invalid)?, zones).map_err(Failure::invalid)?;
@@ -111,16 +121,21 @@ pub async fn run(
     let histories = candidates.histories.clone();
     let chosen = name.map(|name| candidates.history_of(&name).cloned()).transpose().map_err(Failure::invalid)?;
     let summaries = histories.iter().map(|history| Summary::of(history, Some(history) == chosen.as_ref())).collect();
-    let mut report = Report { done: confirm, histories: summaries, kept_aside: Vec::new(), cost: None, may_lose_data: false };
+    let mut report = Report { done: confirm, histories: summaries, ..Report::default() };
     let Some(chosen) = chosen else {
         return output.result(&report, || match &report.histories[..] {
             [only] if only.zones.len() > 1 => only.line() + "The zones agree, so there is nothing to choose.\n",
             _ => advice(&zones, &histories),
         });
     };
-    if let [zone] = &chosen.zones[..] {
-        check_recoverable(&environment, &zones, zone).await.map_err(Failure::invalid)?;
-    }
+    let (file, in_use) = (keys.read().await.map_err(Failure::invalid)?, keys_in_use(&candidates, &chosen, data).await);
+    let missing = match MissingShares::find(&environment, &zones, &chosen.zones, &in_use.unwrap_or_default(), &file).await {
+        Ok(missing) => Some(missing),
+        // Two zones start without new shares, if the gateway finds the key in a file or in retired contents.
+        Err(_) if chosen.zones.len() > 1 && file.keys().next().is_none() => None,
+        Err(error) => return Err(Failure::invalid(error)),
+    };
+    report.restored_master_keys = missing.iter().flat_map(MissingShares::ids).map(|id| id.to_string()).collect();
     let cost = cost::count(&candidates, &chosen, &zones, data).await;
     report.may_lose_data = cost.may_lose_data();
     if confirm && report.may_lose_data && !accepts_data_loss {
@@ -129,17 +144,39 @@ pub async fn run(
             describe(&cost)
         )));
     }
-    report.cost = Some(cost);
     if confirm {
-        let kept = candidates.choose(&chosen).await.map_err(|error| {
-            Failure::new(
-                FailureCode::Internal,
-                format!("{error}. The chosen history is intact. Correct the cause, and run the command again."),
-            )
-        })?;
+        let interrupted = |error: &dyn std::fmt::Display| {
+            let message = format!("{error}. The chosen history is intact. Correct the cause, and run the command again.");
+            Failure::new(FailureCode::Internal, message)
+        };
+        // The shares come first, because a choice that has ended cannot be repeated.
+        if let Some((missing, store)) = missing.zip(candidates.store()) {
+            missing.issue(&environment, store, &zones).await.map_err(|error| interrupted(&error))?;
+        }
+        let kept = candidates.choose(&chosen).await.map_err(|error| interrupted(&error))?;
         report.kept_aside = kept.iter().map(|path| path.display().to_string()).collect();
+        if let Some(since_ms) = cost.abandoned_since_ms {
+            report.exports = histories.iter().filter_map(|history| export_command(history, &zones, &kept, since_ms)).collect();
+        }
     }
+    report.cost = Some(cost);
     output.result(&report, || text(&report))
+}
+
+/// The master keys that a history's catalog needs.
+async fn keys_in_use(candidates: &Candidates, history: &History, data: &Path) -> rows::Result<BTreeSet<MasterKeyId>> {
+    let scratch = tempfile::tempdir().or_else(|_| tempfile::tempdir_in(data))?;
+    let catalog = candidates.rows(history, scratch.path()).await?;
+    rows::master_keys(&catalog.snapshot())
+}
+
+/// `None` if none of the directories `kept` holds this history.
+fn export_command(history: &History, zones: &[ZoneLocation], kept: &[PathBuf], since_ms: u64) -> Option<String> {
+    let is_own =
+        |path: &&PathBuf| zones.iter().any(|zone| history.zones.contains(&zone.name) && path.parent() == Some(&*zone.path));
+    let directories: Vec<String> = kept.iter().filter(is_own).map(|path| quoted_path(path)).collect();
+    let (directories, since) = (directories.join(" "), iso8601_string(since_ms));
+    (!directories.is_empty()).then(|| format!("cairn admin zone export {directories} --since {since} --to DIR"))
 }
 
 fn describe(cost: &Cost) -> String {
@@ -167,8 +204,14 @@ fn text(report: &Report) -> String {
         let _ = write!(text, "{} {}", if history.chosen { "Keep:     " } else { "Set aside:" }, history.line());
     }
     text.extend(report.cost.as_ref().map(describe));
+    for id in &report.restored_master_keys {
+        let _ = writeln!(text, "The choice restores the shares of master key {id} from the file.");
+    }
     for directory in &report.kept_aside {
         let _ = writeln!(text, "The old contents are in {directory}.");
+    }
+    for command in &report.exports {
+        let _ = writeln!(text, "To get the abandoned versions as files: {command}");
     }
     text + if report.done {
         "Done. Start the gateway, which rebuilds the other zones. Then run `cairn admin zone wait` and \

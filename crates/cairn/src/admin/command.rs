@@ -19,11 +19,13 @@ use cairn_admin_server::openapi;
 use cairn_types::ZoneName;
 use clap::{Args, Subcommand};
 
+use super::export::{self, ZoneExportOptions};
 use super::{adopt, choose};
 use crate::config::ZoneSettings;
 use crate::data_directory::{DEFAULT_PATH, directories, parse_zone};
 use crate::manifests;
 use crate::manifests::command::{ApplyOptions, ExportOptions};
+use crate::master_key::ExportedKeyOptions;
 
 const CONNECTION: &str = "Connection";
 const OUTPUT: &str = "Output";
@@ -224,7 +226,7 @@ pub enum ZoneCommand {
         #[command(flatten)]
         options: OfflineOptions,
     },
-    /// Choose which history to keep when the zone directories disagree
+    /// Choose which history to keep when the zone directories disagree, or only one is left
     ///
     /// Zones disagree when some are from a backup or a copy of the store. The command sets the other zones' contents aside, and
     /// the next start rebuilds those zones. Stop the gateway first. Without --apply, this is a dry run that shows how much
@@ -239,7 +241,14 @@ pub enum ZoneCommand {
         /// Proceed even if the choice abandons versions, or if that is unknown
         #[arg(long, requires = "name")]
         accept_data_loss: bool,
+        #[command(flatten)]
+        keys: Box<ExportedKeyOptions>,
     },
+    /// List or copy the objects in the diverged-N-M directories of a history that was set aside
+    ///
+    /// The command only reads these directories, and does not contact the gateway, which may keep running. Without --to, it lists
+    /// the versions, one on each line. It exits with 1 if it cannot read one.
+    Export(Box<ZoneExportOptions>),
 }
 
 /// The options of the commands that work directly on the zone directories.
@@ -318,9 +327,11 @@ async fn dispatch(options: AdminOptions, output: Output) -> ClientResult<ExitCod
         // A command aimed at another machine must not change this one.
         AdminCommand::Zone(ZoneCommand::AdoptDirectory { .. }) if admin_endpoint.is_some() => Err(only_local("adopt-directory")),
         AdminCommand::Zone(ZoneCommand::ChooseHistory { .. }) if admin_endpoint.is_some() => Err(only_local("choose-history")),
-        AdminCommand::Zone(ZoneCommand::ChooseHistory { name, options, accept_data_loss }) => {
-            choose::run(&data, &options.zones(&data, &file_zones), name, (options.confirmation.apply, accept_data_loss), output)
-                .await
+        AdminCommand::Zone(ZoneCommand::Export(_)) if admin_endpoint.is_some() => Err(only_local("export")),
+        AdminCommand::Zone(ZoneCommand::Export(options)) => Box::pin(export::run(*options, output)).await,
+        AdminCommand::Zone(ZoneCommand::ChooseHistory { name, options, accept_data_loss, keys }) => {
+            let zones = options.zones(&data, &file_zones);
+            Box::pin(choose::run(&data, &zones, name, (options.confirmation.apply, accept_data_loss), &keys, output)).await
         }
         AdminCommand::Zone(ZoneCommand::AdoptDirectory { names, options }) => {
             adopt::run(&data, &options.zones(&data, &file_zones), &names, options.confirmation.apply, output).await

@@ -4,6 +4,8 @@ mod adopt;
 mod backend;
 pub mod choose;
 pub mod command;
+mod export;
 pub mod network;
+mod rows;
 
 pub use self::backend::load_destination;

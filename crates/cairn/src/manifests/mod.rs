@@ -25,6 +25,6 @@ fn check_key(id: &str, secret: &str) -> Result<(), String> {
 }
 
 /// Where the generated keys of a local store are by default.
-fn credentials_directory(data: &Path) -> PathBuf {
+pub fn credentials_directory(data: &Path) -> PathBuf {
     data.join("credentials")
 }

@@ -8,18 +8,39 @@ pub mod monitor;
 pub mod options;
 mod vault;
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use cairn_admin_server::Admin;
 use cairn_engines::ServeError;
 use cairn_engines::master_key::FileKeys;
 use cairn_types::Backoff;
+use clap::Args;
 
 pub use self::file::{KeyFile, is_key};
+use self::options::VaultOptions;
 use crate::cli::ServeOptions;
 
 /// The delay between two attempts to unwrap the keys.
 const RETRY: Backoff = Backoff { min: Duration::from_millis(500), max: Duration::from_secs(10) };
+
+/// The options of a command that works on a store's directories, and may lack the shares of a master key.
+#[derive(Debug, Clone, Args)]
+pub struct ExportedKeyOptions {
+    /// The file that `cairn admin master-key export` wrote; needed if only one zone has a share of the master key
+    #[arg(long, value_name = "FILE")]
+    master_key_file: Option<PathBuf>,
+    #[command(flatten)]
+    vault: VaultOptions,
+}
+
+impl ExportedKeyOptions {
+    /// The keys of the file, or none without the option.
+    pub async fn read(&self) -> Result<FileKeys, String> {
+        let file = self.master_key_file.as_deref().map(|path| KeyFile::read(path, self.vault.client()?)).transpose()?;
+        unwrap_once(file.as_ref()).await
+    }
+}
 
 /// Reads a gateway's master key file, if it has one. Contacts no server.
 pub fn configured(options: &ServeOptions) -> Result<Option<KeyFile>, ServeError> {

@@ -201,6 +201,7 @@ async fn erasure_coded_blobs_and_catalog_time_are_restored() {
     let mut fields: Value = serde_json::from_str(text.rsplit_once("\ncrc32c ").unwrap().0).unwrap();
     fields["catalogTimeMs"] = (fields["catalogTimeMs"].as_u64().unwrap() - 864_000_000).into();
     assert_eq!(fields.as_object_mut().unwrap().remove("lackingObjects"), Some(0.into()));
+    assert!(fields.as_object_mut().unwrap().remove("erasureCodedClasses").is_some());
     let save = |fields: &Value| {
         let json = fields.to_string();
         std::fs::write(&manifest, format!("{json}\ncrc32c {:08x}\n", cairn_types::crc::of(json.as_bytes()))).unwrap();

@@ -17,7 +17,7 @@ pub const SECRET: &str = "plaintext of an encrypted object";
 /// Empty, inline, at the inline limit, one frame, and several frames.
 const LENGTHS: [usize; 6] = [0, 64, 16_368, 16_384, 65_520, 300_000];
 /// The bytes of the customer's key, and their Base64.
-const CUSTOMER_KEY: [&str; 2] = ["the key of a customer, 32 bytes.", "dGhlIGtleSBvZiBhIGN1c3RvbWVyLCAzMiBieXRlcy4="];
+pub const CUSTOMER_KEY: [&str; 2] = ["the key of a customer, 32 bytes.", "dGhlIGtleSBvZiBhIGN1c3RvbWVyLCAzMiBieXRlcy4="];
 
 type Headers = &'static [(&'static str, &'static str)];
 
@@ -31,7 +31,7 @@ const CUSTOMER: Headers = &[
 const MODES: [(&str, Headers, Headers); 3] = [("s3", &[], &[]), ("kms", KMS, &[]), ("customer", CUSTOMER, CUSTOMER)];
 
 /// Bytes that do not compress, with the marker in every KiB.
-fn marked(length: usize, marker: &str) -> Vec<u8> {
+pub fn marked(length: usize, marker: &str) -> Vec<u8> {
     let mut bytes = vec![0; length];
     rand_chacha::ChaCha8Rng::seed_from_u64(1).fill_bytes(&mut bytes);
     for block in bytes.chunks_mut(1024).filter(|block| block.len() >= marker.len()) {

@@ -1,5 +1,6 @@
 //! Tests of the real binary: the permissions of access keys, who may administer, and the errors of the admin API.
 
+mod abandoned;
 mod advice;
 mod audit;
 mod audit_log;
@@ -22,6 +23,7 @@ mod minio;
 mod network;
 mod operations;
 mod public_access;
+mod recovery;
 mod refusals;
 mod reload;
 mod round_trips;

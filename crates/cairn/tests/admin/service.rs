@@ -102,6 +102,13 @@ impl Service {
         Stopped(directory).restart(change)
     }
 
+    /// Stops the gateway, and starts it again with these arguments.
+    pub fn stop_and_restart_with(mut self, arguments: &[&str]) -> Self {
+        let directory = std::mem::replace(&mut self.directory, tempfile::tempdir().unwrap());
+        self.stop();
+        Stopped(directory).restart_with(arguments)
+    }
+
     /// Sends SIGTERM and waits until the shutdown has begun.
     pub fn begin_to_stop(&mut self) {
         self.signal(rustix::process::Signal::TERM);
@@ -238,6 +245,11 @@ impl Stopped {
     pub fn restart(self, change: impl FnOnce(&Path)) -> Result<Service, (String, Stopped)> {
         change(&self.0.path().join("data"));
         Service::try_start::<&str>(self.0, &[], &[])
+    }
+
+    /// Starts the gateway with these arguments.
+    pub fn restart_with(self, arguments: &[&str]) -> Service {
+        Service::try_start(self.0, arguments, &[]).unwrap()
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use cairn_catalog::embedded::keyvalue::Snapshot;
 use cairn_catalog::embedded::log::choose::Candidates;
 use cairn_catalog::embedded::log::divergence::History;
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
@@ -12,13 +11,12 @@ use cairn_disk::{Environment, zone_directory};
 use cairn_types::codec::Record as _;
 use cairn_types::ids::ZONE_COUNT;
 use cairn_types::records::{BlobRecord, Body, Extent, Layout, PartRecord, VersionRecord, VersionRow, VersionSummary};
-use cairn_types::{BlobId, BucketId, Locator, ZoneIndex};
+use cairn_types::{BlobId, Locator, ZoneIndex};
 use cairn_zone::embedded::Retired;
 use cairn_zone::{CopyState, RetiredContents as _};
 use serde::Serialize;
 
-type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
-type Rows = Box<dyn Snapshot>;
+use crate::admin::rows::{Result, Rows, Version, versions};
 
 /// A number of versions, and their size.
 #[derive(Debug, Default, Clone, Copy, Serialize)]
@@ -48,6 +46,9 @@ pub struct Cost {
     pub less_protected: Amount,
     /// Why the figures may be too low.
     pub unknown: Vec<String>,
+    /// When the oldest of the versions that only the other histories have was written, in milliseconds since 1970.
+    #[serde(skip)]
+    pub abandoned_since_ms: Option<u64>,
 }
 
 impl Cost {
@@ -100,7 +101,7 @@ async fn count_into(
         let counted = async {
             let (rows, shared) = (open(history).await?, candidates.shared_sequence(chosen, history).await?);
             let known: Vec<&Rows> = others.iter().chain([&kept]).collect();
-            count_missing(&mut cost.only_in_other_histories, &rows, shared, &known)?;
+            count_missing(cost, &rows, shared, &known)?;
             Result::Ok(rows)
         };
         match counted.await {
@@ -120,7 +121,7 @@ async fn count_into(
         disks.zones.push(contents);
     }
     for version in versions(&kept) {
-        let ((.., version), mut state) = (version?, State::Complete);
+        let (version, mut state) = (version?.record, State::Complete);
         for blob in blobs(&kept, &version.details.body)? {
             let record: BlobRecord = record(&kept, BLOBS, &tables::blob_key(blob))?.ok_or("a version's blob has no record")?;
             state = state.max(disks.state(blob, &record).await);
@@ -137,28 +138,12 @@ async fn count_into(
     Ok(())
 }
 
-/// Every current and noncurrent version, with its bucket and key.
-fn versions(rows: &Rows) -> impl Iterator<Item = Result<(BucketId, Vec<u8>, VersionRecord)>> {
-    let decode = |table, key: &[u8], value| -> Result<_> {
-        let VersionRow::Version(version) = VersionRow::decode(&value)? else { return Ok(None) };
-        Ok(Some(if table == CURRENT {
-            tables::read_current_key(key).map(|(bucket, key)| (bucket, key.to_vec(), version))?
-        } else {
-            tables::read_noncurrent_key(key).map(|(bucket, key, _)| (bucket, key, version))?
-        }))
-    };
-    [CURRENT, NONCURRENT].into_iter().flat_map(move |table| {
-        rows_with_prefix(rows, table, &[])
-            .filter_map(move |row| row.map_err(Into::into).and_then(|(key, value)| decode(table, &key, value)).transpose())
-    })
-}
-
 /// Counts the versions after the sequence number `shared` that none of the `known` catalogs has.
-fn count_missing(amount: &mut Amount, rows: &Rows, shared: u64, known: &[&Rows]) -> Result<()> {
+fn count_missing(cost: &mut Cost, rows: &Rows, shared: u64, known: &[&Rows]) -> Result<()> {
     // Two histories assign the same sequence numbers.
     let identity = |version: &VersionSummary| (version.sequence, version.last_modified, version.length, version.etag);
     'versions: for version in versions(rows) {
-        let (bucket, key, version) = version?;
+        let Version { bucket, key, record: version, .. } = version?;
         let sequence = version.summary.sequence;
         if sequence <= shared {
             continue;
@@ -171,7 +156,8 @@ fn count_missing(amount: &mut Amount, rows: &Rows, shared: u64, known: &[&Rows])
                 continue 'versions;
             }
         }
-        amount.add(&version);
+        cost.only_in_other_histories.add(&version);
+        cost.abandoned_since_ms = Some(version.summary.last_modified.0.min(cost.abandoned_since_ms.unwrap_or(u64::MAX)));
     }
     Ok(())
 }
