@@ -163,7 +163,7 @@ pub struct BucketSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota: Option<Quota>,
     /// The store that holds the bucket. If set, it must match the operator's storage pool.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "unless_empty", skip_serializing_if = "Option::is_none")]
     pub storage_pool: Option<String>,
     /// Objects that anonymous clients may download from `status.publicURL`. It never overrides a Deny or Block Public Access.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -199,6 +199,11 @@ pub struct BucketSpec {
     /// Writes a log of the requests to this bucket into another one, in the format of S3's server access logs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub logging: Option<Logging>,
+}
+
+/// Cozystack's API server adds `storagePool: ""` to every Bucket that names no pool.
+fn unless_empty<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    Ok(Option::<String>::deserialize(deserializer)?.filter(|text| !text.is_empty()))
 }
 
 impl BucketSpec {

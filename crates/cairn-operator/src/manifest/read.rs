@@ -275,7 +275,9 @@ impl Reader<'_> {
             Some(document.json["spec"].clone()).filter(|spec| !spec.is_null()).unwrap_or_else(|| serde_json::json!({}));
         let mut errors: Vec<_> =
             self.schema.check(&mut json).iter().take(ERRORS_MAX).map(|fault| document.at(&fault.path, &fault.message)).collect();
-        let is_set = |field: &str| json.get(field).is_some_and(|value| value.as_array().is_none_or(|list| !list.is_empty()));
+        let is_set = |field: &str| {
+            json.get(field).is_some_and(|value| value != "" && value.as_array().is_none_or(|list| !list.is_empty()))
+        };
         let refused = NEED_KUBERNETES.into_iter().filter(|(field, _)| is_set(field));
         errors.extend(refused.map(|(field, reason)| document.at(&["spec", field], reason)));
         if !errors.is_empty() {

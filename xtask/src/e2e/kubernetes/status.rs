@@ -56,6 +56,9 @@ fn pool(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     })?;
     let listed = fixture.shell(suite, "cairn admin --data data bucket list --tenant default.test")?;
     ensure!(listed.contains("my-data") && !listed.contains("pooled"), "{listed}");
+    // Cozystack's default.
+    fixture.apply(suite, "default", &bucket("unpooled", &serde_json::json!({ "storagePool": "" })))?;
+    fixture.shell(suite, &format!("{READY}/unpooled"))?;
     fixture.apply(suite, "default", &bucket("pooled", &Value::Null))?;
     fixture.shell(suite, &format!("{READY}/pooled")).map(drop)
 }

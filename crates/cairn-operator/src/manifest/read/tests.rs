@@ -23,6 +23,7 @@ fn each_form_of_a_manifest_gives_the_same_bucket() {
         plain.replace('\n', "\r\n"),
         format!("---\n# comment\n---\n{plain}...\n---\n"),
         plain.replace("versioning: true", "versioning: yes\n  cors: []\n  serviceAccounts: []"),
+        format!("{plain}  storagePool: \"\"\n"),
         format!("{plain}---\napiVersion: v1\nkind: Namespace\nmetadata: {{name: default}}\n"),
         json.to_owned(),
         json.replace("        ", "\t"),
