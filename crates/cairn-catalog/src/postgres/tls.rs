@@ -1,4 +1,6 @@
-//! TLS to the database, with rustls. The certificate and host name are always verified, like libpq's `verify-full`.
+//! TLS to the database, with rustls. The certificate and host name are always verified.
+//!
+//! Unlike rustls, libpq's `verify-full` also accepts a common name, a CA's own certificate and X.509 version 1.
 
 use std::future::Future;
 use std::io;
@@ -12,7 +14,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::crypto::aws_lc_rs::default_provider;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, InvalidDnsNameError, ServerName};
-use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+use tokio_rustls::rustls::{self, CertificateError, ClientConfig, RootCertStore};
 
 use crate::{CatalogError, CatalogResult};
 
@@ -80,8 +82,27 @@ impl<Transport: AsyncRead + AsyncWrite + Unpin + Send + 'static> TlsConnect<Tran
     type Future = Pin<Box<dyn Future<Output = io::Result<Stream<Transport>>> + Send>>;
 
     fn connect(self, transport: Transport) -> Self::Future {
-        Box::pin(async move { Ok(Stream(self.connector.connect(self.name, transport).await?)) })
+        Box::pin(async move { Ok(Stream(self.connector.connect(self.name, transport).await.map_err(explain)?)) })
     }
+}
+
+/// Adds the remedy for a certificate that libpq accepts, such as those in PostgreSQL's manual.
+fn explain(error: io::Error) -> io::Error {
+    const REMEDY: &str = "The server's certificate needs a subjectAltName with the host of the connection string, and \
+        basicConstraints CA:FALSE. A common name is not enough (docs/how-to/manual-setup.md#tls-to-postgresql)";
+    let Some(rustls::Error::InvalidCertificate(why)) = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>())
+    else {
+        return error;
+    };
+    let lacks_extensions = match why {
+        CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => true,
+        // rustls has no variants for these errors.
+        CertificateError::Other(other) => {
+            ["CaUsedAsEndEntity", "UnsupportedCertVersion"].iter().any(|name| other.to_string().contains(name))
+        }
+        _ => false,
+    };
+    if lacks_extensions { io::Error::new(error.kind(), format!("{error}. {REMEDY}")) } else { error }
 }
 
 /// An encrypted connection.
