@@ -17,16 +17,18 @@ MASTER_OPTIONS = ("-peers=none", "-telemetry=false", "-volumeSizeLimitMB=64")
 class Weed:
     """A SeaweedFS process with the directory `name`. It keeps its ports when it starts again."""
 
+    host = "127.0.0.1"
+
     def __init__(self, machine: Sandbox, name: str) -> None:
         self.machine, self.name, self.directory = machine, name, machine.directory / name
         self.port, self.grpc_port = machine.free_port(), machine.free_port()
-        self.http = f"127.0.0.1:{self.port}"
+        self.http = f"{self.host}:{self.port}"
         # SeaweedFS's notation for both ports.
         self.address = f"{self.http}.{self.grpc_port}"
         self.directory.mkdir(exist_ok=True)
 
     def spawn(self, *arguments: str, prefix: str = "") -> None:
-        listen = ["-ip=127.0.0.1", f"-{prefix}port={self.port}", f"-{prefix}port.grpc={self.grpc_port}"]
+        listen = [f"-ip={self.host}", f"-{prefix}port={self.port}", f"-{prefix}port.grpc={self.grpc_port}"]
         self.process = self.machine.spawn(self.name, [os.environ["CAIRN_TEST_WEED"], "-logtostderr", *arguments, *listen])
 
     def stop(self) -> None:
@@ -88,7 +90,7 @@ class Cluster(Master):
 
     def is_up(self) -> bool:
         """Its own volume server can register later than the servers that a test has added."""
-        return f'"127.0.0.1:{self.volume_port}"' in self.request("/dir/status")
+        return f'"{self.host}:{self.volume_port}"' in self.request("/dir/status")
 
     def snapshot(self, name: str) -> str:
         shutil.copytree(self.directory, self.machine.directory / name)

@@ -93,6 +93,10 @@ tests:
         values: 64+0x240
       - series: 'cairn_unaccepted_shared_disk_bytes{job="cairn"}'
         values: 0+0x119 5000000+0x120
+      - series: 'cairn_placement_findings{job="cairn", kind="shared_datacentre"}'
+        values: 0+0x59 1+0x9 0+0x49 1+0x120
+      - series: 'cairn_placement_findings{job="cairn", kind="unknown"}'
+        values: 1+0x240
       - series: 'cairn_conversion_failures_total{job="cairn"}'
         values: 0+0x119 1+1x120
       - series: 'cairn_conversion_bytes_total{job="cairn"}'
@@ -206,6 +210,7 @@ tests:
           - {labels: '{alertname="CairnScrubTooSlow"}', value: 1}
           - {labels: '{alertname="CairnDrainStuck"}', value: 1}
           - {labels: '{alertname="CairnShardsShareDisks"}', value: 1}
+          - {labels: '{alertname="CairnSharedPlacement"}', value: 1}
           - {labels: '{alertname="CairnConversionFailing"}', value: 1}
           - {labels: '{alertname="CairnChangeBacklog"}', value: 1}
           - {labels: '{alertname="CairnEventsDropped"}', value: 1}

@@ -214,6 +214,11 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations: {summary: "Erasure-coded data would not survive the loss of a zone and one more disk."}
+      - alert: CairnSharedPlacement
+        expr: max by (namespace, job) (cairn_placement_findings{job="cairn", kind=~"shared_.*"}) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations: {summary: "Two zones or two PostgreSQL servers share a datacentre or a host."}
       - alert: CairnConversionFailing
         expr: |
           sum by (namespace, job) (increase(cairn_conversion_failures_total{job="cairn"}[1h])) > 0

@@ -168,4 +168,26 @@ pub struct AcceptedLosses {
 pub struct WeakPoints {
     /// A description of each, such as zones that share a disk, or a missing PostgreSQL standby.
     pub reasons: Vec<String>,
+    /// Where the parts of a clustered store run. `reasons` has the shared places too. Absent in embedded mode.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub placement: Option<Placement>,
+}
+
+/// The zones, and the PostgreSQL servers of a database, that would fail together. All lists are empty if there are none.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Placement {
+    /// A sentence for each set of parts that share a datacentre.
+    pub shared_datacentres: Vec<String>,
+    /// A sentence for each set of parts that share a host or a Kubernetes node.
+    pub shared_hosts: Vec<String>,
+    /// A sentence for each set of parts that the gateway cannot locate, with the cause.
+    pub unknown: Vec<String>,
+}
+
+impl Placement {
+    /// The sentences about shared datacentres and hosts.
+    pub fn shared(&self) -> impl Iterator<Item = &String> {
+        self.shared_datacentres.iter().chain(&self.shared_hosts)
+    }
 }

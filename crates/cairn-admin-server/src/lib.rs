@@ -129,7 +129,7 @@ pub trait LinkIssuer: Send + Sync {
 }
 
 /// Describes what would keep the store from surviving the loss of a zone.
-pub type WeakPointCheck = Box<dyn Fn() -> BoxFuture<'static, Vec<String>> + Send + Sync>;
+pub type WeakPointCheck = Box<dyn Fn() -> BoxFuture<'static, cairn_admin_api::WeakPoints> + Send + Sync>;
 
 /// The gateway's state, as the admin server sees it.
 pub struct Admin {
@@ -209,7 +209,7 @@ impl Admin {
         let _ = self.catalog_settings.set(settings);
     }
 
-    /// Sets the check of the disks or the standbys. Only the first call has an effect.
+    /// Sets the check of the disks, or of the standbys and the placement. Only the first call has an effect.
     pub fn set_weak_points(&self, check: WeakPointCheck) {
         let _ = self.weak_points.set(check);
     }

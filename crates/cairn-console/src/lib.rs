@@ -44,12 +44,7 @@ pub struct Settings {
     pub url: String,
     /// Whether a container runtime forwards the host's loopback port to the listener, so that a local browser is a remote peer.
     pub is_published_on_localhost: bool,
-    /// The overview's check of the deployment.
-    pub weak_points: WeakPoints,
 }
-
-/// Describes what would keep the store from surviving the loss of a zone although all are healthy, such as a missing standby.
-pub type WeakPoints = Box<dyn Fn() -> futures::future::BoxFuture<'static, Vec<String>> + Send + Sync>;
 
 /// The console of one gateway.
 pub struct Console {

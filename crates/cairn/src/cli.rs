@@ -271,6 +271,8 @@ pub struct ServeOptions {
     #[command(flatten)]
     pub cloudnativepg: CloudNativePgOptions,
     #[command(flatten)]
+    pub kubernetes: crate::placement::kubernetes::KubernetesOptions,
+    #[command(flatten)]
     pub oidc: OidcOptions,
     #[command(flatten)]
     pub vault: VaultOptions,
@@ -475,6 +477,7 @@ impl ServeOptions {
         self.sources.require(&crate::oidc::REQUIREMENTS)?;
         self.sources.require(&crate::sso::REQUIREMENTS)?;
         self.sources.require(&crate::cloudnativepg::REQUIREMENTS)?;
+        self.sources.require(&crate::placement::kubernetes::REQUIREMENTS)?;
         self.sources.require(&crate::master_key::options::REQUIREMENTS)?;
         let is_api_domain = |domain: &&String| self.domains.iter().any(|api| !api.is_empty() && api.eq_ignore_ascii_case(domain));
         if let Some(domain) = self.website_domains.iter().find(is_api_domain) {

@@ -10,7 +10,7 @@ use cairn_engines::ServeError;
 use cairn_types::ZoneName;
 use clap::{ArgAction, Args};
 
-const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+pub const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 /// The Cluster that holds the first catalog database, declared as [`crate::cli`] describes.
 #[derive(Debug, Clone, Args)]
@@ -87,7 +87,7 @@ pub fn gate_driver(name: &str) -> Result<Option<GateDriver>, ServeError> {
 }
 
 /// Uses the kubelet's variables, because the cluster's DNS may have failed together with the primary.
-fn api_server_of_pod() -> Option<String> {
+pub fn api_server_of_pod() -> Option<String> {
     let host = std::env::var("KUBERNETES_SERVICE_HOST").ok()?;
     let port = std::env::var("KUBERNETES_SERVICE_PORT").ok()?.parse().ok()?;
     Some(host.parse().map_or_else(|_| format!("https://{host}:{port}"), |ip| format!("https://{}", SocketAddr::new(ip, port))))

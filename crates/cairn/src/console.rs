@@ -6,7 +6,7 @@ use std::sync::Arc;
 use cairn_admin_server::network::TokenSource;
 use cairn_admin_server::{Admin, PublicUrl};
 use cairn_console::sso::{SignOnCounts, SingleSignOn};
-use cairn_console::{Console, Settings, WeakPoints};
+use cairn_console::{Console, Settings};
 use cairn_engines::ServeError;
 use cairn_jobs::spawn_essential;
 use cairn_s3::{Handshake, S3Service};
@@ -22,12 +22,11 @@ pub struct Bound {
     listener: TcpListener,
     url: String,
     sso: Option<SingleSignOn>,
-    weak_points: WeakPoints,
     is_published_on_localhost: bool,
 }
 
 /// Binds the console's address. Call it after the other listeners are bound, which may be configured with its default port.
-pub async fn bind(options: &ServeOptions, weak_points: WeakPoints) -> Result<Option<Bound>, ServeError> {
+pub async fn bind(options: &ServeOptions) -> Result<Option<Bound>, ServeError> {
     let sso = options.sso.load().map_err(ServeError)?;
     let Listen(Some(address)) = options.console.listen else { return Ok(None) };
     if options.console.url.is_some() && options.console.url == options.public_url {
@@ -54,7 +53,7 @@ pub async fn bind(options: &ServeOptions, weak_points: WeakPoints) -> Result<Opt
         }
         let direct = || PublicUrl::of_listener(address, options.tls_cert.is_some(), &[]);
         let url = options.console.url.clone().unwrap_or_else(direct).origin();
-        Bound { listener, url, sso, weak_points, is_published_on_localhost }
+        Bound { listener, url, sso, is_published_on_localhost }
     }))
 }
 
@@ -79,7 +78,6 @@ impl Bound {
             tls,
             url: self.url.clone(),
             is_published_on_localhost: self.is_published_on_localhost,
-            weak_points: self.weak_points,
         });
         (self.url, spawn_essential("console listener", console.run(self.listener, stop)))
     }

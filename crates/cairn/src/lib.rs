@@ -31,6 +31,7 @@ mod minio;
 mod oidc;
 mod open_files;
 mod operator;
+mod placement;
 mod promotion_gate;
 mod root_key;
 mod serve;

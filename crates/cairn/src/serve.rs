@@ -38,6 +38,7 @@ use crate::memory::Budget;
 use crate::metrics::Metrics;
 use crate::minio;
 use crate::open_files;
+use crate::placement::PlacementCheck;
 use crate::root_key::{self, RootKey};
 use crate::tls::{Certificates, Files, Purpose, Tls};
 
@@ -91,14 +92,18 @@ async fn serve(options: ServeOptions, manifests: Option<Startup>) -> Result<(), 
     }
     admin.set_masters(foundation.masters());
     admin.set_catalog_settings(foundation.catalog_settings());
-    admin.set_weak_points(crate::doctor::redundancy::weak_points(&environment, &foundation));
+    let placement = match &foundation {
+        Foundation::Clusters(settings) => Some(Arc::new(PlacementCheck::new(settings, &options))),
+        Foundation::Directories(..) => None,
+    };
+    admin.set_weak_points(crate::doctor::redundancy::weak_points(&environment, &foundation, placement.clone()));
     admin.set_log_check(logging::warning);
     admin.set_oidc_issuers(oidc_issuers.iter().map(|issuer| issuer.name().to_owned()).collect());
     let certificates: Vec<_> = tls.iter().chain(&admin_certificates).cloned().collect();
     let metrics = bind(options.monitoring.metrics_listen, options.sources.name("metrics.listen")).await?;
     let health = bind(options.monitoring.health_listen, options.sources.name("health.listen")).await?;
     let admin_listener = bind(options.admin_api.listen, options.sources.name("admin_api.listen")).await?;
-    let console = crate::console::bind(&options, crate::doctor::redundancy::weak_points(&environment, &foundation)).await?;
+    let console = crate::console::bind(&options).await?;
     let admin_tokens = admin_api.as_ref().and_then(|settings| settings.tokens.clone());
     let telemetry = Telemetry::start(&admin, &certificates, metrics);
     let administration = Listeners::start(&admin, &data.path, health, admin_api.zip(admin_listener)).map_err(ServeError)?;
@@ -172,7 +177,7 @@ async fn serve(options: ServeOptions, manifests: Option<Startup>) -> Result<(), 
     admin.set_s3(&service);
     admin.start_tracing(gateway_name(listener.local_addr().unwrap_or(options.listen)));
     service.set_health(cairn_admin_server::Probes::new(admin.clone()));
-    telemetry.metrics.serving(service.clone());
+    telemetry.metrics.serving(service.clone(), placement);
     let (stop, stopped) = watch::channel(false);
     let console = console
         .map(|bound| bound.start(&admin, &service, admin_tokens, telemetry.metrics.sign_ons(), tls.clone(), stopped.clone()));

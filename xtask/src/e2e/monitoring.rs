@@ -130,6 +130,7 @@ fn selectors(text: &str) -> anyhow::Result<Vec<String>> {
         "cairn_catalog_gate_",
         "cairn_catalog_wal_",
         "cairn_catalog_stuck_",
+        "cairn_placement_",
         "cairn_zone_slow_disk",
     ];
     let starts = starts.filter(|(start, _)| !others.iter().any(|other| text[*start..].starts_with(other)));

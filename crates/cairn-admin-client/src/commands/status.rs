@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use cairn_admin_api::{
-    DataState, Failure, FailureCode, PromotionGateState, StoreStatus, TraceCounts, TracePage, TraceQuery, TraceTotal,
+    DataState, Failure, FailureCode, Placement, PromotionGateState, StoreStatus, TraceCounts, TracePage, TraceQuery, TraceTotal,
     TraceTotalKind, UpgradeStatus, Usage, UsageSummary, Zone, ZonePhase, endpoints,
 };
 use serde::Serialize;
@@ -31,8 +31,10 @@ const FINDINGS_MAX: usize = 10;
 struct Report {
     #[serde(flatten)]
     status: StoreStatus,
-    /// The store is fully replicated, and would survive the loss of a zone.
+    /// The store is fully replicated, and nothing is known that would keep it from surviving the loss of a zone.
     safe: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    placement: Option<Placement>,
     usage: Option<Usage>,
     traffic: Option<Traffic>,
     upgrade: Option<UpgradeStatus>,
@@ -79,6 +81,8 @@ pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
     let (status, checks) = tokio::try_join!(client.call(endpoints::GetZones()), Box::pin(checks))?;
     let (weak_points, usage, traffic, upgrade, of_services, warnings) = checks;
     let has_weak_points = weak_points.as_ref().ok().map(|found| !found.reasons.is_empty());
+    let placement = weak_points.as_ref().ok().and_then(|found| found.placement.clone());
+    let has_unknown_places = placement.as_ref().is_some_and(|placement| !placement.unknown.is_empty());
     let mut attention = attention::of_zones(&status);
     attention.extend(attention::of("the disks and the standbys", weak_points, |found| found.reasons));
     attention.extend(of_services);
@@ -90,10 +94,10 @@ pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
 
     let mut facts = Facts::default();
     facts
-        .add("Data", safety(&status, has_weak_points))
+        .add("Data", safety(&status, has_weak_points, has_unknown_places))
         .add("Writes", status.reason.as_ref().map_or_else(|| "accepted".to_owned(), |reason| format!("REJECTED: {reason}")))
         .add("Zones", crate::render::table(&status.zones.iter().map(zone).collect::<Vec<_>>()));
-    facts.add("Failover", failover(&status));
+    facts.optional("Placement", placement.as_ref().map(places)).add("Failover", failover(&status));
     if let Some(pace) = crate::render::repair_pace(&status.repair) {
         facts.add("Repair", pace);
     }
@@ -103,6 +107,7 @@ pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
         traffic: facts.fetched("Traffic", traffic, Traffic::text),
         upgrade: facts.fetched("Upgrade", upgrade, pending_upgrade),
         status,
+        placement,
         attention: attention.iter().map(|finding| cairn_config::command::complete(finding)).collect(),
     };
     output.result(&report, || format!("{}\n{}", facts.text(), findings(&report.attention)))?;
@@ -114,10 +119,13 @@ pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
     })
 }
 
-fn safety(status: &StoreStatus, has_weak_points: Option<bool>) -> String {
+fn safety(status: &StoreStatus, has_weak_points: Option<bool>, has_unknown_places: bool) -> String {
     let summary = match (status.data_state(), has_weak_points) {
         (state, _) if state != DataState::Unreadable && status.repair.wrong_versions > 0 => "some objects have WRONG BYTES",
         (DataState::Healthy, _) if !status.is_fully_replicated() => "readable, but the store is not healthy",
+        (DataState::Healthy, Some(false)) if has_unknown_places => {
+            "intact; it survives the loss of any one zone, but zones or servers may share a datacentre"
+        }
         (DataState::Healthy, Some(false)) => "safe: it survives the loss of any one zone",
         (DataState::Healthy, Some(true)) => "intact, but one failure could lose it or stop the store",
         (DataState::Healthy, None) => "intact; whether it survives the loss of a zone is unknown",
@@ -125,6 +133,16 @@ fn safety(status: &StoreStatus, has_weak_points: Option<bool>) -> String {
     };
     let details = status.verdict.iter().flat_map(verdict::sentences);
     std::iter::once(summary.to_owned()).chain(details).collect::<Vec<_>>().join("\n")
+}
+
+/// The findings name the parts that share a place.
+fn places(placement: &Placement) -> String {
+    let summary = match (placement.shared().next(), placement.unknown.first()) {
+        (Some(_), _) => "parts SHARE a datacentre or a host",
+        (None, Some(_)) => "unknown; see docs/operations/placement.md",
+        (None, None) => "no zones or PostgreSQL servers share a datacentre",
+    };
+    std::iter::once(summary).chain(placement.unknown.iter().map(String::as_str)).collect::<Vec<_>>().join("\n")
 }
 
 /// A line for each PostgreSQL database.
@@ -294,9 +312,13 @@ mod tests {
     #[test]
     fn data_is_called_safe_only_if_that_is_known() {
         let mut store = status(["geneva", "gland", "lucerne"].map(|name| voting(name, 1, 1)).into());
-        assert_eq!([Some(false), Some(true), None].map(|is_weak| safety(&store, is_weak).contains("safe")), [true, false, false]);
+        assert_eq!(
+            [Some(false), Some(true), None].map(|is_weak| safety(&store, is_weak, false).contains("safe")),
+            [true, false, false]
+        );
+        assert!(!safety(&store, Some(false), true).contains("safe"));
         store.zones[1].takes_writes = false;
-        assert!(!safety(&store, Some(false)).contains("safe"));
+        assert!(!safety(&store, Some(false), false).contains("safe"));
         assert!(attention::of_zones(&store)[0].starts_with("Zone gland is slow or failing"));
     }
 }

@@ -20,7 +20,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(async |context, endpoints::GetWeakPoints()| {
             let check = context.admin.weak_points.get().ok_or_else(|| ApiError::unavailable("the gateway is starting"))?;
-            Ok(cairn_admin_api::WeakPoints { reasons: check().await })
+            Ok(check().await)
         })
         .on(async |context, endpoints::ListLosses(query)| list(context.database()?, query.after.as_deref(), query.limit.0).await)
         .on(async |context, endpoints::AcceptLosses(body)| accept(&context.admin, context.database()?, body).await)

@@ -1,5 +1,6 @@
 //! Inspects the catalog database for `cairn doctor`, without changing it.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -45,6 +46,31 @@ pub struct InactiveSlot {
     pub name: String,
     /// Bytes of WAL that the slot retains, or `None` if the server has already removed WAL that the slot needs.
     pub retained_bytes: Option<u64>,
+}
+
+/// The servers that can acknowledge a commit, as the primary sees them. An address is `None` for a Unix socket.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServerAddresses {
+    /// The primary's own address.
+    pub primary: Option<IpAddr>,
+    /// The name and the address of each connected standby that commits may wait for.
+    pub standbys: Vec<(String, Option<IpAddr>)>,
+}
+
+/// Queries the same primary as [`inspect`].
+pub async fn server_addresses(settings: &PostgresSettings) -> CatalogResult<ServerAddresses> {
+    let connection = open_primary(settings).await?;
+    let text = "SELECT NULL::text, inet_server_addr() UNION ALL \
+        SELECT application_name, client_addr FROM pg_stat_replication WHERE sync_state <> 'async' ORDER BY 1, 2";
+    let rows = connection.client().query(text, &[]).await.map_err(|error| CatalogError::Unavailable(describe(&error)))?;
+    let mut servers = ServerAddresses { primary: None, standbys: Vec::new() };
+    for row in rows {
+        match row.get::<_, Option<String>>(0) {
+            Some(name) => servers.standbys.push((name, row.get(1))),
+            None => servers.primary = row.get(1),
+        }
+    }
+    Ok(servers)
 }
 
 pub(super) async fn open_primary(settings: &PostgresSettings) -> CatalogResult<RawConnection> {

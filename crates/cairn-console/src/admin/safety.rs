@@ -35,12 +35,13 @@ enum Verdict {
 pub async fn overview(administrator: &Administrator<'_>) -> Outcome<impl Values> {
     let console = &administrator.visit.console;
     let catalog = tokio::time::timeout(CATALOG_TIMEOUT, administrator.call(endpoints::GetCatalog()));
-    let weak_points = tokio::time::timeout(CATALOG_TIMEOUT, (console.settings.weak_points)());
+    let weak_points = tokio::time::timeout(CATALOG_TIMEOUT, administrator.call(endpoints::GetWeakPoints()));
     let upgrade = tokio::time::timeout(CATALOG_TIMEOUT, administrator.call(endpoints::GetUpgrade()));
     let root_keys = tokio::time::timeout(CATALOG_TIMEOUT, administrator.call(endpoints::GetRootKeys()));
     let (status, catalog, weak_points, upgrade, root_keys) =
         tokio::join!(administrator.call(endpoints::GetZones()), catalog, weak_points, upgrade, root_keys);
     let (status, catalog) = (status?, catalog.ok().and_then(Result::ok));
+    let (weak_points, placement) = weak_points.ok().and_then(Result::ok).map(|found| (found.reasons, found.placement)).unzip();
     let databases: Vec<_> = catalog.iter().flat_map(|first| std::iter::once(first).chain(&first.further)).cloned().collect();
     let online = status.zones.iter().filter(|zone| zone.phase.is_online()).count();
     // What all zones report appears once.
@@ -60,7 +61,8 @@ pub async fn overview(administrator: &Administrator<'_>) -> Outcome<impl Values>
         gate_findings: status.gate_findings(),
         time_notice: cairn_admin_client::catalog_time_notice(&status),
         upgrade: upgrade.ok().and_then(Result::ok), version: env!("CARGO_PKG_VERSION"),
-        weak_points: weak_points.ok(), repairing: status.repair.is_at_work(), counted_max: COUNTED_MAX,
+        weak_points, unknown_places: placement.flatten().unwrap_or_default().unknown,
+        repairing: status.repair.is_at_work(), counted_max: COUNTED_MAX,
         progress: console.repair.observe(backlog, console.now()), traffic: console.traffic.plots(), store: status, databases,
     })
 }

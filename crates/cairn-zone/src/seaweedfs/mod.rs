@@ -40,6 +40,7 @@ mod seal;
 mod settings;
 mod timed_read;
 mod token;
+mod topology;
 mod trust;
 mod unsupported;
 mod usage;
@@ -68,6 +69,7 @@ pub use drain::{Drain, DrainPlan};
 pub use probe::ProbeResult;
 pub use quarantine::SEAL_MISSING;
 pub use settings::{Cluster, IndexSync, Settings, SigningKeys, Tls};
+pub use topology::{ListedServer, volume_servers};
 pub use unsupported::KindsInUse;
 pub use vacuum_reserve::VacuumReserve;
 

@@ -24,6 +24,7 @@ use crate::cli::ServeOptions;
 use crate::data_directory::{self, last_store};
 use crate::foundation::{DISK_BYTES_MIN, Foundation};
 use crate::memory::Budget;
+use crate::placement::PlacementCheck;
 use crate::tls::{Certificates, Files, Purpose};
 
 /// Below this much free space a zone refuses writes.
@@ -32,6 +33,8 @@ const FREE_BYTES_MIN: u64 = DELETION_RESERVE_BYTES;
 const FREE_BYTES_LOW: u64 = 1 << 30;
 /// A disk that takes longer to sync 4 KiB delays every write.
 const SYNC_SLOW: Duration = Duration::from_millis(20);
+/// How long the check of the placement waits for each server.
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// File descriptors that a busy gateway may need for its connections and files.
 const FILES_MIN: u64 = 16_384;
 /// Warn this long before a certificate expires, or in the last tenth of its life if that is longer.
@@ -62,6 +65,7 @@ pub async fn all(options: &ServeOptions) -> Vec<Finding> {
         Ok(Foundation::Clusters(settings)) => {
             findings.extend(super::hardware::sweep(&environment, &settings).await);
             findings.extend(clusters::all(&environment, &settings).await);
+            findings.extend(super::redundancy::placement(&PlacementCheck::new(&settings, options).run(PLACEMENT_TIMEOUT).await));
             findings.extend(super::versions::of_host());
             findings.extend(super::tcp::windows());
             findings.push(clock(&environment, &[]));

@@ -42,7 +42,7 @@ impl Finding {
         Self { check, level: Level::Good, found: found.into(), means: "", remedy: "" }
     }
 
-    /// Advice on speed alone. It passes, so that it stops no script that waits for the doctor.
+    /// Advice on speed, or a limit of the check. It passes, so that it stops no script that waits for the doctor.
     pub fn note(check: &'static str, found: impl Into<String>, means: &'static str, remedy: &'static str) -> Self {
         Self { check, level: Level::Good, found: found.into(), means, remedy }
     }

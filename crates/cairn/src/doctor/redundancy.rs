@@ -1,46 +1,70 @@
 //! The checks that the console repeats: what would keep the store from surviving the loss of a zone, although all are healthy.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use cairn_admin_api::{CORRUPT_CATALOG_NOTICE, CatalogStatus, DataState, StoreStatus};
+use cairn_admin_api::{CORRUPT_CATALOG_NOTICE, CatalogStatus, DataState, Placement, StoreStatus, WeakPoints};
+use cairn_admin_server::WeakPointCheck;
 use cairn_catalog::embedded::log::copies::CORRUPT_MARKER;
 use cairn_catalog::embedded::log::outline::any_write;
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
 use cairn_catalog::embedded::log::zone_log::{OpenError, ZoneLog};
 use cairn_catalog::postgres::{PostgresSettings, Replication, inspect};
-use cairn_console::WeakPoints;
 use cairn_disk::Environment;
 use cairn_disk::zone_directory::{self, Inspection, ZoneState};
 
 use super::checks;
 use super::finding::{Finding, Level};
 use crate::foundation::Foundation;
+use crate::placement::{GATEWAY_TIMEOUT, PlacementCheck};
 
 /// The alert `CairnCatalogBackup` has the same limit.
 const BACKUP_AGE_SECONDS_MAX: u64 = 15 * 60;
 
-pub fn weak_points(environment: &Environment, foundation: &Foundation) -> WeakPoints {
-    match foundation {
-        Foundation::Directories(locations, _) => {
-            let inputs = (environment.clone(), locations.clone());
-            Box::new(move || {
-                let (environment, locations) = inputs.clone();
-                Box::pin(async move {
-                    let finding =
-                        Some(checks::same_disk(&environment, &locations).await).filter(|found| found.level != Level::Good);
-                    finding.map(|finding| [&finding.found, finding.means, finding.remedy].join(" ")).into_iter().collect()
-                })
+/// `places` is the check of a clustered store's placement.
+pub fn weak_points(environment: &Environment, foundation: &Foundation, places: Option<Arc<PlacementCheck>>) -> WeakPointCheck {
+    if let Foundation::Directories(locations, _) = foundation {
+        let inputs = (environment.clone(), locations.clone());
+        return Box::new(move || {
+            let (environment, locations) = inputs.clone();
+            Box::pin(async move {
+                WeakPoints { reasons: reasons(&[checks::same_disk(&environment, &locations).await]), placement: None }
             })
-        }
-        Foundation::Clusters(settings) => {
-            let all = std::iter::once(&settings.database).chain(&settings.additional);
-            let databases: Vec<_> = all.map(|database| database.postgres.clone()).collect();
-            Box::new(move || {
-                let checks = futures::future::join_all(databases.iter().cloned().enumerate().map(standbys));
-                Box::pin(async move { checks.await.into_iter().flatten().collect() })
-            })
-        }
+        });
     }
+    let databases = foundation.catalog_settings();
+    Box::new(move || {
+        let (checks, places) = (futures::future::join_all(databases.iter().cloned().enumerate().map(standbys)), places.clone());
+        Box::pin(async move {
+            let locating = async { Some(places.as_ref()?.run(GATEWAY_TIMEOUT).await) };
+            let (of_standbys, found) = tokio::join!(checks, locating);
+            let shared = found.as_ref().map(placement).unwrap_or_default();
+            WeakPoints { reasons: of_standbys.into_iter().flatten().chain(reasons(&shared)).collect(), placement: found }
+        })
+    })
+}
+
+fn reasons(findings: &[Finding]) -> Vec<String> {
+    let failed = findings.iter().filter(|finding| finding.level != Level::Good);
+    failed.map(|finding| [&finding.found, finding.means, finding.remedy].join(" ")).collect()
+}
+
+/// A place that is unknown is only a note, because some deployments can never show it.
+pub(super) fn placement(found: &Placement) -> Vec<Finding> {
+    const CHECK: &str = "placement";
+    let shared = found.shared().map(|text| {
+        let remedy = "For production data, give each its own datacentre (docs/operations/placement.md).";
+        Finding::warning(CHECK, text, "One failure there stops the store, and can lose data.", remedy)
+    });
+    let unknown = found.unknown.iter().map(|text| {
+        let remedy = "Check the placement yourself, or let Cairn see it (docs/operations/placement.md).";
+        Finding::note(CHECK, text, "Cairn cannot tell whether the store survives the loss of a datacentre.", remedy)
+    });
+    let mut findings: Vec<Finding> = shared.chain(unknown).collect();
+    if findings.is_empty() {
+        findings.push(Finding::good(CHECK, "No zones or PostgreSQL servers share a datacentre."));
+    }
+    findings
 }
 
 /// The verdict on the stored data (B16).

@@ -26,6 +26,7 @@ use tokio::time::Instant;
 use super::families::*;
 use super::process::Process;
 use crate::logging::{self, Log};
+use crate::placement::PlacementCheck;
 use crate::tls::Certificates;
 
 /// The label for all buckets without their own metrics. It is not a valid bucket name.
@@ -94,6 +95,18 @@ pub async fn collect(
     if let Some(process) = Process::read() {
         self::process(&mut text, &process);
     }
+    text.finish()
+}
+
+/// Returns the placement of a clustered store. It is separate, so that its queries do not add to the time of the others.
+pub async fn placement(check: Option<&Arc<PlacementCheck>>) -> String {
+    let Some(check) = check else { return String::new() };
+    let found = check.recent().await;
+    let mut text = Exposition::new();
+    text.family(&PLACEMENT)
+        .sample(&["shared_datacentre"], found.shared_datacentres.len())
+        .sample(&["shared_host"], found.shared_hosts.len())
+        .sample(&["unknown"], found.unknown.len());
     text.finish()
 }
 

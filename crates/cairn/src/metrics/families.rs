@@ -208,6 +208,8 @@ families! {
         "Bytes of a storage class at the last scan, by kind: logical, physical, erasure_coded, waiting (for conversion) or shared_disks.";
     SHARED_DISKS = "cairn_unaccepted_shared_disk_bytes" Gauge []
         "Erasure-coded data with two shards of a chunk on one disk, in classes that do not accept that.";
+    PLACEMENT = "cairn_placement_findings" Gauge ["kind"]
+        "Sets of zones or PostgreSQL servers by kind: shared_datacentre, shared_host or unknown. Absent in embedded mode.";
     CONVERSION_BYTES = "cairn_conversion_bytes_total" Counter [] "Data that this gateway has converted, or spread over more disks.";
     CONVERSION_FAILURES = "cairn_conversion_failures_total" Counter [] "Conversions that failed. The next scan queues them again.";
     GARBAGE_DELETED = "cairn_garbage_deleted_total" Counter []

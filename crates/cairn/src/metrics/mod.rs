@@ -24,6 +24,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::placement::PlacementCheck;
 use crate::tls::Certificates;
 
 /// The path with a series for every bucket. It is separate, so that Prometheus can scrape it less often or not at all.
@@ -41,6 +42,7 @@ pub struct Metrics {
     certificates: Vec<Arc<Certificates>>,
     sign_ons: Arc<SignOnCounts>,
     service: OnceLock<S3Service>,
+    placement: OnceLock<Arc<PlacementCheck>>,
     last: tokio::sync::Mutex<Option<(Instant, String)>>,
 }
 
@@ -52,13 +54,17 @@ impl Metrics {
             certificates,
             sign_ons: Arc::default(),
             service: OnceLock::new(),
+            placement: OnceLock::new(),
             last: tokio::sync::Mutex::default(),
         })
     }
 
-    /// Adds the S3 service's metrics.
-    pub fn serving(&self, service: S3Service) {
+    /// Adds the S3 service's metrics, and the placement of a clustered store.
+    pub fn serving(&self, service: S3Service, placement: Option<Arc<PlacementCheck>>) {
         let _ = self.service.set(service);
+        if let Some(check) = placement {
+            let _ = self.placement.set(check);
+        }
     }
 
     /// The counters for the console's single sign-on.
@@ -73,7 +79,11 @@ impl Metrics {
         {
             return text.clone();
         }
-        let text = collect::collect(&self.admin, self.service.get(), &self.certificates, &self.sign_ons).await;
+        let (mut text, placement) = tokio::join!(
+            collect::collect(&self.admin, self.service.get(), &self.certificates, &self.sign_ons),
+            Box::pin(collect::placement(self.placement.get())),
+        );
+        text.push_str(&placement);
         *last = Some((Instant::now(), text.clone()));
         text
     }

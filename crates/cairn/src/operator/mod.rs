@@ -146,7 +146,7 @@ fn cluster_name(text: &str) -> Result<String, String> {
 }
 
 /// Validates a namespace name, which is a DNS label (RFC 1123).
-fn namespace(text: &str) -> Result<String, String> {
+pub fn namespace(text: &str) -> Result<String, String> {
     let text = text.trim();
     // An API group consists of two or more such labels.
     let is_name = text.len() <= 63 && !text.contains('.') && format!("{text}.a").parse::<ApiGroup>().is_ok();

@@ -68,6 +68,7 @@ async fn metrics_match_the_requests_and_the_documentation() {
     for name in ["restorable_timestamp_seconds", "backup_risks", "wal_remaining_seconds"] {
         assert!(documented.remove(format!("cairn_catalog_{name}").as_str()), "it is only for a catalog on PostgreSQL");
     }
+    assert!(documented.remove("cairn_placement_findings"), "it is only for a clustered store");
     assert_eq!(exposed_names, documented);
 
     for secret in [service.root.secret_access_key.as_str(), &service.root.access_key_id, "hidden-name", "no-such-bucket-name"] {

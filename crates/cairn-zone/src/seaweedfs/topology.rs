@@ -1,0 +1,45 @@
+//! Lists the volume servers that a zone can use, without opening the zone.
+
+use std::sync::Arc;
+
+use super::grpc::GrpcClient;
+use super::masters::{Masters, server_of};
+use super::settings::{Cluster, Settings};
+use super::wire::{DataNodeInfo, VolumeListRequest};
+use crate::ZoneError;
+
+/// What SeaweedFS calls the data centre of a server that has no `-dataCenter`.
+const UNNAMED: &str = "DefaultDataCenter";
+
+/// A volume server that is connected to its master.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ListedServer {
+    /// Its HTTP host and port.
+    pub address: String,
+    /// Its `-dataCenter`, if it has one.
+    pub data_center: Option<String>,
+}
+
+/// The servers that have the zone's data centre and disk type. Changes nothing.
+///
+/// # Errors
+/// [`ZoneError::Offline`] if no master responds.
+pub async fn volume_servers(cluster: &Cluster) -> Result<Vec<ListedServer>, ZoneError> {
+    let settings = Settings::default();
+    // No collection has only the prefix as its name, so a master that filters by collection lists no volumes.
+    let request = VolumeListRequest { collection: cluster.collection_prefix.clone() };
+    let grpc = Arc::new(GrpcClient::new(cluster, &settings, Arc::default()));
+    let response = Masters::new(cluster, &settings, &request.collection, grpc).call(&request, settings.master_timeout).await?;
+    // The default type has two names.
+    let is_type = |name: &String| name.trim_start_matches("hdd") == cluster.disk_type.trim_start_matches("hdd");
+    let has_type = |node: &&DataNodeInfo| node.disk_infos.is_empty() || node.disk_infos.keys().any(is_type);
+    let centers = response.topology_info.iter().flat_map(|topology| &topology.data_center_infos);
+    let mut servers = Vec::new();
+    for center in centers.filter(|center| cluster.data_center.is_empty() || center.id == cluster.data_center) {
+        let name = (!center.id.is_empty() && center.id != UNNAMED).then_some(&center.id);
+        let nodes = center.rack_infos.iter().flat_map(|rack| &rack.data_node_infos).filter(has_type);
+        servers
+            .extend(nodes.filter_map(server_of).map(|server| ListedServer { address: server.http, data_center: name.cloned() }));
+    }
+    Ok(servers)
+}
