@@ -97,6 +97,20 @@ struct RestoreOptions {
     /// Continue if blob files are damaged; `cairn admin data-audit start` then names the objects that are lost
     #[arg(long)]
     skip_damaged: bool,
+    /// Do nothing and succeed if a zone's directory is not empty, so that the command can run before every start
+    #[arg(long)]
+    if_empty: bool,
+}
+
+impl RestoreOptions {
+    /// Whether `--if-empty` applies. It also skips an interrupted restore, which no gateway serves (S6).
+    fn is_skipped(&self, data: &Path, file_zones: &[ZoneSettings]) -> bool {
+        let is_used = |zone: &ZoneLocation| {
+            let mut entries = std::fs::read_dir(&zone.path).into_iter().flatten().flatten();
+            entries.any(|entry| entry.file_name() != "lost+found")
+        };
+        self.if_empty && configured_locations(data, &self.zones, file_zones).is_ok_and(|zones| zones.iter().any(is_used))
+    }
 }
 
 /// The result of `verify` and `restore`.
@@ -165,6 +179,10 @@ async fn dispatch(options: BackupOptions, output: Output) -> ClientResult<ExitCo
         BackupCommand::Online(command) => online::run(&Client::of_data(&data), output, command).await,
         BackupCommand::Restore(options) if !options.zones.is_empty() && !file_zones.is_empty() => {
             Err(Failure::invalid("Zones are set both in the configuration file and with --zone. Use only one."))
+        }
+        BackupCommand::Restore(options) if options.is_skipped(&data, &file_zones) => {
+            let text = || "A zone's directory is not empty, so nothing was restored.\n".to_owned();
+            output.result(&serde_json::json!({ "skipped": true }), text).map(|()| ExitCode::SUCCESS)
         }
         BackupCommand::Restore(options) => restore(&data, &file_zones, &options, &vault, output).await,
     }

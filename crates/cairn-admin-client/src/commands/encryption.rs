@@ -40,7 +40,7 @@ pub enum MasterKeyCommand {
     /// Run it on the gateway's machine, and again after each rotation. Keep the file apart from the store and its backups.
     /// Keys that Vault wraps stay wrapped, and the command fails if Vault rejects them.
     Export {
-        /// The file to create; only its owner can read it
+        /// The file to create, which only its owner can read, or - for standard output
         file: std::path::PathBuf,
     },
     /// Have Vault wrap the master keys in the gateway's memory, and write them to a new master key file

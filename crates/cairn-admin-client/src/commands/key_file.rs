@@ -15,10 +15,13 @@ use crate::output::Output;
 use crate::render::count;
 use crate::{Client, ClientResult};
 
+/// The file name for standard output. The container image has no other program that could copy a file out.
+const STANDARD_OUTPUT: &str = "-";
+
 /// The options of `cairn admin master-key rewrap`.
 #[derive(Debug, Clone, Args)]
 pub struct RewrapOptions {
-    /// The file to create; only its owner can read it
+    /// The file to create, which only its owner can read, or - for standard output
     file: PathBuf,
     /// File with a Vault token that may encrypt and decrypt [default: the gateway's credentials]
     #[arg(long, value_name = "FILE")]
@@ -76,6 +79,11 @@ fn write(file: &Path, exported: &ExportedMasterKeys) -> ClientResult<()> {
     for key in &exported.keys {
         let _ = writeln!(text, "{} # {}", key.key.0, key.id);
     }
+    if file == Path::new(STANDARD_OUTPUT) {
+        let mut output = std::io::stdout().lock();
+        let printed = output.write_all(text.as_bytes()).and_then(|()| output.flush());
+        return printed.map_err(|error| Failure::invalid(format!("Cannot write the keys to standard output: {error}.")));
+    }
     let write = || {
         // An existing file may hold the only copy of a key that older backups need.
         let mut created = OpenOptions::new().write(true).create_new(true).mode(0o600).open(file)?;
@@ -87,6 +95,11 @@ fn write(file: &Path, exported: &ExportedMasterKeys) -> ClientResult<()> {
 }
 
 fn report(output: Output, file: &Path, exported: &ExportedMasterKeys, next: &str) -> ClientResult<()> {
+    if file == Path::new(STANDARD_OUTPUT) {
+        // `next` can be a warning, so it is printed in every format.
+        Output::Text.remark(next);
+        return Ok(());
+    }
     let ids: Vec<&str> = exported.keys.iter().map(|key| key.id.as_str()).collect();
     let result = serde_json::json!({ "file": file.to_string_lossy(), "masterKeys": ids, "unverified": exported.unverified });
     output.result(&result, || {

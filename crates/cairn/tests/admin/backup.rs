@@ -93,6 +93,23 @@ pub async fn get(client: &S3Client, key: &str) -> Option<Vec<u8>> {
     (response.status == 200).then_some(response.body)
 }
 
+#[tokio::test]
+async fn a_container_exports_its_key_through_a_pipe_and_restores_only_once() {
+    let service = filled().await;
+    let scratch = Scratch::of(&service);
+    assert_eq!(service.text("master-key export -").trim(), std::fs::read_to_string(scratch.path("keys")).unwrap().trim());
+    put(&service, "note", b"first".to_vec()).await;
+    scratch.json(&service.data, "create backup");
+    let restored = scratch.restore(" --if-empty");
+    assert_eq!(get(&restored.root, "note").await.unwrap(), b"first");
+
+    put(&restored, "note", b"second".to_vec()).await;
+    let again = "restore missing --master-key-file missing --if-empty";
+    assert_eq!(scratch.json(&restored.data, again)["skipped"], true);
+    assert_eq!(get(&restored.root, "note").await.unwrap(), b"second");
+    scratch.assert_fails(&scratch.path("empty"), again, &["has no complete backup"]);
+}
+
 const WRITERS: usize = 3;
 const KEYS: usize = 5;
 
