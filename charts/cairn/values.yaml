@@ -14,6 +14,13 @@ image:
   # Image pull Secrets of every pod, as a list of `{name: NAME}`.
   pullSecrets: []
 
+# The Jobs that start a backup or create the SQL functions, with `kubectl exec`.
+kubectl:
+  # Image with `kubectl` on its path.
+  image: registry.k8s.io/kubectl:v1.34.3
+  # Merged over requests of 10m CPU and 64Mi, and limits of 250m and 128Mi.
+  resources: {}
+
 # Labels of every resource and pod, except the StatefulSets' volume claims.
 commonLabels: {}
 # Annotations of every resource that the chart renders. Pods have `podAnnotations`.
@@ -87,7 +94,7 @@ s3:
     # Type of the S3 Service: `ClusterIP`, `LoadBalancer` or `NodePort`.
     type: ClusterIP
     # Whether the Service sends clients to the gateways of their own zone while one is ready, with `mode: clusters`.
-    # Clients then hold no connection to a zone that is lost. It needs Kubernetes 1.31 and each zone's `topologyZone`.
+    # Clients then hold no connection to a zone that is lost. It needs Kubernetes 1.31, and zones placed in datacentres.
     preferSameZone: true
     # Annotations of the S3 Service.
     annotations: {}
@@ -117,6 +124,31 @@ directories:
     - {name: geneva, size: 100Gi, storageClass: ""}
     - {name: gland, size: 100Gi, storageClass: ""}
     - {name: lucerne, size: 100Gi, storageClass: ""}
+  # Scheduled backup of the store to a fourth volume (docs/operations/kubernetes-backup.md).
+  backup:
+    # Whether to mount the backup's volume and to back up on a schedule. A change restarts the gateway.
+    enabled: false
+    # When backups start, as a cron schedule of five fields in UTC. An alert fires if the last backup is over two days
+    # old.
+    schedule: "0 2 * * *"
+    # Size of the backup's volume. Twice a zone's size leaves room for the backup of a restored store.
+    size: 200Gi
+    # StorageClass of the backup's volume. Choose storage that does not fail together with the zones. Defaults to the
+    # cluster's default.
+    storageClass: ""
+    # PersistentVolumeClaim to use instead of creating one.
+    existingClaim: ""
+  # Builds the store from a backup before the gateway starts. Keep these values after the restore.
+  restore:
+    # Directory of the backup on its volume: `store`, or the `to` of the restore that created the backed-up store.
+    from: ""
+    # New directory for the restored store on the zones' volumes, and for its backups, such as `restored-1`. Keep the
+    # values of the restore set afterwards.
+    to: ""
+    # Secret whose `master-key` holds the exported master key. Defaults to `directories.masterKeySecret`.
+    masterKeySecret: ""
+    # Restores the rest of a backup that has damaged files.
+    skipDamaged: false
 
 # Settings for `mode: clusters`.
 clusters:
@@ -124,9 +156,10 @@ clusters:
   # Back it up separately from the database.
   masterKeySecret: ""
   # Exactly three zones. Their names and order cannot change.
-  zones: []
+  zones: [{name: geneva}, {name: gland}, {name: lucerne}]
   # - name: geneva
-  #   # Runs the zone's pods on nodes with this `topology.kubernetes.io/zone` label. Defaults to any node.
+  #   # Runs the zone's pods on nodes with this `topology.kubernetes.io/zone` label. By default, a new installation
+  #   # chooses a label for each zone if the nodes have three.
   #   topologyZone: europe-1a
   #   # `HOST:PORT` of the masters of an existing SeaweedFS cluster. If empty, the chart runs a cluster.
   #   masters: []
@@ -136,9 +169,9 @@ clusters:
   # `required` keeps the zones' SeaweedFS pods, and the PostgreSQL instances, on different nodes. `preferred` lets them
   # share a node and is only for trials.
   antiAffinity: required
-  # Sets the sysctl `net.ipv4.tcp_slow_start_after_idle=0` in the pods of the gateways and of SeaweedFS. `auto` does so
-  # from Kubernetes 1.37. Before that, `true` needs the kubelets' `allowedUnsafeSysctls`.
-  keepTcpWindows: auto
+  # Whether to set the sysctl `net.ipv4.tcp_slow_start_after_idle=0` in the pods of the gateways and of SeaweedFS. The
+  # pods fail unless every kubelet and the namespace allow it. `auto` means false.
+  keepTcpWindows: false
   # The SeaweedFS clusters that the chart runs.
   seaweedfs:
     # SeaweedFS image. The start script and the probes need the BusyBox tools of the official image. Use 4.19 or
@@ -185,8 +218,8 @@ clusters:
   cloudNativePG:
     # Name of the Cluster. Defaults to the release's resource name plus `-catalog`. Change it only to restore a backup.
     name: ""
-    # PostgreSQL instances, at least 3. Each needs its own topology zone, or its own node if a zone has no
-    # `topologyZone`.
+    # PostgreSQL instances, at least 3. Each needs its own topology zone if the chart keeps the instances in different
+    # datacentres, and otherwise its own node.
     instances: 3
     # Volume size of each instance. `max_slot_wal_keep_size` is set to a quarter of it, or to half of
     # `spec.walStorage.size`. A new Cluster gets a tenth of the WAL's volume as `max_wal_size`, from 1 to 16 GiB.
@@ -217,9 +250,14 @@ clusters:
     # has these, unless `operator.watchNamespaces` excludes the release's namespace. An upgrade does not turn it on. Set
     # true under Argo CD or a plain `helm template`.
     promotionGate: auto
-    # Whether the installation checks the zones of the control plane, and the version and zones of CloudNativePG. It
-    # lists the Nodes and reads CloudNativePG's pods for that.
+    # Whether the chart lists the Nodes and reads CloudNativePG's pods. It then places a new installation's zones, and
+    # checks the zones of the Kubernetes control plane, and the zones and the version of CloudNativePG's operator.
     checkControlPlane: true
+    # Lets a new installation use a CloudNativePG before 1.30.3, with which a failover can lose acknowledged writes.
+    acceptLostWrites: false
+    # Whether a Job creates Cairn's SQL functions in a catalog that may lack them. The Job's service account may run
+    # commands in PostgreSQL's pods.
+    installFunctions: true
     # Continuous backup of the catalog to an S3 bucket outside this store (docs/how-to/restore-on-kubernetes.md).
     backup:
       # `plugin` uses the Barman Cloud plugin, which you install first. `barmanObjectStore` uses the support that is
@@ -284,7 +322,7 @@ gateway:
   environment: {}
   # A gateway derives its caches and buffers from the memory limit, which should be at least 256Mi.
   resources:
-    requests: {cpu: 500m, memory: 1Gi}
+    requests: {cpu: 250m, memory: 1Gi}
     limits: {memory: 4Gi}
 
 # Credentials of the admin API, which the operator uses. Supply both Secrets if a tool such as Argo CD applies the

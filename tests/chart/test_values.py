@@ -221,9 +221,12 @@ def test_only_the_promotion_gate_adds_a_policy_and_keeps_the_operators_apart() -
             gate(f"{setting}=true", f"--set={obstacle}")
 
 
-def test_the_guides_values_render_the_same_resources_each_time() -> None:
+def test_the_guides_values_render_the_same_resources_each_time(tmp_path: Path) -> None:
     blocks = re.findall(r"```yaml\n(.*?)```", (REPOSITORY / "docs/how-to/kubernetes-platforms.md").read_text(), re.DOTALL)
-    values = {key: value for block in blocks for key, value in yaml.safe_load(block).items()}
-    resources = render(example("trial"), ARGO_CD, values=values)
-    assert resources == render(example("trial"), ARGO_CD, values=values)
+    options = []
+    for number, block in enumerate(blocks):
+        (tmp_path / str(number)).write_text(block)
+        options.append(f"--values={tmp_path}/{number}")
+    resources = render(example("trial"), ARGO_CD, *options)
+    assert resources == render(example("trial"), ARGO_CD, *options)
     assert catalog(resources)["imageName"] == catalog(render(example("trial")))["imageName"]

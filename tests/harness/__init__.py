@@ -11,6 +11,7 @@ xtask passes the programs in these variables. A suite needs only those of the se
 | CAIRN_TEST_PATRONI | The `patroni` program |
 | CAIRN_TEST_MINIO | The `minio` program |
 | CAIRN_TEST_NGINX | The `nginx` program |
+| CAIRN_TEST_CLOUDNATIVEPG | The directory of CloudNativePG's CRDs |
 | CAIRN_TEST_DIRECTORY | The suite's directory, which keeps the servers' logs after the run |
 """
 

@@ -1,6 +1,7 @@
 """A second, embedded store outside the nodes that holds the catalog's backups."""
 
 import json
+import re
 import secrets
 from datetime import UTC, datetime
 from pathlib import Path
@@ -49,7 +50,10 @@ def keys(directory: str) -> list[str]:
 
 def install_plugin() -> None:
     operator = "OPERATOR=cnpg-controller-manager OPERATOR_NAMESPACE=cnpg-system ACCOUNT=cnpg-manager"
-    documented(GUIDE, "install the plugin", f"{operator} IMAGE={images.BARMAN_CLOUD} CRDS={setting('BARMAN_CLOUD_CRDS')}")
+    for file in (release.CHART / "cloudnativepg").iterdir():
+        local = re.sub(r"ghcr\.io/\S+", images.BARMAN_CLOUD, file.read_text())
+        write(STATE / "mirrored/cloudnativepg" / file.name, local)
+    documented(GUIDE, "install the plugin", f"{operator} CHART={STATE}/mirrored CRDS={setting('BARMAN_CLOUD_CRDS')}")
 
 
 def wait_for_sidecars(expected: bool = True) -> None:

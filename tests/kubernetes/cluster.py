@@ -20,6 +20,7 @@ from node import Node
 
 def build_images(arguments: argparse.Namespace) -> None:
     images.toolbox()
+    images.kubectl()
     images.cairn(setting("BINARY"), "current")
     if arguments.previous:
         images.cairn(arguments.previous, "previous")

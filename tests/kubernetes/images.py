@@ -19,6 +19,8 @@ ARCHITECTURE = {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()]
 CAIRN = "localhost/cairn"
 # It is also the pause image.
 TOOLBOX = "localhost/toolbox:test"
+# The chart's default, so that an upgrade with the values of an older chart finds it.
+KUBECTL = "registry.k8s.io/kubectl:v1.34.3"
 SEAWEEDFS = "localhost/seaweedfs:test"
 # The chart reads the version from the tag.
 CLOUDNATIVEPG = "localhost/cloudnative-pg"
@@ -113,6 +115,14 @@ def toolbox() -> None:
     image.add_busybox()
     image.add(Path("/usr/bin/curl"))
     image.save(TOOLBOX, Entrypoint=["/bin/sleep", "2147483647"])
+
+
+def kubectl() -> None:
+    image = Image()
+    image.add(program("kubectl"), "/usr/bin/kubectl")
+    # kubectl needs the dynamic loader, but ldd lists it only for a program that has libraries.
+    image.add(Path("/bin/true"))
+    image.save(KUBECTL, Env=["PATH=/usr/bin"])
 
 
 def seaweedfs() -> None:

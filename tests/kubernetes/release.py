@@ -30,7 +30,7 @@ def install_cloudnativepg() -> None:
     manifest = re.sub(r"\S+/cloudnative-pg/cloudnative-pg(?=:\d)", images.CLOUDNATIVEPG, manifest)
     manifest = manifest.replace("imagePullPolicy: Always", "imagePullPolicy: Never")
     run("kubectl", "create", "--filename=-", stdin=manifest.replace("\n  replicas: 1\n", "\n  replicas: 0\n"))
-    shell(marked_block("operations/kubernetes.md", "prepare CloudNativePG"))
+    shell(f"CHART={CHART}\n" + marked_block("operations/kubernetes.md", "prepare CloudNativePG"))
     kubectl("rollout status --namespace=cnpg-system deployment/cnpg-controller-manager --timeout=7m")
 
 
@@ -40,7 +40,10 @@ def install(is_clustered: bool, chart: Path, tag: str) -> None:
         key = write(STATE / "master-key", secrets.token_hex(32))
         kubectl(f"create secret generic cairn-master-key --from-file={key}")
     values = write(STATE / "values.json", THREE_NODES if is_clustered else ONE_NODE)
-    run("helm", "install", "cairn", chart, "--values", values, f"--set=image.tag={tag}")
+    settings = f"image.tag={tag}"
+    if is_clustered and chart == CHART and images.cloudnativepg_version().startswith("1.30."):
+        settings += ",clusters.cloudNativePG.acceptLostWrites=true"
+    run("helm", "install", "cairn", chart, "--values", values, f"--set={settings}")
     wait_until_ready(is_clustered)
 
 

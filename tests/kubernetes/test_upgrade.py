@@ -16,7 +16,7 @@ from client import BUCKET
 from commands import REPOSITORY, ZONES, CommandError, get, kubectl, report, run, wait_for
 from node import Node
 from restoring import Restoring
-from scenario import admin, documented, node_of, node_other_than, primary, switch_over
+from scenario import admin, documented, node_of, node_other_than, primary, psql, switch_over
 
 UPGRADE = "helm", "upgrade", "cairn", release.CHART, "--reuse-values"
 VALUES = "clusters.cloudNativePG"
@@ -99,29 +99,28 @@ class Upgrade(Restoring):
         self.assertFalse(json.loads(admin("--json catalog status"))["mayLack"], "the catalog awaits review (P5)")
 
     def test_from_latest(self) -> None:
-        self.assertNotIn("cloudnativepg.request_rewind", self.upgrade_with_plugin())
+        self.upgrade_with_plugin()
 
     def test_from_0_5_0(self) -> None:
         """The catalog of that release lacks the functions that bring back a standby."""
-        self.assertIn("cloudnativepg.request_rewind", self.upgrade_with_plugin())
+        self.assertEqual(psql(primary(), "SELECT count(*) FROM pg_proc WHERE proname = 'request_rewind'"), "0")
+        self.upgrade_with_plugin()
 
-    def upgrade_with_plugin(self) -> str:
-        """The plugin's backup continues after the upgrade. Returns what `doctor` reports before the functions are created."""
+    def upgrade_with_plugin(self) -> None:
+        """The plugin's backup continues after the upgrade, which creates the SQL functions."""
         backups.install_plugin()
         backups.configure(released_chart(), method="plugin", image=images.BARMAN_CLOUD)
         backups.wait_for_sidecars()
         backups.wait_until_restorable("the backup is configured")
         with postgresql_starts() as starts:
             self.upgrade("backed up to s3://")
-            before = doctor()
-            documented("operations/kubernetes.md", "create the functions")
+            kubectl("wait --for=condition=Complete job --selector=app.kubernetes.io/component=functions --timeout=5m")
             backups.wait_until_restorable("the upgrade")
             release.wait_until_ready()
         restarts = [len(starts[zone]) - 1 for zone in ZONES]
         report(f"measured: helm upgrade; restarts of each PostgreSQL instance: {restarts}")
         self.assertLessEqual(set(restarts), {0, 1})
         self.assertNotIn("cloudnativepg.request_rewind", doctor())
-        return before
 
     def test_from_0_4_0(self) -> None:
         """The release has the built-in backup. A restore from its base backup crosses the move to the plugin."""

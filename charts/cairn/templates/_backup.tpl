@@ -278,9 +278,7 @@ cannot see the operator, which needs cluster-wide permissions.
       {{- fail (printf "%s.endpoint: %s is this store, which cannot serve the backups once its catalog is lost. Use another one" $key .) -}}
     {{- end -}}
   {{- end -}}
-  {{- if not (regexMatch `^[0-9*,/-]+( +[0-9*,/-]+){2}( +[0-9A-Za-z*,/-]+){2}$` .schedule) -}}
-    {{- fail (printf "%s.schedule: %q is not a cron schedule of five fields, such as \"0 2 * * *\"" $key .schedule) -}}
-  {{- end -}}
+  {{- include "cairn.checkSchedule" (dict "key" $key "schedule" .schedule) -}}
   {{- if not (regexMatch "^[1-9][0-9]*[dw]$" (toString .retention)) -}}
     {{- fail (printf "%s.retention: %q is not a number of days or weeks, such as 14d or 4w" $key (toString .retention)) -}}
   {{- end -}}

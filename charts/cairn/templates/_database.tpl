@@ -57,7 +57,7 @@ control plane has none.
 {{- define "cairn.controlPlaneRisk" -}}
 {{- $zones := list -}}
 {{- $isChecked := dig "checkControlPlane" true .Values.clusters.cloudNativePG -}}
-{{- if and $isChecked (or .Values.operator.enabled (include "cairn.installsCrd" .)) -}}
+{{- if include "cairn.readsNodes" . -}}
   {{- range (lookup "v1" "Node" "" "").items -}}
     {{- $labels := .metadata.labels | default dict -}}
     {{- if hasKey $labels "node-role.kubernetes.io/control-plane" -}}
@@ -113,6 +113,7 @@ its webhook are its replicas.
 {{- $spec := mergeOverwrite (include "cairn.databaseDefaults" . | fromYaml) (include "cairn.databasePods" . | fromYaml) (include "cairn.backupSpec" . | fromYaml) -}}
 {{- $spec = mergeOverwrite $spec (deepCopy .Values.clusters.cloudNativePG.spec) -}}
 {{- with include "cairn.pullSecrets" (dict "root" . "component" "catalog") | fromJsonArray }}{{ $_ := set $spec "imagePullSecrets" . }}{{ end -}}
+{{- if (include "cairn.placement" . | fromJson).catalog }}{{ include "cairn.requireDatacentre" $spec.affinity }}{{ end -}}
 {{- include "cairn.selectArchiver" (dict "root" . "spec" $spec) -}}
 {{- include "cairn.addBackupParameters" (dict "root" . "spec" $spec) -}}
 {{- include "cairn.addWalLookup" (dict "root" . "spec" $spec) -}}
@@ -168,8 +169,6 @@ restored one gets that of the Cluster that it replaces. Without lookups the Clus
 {{- end }}
 
 {{- define "cairn.databaseDefaults" -}}
-{{- $labelled := true -}}
-{{- range .Values.clusters.zones }}{{ if not .topologyZone }}{{ $labelled = false }}{{ end }}{{ end -}}
 {{- with .Values.clusters.cloudNativePG -}}
 instances: {{ .instances }}
 storage:
@@ -182,8 +181,7 @@ resources: {{- toYaml . | nindent 2 }}
 {{- end }}
 affinity:
   podAntiAffinityType: {{ include "cairn.antiAffinity" $ }}
-  # Unless every zone names its topologyZone, the nodes may lack the zone label.
-  topologyKey: {{ ternary "topology.kubernetes.io/zone" "kubernetes.io/hostname" $labelled }}
+  topologyKey: {{ ternary "kubernetes.io/hostname" "topology.kubernetes.io/zone" (empty (include "cairn.spreadsCatalog" $)) }}
 postgresql:
   synchronous: {method: any, number: 1, dataDurability: required, failoverQuorum: true}
   parameters:
@@ -324,6 +322,30 @@ yes
 {{- toYaml $methods -}}
 {{- end }}
 
+{{- /*
+The checksum of the SQL functions with which the catalog was created, for an annotation of the Cluster. A restored catalog inherits it.
+It is empty if the chart cannot tell.
+*/ -}}
+{{- define "cairn.initialFunctions" -}}
+{{- with include "cairn.existingDatabase" . | fromJson -}}
+{{ dig "metadata" "annotations" "cairn/initial-functions" "" . }}
+{{- else -}}
+  {{- $hasLookups := or (include "cairn.clusterFields" . | fromJson) (lookup "v1" "ConfigMap" .Release.Namespace "kube-root-ca.crt") -}}
+  {{- if and $hasLookups (hasKey (include "cairn.bootstrap" . | fromYaml) "initdb") }}{{ include "cairn.functionsChecksum" . }}{{ end -}}
+{{- end -}}
+{{- end }}
+
+{{- define "cairn.functionsChecksum" -}}
+{{ .Files.Get "files/cloudnativepg.sql" | sha256sum | trunc 16 }}
+{{- end }}
+
+{{- /* Whether a Job creates the SQL functions, because the catalog may lack the current ones. */ -}}
+{{- define "cairn.installsFunctions" -}}
+{{- if and (include "cairn.hasDatabase" .) (dig "installFunctions" true .Values.clusters.cloudNativePG) -}}
+  {{- if ne (include "cairn.initialFunctions" .) (include "cairn.functionsChecksum" .) }}yes{{ end -}}
+{{- end -}}
+{{- end }}
+
 {{- /* CloudNativePG generates these two Secrets only if the spec names no others. */ -}}
 {{- define "cairn.databasePasswordSecret" -}}
 {{- $settings := include "cairn.bootstrap" . | fromYaml | values | first -}}
@@ -349,11 +371,21 @@ with only namespaced resources gets none.
 {{- toJson $fields -}}
 {{- end }}
 
-{{- /* Before 1.28 the API server drops failoverQuorum, and a failover could then lose acknowledged commits. */ -}}
+{{- /*
+Before 1.28 the API server drops failoverQuorum, and before 1.30.3 CloudNativePG can miscount the quorum. A failover could then lose
+acknowledged commits. An existing catalog only gets a warning of the latter, because a refusal would not protect it.
+*/ -}}
 {{- define "cairn.checkCloudNativePG" -}}
 {{- with include "cairn.clusterFields" . | fromJson -}}
   {{- if not (dig "postgresql" "properties" "synchronous" "properties" "failoverQuorum" dict .) -}}
     {{- fail "the catalog needs CloudNativePG 1.28 or later: the installed version has no failoverQuorum, so a failover could lose acknowledged writes. Upgrade CloudNativePG first" -}}
+  {{- end -}}
+  {{- if and (include "cairn.isNewStore" $) (not $.Values.clusters.cloudNativePG.acceptLostWrites) -}}
+    {{- $version := (include "cairn.cloudNativePGReport" $ | fromJson).version -}}
+    {{- /* The CRD has primaryLease from 1.30 on. */ -}}
+    {{- if or (and $version (semverCompare "<1.30.3" $version)) (not (hasKey . "primaryLease")) -}}
+      {{- fail (printf "with CloudNativePG %s, a failover can lose acknowledged writes. Upgrade it to 1.31, or to at least 1.30.3. To install anyway, set clusters.cloudNativePG.acceptLostWrites=true" ($version | default "before 1.30")) -}}
+    {{- end -}}
   {{- end -}}
 {{- end -}}
 {{- end }}

@@ -54,7 +54,11 @@
   {{- $_ := set $variables "CAIRN_CLOUDNATIVEPG_CREDENTIALS" "/etc/cairn/kubernetes" -}}
 {{- end -}}
 {{- if include "cairn.hasEarlyFailover" $root }}{{ $_ := set $variables "CAIRN_CLOUDNATIVEPG_EARLY_FAILOVER" "true" }}{{ end -}}
-{{- $usesApi := or (include "cairn.readsClusterKeys" $root) (include "cairn.hasWitness" $root) -}}
+{{- if .zone -}}
+  {{- $_ := set $variables "CAIRN_KUBERNETES_NAMESPACE" $root.Release.Namespace -}}
+  {{- $_ := set $variables "CAIRN_KUBERNETES_CREDENTIALS" "/etc/cairn/kubernetes" -}}
+{{- end -}}
+{{- $usesApi := or (include "cairn.readsClusterKeys" $root) (eq $root.Values.mode "clusters") -}}
 {{- if include "cairn.readsClusterKeys" $root -}}
   {{- $_ := set $variables "CAIRN_OIDC_CA_FILE" "/etc/cairn/kubernetes/ca.crt" -}}
   {{- $_ := set $variables "CAIRN_OIDC_TOKEN_FILE" "/etc/cairn/kubernetes/token" -}}
@@ -71,18 +75,55 @@
   {{- $peers := dict "matchLabels" (merge (include "cairn.selector" $pod | fromYaml) $pod.labels) -}}
   {{- $_ := set $pod "spread" (list (dict "maxSkew" 1 "topologyKey" "kubernetes.io/hostname" "whenUnsatisfiable" "ScheduleAnyway" "labelSelector" $peers)) -}}
 {{- end -}}
+{{- $backup := include "cairn.storeBackup" $root | fromYaml -}}
+{{- $restore := $root.Values.directories.restore | default dict -}}
+{{- with $restore.to }}{{ $_ := set $pod "labels" (dict "cairn/directory" .) }}{{ end -}}
 {{- with .root.Values -}}
 metadata: {{- include "cairn.podMetadata" $pod | nindent 2 }}
 spec:
   {{- if or $usesApi $vault.kubernetesRole }}
   serviceAccountName: {{ include "cairn.name" $root }}-gateway
   {{- end }}
-  # The gateway uses the Kubernetes API only for workload identity and the witness, through its own volume.
+  # The gateway uses the Kubernetes API only for workload identity, the witness and the placement, through its own volume.
   automountServiceAccountToken: false
   enableServiceLinks: false
   # The preStop sleep, the shutdown timeout for running requests, 15 s to flush the logs and the history, and 25 s to close the store.
   terminationGracePeriodSeconds: {{ add 5 $shutdown 15 25 }}
   {{- include "cairn.podSpec" $pod | nindent 2 }}
+  {{- if $restore.to }}
+  # It runs at every start of the pod, and does nothing once the zones hold a store.
+  initContainers:
+    - name: restore
+      image: {{ include "cairn.image" $root }}
+      imagePullPolicy: {{ .image.pullPolicy }}
+      args:
+        - backup
+        - restore
+        - /backup/{{ $restore.from }}
+        - --master-key-file=/etc/cairn/restore-key/master-key
+        - --if-empty
+        {{- if $restore.skipDamaged }}
+        - --skip-damaged
+        {{- end }}
+      env:
+        {{- range $name, $value := $variables }}
+        - {name: {{ $name }}, value: {{ quote $value }}}
+        {{- end }}
+      terminationMessagePolicy: FallbackToLogsOnError
+      resources: {{- toYaml .gateway.resources | nindent 8 }}
+      securityContext: {{- include "cairn.containerSecurity" $pod | nindent 8 }}
+      volumeMounts:
+        - {name: configuration, mountPath: /etc/cairn/cairn.toml, subPath: cairn.toml, readOnly: true}
+        - {name: data, mountPath: /var/lib/cairn}
+        - {name: backup, mountPath: /backup, readOnly: true}
+        - {name: restore-key, mountPath: /etc/cairn/restore-key, readOnly: true}
+        {{- if $vault.address }}
+        - {name: vault, mountPath: /etc/cairn/vault, readOnly: true}
+        {{- end }}
+        {{- range .directories.zones }}
+        - {name: zone-{{ .name }}, mountPath: /zones/{{ .name }}}
+        {{- end }}
+  {{- end }}
   containers:
     - name: cairn
       image: {{ include "cairn.image" $root }}
@@ -146,6 +187,9 @@ spec:
         {{- range .directories.zones }}
         - {name: zone-{{ .name }}, mountPath: /zones/{{ .name }}}
         {{- end }}
+        {{- if $backup }}
+        - {name: backup, mountPath: /backup}
+        {{- end }}
         {{- else }}
         - {name: master-key, mountPath: /etc/cairn/master-key, readOnly: true}
         {{- if or .clusters.postgresql.passwordSecret (include "cairn.hasDatabase" $root) }}
@@ -187,6 +231,13 @@ spec:
     {{- end }}
     {{- if $vault.address }}
     {{- include "cairn.vaultVolume" $vault | nindent 4 }}
+    {{- end }}
+    {{- with $backup }}
+    - {name: backup, persistentVolumeClaim: {claimName: {{ quote .claim }}}}
+    {{- end }}
+    {{- if $restore.to }}
+    # The administrator deletes this Secret after the restore.
+    - {name: restore-key, secret: {secretName: {{ $restore.masterKeySecret | default $embeddedKey | quote }}, defaultMode: 0400, optional: true}}
     {{- end }}
     {{- with $embeddedKey }}
     - {name: master-key, secret: {secretName: {{ quote . }}, defaultMode: 0400}}

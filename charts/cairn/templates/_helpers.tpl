@@ -96,11 +96,23 @@ missing, and their defaults are repeated in the templates.
 {{ .caSecret | default .authoritySecret | default "" }}
 {{- end }}
 
-{{- /* Converts a Kubernetes quantity such as 1.5Ti to whole MiB. */ -}}
-{{- define "cairn.mebibytes" -}}
-{{- $units := dict "k" 1e3 "K" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "E" 1e18 "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40 "Pi" 0x1p50 "Ei" 0x1p60 -}}
+{{- /* Converts a Kubernetes quantity such as 1.5Ti or 250m to a number. */ -}}
+{{- define "cairn.quantity" -}}
+{{- $units := dict "m" 1e-3 "k" 1e3 "K" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "E" 1e18 "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40 "Pi" 0x1p50 "Ei" 0x1p60 -}}
 {{- $unit := regexFind "[A-Za-z]*$" (toString .) -}}
-{{ divf (mulf (trimSuffix $unit (toString .)) (get $units $unit | default 1)) 1048576 | int64 }}
+{{ mulf (trimSuffix $unit (toString .)) (get $units $unit | default 1) }}
+{{- end }}
+
+{{- /* Converts a quantity to whole MiB. */ -}}
+{{- define "cairn.mebibytes" -}}
+{{ divf (include "cairn.quantity" .) 1048576 | int64 }}
+{{- end }}
+
+{{- /* Refuses a `schedule` below the value `key` that is not in cron's format. */ -}}
+{{- define "cairn.checkSchedule" -}}
+{{- if not (regexMatch `^[0-9*,/-]+( +[0-9*,/-]+){2}( +[0-9A-Za-z*,/-]+){2}$` .schedule) -}}
+  {{- fail (printf "%s.schedule: %q is not a cron schedule of five fields, such as \"0 2 * * *\"" .key .schedule) -}}
+{{- end -}}
 {{- end }}
 
 {{- /* Converts the `duration` (such as 1m30s) to whole seconds, rounded up. A bare number is in the given `unit`. */ -}}

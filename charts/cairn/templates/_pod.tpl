@@ -2,15 +2,16 @@
 
 {{- /*
 The pod settings of a component, as JSON: the top-level values, and over them those of the component's section. Maps are merged, and
-anything else is replaced. Backup pods follow PostgreSQL's nodes, which have their image.
+anything else is replaced. Helper pods follow the nodes of the pods that they serve. PostgreSQL's have the backup reporter's image.
 */ -}}
 {{- define "cairn.podSettings" -}}
 {{- $values := .root.Values -}}
 {{- $catalog := $values.clusters.cloudNativePG -}}
 {{- $sections := dict "gateway" $values.gateway "operator" $values.operator "cosi" $values.cosi "seaweedfs" $values.clusters.seaweedfs "catalog" $catalog "backup" ($catalog).backup -}}
 {{- $layers := list $values -}}
-{{- if eq .component "backup" -}}
-  {{- range list $catalog ($catalog.spec).affinity | compact }}{{ $layers = append $layers (pick . "nodeSelector" "tolerations") }}{{ end -}}
+{{- $database := list $catalog ($catalog.spec).affinity -}}
+{{- range get (dict "backup" $database "functions" $database "store-backup" (list $values.gateway)) .component | default list | compact -}}
+  {{- $layers = append $layers (pick . "nodeSelector" "tolerations") -}}
 {{- end -}}
 {{- $settings := dict "podSecurityContext" dict "securityContext" dict "affinity" dict -}}
 {{- range $layer := append $layers (get $sections .component) | compact -}}
@@ -29,9 +30,9 @@ pods from the API server unless they have a label.
 {{- $settings := include "cairn.podSettings" . | fromJson -}}
 {{- $labels := list .root.Values.commonLabels $settings.podLabels .labels -}}
 {{- if .usesApi }}{{ $labels = prepend $labels (dict "policy.cozystack.io/allow-to-apiserver" "true") }}{{ end -}}
-{{- /* A new version alone must not outdate SeaweedFS's pods, and CloudNativePG labels its own. */ -}}
+{{- /* A new version alone must neither outdate SeaweedFS's pods nor repeat a Job, and CloudNativePG labels its own. */ -}}
 {{- if ne .component "catalog" -}}
-  {{- $labels = append $labels (include (ternary "cairn.selector" "cairn.labels" (eq .component "seaweedfs")) . | fromYaml) -}}
+  {{- $labels = append $labels (include (ternary "cairn.selector" "cairn.labels" (has .component (list "seaweedfs" "functions"))) . | fromYaml) -}}
 {{- end -}}
 labels: {{- include "cairn.strings" $labels | nindent 2 }}
 {{- with include "cairn.strings" (list $settings.podAnnotations .annotations) | fromYaml }}
@@ -94,9 +95,8 @@ fsGroup: 65532
 fsGroupChangePolicy: OnRootMismatch
 seccompProfile: {type: RuntimeDefault}
 {{- $sendsChunks := and (eq .root.Values.mode "clusters") (has .component (list "gateway" "seaweedfs")) }}
-{{- $keep := toString (dig "keepTcpWindows" "auto" .root.Values.clusters) }}
-{{- $isSafe := semverCompare ">=1.37.0-0" .root.Capabilities.KubeVersion.Version }}
-{{- if and $sendsChunks (or (eq $keep "true") (and (eq $keep "auto") $isSafe)) }}
+{{- /* The kubelet and the namespace's Pod Security version can each refuse the sysctl, and the chart sees neither. */}}
+{{- if and $sendsChunks (eq (toString .root.Values.clusters.keepTcpWindows) "true") }}
 sysctls: [{name: net.ipv4.tcp_slow_start_after_idle, value: "0"}]
 {{- end }}
 {{- end }}

@@ -50,7 +50,7 @@ data:
 
     [[zones]]
     name = {{ toJson .name }}
-    directory = {{ printf "/zones/%s/store" .name | toJson }}
+    directory = {{ printf "/zones/%s/%s" .name (include "cairn.storeDirectory" $) | toJson }}
     {{- end }}
     {{- else }}
     {{- with .Values.clusters.postgresql }}

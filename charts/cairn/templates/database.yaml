@@ -7,7 +7,8 @@ kind: Cluster
 metadata:
   name: {{ include "cairn.databaseName" . }}
   # It holds all object names, versions and access keys.
-  {{- include "cairn.metadata" (dict "root" . "component" "catalog" "keep" true "annotations" (dict "cairn/archives" (include "cairn.checkedArchives" .))) | nindent 2 }}
+  {{- $annotations := dict "cairn/archives" (include "cairn.checkedArchives" .) "cairn/initial-functions" (include "cairn.initialFunctions" .) }}
+  {{- include "cairn.metadata" (dict "root" . "component" "catalog" "keep" true "annotations" (include "cairn.withoutEmpty" $annotations | fromYaml)) | nindent 2 }}
 spec: {{- include "cairn.databaseSpec" . | nindent 2 }}
 ---
 apiVersion: v1

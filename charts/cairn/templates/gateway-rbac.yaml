@@ -1,4 +1,4 @@
-{{- if or (include "cairn.readsClusterKeys" .) (include "cairn.hasWitness" .) (.Values.vault | default dict).kubernetesRole }}
+{{- if or (include "cairn.readsClusterKeys" .) (eq .Values.mode "clusters") (.Values.vault | default dict).kubernetesRole }}
 {{- $name := printf "%s-gateway" (include "cairn.name" .) -}}
 {{- $metadata := include "cairn.metadata" (dict "root" . "component" "gateway") -}}
 apiVersion: v1
@@ -6,20 +6,24 @@ kind: ServiceAccount
 metadata:
   name: {{ $name }}
   {{- $metadata | nindent 2 }}
-{{- if include "cairn.hasWitness" . }}
+{{- if eq .Values.mode "clusters" }}
 ---
-# The Cluster's status tells the gateways which instance is the primary.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: {{ $name }}
   {{- $metadata | nindent 2 }}
 rules:
+  {{- if include "cairn.hasWitness" . }}
+  # The Cluster's status tells the gateways which instance is the primary.
   - {apiGroups: [postgresql.cnpg.io], resources: [clusters], resourceNames: [{{ include "cairn.databaseName" . | quote }}], verbs: [get]}
   # The votes for an early failover. Gateways that do not vote must still see those of the others.
   - {apiGroups: [""], resources: [configmaps], resourceNames: [{{ include "cairn.databaseName" . }}-failover], verbs: [get, update]}
   # The record of the promotion gate. Gateways must also see that it is gone.
   - {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [{{ include "cairn.databaseName" . | quote }}], verbs: [get]}
+  {{- end }}
+  # They name the node and the datacentre of each pod, for the check of the placement.
+  - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -28,7 +28,7 @@ spec:
         resources: {requests: {storage: {{ .size }}}}
     {{- end }}
 {{- else }}
-{{- range .Values.clusters.zones }}
+{{- range include "cairn.placedZones" . | fromJsonArray }}
 ---
 apiVersion: apps/v1
 kind: Deployment

@@ -33,6 +33,16 @@ metadata:
   name: {{ include "cairn.name" . }}
   {{- include "cairn.metadata" (dict "root" . "component" "metrics" "labels" .Values.metrics.prometheusRule.labels) | nindent 2 }}
 spec: {{- .Files.Get "files/alerts.yaml" | replace "job=\"cairn\"" $gateways | replace "job=\"cairn-operator\"" $operator | replace "job=\"cairn-cosi\"" $cosi | trim | nindent 2 }}
+  {{- if include "cairn.storeBackup" . }}
+    # Only the chart knows that this store should have a backup.
+    - name: cairn-backup
+      rules:
+        - alert: CairnBackupMissing
+          expr: max by (namespace, job) (cairn_backup_last_success_timestamp_seconds{ {{- $gateways -}} }) == 0
+          for: 1h
+          labels: {severity: warning}
+          annotations: {summary: "The backup is turned on, but none has been completed."}
+  {{- end }}
 {{- end }}
 {{- if and .Values.metrics.enabled (.Values.metrics.dashboard).enabled }}
 ---

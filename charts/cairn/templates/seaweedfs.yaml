@@ -2,7 +2,7 @@
 {{- $root := . -}}
 {{- with .Values.clusters.seaweedfs }}
 {{- $weed := . }}
-{{- range $root.Values.clusters.zones }}
+{{- range include "cairn.placedZones" $root | fromJsonArray }}
 {{- if not .masters }}
 {{- $zone := . }}
 {{- $prefix := printf "%s-%s" (include "cairn.name" $root) .name }}

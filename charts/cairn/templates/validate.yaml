@@ -65,6 +65,8 @@
   {{- fail (printf "the namespace %s belongs to a Cozystack tenant, whose network policies admit other pods to SeaweedFS. SeaweedFS does not authenticate them, so they could delete every object. Install Cairn in a namespace of its own. See docs/how-to/kubernetes-platforms.md#cozystack" .Release.Namespace) }}
 {{- end }}
 
+{{- include "cairn.checkLimitRanges" . }}
+
 {{- $labelled := list "commonLabels" "podLabels" }}
 {{- range list "gateway" "operator" "cosi" "clusters.seaweedfs" "clusters.cloudNativePG" "clusters.cloudNativePG.backup" }}
   {{- $labelled = append $labelled (print . ".podLabels") }}

@@ -140,10 +140,10 @@ pub fn run(workspace: &Workspace, arguments: &Arguments) -> anyhow::Result<ExitC
     Ok(status.code().and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from))
 }
 
-/// Uses a Bucket from a pod on one node.
+/// Uses a Bucket from a pod on one node, and backs up and restores the store.
 pub fn one_node(context: &mut Context<'_>) -> anyhow::Result<()> {
     let mut command = cluster(context, Nodes::One, &context.workspace.logs().join(context.name))?;
-    Selection::of(&["kubernetes/test_pods.py"]).run(context, command.args(["--", "python"]))
+    Selection::of(&["kubernetes/test_pods.py", "kubernetes/test_store_backup.py"]).run(context, command.args(["--", "python"]))
 }
 
 /// Runs each scenario of a file below `tests` on a new cluster with three nodes.

@@ -18,7 +18,6 @@ const PAGES: &[&str] = &[
 /// The suites with three nodes run these blocks.
 const NEED_PODS: &[&str] = &[
     "prepare CloudNativePG",
-    "create the functions",
     "upgrade PostgreSQL",
     "drain a node",
     "replace a standby",

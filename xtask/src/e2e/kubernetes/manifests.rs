@@ -141,7 +141,6 @@ pub fn scenarios(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result
     suite.check("the API server accepts the manifests of every example values file", |suite| examples(fixture, suite))?;
     suite.check("no upgrade or eviction restarts two zones, and vacuum has a reserve", |suite| seaweedfs(fixture, suite))?;
     suite.check("timeouts follow the wait for a primary", |suite| primary_wait(fixture, suite))?;
-    suite.check("pods keep their TCP windows where Kubernetes allows that", |suite| tcp_windows(fixture, suite))?;
     suite.check("the Cluster spec keeps the administrator's settings", |suite| cluster_overrides(fixture, suite))?;
     suite.check("without cluster access, the Cluster gets its lease and no image that could upgrade it", |suite| {
         without_lookups(fixture, suite)
@@ -324,7 +323,8 @@ fn options(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
         let gateway = manifests.get("Deployment", "-geneva")?;
         let found = names.map(|name| variables(gateway).find(|variable| variable.0 == name).map(|variable| variable.1));
         ensure!(found == expected, "{example} with {settings:?}: {found:?}");
-        expect(gateway, "/spec/template/spec/serviceAccountName", Value::Null)?;
+        let rules = &manifests.get("Role", "-gateway")?["rules"];
+        expect(rules, "", json!([{ "apiGroups": ["discovery.k8s.io"], "resources": ["endpointslices"], "verbs": ["list"] }]))?;
     }
     let patroni = Manifests::of_example(fixture, suite, "existing", "clusters.postgresql.patroni.earlyFailover=true")?;
     let config = patroni.get("ConfigMap", "")?["data"].to_string();
@@ -392,21 +392,6 @@ fn without_lookups(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<(
     }
     let tested = POSTGRESQL_18.version().and_then(|version| version.split('.').next()).context("the tested version")?;
     ensure!(POSTGRESQL_IMAGE.contains(&format!(":{tested}.")), "the tests do not run the chart's major version of PostgreSQL");
-    Ok(())
-}
-
-fn tcp_windows(fixture: &Fixture, suite: &Suite<'_, '_>) -> anyhow::Result<()> {
-    for (version, value, is_set) in
-        [("1.36", "auto", false), ("1.37", "auto", true), ("1.36", "true", true), ("1.37", "false", false)]
-    {
-        let settings = format!("--kube-version {version}.0 --set admin.tlsSecret=admin,clusters.keepTcpWindows={value}");
-        let values = format!("--values chart/ci/clusters-values.yaml {settings}");
-        let manifests = Manifests::render(fixture, suite, &values)?;
-        for (kind, suffix) in [("Deployment", "-geneva"), ("StatefulSet", "-geneva-volume")] {
-            let (pointer, name) = ("/spec/template/spec/securityContext/sysctls/0/name", "net.ipv4.tcp_slow_start_after_idle");
-            expect(manifests.get(kind, suffix)?, pointer, is_set.then_some(name)).context(values.clone())?;
-        }
-    }
     Ok(())
 }
 

@@ -78,7 +78,7 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "chart",
-        what: "the chart's manifests let no GitOps tool delete data that Helm would keep",
+        what: "the chart's manifests let no GitOps tool delete data that Helm would keep, and give no pod that may be refused",
         needs: e2e::kubernetes::RENDER_TOOLS,
         needs_build: false,
         seconds: 2,
@@ -97,6 +97,18 @@ pub const STEPS: &[Step] = &[
         cpu_seconds: 30,
         minutes_max: 10,
         run: |context| e2e::kubernetes::render(context, "extended"),
+        ..EXTENDED
+    },
+    Step {
+        name: "chart-install",
+        what: "a real scheduler puts a new installation in three datacentres, and an upgrade moves no pod",
+        paths: &["charts/", "tests/chart_install/", "docs/how-to/kubernetes-platforms.md"],
+        needs: &[&provision::BOTO3, &provision::ETCD, &provision::KUBERNETES, &provision::HELM, &provision::CLOUDNATIVEPG],
+        needs_build: false,
+        seconds: 90,
+        cpu_seconds: 90,
+        minutes_max: 15,
+        run: |context| e2e::own_servers::run(context, e2e::own_servers::all(&["chart_install"], 1)),
         ..EXTENDED
     },
     Step {

@@ -265,12 +265,19 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "pods",
-        what: "the chart on one real Kubernetes node: a pod uses a Bucket",
+        what: "the chart on one real Kubernetes node: a pod uses a Bucket, and a backup restores every object",
         tier: Tier::Extended,
-        paths: &["charts/cairn/", "crates/cairn-operator/src/", "Containerfile", "tests/kubernetes/", "xtask/src/e2e/pods.rs"],
+        paths: &[
+            "charts/cairn/",
+            "crates/cairn-operator/src/",
+            "Containerfile",
+            "docs/operations/kubernetes-backup.md",
+            "tests/kubernetes/",
+            "xtask/src/e2e/pods.rs",
+        ],
         needs: pods::ONE_NODE,
-        seconds: 60,
-        cpu_seconds: 45,
+        seconds: 150,
+        cpu_seconds: 100,
         minutes_max: 20,
         run: pods::one_node,
         ..SUITE
