@@ -157,7 +157,7 @@ CALLS = [
 UNMEASURED = {
     "embedded mode": "startBackup getBackup stopBackup startMigration getMigration stopMigration finishMigration",
     "a master key that Cairn manages": "exportMasterKeys rewrapMasterKeys rotateMasterKey destroyMasterKey",
-    "a fault": "discardEvents retryEvents noteRestored noteReviewed promoteServer giveUpVolumes replaceZone",
+    "a fault": "discardEvents retryEvents noteRestored noteReviewed promoteServer giveUpVolumes replaceZone replaceMissing",
     "a second volume server": "drainServer",
     "an import in a later phase": "acceptImportFinding confirmImportSource forceImportSwitch switchImport",
     "another system's users": "importIdentities removePerson",

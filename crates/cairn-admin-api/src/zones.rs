@@ -22,6 +22,11 @@ crate::endpoint::endpoints! {
         = post("/v1/zones/{name}/replace", "replace a zone").fails(&[NotFound, InUse])
             .locking(&[crate::Lock::Zones]);
 
+    /// Find the volumes that a zone has lost, abandon them, and resume volume growth. It refuses to leave a chunk unreadable.
+    ReplaceMissing path(name: ZONE) body(ReplaceMissing) -> MissingReplacement
+        = post("/v1/zones/{name}/replace-missing", "replace missing volumes").fails(&[NotFound, InUse])
+            .locking(&[crate::Lock::Zones]);
+
     /// Declare missing SeaweedFS volumes permanently lost. Repair restores their chunks.
     GiveUpVolumes path(name: ZONE) body(GiveUpVolumes) -> LostVolumes
         = post("/v1/zones/{name}/give-up-volumes", "give up volumes").fails(&[NotFound, InUse])
@@ -368,6 +373,70 @@ pub struct ReplaceZone {
     /// Proceeds even if chunks become unreadable, or another zone is offline or has unverified volumes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub accept_data_loss: bool,
+}
+
+/// A request to replace the SeaweedFS volumes that a zone has lost. It is safe to repeat.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ReplaceMissing {
+    /// Whether to make the change. If `false`, the request is a dry run.
+    #[serde(default)]
+    pub confirm: bool,
+    /// The volume servers that will not return, each as its address, its host or its pod. One that responds is not lost.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_servers: Vec<String>,
+    /// Proceeds even if chunks become unreadable, or if the whole zone is lost and another one is not healthy.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accept_data_loss: bool,
+}
+
+/// What a zone has lost, and whether Cairn has abandoned it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct MissingReplacement {
+    /// The zone's name.
+    pub name: String,
+    /// Whether the change was made. `false` after a dry run, and while `waitsFor` has an entry.
+    pub done: bool,
+    /// Whether every volume is affected, so that the zone starts a new incarnation. Also set while no master responds.
+    pub whole_zone: bool,
+    /// The volume servers that do not serve all of their volumes.
+    pub servers: Vec<AffectedServer>,
+    /// What must happen before Cairn abandons any volume, one sentence each. Repeat the request until it has none.
+    pub waits_for: Vec<String>,
+    /// The state in which the loss of the affected volumes leaves their data. Absent if the gateway has not counted it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub impact: Option<Figures>,
+    /// Whether the master had stopped creating volumes after the loss of its state, and now creates them again.
+    pub resumed_growth: bool,
+}
+
+/// A volume server that does not serve all of its volumes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AffectedServer {
+    /// Its HTTP host and port.
+    pub address: String,
+    /// What Cairn knows about it.
+    pub state: VolumeServerState,
+    /// The volumes that it has lost. While that is unknown, all of its volumes.
+    pub volumes: Vec<u32>,
+}
+
+/// Why a volume server does not serve its volumes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum VolumeServerState {
+    /// It runs and lacks the volumes, so they are lost.
+    Emptied,
+    /// It does not respond, and the request says that it will not return.
+    DeclaredLost,
+    /// It does not respond.
+    Silent,
+    /// It responds, but has not registered with the master.
+    Unregistered,
+    /// It has volumes that Cairn cannot verify.
+    Unverified,
 }
 
 /// A request to declare SeaweedFS volumes permanently lost.

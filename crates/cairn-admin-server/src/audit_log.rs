@@ -128,6 +128,7 @@ logged_inputs! {
     incarnation = "/life",
     confirm = "/confirm",
     volumes = "/volumes",
+    lost_servers = "/lostServers",
     database = "/database",
     generation = "/generation",
     timeline = "/unattested",

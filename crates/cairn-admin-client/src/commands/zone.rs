@@ -1,9 +1,12 @@
 //! `cairn admin zone`: the commands that need a running gateway.
 
+mod missing;
 mod wait;
 
+use std::time::Duration;
+
 use cairn_admin_api::{
-    Amount, DrainServer, Failure, FailureCode, Figures, GiveUpVolumes, ReplaceZone, ZoneReplacement, endpoints,
+    Amount, DrainServer, Failure, FailureCode, Figures, GiveUpVolumes, ReplaceMissing, ReplaceZone, ZoneReplacement, endpoints,
 };
 use clap::{Args, Subcommand};
 
@@ -30,13 +33,23 @@ pub enum ZoneCommand {
         /// The zone's name
         name: String,
     },
-    /// Rebuild a zone whose SeaweedFS cluster is permanently lost
+    /// Rebuild what a zone has lost with a disk, a host or its whole SeaweedFS cluster
     ///
-    /// Cairn copies all data to the zone again. The command refuses if a chunk would become unreadable, or if another zone is
-    /// offline or has quarantined volumes. Without --apply, this is a dry run.
+    /// With --missing, Cairn finds the lost volumes itself. Without it, Cairn abandons the whole cluster, which must be offline.
+    /// The command refuses if a chunk would become unreadable. Without --apply, this is a dry run.
     Replace {
         /// The zone's name
         name: String,
+        /// Wait for the volume servers, abandon only the volumes that they lack, and follow the rebuild
+        #[arg(long)]
+        missing: bool,
+        /// A volume server that will not return: its address, its host or its pod. Repeat the option for several
+        #[arg(long, value_name = "SERVER", requires = "missing", value_parser = server)]
+        lost_server: Vec<String>,
+        /// Exit with 1 after this time, such as 90s or 2h; a rebuild continues [default: 10min until the rebuild starts]
+        #[arg(long, value_name = "DURATION", requires = "missing")]
+        #[arg(value_parser = |text: &str| cairn_config::value::duration_or(text, Duration::from_secs(1)))]
+        timeout: Option<Duration>,
         /// Whether to make the change.
         #[command(flatten)]
         confirmation: Confirmation,
@@ -46,6 +59,7 @@ pub enum ZoneCommand {
     },
     /// Declare SeaweedFS volumes permanently lost, so that Cairn restores their chunks from the other zones
     ///
+    /// `cairn admin zone replace ZONE --missing` finds the volumes itself.
     /// The command refuses if a chunk would become unreadable. If a volume returns, Cairn reads what it still needs from it.
     AbandonVolume {
         /// The volumes.
@@ -108,6 +122,15 @@ pub struct LostVolumes {
     accept_data_loss: bool,
 }
 
+fn server(text: &str) -> Result<String, &'static str> {
+    let name = text.trim().trim_start_matches("http://").trim_start_matches("https://").trim_start_matches("pod/");
+    if name.is_empty() {
+        Err("expected a volume server, such as 10.0.1.21:8080")
+    } else {
+        Ok(name.trim_end_matches('/').to_owned())
+    }
+}
+
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: ZoneCommand) -> ClientResult<()> {
     match command {
@@ -117,7 +140,11 @@ pub async fn run(client: &Client, output: Output, command: ZoneCommand) -> Clien
         }
         ZoneCommand::Wait { timeout } => wait::run(client, output, timeout.limit).await,
         ZoneCommand::CanStop { name } => can_stop(client, output, name).await,
-        ZoneCommand::Replace { name, confirmation, accept_data_loss } => {
+        ZoneCommand::Replace { name, missing: true, lost_server, timeout, confirmation, accept_data_loss } => {
+            let request = ReplaceMissing { confirm: confirmation.apply, lost_servers: lost_server, accept_data_loss };
+            missing::run(client, output, &name, request, timeout).await
+        }
+        ZoneCommand::Replace { name, confirmation, accept_data_loss, .. } => {
             replace(client, output, &name, ReplaceZone { life: None, confirm: confirmation.apply, accept_data_loss }).await
         }
         ZoneCommand::AbandonVolume { volumes, confirmation } => {

@@ -93,16 +93,22 @@ pub fn step_with(zone: &Zone, status: &StoreStatus, shown: &str) -> Option<Strin
                 "Keep its data: it may hold the last copies of unreadable data.".to_owned()
             } else {
                 format!(
-                    "If the cluster is permanently lost, start an empty one and run `cairn admin zone replace {}`.",
+                    "If the cluster is permanently lost, start an empty one and run `cairn admin zone replace {} --missing`.",
                     zone.name
                 )
             };
             format!("is offline. Bring its cluster back ({path}), and Cairn copies the writes it missed.\n{if_lost}")
         }
         ZonePhase::Unproven { .. } => {
-            "is unverified: its cluster responds, but may not be the right one, so Cairn does not write to it.\n\
-             Start all of its volume servers and check the master addresses (docs/operations/zones.md)."
-                .to_owned()
+            let if_lost = if online < 2 || is_needed {
+                String::new()
+            } else {
+                format!("\nIf you have replaced its disks, run `cairn admin zone replace {} --missing`.", zone.name)
+            };
+            format!(
+                "is unverified: its cluster responds, but may not be the right one, so Cairn does not write to it.\n\
+                 Start all of its volume servers and check the master addresses (docs/operations/zones.md).{if_lost}"
+            )
         }
         ZonePhase::Voting if zone.is_full && state != DataState::Healthy && !zone.kept_aside.is_empty() => {
             let needed = figures
@@ -211,7 +217,7 @@ mod tests {
         assert!(next(ZonePhase::CatchingUp { at: 0, of: 0 }).contains("(0% "));
         assert!(next(ZonePhase::Away { reason: "x".to_owned() }).contains("Remount /srv/gland"));
         assert!(next(ZonePhase::Refused { reason: "x".to_owned() }).contains("does not use or modify /srv/gland"));
-        assert!(next(ZonePhase::Unreachable { reason: "x".to_owned() }).contains("`cairn admin zone replace gland`"));
+        assert!(next(ZonePhase::Unreachable { reason: "x".to_owned() }).contains("`cairn admin zone replace gland --missing`"));
         assert!(next(ZonePhase::Rebuilding { reason: "x".to_owned(), rows: 1 }).ends_with("No action is needed."));
         assert!(next(ZonePhase::Opening).ends_with("No action is needed."));
         assert!(next(ZonePhase::Voting).contains("check its disk"));

@@ -189,7 +189,7 @@ fn failed(error: cairn_catalog::CatalogError) -> ApiError {
 }
 
 /// How long a cluster must be unavailable before its zone can be replaced, so that a brief outage is not taken for a loss.
-const OUTAGE_MIN: Duration = Duration::from_secs(60);
+pub(super) const OUTAGE_MIN: Duration = Duration::from_secs(60);
 
 /// Finds a zone and its cluster by name.
 pub(super) fn find<'a>(admin: &Admin, database: &'a Database, name: &str) -> ApiResult<(ZoneIndex, &'a ClusterState)> {
@@ -238,20 +238,7 @@ pub async fn replace(admin: &Admin, first: &Database, name: &str, request: Repla
             impact::refresh(first).await?;
         }
     }
-    let impact = impact::check(admin, zone, &losses, request.accept_data_loss).await?;
-    for other in ZoneIndex::ALL.into_iter().filter(|other| *other != zone && !request.accept_data_loss) {
-        // The figures cannot know what a quarantined volume has lost. With two zones offline, this gateway may be cut off.
-        let is_doubtful = |(database, _): &impact::Loss<'_>| {
-            database.backend.phase(other) != ZonePhase::Serving || database.backend.has_unverified_volumes(other)
-        };
-        if losses.iter().any(is_doubtful) {
-            let (other, _) = &admin.zone_locations[other.get()];
-            return refused(&format!(
-                "zone {other} is not healthy, so Cairn cannot confirm that it has its copies. See `cairn admin zone status`, and \
-                 wait until it is online and has no quarantined volume. If that is impossible, repeat with --accept-data-loss"
-            ));
-        }
-    }
+    let impact = check_replacement(admin, zone, &losses, request.accept_data_loss).await?;
     for (database, _) in losses.iter().filter(|_| request.confirm) {
         // The zone may have returned during the count.
         check_outage(admin, database, name).await?;
@@ -265,6 +252,33 @@ pub async fn replace(admin: &Admin, first: &Database, name: &str, request: Repla
     Ok(response(impact))
 }
 
+/// Checks that the store can do without the whole zone. Returns the figures, if they are known.
+pub(super) async fn check_replacement(
+    admin: &Admin,
+    zone: ZoneIndex,
+    losses: &[impact::Loss<'_>],
+    accept_data_loss: bool,
+) -> ApiResult<Option<api::Figures>> {
+    for (database, _) in losses {
+        check_reviewed(database).await?;
+    }
+    let impact = impact::check(admin, zone, losses, accept_data_loss).await?;
+    for other in ZoneIndex::ALL.into_iter().filter(|other| *other != zone && !accept_data_loss) {
+        // The figures cannot know what a quarantined volume has lost. With two zones offline, this gateway may be cut off.
+        let is_doubtful = |(database, _): &impact::Loss<'_>| {
+            database.backend.phase(other) != ZonePhase::Serving || database.backend.has_unverified_volumes(other)
+        };
+        if losses.iter().any(is_doubtful) {
+            let (other, _) = &admin.zone_locations[other.get()];
+            return refused(&format!(
+                "zone {other} is not healthy, so Cairn cannot confirm that it has its copies. See `cairn admin zone status`, and \
+                 wait until it is online and has no quarantined volume. If that is impossible, repeat with --accept-data-loss"
+            ));
+        }
+    }
+    Ok(impact)
+}
+
 /// Checks that the zone has been unavailable for long enough, and that the catalog can be trusted.
 async fn check_outage(admin: &Admin, database: &Database, name: &str) -> ApiResult<()> {
     let (_, state) = find(admin, database, name)?;
@@ -273,7 +287,7 @@ async fn check_outage(admin: &Admin, database: &Database, name: &str) -> ApiResu
         Phase::Serving => {
             return refused(&format!(
                 "zone {name} is online, so it cannot be replaced. If only some of its volumes are lost, use \
-                 `cairn admin zone abandon-volume ZONE VOLUME...`"
+                 `cairn admin zone replace {name} --missing`"
             ));
         }
         _ => {
@@ -283,6 +297,10 @@ async fn check_outage(admin: &Admin, database: &Database, name: &str) -> ApiResu
             ));
         }
     }
+    check_reviewed(database).await
+}
+
+async fn check_reviewed(database: &Database) -> ApiResult<()> {
     if database.catalog.generations().await.map_err(failed)?.has_unreviewed_loss() {
         return refused("the catalog may have lost writes and must be reviewed first; see `cairn admin catalog status`");
     }

@@ -29,6 +29,7 @@ pub mod maintenance;
 pub mod manifests;
 pub mod metering;
 pub mod migration;
+mod missing;
 pub mod people;
 pub mod prefixes;
 pub mod private;
@@ -76,6 +77,7 @@ pub fn routes() -> Routes {
         manifests::routes,
         metering::routes,
         migration::routes,
+        missing::routes,
         people::routes,
         prefixes::routes,
         private::routes,

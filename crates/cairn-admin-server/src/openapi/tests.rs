@@ -101,6 +101,7 @@ fn only_requests_reject_unknown_fields() {
             "Credentials",
             "Grant",
             "ReplaceZone",
+            "ReplaceMissing",
             "GiveUpVolumes",
             "DrainServer",
             "ReviewedCatalog",

@@ -47,6 +47,7 @@ fn locks_are_taken_in_one_order_and_scans_leave_the_directory_unlocked() {
     for scan in [
         endpoints::AcceptLosses::OPERATION,
         endpoints::ReplaceZone::OPERATION,
+        endpoints::ReplaceMissing::OPERATION,
         endpoints::GiveUpVolumes::OPERATION,
         endpoints::DrainServer::OPERATION,
         endpoints::RewindBucket::OPERATION,

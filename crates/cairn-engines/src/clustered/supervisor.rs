@@ -196,7 +196,7 @@ fn notices(zone: &ZoneName, probe: &ProbeResult) -> Vec<String> {
         let (noun, verb) = if volumes.len() == 1 { ("volume", "is") } else { ("volumes", "are") };
         all.push(format!("{noun} {}{more} {verb} {message}", listed.join(", ")));
     };
-    let give_up = format!("If the disk is lost, run `cairn admin zone abandon-volume {zone} VOLUME...`");
+    let give_up = format!("If the disk is lost, replace it and run `cairn admin zone replace {zone} --missing`");
     add_notice(missing.iter().copied().collect(), &format!("on no reachable server. Start the server. {give_up}"));
     add_notice(
         unreadable.iter().copied().collect(),
@@ -439,7 +439,7 @@ mod tests {
         let notices = notices(&"gland".parse().unwrap(), &probe);
         assert_eq!(notices.len(), 4, "{notices:?}");
         assert!(notices[0].starts_with("volume 7 is on no reachable server"), "{notices:?}");
-        assert!(notices[1].starts_with("volume 20 is unreadable") && notices[1].contains("abandon-volume gland"), "{notices:?}");
+        assert!(notices[1].starts_with("volume 20 is unreadable") && notices[1].contains("gland --missing"), "{notices:?}");
         assert!(notices[2].starts_with("volumes 1, 2, 3, 4, 5, 6, 7, 8, 9, 10 and 2 more are quarantined"), "{notices:?}");
         assert!(notices[3].starts_with("10.0.0.1:8080 has not answered in this look (2 volumes)."), "{notices:?}");
     }

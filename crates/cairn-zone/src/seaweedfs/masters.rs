@@ -14,9 +14,11 @@ use super::grpc::{CallError, GrpcClient};
 use super::settings::{Cluster, Settings};
 use super::wire::{
     AssignRequest, CollectionDeleteRequest, CopyFileRequest, DataNodeInfo, GrpcRequest, Location, LookupVolumeRequest,
-    VolumeGrowRequest, VolumeInformation, VolumeListRequest, VolumeListResponse,
+    ResumeVolumeGrowthRequest, VolumeGrowRequest, VolumeInformation, VolumeListRequest, VolumeListResponse,
 };
 
+/// The gRPC status `UNIMPLEMENTED`.
+const UNIMPLEMENTED: u32 = 12;
 /// The gRPC status `UNAVAILABLE`. A new leader returns it until it has loaded its topology.
 const UNAVAILABLE: u32 = 14;
 /// By default, SeaweedFS's gRPC port is this far above its HTTP port.
@@ -382,6 +384,14 @@ impl Masters {
     /// Deletes a collection. Volumes on offline servers remain.
     pub async fn delete_collection(&self, name: String) -> Result<(), CallError> {
         self.call(&CollectionDeleteRequest { name }, self.assign_timeout).await.map(drop)
+    }
+
+    /// Returns whether the master had stopped creating volumes. One that lacks the call, such as 4.48, never stops (trap 13).
+    pub async fn resume_growth(&self) -> Result<bool, CallError> {
+        match self.call(&ResumeVolumeGrowthRequest {}, self.assign_timeout).await {
+            Err(CallError::Status { code: UNIMPLEMENTED, .. }) => Ok(false),
+            response => response.map(|response| response.was_frozen),
+        }
     }
 
     /// Lists the collection's volumes.

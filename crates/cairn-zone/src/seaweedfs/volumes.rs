@@ -142,6 +142,11 @@ impl Volumes {
         self.masters.delete_collection(name).await.map_err(ZoneError::from)
     }
 
+    /// See [`Masters::resume_growth`].
+    pub async fn resume_growth(&self) -> Result<bool, ZoneError> {
+        self.masters.resume_growth().await.map_err(ZoneError::from)
+    }
+
     fn cache_properties(&self, listing: Result<Listing, CallError>) -> Result<Listing, ZoneError> {
         let listing = listing.map_err(|error| ZoneError::Offline(format!("cannot list the volumes: {error}")))?;
         let mut properties = self.properties.lock();

@@ -1,4 +1,4 @@
-//! The SeaweedFS gRPC messages that the engine uses. They are written by hand, because ten calls do not justify a `.proto`
+//! The SeaweedFS gRPC messages that the engine uses. They are written by hand, because so few calls do not justify a `.proto`
 //! compiler in the build. Field numbers and types follow `master.proto` and `volume_server.proto`. Unused fields are omitted.
 
 use std::collections::HashMap;
@@ -28,6 +28,7 @@ calls! {
     LookupVolumeRequest => LookupVolumeResponse, "/master_pb.Seaweed/LookupVolume";
     VolumeListRequest => VolumeListResponse, "/master_pb.Seaweed/VolumeList";
     CollectionDeleteRequest => Empty, "/master_pb.Seaweed/CollectionDelete";
+    ResumeVolumeGrowthRequest => ResumeVolumeGrowthResponse, "/master_pb.Seaweed/ResumeVolumeGrowth";
     BatchDeleteRequest => BatchDeleteResponse, "/volume_server_pb.VolumeServer/BatchDelete";
     CopyFileRequest => CopyFileResponse, "/volume_server_pb.VolumeServer/CopyFile";
     DeleteCollectionRequest => Empty, "/volume_server_pb.VolumeServer/DeleteCollection";
@@ -138,6 +139,16 @@ pub struct VolumeGrowRequest {
     pub data_node: String,
     #[prost(string, tag = "9")]
     pub disk_type: String,
+}
+
+/// Lets a master that has lost its state create volumes again.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ResumeVolumeGrowthRequest {}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ResumeVolumeGrowthResponse {
+    #[prost(bool, tag = "1")]
+    pub was_frozen: bool,
 }
 
 /// Deletes a collection's volumes on all online servers.

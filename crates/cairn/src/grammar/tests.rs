@@ -156,7 +156,12 @@ fn each_kind_of_value_has_one_parser() {
             if !is_uniform || accepts(arg, "1,5") || (is_limit && !accepts(arg, "None")) {
                 faults.push(format!("{path} --{long}"));
             }
-            if has(&command, "apply") && kind(arg) == "DURATION" && (accepts(arg, "1m") || accepts(arg, "30")) {
+            // A timeout that is too short deletes nothing.
+            if has(&command, "apply")
+                && long != "timeout"
+                && kind(arg) == "DURATION"
+                && (accepts(arg, "1m") || accepts(arg, "30"))
+            {
                 faults.push(format!("{path} --{long} guesses a unit"));
             }
         }

@@ -24,7 +24,7 @@ pub async fn run(client: &Client, output: Output, timeout: Option<Duration>) -> 
 }
 
 /// Returns the first status that is fully replicated, or the status at the timeout.
-async fn poll(client: &Client, mut display: Progress, timeout: Option<Duration>) -> ClientResult<StoreStatus> {
+pub async fn poll(client: &Client, mut display: Progress, timeout: Option<Duration>) -> ClientResult<StoreStatus> {
     let started = Instant::now();
     let mut responded = started;
     loop {

@@ -1,0 +1,143 @@
+//! Finds what a zone has lost with a disk, a host or its datacentre, and declares exactly that lost (L7).
+
+mod findings;
+
+use std::collections::BTreeSet;
+
+use cairn_admin_api::{Figures, GiveUpVolumes, MissingReplacement, ReplaceMissing, ReplaceZone, endpoints};
+use cairn_types::ZoneIndex;
+use cairn_zone::seaweedfs::{RecordedVolume, SeaweedZone};
+use cairn_zone::{Zone as _, ZoneError};
+
+use self::findings::Findings;
+use super::clusters::{self, OUTAGE_MIN, find, refused};
+use super::impact;
+use crate::error::{ApiError, ApiResult};
+use crate::router::Routes;
+use crate::{Admin, Database};
+
+pub(crate) fn routes(routes: Routes) -> Routes {
+    routes.on(async |context, endpoints::ReplaceMissing(name, body)| {
+        replace(&context.admin, context.database()?, &name, body).await
+    })
+}
+
+/// What one catalog database has recorded in the zone.
+struct Share<'a> {
+    database: &'a Database,
+    cluster: SeaweedZone,
+    volumes: Vec<RecordedVolume>,
+}
+
+impl Share<'_> {
+    fn incarnation(&self) -> Option<u64> {
+        self.cluster.incarnation().map(|incarnation| incarnation.0)
+    }
+}
+
+async fn replace(admin: &Admin, first: &Database, name: &str, request: ReplaceMissing) -> ApiResult<MissingReplacement> {
+    let ReplaceMissing { confirm, lost_servers, accept_data_loss } = request;
+    let (zone, _) = find(admin, first, name)?;
+    impact::refresh(first).await?;
+    let mut result = MissingReplacement { name: name.to_owned(), ..MissingReplacement::default() };
+    let shares = match shares(admin, first, name).await? {
+        Ok(shares) => shares,
+        Err(cause) => {
+            result.waits_for = vec![format!("The zone's SeaweedFS master must respond: {cause}.")];
+            result.whole_zone = true;
+            if !confirm {
+                let losses: Vec<impact::Loss<'_>> = first.databases().map(|database| (database, None)).collect();
+                result.impact = clusters::check_replacement(admin, zone, &losses, accept_data_loss).await?;
+            }
+            return Ok(result);
+        }
+    };
+    let volumes: Vec<RecordedVolume> = shares.iter().flat_map(|share| share.volumes.iter().cloned()).collect();
+    let findings = Findings::of(&volumes, &lost_servers).map_err(ApiError::invalid)?;
+    result.whole_zone = !volumes.is_empty() && findings.affected.len() == volumes.len();
+    (result.servers, result.waits_for) = (findings.servers, findings.waits_for);
+    if result.whole_zone && result.waits_for.is_empty() {
+        result.waits_for.extend(outage_wait(admin, &shares, name)?);
+    }
+    if !confirm {
+        result.impact =
+            preview(admin, zone, &shares, (!result.whole_zone).then_some(&findings.affected), accept_data_loss).await?;
+        return Ok(result);
+    }
+    if !result.waits_for.is_empty() {
+        return Ok(result);
+    }
+    if result.whole_zone {
+        // With the incarnation that was inspected, two requests at once replace the zone only once.
+        let life = shares.first().and_then(Share::incarnation);
+        result.impact = clusters::replace(admin, first, name, ReplaceZone { life, confirm, accept_data_loss }).await?.impact;
+    } else if !findings.affected.is_empty() {
+        let volumes: Vec<u32> = findings.affected.into_iter().collect();
+        let request = GiveUpVolumes { volumes: volumes.clone(), dry_run: false, accept_data_loss };
+        result.impact = clusters::decommission(admin, first, name, request).await?.impact;
+        tracing::warn!(zone = name, ?volumes, "an administrator has declared missing volumes lost");
+    }
+    // Last, because a master that creates volumes can reuse the numbers of those that a refusal tells the caller to bring back.
+    if let Some(share) = shares.first() {
+        result.resumed_growth = share.cluster.resume_growth().await.map_err(|error| {
+            ApiError::unavailable(format!(
+                "Cairn is restoring what the zone has lost, but cannot resume the master's volume growth: {error}. Repeat the command"
+            ))
+        })?;
+    }
+    Ok(MissingReplacement { done: true, ..result })
+}
+
+/// The inventory of each database, or why the cluster gives none.
+async fn shares<'a>(admin: &Admin, first: &'a Database, name: &str) -> ApiResult<Result<Vec<Share<'a>>, String>> {
+    let mut shares = Vec::new();
+    for database in first.databases() {
+        let (_, state) = find(admin, database, name)?;
+        let Some(cluster) = state.zone() else { return Ok(Err("the gateway has not reached it".to_owned())) };
+        let missing = state.missing();
+        let volumes = match cluster.inventory(&missing).await {
+            Ok(volumes) => volumes,
+            Err(ZoneError::Refused(why)) => return refused(&format!("zone {name} is read-only: {why}")),
+            Err(ZoneError::Offline(why)) => return Ok(Err(why)),
+            Err(error) => return Ok(Err(error.to_string())),
+        };
+        shares.push(Share { database, cluster, volumes });
+    }
+    // An interrupted replacement has advanced only some databases. It continues with the others.
+    let oldest = shares.iter().map(Share::incarnation).min().flatten();
+    shares.retain(|share| share.incarnation() == oldest);
+    Ok(Ok(shares))
+}
+
+/// The rest of the outage that must precede the replacement of a whole zone.
+fn outage_wait(admin: &Admin, shares: &[Share<'_>], name: &str) -> ApiResult<Option<String>> {
+    let mut lasts = OUTAGE_MIN;
+    for share in shares {
+        lasts = lasts.min(find(admin, share.database, name)?.1.lasts());
+    }
+    let left = OUTAGE_MIN.saturating_sub(lasts);
+    Ok((!left.is_zero()).then(|| format!("The zone must stay without its volumes for another {} s.", left.as_secs() + 1)))
+}
+
+/// Runs the checks of the change on the volumes that it would abandon, or on the whole zone.
+async fn preview(
+    admin: &Admin,
+    zone: ZoneIndex,
+    shares: &[Share<'_>],
+    affected: Option<&BTreeSet<u32>>,
+    accept_data_loss: bool,
+) -> ApiResult<Option<Figures>> {
+    let mut losses: Vec<impact::Loss<'_>> = Vec::new();
+    for share in shares {
+        let numbers = share.volumes.iter().map(|volume| volume.number);
+        let own: Option<Vec<u32>> = affected.map(|affected| numbers.filter(|number| affected.contains(number)).collect());
+        if own.as_ref().is_none_or(|own| !own.is_empty()) {
+            losses.push((share.database, own));
+        }
+    }
+    match affected {
+        None => clusters::check_replacement(admin, zone, &losses, accept_data_loss).await,
+        Some(_) if losses.is_empty() => Ok(None),
+        Some(_) => impact::check(admin, zone, &losses, accept_data_loss).await,
+    }
+}
