@@ -16,6 +16,7 @@ from pathlib import Path
 
 import archive
 import backup
+import disks
 import etcd
 import installation
 import maintenance
@@ -27,7 +28,7 @@ import upgrade
 import upgrade_state
 import versions
 from log_queue import LogQueue
-from machine import ETC, STDERR, STDOUT, Failure, Machine, Output, as_user, repeat, run, say, utc
+from machine import ETC, STDERR, STDOUT, Failure, Machine, Output, admin_command, as_user, repeat, run, say, utc
 from recovery import Target
 
 UPKEEP_SECONDS = 5
@@ -70,6 +71,9 @@ def parser() -> argparse.ArgumentParser:
         command.add_argument("--force", action="store_true", help="do not check that the other two zones can carry the store")
     maintain.add_argument("command", nargs=argparse.REMAINDER, help="the command and its arguments")
     add("unlock", "Release the maintenance lock of a host that will not come back").add_argument("host")
+    disk = add("replace-disk", "Start the services of a new disk, and preview the rebuild of what the old one held")
+    disk.add_argument("path", type=Path, help="where the disk is mounted, as in cluster.toml")
+    disk.add_argument("--apply", action="store_true", help="abandon the zone's lost volumes, and follow the rebuild")
     replace = add("restore-catalog", "Replace the catalog with its backup")
     test = add("test-backup", "Restore the backup beside the store, and audit it")
     for command in (replace, test):
@@ -138,6 +142,11 @@ def unlock(machine: Machine, host: str) -> None:
     say("Released the lock.")
 
 
+def replace_disk(machine: Machine, options: argparse.Namespace) -> None:
+    if arguments := disks.replace(machine, options.path, options.apply):
+        execute(as_user(None, admin_command(*arguments)))
+
+
 def dispatch(machine: Machine, options: argparse.Namespace) -> None:
     target = Target(getattr(options, "time", None), getattr(options, "timeline", None))
     if target.time is not None:
@@ -145,6 +154,7 @@ def dispatch(machine: Machine, options: argparse.Namespace) -> None:
     actions: dict[str, Callable[[], object]] = {
         **dict.fromkeys(("maintain", "restart", "reboot"), lambda: maintain(machine, options)),
         "unlock": lambda: unlock(machine, options.host),
+        "replace-disk": lambda: replace_disk(machine, options),
         "restore-catalog": lambda: restore.restore(machine, target, options.powered_off, options.yes),
         "test-backup": lambda: restore.test(machine, target, options.directory and options.directory.resolve()),
         "pgbackrest": lambda: execute(as_user("postgres", archive.command(*options.arguments))),

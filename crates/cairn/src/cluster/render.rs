@@ -28,6 +28,7 @@ const GATE_BINARY: &str = "/usr/local/lib/cairn/promotion-gate/cairn";
 const HOST_PROGRAM: &[(&str, &str)] = &[
     ("archive.py", include_str!("../../../../packaging/hosts/cairn-host/archive.py")),
     ("backup.py", include_str!("../../../../packaging/hosts/cairn-host/backup.py")),
+    ("disks.py", include_str!("../../../../packaging/hosts/cairn-host/disks.py")),
     ("etcd.py", include_str!("../../../../packaging/hosts/cairn-host/etcd.py")),
     ("gate.py", include_str!("../../../../packaging/hosts/cairn-host/gate.py")),
     ("installation.py", include_str!("../../../../packaging/hosts/cairn-host/installation.py")),
