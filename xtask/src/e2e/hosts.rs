@@ -51,6 +51,7 @@ pub fn unit(context: &mut Context<'_>) -> anyhow::Result<()> {
     command.env("PYTHONPATH", root.join("packaging/hosts/cairn-host"));
     Selection::of(&[
         "hosts/test_cairn_host.py",
+        "hosts/test_cairn_host_disks.py",
         "hosts/test_cairn_host_gate.py",
         "hosts/test_cairn_host_versions.py",
         "hosts/test_holds_lock.py",
