@@ -60,6 +60,7 @@ class Promote(Machine):
         geneva.proxy.cut("gland")
         store.put("lost")
         self.lose(geneva, lucerne)
+        eventually("the status says that writes fail", lambda: "REJECTED" in store.gateways[0].run("zone status").stdout)
         store.gateways[0].kill()
 
         gateway, record = self.late_gateway(store), cluster.record()

@@ -70,7 +70,8 @@ impl PromotionGate {
             }
             (None, _) if self.excluded.is_empty() => return None,
             (None, _) => format!(
-                "A server was promoted without proof, so Cairn must copy the primary to {}. Keep all servers running.",
+                "A server was promoted without proof, so Cairn must copy the primary to {}. Start them with their \
+                 cluster manager, as in step 4 of docs/operations/failover.md#promote-a-server.",
                 self.excluded.join(" and ")
             ),
         };

@@ -80,7 +80,11 @@ pub async fn run(client: &Client, output: Output, command: CatalogCommand) -> Cl
 /// Fails if the review did not cover everything, for example because it lacked the timeline.
 fn check_reviewed(status: CatalogStatus, database: Option<usize>) -> ClientResult<CatalogStatus> {
     match std::iter::once(&status).chain(&status.further).nth(database.unwrap_or(0)).filter(|reviewed| reviewed.may_lack) {
-        Some(reviewed) => Err(Failure::invalid(format!("the review is incomplete.\n{}", text_of(reviewed, database).trim_end()))),
+        Some(reviewed) => {
+            let cause = reviewed.unattested.map(|timeline| format!(", because it must also confirm timeline {timeline}"));
+            let status = text_of(reviewed, database);
+            Err(Failure::invalid(format!("the review is incomplete{}.\n{}", cause.unwrap_or_default(), status.trim_end())))
+        }
         None => Ok(status),
     }
 }

@@ -41,7 +41,8 @@ fn servers(promotion: &Promotion) -> String {
         }
         Promotion { primary: Some(primary), .. } => writeln!(text, "\nThe primary is {primary}."),
         Promotion { waits_for, .. } if !waits_for.is_empty() => {
-            writeln!(text, "\nThe store waits for {}. If that server returns, no write is lost.", waits_for.join(" or "))
+            let which = if waits_for.len() > 1 { "either" } else { "that server" };
+            writeln!(text, "\nThe store waits for {}. If {which} returns, no write is lost.", waits_for.join(" or "))
         }
         _ => writeln!(text, "\nThe store has no usable primary."),
     };
@@ -74,7 +75,8 @@ fn comparison(other: &PromotionCandidate, chosen: &PromotionCandidate) -> String
             }
         }
         (Some(_), Some(_)) => "is on another timeline, and may have such writes".to_owned(),
-        _ => "may have any number of them, because a position is unknown".to_owned(),
+        (Some(_), None) => format!("may have any number of them, because the position of {} is unknown", chosen.name),
+        (None, _) => "may have any number of them, because its position is unknown".to_owned(),
     }
 }
 

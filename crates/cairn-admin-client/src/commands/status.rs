@@ -83,6 +83,7 @@ pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
     let has_weak_points = weak_points.as_ref().ok().map(|found| !found.reasons.is_empty());
     let placement = weak_points.as_ref().ok().and_then(|found| found.placement.clone());
     let has_unknown_places = placement.as_ref().is_some_and(|placement| !placement.unknown.is_empty());
+    let is_catalog_silent = usage.as_ref().is_err_and(|failure| failure.code == FailureCode::Unavailable);
     let mut attention = attention::of_zones(&status);
     attention.extend(attention::of("the disks and the standbys", weak_points, |found| found.reasons));
     attention.extend(of_services);
@@ -95,7 +96,7 @@ pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
     let mut facts = Facts::default();
     facts
         .add("Data", safety(&status, has_weak_points, has_unknown_places))
-        .add("Writes", status.reason.as_ref().map_or_else(|| "accepted".to_owned(), |reason| format!("REJECTED: {reason}")))
+        .add("Writes", writes(&status, is_catalog_silent))
         .add("Zones", crate::render::table(&status.zones.iter().map(zone).collect::<Vec<_>>()));
     facts.optional("Placement", placement.as_ref().map(places)).add("Failover", failover(&status));
     if let Some(pace) = crate::render::repair_pace(&status.repair) {
@@ -133,6 +134,15 @@ fn safety(status: &StoreStatus, has_weak_points: Option<bool>, has_unknown_place
     };
     let details = status.verdict.iter().flat_map(verdict::sentences);
     std::iter::once(summary.to_owned()).chain(details).collect::<Vec<_>>().join("\n")
+}
+
+/// A gateway stays ready while it waits for its catalog.
+fn writes(status: &StoreStatus, is_catalog_silent: bool) -> String {
+    match &status.reason {
+        Some(reason) => format!("REJECTED: {reason}"),
+        None if is_catalog_silent => "unknown: the catalog has not responded in time".to_owned(),
+        None => "accepted".to_owned(),
+    }
 }
 
 /// The findings name the parts that share a place.
@@ -307,6 +317,13 @@ mod tests {
         (store.promotion_gates[0].blocked, store.promotion_gates[0].waits_for) = (Some("why".to_owned()), vec!["a".to_owned()]);
         let findings = attention::of_zones(&store);
         assert!(findings[0].contains("waits for a.") && findings[0].contains("catalog promote --database 0`"), "{findings:?}");
+    }
+
+    #[test]
+    fn writes_are_called_accepted_only_if_the_catalog_responds() {
+        let store = status(["geneva", "gland", "lucerne"].map(|name| voting(name, 1, 1)).into());
+        assert_eq!(writes(&store, false), "accepted");
+        assert!(writes(&store, true).starts_with("unknown"));
     }
 
     #[test]

@@ -206,6 +206,9 @@ async fn status_of(admin: &Admin, database: &Database, reason: Option<String>) -
         zone.rebuild = (database.backend.is_online(index) && backlog.is_some_and(lacks_data)).then(api::Rebuild::default);
     }
     let repair = repair(&database.store, backlog, verdict.unreadable_chunks(), wrong_versions);
+    let gate = super::gate::of(database);
+    let is_blocked = gate.as_ref().is_some_and(|gate| gate.blocked.is_some());
+    let reason = reason.or_else(|| is_blocked.then(|| "the catalog has no primary, so writes wait and then fail".to_owned()));
     let reason = reason.or_else(|| space::shortage(admin, database, full));
     let store = database.backend.store().to_string();
     api::StoreStatus {
@@ -218,7 +221,7 @@ async fn status_of(admin: &Admin, database: &Database, reason: Option<String>) -
         verdict: Some(losses::verdict(&verdict)),
         catalog_time_lag_seconds,
         erasure_coding: None,
-        promotion_gates: super::gate::of(database).into_iter().collect(),
+        promotion_gates: gate.into_iter().collect(),
     }
 }
 

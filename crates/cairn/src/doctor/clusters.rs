@@ -70,7 +70,11 @@ fn timeout_message() -> String {
 }
 
 async fn database(settings: &PostgresSettings, number: Option<usize>) -> Vec<Finding> {
-    let inspected = match inspect(settings).await {
+    let inspected = tokio::select! {
+        inspected = Box::pin(inspect(settings)) => inspected.map_err(|error| error.to_string()),
+        () = Box::pin(super::gate::until_blocked(settings)) => Err("it has no primary".to_owned()),
+    };
+    let inspected = match inspected {
         Ok(inspected) => inspected,
         Err(error) => {
             return vec![

@@ -1,11 +1,15 @@
 //! Checks whether the promotion gate protects a catalog database (P14).
 
+use std::time::Duration;
+
 use cairn_admin_api::{PromotionGate, PromotionGateState};
 use cairn_admin_server::gate_view;
 use cairn_catalog::postgres::{PostgresSettings, Protection};
 
 use super::finding::Finding;
 
+/// A usable primary responds within this time.
+const PATIENCE: Duration = Duration::from_secs(8);
 const CHECK: &str = "promotionGate";
 const RISK: &str = "After several faults, an election can promote a server that lacks acknowledged writes.";
 const GUIDE: &str = "See docs/operations/failover.md#the-promotion-gate.";
@@ -16,6 +20,16 @@ pub async fn check(settings: &PostgresSettings, has_ungated_sessions: Option<boo
     // Only a usable primary shows the sessions, and a published refusal can outlast the outage.
     protection.blocked.take_if(|_| has_ungated_sessions.is_some());
     finding(&gate_view(protection), database)
+}
+
+/// Returns once the gate can approve no server. The wait for a primary is then pointless.
+pub async fn until_blocked(settings: &PostgresSettings) {
+    loop {
+        tokio::time::sleep(PATIENCE).await;
+        if Protection::of(settings.gate().await, None).blocked.is_some() {
+            return;
+        }
+    }
 }
 
 fn finding(gate: &PromotionGate, database: Option<usize>) -> Finding {

@@ -223,7 +223,8 @@ async fn standbys((number, settings): (usize, PostgresSettings)) -> Option<Strin
     }
     match inspect(&settings).await.map(|inspected| inspected.synchronous_standbys) {
         Ok(2..) => None,
-        Ok(count) => Some(format!("{name} has {count} of 2 synchronous standbys. If one more server fails, its writes fail.")),
+        Ok(1) => Some(format!("{name} has 1 of 2 synchronous standbys. If one more server fails, its writes fail.")),
+        Ok(_) => Some(format!("{name} has no synchronous standby, so its writes wait and then fail.")),
         Err(error) => Some(format!("{name} did not report its standbys: {error}.")),
     }
 }

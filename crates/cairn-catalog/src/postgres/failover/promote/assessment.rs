@@ -100,7 +100,11 @@ impl Assessment {
         if let Some(record) = record.as_ref().filter(|record| !is_overridden_for(record, name) && self.held.is_none())
             && let Some(report) = reports.iter().find(|report| is_approvable(record, &report.server, reports))
         {
-            return Err(format!("the gate can approve {} without any loss. Wait for that election", report.server));
+            return Err(format!(
+                "the gate can approve {} without any loss, unless that server has just stopped. Wait for its election, or \
+                 repeat the command in 30 s",
+                report.server
+            ));
         }
         if server.position.is_none() {
             return Err(format!("{name} does not respond. Start it, or choose another server"));
