@@ -47,7 +47,7 @@ pub fn run(command: &PromotionGateCommand, log: LogFormat) -> Result<(), String>
         PromotionGateCommand::Disable(member) => cairn_promotion::disable(&member.patroni_config)
             .map(|()| log.announce("The promotion gate is off, and stays off until you enable it.")),
         PromotionGateCommand::Enable(member) => cairn_promotion::enable(&member.patroni_config).map(|()| {
-            log.announce("The gate turns itself on once the cluster is healthy and needs no review. See `cairn status`.")
+            log.announce("The gate turns itself on once the cluster is healthy and needs no review. See `cairn status`.");
         }),
     }
 }
