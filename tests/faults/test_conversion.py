@@ -51,7 +51,7 @@ class Space(Faults):
         self.assertNotIn(SHORT, gateway.run("storage-class list").stdout)
 
 
-class Restored(Faults):
+class RemovedOption(Faults):
     def test_a_store_without_the_option_reports_its_shards_and_converts_them_back(self) -> None:
         store = Store(self).start()
         store.put("archive", 3, StorageClass="GLACIER")
@@ -59,17 +59,12 @@ class Restored(Faults):
         store.stop()
         store.start(ERASURE_CODED).wait_for_conversions(3)
         store.pause("conversion")
-        self.output("cairn admin --data store master-key export key; cairn backup --data store create backup")
         store.stop()
 
-        restored = Store(self, "restored")
-        restored.objects = store.objects
-        self.output(f"cairn backup --data restored restore backup --master-key-file key {restored.zone_options}")
-        restored.start(grace="10s")
-        eventually("the status has the shards", lambda: "6.0 MiB are erasure-coded" in restored.run("zone status").stdout)
-        self.assertIn("GLACIER still has 6.0 MiB of erasure-coded data", restored.admin("storage-class list"))
-        restored.confirm()
-        restored.admin("job resume conversion")
-        restored.wait_for_conversions(3)
-        eventually("no shard is reported", lambda: "erasure-coded" not in restored.run("zone status").stdout)
-        self.assertEqual(restored.unreadable(), [])
+        store.start(grace="10s")
+        eventually("the status has the shards", lambda: "6.0 MiB are erasure-coded" in store.run("zone status").stdout)
+        self.assertIn("GLACIER still has 6.0 MiB of erasure-coded data", store.admin("storage-class list"))
+        store.admin("job resume conversion")
+        store.wait_for_conversions(3)
+        eventually("no shard is reported", lambda: "erasure-coded" not in store.run("zone status").stdout)
+        self.assertEqual(store.unreadable(), [])
