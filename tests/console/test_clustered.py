@@ -127,9 +127,13 @@ class Clustered(BrowserTest):
         content = f"{second.url}/admin/buckets/default/everywhere/content?key=a"
         eventually("the bucket is open on both", lambda: fetch(content, None, sessions[2].headers).text == "content")
         sessions[0].send("/sign-out", {})
-        first.admin("key", "revoke", key["key"])
+        first.admin("key", "disable", key["key"])
         replace_token()
         eventually("every session has ended", lambda: statuses() == {303})
+        first.admin("key", "enable", key["key"])
+        TOKENS.write_text(token)
+        eventually("the key works again", lambda: fetch(f"{second.url}/sign-in", key, {"origin": second.url}).status == 200)
+        self.assertEqual({303}, statuses())
         self.assertEqual(303, fetch(content, None, sessions[2].headers).status)
         self.assertEqual(403, sessions[0].send("/admin/sign-in", unused).status)
 

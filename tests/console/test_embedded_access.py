@@ -63,7 +63,8 @@ class Pages(BrowserTest):
         self.gateway.bucket("odd-names", *names, f"{HTML}/../x")
         self.gateway.s3.put_object(Bucket="odd-names", Key=HTML, Body=HTML, ContentType="text/html", Metadata={"note": HTML})
         self.sign_in("/buckets/odd-names")
-        self.assertEqual([f"{HTML}/", *names], self.names())
+        shown = [name.replace("\n", r"\n").replace("\x01", r"\u{1}") for name in names]
+        self.assertEqual([f"{HTML}/", *shown], self.names())
         session = Session(self.gateway, ROOT)
         for link in self.page.locator("a[href*='/content']").all():
             status, headers, _ = session.send(link.get_attribute("href"))

@@ -145,6 +145,23 @@ class Users(PersonTest):
         self.as_person("sam", "storage")
         self.assertEqual(303, fetch(self.gateway.url + "/admin/tenants", None, cookies).status)
 
+    def test_a_session_does_not_return_with_a_role_or_a_session_key(self) -> None:
+        def status(cookies: list[Any], path: str) -> int:
+            header = "; ".join(f"{cookie['name']}={cookie['value']}" for cookie in cookies)
+            return fetch(self.gateway.url + path, None, {"cookie": header}).status
+
+        self.as_person("kim", "storage")
+        before = self.page.context.cookies()
+        self.assertEqual(200, status(before, "/admin/tenants"))
+        self.as_person("kim", STAFF)
+        member, key = self.page.context.cookies(), self.page.locator("body").get_attribute("data-identity")
+        self.assertEqual(200, status(member, "/"))
+        self.gateway.admin("key", "disable", key)
+        self.gateway.admin("key", "enable", key)
+        self.assertEqual(303, status(member, "/"))
+        self.as_person("kim", "storage")
+        self.assertEqual([303, 200], [status(each, "/admin/tenants") for each in [before, self.page.context.cookies()]])
+
     def test_a_token_without_its_groups_is_explained(self) -> None:
         self.addCleanup(deployment()[0].people, PEOPLE)
         deployment()[0].people({"many": {"preferred_username": "many", "hasgroups": True}})

@@ -1,6 +1,7 @@
 """Measures fairness, the accuracy and the cost of limits, and the export of a month. It asserts all but the timings."""
 
 import json
+import multiprocessing
 import os
 import statistics
 import time
@@ -9,12 +10,14 @@ from pathlib import Path
 from typing import Any
 
 from harness import nginx
+from tenants.costly import Administered, Call
 from tenants.iam import Caller, busy_user
-from tenants.provider import Flood, Provider, Tenant
+from tenants.provider import Connection, Flood, Provider, Tenant
 
 OBJECTS, BUCKETS, DAYS = 1000, 10_000, 31
 # One round of the cost varies by 6 %, which is more than the cost itself.
 FAIRNESS_ROUNDS, COST_ROUNDS = 9, 61
+ADMIN_CLIENTS = 8
 # How far the accepted rate may be from its limit.
 TOLERANCE = 0.1
 # A quarter more than docs/reference/performance.md states.
@@ -37,6 +40,42 @@ def accepted_rate(urls: list[str], spread: tuple[int, ...]) -> float:
     with Flood([url for url, count in zip(urls, spread, strict=True) for _ in range(count)], pause=0.01) as flood:
         time.sleep(3)
         return flood.rate(6)
+
+
+class AdminBenchmark(Administered):
+    def flood(self) -> None:
+        with ThreadPoolExecutor(ADMIN_CLIENTS) as pool:
+            list(pool.map(self.send_all, [f"own-{number}" for number in range(ADMIN_CLIENTS)]))
+
+    def test_costly_admin_requests(self) -> None:
+        """The flood has its own process, so that it does not hold the interpreter lock of the measuring client."""
+        self.start()
+        self.fill(OBJECTS)
+        self.quiet.s3.put_object(Bucket="data", Key="file", Body=bytes(4096))
+        connection, waits = Connection(self.quiet.url(self.gateway, "file")), []
+        flood = multiprocessing.get_context("fork").Process(target=self.flood)
+        flood.start()
+        began, changes = time.monotonic(), []
+
+        def change() -> None:
+            while not flood.join(0.5) and flood.exitcode is None:
+                started = time.monotonic()
+                self.send(Call("createBucket", {"name": f"bucket-{len(changes)}"}), "quiet")
+                changes.append(time.monotonic() - started)
+
+        with ThreadPoolExecutor(1) as pool:
+            changing = pool.submit(change)
+            while not changing.done():
+                started = time.monotonic()
+                self.assertEqual(connection.send(), (200, 4096))
+                waits.append(time.monotonic() - started)
+                time.sleep(0.005)
+            changing.result()
+        self.assertEqual(flood.exitcode, 0)
+        print(f"{ADMIN_CLIENTS} clients sent the costliest admin requests for {time.monotonic() - began:.0f} s", flush=True)
+        for name, times in {"GETs": waits, "admin changes": changes}.items():
+            median, slowest = statistics.median(times) * 1000, max(times) * 1000
+            print(f"{len(times)} {name} of another tenant: median {median:.1f} ms, slowest {slowest:.0f} ms", flush=True)
 
 
 class Benchmark(Provider):

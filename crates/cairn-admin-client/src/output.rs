@@ -1,9 +1,12 @@
 //! Prints results to standard output as text, JSON or CSV, and progress and errors to standard error.
+//!
+//! Every format shows hidden characters as escapes. Text keeps its line feeds, so its author must escape each name in it.
 
 use std::io::{self, Write};
 use std::process::ExitCode;
 
 use cairn_config::command::complete;
+use cairn_config::escape;
 use clap::ValueEnum;
 use serde::Serialize;
 
@@ -26,16 +29,26 @@ impl Output {
         self.verbatim(value, || if self == Self::Text { complete(&text()) } else { text() })
     }
 
-    /// Prints a result whose text is a document, or has users' text and suggests no command.
+    /// Prints a result that has users' text and suggests no command.
     pub fn verbatim(self, value: &impl Serialize, text: impl FnOnce() -> String) -> Result<(), Failure> {
+        // CSV starts with a byte order mark, and its lines end in CR LF.
+        let kept: &[char] = if self == Self::Csv { &['\n', '\r', '\u{feff}'] } else { &['\n'] };
+        self.print(value, || escape::except(&text(), kept).into_owned())
+    }
+
+    /// Prints a JSON or an XML document, if there is one, in a form that a command can read again.
+    pub fn document(self, value: &impl Serialize, document: Option<&str>) -> Result<(), Failure> {
+        self.print(value, || document.map(|text| format!("{}\n", escape::document(text.trim_end()))).unwrap_or_default())
+    }
+
+    fn print(self, value: &impl Serialize, text: impl FnOnce() -> String) -> Result<(), Failure> {
         let printed = match self {
             Self::Text | Self::Csv => text(),
             Self::Json => {
-                let mut json = serde_json::to_string_pretty(value).map_err(|error| {
+                let json = serde_json::to_string_pretty(value).map_err(|error| {
                     Failure::new(FailureCode::Internal, format!("the result could not be written as JSON: {error}"))
                 })?;
-                json.push('\n');
-                json
+                format!("{}\n", escape::json(&json))
             }
         };
         // A closed pipe, as with `| head`, is not an error.
@@ -62,7 +75,7 @@ impl Output {
     /// Prints a note to standard error, except in JSON format.
     pub fn remark(self, text: &str) {
         if self != Self::Json {
-            let _ = writeln!(io::stderr().lock(), "{}", complete(text));
+            self.report(&complete(text));
         }
     }
 
@@ -71,7 +84,11 @@ impl Output {
         let text = complete(text);
         let line =
             if self == Self::Json { serde_json::json!({ "warning": text }).to_string() } else { format!("Warning: {text}") };
-        let _ = writeln!(io::stderr().lock(), "{line}");
+        self.report(&line);
+    }
+
+    fn report(self, text: &str) {
+        let _ = writeln!(io::stderr().lock(), "{}", if self == Self::Json { escape::json(text) } else { escape::lines(text) });
     }
 
     /// Prints each warning of a response.
@@ -88,7 +105,7 @@ impl Output {
             Self::Text | Self::Csv => format!("cairn: {}", failure.message),
             Self::Json => serde_json::to_string(failure).unwrap_or_else(|_| failure.message.clone()),
         };
-        let _ = writeln!(io::stderr().lock(), "{text}");
+        self.report(&text);
         ExitCode::FAILURE
     }
 }

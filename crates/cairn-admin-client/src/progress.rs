@@ -38,7 +38,7 @@ impl Progress {
             if let Ok(style) = ProgressStyle::with_template(if percent.is_some() { BAR } else { SPINNER }) {
                 self.bar.set_style(style.progress_chars("=> ").tick_chars("|/-\\ "));
             }
-            self.bar.set_message(cairn_config::command::complete(message));
+            self.bar.set_message(cairn_config::escape::line(&cairn_config::command::complete(message)).into_owned());
             self.bar.update(|state| state.set_pos(percent.unwrap_or(0)));
         } else if self.last_line.is_none_or(|printed| printed.elapsed() >= LINE_INTERVAL) {
             self.last_line = Some(Instant::now());

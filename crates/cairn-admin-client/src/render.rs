@@ -11,14 +11,16 @@ use cairn_admin_api::{
     Access, Account, Bucket, Chunks, CreatedKey, Grant, Key, KeyScope, Rebuild, Repair, Role, Scope, StoreStatus, Tenant,
     Versioning, Zone, ZonePhase,
 };
+use cairn_config::escape;
 
 /// The number of a key's grants that a table row shows.
 const GRANTS_SHOWN_MAX: usize = 3;
 
 /// Aligns rows in columns. The last cell of a row can be long, so it does not widen its column.
 pub fn table(rows: &[Vec<String>]) -> String {
+    let rows: Vec<Vec<_>> = rows.iter().map(|row| row.iter().map(String::as_str).map(escape::line).collect()).collect();
     let mut widths: Vec<usize> = Vec::new();
-    for row in rows {
+    for row in &rows {
         for (index, cell) in row.iter().enumerate().take(row.len().saturating_sub(1)) {
             if index == widths.len() {
                 widths.push(0);
@@ -27,7 +29,7 @@ pub fn table(rows: &[Vec<String>]) -> String {
         }
     }
     let mut text = String::new();
-    for row in rows {
+    for row in &rows {
         let mut line = String::new();
         for (index, cell) in row.iter().enumerate() {
             if index + 1 == row.len() {
@@ -122,13 +124,9 @@ pub fn count_and_size(items: u64, size: u64) -> String {
     if items == 0 { "none".to_owned() } else { format!("{}, {}", number(items), bytes(size)) }
 }
 
-/// Escapes the characters of an object key that would break a line or control the terminal.
+/// Escapes an object key for one line. It escapes backslashes too, so that the result stands for only one key.
 pub fn printable(text: &str) -> String {
-    let escape = |character: char| match character {
-        '"' | '\'' => character.to_string(),
-        _ => character.escape_debug().to_string(),
-    };
-    text.chars().map(escape).collect()
+    escape::line(&text.replace('\\', r"\\")).into_owned()
 }
 
 /// Shortens an ISO 8601 time to the minute.

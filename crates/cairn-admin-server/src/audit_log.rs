@@ -39,7 +39,7 @@ impl<'a> CallerFields<'a> {
         };
         match credential {
             Credential::Token(name) => Self { from, token: Some(name), ..Self::default() },
-            Credential::Certificate(fingerprint) => Self { from, certificate: Some(fingerprint), ..Self::default() },
+            Credential::Certificate(shown) => Self { from, certificate: Some(&shown.fingerprint), ..Self::default() },
             Credential::Person { id, .. } => Self { from, person: Some(id), ..Self::default() },
         }
     }
@@ -146,6 +146,7 @@ logged_inputs! {
     document = "/document",
     manifest_field = "/field",
     manifest_entry = "/entry",
+    manifest_users = "/users",
     prefixes = "/prefixes",
     domain = "/domain",
     website = "/website",
@@ -266,11 +267,13 @@ fn log_value(value: &Value) -> Option<Box<dyn field::Value>> {
         Value::Bool(flag) => Box::new(*flag),
         Value::Number(number) if number.is_u64() => Box::new(number.as_u64()?),
         Value::Number(number) => Box::new(number.as_i64()?),
-        // Only a bucket configuration can be this long.
-        Value::String(long) if long.len() > BODY_BYTES_MAX => {
-            Box::new(format!("{}… ({} bytes)", &long[..long.floor_char_boundary(BODY_BYTES_MAX)], long.len()))
-        }
-        other => Box::new(text(other)),
+        other => Box::new(match text(other) {
+            // Only a document, or a list in a refused request, can be this long.
+            long if long.len() > BODY_BYTES_MAX => {
+                format!("{}… ({} bytes)", &long[..long.floor_char_boundary(BODY_BYTES_MAX)], long.len())
+            }
+            short => short,
+        }),
     })
 }
 

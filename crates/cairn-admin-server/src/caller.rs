@@ -21,8 +21,8 @@ pub enum Caller {
 pub enum Credential {
     /// The name of the token.
     Token(String),
-    /// The SHA-256 fingerprint of the client certificate, in hexadecimal.
-    Certificate(String),
+    /// A client certificate.
+    Certificate(crate::network::ClientCertificate),
     /// A person whom the console has signed in with single sign-on.
     Person { id: String, authority: Authority },
 }

@@ -11,12 +11,24 @@ use crate::caller::{Caller, Credential};
 use crate::connections::HttpResponse;
 pub use crate::handlers::keys::stored_access;
 pub use crate::handlers::lifecycle::preview as preview_lifecycle;
+use crate::network::ClientCertificate;
 use crate::router::{self, Routes};
 use crate::{Admin, ApiError, Authority, LinkIssuer};
 
 /// Records that the gateway serves the console.
 pub fn register(admin: &Admin, issuer: Weak<dyn LinkIssuer>) {
     admin.console.get_or_init(|| issuer);
+}
+
+/// How the administrator who requests a link has authenticated.
+#[derive(Debug, Clone)]
+pub enum LinkHolder {
+    /// Through the admin socket, with this user ID.
+    Local(u32),
+    /// With the token of this name.
+    Token(String),
+    /// With a client certificate.
+    Certificate(ClientCertificate),
 }
 
 /// The owner of a session that the console has verified.
@@ -53,19 +65,24 @@ pub async fn respond(admin: &Arc<Admin>, from: SocketAddr, viewer: &Viewer, requ
     router::respond(admin, Caller::Network { from, credential: viewer.credential() }, request).await
 }
 
+/// Waits until a page of this viewer may run. The page's requests through [`respond`] take no turn of their own.
+pub async fn page_turn(admin: &Admin, from: SocketAddr, viewer: &Viewer) -> crate::ApiResult<crate::Turn> {
+    admin.page_turn(&Caller::Network { from, credential: viewer.credential() }).await
+}
+
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(async |context, endpoints::CreateConsoleLink(_)| {
         let issuer = context.admin.console.get().and_then(Weak::upgrade).ok_or_else(|| {
             ApiError::not_found("this gateway does not serve the console; start it with --console-listen and a free port")
         })?;
-        let (name, is_token) = match context.caller {
-            Caller::Local { uid, .. } => (format!("uid {uid}"), false),
-            Caller::Network { credential: Credential::Certificate(hash), .. } => (format!("certificate {hash}"), false),
-            Caller::Network { credential: Credential::Token(name), .. } => (name, true),
+        let holder = match context.caller {
+            Caller::Local { uid, .. } => LinkHolder::Local(uid),
+            Caller::Network { credential: Credential::Certificate(shown), .. } => LinkHolder::Certificate(shown),
+            Caller::Network { credential: Credential::Token(name), .. } => LinkHolder::Token(name),
             Caller::Network { credential: Credential::Person { .. }, .. } => {
                 return Err(ApiError::new(FailureCode::Forbidden, "a link would outlast a session of single sign-on"));
             }
         };
-        issuer.issue(name, is_token).await.map_err(ApiError::unavailable)
+        issuer.issue(holder).await.map_err(ApiError::unavailable)
     })
 }

@@ -9,6 +9,7 @@
 // The event macro in `audit_log.rs` recurses once for each field.
 #![recursion_limit = "256"]
 
+mod admission;
 mod audit_log;
 mod authority;
 mod backend;
@@ -46,6 +47,7 @@ use cairn_store::directory::Directory;
 use cairn_types::ZoneName;
 use futures::future::BoxFuture;
 
+pub use self::admission::Turn;
 pub use self::authority::Authority;
 pub use self::backend::{Backend, Destination, DestinationEngines, KeyVault, LoadDestination, Mode};
 pub use self::endpoints::{Endpoints, PublicUrl};
@@ -124,8 +126,8 @@ impl Database {
 
 /// Issues the console's sign-in links.
 pub trait LinkIssuer: Send + Sync {
-    /// Issues a link for the administrator `name`. With `is_token`, that is a token's name, and the link ends with the token.
-    fn issue(&self, name: String, is_token: bool) -> BoxFuture<'_, Result<ConsoleLink, String>>;
+    /// Issues a link that ends with its holder's credential.
+    fn issue(&self, holder: console::LinkHolder) -> BoxFuture<'_, Result<ConsoleLink, String>>;
 }
 
 /// Describes what would keep the store from surviving the loss of a zone.
@@ -164,7 +166,10 @@ pub struct Admin {
     root_key: OnceLock<handlers::root_keys::Configured>,
     tracer: OnceLock<Arc<trace::Tracer>>,
     log_check: OnceLock<fn() -> Option<String>>,
+    /// What the gateway's manifests declare, and it has not created.
+    manifest_findings: parking_lot::Mutex<Vec<String>>,
     locks: locks::Locks,
+    admission: admission::Admission,
 }
 
 impl Admin {
@@ -182,7 +187,9 @@ impl Admin {
             vault: OnceLock::new(),
             migration: parking_lot::Mutex::default(),
             log_check: OnceLock::new(),
+            manifest_findings: parking_lot::Mutex::default(),
             locks: locks::Locks::default(),
+            admission: admission::Admission::default(),
             load_destination,
             backups: Backups::default(),
             oidc_issuers: OnceLock::new(),
@@ -266,6 +273,11 @@ impl Admin {
     /// Records whether the gateway is creating the buckets of its manifests, which fails the readiness check.
     pub fn set_creating_buckets(&self, is_creating: bool) {
         self.is_creating_buckets.store(is_creating, Ordering::Relaxed);
+    }
+
+    /// Replaces the warnings about what the gateway has not created from its manifests.
+    pub fn set_manifest_findings(&self, findings: Vec<String>) {
+        *self.manifest_findings.lock() = findings;
     }
 
     /// Records that the gateway is shutting down, which fails the readiness check.

@@ -20,7 +20,7 @@ use crate::authority::Authority;
 use crate::caller::Caller;
 use crate::error::{ApiError, ApiResult};
 use crate::precondition::Precondition;
-use crate::{Admin, Database, connections, standing};
+use crate::{Admin, Database, Turn, connections, standing};
 
 /// Replaces an empty path segment during routing. An empty name must reach its handler, but axum matches no empty parameter.
 const EMPTY_SEGMENT: &str = "\0";
@@ -73,8 +73,8 @@ impl Authorized {
     }
 }
 
-/// Checks the caller's authority (K4). No other function gives access to a request's inputs.
-pub async fn authorize(request: Request, operation: &Operation) -> ApiResult<(RequestContext, Authorized)> {
+/// Checks the caller's authority (K4), and waits for their turn. No other function gives access to a request's inputs.
+pub async fn authorize(request: Request, operation: &Operation) -> ApiResult<(RequestContext, Authorized, Turn)> {
     let (mut parts, body) = request.into_parts();
     // No handler runs unless a listener has attached an authenticated caller (K2).
     let (Some(admin), Some(caller)) = (parts.extensions.remove::<Arc<Admin>>(), parts.extensions.remove::<Caller>()) else {
@@ -91,6 +91,7 @@ pub async fn authorize(request: Request, operation: &Operation) -> ApiResult<(Re
         }
     };
     authority.check_operation(operation).inspect_err(log)?;
+    let token = if authority == Authority::Store { None } else { standing::token_hash(&admin, &caller).await? };
     let precondition = Precondition::of(&parts.headers, operation)?;
     let captured = RawPathParams::from_request_parts(&mut parts, &()).await;
     let captured = captured.map_err(|error| ApiError::invalid(error.body_text()))?;
@@ -101,22 +102,22 @@ pub async fn authorize(request: Request, operation: &Operation) -> ApiResult<(Re
     } else {
         Bytes::from_static(b"null")
     };
-    // `curl --data-binary @FILE` sends a file as it was saved.
-    let body =
-        cairn_config::file::decode(&body).map_err(|cause| ApiError::invalid(format!("invalid request body: it {cause}")))?;
-    if authority == Authority::Store {
-        return Ok((
-            RequestContext::new(admin, caller, operation, precondition)?,
-            Authorized::new(operation, &path, query, body),
-        ));
-    }
-    let mut inputs = Inputs { path, query, body: parse_body(&body)? };
-    authority.confine(operation, &mut inputs).inspect_err(log)?;
-    standing::check(&admin, &caller, authority.tenant().unwrap_or_default(), operation).await.inspect_err(log)?;
-    Ok((
-        RequestContext::new(admin, caller, operation, precondition)?,
-        Authorized::new(operation, &inputs.path, inputs.query, inputs.body.to_string().into()),
-    ))
+    // A slow sender holds no turn, but even an invalid body costs one.
+    let turn = admin.request_turn(&caller, operation, &body).await.inspect_err(log)?;
+    let confining = async {
+        // `curl --data-binary @FILE` sends a file as it was saved.
+        let body =
+            cairn_config::file::decode(&body).map_err(|cause| ApiError::invalid(format!("invalid request body: it {cause}")))?;
+        if authority == Authority::Store {
+            return Ok(Authorized::new(operation, &path, query, body));
+        }
+        let mut inputs = Inputs { path, query, body: parse_body(&body)? };
+        authority.confine(operation, &mut inputs)?;
+        standing::check(&admin, &caller, token, authority.tenant().unwrap_or_default(), operation).await?;
+        ApiResult::Ok(Authorized::new(operation, &inputs.path, inputs.query, inputs.body.to_string().into()))
+    };
+    let authorized = turn.run(Box::pin(confining)).await.inspect_err(log)?;
+    Ok((RequestContext::new(admin, caller, operation, precondition)?, authorized, turn))
 }
 
 fn parse_body<T: DeserializeOwned>(text: &str) -> ApiResult<T> {

@@ -1,7 +1,7 @@
 //! Routes authenticated requests with axum, and collects the OpenAPI document from the same routes with aide.
 //!
 //! Mutations run to completion even if the client disconnects, and are recorded in the audit log. Those that declare the
-//! same lock run one at a time.
+//! same lock run one at a time. All work of a request runs in its turn (`admission.rs`).
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -25,7 +25,7 @@ use crate::audit_log::Entry;
 use crate::caller::Caller;
 use crate::error::{ApiError, ApiResult};
 use crate::request::{self, Authorized, RequestContext};
-use crate::{Admin, connections, fuzz, handlers, openapi};
+use crate::{Admin, connections, fuzz, handlers, locks, openapi};
 
 /// The deadline for a response. A mutation that exceeds it continues, and its outcome is logged.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -158,21 +158,32 @@ type Describe = fn(TransformOperation) -> TransformOperation;
 type Prepare = dyn Fn(RequestContext, Authorized) -> ApiResult<Prepared> + Send + Sync;
 
 async fn serve(operation: Operation, prepare: &Prepare, request: Request<Body>) -> ApiResult<Response> {
-    let (context, authorized) = request::authorize(request, &operation).await?;
+    let (context, authorized, turn) = request::authorize(request, &operation).await?;
     let (admin, caller) = (context.admin.clone(), context.caller.clone());
-    let (inputs, work) = prepare(context, authorized)?;
+    let (inputs, work) = turn.run(Box::pin(async move { prepare(context, authorized) })).await?;
     if operation.is_socket_only && !matches!(caller, Caller::Local { .. }) {
         let message = "this operation uses files on the gateway's machine: run it there, through the admin socket";
         return Err(ApiError::new(FailureCode::Forbidden, message));
     }
-    let Some(action) = operation.action else { return Ok(work.await?.response) };
-    let entry = Entry::new(&operation, action, caller, inputs);
+    let Some(action) = operation.action else {
+        let reading = async move {
+            // Freeing a large body takes time too.
+            drop(inputs);
+            work.await
+        };
+        return Ok(turn.run(Box::pin(reading)).await?.response);
+    };
     let mutation = async move {
-        let mutation_guard =
-            if operation.needs_store { admin.locks.take(admin.database()?, operation.locks).await } else { Vec::new() };
-        let outcome = work.await;
-        entry.log(outcome.as_ref().map(|done| done.access_key_id.clone()));
-        drop(mutation_guard);
+        let changing = async {
+            let locks = locks::needed(&operation, &caller);
+            let entry = Entry::new(&operation, action, caller, inputs);
+            let _guards = if operation.needs_store { admin.locks.take(admin.database()?, locks).await } else { Vec::new() };
+            let outcome = work.await;
+            entry.log(outcome.as_ref().map(|done| done.access_key_id.clone()));
+            ApiResult::Ok(outcome)
+        };
+        let outcome = turn.run(Box::pin(changing)).await?;
+        drop(turn);
         if operation.removes_bucket {
             admin.database()?.objects.wait_for_cache_expiry().await;
         }

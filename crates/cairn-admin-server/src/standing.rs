@@ -4,7 +4,7 @@ use cairn_admin_api::endpoints::{
     ChangeEntity, CreateConsoleLink, DeleteBucketConfig, DeleteEntity, DeletePublicPrefixes, ExpireKey, GetTenantLimits,
     GetUsage, MakeBucketPrivate, NarrowKey, RemovePerson, RevokeKey, SetBucketConfig, SetKeyState, SetPublicPrefixes,
 };
-use cairn_admin_api::{Endpoint as _, Operation};
+use cairn_admin_api::{Endpoint as _, FailureCode, Operation};
 use cairn_store::directory::{Demand, Gateway};
 use futures::future::BoxFuture;
 
@@ -32,16 +32,39 @@ const DEMANDS: [(&str, Demand); 15] = [
     (DeleteBucketConfig::OPERATION.name, Demand::Reduction),
 ];
 
-/// Checks a caller who is confined to the tenant with this name.
-pub(crate) async fn check(admin: &Admin, caller: &Caller, tenant: &str, operation: &Operation) -> ApiResult<()> {
+/// Checks a caller who is confined to the tenant with this name. `first_token` is their [`token_hash`] when the request arrived.
+pub(crate) async fn check(
+    admin: &Admin,
+    caller: &Caller,
+    first_token: Option<[u8; 32]>,
+    tenant: &str,
+    operation: &Operation,
+) -> ApiResult<()> {
     let directory = &admin.database()?.directory;
-    let token = match caller.token() {
-        Some(name) => tokens(admin).await?.and_then(|tokens| tokens.hash_of(name)),
-        None => None,
-    };
-    let plain = if operation.action.is_some() { Demand::Change } else { Demand::Read };
-    let demand = DEMANDS.iter().find(|(name, _)| *name == operation.name).map_or(plain, |(_, demand)| *demand);
+    let (token, demand) = (token_hash(admin, caller).await?, demand(operation));
+    // The request may have waited for its turn meanwhile. The console still revokes its temporary keys.
+    let has_ended = token != first_token || (token.is_none() && caller.token().is_some() && admin.tokens.get().is_some());
+    if has_ended && !(caller.is_in_console() && demand == Demand::Revocation) {
+        return Err(ApiError::new(FailureCode::Unauthenticated, "the token has been removed or replaced. Nothing was changed."));
+    }
     Ok(directory.admit(tenant, token, demand).await?)
+}
+
+pub(crate) fn demand(operation: &Operation) -> Demand {
+    let plain = if operation.action.is_some() { Demand::Change } else { Demand::Read };
+    DEMANDS.iter().find(|(name, _)| *name == operation.name).map_or(plain, |(_, demand)| *demand)
+}
+
+/// The limit on requests per second of the caller's tenant. A retired token is refused, so that it cannot fill the queues of a
+/// later tenant with the same name.
+pub(crate) async fn request_limit(admin: &Admin, caller: &Caller, tenant: &str) -> ApiResult<Option<u64>> {
+    let Ok(database) = admin.database() else { return Ok(None) };
+    Ok(database.directory.request_limit(tenant, token_hash(admin, caller).await?).await?)
+}
+
+pub(crate) async fn token_hash(admin: &Admin, caller: &Caller) -> ApiResult<Option<[u8; 32]>> {
+    let Some(name) = caller.token() else { return Ok(None) };
+    Ok(tokens(admin).await?.and_then(|tokens| tokens.hash_of(name)))
 }
 
 impl Gateway for Admin {

@@ -156,7 +156,7 @@ fn split(line: &str, start: usize) -> Found<'_> {
     found
 }
 
-/// Quotes a word for a shell if it needs that. The result has no control character.
+/// Quotes a word for a shell if it needs that. The result has no control or bidirectional character.
 pub fn quoted(word: &str) -> String {
     if !word.is_empty() && word.chars().all(|c| c.is_alphanumeric() || "/._-=:+,@".contains(c)) {
         return word.to_owned();
@@ -165,7 +165,7 @@ pub fn quoted(word: &str) -> String {
     for character in word.chars() {
         match character {
             '\'' => text += r"'\''",
-            _ if character.is_control() => {
+            _ if crate::escape::is_hidden(character) => {
                 for byte in character.to_string().bytes() {
                     let _ = write!(text, r"'$'\{byte:03o}''");
                 }

@@ -1,9 +1,11 @@
 //! Input that administrators write by hand: option values ([`value`]) and text, secret and PEM files ([`file`](mod@file)).
 //!
 //! Flags, environment variables, the configuration file and admin commands share these parsers, so a spelling that works in one
-//! place works in all of them. [`manual`] describes the options to shells and to `man`.
+//! place works in all of them. [`manual`] describes the options to shells and to `man`. [`escape`] makes
+//! names safe to show.
 
 pub mod command;
+pub mod escape;
 pub mod file;
 pub mod manual;
 pub mod suggest;

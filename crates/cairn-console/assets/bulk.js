@@ -9,7 +9,7 @@
 // data-while-running  a part of that report that goes when the work is interrupted
 // formaction          in that report: the operation that undoes this one, which gets its own preview
 
-import { fieldsOf, find, messageOf, notify, openPage, post } from "./page.js";
+import { escaped, fieldsOf, find, messageOf, notify, openPage, post } from "./page.js";
 
 const TYPING_PAUSE_MS = 300;
 
@@ -74,7 +74,8 @@ class Operation {
       this.listed.set(input, String(fields));
       // Without a list, the user can still type a name.
       const choices = await post(`/choices/${kind}`, fields).then((reply) => reply.choices ?? [], () => []);
-      if (this.listed.get(input) === String(fields)) input.list?.replaceChildren(...choices.map((name) => new Option("", name)));
+      const options = choices.map((name) => new Option(escaped(name) === name ? "" : escaped(name), name));
+      if (this.listed.get(input) === String(fields)) input.list?.replaceChildren(...options);
     });
   }
 

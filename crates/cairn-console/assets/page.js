@@ -23,6 +23,16 @@ const ZONE = new Intl.DateTimeFormat(undefined, { timeZoneName: "short" });
 /** Counts the pages that were requested for this document. Only the last one is shown. */
 let loads = 0;
 
+/** The characters of `cairn_config::escape::is_hidden`. */
+const HIDDEN = /[\p{Cc}\u00ad\u061c\u180e\u200b\u200e\u200f\u2028-\u202e\u2060-\u206f\ufeff\ufff9-\ufffb\u{e0000}-\u{e007f}]/gu;
+/** @type {Record<string, string>} */
+const SHORT_ESCAPES = { "\n": "\\n", "\r": "\\r", "\t": "\\t" };
+
+/** Shows hidden characters as escapes, as the server's pages do. @param {string} text @returns {string} */
+export function escaped(text) {
+  return text.replace(HIDDEN, (character) => SHORT_ESCAPES[character] ?? `\\u{${character.codePointAt(0)?.toString(16)}}`);
+}
+
 /** While `isNeeded` is set, other pages are loaded into this document, so that its scripts keep running. */
 export const residence = { isNeeded: false };
 
@@ -111,7 +121,7 @@ export function confirmed(action, question) {
     });
   }
   find("h2", HTMLElement, dialog).textContent = `${action}?`;
-  find("p", HTMLElement, dialog).textContent = question;
+  find("p", HTMLElement, dialog).textContent = escaped(question);
   find("[value=yes]", HTMLElement, dialog).textContent = action;
   dialog.returnValue = "";
   dialog.showModal();
@@ -120,7 +130,7 @@ export function confirmed(action, question) {
 
 /** @param {string} text @param {"good" | "bad" | "info"} tone @param {Element | null} [place] @returns {HTMLElement} */
 export function notify(text, tone, place) {
-  const notice = Object.assign(document.createElement("p"), { className: `notice ${tone}`, textContent: text });
+  const notice = Object.assign(document.createElement("p"), { className: `notice ${tone}`, textContent: escaped(text) });
   (place ?? find("#toast", HTMLElement)).replaceChildren(notice);
   if (tone === "good") setTimeout(() => notice.remove(), 5000);
   if (!place) notice.onclick = () => notice.remove();

@@ -1,7 +1,7 @@
 // Uploads chosen or dropped files and folders. A large file goes in parts, and cancelling it aborts its multipart upload.
 // The queue and its panel stay while the user opens other pages.
 
-import { RequestError, confirmed, find, messageOf, notify, post, refresh, residence } from "./page.js";
+import { RequestError, confirmed, escaped, find, messageOf, notify, post, refresh, residence } from "./page.js";
 
 const PART_BYTES = 8 * 1024 * 1024;
 const PARTS_MAX = 10_000;
@@ -151,7 +151,7 @@ class Uploads {
     this.running.add(controller);
     const row = find("li", HTMLElement, document.importNode(find("template", HTMLTemplateElement, this.panel).content, true));
     const [bar, state] = [find("progress", HTMLProgressElement, row), find("span", HTMLElement, row)];
-    find("bdi", HTMLElement, row).textContent = bar.ariaLabel = path;
+    find("bdi", HTMLElement, row).textContent = bar.ariaLabel = escaped(path);
     find("button", HTMLElement, row).onclick = () => controller.abort();
     find("ul", HTMLElement, this.panel).append(row);
     const key = decodeURIComponent(page.prefix ?? "") + path;

@@ -16,6 +16,7 @@ mod sessions;
 mod sign_in;
 pub mod sso;
 mod templates;
+mod trust;
 mod user;
 mod values;
 mod visit;
@@ -23,7 +24,7 @@ mod visit;
 use std::sync::Arc;
 
 use cairn_admin_server::Admin;
-use cairn_admin_server::network::{Attempts, TokenSource};
+use cairn_admin_server::network::{Attempts, ClientCas, TokenSource};
 use cairn_s3::{Handshake, S3Service};
 
 /// What the console serves, and how.
@@ -34,6 +35,8 @@ pub struct Settings {
     pub s3: S3Service,
     /// The admin API's tokens, if it has any.
     pub tokens: Option<TokenSource>,
+    /// The CAs of the admin API's client certificates, if it accepts any.
+    pub client_cas: Option<Arc<dyn ClientCas>>,
     /// Single sign-on, if it is configured.
     pub sso: Option<sso::SingleSignOn>,
     /// Where single sign-on counts its results.
@@ -50,6 +53,7 @@ pub struct Settings {
 pub struct Console {
     settings: Settings,
     sessions: sessions::Sessions,
+    trust: trust::Trust,
     attempts: Attempts,
     traffic: admin::traffic::History,
     repair: admin::safety::RepairTracker,
@@ -61,6 +65,7 @@ impl Console {
         let console = Arc::new(Self {
             settings,
             sessions: sessions::Sessions::default(),
+            trust: trust::Trust::default(),
             attempts: Attempts::default(),
             traffic: admin::traffic::History::default(),
             repair: admin::safety::RepairTracker::default(),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_admin_api::encode;
+use cairn_admin_server::Turn;
 use cairn_admin_server::connections::{self, HttpResponse};
 use cairn_jobs::{Registration, Runner};
 use cairn_s3::{Client, Connection, ConnectionCounts, TlsSession};
@@ -13,13 +14,16 @@ use http::{HeaderValue, Method, Request, StatusCode};
 use hyper::body::Incoming;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::reply::{self, Outcome, Problem, Reply};
 use crate::sign_in::{self, Identity, Realm};
 use crate::values::{Values, values};
 use crate::visit::{Fields, Visit};
-use crate::{Console, Settings, admin, bucket, templates, user};
+use crate::{Console, Settings, admin, bucket, templates, trust, user};
 
+/// A request whose session was verified earlier than this has waited, so it is verified again.
+const VERIFY_AGAIN_AFTER: Duration = Duration::from_millis(100);
 /// Excess connections wait in the kernel's backlog.
 const CONNECTIONS_MAX: usize = 256;
 /// Excess connections are closed, unless they come from a trusted proxy.
@@ -49,6 +53,8 @@ impl Console {
         Box::pin(async move {
             let (jobs, console) = (Runner::default(), self.clone());
             jobs.start(Registration::watcher("console-traffic", move |_| admin::traffic::record(console.clone())));
+            let console = self.clone();
+            jobs.start(Registration::watcher("console-sessions", move |_| trust::watch(console.clone())));
             if let Ok(database) = self.settings.admin.database() {
                 database.store.jobs().attach(&jobs);
             }
@@ -84,11 +90,12 @@ impl Console {
         let (parts, body) = request.into_parts();
         let client = Client::of(&self.settings.s3.shared().config, Some(peer), tls, &parts.headers);
         let mut visit = Visit { console: self, peer, tls, client, parts, fields: Fields::default() };
-        let mut session = Session::default();
-        let outcome = Box::pin(route(&mut visit, body, &mut session)).await;
+        let (mut session, mut turn) = (Session::default(), Turn::default());
+        let outcome = Box::pin(route(&mut visit, body, &mut session, &mut turn)).await;
         let in_path = visit.parts.uri.path().strip_prefix("/admin/buckets/").and_then(|rest| rest.split_once('/'));
         let tenant = in_path.map(|(tenant, _)| tenant).or(visit.fields.typed("tenant"));
-        let mut response = reply::respond(outcome, &shared_values(&visit, session).erased(), tenant, visit.is_get());
+        let rendering = async { reply::respond(outcome, &shared_values(&visit, session).erased(), tenant, visit.is_get()) };
+        let mut response = turn.run(Box::pin(rendering)).await;
         for (name, value) in HEADERS {
             response.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));
         }
@@ -125,7 +132,7 @@ pub fn sign_in_values(settings: &Settings) -> impl Values {
     values! { tokens: settings.tokens.is_some(), sso: settings.sso.is_some() }
 }
 
-async fn route(visit: &mut Visit, body: Incoming, session: &mut Session) -> Outcome {
+async fn route(visit: &mut Visit, body: Incoming, session: &mut Session, turn: &mut Turn) -> Outcome {
     let uri = visit.parts.uri.clone();
     let segments = segments(uri.path());
     if let (true, ["assets", _, name]) = (visit.is_get(), segments.as_slice()) {
@@ -149,6 +156,7 @@ async fn route(visit: &mut Visit, body: Incoming, session: &mut Session) -> Outc
     }
     let is_overview = realm == Realm::Admin && visit.is_get() && segments.is_empty();
     let Some(identity) = sign_in::identify(visit, realm, is_overview).await? else { return signed_out(visit, realm) };
+    let verified = Instant::now();
     // A person has another name in each tenant, so a tab acts only on the tenant that it shows. A download cannot set a header.
     let shown = visit.header("x-cairn-identity").or_else(|| visit.fields.typed("page_identity"));
     if shown.is_some_and(|shown| shown != identity.owner.name()) {
@@ -168,14 +176,32 @@ async fn route(visit: &mut Visit, body: Incoming, session: &mut Session) -> Outc
         None
     };
     let visit = &*visit;
-    let sessions = [Some(&*session.identity.insert(identity)), session.other.as_ref()];
+    let identity = &*session.identity.insert(identity);
+    // S3 admits the requests about objects, which can take long. Taking access away waits behind no page (M2).
+    let is_urgent =
+        !visit.is_get() && matches!(segments, ["keys", "revoke" | "disable"] | ["people", "remove"] | ["buckets", "private"]);
+    if !is_urgent && !address.as_ref().is_some_and(|address| address.works_on_objects(visit.is_get())) {
+        *turn = identity.page_turn(visit).await?;
+    }
+    // Either session may have ended while the request waited for its form or its turn (K4).
+    if !is_overview && verified.elapsed() >= VERIFY_AGAIN_AFTER {
+        if sign_in::identify(visit, realm, false).await?.is_none() {
+            return signed_out(visit, realm);
+        }
+        if session.other.is_some() {
+            session.other = sign_in::identify_other(visit, realm, identity, false).await;
+        }
+    }
+    let sessions = [Some(identity), session.other.as_ref()];
     let user = sessions.iter().flatten().find_map(|found| found.key.clone()).map(|key| user::User::new(visit, key));
     let administrator = sessions.iter().flatten().find_map(|found| admin::Administrator::of(visit, found));
     // `identify` has verified that the URL's own session opens its realm, and that session comes first.
     match (address, realm, user, administrator) {
-        (Some(address), _, user, administrator) => Box::pin(bucket::route(visit, address, user, administrator, data)).await,
-        (None, Realm::Admin, _, Some(administrator)) => Box::pin(administrator.route(segments)).await,
-        (None, Realm::Key, Some(user), _) => user.route(segments).await,
+        (Some(address), _, user, administrator) => {
+            turn.run(Box::pin(bucket::route(visit, address, user, administrator, data))).await
+        }
+        (None, Realm::Admin, _, Some(administrator)) => turn.run(Box::pin(administrator.route(segments))).await,
+        (None, Realm::Key, Some(user), _) => turn.run(Box::pin(user.route(segments))).await,
         _ => signed_out(visit, realm),
     }
 }

@@ -8,13 +8,14 @@ use aws_lc_rs::hmac;
 use cairn_admin_server::Database;
 use cairn_catalog::notes::{CONSOLE_SESSIONS, Note};
 use cairn_disk::Random;
+use cairn_store::console_sessions::{KEY_SHARDS, PEOPLE_SHARDS, shard};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::reply::{Outcome, Problem};
 use crate::sso::person::Person;
 
-/// An unreadable note has no records, so its users sign in again.
+/// An unreadable note has no records, so its users sign in again. `cairn_store::console_sessions` reads some of their fields too.
 const NOTE: Note<Vec<Record>> = CONSOLE_SESSIONS.json();
 pub const SESSION_SECONDS: u64 = 8 * 3600;
 pub const LINK_SECONDS: u64 = 5 * 60;
@@ -22,14 +23,10 @@ pub const LINK_SECONDS: u64 = 5 * 60;
 const CLOCK_SKEW_SECONDS: u64 = cairn_s3::auth::CLOCK_SKEW_SECONDS_MAX;
 const RECORDS_PER_OWNER_MAX: usize = 32;
 const RECORDS_PER_NOTE_MAX: usize = 1024;
-/// The shards below this number hold the sessions of keys.
+/// The shard of the store's administrators, unless they use single sign-on.
 const ADMIN_SHARD: u8 = 64;
 /// The shard in this gateway's memory, for administrators who sign in while the catalog is unavailable.
 const LOCAL_SHARD: u8 = 65;
-/// The first of the shards of people and of tenants' tokens. They cannot crowd out a store administrator's session, and older
-/// gateways, which would discard a note with such a record, never read them.
-const PEOPLE_SHARD: u8 = 66;
-const PEOPLE_SHARDS: u8 = 64;
 /// Much shorter than a failover, so that the overview stays usable during one.
 const CATALOG_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -63,12 +60,11 @@ impl Owner {
     }
 
     fn shard(&self) -> u8 {
-        let hash = self.name().bytes().fold(0, u8::wrapping_add);
         match self {
-            Self::Key(_) => hash % ADMIN_SHARD,
+            Self::Key(_) => shard(&KEY_SHARDS, self.name()),
             Self::Caller(_) => ADMIN_SHARD,
             Self::Token(name) if cairn_admin_api::tokens::tenant_of(name).is_none() => ADMIN_SHARD,
-            Self::Token(_) | Self::Person(_) => PEOPLE_SHARD + hash % PEOPLE_SHARDS,
+            Self::Token(_) | Self::Person(_) => shard(&PEOPLE_SHARDS, self.name()),
         }
     }
 }
@@ -85,6 +81,22 @@ pub struct Record {
     expires: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub opened: Option<OpenBucket>,
+    #[serde(flatten)]
+    pub basis: Basis,
+}
+
+/// What else ends a session. Release 0.6.0 ignores these fields, and drops them when it rewrites a note.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Basis {
+    /// What a gateway must accept. See `trust.rs`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub anchor: Option<String>,
+    /// When the client certificate expires, in Unix seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub not_after: Option<u64>,
+    /// The tenant that the session is confined to. Its suspension ends the session.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
 }
 
 /// The bucket that an administrator has opened last (ADR 77). Its key may have ended.
@@ -112,8 +124,8 @@ impl Record {
     fn new(ticket: &str, new: &NewRecord<'_>, now: u64) -> Self {
         let proof = new.proof.map(|proof| tag(ticket, proof.as_bytes()));
         let (id, credential) = (tag(ticket, b"id"), tag(ticket, new.credential));
-        let record = Self { id, owner: new.owner.clone(), credential, proof, expires: 0, opened: None };
-        Self { expires: now + record.lifetime(), ..record }
+        let record = Self { id, owner: new.owner.clone(), credential, proof, expires: 0, opened: None, basis: new.basis.clone() };
+        Self { expires: (now + record.lifetime()).min(new.basis.not_after.unwrap_or(u64::MAX)), ..record }
     }
 
     pub fn is_link(&self) -> bool {
@@ -141,6 +153,7 @@ pub struct NewRecord<'a> {
     pub owner: &'a Owner,
     pub credential: &'a [u8],
     pub proof: Option<&'a str>,
+    pub basis: &'a Basis,
 }
 
 #[derive(Default)]
@@ -198,6 +211,25 @@ impl Sessions {
         self.change(database, shard, |records| records.extract_if(.., |record| record.id == id).next().map(drop)).await
     }
 
+    /// Removes the records that `ends` selects from this gateway's memory.
+    pub fn remove_local(&self, ends: impl Fn(&Record) -> bool) {
+        self.local.lock().retain(|record| !ends(record));
+    }
+
+    /// Removes the records that `ends` selects from the notes in which a record can have an anchor.
+    pub async fn remove_anchored(&self, database: &Database, ends: &(dyn Fn(&Record) -> bool + Sync)) -> Outcome<()> {
+        let remove = |records: &mut Vec<Record>| {
+            let count = records.len();
+            records.retain(|record| !ends(record));
+            (records.len() < count).then_some(())
+        };
+        for shard in std::iter::once(ADMIN_SHARD).chain(PEOPLE_SHARDS) {
+            self.change(database, shard, remove).await?;
+        }
+        self.last_read.lock().retain(|record| !ends(record));
+        Ok(())
+    }
+
     /// Replaces a session's open bucket. A session that has ended stays so.
     pub async fn set_opened(&self, database: &Database, ticket: &str, opened: Option<OpenBucket>) -> Outcome<()> {
         let Some(shard) = shard_of(ticket) else { return Ok(()) };
@@ -252,7 +284,11 @@ fn insert(records: &mut Vec<Record>, new: Record, now: u64) {
 }
 
 fn shard_of(ticket: &str) -> Option<u8> {
-    ticket.split_once('.')?.0.parse().ok().filter(|shard| *shard < PEOPLE_SHARD + PEOPLE_SHARDS)
+    ticket.split_once('.')?.0.parse().ok().filter(|shard| *shard < PEOPLE_SHARDS.end)
+}
+
+pub fn is_in_catalog(ticket: &str) -> bool {
+    shard_of(ticket) != Some(LOCAL_SHARD)
 }
 
 /// A hash that only the holder of the ticket can compute.
@@ -278,7 +314,16 @@ mod tests {
     const NOW: u64 = 1_800_000_000;
 
     fn record(key: &str, proof: Option<&str>, now: u64) -> Record {
-        Record::new("1.ticket", &NewRecord { owner: &Owner::Key(key.to_owned()), credential: b"secret", proof }, now)
+        let (owner, basis) = (&Owner::Key(key.to_owned()), &Basis::default());
+        Record::new("1.ticket", &NewRecord { owner, credential: b"secret", proof, basis }, now)
+    }
+
+    /// K4.
+    #[test]
+    fn a_session_expires_with_its_certificate() {
+        let (owner, basis) = (&Owner::Caller(String::new()), &Basis { not_after: Some(NOW + 60), ..Basis::default() });
+        let record = Record::new("64.ticket", &NewRecord { owner, credential: b"", proof: Some("proof"), basis }, NOW);
+        assert!(record.is_current(NOW + 59) && !record.is_current(NOW + 60));
     }
 
     /// K4.
@@ -317,7 +362,8 @@ mod tests {
             r#""credential":"2e","proof":null,"expires":9},{"id":"1f","owner":{"Person":{"id":"p","name":"P","#,
             r#""is_store_administrator":false,"membership":["team","write"],"tenants":["team"],"seconds":60}},"#,
             r#""credential":"2e","proof":null,"expires":9},{"id":"1f","owner":{"Token":"t"},"credential":"2e","#,
-            r#""proof":"3d","expires":9,"opened":{"tenant":"team","bucket":"b","key":"k","credential":"4c"}}]"#
+            r#""proof":"3d","expires":9,"opened":{"tenant":"team","bucket":"b","key":"k","credential":"4c"},"#,
+            r#""anchor":"ca 5b","not_after":9,"tenant":"team"}]"#
         );
         cairn_testkit::notes::assert_stable(|| NOTE.of(66), "console/sessions/66", text).await;
     }

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use cairn_admin_api::ConsoleLink;
-use cairn_admin_server::console::{Viewer, stored_access};
+use cairn_admin_server::console::{LinkHolder, Viewer, stored_access};
 use cairn_admin_server::network::{Tokens, Verdict};
-use cairn_admin_server::{Authority, LinkIssuer, connections};
+use cairn_admin_server::{Authority, LinkIssuer, Turn, connections};
 use cairn_s3::SourceAddress;
 use cairn_s3::http::service::CONSOLE_COOKIE;
 use cairn_store::api::AccessKey;
@@ -20,8 +20,9 @@ use tokio::time::Instant;
 
 use crate::Console;
 use crate::reply::{Outcome, Problem, Reply};
-use crate::sessions::{self, LINK_SECONDS, NewRecord, OpenBucket, Owner, Record};
+use crate::sessions::{self, Basis, LINK_SECONDS, NewRecord, OpenBucket, Owner, Record};
 use crate::sso::person::Person;
+use crate::trust;
 use crate::values::{Values, values};
 use crate::visit::Visit;
 
@@ -71,9 +72,20 @@ pub struct Identity {
     pub opened: Option<OpenBucket>,
     /// What the owner's records are bound to.
     credential: Vec<u8>,
+    basis: Basis,
 }
 
 impl Identity {
+    fn of_token(name: &str, hash: [u8; 32]) -> Self {
+        let (anchor, tenant) = (Some(trust::token_anchor(name, &hash)), cairn_admin_api::tokens::tenant_of(name));
+        let basis = Basis { anchor, tenant, not_after: None };
+        Self { owner: Owner::Token(name.to_owned()), key: None, opened: None, credential: hash.to_vec(), basis }
+    }
+
+    fn without_key(owner: Owner) -> Self {
+        Self { owner, key: None, opened: None, credential: Vec::new(), basis: Basis::default() }
+    }
+
     /// The session's caller in the admin API.
     pub fn viewer(&self) -> Option<Viewer> {
         match &self.owner {
@@ -81,6 +93,16 @@ impl Identity {
             Owner::Token(name) | Owner::Caller(name) => Some(Viewer::Administrator(name.clone())),
             Owner::Person(person) => Some(Viewer::Person { id: person.id.clone(), authority: person.authority()? }),
         }
+    }
+
+    /// Waits for the other pages of the session's tenant, and for its limit on requests.
+    pub async fn page_turn(&self, visit: &Visit) -> Outcome<Turn> {
+        let admin = &visit.console.settings.admin;
+        Ok(match (self.viewer(), &self.key) {
+            (Some(viewer), _) => cairn_admin_server::console::page_turn(admin, visit.peer, &viewer).await?,
+            (None, Some(key)) => admin.key_page_turn(key).await?,
+            (None, None) => Turn::default(),
+        })
     }
 
     /// The sets of pages that the session opens.
@@ -133,8 +155,8 @@ pub async fn start_session(visit: &Visit, owner: Owner) -> Outcome {
 async fn open_session(visit: &Visit, identity: Identity) -> Outcome {
     let (console, database, realms) = (&visit.console, visit.database()?, identity.realms());
     let proof = sessions::secret(&*database.random);
-    let new = NewRecord { owner: &identity.owner, credential: &identity.credential, proof: Some(&proof) };
-    let ticket = console.sessions.create(database, new, console.now()).await?;
+    let turn = identity.page_turn(visit).await?;
+    let ticket = turn.run(Box::pin(console.store_record(&identity, Some(&proof)))).await?;
     let names: Vec<_> = realms.iter().map(|realm| realm.name()).collect();
     tracing::info!(from = %visit.address(), realm = names.join(","), owner = identity.owner.name(), "console: signed in");
     let body = json!({ "proof": proof, "realms": names, "location": identity.home() });
@@ -182,6 +204,9 @@ async fn verify(visit: &Visit, realm: Realm, proof_header: &str, allows_stale: b
     let proof = visit.header(proof_header).unwrap_or_default();
     let is_valid = |record: &Record| !record.is_link() && (visit.is_get() || record.has_proof(ticket, proof));
     let Some(record) = record.filter(is_valid) else { return Ok(None) };
+    if !visit.console.trusts(&record, sessions::is_in_catalog(ticket)).await? {
+        return Ok(None);
+    }
     let identity = visit.console.identity(record.owner.clone()).await?;
     if let Some(Identity { owner: Owner::Person(person), key, .. }) = &identity {
         let lookup = visit.database()?.directory.person(key.as_ref().map(|key| key.tenant), &person.id);
@@ -256,12 +281,7 @@ async fn by_token(visit: &Visit) -> Outcome<Identity> {
         cairn_config::file::before_comment(visit.fields.required("token")?).split_whitespace().next_back().unwrap_or_default();
     let found = visit.console.tokens().await?.and_then(|tokens| {
         let name = tokens.find(sent.as_bytes())?;
-        Some(Identity {
-            owner: Owner::Token(name.to_owned()),
-            key: None,
-            opened: None,
-            credential: tokens.hash_of(name)?.to_vec(),
-        })
+        Some(Identity::of_token(name, tokens.hash_of(name)?))
     });
     found.ok_or_else(|| refuse(visit, "This is not an admin token of this gateway. Access keys do not work here."))
 }
@@ -269,11 +289,13 @@ async fn by_token(visit: &Visit) -> Outcome<Identity> {
 async fn by_link(visit: &Visit) -> Outcome<Identity> {
     let (console, database, ticket) = (&visit.console, visit.database()?, visit.fields.required("link")?);
     if let Some(record) = console.sessions.find(database, ticket, console.now(), false).await?.filter(Record::is_link)
+        && console.trusts(&record, sessions::is_in_catalog(ticket)).await?
         && let Some(identity) = console.identity(record.owner.clone()).await?
         && record.has_credential(ticket, &identity.credential)
         && console.sessions.remove(database, ticket).await?
     {
-        return Ok(identity);
+        // Only the link's record knows the CA and the expiry of a certificate.
+        return Ok(if record.basis.anchor.is_some() { Identity { basis: record.basis, ..identity } } else { identity });
     }
     Err(refuse(visit, "This link has expired or was already used. Run \"cairn admin console\" for a new one."))
 }
@@ -306,7 +328,9 @@ fn credential_of(key: &AccessKey) -> Vec<u8> {
 }
 
 fn with_key(owner: Owner, key: Arc<AccessKey>) -> Identity {
-    Identity { owner, credential: credential_of(&key), key: Some(key), opened: None }
+    let is_store_administrator = matches!(&owner, Owner::Person(person) if person.is_store_administrator);
+    let basis = Basis { tenant: (!is_store_administrator).then(|| key.tenant_name.to_string()), ..Basis::default() };
+    Identity { owner, credential: credential_of(&key), key: Some(key), opened: None, basis }
 }
 
 impl Console {
@@ -321,31 +345,57 @@ impl Console {
 
     /// Looks up an owner's current credential. `None` if it has ended.
     async fn identity(&self, owner: Owner) -> Outcome<Option<Identity>> {
-        let credential = match &owner {
-            Owner::Key(id) => return Ok(self.find_key(id).await?.map(|key| with_key(owner, key))),
-            Owner::Person(_) if self.settings.sso.is_none() => None,
-            Owner::Person(Person { id, membership: Some((_, access)), .. }) => {
-                let key = self.find_key(id).await?.filter(|key| key.grants == session_grants(stored_access(*access)));
-                return Ok(key.map(|key| with_key(owner, key)));
+        match &owner {
+            Owner::Key(id) => Ok(self.find_key(id).await?.map(|key| with_key(owner, key))),
+            Owner::Token(name) => {
+                Ok(self.tokens().await?.and_then(|tokens| tokens.hash_of(name)).map(|hash| Identity::of_token(name, hash)))
             }
-            Owner::Token(name) => self.tokens().await?.and_then(|tokens| tokens.hash_of(name)).map(Vec::from),
-            Owner::Person(_) | Owner::Caller(_) => Some(Vec::new()),
-        };
-        Ok(credential.map(|credential| Identity { owner, key: None, opened: None, credential }))
+            Owner::Caller(_) => Ok(Some(Identity::without_key(owner))),
+            Owner::Person(Person { id, membership, .. }) => {
+                let Some(sso) = &self.settings.sso else { return Ok(None) };
+                let mut identity = if let Some((_, access)) = membership {
+                    let key = self.find_key(id).await?.filter(|key| key.grants == session_grants(stored_access(*access)));
+                    let Some(key) = key else { return Ok(None) };
+                    with_key(owner, key)
+                } else {
+                    Identity::without_key(owner)
+                };
+                identity.basis.anchor = Some(sso.anchor());
+                Ok(Some(identity))
+            }
+        }
     }
 
-    async fn link(&self, owner: Owner) -> Outcome<ConsoleLink> {
-        let identity = self.identity(owner).await?.ok_or_else(|| Problem::forbidden("the token was removed"))?;
-        let new = NewRecord { owner: &identity.owner, credential: &identity.credential, proof: None };
-        let ticket = self.sessions.create(self.settings.admin.database()?, new, self.now()).await?;
+    /// Stores a session, or a link if there is no `proof`. Returns its ticket.
+    async fn store_record(&self, identity: &Identity, proof: Option<&str>) -> Outcome<String> {
+        self.prepare_anchor(identity.basis.anchor.as_deref()).await?;
+        let new = NewRecord { owner: &identity.owner, credential: &identity.credential, proof, basis: &identity.basis };
+        self.sessions.create(self.settings.admin.database()?, new, self.now()).await
+    }
+
+    async fn link(&self, holder: LinkHolder) -> Outcome<ConsoleLink> {
+        let identity = match holder {
+            LinkHolder::Local(uid) => Identity::without_key(Owner::Caller(format!("uid {uid}"))),
+            LinkHolder::Token(name) => {
+                self.identity(Owner::Token(name)).await?.ok_or_else(|| Problem::forbidden("the token was removed"))?
+            }
+            LinkHolder::Certificate(certificate) => {
+                let (owner, cas) = (Owner::Caller(format!("certificate {certificate}")), self.settings.client_cas.clone());
+                let issuer = tokio::task::spawn_blocking(move || cas?.issuer(&certificate)).await.map_err(Problem::internal)?;
+                let (ca, not_after) =
+                    issuer.ok_or_else(|| Problem::forbidden("the client certificate has expired, or its CA was replaced"))?;
+                let basis = Basis { anchor: Some(trust::ca_anchor(&ca)), not_after: Some(not_after), tenant: None };
+                Identity { basis, ..Identity::without_key(owner) }
+            }
+        };
+        let ticket = self.store_record(&identity, None).await?;
         let url = format!("{}{}#{ticket}", self.settings.url, Realm::Admin.sign_in_page());
         Ok(ConsoleLink { url, expires_in_seconds: LINK_SECONDS })
     }
 }
 
 impl LinkIssuer for Console {
-    fn issue(&self, name: String, is_token: bool) -> BoxFuture<'_, Result<ConsoleLink, String>> {
-        let owner = if is_token { Owner::Token(name) } else { Owner::Caller(name) };
-        Box::pin(async move { self.link(owner).await.map_err(|problem| problem.message) })
+    fn issue(&self, holder: LinkHolder) -> BoxFuture<'_, Result<ConsoleLink, String>> {
+        Box::pin(async move { self.link(holder).await.map_err(|problem| problem.message) })
     }
 }

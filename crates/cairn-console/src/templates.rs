@@ -1,10 +1,15 @@
 //! The templates and assets, which are compiled into the binary. Every value in a template is escaped for HTML (K5).
+//!
+//! A value's hidden characters become visible escapes too. One that the browser sends back needs the filter `exact` or `url`.
 
+use std::borrow::Cow;
+use std::fmt::Write as _;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::LazyLock;
 
+use cairn_config::escape;
 use http::header::CACHE_CONTROL;
-use minijinja::{AutoEscape, Environment, State, UndefinedBehavior, Value, context};
+use minijinja::{AutoEscape, Environment, HtmlEscape, State, UndefinedBehavior, Value, context};
 
 use crate::reply::{self, Outcome, Problem, Reply};
 
@@ -37,6 +42,14 @@ static ENVIRONMENT: LazyLock<Result<Environment<'static>, minijinja::Error>> = L
 fn environment() -> Result<Environment<'static>, minijinja::Error> {
     let mut environment = Environment::new();
     environment.set_auto_escape_callback(|_| AutoEscape::Html);
+    environment.set_formatter(|out, state, value| match value.as_str().filter(|_| !value.is_safe()).map(escape::line) {
+        Some(Cow::Owned(shown)) => minijinja::escape_formatter(out, state, &Value::from(shown)),
+        _ => minijinja::escape_formatter(out, state, value),
+    });
+    environment.add_filter("exact", exact);
+    environment.add_filter("document", |text: Option<&str>| verbatim(&escape::document(text.unwrap_or_default())));
+    environment
+        .add_filter("content", |text: &str| verbatim(&escape::except(text.trim_start_matches('\u{feff}'), &['\n', '\r', '\t'])));
     // The admin API and S3 leave out what is not set, so a render cannot tell that from an unknown field. The tests reject those.
     environment.set_undefined_behavior(UndefinedBehavior::Chainable);
     environment.add_filter("bytes", cairn_admin_client::bytes);
@@ -45,8 +58,10 @@ fn environment() -> Result<Environment<'static>, minijinja::Error> {
     environment.add_filter("minute", cairn_admin_client::minute);
     environment.add_filter("url", cairn_admin_api::encode);
     let viewer = |state: &State| state.lookup("viewer").unwrap_or_default();
-    environment
-        .add_filter("commands", move |state: &State, text: &str, tenant: Option<&str>| commands(&viewer(state), tenant, text));
+    // Advice has line feeds for a terminal.
+    environment.add_filter("commands", move |state: &State, text: &str, tenant: Option<&str>| {
+        commands(&viewer(state), tenant, text).replace('\n', " ")
+    });
     environment.add_filter("sentence", move |state: &State, text: &str, tenant: Option<&str>| {
         commands(&viewer(state), tenant, &sentence(text))
     });
@@ -59,6 +74,27 @@ fn environment() -> Result<Environment<'static>, minijinja::Error> {
         environment.add_template(name, source)?;
     }
     Ok(environment)
+}
+
+/// Escapes text only for HTML.
+fn verbatim(text: &str) -> Value {
+    let mut html = String::new();
+    for character in HtmlEscape(text).to_string().chars() {
+        // HTML reads the reference to a C1 control character as a character of Windows-1252.
+        if escape::is_hidden(character) && !character.is_control() {
+            let _ = write!(html, "&#x{:x};", u32::from(character));
+        } else {
+            html.push(character);
+        }
+    }
+    Value::from_safe_string(html)
+}
+
+fn exact(value: Value) -> Value {
+    match value.as_str() {
+        Some(text) if !value.is_safe() => verbatim(text),
+        _ => value,
+    }
 }
 
 pub fn render(name: &str, values: &Value, shared: &Value) -> Outcome<String> {

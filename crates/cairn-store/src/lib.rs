@@ -52,7 +52,7 @@ mod upgrade;
 
 pub use config::{LifecycleConfig, StoreConfig};
 pub use databases::Databases;
-pub use identity::{administration, directory, entities, key_shares, secrets, standing};
+pub use identity::{administration, console_sessions, directory, entities, key_shares, secrets, standing};
 pub use objects::import::StagedBody;
 pub use objects::lifecycle::LifecycleStatus;
 pub use objects::rewind::{Rewind, RewindAction, RewindStep, restoring_copy};

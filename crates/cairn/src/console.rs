@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use cairn_admin_server::network::TokenSource;
+use cairn_admin_server::network::{self, ClientCas, TokenSource};
 use cairn_admin_server::{Admin, PublicUrl};
 use cairn_console::sso::{SignOnCounts, SingleSignOn};
 use cairn_console::{Console, Settings};
@@ -23,6 +23,8 @@ pub struct Bound {
     url: String,
     sso: Option<SingleSignOn>,
     is_published_on_localhost: bool,
+    tokens: Option<TokenSource>,
+    client_cas: Option<Arc<dyn ClientCas>>,
 }
 
 /// Binds the console's address. Call it after the other listeners are bound, which may be configured with its default port.
@@ -53,17 +55,22 @@ pub async fn bind(options: &ServeOptions) -> Result<Option<Bound>, ServeError> {
         }
         let direct = || PublicUrl::of_listener(address, options.tls_cert.is_some(), &[]);
         let url = options.console.url.clone().unwrap_or_else(direct).origin();
-        Bound { listener, url, sso, is_published_on_localhost }
+        Bound { listener, url, sso, is_published_on_localhost, tokens: None, client_cas: None }
     }))
 }
 
 impl Bound {
+    /// Lets administrators have sessions with the credentials that the admin API accepts.
+    pub fn with_credentials_of(self, admin_api: Option<&network::Settings>) -> Self {
+        let Some(settings) = admin_api else { return self };
+        Self { tokens: settings.tokens.clone(), client_cas: settings.client_cas.clone(), ..self }
+    }
+
     /// Serves the console until `stop` is true. Returns its URL and its task.
     pub fn start(
         self,
         admin: &Arc<Admin>,
         s3: &S3Service,
-        tokens: Option<TokenSource>,
         sign_ons: Arc<SignOnCounts>,
         tls: Option<Arc<Certificates>>,
         stop: watch::Receiver<bool>,
@@ -72,7 +79,8 @@ impl Bound {
         let console = Console::new(Settings {
             admin: admin.clone(),
             s3: s3.clone(),
-            tokens,
+            tokens: self.tokens,
+            client_cas: self.client_cas,
             sso: self.sso,
             sign_ons,
             tls,

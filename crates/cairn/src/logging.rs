@@ -12,13 +12,15 @@ use std::os::fd::{AsFd as _, BorrowedFd};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use cairn_config::escape;
 use cairn_metrics::Exposition;
 use cairn_types::AUDIT_LOG;
 use clap::ValueEnum;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt::MakeWriter;
-use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 
 pub use self::queue::Log;
@@ -98,11 +100,13 @@ pub fn expose(exposition: &mut Exposition) {
 }
 
 /// The subscriber's output. It gets each event in one write, and reports no error, because the subscriber would then panic.
-struct Events(Log);
+struct Events(Log, LogFormat);
 
 impl Write for Events {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        write(self.0, line.to_vec());
+        // A line of text can have colours, so `EscapedFields` has escaped it.
+        let is_json = self.1 == LogFormat::Json;
+        write(self.0, if is_json { escape::json(&String::from_utf8_lossy(line)).as_bytes().to_vec() } else { line.to_vec() });
         Ok(line.len())
     }
 
@@ -115,11 +119,22 @@ impl MakeWriter<'_> for Events {
     type Writer = Self;
 
     fn make_writer(&self) -> Self {
-        Self(self.0)
+        Self(self.0, self.1)
     }
 
     fn make_writer_for(&self, event: &tracing::Metadata<'_>) -> Self {
-        Self(if event.target() == AUDIT_LOG { Log::Audit } else { self.0 })
+        Self(if event.target() == AUDIT_LOG { Log::Audit } else { self.0 }, self.1)
+    }
+}
+
+/// Formats the message and the fields of an event, so that no name in them can forge a line or control a terminal.
+struct EscapedFields;
+
+impl<'writer> FormatFields<'writer> for EscapedFields {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'writer>, fields: R) -> std::fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&escape::line(&text))
     }
 }
 
@@ -153,9 +168,9 @@ impl LogFormat {
         let filter = cairn_config::variable("CAIRN_LOG").map(|filter| EnvFilter::try_new(with_audit_log(&filter))).transpose();
         let invalid = filter.as_ref().err().map(ToString::to_string);
         let filter = filter.ok().flatten().unwrap_or_else(|| DEFAULT_FILTER.into());
-        let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(Events(Log::General)).with_target(false);
+        let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(Events(Log::General, self)).with_target(false);
         match self {
-            Self::Text => log.with_ansi(std::io::stderr().is_terminal()).init(),
+            Self::Text => log.with_ansi(std::io::stderr().is_terminal()).fmt_fields(EscapedFields).init(),
             Self::Json => {
                 log.json().flatten_event(true).init();
                 self.log_panics();
@@ -213,11 +228,11 @@ impl LogFormat {
     fn line(self, level: &str, text_prefix: &str, message: &str) -> String {
         let message = cairn_config::command::complete(message);
         if self == Self::Text {
-            return format!("{text_prefix}{message}");
+            return format!("{text_prefix}{}", escape::lines(&message));
         }
         let mut timestamp = String::new();
         let _ = SystemTime.format_time(&mut Writer::new(&mut timestamp));
-        serde_json::json!({ "timestamp": timestamp, "level": level, "message": message }).to_string()
+        escape::json(&serde_json::json!({ "timestamp": timestamp, "level": level, "message": message }).to_string()).into_owned()
     }
 }
 
@@ -240,6 +255,22 @@ mod tests {
         let line: serde_json::Value = serde_json::from_slice(&child.output().unwrap().stderr).unwrap();
         let message = line["message"].as_str().unwrap();
         assert!(line["level"] == "ERROR" && message.contains("logging.rs") && message.ends_with("two\nlines"), "{line}");
+    }
+
+    #[test]
+    fn a_name_cannot_forge_a_line_or_control_a_terminal() {
+        let name = "a\n\u{9b}\u{202e}";
+        if let Ok(format) = std::env::var("CAIRN_TEST_FORMAT") {
+            LogFormat::from_str(&format, true).unwrap().install();
+            tracing::warn!(%name, "{name}");
+            return;
+        }
+        for (format, shown) in [("text", r"a\n\u{9b}\u{202e}"), ("json", r"a\n\u009b\u202e")] {
+            let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+            child.args(["a_name_cannot_forge_a_line", "--nocapture"]).env("CAIRN_TEST_FORMAT", format).env_remove("CAIRN_LOG");
+            let log = String::from_utf8(child.output().unwrap().stderr).unwrap();
+            assert_eq!((log.lines().count(), log.matches(shown).count()), (1, 2), "{log}");
+        }
     }
 
     /// What the child process of the next test does.

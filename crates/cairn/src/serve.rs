@@ -104,7 +104,7 @@ async fn serve(options: ServeOptions, manifests: Option<Startup>) -> Result<(), 
     let health = bind(options.monitoring.health_listen, options.sources.name("health.listen")).await?;
     let admin_listener = bind(options.admin_api.listen, options.sources.name("admin_api.listen")).await?;
     let console = crate::console::bind(&options).await?;
-    let admin_tokens = admin_api.as_ref().and_then(|settings| settings.tokens.clone());
+    let console = console.map(|bound| bound.with_credentials_of(admin_api.as_ref()));
     let telemetry = Telemetry::start(&admin, &certificates, metrics);
     let administration = Listeners::start(&admin, &data.path, health, admin_api.zip(admin_listener)).map_err(ServeError)?;
     let engines = async {
@@ -179,8 +179,7 @@ async fn serve(options: ServeOptions, manifests: Option<Startup>) -> Result<(), 
     service.set_health(cairn_admin_server::Probes::new(admin.clone()));
     telemetry.metrics.serving(service.clone(), placement);
     let (stop, stopped) = watch::channel(false);
-    let console = console
-        .map(|bound| bound.start(&admin, &service, admin_tokens, telemetry.metrics.sign_ons(), tls.clone(), stopped.clone()));
+    let console = console.map(|bound| bound.start(&admin, &service, telemetry.metrics.sign_ons(), tls.clone(), stopped.clone()));
     let mut server = Server::new(service);
     let is_tls = tls.is_some();
     if let Some(tls) = tls {

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_admin_server::network::{PlainHttpResponse, require_tls};
+use cairn_admin_server::network::{ClientCas, ClientCertificate, PlainHttpResponse, fingerprint, require_tls};
 use cairn_config::file::read_pem;
 use cairn_jobs::Registration;
 use cairn_metrics::Counter;
@@ -75,6 +75,8 @@ struct State {
     config: Arc<ServerConfig>,
     /// The start and end of the certificate's validity in Unix seconds, if they could be parsed.
     validity: Option<(u64, u64)>,
+    /// The CAs with which `config` verifies clients.
+    client_cas: Vec<CertificateDer<'static>>,
     /// The hash of the contents that were read last, valid or not.
     seen: [u8; 32],
     /// Whether the latest read failed.
@@ -112,8 +114,8 @@ impl Certificates {
     /// Loads the certificates. Blocks on disk I/O.
     pub fn load(purpose: Purpose, files: Files) -> Result<Self, String> {
         let contents = Contents::read(&files)?;
-        let (config, validity) = contents.config(purpose, &files)?;
-        let state = State { config, validity, seen: contents.hash(), is_unreadable: false, is_unusable: false };
+        let (config, validity, client_cas) = contents.config(purpose, &files)?;
+        let state = State { config, validity, client_cas, seen: contents.hash(), is_unreadable: false, is_unusable: false };
         Ok(Self { purpose, files, state: Mutex::new(state), replaced: Counter::new(), failed: Counter::new() })
     }
 
@@ -176,11 +178,12 @@ impl Certificates {
             }
         };
         match outcome {
-            Ok((config, validity)) => {
+            Ok((config, validity, client_cas)) => {
                 tracing::info!(listener, "reloaded the TLS certificates");
                 self.replaced.add(1);
                 state.config = config;
                 state.validity = validity;
+                state.client_cas = client_cas;
                 state.is_unusable = false;
             }
             // This also happens briefly while the two files are replaced one after the other.
@@ -191,6 +194,29 @@ impl Certificates {
             }
         }
         state.config.clone()
+    }
+}
+
+impl ClientCas for Certificates {
+    fn fingerprints(&self) -> Vec<String> {
+        self.reload(false);
+        self.state.lock().client_cas.iter().map(fingerprint).collect()
+    }
+
+    fn issuer(&self, client: &ClientCertificate) -> Option<(String, u64)> {
+        self.reload(false);
+        let (cas, now) = (self.state.lock().client_cas.clone(), UnixTime::now());
+        let (own, intermediates) = client.chain.split_first()?;
+        let verifies = |ca: &&CertificateDer<'static>| {
+            let mut roots = RootCertStore::empty();
+            roots.add_parsable_certificates([CertificateDer::clone(ca)]);
+            let verifier = WebPkiClientVerifier::builder(Arc::new(roots)).build();
+            verifier.is_ok_and(|verifier| verifier.verify_client_cert(own, intermediates, now).is_ok())
+        };
+        let ca = cas.iter().find(verifies)?;
+        // An issuer that has expired already was not needed for the verification.
+        let expiries = client.chain.iter().filter_map(|der| Some(certificate::validity(der)?.1));
+        Some((fingerprint(ca), expiries.filter(|expiry| *expiry >= now.as_secs()).min().unwrap_or(u64::MAX)))
     }
 }
 
@@ -281,8 +307,8 @@ fn openssl_name(suite: CipherSuite) -> Option<&'static str> {
 const HTTP2: &[u8] = b"h2";
 const HTTP1: &[u8] = b"http/1.1";
 
-/// A server configuration and its certificate's validity period.
-type Loaded = (Arc<ServerConfig>, Option<(u64, u64)>);
+/// A server configuration, its certificate's validity period and the CAs of its clients.
+type Loaded = (Arc<ServerConfig>, Option<(u64, u64)>, Vec<CertificateDer<'static>>);
 
 /// The files' contents, in the order of [`Files::all`].
 struct Contents(Vec<Zeroizing<String>>);
@@ -316,11 +342,13 @@ impl Contents {
             Purpose::S3 { .. } => ServerConfig::builder(),
             Purpose::Administration => ServerConfig::builder_with_protocol_versions(&[&version::TLS13]),
         };
+        let mut client_cas = Vec::new();
         let builder = match (ca, &files.client_ca) {
             ([ca], Some(file)) => {
                 let mut roots = RootCertStore::empty();
-                for certificate in certificates(ca).map_err(|message| unusable(file, &message))? {
-                    roots.add(certificate).map_err(|error| unusable(file, &error))?;
+                client_cas = certificates(ca).map_err(|message| unusable(file, &message))?;
+                for certificate in &client_cas {
+                    roots.add(certificate.clone()).map_err(|error| unusable(file, &error))?;
                 }
                 // A client without a certificate may send a token, or else gets an HTTP error.
                 let verifier = WebPkiClientVerifier::builder(Arc::new(roots)).allow_unauthenticated().build();
@@ -337,7 +365,7 @@ impl Contents {
                 config.send_tls13_tickets = 0;
             }
         }
-        Ok((Arc::new(config), validity))
+        Ok((Arc::new(config), validity, client_cas))
     }
 }
 

@@ -440,7 +440,7 @@ pub async fn policy(client: &Client, output: Output, arguments: InOneTenant<Poli
                     format!("the policy has no version {wanted}; see `cairn admin policy show {}`", policy.name),
                 )
             })?;
-            return output.verbatim(version, || format!("{}\n", version.text.as_deref().unwrap_or_default().trim_end()));
+            return output.document(version, version.text.as_deref());
         }
         PolicyCommand::Delete { name } => Request::Delete(name, false),
     };
@@ -468,7 +468,7 @@ async fn send(client: &Client, output: Output, tenant: Option<String>, kind: Kin
                     format!("the {noun} has no inline policy {policy:?}; see `cairn admin {noun} show {}`", entity.name);
                 return Err(Failure::new(FailureCode::NotFound, message));
             };
-            return output.verbatim(inline, || format!("{}\n", inline.text.as_deref().unwrap_or_default().trim_end()));
+            return output.document(inline, inline.text.as_deref());
         }
         Request::Create(creation) => {
             let tenant = InTenant { tenant };

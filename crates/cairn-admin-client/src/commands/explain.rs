@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::net::IpAddr;
 
 use cairn_admin_api::{AccessExplanation, AccessQuery, endpoints};
+use cairn_config::escape;
 use clap::{Args, Subcommand};
 
 use crate::output::Output;
@@ -87,9 +88,10 @@ pub async fn run(client: &Client, output: Output, AccessCommand::Explain(options
         let AccessExplanation { allowed, action, reason, notes, .. } = &explanation;
         let verdict = if *allowed { "Allowed" } else { "Denied" };
         let on = if resource.is_empty() { String::new() } else { format!(" on {resource}") };
+        let (on, reason) = (escape::line(&on), escape::line(reason));
         let mut text = format!("{verdict}: {action}{on} for {who}.\nReason: {reason}.\n");
         for note in notes {
-            let _ = writeln!(text, "Note: {note}");
+            let _ = writeln!(text, "Note: {}", escape::line(note));
         }
         text
     })

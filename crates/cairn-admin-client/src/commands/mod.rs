@@ -76,7 +76,7 @@ fn print_document(output: Output, json: &impl serde::Serialize, document: Option
     if document.is_none() {
         output.remark(absence);
     }
-    output.verbatim(json, || document.map(|text| format!("{}\n", text.trim_end())).unwrap_or_default())
+    output.document(json, document)
 }
 
 /// The same for the policy of a key or a role.

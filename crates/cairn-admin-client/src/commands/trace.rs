@@ -127,7 +127,7 @@ impl Printer {
             let text =
                 if self.output == Output::Json { lines::json(request) } else { lines::text(request, self.shows_all_waits) };
             // A closed pipe, as with `| head`, ends the trace.
-            if io::stdout().write_all(text.as_bytes()).is_err() {
+            if io::stdout().write_all(cairn_config::escape::lines(&text).as_bytes()).is_err() {
                 self.wanted = 0;
                 break;
             }

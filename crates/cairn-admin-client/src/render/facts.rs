@@ -16,7 +16,7 @@ impl Facts {
     pub fn add(&mut self, label: &str, text: impl AsRef<str>) -> &mut Self {
         let mut label = format!("{label}:");
         for line in text.as_ref().lines() {
-            self.0.push(row([&std::mem::take(&mut label), &line.replace(char::is_control, " ")]));
+            self.0.push(row([&std::mem::take(&mut label), line]));
         }
         self
     }

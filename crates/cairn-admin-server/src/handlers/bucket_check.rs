@@ -1,5 +1,7 @@
 //! Validates the settings that several requests are about to give a bucket, so that a command fails before its first change.
 
+use std::collections::BTreeSet;
+
 use cairn_admin_api::{FailureCode, PlannedSettings, SettingsCheck, endpoints};
 use cairn_store::api::{Bucket, BucketConfig, ObjectOwnership, Quota, StoreError, Versioning};
 use cairn_types::records::{ImportRecord, ReplicationRecord};
@@ -15,11 +17,21 @@ use crate::router::Routes;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(async |context, endpoints::CheckBucketSettings(name, query, body)| {
+        check_distinct(&body)?;
         if body.only_compares {
             return Box::pin(compare(context.database()?, query.tenant.as_deref(), &name, &body)).await;
         }
         Box::pin(check(&context, query.tenant.as_deref(), &name, &body)).await.map(|()| SettingsCheck::default())
     })
+}
+
+/// A kind is accepted in any letter case, and each of its spellings would cost a whole document.
+fn check_distinct(planned: &PlannedSettings) -> ApiResult<()> {
+    let mut kinds = BTreeSet::new();
+    match planned.documents.keys().find(|kind| !kinds.insert(kind.to_ascii_lowercase())) {
+        Some(kind) => Err(ApiError::invalid(format!("the kind of configuration {kind:?} is given twice; send each kind once"))),
+        None => Ok(()),
+    }
 }
 
 async fn compare(database: &Database, tenant: Option<&str>, name: &str, planned: &PlannedSettings) -> ApiResult<SettingsCheck> {

@@ -54,7 +54,7 @@ pub async fn get(database: &Database, tenant: Option<&str>, name: &str, kind: &s
         return bucket_policy::view(&find_with_settings(database, &find_tenant(&database.store, tenant).await?, name).await?);
     }
     let (kind, bucket) = find(database, tenant, name, kind).await?;
-    read(database, kind, &bucket).await
+    Ok(BucketConfigDocument { document: read(database, kind, &bucket).await?, warnings: kind.warnings(&bucket.config) })
 }
 
 async fn export(database: &Database, tenant: Option<&str>, name: &str, kind: &str) -> ApiResult<BucketConfigDocument> {
@@ -76,13 +76,13 @@ pub(super) async fn differs(database: &Database, bucket: &Bucket, kind: &str, do
     let kind = kind_named(kind)?;
     let mut changed = bucket.clone();
     changed.config.apply(change_to(database, kind, bucket, document).await?);
-    Ok(view(kind, &changed)?.document != read(database, kind, bucket).await?.document)
+    Ok(text(kind, &changed)? != read(database, kind, bucket).await?)
 }
 
-async fn read(database: &Database, kind: &ConfigDocument, bucket: &Bucket) -> ApiResult<BucketConfigDocument> {
-    let mut found = view(kind, bucket)?;
+async fn read(database: &Database, kind: &ConfigDocument, bucket: &Bucket) -> ApiResult<Option<String>> {
+    let mut found = text(kind, bucket)?;
     // The remark also makes the operator set the configuration again.
-    if let (Some(document), Ok(Some(LoggingRecord { target_id, .. }))) = (&mut found.document, bucket.config.get())
+    if let (Some(document), Ok(Some(LoggingRecord { target_id, .. }))) = (&mut found, bucket.config.get())
         && kind.name == "logging"
         && database.objects.bucket_by_id(*target_id).await?.is_none()
     {
@@ -117,7 +117,9 @@ async fn set(
     let database = context.database()?;
     let sets_only_rules = kind == LIFECYCLE_RULES;
     let (kind, bucket) = find(database, tenant, name, if sets_only_rules { "lifecycle" } else { kind }).await?;
-    let revision = |current: Bucket| async move { Ok(read(database, kind, &current).await?.revision()) };
+    let revision = |current: Bucket| async move {
+        Ok(BucketConfigDocument { document: read(database, kind, &current).await?, warnings: Vec::new() }.revision())
+    };
     let derive = |current: Bucket| async move {
         let change = change_to(database, kind, &current, document).await?;
         let change = if sets_only_rules { with_minimum_size_of(&current, change) } else { change };
@@ -126,7 +128,8 @@ async fn set(
             .then_some(BucketSetting::ObjectOwnership(ObjectOwnership::BucketOwnerEnforced));
         Ok([BucketSetting::Config(change)].into_iter().chain(ownership).collect())
     };
-    view(kind, &update(context, bucket, revision, derive).await?)
+    let bucket = update(context, bucket, revision, derive).await?;
+    Ok(BucketConfigDocument { document: text(kind, &bucket)?, warnings: kind.warnings(&bucket.config) })
 }
 
 /// Stores the settings that `derive` returns for the current bucket, if the request's precondition accepts the `revision` of
@@ -187,12 +190,9 @@ pub(super) fn kind_named(kind: &str) -> ApiResult<&'static ConfigDocument> {
     })
 }
 
-fn view(kind: &ConfigDocument, bucket: &Bucket) -> ApiResult<BucketConfigDocument> {
+fn text(kind: &ConfigDocument, bucket: &Bucket) -> ApiResult<Option<String>> {
     let document = (kind.read)(bucket).map_err(|_| unreadable(kind))?;
-    Ok(BucketConfigDocument {
-        document: document.map(|writer| String::from_utf8_lossy(&writer.finish()).into_owned()),
-        warnings: kind.warnings(&bucket.config),
-    })
+    Ok(document.map(|writer| String::from_utf8_lossy(&writer.finish()).into_owned()))
 }
 
 fn unreadable(kind: &ConfigDocument) -> ApiError {

@@ -5,7 +5,7 @@
 
 use cairn_admin_api::FailureCode;
 use cairn_store::administration::{AccessKeyInfo, Tenant};
-use cairn_store::directory::{Actor, KeyFilter, KeyRequest, NamedScope, Reach};
+use cairn_store::directory::{Actor, GRANTS_MAX, KeyFilter, KeyRequest, NamedScope, Reach};
 use cairn_types::Now;
 use cairn_types::records::{Grant, GrantScope, KeyScopeRecord};
 
@@ -23,6 +23,10 @@ const EXPIRY_ROUNDING_MS: u64 = 1000;
 pub(super) async fn check_missing(database: &Database, request: &KeyRequest, actor: &Actor) -> ApiResult<()> {
     if request.credentials.is_none() && request.description.trim().is_empty() {
         return Err(ApiError::invalid("the description identifies an existing key, so it must not be empty"));
+    }
+    // The creation refuses such a request, without a lookup of each grant.
+    if request.grants.len() > GRANTS_MAX {
+        return Ok(());
     }
     let tenant = find_tenant(&database.store, request.tenant.as_deref()).await?;
     let Some(key) = find(database, &tenant, request, actor).await? else {

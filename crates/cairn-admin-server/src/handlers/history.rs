@@ -12,6 +12,10 @@ use crate::Database;
 use crate::error::{ApiError, ApiResult};
 use crate::router::Routes;
 
+/// What earlier releases have recorded for some changes of a policy.
+const POLICY_NAMES: [&str; 2] =
+    ["binding a policy to its principals", "a policy with an action or a condition key that a later release added"];
+
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes.on(async |context, endpoints::ListBucketHistory(name, filter)| {
         Box::pin(get(context.database()?, &name, filter, context.caller.is_confined())).await
@@ -63,6 +67,10 @@ fn visible(caller: Caller, is_confined: bool) -> Caller {
 
 fn item(Change { operation, detail, caller, entry }: Change, is_confined: bool) -> HistoryItem {
     let Caller { name, access_key_id, session, address } = visible(caller, is_confined);
+    let detail = match detail {
+        Detail::Setting(names) => Detail::Setting(POLICY_NAMES.iter().fold(names, |names, old| names.replace(old, "policy"))),
+        other => other,
+    };
     let result = match entry.effect {
         Effect::Deleted => "deleted",
         Effect::MarkerAdded => "marker-added",

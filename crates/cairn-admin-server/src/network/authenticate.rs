@@ -15,6 +15,7 @@ use http::{HeaderMap, HeaderValue};
 use tokio::time::Instant;
 
 use super::attempts::{Attempts, Verdict};
+use super::certificates::ClientCertificate;
 use super::tokens::Tokens;
 use crate::caller::{Caller, Credential};
 use crate::connections::HttpResponse;
@@ -67,8 +68,7 @@ impl TokenSource {
 #[derive(Debug, Clone)]
 pub struct Peer {
     pub address: SocketAddr,
-    /// The fingerprint of its client certificate, which the handshake has verified.
-    pub certificate: Option<String>,
+    pub certificate: Option<ClientCertificate>,
 }
 
 /// Decides which requests are let in.
@@ -105,7 +105,7 @@ impl Authenticator {
     /// Returns the caller, or the response that rejects the request. May block on the disk.
     pub fn admit(&self, peer: &Peer, headers: &HeaderMap) -> Result<Caller, Box<HttpResponse>> {
         let known = |credential| Caller::Network { from: peer.address, credential };
-        let by_certificate = || peer.certificate.clone().map(|fingerprint| known(Credential::Certificate(fingerprint)));
+        let by_certificate = || peer.certificate.clone().map(|certificate| known(Credential::Certificate(certificate)));
         let Some(tokens) = &self.tokens else {
             return by_certificate().ok_or_else(|| self.refuse(peer, "no client certificate was presented").into());
         };

@@ -5,6 +5,7 @@
 
 mod attempts;
 pub(super) mod authenticate;
+mod certificates;
 mod plain_http;
 pub(super) mod tokens;
 
@@ -15,17 +16,16 @@ use std::time::Duration;
 
 use cairn_s3::ConnectionCounts;
 use hyper::body::Incoming;
-use sha2::{Digest, Sha256};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
-use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::server::TlsStream;
 
 pub use self::attempts::{Attempts, Verdict};
 pub use self::authenticate::TokenSource;
 use self::authenticate::{Authenticator, Peer};
+pub use self::certificates::{ClientCas, ClientCertificate, fingerprint};
 use self::plain_http::linger;
 pub use self::plain_http::{PlainHttpResponse, require_tls};
 pub use self::tokens::Tokens;
@@ -52,8 +52,8 @@ pub struct Settings {
     pub tls: CurrentTls,
     /// The accepted tokens, if any.
     pub tokens: Option<TokenSource>,
-    /// Whether `tls` verifies client certificates.
-    pub takes_certificates: bool,
+    /// Set if `tls` verifies client certificates.
+    pub client_cas: Option<Arc<dyn ClientCas>>,
 }
 
 /// Returns the current TLS configuration: the same `Arc` until the certificate files change. May block on the disk.
@@ -61,7 +61,8 @@ pub type CurrentTls = Box<dyn Fn() -> Arc<ServerConfig> + Send + Sync>;
 
 /// Serves the API until `stop` is true, then waits a limited time for running requests.
 pub(crate) async fn run(admin: Arc<Admin>, settings: Settings, listener: TcpListener, mut stop: watch::Receiver<bool>) {
-    let Settings { tls, tokens, takes_certificates } = settings;
+    let Settings { tls, tokens, client_cas } = settings;
+    let takes_certificates = client_cas.is_some();
     if let Some(tokens) = &tokens {
         admin.tokens.get_or_init(|| tokens.clone());
     }
@@ -102,8 +103,7 @@ impl Server {
             () = connections::stopped(&mut stop) => return,
         };
         let Ok(Some((stream, config))) = handshake else { return };
-        let shown = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-        let peer = Peer { address, certificate: shown.map(fingerprint) };
+        let peer = Peer { address, certificate: stream.get_ref().1.peer_certificates().and_then(ClientCertificate::of) };
         let handler = |request| self.clone().respond(peer.clone(), config.clone(), request);
         connections::serve(stream, Some(CONNECTION_AGE_MAX), stop, handler).await;
     }
@@ -152,9 +152,4 @@ impl Server {
 fn is_about_certificate(error: &io::Error) -> bool {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<tokio_rustls::rustls::Error>());
     matches!(cause, Some(tokio_rustls::rustls::Error::InvalidCertificate(_)))
-}
-
-/// The SHA-256 fingerprint, as `openssl x509 -fingerprint -sha256` prints it, but in lower case and without colons.
-fn fingerprint(certificate: &CertificateDer<'_>) -> String {
-    hex::encode(Sha256::digest(certificate))
 }

@@ -32,6 +32,11 @@ impl Tokens {
         self.0.iter().find(|known| known.name == name).map(|known| known.hash)
     }
 
+    /// Returns the name and the hash of each token.
+    pub fn hashes(&self) -> impl Iterator<Item = (&str, [u8; 32])> {
+        self.0.iter().map(|known| (known.name.as_str(), known.hash))
+    }
+
     /// Returns the hashes of the tokens that are confined to a tenant.
     pub fn hashes_of_tenant(&self, tenant: &str) -> Vec<[u8; 32]> {
         self.0.iter().filter(|known| tenant_of(&known.name).as_deref() == Some(tenant)).map(|known| known.hash).collect()

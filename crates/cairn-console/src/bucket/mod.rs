@@ -49,6 +49,15 @@ impl<'a> Address<'a> {
     pub fn takes_data(&self) -> bool {
         self.rest == ["upload"]
     }
+
+    /// Whether the request transfers, searches or changes objects. [`route`] serves these with S3 requests, and no admin API.
+    pub fn works_on_objects(&self, is_get: bool) -> bool {
+        let step = if let ["objects", step @ ..] = self.rest { step } else { self.rest };
+        matches!(
+            (is_get, step),
+            (true, ["content" | "zip"]) | (false, ["search"] | ["folder" | "bulk" | "upload" | "object", ..])
+        )
+    }
 }
 
 /// A request about one bucket.

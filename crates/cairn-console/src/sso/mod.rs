@@ -114,6 +114,11 @@ impl SingleSignOn {
         Ok(Self { provider, verifier, roles_file, session })
     }
 
+    /// What the sessions of this provider's people depend on.
+    pub(crate) fn anchor(&self) -> String {
+        crate::trust::provider_anchor(self.verifier.name(), self.provider.client_id())
+    }
+
     /// Returns the provider's page, and the secret that the browser must present afterwards.
     pub(crate) async fn start(&self, visit: &Visit) -> Outcome {
         let url = &visit.console.settings.url;

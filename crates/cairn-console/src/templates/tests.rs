@@ -112,3 +112,23 @@ fn no_template_turns_escaping_off() {
     );
     assert!(page.unwrap().contains("&lt;b a=&quot;&#x27;&gt;"));
 }
+
+/// K5.
+#[test]
+fn a_page_shows_hidden_characters_as_escapes_and_a_form_keeps_them() {
+    let source = "{{ name }} {{ name|exact }} {{ name|content }} {{ ('<P>' ~ name)|document }}{{ unset|exact }}";
+    let page = super::environment().unwrap().render_str(source, minijinja::context! { name => "<\n\u{9b}\u{202e}" }).unwrap();
+    assert_eq!(page, "&lt;\\n\\u{9b}\\u{202e} &lt;\n\u{9b}&#x202e; &lt;\n\\u{9b}\\u{202e} &lt;P&gt;&lt;\n&amp;#x9b;&amp;#x202e;");
+}
+
+/// Without such a filter, saving a form would replace the hidden characters of a name with their escapes.
+#[test]
+fn every_value_that_a_form_sends_back_is_exact() {
+    for (name, source) in TEMPLATES {
+        let controls = source.split('<').filter(|tag| tag.starts_with("input") || tag.starts_with("option"));
+        for value in controls.filter_map(|tag| tag.split_once(" value=\"{{")?.1.split(" }}").next()) {
+            assert!(value.ends_with("|exact") || value.ends_with("|url"), "{name}: {value}");
+        }
+        assert_eq!(source.matches("</textarea>").count(), source.matches("|document }}</textarea>").count(), "{name}");
+    }
+}

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use std::hash::{BuildHasher as _, RandomState};
 use std::io::{self, Write};
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
@@ -17,6 +18,7 @@ use http::{Method, StatusCode};
 use http_body_util::BodyExt as _;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use zip::write::{SimpleFileOptions, StreamWriter};
 use zip::{CompressionMethod, DateTime, ZipWriter};
 
@@ -24,6 +26,7 @@ use super::listing::{self, Entry, Kind};
 use super::selection::{Cursor, Selection};
 use super::{InBucket, User, folder};
 use crate::reply::{self, Outcome, Problem, Reply};
+use crate::sign_in::{self, Realm};
 use crate::visit::{Fields, Visit};
 
 const ENTRIES_MAX: u64 = 50_000;
@@ -32,6 +35,8 @@ const ARCHIVES_MAX: usize = 8;
 const ARCHIVES_PER_TENANT_MAX: usize = 4;
 /// The default limit of nginx on a request line is 8 KiB.
 const LINK_BYTES_MAX: usize = 8000;
+/// How old the last check of an administrator's session may be when the next object starts, as with a key (R3).
+const SESSION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The file that lists what the archive lacks.
 const MISSING: &str = "MISSING FILES.txt";
 
@@ -89,13 +94,16 @@ pub async fn download(bucket: &InBucket<'_>) -> Outcome {
     // The download outlives this call, so it needs its own copy of the request.
     let (slot, key, name) = (Slot::take(bucket.user.key.tenant)?, bucket.user.key.clone(), bucket.name.to_owned());
     let visit = bucket.user.visit;
+    // An administrator's temporary key outlives their session, so S3 alone would not stop the download (K4).
+    let own_key = sign_in::identify(visit, Realm::Key, false).await?.and_then(|identity| identity.key);
+    let session_checked = own_key.is_none_or(|own| own.access_key_id != key.access_key_id).then(Instant::now);
     let visit = Visit { console: visit.console.clone(), parts: visit.parts.clone(), fields: Fields::default(), ..*visit };
     let (sender, mut receiver) = mpsc::channel(1);
     cairn_jobs::spawn_bounded(async move {
         let user = User::new(&visit, key);
         let writing = async {
             let bucket = user.find_bucket(&name).await?;
-            Box::pin(Archive::new(sender.clone()).write(&bucket, &selection)).await
+            Box::pin(Archive::new(sender.clone(), session_checked).write(&bucket, &selection)).await
         };
         let outcome = tokio::select! {
             () = sender.closed() => Ok(()),
@@ -143,12 +151,29 @@ struct Archive {
     names: Names,
     /// The text of [`MISSING`].
     missing: String,
+    /// When the session was last checked, if it is an administrator's.
+    session_checked: Option<Instant>,
 }
 
 impl Archive {
-    fn new(sender: Sender) -> Self {
+    fn new(sender: Sender, session_checked: Option<Instant>) -> Self {
         let pending = Pending::default();
-        Self { writer: ZipWriter::new_stream(pending.clone()), pending, sender, names: Names::default(), missing: String::new() }
+        Self {
+            writer: ZipWriter::new_stream(pending.clone()),
+            pending,
+            sender,
+            names: Names::default(),
+            missing: String::new(),
+            session_checked,
+        }
+    }
+
+    async fn check_session(&mut self, visit: &Visit) -> Outcome<()> {
+        if let Some(checked) = self.session_checked.as_mut().filter(|checked| checked.elapsed() >= SESSION_CHECK_INTERVAL) {
+            *checked = Instant::now();
+            sign_in::identify(visit, Realm::Admin, false).await?.ok_or_else(|| Problem::forbidden("Your session has ended."))?;
+        }
+        Ok(())
     }
 
     async fn write(mut self, bucket: &InBucket<'_>, selection: &Selection) -> Outcome<()> {
@@ -161,6 +186,7 @@ impl Archive {
                     let _ = writeln!(self.missing, "{name:?} and all later names: The archive has reached its limit.");
                     break 'scan;
                 }
+                self.check_session(bucket.user.visit).await?;
                 self.add(bucket, &entry, name).await?;
             }
         }
@@ -269,7 +295,7 @@ impl Names {
 
 /// Windows reads `\` as a separator and `:` as a drive, and it ignores trailing dots and spaces.
 fn safe_segment(segment: &str) -> String {
-    let safe = segment.replace(|c: char| c.is_control() || matches!(c, '\\' | ':'), "_");
+    let safe = segment.replace(|c: char| cairn_config::escape::is_hidden(c) || matches!(c, '\\' | ':'), "_");
     let kept = safe.trim_end_matches(['.', ' ']);
     format!("{kept}{}", "_".repeat(safe.len().max(1) - kept.len()))
 }
@@ -287,6 +313,7 @@ mod tests {
             ("C:\\..\\a", "C__.._a"),
             ("C__.._a", "(1) C__.._a"),
             ("x/.. /./y\n", "x/___/_/y_"),
+            ("\u{202e}txt.exe", "_txt.exe"),
             ("a", "a"),
             ("a/b", "a (folder)/b"),
             ("A", "(2) A"),

@@ -30,7 +30,7 @@ impl ConfigDocument {
     pub fn warnings(&self, config: &cairn_store::api::BucketConfig) -> Vec<String> {
         let warnings = match self.name {
             "cors" => config.get().ok().flatten().map(CorsRecord::warnings),
-            "lifecycle" => config.get().ok().flatten().map(LifecycleRecord::warnings),
+            "lifecycle" => lifecycle_warnings(config),
             _ => None,
         };
         warnings.unwrap_or_default()
@@ -61,6 +61,17 @@ impl ConfigDocument {
         }
         Ok(Some(json))
     }
+}
+
+/// They compare every rule with every other, so they stay with the cached record, unless they would inflate it.
+fn lifecycle_warnings(config: &cairn_store::api::BucketConfig) -> Option<Vec<String>> {
+    const KEPT_BYTES_MAX: usize = 16 << 10;
+    let mut found = None;
+    let kept = config.compiled(|record: &LifecycleRecord| {
+        let warnings = found.insert(record.warnings());
+        (warnings.iter().map(String::len).sum::<usize>() <= KEPT_BYTES_MAX).then(|| warnings.clone())
+    });
+    kept.ok()??.clone().or(found).or_else(|| config.get().ok().flatten().map(LifecycleRecord::warnings))
 }
 
 /// Returns a configuration's XML. The S3 API's size limit applies, so that a client can send it back.

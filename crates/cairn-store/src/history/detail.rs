@@ -122,7 +122,8 @@ fn name_of_kind(kind: Kind) -> &'static str {
         of::<records::ReplicationRecord>("replication"),
         of::<records::WebsiteRecord>("website"),
     ];
-    names.into_iter().find(|(known, _)| *known == kind).map_or(kind.name, |(_, name)| name)
+    // A record that needs a later store format has the same number, but another name and format.
+    names.into_iter().find(|(known, _)| known.number == kind.number).map_or(kind.name, |(_, name)| name)
 }
 
 #[cfg(test)]

@@ -649,6 +649,7 @@ impl Store {
             Err(error) => return Err(error.into()),
         };
         if !same || !found.record.enabled || found.record.expires.is_some() {
+            self.end_sessions_of_key(&found.access_key_id).await?;
             let request = catalog::UpdateAccessKey {
                 enabled: Some(true),
                 expires: Some(None),

@@ -4,7 +4,7 @@ use cairn_policy::{Policy, PolicyKind};
 use cairn_types::WallTime;
 use cairn_types::records::{EntityKind, EntityRecord, PolicyDocument, Tags};
 
-use super::administration::AdministrationResult;
+use super::administration::{AdministrationError, AdministrationResult};
 use super::entities::{Entities, Refusal};
 
 const GROUPS_MAX: usize = 10;
@@ -13,6 +13,9 @@ const INLINE_MAX: usize = 100;
 const VERSIONS_MAX: usize = 5;
 /// The limit on the texts of an entity's inline policies or versions. A key's lookup reads all of them.
 const DOCUMENT_BYTES_MAX: usize = 64 << 10;
+const POLICY_TEXT: &str = "bytes of policy text";
+/// Each edit costs a lookup or a search. Replacing all groups and policies of a user takes 260.
+const EDITS_MAX: usize = 300;
 const TAGS_MAX: usize = 50;
 const PATH_BYTES_MAX: usize = 512;
 const DESCRIPTION_CHARACTERS_MAX: usize = 1000;
@@ -49,9 +52,22 @@ pub enum Edit {
 
 impl Entities<'_> {
     pub(super) async fn apply(&self, record: &mut EntityRecord, edits: &[Edit], now: WallTime) -> AdministrationResult<()> {
+        if edits.len() > EDITS_MAX {
+            let message =
+                format!("A request can make {EDITS_MAX} changes to a {}. Name each group and policy once.", record.kind);
+            return Err(Refusal::Invalid.because(message));
+        }
+        let mut new_bytes = 0;
         for edit in edits {
             let (Edit::Link(kind, name) | Edit::Unlink(kind, name)) = edit else {
                 apply(record, edit, now)?;
+                if let (Edit::PutInline(..), Some(new)) = (edit, record.documents.last()) {
+                    new_bytes += new.text.len();
+                }
+                // No later edit can make them fit, so the remaining policies are not parsed.
+                if new_bytes > DOCUMENT_BYTES_MAX {
+                    return Err(exceeds(record.kind, DOCUMENT_BYTES_MAX, POLICY_TEXT));
+                }
                 continue;
             };
             let found = self.find(*kind, name).await;
@@ -177,9 +193,13 @@ pub fn check_limits(record: &EntityRecord) -> AdministrationResult<()> {
         } else {
             (record.documents.len(), INLINE_MAX, "inline policies")
         },
-        (document_bytes(record), DOCUMENT_BYTES_MAX, "bytes of policy text"),
+        (document_bytes(record), DOCUMENT_BYTES_MAX, POLICY_TEXT),
         (tags.len(), TAGS_MAX, "tags"),
     ];
     let exceeded = limits.into_iter().find(|(count, max, _)| count > max);
-    exceeded.map_or(Ok(()), |(_, max, what)| Err(Refusal::Limit.because(format!("A {kind} can have {max} {what}."))))
+    exceeded.map_or(Ok(()), |(_, max, what)| Err(exceeds(*kind, max, what)))
+}
+
+fn exceeds(kind: EntityKind, max: usize, what: &str) -> AdministrationError {
+    Refusal::Limit.because(format!("A {kind} can have {max} {what}."))
 }

@@ -181,6 +181,11 @@ impl Entities<'_> {
         self.admit(author, old, new).await?;
         new.map(check_limits).transpose()?;
         self.check_new_documents(old, new).await?;
+        if let Some(user) = old.filter(|old| !old.record.enabled && new.is_some_and(|new| new.enabled)) {
+            for key in self.keys(user.id).await? {
+                self.store.end_sessions_of_key(&key.access_key_id).await?;
+            }
+        }
         let request = ChangeEntity { tenant: self.tenant, old: old.map(|old| (old.id, old.record.clone())), new: new.cloned() };
         let _changing = self.store.settings.changing(Subject::Tenant(self.tenant));
         Err(match self.store.core.with_retries(|catalog| author.commits(catalog).change_entity(request.clone())).await {
@@ -255,6 +260,9 @@ impl Entities<'_> {
         is_by_owner: bool,
     ) -> AdministrationResult<AccessKeyInfo> {
         self.admit_key(author, enabled).await?;
+        if enabled && !key.enabled {
+            self.store.end_sessions_of_key(&key.access_key_id).await?;
+        }
         self.store.set_key_state(author, &key.access_key_id, enabled, is_by_owner).await
     }
 

@@ -1,6 +1,7 @@
 //! Tenants, accounts, users and access keys, and the master key that encrypts their secrets.
 
 pub mod administration;
+pub mod console_sessions;
 pub mod directory;
 mod edits;
 pub mod entities;

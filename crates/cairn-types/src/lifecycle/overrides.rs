@@ -2,25 +2,71 @@
 //!
 //! A shorter expiry for a part of a rule's objects is the usual way to write an exception, so it is not reported.
 
-use crate::records::{LifecycleFilter, LifecycleRecord, LifecycleRule, NoncurrentSchedule, Schedule};
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::ops::Range;
 
-impl LifecycleFilter {
-    fn sizes(&self) -> std::ops::Range<u64> {
-        self.larger_than.map_or(0, |bound| bound.saturating_add(1))..self.smaller_than.unwrap_or(u64::MAX)
+use crate::records::{LifecycleRecord, LifecycleRule, NoncurrentSchedule, Schedule};
+
+/// 1,000 rules could have 4,000 warnings of several kilobytes each.
+const WARNINGS_MAX: usize = 100;
+
+/// A rule's filter in a form that is cheap to compare, because each is compared with every other.
+struct Filter<'a> {
+    rule: &'a LifecycleRule,
+    prefix: &'a [u8],
+    sizes: Range<u64>,
+    /// The numbers that stand for each tag's key and value, sorted. No key is repeated.
+    tags: Vec<(usize, usize)>,
+}
+
+/// Another rule that applies to some of a rule's versions.
+struct Rival<'a> {
+    rule: &'a LifecycleRule,
+    /// Whether it applies to all of them.
+    covers: bool,
+}
+
+impl<'a> Filter<'a> {
+    fn new(rule: &'a LifecycleRule, numbers: &mut BTreeMap<&'a str, usize>) -> Self {
+        let mut number = |text: &'a str| {
+            let next = numbers.len();
+            *numbers.entry(text).or_insert(next)
+        };
+        let filter = &rule.filter;
+        let mut tags: Vec<_> = filter.tags.iter().map(|(key, value)| (number(key), number(value))).collect();
+        tags.sort_unstable();
+        let sizes = filter.larger_than.map_or(0, |bound| bound.saturating_add(1))..filter.smaller_than.unwrap_or(u64::MAX);
+        Self { rule, prefix: filter.key_prefix(), sizes, tags }
     }
 
-    /// Whether it accepts every version that `other` accepts.
-    fn covers(&self, other: &Self) -> bool {
-        other.key_prefix().starts_with(self.key_prefix())
-            && self.sizes().start <= other.sizes().start
-            && self.sizes().end >= other.sizes().end
-            && self.tags.iter().all(|tag| other.tags.contains(tag))
+    /// How many tags both filters have, or `None` if no version can match both.
+    fn shared_tags(&self, other: &Self) -> Option<usize> {
+        let (mut own, mut others, mut shared) = (self.tags.as_slice(), other.tags.as_slice(), 0);
+        while let ([(key, value), own_rest @ ..], [(other_key, other_value), others_rest @ ..]) = (own, others) {
+            match key.cmp(other_key) {
+                Ordering::Less => own = own_rest,
+                Ordering::Greater => others = others_rest,
+                Ordering::Equal if value == other_value => (own, others, shared) = (own_rest, others_rest, shared + 1),
+                Ordering::Equal => return None,
+            }
+        }
+        let overlaps = self.sizes.start.max(other.sizes.start) < self.sizes.end.min(other.sizes.end)
+            && (self.prefix.starts_with(other.prefix) || other.prefix.starts_with(self.prefix));
+        overlaps.then_some(shared)
     }
 
-    fn overlaps(&self, other: &Self) -> bool {
-        (other.key_prefix().starts_with(self.key_prefix()) || self.key_prefix().starts_with(other.key_prefix()))
-            && self.sizes().start.max(other.sizes().start) < self.sizes().end.min(other.sizes().end)
-            && self.tags.iter().all(|(key, value)| other.tags.iter().all(|tag| tag.0 != *key || tag.1 == *value))
+    /// `None` if the other rule has no version in common with this one, or is an exception to it.
+    fn rival(&self, other: &Self) -> Option<Rival<'a>> {
+        let shared = self.shared_tags(other)?;
+        let covers = |wide: &Self, narrow: &Self| {
+            wide.tags.len() == shared
+                && wide.prefix.len() <= narrow.prefix.len()
+                && wide.sizes.start <= narrow.sizes.start
+                && wide.sizes.end >= narrow.sizes.end
+        };
+        let rival = Rival { rule: other.rule, covers: covers(other, self) };
+        (rival.covers || !covers(self, other)).then_some(rival)
     }
 }
 
@@ -79,15 +125,17 @@ impl Due {
 }
 
 impl LifecycleRecord {
-    /// A sentence for each action that an earlier expiry of another rule overrides.
+    /// A sentence for each action that an earlier expiry of another rule overrides, up to a limit.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
-        let enabled = || self.rules.iter().filter(|rule| rule.is_enabled);
+        let mut numbers = BTreeMap::new();
+        let enabled = self.rules.iter().filter(|rule| rule.is_enabled);
+        let filters: Vec<_> = enabled.map(|rule| Filter::new(rule, &mut numbers)).collect();
         let mut warnings = Vec::new();
-        for rule in enabled() {
-            let is_exception = |other: &LifecycleFilter| rule.filter.covers(other) && !other.covers(&rule.filter);
-            let rivals = enabled().filter(|other| other.filter.overlaps(&rule.filter) && !is_exception(&other.filter));
-            let rivals: Vec<_> = rivals.filter(|other| !std::ptr::eq(*other, rule)).collect();
+        for filter in &filters {
+            let rule = filter.rule;
+            let others = filters.iter().filter(|other| !std::ptr::eq(other.rule, rule));
+            let rivals: Vec<_> = others.filter_map(|other| filter.rival(other)).collect();
             let expiries = [
                 rule.expiration.map(Due::Current),
                 rule.noncurrent_expiration.map(Due::Noncurrent),
@@ -97,14 +145,19 @@ impl LifecycleRecord {
             let transitions = rule.transitions.iter().map(|(schedule, _)| Due::Current(*schedule));
             let mut transitions = transitions.chain(rule.noncurrent_transitions.iter().map(|(due, _)| Due::Noncurrent(*due)));
             warnings.extend(transitions.find_map(|due| overridden(rule, due, true, &rivals)));
+            if warnings.len() > WARNINGS_MAX {
+                warnings.truncate(WARNINGS_MAX);
+                warnings.push(format!("More lifecycle rules are overridden. Correct these {WARNINGS_MAX} to see the others."));
+                break;
+            }
         }
         warnings
     }
 }
 
-fn overridden(rule: &LifecycleRule, due: Due, is_transition: bool, rivals: &[&LifecycleRule]) -> Option<String> {
-    let is_total = |other: &LifecycleRule, deletion| other.filter.covers(&rule.filter) && !due.can_precede(deletion);
-    let deletions = rivals.iter().filter_map(|other| Some((*other, due.deletion_in(other)?)));
+fn overridden(rule: &LifecycleRule, due: Due, is_transition: bool, rivals: &[Rival<'_>]) -> Option<String> {
+    let is_total = |other: &Rival<'_>, deletion| other.covers && !due.can_precede(deletion);
+    let deletions = rivals.iter().filter_map(|other| Some((other, due.deletion_in(other.rule)?)));
     // A transition promises no lifetime, so it is reported only if it never happens.
     let (other, deletion) = deletions
         .filter(|&(other, deletion)| if is_transition { is_total(other, deletion) } else { deletion.can_precede(due) })
@@ -120,7 +173,7 @@ fn overridden(rule: &LifecycleRule, due: Due, is_transition: bool, rivals: &[&Li
     } else {
         format!("{data} that match both rules expire {}, even before its own expiry {}", deletion.when(), due.when())
     };
-    Some(format!("The lifecycle rule {} is overridden by the rule {}: {effect}.", name(rule), name(other)))
+    Some(format!("The lifecycle rule {} is overridden by the rule {}: {effect}.", name(rule), name(other.rule)))
 }
 
 /// Clients generate IDs that say nothing, so the prefix is named too.
@@ -134,7 +187,7 @@ fn name(rule: &LifecycleRule) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::records::StorageClass;
+    use crate::records::{LifecycleFilter, StorageClass};
 
     fn rule(prefix: &str, days: u32) -> LifecycleRule {
         let filter = LifecycleFilter { prefix: Some(prefix.to_owned()), ..LifecycleFilter::default() };
@@ -172,6 +225,30 @@ mod tests {
             rules[0].filter.larger_than = Some(10);
             rules[1].filter.smaller_than = Some(smaller_than);
             assert_eq!(warnings(rules).contains("match both rules"), meet);
+        }
+    }
+
+    #[test]
+    fn the_order_of_tags_does_not_matter_and_more_tags_make_an_exception() {
+        let tagged = |tags: &str, days| {
+            let mut rule = rule("", days);
+            rule.filter.tags = tags.split(' ').map(|tag| (tag[..1].to_owned(), tag[1..].to_owned())).collect();
+            rule
+        };
+        for (earlier, expected) in [("b2 a1", "no effect"), ("b2", "no effect"), ("c3 b2", "match both rules")] {
+            assert!(warnings([tagged("a1 b2", 365), tagged(earlier, 30)]).contains(expected), "{earlier}");
+        }
+        for earlier in ["c3 b2 a1", "c3 b1", "a2 b1"] {
+            assert_eq!(warnings([tagged("a1 b2", 365), tagged(earlier, 30)]), "", "{earlier}");
+        }
+    }
+
+    #[test]
+    fn the_warnings_are_limited_and_say_so() {
+        for (rules, last) in [(101, "has no effect."), (1000, "Correct these 100 to see the others.")] {
+            let text = warnings((1..=rules).map(|days| rule("", days)).collect::<Vec<_>>());
+            assert_eq!(text.matches("has no effect").count(), WARNINGS_MAX);
+            assert!(text.ends_with(last), "{rules}");
         }
     }
 

@@ -206,7 +206,7 @@ fn list(entries: impl Iterator<Item = Entry>, output: Output) -> ClientResult<()
     let (mut versions, mut size) = (0, 0);
     for entry in entries {
         let line = if output == Output::Json {
-            serde_json::to_string(&entry).map_err(Failure::invalid)?
+            cairn_config::escape::json(&serde_json::to_string(&entry).map_err(Failure::invalid)?).into_owned()
         } else {
             format!("{}  {:>10}  {}", entry.last_modified, bytes(entry.size), entry.name())
         };

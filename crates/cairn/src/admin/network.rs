@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use cairn_admin_api::tokens::HOW_TO_MAKE;
-use cairn_admin_server::network::{Settings, TokenSource, Tokens};
+use cairn_admin_server::network::{ClientCas, Settings, TokenSource, Tokens};
 use cairn_engines::ServeError;
 
 use crate::cli::ServeOptions;
@@ -40,7 +40,8 @@ pub fn settings(options: &ServeOptions) -> Result<Option<(Settings, Arc<Certific
     let certificates = Certificates::load(Purpose::Administration, files);
     let certificates = Arc::new(certificates.map_err(|reason| refuse(&with_option(options, &reason)))?);
     let current = certificates.clone();
-    Ok(Some((Settings { tls: Box::new(move || current.current()), tokens, takes_certificates }, certificates)))
+    let client_cas = takes_certificates.then(|| certificates.clone() as Arc<dyn ClientCas>);
+    Ok(Some((Settings { tls: Box::new(move || current.current()), tokens, client_cas }, certificates)))
 }
 
 /// Prefixes an error about a TLS file, which starts with the file's path, with the flag, variable or key that set it.

@@ -92,6 +92,7 @@ pub fn run(options: &DoctorOptions) -> ExitCode {
     } else {
         hardware.as_ref().map(hardware::Results::tables).unwrap_or_default() + &cairn_config::command::complete(&text(&findings))
     };
+    let printed = if options.json { cairn_config::escape::json(&printed) } else { cairn_config::escape::lines(&printed) };
     // A closed pipe (`| head`) is not a failure.
     let _ = std::io::stdout().lock().write_all(printed.as_bytes());
     match worst {

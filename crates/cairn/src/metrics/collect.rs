@@ -63,6 +63,7 @@ pub async fn collect(
     text.single(&LOG_DROPPED, logging::health().dropped[Log::Access as usize]);
     logging::expose(&mut text);
     tls(&mut text, certificates);
+    text.single(&ADMIN_REFUSED, admin.refused_requests());
     text.family(&SIGN_ONS)
         .sample(&["succeeded"], sign_ons.succeeded.get())
         .sample(&["refused"], sign_ons.refused.get())

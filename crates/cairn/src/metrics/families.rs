@@ -61,6 +61,8 @@ families! {
     MANIFEST_FAILURES = "cairn_manifest_failed_buckets" Gauge []
         "Buckets in the manifests of --manifest that this gateway could not create, or not give their keys.";
     LOG_STALLED = "cairn_log_stalled_seconds" Gauge [] "For how long lines have waited while standard error has accepted none.";
+    ADMIN_REFUSED = "cairn_admin_refused_requests_total" Counter []
+        "Admin requests and console pages that got status 429, because too many of their tenant were waiting.";
     SIGN_ONS = "cairn_console_sign_ons_total" Counter ["result"]
         "Attempts at single sign-on, by result: succeeded, refused (no role, cancelled or invalid) or failed (a server's fault).";
 

@@ -10,6 +10,7 @@ mod certificates;
 mod command_line;
 #[path = "../common/mod.rs"]
 mod common;
+mod console;
 mod containers;
 mod copies;
 mod doctor;

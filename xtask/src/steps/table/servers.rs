@@ -294,7 +294,7 @@ pub const STEPS: &[Step] = &[
             "crates/cairn-catalog/src/state/metering.rs",
             "crates/cairn-catalog/src/state/quota.rs",
             "crates/cairn-store/src/requests",
-            "crates/cairn-admin-server/src/trace/",
+            "crates/cairn-admin-server/src/",
             "crates/cairn-s3/src/auth/mismatch.rs",
             "crates/cairn-s3/src/observe/",
             "crates/cairn-s3/src/operation/",

@@ -252,7 +252,7 @@ impl Coverage {
             (Some(RemoteBuckets { left_out, .. }), _) => Some(format!(
                 "These buckets of {remote} are not imported: {}. Import each with `cairn admin import start {remote}/BUCKET`, or \
                  leave it out with `cairn admin import accept {remote}/BUCKET`.",
-                left_out.join(", ").replace(char::is_control, " ")
+                cairn_config::escape::line(&left_out.join(", "))
             )),
             (None, error) => Some(format!("It is unknown whether {remote} has other buckets: {}", error.as_deref()?)),
         }

@@ -10,19 +10,9 @@ use crate::render::{bytes, number, printable};
 /// A faster request gets no line about its waits, unless the trace selects by duration.
 const WAITS_FROM_MS: f64 = 100.0;
 
-/// One line of JSON. Beyond what JSON requires, it escapes the invisible characters, because a terminal obeys some of them.
+/// One line of JSON.
 pub(super) fn json(value: &impl Serialize) -> String {
-    let mut line = String::new();
-    for character in serde_json::to_string(value).unwrap_or_default().chars() {
-        if character.is_ascii_graphic() || character.escape_debug().len() == 1 {
-            line.push(character);
-        } else {
-            for unit in character.encode_utf16(&mut [0; 2]) {
-                let _ = write!(line, "\\u{unit:04x}");
-            }
-        }
-    }
-    line + "\n"
+    format!("{}\n", cairn_config::escape::json(&serde_json::to_string(value).unwrap_or_default()))
 }
 
 /// Quotes a value unless it is one plain word.

@@ -12,7 +12,11 @@ fn authenticator(tokens: Option<&str>, takes_certificates: bool) -> Authenticato
 }
 
 fn peer(certificate: Option<&str>) -> Peer {
-    Peer { address: "192.0.2.1:5000".parse().unwrap(), certificate: certificate.map(str::to_owned) }
+    Peer { address: "192.0.2.1:5000".parse().unwrap(), certificate: certificate.map(with_fingerprint) }
+}
+
+fn with_fingerprint(fingerprint: &str) -> ClientCertificate {
+    ClientCertificate { fingerprint: fingerprint.to_owned(), chain: Vec::new().into() }
 }
 
 fn headers(values: &[&str]) -> HeaderMap {
@@ -74,7 +78,7 @@ async fn only_a_listed_token_is_accepted() {
 #[tokio::test]
 async fn a_certificate_is_accepted_unless_a_bad_token_is_sent() {
     let both = authenticator(Some(ONE), true);
-    let open = Ok(Credential::Certificate("c0ffee".to_owned()));
+    let open = Ok(Credential::Certificate(with_fingerprint("c0ffee")));
     assert_eq!(admit(&both, Some("c0ffee"), &[]).await, open);
     assert!(matches!(admit(&both, Some("c0ffee"), &[&format!("Bearer {ONE}")]).await, Ok(Credential::Token(_))));
     let (status, body) = admit(&both, Some("c0ffee"), &[&format!("Bearer {OTHER}")]).await.unwrap_err();

@@ -28,6 +28,12 @@ pub enum Demand {
 }
 
 impl Directory {
+    /// Returns the limit on requests per second of a caller's tenant. The arguments are those of [`Self::admit`].
+    pub async fn request_limit(&self, tenant: &str, token: Option<[u8; 32]>) -> AdministrationResult<Option<u64>> {
+        let Some(tenant) = self.tenant_of_caller(tenant, token).await? else { return Ok(None) };
+        Ok(self.metering.tenant_limits(tenant.id).await?.rate.requests)
+    }
+
     /// Admits a request from a caller who is confined to the tenant with this name. `token` is the hash of their token.
     pub async fn admit(&self, tenant: &str, token: Option<[u8; 32]>, demand: Demand) -> AdministrationResult<()> {
         let Some(tenant) = self.tenant_of_caller(tenant, token).await?.filter(|_| demand != Demand::Bill) else { return Ok(()) };

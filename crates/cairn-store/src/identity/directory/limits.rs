@@ -102,7 +102,7 @@ impl Directory {
                 Ok(TenantLimitsRecord { suspension, termination: termination.filter(|_| suspension.is_some()), ..limits })
             }
         };
-        self.change_limits(author, tenant.id, change).await
+        self.change_suspension(author, tenant, suspension, change).await
     }
 
     /// Suspends a tenant, and sets the date of its deletion.
@@ -122,7 +122,7 @@ impl Directory {
             let termination = Some(Termination { ordered: now.catalog, due, lifts_locks: order.lifts_locks, has_begun });
             Ok(TenantLimitsRecord { suspension: Some(order.suspension), termination, ..limits })
         };
-        self.change_limits(author, tenant.id, change).await
+        self.change_suspension(author, tenant, Some(order.suspension), change).await
     }
 
     /// The limits of those of these tenants that have any. It reads the catalog, not the cache.
@@ -154,6 +154,30 @@ impl Directory {
     pub async fn check_not_being_deleted(&self, tenant: TenantId) -> AdministrationResult<()> {
         let termination = self.metering.tenant_limits(tenant).await?.termination;
         if termination.is_some_and(|termination| termination.has_begun) { Err(being_deleted()) } else { Ok(()) }
+    }
+
+    /// Commits a `change` that sets `suspension`. No console session of the tenant outlasts a full suspension (K4).
+    async fn change_suspension(
+        &self,
+        author: &Author,
+        tenant: &Tenant,
+        suspension: Option<Suspension>,
+        change: impl Fn(TenantLimitsRecord) -> AdministrationResult<TenantLimitsRecord> + Sync,
+    ) -> AdministrationResult<()> {
+        let was_full = self.limits(tenant.id).await?.suspension == Some(Suspension::Full);
+        let is_full = suspension == Some(Suspension::Full);
+        if was_full && !is_full {
+            self.store.end_sessions_of_tenant(tenant.name.as_str()).await?;
+        }
+        self.change_limits(author, tenant.id, change).await?;
+        // This comes last, because the tenant's sign-ins can delay it. The suspension already refuses the sessions' requests.
+        if is_full
+            && !was_full
+            && let Err(error) = self.store.end_sessions_of_tenant(tenant.name.as_str()).await
+        {
+            tracing::warn!(tenant = %tenant.name, %error, "the tenant's console sessions will end only when it is resumed");
+        }
+        Ok(())
     }
 
     async fn check_format_4(&self, refusal: &str) -> AdministrationResult<()> {

@@ -28,7 +28,7 @@ pub use self::admission::Demand;
 pub use self::declared_keys::DeclaredKey;
 pub use self::keys::{KeyFilter, KeyName, KeyPage};
 pub use self::limits::{TerminationOrder, termination_of};
-pub use self::new_keys::{CreatedKey, KeyRequest, NamedGrant, NamedScope};
+pub use self::new_keys::{CreatedKey, GRANTS_MAX, KeyRequest, NamedGrant, NamedScope};
 pub use self::people::{Person, RemovedPerson};
 pub use self::sign_ons::{SignOn, session_grants};
 pub use self::tenants::{TenantNames, find_tenant, selected_tenant};

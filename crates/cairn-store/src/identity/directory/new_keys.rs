@@ -18,7 +18,8 @@ use crate::entities::Refusal;
 use crate::history::Detail;
 use crate::store::Store;
 
-const GRANTS_MAX: usize = 100;
+/// The most grants of a key or a role.
+pub const GRANTS_MAX: usize = 100;
 /// The number of an account's keys at which only a store administrator can add more.
 const CONFINED_KEYS_MAX: usize = 1000;
 const DESCRIPTION_LENGTH_MAX: usize = 256;

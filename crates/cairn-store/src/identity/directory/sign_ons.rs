@@ -65,6 +65,14 @@ impl Directory {
             roles.push((find_tenant(store, Some(name)).await?.id, (sign_on.id_in)(name), *access));
         }
         let id = (sign_on.id_in)("");
+        // The sessions that a demotion has ended must not return with the role (K4).
+        if is_store_administrator
+            && let Some(old) = people::read(store, &PersonRecord::name(None, &id)).await?
+            && !old.is_store_administrator
+        {
+            let ids: Vec<_> = old.tenants.into_iter().map(|(_, id)| id).chain([old.id]).collect();
+            store.end_sessions_as_store_administrator(&ids).await?;
+        }
         // This comes first, so that a later sign-on finds every tenant even if this one is interrupted.
         let of_store = people::change(author, store, &PersonRecord::name(None, &id), |old| {
             let is_known = old.is_some() || is_store_administrator || !roles.is_empty();

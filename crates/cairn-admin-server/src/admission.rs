@@ -1,0 +1,230 @@
+//! Keeps one tenant's admin requests and console pages from delaying other tenants.
+//!
+//! A request first waits for a [`Turn`] in a queue of its own tenant, and for the tenant's limit on requests. Its work is then
+//! polled off the runtime's worker threads, which serve S3.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::ready;
+use std::time::Duration;
+
+use cairn_admin_api::{Endpoint as _, FailureCode, KeyState, Needs, Operation, endpoints};
+use cairn_store::api::AccessKey;
+use cairn_store::directory::Demand;
+use futures::future::BoxFuture;
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+
+use crate::authority::Authority;
+use crate::caller::Caller;
+use crate::error::{ApiError, ApiResult};
+use crate::{Admin, standing};
+
+/// The waiting and running requests of one party. It leaves half of the network listener's connections to the others.
+const REQUESTS_MAX: usize = 64;
+/// Released clients do not retry, so a request waits for most of its deadline.
+const WAIT_MAX: Duration = Duration::from_secs(40);
+/// The threads for the API, and as many for pages. They come from the runtime's blocking threads, which the disks need too.
+const THREADS_MAX: usize = 16;
+
+/// Requests that wait only for each other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Queue {
+    Reads,
+    Changes,
+    /// Disabling or deleting a key must not wait behind a change that needs a lock (ADR 96).
+    DisabledKeys,
+    DeletedKeys,
+    /// Removing a person, and making a bucket private.
+    OtherRevocations,
+    /// A query of a trace mostly sleeps.
+    Traces,
+    Pages,
+}
+
+impl Queue {
+    const ALL: [Self; 7] =
+        [Self::Reads, Self::Changes, Self::DisabledKeys, Self::DeletedKeys, Self::OtherRevocations, Self::Traces, Self::Pages];
+
+    fn of(operation: &Operation, body: &[u8]) -> Self {
+        let disables = || serde_json::from_slice::<KeyState>(body).is_ok_and(|state| !state.enabled);
+        match operation.action {
+            None if operation.name == endpoints::TraceRequests::OPERATION.name => Self::Traces,
+            None => Self::Reads,
+            Some(_) if operation.name == endpoints::RevokeKey::OPERATION.name => Self::DeletedKeys,
+            Some(_) if standing::demand(operation) == Demand::Revocation => Self::OtherRevocations,
+            Some(_) if operation.name == endpoints::SetKeyState::OPERATION.name && disables() => Self::DisabledKeys,
+            Some(_) => Self::Changes,
+        }
+    }
+
+    /// A revocation is never refused, and no limit on requests delays it (M2).
+    fn is_for_revocations(self) -> bool {
+        matches!(self, Self::DeletedKeys | Self::OtherRevocations)
+    }
+
+    /// How many of a party's requests run at once.
+    fn width(self) -> usize {
+        if matches!(self, Self::Traces | Self::Pages) { 4 } else { 2 }
+    }
+}
+
+/// Who shares queues. The holder of a leaked key must not be able to keep the tenant's administrators waiting.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Party {
+    Administrators(String),
+    /// The people who manage only their own keys, and the console sessions of access keys.
+    Users(String),
+}
+
+struct Lane {
+    /// In the order of [`Queue::ALL`].
+    queues: [Arc<Semaphore>; Queue::ALL.len()],
+    /// Each waiting or running request has a place, unless it is a revocation.
+    places: Arc<Semaphore>,
+    /// When the requests so far are paid for. It is separate from the token bucket of S3 requests, because a flood of those must
+    /// not keep an administrator from finding its key.
+    paid: Mutex<Instant>,
+}
+
+impl Lane {
+    fn new() -> Arc<Self> {
+        let queues = Queue::ALL.map(|queue| Arc::new(Semaphore::new(queue.width())));
+        Arc::new(Self { queues, places: Arc::new(Semaphore::new(REQUESTS_MAX)), paid: Mutex::new(Instant::now()) })
+    }
+
+    /// Waits for a limit on requests per second. A request that is abandoned meanwhile spends nothing.
+    async fn pace(&self, limit: u64) {
+        let limit = u32::try_from(limit).unwrap_or(u32::MAX).max(1);
+        let interval = Duration::from_secs(1) / limit;
+        let mut paid = self.paid.lock().await;
+        // The burst is that of S3 requests: one second's worth, and at least two.
+        let delay = paid.saturating_duration_since(Instant::now()).saturating_sub(interval * (limit.max(2) - 1));
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
+        }
+        *paid = Instant::now().max(*paid) + interval;
+    }
+}
+
+/// The queues of one gateway.
+pub(crate) struct Admission {
+    lanes: parking_lot::Mutex<BTreeMap<Party, Arc<Lane>>>,
+    /// A page calls the API while it has a thread, so the two cannot share their permits.
+    api_threads: Arc<Semaphore>,
+    page_threads: Arc<Semaphore>,
+    refused: AtomicU64,
+}
+
+impl Default for Admission {
+    fn default() -> Self {
+        let threads = || Arc::new(Semaphore::new(THREADS_MAX));
+        Self { lanes: parking_lot::Mutex::default(), api_threads: threads(), page_threads: threads(), refused: AtomicU64::new(0) }
+    }
+}
+
+impl Admission {
+    /// The turn of a store administrator, who waits in no queue.
+    fn at_once(&self, queue: Queue) -> Turn {
+        let threads = if queue == Queue::Pages { &self.page_threads } else { &self.api_threads };
+        Turn { threads: Some(threads.clone()), _slot: None }
+    }
+
+    /// Waits for a turn. `limit` is the tenant's limit on requests per second.
+    async fn enter(&self, party: Party, queue: Queue, limit: Option<u64>) -> ApiResult<Turn> {
+        let lane = {
+            let (mut lanes, now) = (self.lanes.lock(), Instant::now());
+            lanes.retain(|_, lane| Arc::strong_count(lane) > 1 || lane.paid.try_lock().is_ok_and(|paid| *paid > now));
+            lanes.entry(party).or_insert_with(Lane::new).clone()
+        };
+        let waiting = async {
+            let permit = lane.queues[queue as usize].clone().acquire_owned().await.ok()?;
+            if let Some(limit) = limit.filter(|_| !queue.is_for_revocations()) {
+                lane.pace(limit).await;
+            }
+            Some(permit)
+        };
+        let permits = if queue.is_for_revocations() {
+            waiting.await.map(|permit| vec![permit])
+        } else if let Ok(place) = lane.places.clone().try_acquire_owned() {
+            tokio::time::timeout(WAIT_MAX, waiting).await.ok().flatten().map(|permit| vec![place, permit])
+        } else {
+            None
+        };
+        let Some(permits) = permits else {
+            self.refused.fetch_add(1, Ordering::Relaxed);
+            let message = "too many administrative requests of the tenant are waiting. Nothing was changed; send fewer at once.";
+            return Err(ApiError::new(FailureCode::TooManyAttempts, message));
+        };
+        Ok(Turn { _slot: Some((permits, lane.clone())), ..self.at_once(queue) })
+    }
+}
+
+impl Admin {
+    /// Waits until a request to the API may run.
+    pub(crate) async fn request_turn(&self, caller: &Caller, operation: &Operation, body: &[u8]) -> ApiResult<Turn> {
+        let queue = Queue::of(operation, body);
+        // A page's requests run in its turn. A form that takes access away has none.
+        let is_in_page = caller.is_in_console() && matches!(queue, Queue::Reads | Queue::Changes | Queue::Traces);
+        if operation.needs == Needs::Store || is_in_page {
+            return Ok(Turn::default());
+        }
+        self.turn_of(caller, queue).await
+    }
+
+    /// Waits until a console page of an administrator or a person may run.
+    pub(crate) async fn page_turn(&self, caller: &Caller) -> ApiResult<Turn> {
+        self.turn_of(caller, Queue::Pages).await
+    }
+
+    async fn turn_of(&self, caller: &Caller, queue: Queue) -> ApiResult<Turn> {
+        let (party, tenant) = match caller.authority() {
+            // The operator sends the documents of tenants, so their work stays off the worker threads too.
+            Authority::Store => return Ok(self.admission.at_once(queue)),
+            Authority::Tenant(tenant) => (Party::Administrators(tenant.clone()), tenant),
+            Authority::Member { tenant, .. } => (Party::Users(tenant.clone()), tenant),
+        };
+        let limit = standing::request_limit(self, caller, &tenant).await?;
+        self.admission.enter(party, queue, limit).await
+    }
+
+    /// Waits until a console page of an access key's session may run.
+    pub async fn key_page_turn(&self, key: &AccessKey) -> ApiResult<Turn> {
+        let limit = self.database()?.metering.tenant_limits(key.tenant).await.ok().and_then(|limits| limits.rate.requests);
+        self.admission.enter(Party::Users(key.tenant_name.to_string()), Queue::Pages, limit).await
+    }
+
+    /// How many admin requests and console pages of tenants this gateway has refused, because too many were waiting.
+    pub fn refused_requests(&self) -> u64 {
+        self.admission.refused.load(Ordering::Relaxed)
+    }
+}
+
+/// The right of a request to run. Dropping it admits the next request. The default turn runs its work in place.
+#[derive(Default)]
+pub struct Turn {
+    threads: Option<Arc<Semaphore>>,
+    _slot: Option<(Vec<OwnedSemaphorePermit>, Arc<Lane>)>,
+}
+
+impl Turn {
+    /// Runs a part of the request. During each poll, another thread takes over the tasks of this worker thread, so a long
+    /// computation delays none of them. Work that waits has no thread.
+    pub async fn run<T>(&self, mut work: BoxFuture<'_, T>) -> T {
+        // Tests and the fuzz target have a runtime with one thread.
+        let can_hand_over = Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
+        let Some(threads) = self.threads.as_ref().filter(|_| can_hand_over) else { return work.await };
+        let mut acquiring = None;
+        std::future::poll_fn(|context| {
+            let _thread = ready!(acquiring.get_or_insert_with(|| Box::pin(threads.acquire())).as_mut().poll(context));
+            acquiring = None;
+            tokio::task::block_in_place(|| work.as_mut().poll(context))
+        })
+        .await
+    }
+}
+
+#[cfg(test)]
+mod tests;
