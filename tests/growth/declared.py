@@ -93,8 +93,11 @@ CALLS = [
     Call(f"DELETE buckets/data/config/cors?{OWN}"),
     Call(f"POST buckets/data/applied-fields?{OWN}", {"field": "cors", "entry": "set"}),
     Call(f"GET buckets/data/applied-fields?{OWN}"),
+    Call(f"GET buckets/data/acl?{OWN}"),
     Call("GET s3-endpoint"),
     Call("POST declared-buckets", TENANT | {"name": "declared"}),
+    Call(f"POST declared-buckets/declared?{OWN}", {"users": [""]}),
+    Call(f"GET declared-buckets/declared?{OWN}"),
     Call(f"DELETE buckets/declared?{OWN}"),
     Call("POST declared-keys", TENANT | {"grants": GRANTS, "credentials": DECLARED}),
     Call("POST declared-keys/check", DECLARED),
@@ -165,9 +168,9 @@ UNMEASURED = {
 
 # The cost of a pass in a healthy store without clients.
 JOBS = {
-    CONSTANT: """compaction console-traffic conversion corruption-reports deletion discard fault-watch heartbeat history
-        import incarnations job-control late-copies losses metering parts previews quarantine rate-limits recovery repair
-        repair-pace server-access-logs trace write-probe""",
+    CONSTANT: """compaction console-sessions console-traffic conversion corruption-reports deletion discard fault-watch
+        heartbeat history import incarnations job-control late-copies losses metering parts previews quarantine rate-limits
+        recovery repair repair-pace server-access-logs trace write-probe""",
     # A zone counts as offline until a new gateway has reached it, and the survey scans meanwhile.
     PAGED: """bucket-sizes delivery history-pruning lifecycle orphans scrub storage-classes tenant-deletion
         survey trash volume-index""",

@@ -94,7 +94,7 @@ class Manifests(Changing):
             exported = self.gateway.run(f"export {options}")
             assert exported.stderr == "" and self.key("default/logs-credentials")[1] not in exported.stdout
             (self.directory / "exported.yaml").write_text(exported.stdout)
-            assert self.admin("apply -f exported.yaml --exit-code") == "No difference in 3 buckets.\n"
+            assert self.admin("apply -f exported.yaml --strict").endswith("\nNo difference in 3 buckets.\n")
 
     def test_every_field_is_applied_once_and_exported(self) -> None:
         self.embedded()
@@ -270,7 +270,7 @@ class Manifests(Changing):
         metrics = self.free_address()
         self.restart(f"--manifest bucket.yaml --metrics-listen {metrics}")
         self.metrics = metrics
-        self.gateway.wait_for_log("public, lifecycle differ from the manifest")
+        self.gateway.wait_for_log("differs from the manifest in public, lifecycle")
         shown = self.gateway.admin("bucket show photos")
         assert not shown["public"] and shown["settings"]["documents"] == {}
         assert self.metric("cairn_manifest_failed_buckets") == 1
@@ -287,10 +287,10 @@ class Manifests(Changing):
         rule = {"ID": "mine", "AllowedOrigins": ["*"], "AllowedMethods": ["PUT"], "AllowedHeaders": ["no", "12"]}
         self.s3.put_bucket_cors(Bucket="photos", CORSConfiguration={"CORSRules": [rule]})
         exported = self.gateway.run("export photos > bucket.yaml")
-        assert re.search("not exported from default/photos: lifecycle.*keys or roles", exported.stderr), exported.stderr
+        assert re.search("not exported from default/photos: lifecycle.*the key .* can read and write", exported.stderr)
         text = (self.directory / "bucket.yaml").read_text()
         assert "expireDays" not in text and "size: 1500M" in text
-        assert "No difference" in self.admin(APPLY)
+        assert "Nothing to change in 1 bucket, but" in self.admin(APPLY)
         assert self.s3.get_bucket_lifecycle_configuration(Bucket="photos")["Rules"] == [tagged]
         assert self.s3.get_bucket_cors(Bucket="photos")["CORSRules"] == [rule]
 

@@ -40,7 +40,9 @@ spec:
             description: The desired state of the bucket. All fields are optional.
             properties:
               cors:
-                description: CORS rules. The first rule that matches a request applies.
+                description: >-
+                  CORS rules. The first rule that matches a request applies. An empty list
+                  removes all rules.
                 items:
                   description: A CORS rule, as in S3.
                   properties:
@@ -125,8 +127,8 @@ spec:
                 type: object
               lifecycle:
                 description: >-
-                  Lifecycle rules, which delete old objects, versions and uploads. Removing them
-                  stops the deletions.
+                  Lifecycle rules, which delete old objects, versions and uploads. An empty list
+                  removes all rules.
                 items:
                   description: A lifecycle rule. It deletes data.
                   properties:
@@ -274,9 +276,9 @@ spec:
                 - bucket
                 type: object
               notifications:
-                description: >-
-                  Sends events about the bucket's objects to webhooks or Kafka topics that an
-                  administrator has defined.
+                description: |-
+                  Sends events about the bucket's objects to webhooks or Kafka topics that an administrator has defined. An empty list
+                  removes all notifications.
                 items:
                   description: Sends events to a remote.
                   properties:
@@ -331,7 +333,7 @@ spec:
                   prefixes:
                     description: |-
                       Anyone can download the objects whose keys start with one of these prefixes, but cannot list them. `""` is the whole
-                      bucket.
+                      bucket. An empty list removes all public prefixes.
                     items:
                       description: The start of an object key, such as `img/`.
                       maxLength: 256

@@ -13,6 +13,13 @@ crate::endpoint::endpoints! {
     DeclareBucket body(NewBucket) -> Bucket
         = post("/v1/declared-buckets", "create a bucket").fails(&[TooManyBuckets, NotFound, Exists]);
 
+    /// Get what has existed of a bucket that manifests declare, even if the bucket or its tenant was deleted.
+    GetDeclaredBucket path(name: BUCKET) query(InTenant) -> DeclaredBucket = get("/v1/declared-buckets/{name}");
+
+    /// Record that a manifest's tenant, bucket and keys have existed. A starting gateway never creates them again.
+    RecordDeclaredBucket path(name: BUCKET) query(InTenant) body(DeclaredUsers) -> Empty
+        = post("/v1/declared-buckets/{name}", "record a manifest's bucket");
+
     /// Get the fields that manifests have applied to a bucket.
     GetAppliedFields path(name: BUCKET) query(InTenant) -> AppliedFields
         = get("/v1/buckets/{name}/applied-fields").fails(&[NotFound]);
@@ -20,6 +27,9 @@ crate::endpoint::endpoints! {
     /// Record that a manifest has applied a field to a bucket, or remove that record. No setting changes.
     SetAppliedField path(name: BUCKET) query(InTenant) body(AppliedField) -> Empty
         = post("/v1/buckets/{name}/applied-fields", "record a manifest's field").fails(&[NotFound]);
+
+    /// Get the grants of a bucket's ACL to others than its owner. They take effect only while ACLs are enabled.
+    GetBucketAcl path(name: BUCKET) query(InTenant) -> BucketAcl = get("/v1/buckets/{name}/acl").fails(&[NotFound]);
 
     /// Compare a manifest's access key with the store, without changing anything.
     CheckDeclaredKey body(Credentials) -> DeclaredKey = get_by_post("/v1/declared-keys/check");
@@ -55,9 +65,47 @@ pub struct AppliedFields {
 pub struct AppliedField {
     /// The field's name, of at most 64 bytes.
     pub field: String,
-    /// Its new entry, of at most 64 bytes. If absent, the entry is removed.
+    /// Its new entry, of at most 4,096 bytes. If absent, the entry is removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub entry: Option<String>,
+}
+
+/// What a bucket's ACL gives to others than the bucket's owner.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct BucketAcl {
+    /// Up to 100 grants.
+    pub grants: Vec<AclGrant>,
+}
+
+/// One grant of an ACL.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AclGrant {
+    /// An account's ID, `AllUsers` or `AuthenticatedUsers`.
+    pub grantee: String,
+    /// S3's name of the permission, such as `READ`.
+    pub permission: String,
+}
+
+/// What has existed while a manifest declared a bucket.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct DeclaredBucket {
+    /// Whether the tenant has existed.
+    pub had_tenant: bool,
+    /// The users who have had a key, with `""` for the default user. Absent if the bucket has not existed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub users: Option<Vec<String>>,
+}
+
+/// A request to add to what has existed of a declared bucket.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct DeclaredUsers {
+    /// Up to 256 users who have had a key, with `""` for the default user. If absent, only the tenant is recorded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub users: Option<Vec<String>>,
 }
 
 /// What the store knows of an access key in a manifest.
@@ -71,4 +119,7 @@ pub struct DeclaredKey {
     pub has_secret: bool,
     /// Whether a manifest has declared the ID before.
     pub was_declared: bool,
+    /// Whether the key already existed at that time, so that no manifest has issued it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub was_adopted: bool,
 }

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 crate::endpoint::endpoints! {
-    /// Check this gateway's log, the server access logs and the quotas of all tenants.
+    /// Check this gateway's log and manifests, the server access logs and the quotas of all tenants.
     GetWarnings -> Warnings = get("/v1/warnings");
 }
 

@@ -168,10 +168,10 @@ pub struct BucketSpec {
     /// Objects that anonymous clients may download from `status.publicURL`. It never overrides a Deny or Block Public Access.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub public: Option<Public>,
-    /// CORS rules. The first rule that matches a request applies.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    /// CORS rules. The first rule that matches a request applies. An empty list removes all rules.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
-    pub cors: Vec<CorsRule>,
+    pub cors: Option<Vec<CorsRule>>,
     /// Serves the public objects as a static website at `status.websiteURL`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub website: Option<Website>,
@@ -182,17 +182,18 @@ pub struct BucketSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64), extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]
     pub service_accounts: Vec<ServiceAccount>,
-    /// Lifecycle rules, which delete old objects, versions and uploads. Removing them stops the deletions.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    /// Lifecycle rules, which delete old objects, versions and uploads. An empty list removes all rules.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32))]
-    pub lifecycle: Vec<LifecycleRule>,
+    pub lifecycle: Option<Vec<LifecycleRule>>,
     /// Encrypts new objects by default. `{}` selects SSE-S3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encryption: Option<Encryption>,
-    /// Sends events about the bucket's objects to webhooks or Kafka topics that an administrator has defined.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    /// Sends events about the bucket's objects to webhooks or Kafka topics that an administrator has defined. An empty list
+    /// removes all notifications.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 16))]
-    pub notifications: Vec<Notification>,
+    pub notifications: Option<Vec<Notification>>,
     /// Keeps a copy in a bucket of another S3 service. It enables versioning.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication: Option<Replication>,
@@ -211,6 +212,23 @@ impl BucketSpec {
     #[must_use]
     pub fn has_default_user(&self) -> bool {
         self.default_user.unwrap_or(true)
+    }
+
+    /// Whether `objectOwnership` enables ACLs.
+    #[must_use]
+    pub fn enables_acls(&self) -> bool {
+        self.object_ownership.is_some_and(|ownership| ownership != ObjectOwnership::BucketOwnerEnforced)
+    }
+
+    /// The spec as releases before 0.7.0 read it: an empty list was an omitted field.
+    #[must_use]
+    pub fn without_empty_lists(&self) -> Self {
+        let mut spec = self.clone();
+        spec.public.take_if(|public| public.prefixes.is_empty());
+        spec.cors.take_if(|rules| rules.is_empty());
+        spec.lifecycle.take_if(|rules| rules.is_empty());
+        spec.notifications.take_if(|rules| rules.is_empty());
+        spec
     }
 
     /// Whether versioning must be enabled or suspended. `None` leaves it as it is.

@@ -1,9 +1,13 @@
 //! Applies the fields of a spec that are bucket configurations ([`Field`]), and removes them again.
 //!
 //! A [`Record`] lists the configurations that a resource or a manifest has set. An entry is written before the configuration and
-//! removed after it, so a crash never leaves one behind. A configuration without an entry is not touched unless the spec sets it.
+//! removed after it, so a crash never leaves one behind. A configuration without an entry is not touched unless the spec names
+//! it. An entry has the form `PARTS/STATE`, where the [`Parts`] are what goes when the field is removed (ADR 109). It is only a
+//! state if a release before 0.7.0 wrote it.
 
 pub mod document;
+mod ineffective;
+mod owned;
 pub mod resource;
 pub mod stored;
 
@@ -13,6 +17,7 @@ use cairn_types::BucketName;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 
+use self::owned::Parts;
 use crate::bucket::BucketSpec;
 use crate::gateway::{Block, BlockLevel, BucketState, Field, Gateway, GatewayError};
 use crate::operator::Failure;
@@ -24,24 +29,48 @@ pub type Applied = BTreeMap<String, String>;
 pub trait Record: Send {
     fn applied(&self) -> &Applied;
 
-    /// The entry after a write.
-    fn entry(wanted: &str, stored: Option<&str>) -> String {
+    /// The state after a write.
+    fn state(wanted: &str, stored: Option<&str>) -> String {
         confirmed(wanted, stored)
+    }
+
+    /// The entry after a write.
+    fn entry(field: Field, wanted: &str, stored: Option<&str>) -> String {
+        format!("{}/{}", Parts::of(field, stored), Self::state(wanted, stored))
+    }
+
+    /// Whether an entry without parts covers the whole stored document.
+    fn covers(state: &str, stored: Option<&str>) -> bool {
+        is_ours(state, stored)
+    }
+
+    /// What remains of a stored document when the spec omits its field.
+    fn remainder(applied: &Applied, field: Field, stored: &str) -> Option<String> {
+        let Some(entry) = applied.get(field.name()) else { return Some(stored.to_owned()) };
+        match entry.split_once('/') {
+            Some((parts, _)) => Parts::parse(parts).removed_from(field, stored),
+            None => (!Self::covers(entry, Some(stored))).then(|| stored.to_owned()),
+        }
     }
 
     /// Sets or removes an entry.
     fn write(&mut self, field: &'static str, entry: Option<String>) -> impl Future<Output = Result<(), Failure>> + Send;
 }
 
-/// The start of the entry of a configuration that may not have been written.
+/// An entry without its parts.
+pub fn state_of(entry: &str) -> &str {
+    entry.split_once('/').map_or(entry, |(_, state)| state)
+}
+
+/// The start of the state of a configuration that may not have been written.
 pub const PENDING: &str = "pending-";
 
-/// The entry before the first write. It identifies what the gateway had, which is not the operator's to remove.
+/// The state before the first write. It identifies what the gateway had, which is not the operator's to remove.
 fn pending(before: Option<&str>) -> String {
     format!("{PENDING}{}", digest(&[before]))
 }
 
-/// The entry after a write. The gateway normalizes documents, so the entry covers both forms and changes with either.
+/// The state after a write. The gateway normalizes documents, so the state covers both forms and changes with either.
 pub fn confirmed(wanted: &str, stored: Option<&str>) -> String {
     digest(&[Some(wanted), stored])
 }
@@ -50,9 +79,9 @@ pub fn digest(documents: &[Option<&str>]) -> String {
     hex::encode(&Sha256::digest(json!(documents).to_string())[..8])
 }
 
-/// Whether the stored configuration of a field with this entry may come from the operator.
-pub fn is_ours(entry: &str, stored: Option<&str>) -> bool {
-    stored.is_some() && entry != pending(stored)
+/// Whether the stored configuration of a field with this state may come from the operator.
+pub fn is_ours(state: &str, stored: Option<&str>) -> bool {
+    stored.is_some() && state != pending(stored)
 }
 
 /// The bucket of a resource or a manifest.
@@ -75,7 +104,7 @@ impl Target<'_> {
         let mut failures = Vec::new();
         for &field in fields {
             let Some(wanted) = document::wanted(field, spec) else {
-                failures.extend(self.unset(field, record).await.err());
+                failures.extend(self.unset(field, document::is_empty_list(field, spec), record).await.err());
                 continue;
             };
             let failure = self.set(field, &wanted, spec, found, record).await.err();
@@ -83,7 +112,7 @@ impl Target<'_> {
             let must_go = matches!((field, &failure), (Field::Public | Field::Lifecycle, Some(Failure::Stalled { .. })));
             failures.extend(failure);
             if must_go {
-                failures.extend(self.unset(field, record).await.err());
+                failures.extend(self.unset(field, false, record).await.err());
             }
         }
         failures
@@ -100,7 +129,8 @@ impl Target<'_> {
         let Self { gateway, tenant, name } = *self;
         gateway.require_upgrade(&format!("spec.{}", field.name())).await?;
         let stored = gateway.configuration(tenant, name, field).await?;
-        let is_current = record.applied().get(field.name()) == Some(&R::entry(wanted, stored.as_deref()));
+        let entry = record.applied().get(field.name()).cloned();
+        let is_current = entry.as_deref().is_some_and(|entry| state_of(entry) == R::state(wanted, stored.as_deref()));
         if field == Field::Public {
             let mut blocks = gateway.blocks(Some(tenant), Some(name)).await?;
             blocks.retain(|block| block.restricts_existing || !is_current);
@@ -109,7 +139,8 @@ impl Target<'_> {
             }
         }
         if is_current {
-            return Ok(());
+            // The entry of an earlier release gets its parts.
+            return record.write(field.name(), Some(R::entry(field, wanted, stored.as_deref()))).await;
         }
         if matches!(field, Field::Lifecycle | Field::Replication)
             && spec.wanted_versioning() == Some(true)
@@ -119,9 +150,12 @@ impl Target<'_> {
             let message = format!("spec.{} is applied after versioning is enabled", field.name());
             return Err(Failure::Pending { reason: "VersioningPending", message });
         }
-        if !record.applied().contains_key(field.name()) {
-            record.write(field.name(), Some(pending(stored.as_deref()))).await?;
-        }
+        let entry = entry.unwrap_or_else(|| format!("/{}", pending(stored.as_deref())));
+        let claim = entry.split_once('/').map(|(parts, state)| {
+            let parts = Parts::parse(parts).before_write(&Parts::of(field, Some(wanted)), &Parts::of(field, stored.as_deref()));
+            format!("{parts}/{state}")
+        });
+        record.write(field.name(), claim.or(Some(entry))).await?;
         let stored = match gateway.set_configuration(tenant, name, field, wanted).await {
             Err(GatewayError::Invalid(cause)) => {
                 return Err(Failure::Stalled {
@@ -131,31 +165,35 @@ impl Target<'_> {
             }
             outcome => outcome?,
         };
-        record.write(field.name(), Some(R::entry(wanted, stored.as_deref()))).await
+        record.write(field.name(), Some(R::entry(field, wanted, stored.as_deref()))).await
     }
 
-    async fn unset(&self, field: Field, record: &mut impl Record) -> Result<(), Failure> {
-        self.remove(field, record.applied()).await?;
+    /// Removes the parts that the record lists, or with `removes_all` the whole configuration.
+    async fn unset<R: Record>(&self, field: Field, removes_all: bool, record: &mut R) -> Result<(), Failure> {
+        let Self { gateway, tenant, name } = *self;
+        let may_remove = record.applied().contains_key(field.name()) || (removes_all && gateway.is_upgraded().await?);
+        if may_remove && let Some(stored) = gateway.configuration(tenant, name, field).await? {
+            let rest = if removes_all { None } else { R::remainder(record.applied(), field, &stored) };
+            if rest.as_ref() != Some(&stored) {
+                gateway.reduce_configuration(tenant, name, field, &stored, rest).await?;
+            }
+        }
         record.write(field.name(), None).await
     }
 
-    async fn remove(&self, field: Field, applied: &Applied) -> Result<(), GatewayError> {
-        let Self { gateway, tenant, name } = *self;
-        let Some(entry) = applied.get(field.name()) else { return Ok(()) };
-        let stored = gateway.configuration(tenant, name, field).await?;
-        if is_ours(entry, stored.as_deref()) {
-            gateway.delete_configuration(tenant, name, field, stored.as_deref()).await?;
-        }
-        Ok(())
-    }
-
-    /// Removes what a deleted resource applied. Its default encryption, its replication and its logging stay, because the
-    /// bucket may still receive requests.
+    /// Removes the configurations that a deleted resource applied, with all their parts. Its default encryption, its replication
+    /// and its logging stay, because the bucket may still receive requests.
     pub async fn release(&self, applied: &Applied) -> Result<(), GatewayError> {
+        let Self { gateway, tenant, name } = *self;
         for field in
             Field::ALL.into_iter().filter(|field| !matches!(field, Field::Encryption | Field::Replication | Field::Logging))
         {
-            self.remove(field, applied).await?;
+            if let Some(entry) = applied.get(field.name())
+                && let Some(stored) = gateway.configuration(tenant, name, field).await?
+                && is_ours(state_of(entry), Some(&stored))
+            {
+                gateway.reduce_configuration(tenant, name, field, &stored, None).await?;
+            }
         }
         Ok(())
     }

@@ -68,6 +68,10 @@ pub struct BucketState {
     pub bytes: u64,
     /// The creation time, which distinguishes the bucket from a recreated one.
     pub created: String,
+    /// The name of the owning account.
+    pub owner: String,
+    /// Whether a public policy, prefix or bucket ACL is in effect.
+    pub is_public: bool,
     /// The name under which anonymous clients reach the bucket. `None` from a gateway that predates aliases.
     pub alias: Option<String>,
     /// The URL of its website, if it has one and the gateway has a website domain.

@@ -6,7 +6,7 @@
 //! - A resource is `Ready` only after a request with the key in its Secret has succeeded.
 //! - A Secret that belongs to something else is never overwritten.
 //! - Each user eventually has exactly one key without an expiry: the one in its Secret.
-//! - A bucket configuration that the operator has set is removed with its field. Others are left alone.
+//! - A bucket configuration that the operator has set is removed with its field. What others have added stays.
 //! - A namespace's tenant is bound to the namespace's UID, so a recreated namespace does not see the old buckets.
 //!
 //! [`credentials`], [`secrets`], `cozystack` and [`status`] make the decisions without I/O, and `reconcile` carries them out.

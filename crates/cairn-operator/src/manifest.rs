@@ -4,11 +4,15 @@
 //! operator's own steps. [`export`] writes the manifests of existing buckets. The namespace is the tenant, and a directory with
 //! one file for each field takes the place of a Secret.
 
+mod access;
+mod blanks;
 mod buckets;
+mod declared;
 mod export;
 mod key_files;
 mod keys;
 mod outcome;
+mod placeholders;
 mod read;
 mod run;
 mod schema;
@@ -18,7 +22,7 @@ use cairn_types::BucketName;
 
 pub use self::export::{Export, export};
 pub use self::outcome::{Action, Change, Outcome};
-pub use self::read::{Checks, Manifests, Source, parse, read};
+pub use self::read::{Checks, Manifests, Source, parse, read, read_at_start};
 pub use self::run::{Mode, apply};
 use crate::bucket::BucketSpec;
 use crate::gateway::Credentials;
@@ -26,6 +30,8 @@ use crate::gateway::Credentials;
 /// With the value `skip`, this annotation keeps [`apply`] from issuing a key for the default user. The operator ignores it.
 const DEFAULT_KEY: &str = "apps.cozystack.io/default-key";
 const SKIP: &str = "skip";
+/// The fields and users, such as `public,users.app`, that an export has omitted. While the spec omits one, [`apply`] keeps it.
+const NOT_EXPORTED: &str = "apps.cozystack.io/not-exported";
 /// The tenant of a manifest without a namespace.
 const DEFAULT_TENANT: &str = "default";
 /// How many buckets a command works on at once.
@@ -40,11 +46,39 @@ pub struct Manifest {
     pub name: BucketName,
     spec: BucketSpec,
     skips_default_key: bool,
+    not_exported: std::collections::BTreeSet<String>,
     /// The keys that Secrets supply, by user. `None` is the default user.
     fixed_keys: std::collections::BTreeMap<Option<String>, Credentials>,
+    refused: Refused,
+}
+
+/// What a start skips, because 0.6.0 accepted it and a command now refuses the file.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct Refused {
+    bucket: bool,
+    /// The users who get no key.
+    users: std::collections::BTreeSet<Option<String>>,
+}
+
+/// A named user in [`NOT_EXPORTED`].
+fn user_path(name: &str) -> String {
+    format!("users.{name}")
 }
 
 impl Manifest {
+    /// From now on, a run only reports whether the bucket is still deleted. An administrator may create it from a newer file.
+    pub fn stop_creating(&mut self) {
+        self.refused.bucket = true;
+    }
+
+    /// Whether a run neither issues nor deletes a key of this user, because of an annotation.
+    fn leaves_keys_of(&self, user: Option<&str>) -> bool {
+        match user {
+            Some(name) => !self.spec.users.contains_key(name) && self.not_exported.contains(&user_path(name)),
+            None => self.skips_default_key && self.spec.has_default_user() && self.fixed_key(None).is_none(),
+        }
+    }
+
     fn fixed_key(&self, user: Option<&str>) -> Option<&Credentials> {
         self.fixed_keys.get(&user.map(str::to_owned))
     }

@@ -11,6 +11,7 @@ mod own_keys;
 mod parse;
 mod pattern;
 mod principal;
+mod reach;
 mod reduction;
 mod resource;
 mod spelling;

@@ -196,7 +196,7 @@ async fn serve(options: ServeOptions, manifests: Option<Startup>) -> Result<(), 
     // Install the signal handlers first: a supervisor may send SIGTERM as soon as it sees the banner.
     let stop_signal = wait_for_signal();
     if let Some(manifests) = manifests {
-        manifests.create_missing(&data.path, stopped.clone()).await;
+        manifests.create_missing(admin.clone(), &data.path, stopped.clone()).await;
         admin.set_creating_buckets(false);
     }
     let serving = spawn_essential("S3 listener", server.run(listener, stopped));

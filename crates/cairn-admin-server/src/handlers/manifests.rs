@@ -1,10 +1,14 @@
-//! The records that `cairn admin apply` keeps in the store: a bucket's applied fields, and the declared keys.
+//! The records that `cairn admin apply` keeps in the store: a bucket's applied fields, and the declared buckets and keys.
 
 use std::collections::BTreeMap;
 
-use cairn_admin_api::{AppliedField, AppliedFields, Credentials, DeclaredKey, Empty, S3Endpoint, UNFINISHED, endpoints};
+use cairn_admin_api::{
+    AclGrant, AppliedField, AppliedFields, BucketAcl, Credentials, DeclaredKey, Empty, S3Endpoint, UNFINISHED, endpoints,
+};
+use cairn_admin_api::{DeclaredBucket, InTenant};
 use cairn_store::api::{Bucket, BucketConfigChange, BucketSetting, StoreError, update_bucket};
-use cairn_types::records::AppliedFieldsRecord;
+use cairn_types::BucketName;
+use cairn_types::records::{AclRecord, AppliedFieldsRecord, Grantee, TenantName};
 
 use super::buckets::{self, find_with_settings};
 use super::directory::find_tenant;
@@ -15,8 +19,9 @@ use crate::request::RequestContext;
 use crate::router::Routes;
 
 const ENTRIES_MAX: usize = 32;
-/// The limit of a field's name and of its entry.
-const TEXT_BYTES_MAX: usize = 64;
+const FIELD_BYTES_MAX: usize = 64;
+/// It fits a digest of each action of the old and the new lifecycle rules.
+const ENTRY_BYTES_MAX: usize = 4096;
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
@@ -28,12 +33,28 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             let record = AppliedFieldsRecord { entries: vec![(UNFINISHED.to_owned(), String::new())] };
             buckets::create(&context.author, context.database()?, body, vec![BucketConfigChange::put(&record)]).await
         })
+        .on(async |context, endpoints::GetDeclaredBucket(name, query)| {
+            let (tenant, bucket) = declared_names(&query, &name)?;
+            let found = context.directory()?.declared_bucket(&tenant, &bucket).await?;
+            Ok(DeclaredBucket { had_tenant: found.had_tenant, users: found.users })
+        })
+        .on(async |context, endpoints::RecordDeclaredBucket(name, query, body)| {
+            let (directory, (tenant, bucket)) = (context.directory()?, declared_names(&query, &name)?);
+            match &body.users {
+                Some(users) => directory.record_declared_bucket(&context.author, &tenant, &bucket, users).await?,
+                None => directory.record_declared_tenant(&context.author, &tenant).await?,
+            }
+            Ok(Empty {})
+        })
         .on(async |context, endpoints::GetAppliedFields(name, query)| {
             let bucket = find(context.database()?, query.tenant.as_deref(), &name).await?;
             Ok(AppliedFields { entries: entries(&bucket)? })
         })
         .on(async |context, endpoints::SetAppliedField(name, query, body)| {
             set_entry(&context, query.tenant.as_deref(), &name, &body).await.map(|()| Empty {})
+        })
+        .on(async |context, endpoints::GetBucketAcl(name, query)| {
+            acl(&find(context.database()?, query.tenant.as_deref(), &name).await?)
         })
         .on(async |context, endpoints::CheckDeclaredKey(body)| check_key(context.database()?, &body).await)
         .on(async |context, endpoints::DeclareKey(body)| {
@@ -42,6 +63,13 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             Box::pin(database.directory.declare_key(&context.author, request, &context.caller.actor())).await?;
             Ok(Empty {})
         })
+}
+
+/// The records outlive the tenant, so it is not looked up.
+fn declared_names(query: &InTenant, bucket: &str) -> ApiResult<(TenantName, BucketName)> {
+    let tenant = query.tenant.as_deref().unwrap_or("default").parse::<TenantName>();
+    let tenant = tenant.map_err(|error| ApiError::invalid(error.to_string()))?;
+    Ok((tenant, bucket.parse::<BucketName>().map_err(|error| ApiError::invalid(error.to_string()))?))
 }
 
 async fn find(database: &Database, tenant: Option<&str>, name: &str) -> ApiResult<Bucket> {
@@ -53,9 +81,24 @@ fn entries(bucket: &Bucket) -> ApiResult<BTreeMap<String, String>> {
     Ok(record.into_iter().flat_map(|record| record.entries.clone()).collect())
 }
 
+fn acl(bucket: &Bucket) -> ApiResult<BucketAcl> {
+    let record = bucket.config.get::<AclRecord>().map_err(StoreError::from)?;
+    let grants = record.into_iter().flat_map(|record| &record.grants).filter_map(|grant| {
+        let grantee = match grant.grantee {
+            Grantee::Account(account) if account != bucket.owner => account.to_string(),
+            Grantee::AllUsers => "AllUsers".to_owned(),
+            Grantee::AuthenticatedUsers => "AuthenticatedUsers".to_owned(),
+            Grantee::Account(_) | Grantee::LogDelivery => return None,
+        };
+        Some(AclGrant { grantee, permission: grant.permission.name().to_owned() })
+    });
+    Ok(BucketAcl { grants: grants.collect() })
+}
+
 async fn set_entry(context: &RequestContext, tenant: Option<&str>, name: &str, request: &AppliedField) -> ApiResult<()> {
-    if request.entry.iter().chain([&request.field]).any(|text| text.len() > TEXT_BYTES_MAX) {
-        return Err(ApiError::invalid(format!("a field's name and its entry may each have {TEXT_BYTES_MAX} bytes")));
+    if request.field.len() > FIELD_BYTES_MAX || request.entry.as_ref().is_some_and(|entry| entry.len() > ENTRY_BYTES_MAX) {
+        let message = format!("a field's name may have {FIELD_BYTES_MAX} bytes, and its entry {ENTRY_BYTES_MAX}");
+        return Err(ApiError::invalid(message));
     }
     let database = context.database()?;
     let derive = |bucket: Bucket| async move {
@@ -79,5 +122,5 @@ async fn check_key(database: &Database, credentials: &Credentials) -> ApiResult<
         Some(key) => Some(Names::default().key(database, key).await?),
         None => None,
     };
-    Ok(DeclaredKey { key, has_secret: found.has_secret, was_declared: found.was_declared })
+    Ok(DeclaredKey { key, has_secret: found.has_secret, was_declared: found.was_declared, was_adopted: found.was_adopted })
 }

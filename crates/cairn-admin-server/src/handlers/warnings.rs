@@ -1,4 +1,4 @@
-//! Checks the gateway's log, the server access logs and the tenants' quotas.
+//! Checks the gateway's log and manifests, the server access logs and the tenants' quotas.
 
 use std::time::Duration;
 
@@ -19,7 +19,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         let (quotas, logs) =
             tokio::join!(check("the tenants' quotas", of_quotas(database)), check("the server access logs", of_logs(database)));
         let own_log = context.admin.log_check.get().and_then(|check| check());
-        Ok(Warnings { warnings: own_log.into_iter().chain(quotas).chain(logs).collect() })
+        let manifests = context.admin.manifest_findings.lock().clone();
+        Ok(Warnings { warnings: own_log.into_iter().chain(manifests).chain(quotas).chain(logs).collect() })
     })
 }
 

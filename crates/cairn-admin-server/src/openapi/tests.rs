@@ -111,6 +111,7 @@ fn only_requests_reject_unknown_fields() {
             "NewBucket",
             "NewJobRate",
             "AppliedField",
+            "DeclaredUsers",
             "PlannedSettings",
             "AdoptTenant",
             "TenantQuota",

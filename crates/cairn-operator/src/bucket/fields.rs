@@ -23,7 +23,7 @@ pub struct Prefix(pub String);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Public {
     /// Anyone can download the objects whose keys start with one of these prefixes, but cannot list them. `""` is the whole
-    /// bucket.
+    /// bucket. An empty list removes all public prefixes.
     #[schemars(length(max = 32))]
     pub prefixes: Vec<Prefix>,
 }

@@ -12,19 +12,30 @@ pub fn wanted(field: Field, spec: &BucketSpec) -> Option<String> {
             let public = spec.public.as_ref().filter(|public| !public.prefixes.is_empty())?;
             return Some(serde_json::json!(public.prefixes).to_string());
         }
-        Field::Cors => node("CORSConfiguration", spec.cors.iter().map(cors_rule)),
+        Field::Cors => node("CORSConfiguration", spec.cors.iter().flatten().map(cors_rule)),
         Field::Website => website(spec.website.as_ref()?),
         Field::ObjectOwnership => {
             node("OwnershipControls", [node("Rule", [leaf("ObjectOwnership", format!("{:?}", spec.object_ownership?))])])
         }
-        Field::Lifecycle => node("LifecycleConfiguration", spec.lifecycle.iter().enumerate().map(lifecycle_rule)),
+        Field::Lifecycle => node("LifecycleConfiguration", spec.lifecycle.iter().flatten().enumerate().map(lifecycle_rule)),
         Field::Encryption => encryption(spec.encryption.as_ref()?),
-        Field::Notifications => node("NotificationConfiguration", spec.notifications.iter().map(notification)),
+        Field::Notifications => node("NotificationConfiguration", spec.notifications.iter().flatten().map(notification)),
         Field::Replication => replication(spec.replication.as_ref()?),
         Field::Logging => logging(spec.logging.as_ref()?),
     };
     // `status.applied` holds a digest of this text, in which released operators escape apostrophes.
     (!root.children.is_empty()).then(|| root.to_compact().replace('\'', "&apos;"))
+}
+
+/// Whether the field is an empty list, which says that the bucket has no such configuration.
+pub fn is_empty_list(field: Field, spec: &BucketSpec) -> bool {
+    match field {
+        Field::Public => spec.public.as_ref().is_some_and(|public| public.prefixes.is_empty()),
+        Field::Cors => spec.cors.as_ref().is_some_and(Vec::is_empty),
+        Field::Lifecycle => spec.lifecycle.as_ref().is_some_and(Vec::is_empty),
+        Field::Notifications => spec.notifications.as_ref().is_some_and(Vec::is_empty),
+        Field::Website | Field::ObjectOwnership | Field::Encryption | Field::Replication | Field::Logging => false,
+    }
 }
 
 fn number(name: &str, number: Option<i32>) -> Option<Element> {
@@ -123,13 +134,14 @@ mod tests {
     }
 
     #[test]
-    fn unset_fields_and_empty_lists_ask_for_nothing() {
+    fn unset_fields_and_empty_lists_have_no_document_but_differ() {
         assert!(Field::ALL.iter().all(|field| wanted(*field, &BucketSpec::default()).is_none()));
-        for (field, empty) in
-            [(Field::Public, json!({ "prefixes": [] })), (Field::Cors, json!([])), (Field::Lifecycle, json!([]))]
-        {
-            assert_eq!(document(field, &empty), None, "{field:?}");
+        let empty = json!({ "public": { "prefixes": [] }, "cors": [], "lifecycle": [], "notifications": [] });
+        let spec: BucketSpec = serde_json::from_value(empty.clone()).unwrap();
+        for field in Field::ALL {
+            assert_eq!((wanted(field, &spec), is_empty_list(field, &spec)), (None, empty.get(field.name()).is_some()));
         }
+        assert_eq!(spec.without_empty_lists(), BucketSpec::default());
     }
 
     #[test]

@@ -6,8 +6,8 @@ use kube::api::{Patch, PatchParams};
 use kube::{Api, ResourceExt as _};
 use serde_json::json;
 
-use super::{Applied, Record, Target, document};
-use crate::bucket::{Bucket, BucketStatus};
+use super::{Applied, Record, Target, document, state_of, stored};
+use crate::bucket::{Bucket, BucketSpec, BucketStatus};
 use crate::gateway::{BucketState, Field};
 use crate::operator::{Failure, MANAGER, Operator};
 use crate::roles;
@@ -16,6 +16,28 @@ use crate::status::{CONFIGURED, ConditionUpdate};
 /// The configurations that can expose or delete data. If an earlier resource vanished without being finalized, its record is
 /// lost, so its successor takes these over.
 const INHERITED: [Field; 4] = [Field::Public, Field::Lifecycle, Field::ObjectOwnership, Field::Website];
+
+/// The entry of `status.applied` with the generation whose empty lists remove configurations.
+const EMPTY_LISTS: &str = "emptyLists";
+
+/// `status.applied` has only the state under a field's name, and the whole entry under this suffix. After a rollback, an operator
+/// of 0.6.0 thus finds its configurations current, and changes none.
+const WITH_PARTS: &str = ".parts";
+
+fn stored_form(applied: &Applied) -> Applied {
+    let states = applied.iter().map(|(field, entry)| (field.clone(), state_of(entry).to_owned()));
+    let with_parts = applied.iter().filter(|(_, entry)| state_of(entry) != entry.as_str());
+    states.chain(with_parts.map(|(field, entry)| (format!("{field}{WITH_PARTS}"), entry.clone()))).collect()
+}
+
+/// The inverse of [`stored_form`]. It drops the parts of a state that an earlier operator has replaced.
+fn from_stored_form(stored: &Applied) -> Applied {
+    let entry = |(field, state): (&String, &String)| {
+        let with_parts = stored.get(&format!("{field}{WITH_PARTS}")).filter(|entry| state_of(entry) == state);
+        (field.clone(), with_parts.unwrap_or(state).clone())
+    };
+    stored.iter().filter(|(field, _)| !field.ends_with(WITH_PARTS)).map(entry).collect()
+}
 
 /// What the status says about the configurations and roles.
 pub struct Report {
@@ -55,14 +77,20 @@ impl Target<'_> {
                 record.write(field.name(), Some("inherited".to_owned())).await?;
             }
         }
-        let mut failures = self.apply(&Field::ALL, &bucket.spec, found, &mut record).await;
+        let mut failures = if record.accept_empty_lists().await? {
+            self.apply(&Field::ALL, &bucket.spec, found, &mut record).await
+        } else {
+            let mut failures = self.apply(&Field::ALL, &bucket.spec.without_empty_lists(), found, &mut record).await;
+            failures.extend(self.check_empty_lists(&bucket.spec).await.err());
+            failures
+        };
         let mut website_url = found.website_url.clone().filter(|_| bucket.spec.website.is_some());
         if bucket.spec.website.is_some() && website_url.is_none() {
             // The gateway reports the URL only once the bucket has a website.
             website_url = self.gateway.bucket(self.tenant, self.name).await?.and_then(|found| found.website_url);
         }
         let role_arns = roles::reconcile(operator, self.tenant, bucket, &mut failures).await;
-        let warnings = self.warnings(bucket, &mut failures).await;
+        let warnings = self.warnings(bucket, found, &mut failures).await;
         let is_stalled = |failure: &Failure| matches!(failure, Failure::Stalled { .. });
         failures.sort_by_key(|failure| !is_stalled(failure));
         let mut messages: Vec<String> = failures.iter().map(ToString::to_string).collect();
@@ -85,9 +113,30 @@ impl Target<'_> {
         Ok((report, failures.into_iter().find(Failure::is_request)))
     }
 
-    /// Names the lifecycle rules and the CORS origins of the spec that have no effect.
-    async fn warnings(&self, bucket: &Bucket, failures: &mut Vec<Failure>) -> Vec<String> {
-        let mut all = Vec::new();
+    /// Fails if the bucket has a configuration whose field is an empty list.
+    async fn check_empty_lists(&self, spec: &BucketSpec) -> Result<(), Failure> {
+        let mut differences = Vec::new();
+        for field in Field::ALL.into_iter().filter(|field| document::is_empty_list(*field, spec)) {
+            if self.gateway.is_upgraded().await?
+                && let Some(text) = self.gateway.configuration(self.tenant, self.name, field).await?
+            {
+                let value = stored::shown(field, &text).to_string();
+                differences.push(format!("spec.{} is empty, but the bucket has {value:.2000}", field.name()));
+            }
+        }
+        if differences.is_empty() {
+            return Ok(());
+        }
+        let advice = "An earlier operator ignored empty lists. The next edit of the spec removes this, unless it omits the field";
+        Err(Failure::Pending { reason: "EditRequired", message: format!("{}. {advice}", differences.join("; ")) })
+    }
+
+    /// Names the settings, the lifecycle rules and the CORS origins of the spec that have no effect.
+    async fn warnings(&self, bucket: &Bucket, found: &BucketState, failures: &mut Vec<Failure>) -> Vec<String> {
+        let mut all = self.ineffective_settings(&bucket.spec, found).await.unwrap_or_else(|error| {
+            failures.push(error.into());
+            Vec::new()
+        });
         for field in [Field::Lifecycle, Field::Cors] {
             if document::wanted(field, &bucket.spec).is_some() {
                 match self.gateway.warnings(self.tenant, self.name, field).await {
@@ -114,6 +163,8 @@ struct StatusRecord<'a> {
     buckets: Api<Bucket>,
     bucket: &'a Bucket,
     applied: Applied,
+    /// The generation that an operator has last configured the bucket for.
+    configured: Option<i64>,
 }
 
 impl<'a> StatusRecord<'a> {
@@ -125,7 +176,22 @@ impl<'a> StatusRecord<'a> {
         if found.uid() != bucket.uid() {
             return Err(Failure::Pending { reason: "Replaced", message: "the Bucket was deleted and created again".to_owned() });
         }
-        Ok(Self { operator, buckets, bucket, applied: found.status.unwrap_or_default().applied })
+        let BucketStatus { applied, conditions, .. } = found.status.unwrap_or_default();
+        let applied = from_stored_form(&applied);
+        let condition = conditions.iter().find(|condition| condition.type_ == CONFIGURED);
+        Ok(Self { operator, buckets, bucket, applied, configured: condition.and_then(|condition| condition.observed_generation) })
+    }
+
+    /// Returns false if a release that ignored empty lists has configured this generation, because an upgrade must change no
+    /// bucket. The entry is written before the condition, so that a later reconcile can tell the two cases apart.
+    async fn accept_empty_lists(&mut self) -> Result<bool, Failure> {
+        let generation = self.bucket.metadata.generation;
+        let has_one = Field::ALL.into_iter().any(|field| document::is_empty_list(field, &self.bucket.spec));
+        let entry = has_one.then(|| generation.unwrap_or_default().to_string());
+        if has_one && self.configured >= generation && self.applied.get(EMPTY_LISTS) != entry.as_ref() {
+            return Ok(false);
+        }
+        self.write(EMPTY_LISTS, entry).await.map(|()| true)
     }
 }
 
@@ -145,7 +211,7 @@ impl Record for StatusRecord<'_> {
         }
         let operations = json!([
             { "op": "test", "path": "/metadata/uid", "value": self.bucket.uid() },
-            { "op": "add", "path": "/status/applied", "value": applied },
+            { "op": "add", "path": "/status/applied", "value": stored_form(&applied) },
         ]);
         let patch = Patch::<()>::Json(serde_json::from_value(operations).map_err(kube::Error::SerdeError)?);
         let parameters = PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
@@ -159,6 +225,16 @@ impl Record for StatusRecord<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_earlier_operator_reads_and_replaces_only_the_states() {
+        let applied = Applied::from([("cors", "0a/1b"), ("public", "2c/3d")].map(|(field, entry)| (field.into(), entry.into())));
+        let mut stored = stored_form(&applied);
+        assert_eq!((stored["cors"].as_str(), from_stored_form(&stored)), ("1b", applied));
+        stored.insert("cors".to_owned(), "4e".to_owned());
+        stored.remove("public");
+        assert_eq!(from_stored_form(&stored), Applied::from([("cors".to_owned(), "4e".to_owned())]));
+    }
 
     #[test]
     fn warnings_fit_into_a_condition() {

@@ -22,7 +22,18 @@ pub fn field_value(field: Field, stored: &str) -> Option<Value> {
     is_same(field, &document::wanted(field, &spec)?, stored).then_some(value)
 }
 
-fn canonical(field: Field, document: &str) -> Option<String> {
+/// A document as messages show it: in the form of the field if that can express it.
+pub fn shown(field: Field, stored: &str) -> Value {
+    field_value(field, stored).unwrap_or_else(|| stored.into())
+}
+
+/// Whether a document of [`Field::ObjectOwnership`] enables ACLs.
+pub fn enables_acls(stored: &str) -> bool {
+    !stored.contains(">BucketOwnerEnforced<")
+}
+
+/// A text that is equal for documents with the same effect.
+pub(super) fn canonical(field: Field, document: &str) -> Option<String> {
     if field == Field::Public {
         return Some(json!(serde_json::from_str::<BTreeSet<String>>(document).ok()?).to_string());
     }

@@ -49,7 +49,7 @@ pub struct Gateway {
 }
 
 /// Maps "not found" to `None`.
-fn found<T>(response: Result<T, Failure>) -> GatewayResult<Option<T>> {
+pub(super) fn found<T>(response: Result<T, Failure>) -> GatewayResult<Option<T>> {
     match response {
         Ok(found) => Ok(Some(found)),
         Err(failure) if failure.code == FailureCode::NotFound => Ok(None),
@@ -249,6 +249,8 @@ impl Gateway {
             objects: found.usage.objects,
             bytes: found.usage.total_bytes,
             created: found.created,
+            owner: found.owner,
+            is_public: found.public,
             alias: found.alias,
             website_url: found.urls.website,
         }))
@@ -333,21 +335,41 @@ impl Gateway {
         Ok(prefixes_document(self.write(endpoints::SetPublicPrefixes(name, tenant, api::PublicPrefixes { prefixes })).await?))
     }
 
-    /// Deletes a document, if [`Self::configuration`] would still return `stored`.
-    pub(crate) async fn delete_configuration(
+    /// Replaces a document with a part of it, or deletes it, if [`Self::configuration`] would still return `stored`.
+    pub(crate) async fn reduce_configuration(
         &self,
         tenant: &str,
         name: &BucketName,
         field: Field,
-        stored: Option<&str>,
+        stored: &str,
+        rest: Option<String>,
     ) -> GatewayResult<()> {
-        if let Some(kind) = field.kind().map(str::to_owned) {
-            let request = endpoints::DeleteBucketConfig(name.to_string(), kind, in_tenant(tenant));
-            return self.change_if(api::Revision::of_document(stored), request).await;
+        let (name, tenant) = (name.to_string(), in_tenant(tenant));
+        if let Some(kind) = field.kind() {
+            let revision = api::Revision::of_document(Some(stored));
+            let Some(document) = rest else {
+                return self.change_if(revision, endpoints::DeleteBucketConfig(name, kind.to_owned(), tenant)).await;
+            };
+            // That kind keeps the minimum size of transitions, which is not in the document.
+            let kind = if field == Field::Lifecycle { "lifecycle-rules" } else { kind };
+            let request = endpoints::SetBucketConfig(name, kind.to_owned(), tenant, api::SetBucketConfig { document });
+            return self.change_if(revision, request).await;
         }
-        let prefixes = serde_json::from_str(stored.unwrap_or("[]")).map_err(|error| GatewayError::Other(error.to_string()))?;
-        let revision = api::Setting::revision(&api::PublicPrefixes { prefixes });
-        self.change_if(revision, endpoints::DeletePublicPrefixes(name.to_string(), in_tenant(tenant))).await
+        let parse = |text: &str| match serde_json::from_str(text) {
+            Ok(prefixes) => Ok(api::PublicPrefixes { prefixes }),
+            Err(error) => Err(GatewayError::Other(error.to_string())),
+        };
+        let revision = api::Setting::revision(&parse(stored)?);
+        match rest {
+            Some(rest) => self.change_if(revision, endpoints::SetPublicPrefixes(name, tenant, parse(&rest)?)).await,
+            None => self.change_if(revision, endpoints::DeletePublicPrefixes(name, tenant)).await,
+        }
+    }
+
+    /// Whether a tenant's KMS key is enabled. `None` if the key or the tenant does not exist.
+    pub(crate) async fn is_kms_key_enabled(&self, tenant: &str, name: &str) -> GatewayResult<Option<bool>> {
+        let keys = supported(self.admin.list(endpoints::ListKmsKeys(api::BucketFilter::of(Some(tenant.to_owned())))).await)?;
+        Ok(keys.into_iter().flatten().find(|key| key.name == name).map(|key| key.enabled))
     }
 
     /// Returns the blocks that affect the public prefixes of a bucket, or of a future one in a tenant or the service.

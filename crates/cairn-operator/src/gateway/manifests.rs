@@ -3,7 +3,7 @@
 use cairn_admin_api::{self as api, NewKey, endpoints};
 use cairn_types::BucketName;
 
-use super::client::{grant_and_scope, in_tenant, key, new_key};
+use super::client::{found, grant_and_scope, in_tenant, key, new_key};
 use super::{Credentials, Gateway, GatewayError, GatewayResult, Key, Permissions};
 use crate::configuration::Applied;
 
@@ -16,7 +16,7 @@ pub enum Presence {
     Deleted,
     /// The key with their ID has another secret or tenant.
     Foreign,
-    /// The tenant has this key.
+    /// The tenant has this key. Its description is empty unless a manifest has issued it.
     Present { key: Key, was_declared: bool },
 }
 
@@ -40,6 +40,24 @@ impl Gateway {
         self.change(endpoints::SetAppliedField(name.to_string(), in_tenant(tenant), field)).await
     }
 
+    /// Returns the text of a bucket's policy.
+    pub(crate) async fn policy(&self, tenant: &str, name: &BucketName) -> GatewayResult<Option<String>> {
+        Ok(self.admin.call(endpoints::GetBucketConfig(name.to_string(), "policy".to_owned(), in_tenant(tenant))).await?.document)
+    }
+
+    /// Returns a user, a group or a managed policy.
+    pub(crate) async fn entity(&self, tenant: &str, kind: &str, name: &str) -> GatewayResult<Option<api::Entity>> {
+        found(self.admin.call(endpoints::GetEntity(kind.to_owned(), name.to_owned(), in_tenant(tenant))).await)
+    }
+
+    /// Lists the keys of all accounts of a tenant that can sign a request now.
+    pub(crate) async fn working_keys(&self, tenant: &str) -> GatewayResult<Vec<api::Key>> {
+        let filter = api::KeyFilter { tenant: Some(tenant.to_owned()), ..Default::default() };
+        let (mut keys, now) = (self.admin.list(endpoints::ListKeys(filter)).await?, self.now());
+        keys.retain(|key| key.enabled && !key.user_disabled && key.expires.as_ref().is_none_or(|end| *end > now));
+        Ok(keys)
+    }
+
     /// Validates the settings that a bucket is about to get.
     pub(crate) async fn check_settings(
         &self,
@@ -52,16 +70,26 @@ impl Gateway {
 
     /// Compares credentials with the keys of a tenant.
     pub(crate) async fn presence(&self, tenant: &str, credentials: &Credentials) -> GatewayResult<Presence> {
-        let api::DeclaredKey { key: found, has_secret, was_declared } =
+        let api::DeclaredKey { key: found, has_secret, was_declared, was_adopted } =
             self.admin.call(endpoints::CheckDeclaredKey(credentials.into())).await?;
         Ok(match found {
-            Some(found) if has_secret && found.tenant == tenant => {
+            Some(mut found) if has_secret && found.tenant == tenant => {
+                if !was_declared || was_adopted {
+                    found.description.clear();
+                }
                 Presence::Present { key: key(found, &self.now()), was_declared }
             }
             Some(_) => Presence::Foreign,
             None if was_declared => Presence::Deleted,
             None => Presence::New,
         })
+    }
+
+    /// Whether a manifest has created the key, and so has written its description. Tenants can choose a description, but no ID.
+    pub(crate) async fn is_issued(&self, id: &str) -> GatewayResult<bool> {
+        let credentials = Credentials { access_key_id: id.to_owned(), secret_access_key: "not-compared".to_owned() };
+        let found = self.admin.call(endpoints::CheckDeclaredKey((&credentials).into())).await?;
+        Ok(found.was_declared && !found.was_adopted)
     }
 
     /// Like [`Self::import_key`], but it succeeds for a key that exists, and fails for one that was deleted (K6).

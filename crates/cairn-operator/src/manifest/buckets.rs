@@ -1,5 +1,7 @@
 //! Compares the settings of one bucket with its manifest, and applies them through the operator's steps.
 
+use std::collections::BTreeSet;
+
 use cairn_admin_api::{AppliedField, PlannedSettings, UNFINISHED};
 use serde_json::{Value, json};
 
@@ -7,7 +9,7 @@ use super::Manifest;
 use super::outcome::{Action, Change};
 use super::run::Mode;
 use crate::bucket::BucketSpec;
-use crate::configuration::{self, Applied, Record, Target, document, stored};
+use crate::configuration::{self, Applied, Record, Target, document, state_of, stored};
 use crate::gateway::{BucketState, Field, GatewayError, Quota};
 use crate::operator::Failure;
 use crate::settings;
@@ -26,15 +28,30 @@ impl Record for StoreRecord<'_> {
         &self.applied
     }
 
-    /// It ends with a digest of the stored document alone, for [`is_unchanged`].
-    fn entry(wanted: &str, stored: Option<&str>) -> String {
+    /// It ends with a digest of the stored document alone, for [`Self::covers`].
+    fn state(wanted: &str, stored: Option<&str>) -> String {
         configuration::confirmed(wanted, stored) + &configuration::digest(&[stored])
+    }
+
+    /// Only if a manifest has written this very document. Nothing reverts an administrator's change between runs.
+    fn covers(state: &str, stored: Option<&str>) -> bool {
+        if state.starts_with(configuration::PENDING) {
+            return configuration::is_ours(state, stored);
+        }
+        state.ends_with(&configuration::digest(&[stored]))
     }
 
     async fn write(&mut self, field: &'static str, entry: Option<String>) -> Result<(), Failure> {
         if self.applied.get(field) != entry.as_ref() {
             let Target { gateway, tenant, name } = self.target;
-            gateway.set_applied_field(tenant, name, AppliedField { field: field.to_owned(), entry: entry.clone() }).await?;
+            let request = |entry: Option<&str>| AppliedField { field: field.to_owned(), entry: entry.map(str::to_owned) };
+            match gateway.set_applied_field(tenant, name, request(entry.as_deref())).await {
+                // A gateway of 0.6.0 has room for only two parts.
+                Err(GatewayError::Invalid(_)) => {
+                    gateway.set_applied_field(tenant, name, request(entry.as_deref().map(state_of))).await?;
+                }
+                outcome => outcome?,
+            }
             self.applied.remove(field);
             self.applied.extend(entry.map(|entry| (field.to_owned(), entry)));
         }
@@ -42,22 +59,19 @@ impl Record for StoreRecord<'_> {
     }
 }
 
-/// Whether a manifest has written this very document. Nothing reverts an administrator's change between runs, so it is theirs.
-fn is_unchanged(entry: &str, stored: Option<&str>) -> bool {
-    if entry.starts_with(configuration::PENDING) {
-        return configuration::is_ours(entry, stored);
-    }
-    entry.ends_with(&configuration::digest(&[stored]))
-}
-
 /// What applying a manifest changes in its bucket.
 pub struct Plan<'a> {
-    target: Target<'a>,
+    pub target: Target<'a>,
     spec: &'a BucketSpec,
+    not_exported: &'a BTreeSet<String>,
+    /// The bucket before the changes.
+    pub found: BucketState,
     pub is_new: bool,
     pub changes: Vec<Change>,
     /// The settings that the bucket has, and that no manifest has named.
     pub unnamed: Vec<&'static str>,
+    /// The documents of those that are configurations, as they are after the changes.
+    pub kept: Vec<(Field, String)>,
     applied: Applied,
     /// The entries for configurations that already have the effect of the spec. They are recorded, and not written again.
     adopted: Vec<(Field, String)>,
@@ -82,9 +96,12 @@ impl<'a> Plan<'a> {
         let mut plan = Self {
             target,
             spec: &manifest.spec,
+            not_exported: &manifest.not_exported,
             is_new,
             changes: is_new.then(|| Change::new(Action::Create, "bucket")).into_iter().collect(),
             unnamed: Vec::new(),
+            kept: Vec::new(),
+            found: found.clone().unwrap_or_default(),
             applied: if is_new { Applied::new() } else { gateway.applied_fields(tenant, name).await? },
             adopted: Vec::new(),
             planned: PlannedSettings { is_new, ..PlannedSettings::default() },
@@ -135,24 +152,22 @@ impl<'a> Plan<'a> {
     fn compare(&mut self, field: Field, stored: Option<&str>) {
         let wanted = document::wanted(field, self.spec);
         let entry = self.applied.get(field.name());
-        if self.only_adds && entry.is_some_and(|entry| !entry.starts_with(configuration::PENDING)) {
+        if self.only_adds && entry.is_some_and(|entry| !state_of(entry).starts_with(configuration::PENDING)) {
             return;
         }
         match (&wanted, stored) {
             // Only the entry is left to remove.
             (None, None) => return self.fields.extend(entry.map(|_| field)),
-            (None, Some(_)) if !entry.is_some_and(|entry| is_unchanged(entry, stored)) => {
-                return self.unnamed.push(field.name());
-            }
+            (None, Some(text)) => return self.reduce(field, text),
             (Some(wanted), Some(text)) => {
-                let confirmed = StoreRecord::entry(wanted, stored);
-                if entry == Some(&confirmed) || stored::is_same(field, wanted, text) {
-                    return self.adopted.push((field, confirmed));
+                let is_current = entry.is_some_and(|entry| state_of(entry) == StoreRecord::state(wanted, stored));
+                if is_current || stored::is_same(field, wanted, text) {
+                    return self.adopted.push((field, StoreRecord::entry(field, wanted, stored)));
                 }
             }
-            _ => {}
+            (Some(_), None) => {}
         }
-        let from = stored.map(|text| stored::field_value(field, text).unwrap_or_else(|| text.into()));
+        let from = stored.map(|text| stored::shown(field, text));
         let to = wanted.as_ref().map(|_| json!(self.spec)[field.name()].take());
         let mut change = Change::of_field(field.name(), from, to);
         if field == Field::Lifecycle && wanted.is_some() && !self.is_new {
@@ -161,6 +176,43 @@ impl<'a> Plan<'a> {
         self.changes.push(change);
         self.fields.push(field);
         self.planned.documents.extend(field.kind().map(|kind| (kind.to_owned(), wanted)));
+    }
+
+    /// Plans a field without a document. An empty list removes all of the configuration, and an omitted field its own parts.
+    fn reduce(&mut self, field: Field, text: &str) {
+        if self.only_adds {
+            return;
+        }
+        let removes_all = document::is_empty_list(field, self.spec);
+        if !removes_all && self.not_exported.contains(field.name()) {
+            self.unnamed.push(field.name());
+            return self.kept.push((field, text.to_owned()));
+        }
+        let rest = if removes_all { None } else { StoreRecord::remainder(&self.applied, field, text) };
+        if let Some(rest) = &rest {
+            self.unnamed.push(field.name());
+            self.kept.push((field, rest.clone()));
+        }
+        if rest.as_deref() == Some(text) {
+            return self.fields.extend(self.applied.contains_key(field.name()).then_some(field));
+        }
+        let to = rest.as_deref().map(|rest| stored::shown(field, rest));
+        self.changes.push(Change::of_field(field.name(), Some(stored::shown(field, text)), to));
+        self.fields.push(field);
+        self.planned.documents.extend(field.kind().map(|kind| (kind.to_owned(), rest)));
+    }
+
+    /// Names the settings of the manifest that cannot work.
+    pub async fn warnings(&self) -> Result<Vec<String>, GatewayError> {
+        let Target { gateway, tenant, name } = self.target;
+        let mut warnings = self.target.ineffective_settings(self.spec, &self.found).await?;
+        // `check` covers prefixes that change.
+        if self.adopted.iter().any(|(field, _)| *field == Field::Public) {
+            let mut blocks = gateway.blocks(Some(tenant), Some(name)).await?;
+            blocks.retain(|block| block.restricts_existing);
+            warnings.extend((!blocks.is_empty()).then(|| configuration::blocked(&blocks, tenant, name)));
+        }
+        Ok(warnings)
     }
 
     /// Asks the gateway whether it would accept the changes. A logging target that the run creates cannot be checked.

@@ -1,20 +1,28 @@
 //! Writes the manifests of existing buckets, and names what a manifest cannot express. It reads no secret.
+//!
+//! An export grants no more than its source (ADR 109), so a grant is omitted together with a restriction that may concern it.
+
+mod restrictions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use cairn_admin_api::{self as api, DEFAULT_ACCOUNT, endpoints};
+use cairn_config::escape;
+use cairn_policy::{Policy, PolicyKind};
 use cairn_types::BucketName;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::Serialize;
 use serde_json::json;
 
+use self::restrictions::{LOCK, Restrictions};
+use super::access::{Clients, acl_grants};
 use super::keys::holder;
 use super::run::Tenant;
 use super::schema::Schema;
-use super::{CONCURRENCY, DEFAULT_KEY, DEFAULT_TENANT, SKIP};
-use crate::bucket::{BucketSpec, GROUP, Prefix, User};
-use crate::configuration::stored;
+use super::{CONCURRENCY, DEFAULT_KEY, DEFAULT_TENANT, NOT_EXPORTED, SKIP, user_path};
+use crate::bucket::{BucketSpec, GROUP, ObjectOwnership, Prefix, User};
+use crate::configuration::{Target, digest, stored};
 use crate::credentials::check_user_name;
 use crate::gateway::{Access, Field, Gateway, GatewayError, GatewayResult, Key, Permissions};
 use crate::settings::{RETENTION_DAYS, quota_field};
@@ -47,19 +55,31 @@ struct Metadata {
     name: String,
     namespace: String,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    annotations: BTreeMap<&'static str, &'static str>,
+    annotations: BTreeMap<&'static str, String>,
+}
+
+impl Resource {
+    fn to_yaml(&self) -> Result<String, String> {
+        let json = serde_json::to_string(self).map_err(|error| error.to_string())?;
+        if !json.contains(escape::is_hidden) {
+            return serde_saphyr::to_string(self).map_err(|error| error.to_string());
+        }
+        // The output's own escapes would change a value. JSON is YAML too, and has each string in quotes.
+        let escaped = |one: char| if escape::is_hidden(one) { format!("\\U{:08x}", u32::from(one)) } else { one.to_string() };
+        Ok(json.chars().map(escaped).collect::<String>() + "\n")
+    }
 }
 
 impl Export {
-    /// One YAML document for each bucket, with a comment on what it lacks.
+    /// One YAML document for each bucket, with a comment for each thing that it lacks.
     pub fn to_yaml(&self) -> Result<String, String> {
         let mut text = "# Manifests have no objects, tags, ACLs, secrets or settings of tenants.\n".to_owned();
         for resource in &self.items {
             text.push_str("---\n");
-            if !resource.omitted.is_empty() {
-                let _ = writeln!(text, "# Not exported: {}", resource.omitted.join("; "));
+            for omitted in &resource.omitted {
+                let _ = writeln!(text, "# Not exported: {}", escape::line(omitted));
             }
-            text.push_str(&serde_saphyr::to_string(resource).map_err(|error| error.to_string())?);
+            text.push_str(&resource.to_yaml()?);
         }
         Ok(text)
     }
@@ -69,7 +89,7 @@ impl Export {
     pub fn warnings(&self) -> Vec<String> {
         let incomplete = self.items.iter().filter(|resource| !resource.omitted.is_empty());
         let buckets = incomplete.map(|Resource { metadata, omitted, .. }| {
-            format!("not exported from {}/{}: {}", metadata.namespace, metadata.name, omitted.join("; "))
+            format!("not exported from {}/{}: {}", metadata.namespace, metadata.name, escape::line(&omitted.join("; ")))
         });
         let skipped = self.skipped_tenants.iter();
         buckets
@@ -90,7 +110,7 @@ pub async fn export(gateway: &Gateway, tenant: Option<&str>, names: &[String]) -
     let domains = admin.list(endpoints::ListDomains(api::Page::default())).await?;
     let exporter =
         Exporter { gateway, schema: Schema::new(), with_domain: domains.into_iter().map(|domain| domain.alias).collect() };
-    let exports: Vec<_> = tenants.iter().map(|tenant| exporter.tenant(&tenant.name, names)).collect();
+    let exports: Vec<_> = tenants.iter().map(|tenant| exporter.tenant(tenant, names)).collect();
     let items = stream::iter(exports).buffered(CONCURRENCY).try_concat().await?;
     Ok(Export { api_version: "v1", kind: "List", items, skipped_tenants: bound.into_iter().map(|tenant| tenant.name).collect() })
 }
@@ -103,8 +123,8 @@ struct Exporter<'a> {
 }
 
 impl Exporter<'_> {
-    async fn tenant(&self, name: &str, names: &[String]) -> Result<Vec<Resource>, api::Failure> {
-        let admin = &self.gateway.admin;
+    async fn tenant(&self, found: &api::Tenant, names: &[String]) -> Result<Vec<Resource>, api::Failure> {
+        let (admin, name) = (&self.gateway.admin, found.name.as_str());
         let own = || Some(name.to_owned());
         let mut buckets = Vec::new();
         for bucket in names.iter().collect::<BTreeSet<_>>() {
@@ -115,81 +135,159 @@ impl Exporter<'_> {
         }
         let failed = |error: GatewayError| api::Failure::new(api::FailureCode::Unavailable, format!("tenant {name}: {error}"));
         let tenant = Tenant::read(self.gateway, name).await.map_err(failed)?;
-        let keys = admin.list(endpoints::ListKeys(api::KeyFilter { tenant: own(), ..Default::default() })).await?;
-        let roles = admin.list(endpoints::ListRoles(api::RoleFilter { tenant: own(), ..Default::default() })).await?;
-        // How many keys and roles have a grant on each bucket.
-        let mut holders = BTreeMap::<&str, usize>::new();
-        for grant in keys.iter().flat_map(|key| &key.grants).chain(roles.iter().flat_map(|role| &role.grants)) {
-            *holders.entry(grant.bucket.as_deref().unwrap_or_default()).or_default() += 1;
-        }
+        let clients = Clients::read(self.gateway, name).await.map_err(failed)?;
         let mut resources = Vec::new();
         for bucket in &buckets {
-            let holders = holders.get(bucket.name.as_str()).copied().unwrap_or_default();
-            resources.push(self.bucket(bucket, tenant.keys_of(&bucket.name), holders).await.map_err(failed)?);
+            resources.push(self.bucket(bucket, found.state, tenant.keys_of(&bucket.name), &clients).await.map_err(failed)?);
+        }
+        if let Some(first) = resources.first_mut() {
+            first.omitted.extend(clients.of_all_buckets);
         }
         Ok(resources)
     }
 
-    async fn bucket(&self, bucket: &api::Bucket, issued: &[Key], holders: usize) -> GatewayResult<Resource> {
+    async fn bucket(
+        &self,
+        bucket: &api::Bucket,
+        state: api::TenantState,
+        issued: &[Key],
+        clients: &Clients,
+    ) -> GatewayResult<Resource> {
         // A manifest without a setting that could not be read would look complete.
         if let Some(problem) = &bucket.problem {
             return Err(GatewayError::Other(problem.clone()));
         }
         let name: BucketName = bucket.name.parse().map_err(|error| GatewayError::Other(format!("{error}")))?;
+        let target = Target { gateway: self.gateway, tenant: &bucket.tenant, name: &name };
+        let (mut spec, inexact) = self.fields(target).await?;
+        // With a digest, two exports differ if the setting does.
+        let with_digest = |what: &str, text: &str| format!("{what} (digest {})", digest(&[Some(text)]));
         let mut omitted = Vec::new();
-        let mut fields = json!({});
-        for field in Field::ALL {
-            let Some(text) = self.gateway.configuration(&bucket.tenant, &name, field).await? else { continue };
-            let is_valid = |value: &serde_json::Value| self.schema.check(&mut json!({ field.name(): value })).is_empty();
-            match stored::field_value(field, &text).filter(is_valid) {
-                Some(value) => fields[field.name()] = value,
-                None => omitted.push(format!("{}, which the field cannot express", field.name())),
-            }
+        let mut not_exported: Vec<String> = inexact.iter().map(|(field, _)| field.name().to_owned()).collect();
+        for (field, text) in &inexact {
+            omitted.push(with_digest(&format!("{}, which the field cannot express", field.name()), text));
         }
-        let mut spec: BucketSpec = serde_json::from_value(fields).map_err(|error| GatewayError::Other(error.to_string()))?;
         spec.versioning =
             (bucket.versioning != api::Versioning::Unversioned).then_some(bucket.versioning == api::Versioning::Enabled);
         spec.quota = quota_field(bucket.quota);
         let retention = api::DefaultRetention { mode: api::RetentionMode::Compliance, days: RETENTION_DAYS };
         spec.locking = (bucket.object_lock == Some(api::ObjectLock { default_retention: Some(retention) })).then_some(true);
-        add_users(&mut spec, &bucket.name, issued);
-        let default_keys: Vec<_> = issued.iter().filter(|key| holder(key).is_some_and(|holder| holder.user.is_none())).collect();
-        let read_write = Some((bucket.name.clone(), Permissions::new(false, None)));
-        let has_default_key = default_keys.iter().any(|key| key.grant == read_write);
-        let policy = endpoints::GetBucketConfig(
-            bucket.name.clone(),
-            "policy".to_owned(),
-            api::InTenant { tenant: Some(bucket.tenant.clone()) },
-        );
+        let other_lock = bucket.object_lock.filter(|_| spec.locking.is_none());
+        let policy = self.gateway.policy(&bucket.tenant, &name).await?;
         let level = api::BlockLevel { tenant: Some(bucket.tenant.clone()), bucket: Some(bucket.name.clone()) };
-        let block = self.gateway.admin.call(endpoints::GetPublicAccessBlock(level)).await?.bucket;
+        let block = self.gateway.admin.call(endpoints::GetPublicAccessBlock(level)).await?.effective;
         let others = [
-            (bucket.object_lock.is_some() && spec.locking.is_none(), "Object Lock with another default retention"),
-            (self.gateway.admin.call(policy).await?.document.is_some(), "the bucket policy"),
-            (block.is_some_and(|block| block != api::PublicAccessBlock::default()), "Block Public Access"),
-            (!has_default_key && !default_keys.is_empty(), "the default user's key, which was narrowed or has ended"),
-            (bucket.rate.is_some(), "rate limits"),
-            (bucket.owner != DEFAULT_ACCOUNT, "the owning account"),
-            (bucket.alias.as_ref().is_some_and(|alias| self.with_domain.contains(alias)), "custom domains"),
-            (holders > issued.iter().filter(|key| key.grant.is_some()).count(), "keys or roles that no manifest has issued"),
+            other_lock.map(|lock| match lock.default_retention {
+                Some(retention) => format!("Object Lock with another default retention: {}", json!(retention)),
+                None => "Object Lock without a default retention".to_owned(),
+            }),
+            policy.as_deref().map(|text| with_digest("the bucket policy", text)),
+            (block != api::PublicAccessBlock::default()).then(|| with_digest("Block Public Access", &json!(block).to_string())),
+            (state != api::TenantState::Active).then(|| format!("the tenant's state {}", json!(state))),
+            bucket.rate.map(|_| "rate limits".to_owned()),
+            (bucket.owner != DEFAULT_ACCOUNT).then(|| "the owning account".to_owned()),
+            bucket.alias.as_ref().filter(|alias| self.with_domain.contains(*alias)).map(|_| "custom domains".to_owned()),
         ];
-        omitted.extend(others.into_iter().filter(|(has, _)| *has).map(|(_, what)| what.to_owned()));
+        omitted.extend(others.into_iter().flatten());
+        if spec.enables_acls() {
+            omitted.extend(acl_grants(target).await?);
+        }
+        let restrictions = Restrictions {
+            bucket: &bucket.name,
+            state,
+            policy: policy.map(|text| Policy::parse(&text, PolicyKind::Bucket)),
+            block,
+            has_other_retention: other_lock.is_some_and(|lock| lock.default_retention.is_some()),
+            encryption: inexact.into_iter().filter(|(field, _)| *field == Field::Encryption).map(|(_, text)| text).collect(),
+            has_foreign_uploads: spec.enables_acls() && bucket.owner != DEFAULT_ACCOUNT,
+        };
+        not_exported
+            .extend(omit_restricted_fields(&mut spec, &restrictions, &mut omitted).iter().map(|field| field.name().to_owned()));
+        let has_default_key = add_users(&mut spec, issued, &restrictions, &mut omitted);
+        let ids = issued.iter().map(|key| key.access_key_id.as_str()).collect();
+        omitted.extend(clients.of_bucket(&bucket.name, &bucket.owner, &ids));
         // Kubernetes accepts `defaultUser: false` only beside other users.
-        spec.default_user = (default_keys.is_empty() && !spec.users.is_empty()).then_some(false);
-        let annotations = (!has_default_key && spec.has_default_user()).then_some((DEFAULT_KEY, SKIP)).into_iter().collect();
+        let had_default_key = issued.iter().any(|key| holder(key).is_some_and(|holder| holder.user.is_none()));
+        spec.default_user = (!had_default_key && !spec.users.is_empty()).then_some(false);
+        let mut annotations = BTreeMap::new();
+        if !has_default_key && spec.has_default_user() {
+            annotations.insert(DEFAULT_KEY, SKIP.to_owned());
+        }
+        let users: BTreeSet<&str> = issued.iter().filter_map(|key| holder(key)?.user).collect();
+        not_exported.extend(users.into_iter().filter(|name| !spec.users.contains_key(*name)).map(user_path));
+        if !not_exported.is_empty() {
+            annotations.insert(NOT_EXPORTED, not_exported.join(","));
+        }
         let metadata = Metadata { name: bucket.name.clone(), namespace: bucket.tenant.clone(), annotations };
         Ok(Resource { api_version: format!("{GROUP}/v1alpha1"), kind: "Bucket", metadata, spec, omitted })
     }
+
+    /// Returns a spec with the bucket's configurations, and the documents that no field can express.
+    async fn fields(&self, target: Target<'_>) -> GatewayResult<(BucketSpec, Vec<(Field, String)>)> {
+        let (mut fields, mut inexact) = (json!({}), Vec::new());
+        for field in Field::ALL {
+            let Some(text) = self.gateway.configuration(target.tenant, target.name, field).await? else { continue };
+            let is_valid = |value: &serde_json::Value| self.schema.check(&mut json!({ field.name(): value })).is_empty();
+            match stored::field_value(field, &text).filter(is_valid) {
+                Some(value) => fields[field.name()] = value,
+                None => inexact.push((field, text)),
+            }
+        }
+        Ok((serde_json::from_value(fields).map_err(|error| GatewayError::Other(error.to_string()))?, inexact))
+    }
 }
 
-/// Adds the named user of each valid key.
-fn add_users(spec: &mut BucketSpec, bucket: &str, issued: &[Key]) {
+fn restricted(grant: &str, restriction: &str) -> String {
+    format!("{grant}, which would allow more without {restriction}")
+}
+
+/// Returns the fields that the spec no longer has.
+fn omit_restricted_fields(spec: &mut BucketSpec, restrictions: &Restrictions<'_>, omitted: &mut Vec<String>) -> Vec<Field> {
+    let mut fields = Vec::new();
+    // A part of the list would say that the bucket has no other prefixes.
+    let prefixes = spec.public.as_ref().map(|public| public.prefixes.as_slice()).unwrap_or_default();
+    if let Some(restriction) = prefixes.iter().find_map(|Prefix(prefix)| restrictions.of_public_prefix(prefix)) {
+        omitted.push(restricted(&format!("public {}", json!(prefixes)), restriction));
+        spec.public = None;
+        fields.push(Field::Public);
+    }
+    if let Some(restriction) = restrictions.of_acls().filter(|_| spec.enables_acls()) {
+        // Without the field, a gateway's default could enable them.
+        spec.object_ownership = Some(ObjectOwnership::BucketOwnerEnforced);
+        omitted.push(restricted("the objectOwnership that enables ACLs", restriction));
+    }
+    if let Some(rules) = spec.lifecycle.take_if(|_| restrictions.has_other_retention) {
+        omitted.push(format!("lifecycle {}, which would delete more without {LOCK}", json!(rules)));
+        fields.push(Field::Lifecycle);
+    }
+    fields
+}
+
+/// Adds the named user of each key that a manifest can reproduce. Returns whether the default user has such a key.
+fn add_users(spec: &mut BucketSpec, issued: &[Key], restrictions: &Restrictions<'_>, omitted: &mut Vec<String>) -> bool {
+    let mut has_default_key = false;
     for key in issued {
-        if let Some((_, permissions)) = key.grant.as_ref().filter(|(name, _)| name == bucket)
-            && let Some(name) = holder(key).and_then(|holder| holder.user).filter(|name| check_user_name(name).is_ok())
-        {
-            let user = User { readonly: permissions.access == Access::Read, prefix: permissions.prefix.clone().map(Prefix) };
-            spec.users.insert(name.to_owned(), user);
+        let Some(user) = holder(key).map(|holder| holder.user) else { continue };
+        let id = &key.access_key_id;
+        let subject = user.map_or_else(|| "the default user".to_owned(), |name| format!("the user {name:?}"));
+        let subject = format!("the key {id} of {subject}");
+        let grant = key.grant.as_ref().filter(|(name, permissions)| {
+            name == restrictions.bucket
+                && user.map_or(*permissions == Permissions::new(false, None), |user| check_user_name(user).is_ok())
+        });
+        match grant {
+            _ if !key.enabled => omitted.push(format!("{subject}, which is disabled")),
+            _ if key.expires => omitted.push(format!("{subject}, which has an expiry")),
+            None => omitted.push(format!("{subject}, which was narrowed or has ended")),
+            Some((_, permissions)) => match (restrictions.of_key(id, permissions), user) {
+                (Some(restriction), _) => omitted.push(restricted(&subject, restriction)),
+                (None, None) => has_default_key = true,
+                (None, Some(name)) => {
+                    let prefix = permissions.prefix.clone().map(Prefix);
+                    spec.users.insert(name.to_owned(), User { readonly: permissions.access == Access::Read, prefix });
+                }
+            },
         }
     }
+    has_default_key
 }

@@ -2,11 +2,11 @@
 
 use std::fs::{DirBuilder, File, TryLockError};
 use std::io::{self, Write as _};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use cairn_config::file::{Cause, FileError, read_text};
+use cairn_config::file::{Cause, FileError, Kind, read_secret, read_text};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::Manifest;
@@ -51,7 +51,12 @@ impl<'a> KeyFiles<'a> {
     }
 
     fn field(&self, name: &str) -> Result<Option<String>, String> {
-        match read_text(&self.path.join(name), FILE_BYTES_MAX) {
+        let path = self.path.join(name);
+        // Opening a pipe would block.
+        if path.exists() && !path.is_file() {
+            return Err(FileError { path, cause: Cause::NotAFile }.to_string());
+        }
+        match read_text(&path, FILE_BYTES_MAX) {
             Ok(text) => Ok(Some(text.trim().to_owned()).filter(|text| !text.is_empty())),
             Err(FileError { cause: Cause::Io(error), .. }) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error.to_string()),
@@ -62,6 +67,29 @@ impl<'a> KeyFiles<'a> {
     pub fn key(&self) -> Result<Option<Credentials>, String> {
         let pair = self.field(ID)?.zip(self.field(SECRET)?);
         Ok(pair.map(|(access_key_id, secret_access_key)| Credentials { access_key_id, secret_access_key }))
+    }
+
+    /// Succeeds if `held` is in files that no other user can read, change or replace.
+    pub fn check_private(&self, held: &Credentials) -> Result<(), String> {
+        let check = |name: &str, expected: &str| {
+            let path = self.path.join(name);
+            if read_secret(&path, Kind::Regular).map_err(|error| error.to_string())?.trim() != expected {
+                return Err(format!("{} has changed", path.display()));
+            }
+            let owner = path.metadata().map_err(|error| error.to_string())?.uid();
+            // The tenant's directory and the user's. A symbolic link has every permission.
+            for directory in self.path.ancestors().take(2) {
+                let found = directory.symlink_metadata().map_err(|error| error.to_string())?;
+                if found.mode() & 0o022 != 0 || ![owner, 0].contains(&found.uid()) {
+                    return Err(format!("{} is a link, or another user can change it", directory.display()));
+                }
+            }
+            Ok(())
+        };
+        check(ID, &held.access_key_id).and_then(|()| check(SECRET, &held.secret_access_key)).map_err(|cause| {
+            let advice = "Remove that directory to get a new key, or choose another --credentials-dir";
+            format!("the key in {} was not used, because {cause}. {advice}", self.path.display())
+        })
     }
 
     /// Whether the files were written for another endpoint.
@@ -79,7 +107,8 @@ impl<'a> KeyFiles<'a> {
         let bucket = Bucket { metadata, spec: self.manifest.spec.clone(), status: None };
         let secret = secrets::credentials(&bucket, &ApiGroup::default(), self.user, self.endpoint, credentials);
         let mut fields: Vec<_> = secret.data.into_iter().flatten().collect();
-        fields.retain(|(name, value)| std::fs::read(self.path.join(name)).ok().as_ref() != Some(&value.0));
+        let has = |path: PathBuf, value: &[u8]| path.is_file() && std::fs::read(path).is_ok_and(|found| found == value);
+        fields.retain(|(name, value)| !has(self.path.join(name), &value.0));
         if fields.is_empty() {
             return Ok(());
         }

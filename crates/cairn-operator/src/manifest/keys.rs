@@ -9,6 +9,7 @@ use cairn_config::command::quoted;
 use cairn_disk::Random;
 
 use super::Manifest;
+use super::declared::Declared;
 use super::key_files::KeyFiles;
 use super::outcome::{Action, Change, Outcome};
 use super::run::{Mode, Run};
@@ -40,6 +41,7 @@ impl Holder<'_> {
     }
 }
 
+/// Anyone who can create a key can choose such a description. [`super::run::Tenant`] and [`Presence`] have only genuine ones.
 pub fn holder(key: &Key) -> Option<Holder<'_>> {
     let (bucket, rest) = key.description.strip_prefix(DESCRIPTION_START)?.split_once(')')?;
     let is_fixed = rest.ends_with(FIXED);
@@ -48,8 +50,9 @@ pub fn holder(key: &Key) -> Option<Holder<'_>> {
     Some(Holder { bucket, user, is_fixed })
 }
 
-fn is_fixed(key: &Key) -> bool {
-    holder(key).is_some_and(|holder| holder.is_fixed)
+/// Whether the key is from a Secret, and is not being rotated out.
+fn is_lasting_fixed(key: &Key) -> bool {
+    !key.expires && holder(key).is_some_and(|holder| holder.is_fixed)
 }
 
 /// The same lengths as the keys of AWS, which some clients insist on.
@@ -100,6 +103,22 @@ impl User<'_> {
         self.grant(key) == Some(self.permissions)
     }
 
+    fn has(&self, key: &Key) -> bool {
+        self.keys.iter().any(|own| own.access_key_id == key.access_key_id)
+    }
+
+    /// Whether the key reaches objects outside the user's prefix. No change of the key can correct that.
+    fn exceeds_prefix(&self, grant: &Permissions) -> bool {
+        !grant.prefix.as_deref().unwrap_or_default().starts_with(self.permissions.prefix.as_deref().unwrap_or_default())
+    }
+
+    /// A fixed key that works with other permissions than the spec's, or one that has ended and has no successor.
+    fn differing_fixed(&self) -> Option<&Key> {
+        let (valid, ended): (Vec<&Key>, Vec<&Key>) =
+            self.keys.iter().copied().filter(|key| is_lasting_fixed(key)).partition(|key| self.grant(key).is_some());
+        if valid.is_empty() { ended.first().copied() } else { valid.into_iter().find(|key| key.enabled && !self.matches(key)) }
+    }
+
     /// Decides about the key in a Secret.
     fn with_fixed(&self, presence: &Presence) -> Need {
         let is_wider = |grant: &Permissions| grant.access > self.permissions.access && grant.prefix == self.permissions.prefix;
@@ -123,7 +142,6 @@ impl User<'_> {
     fn with_files(&self, held: Option<&Presence>) -> Need {
         // A key with an expiry is being rotated out.
         let is_current = |key: &Key| key.enabled && !key.expires && self.matches(key);
-        let is_ours = |key: &Key| self.keys.iter().any(|own| own.access_key_id == key.access_key_id);
         let current = self.keys.iter().find(|key| is_current(key));
         let disabled = self.keys.iter().find(|key| !key.enabled);
         match (held, current, disabled) {
@@ -132,7 +150,7 @@ impl User<'_> {
             (.., Some(key)) => Need::KeepDisabled(key.access_key_id.clone()),
             (Some(Presence::New), ..) => Need::Import,
             (None | Some(Presence::Deleted), ..) => Need::Generate,
-            (Some(Presence::Present { key, .. }), ..) if is_ours(key) => Need::Generate,
+            (Some(Presence::Present { key, .. }), ..) if self.has(key) => Need::Generate,
             _ => Need::Refuse("its files have a key that was not issued for this user. Move them away"),
         }
     }
@@ -154,21 +172,28 @@ pub struct Keys<'a> {
     pub manifest: &'a Manifest,
     /// Those that manifests have issued for a bucket of this name.
     pub issued: &'a [Key],
-    pub is_new_bucket: bool,
 }
 
 impl Keys<'_> {
     /// A failure for one user does not stop the others.
-    pub async fn reconcile(&self, outcome: &mut Outcome) {
+    pub async fn reconcile(&self, declared: &mut Declared<'_>, outcome: &mut Outcome) {
         let bucket = self.manifest.name.as_str();
         let wanted = users(&self.manifest.spec);
         let user_of = |key| holder(key).and_then(|holder| holder.user);
         let issued: BTreeSet<_> = self.issued.iter().map(user_of).collect();
         for name in wanted.keys().copied().chain(issued).collect::<BTreeSet<_>>() {
+            if self.manifest.refused.users.contains(&name.map(str::to_owned)) {
+                continue;
+            }
             let keys: Vec<&Key> = self.issued.iter().filter(|key| user_of(key) == name).collect();
             let subject = format!("key {}", credentials_name(bucket, name));
             let result = match wanted.get(&name) {
-                Some(permissions) => self.provide(&User { bucket, name, permissions, keys }, &subject, outcome).await,
+                Some(permissions) => {
+                    let user = User { bucket, name, permissions, keys };
+                    let provided = self.provide(&user, &subject, declared, outcome).await;
+                    provided.and(self.check_remaining(&user, &subject, outcome).await)
+                }
+                None if self.manifest.leaves_keys_of(name) => Ok(()),
                 None => self.revoke(keys, &subject, "the manifest does not have its user", outcome).await,
             };
             if let Err(cause) = result {
@@ -206,31 +231,86 @@ impl Keys<'_> {
         self.run.gateway.declare_key(tenant, bucket, user.permissions, &description, key).await.map_err(|error| error.to_string())
     }
 
-    /// A starting gateway only logs it, because a retry cannot help.
+    /// A starting gateway only reports it, because it waits for an administrator's decision.
     fn refuse(&self, subject: &str, cause: String, outcome: &mut Outcome) -> Result<(), String> {
         if self.run.mode != Mode::CreateMissing {
             return Err(cause);
         }
-        outcome.note(&format!("{subject}: {cause}"));
+        outcome.skip(&format!("{subject}: {cause}"));
         Ok(())
     }
 
-    async fn provide(&self, user: &User<'_>, subject: &str, outcome: &mut Outcome) -> Result<(), String> {
+    /// Handles the keys that are not deleted although they are not current: a disabled key can be enabled again, and a key with
+    /// an expiry works until then.
+    async fn check_remaining(&self, user: &User<'_>, subject: &str, outcome: &mut Outcome) -> Result<(), String> {
+        let current = user.keys.iter().filter(|key| key.enabled && !key.expires && user.matches(key));
+        let current: Vec<_> = current.map(|key| key.access_key_id.as_str()).collect();
+        // Simultaneous runs with separate directories each issue one, and either may be in use.
+        if current.len() > 1 && self.manifest.fixed_key(user.name).is_none() {
+            let advice = "Delete all but one with `cairn admin key delete ID`";
+            outcome.report_undeclared(&format!("{subject}: the user has several keys: {}. {advice}", current.join(", ")));
+        }
+        let mut result = Ok(());
+        for key in user.keys.iter().filter(|key| !self.run.fixed_ids.contains(key.access_key_id.as_str())) {
+            let Some(grant) = user.grant(key) else { continue };
+            let (id, delete) = (&key.access_key_id, format!("`cairn admin key delete {}`", quoted(&key.access_key_id)));
+            if key.enabled {
+                if key.expires && user.matches(key) {
+                    outcome.report_undeclared(&format!(
+                        "{subject}: the previous key {id} works until it expires. {delete} ends it now"
+                    ));
+                }
+            } else if user.exceeds_prefix(grant) {
+                let cause = format!("{id} is disabled, but would allow more than the manifest if it were enabled. Run {delete}");
+                result = result.and(self.refuse(subject, cause, outcome));
+            } else if grant.access > user.permissions.access {
+                match self.run.mode {
+                    Mode::Preview => {}
+                    Mode::Apply => self.narrow(id, user).await?,
+                    Mode::CreateMissing => {
+                        outcome
+                            .note(&format!("{subject}: {id} can write if it is enabled. `cairn admin apply -f FILE` narrows it"));
+                        continue;
+                    }
+                }
+                outcome.changes.push(Change::new(Action::Update, subject).because(format!("{id}, read-only and still disabled")));
+            }
+        }
+        result
+    }
+
+    async fn narrow(&self, id: &str, user: &User<'_>) -> Result<(), String> {
+        self.run.gateway.narrow_key(id, &self.manifest.name, user.permissions).await.map_err(|error| error.to_string())
+    }
+
+    async fn provide(
+        &self,
+        user: &User<'_>,
+        subject: &str,
+        declared: &mut Declared<'_>,
+        outcome: &mut Outcome,
+    ) -> Result<(), String> {
         if let Some(fixed) = self.manifest.fixed_key(user.name) {
             let provided = self.provide_fixed(user, fixed, subject, outcome).await;
+            if provided == Ok(true) {
+                declared.add_holder(user.name);
+            }
             let reason = if provided == Ok(true) { "the Secret has another key" } else { OUTDATED };
             self.revoke(user.obsolete(provided == Ok(true)).collect(), subject, reason, outcome).await?;
             return provided.map(drop);
         }
         // Its Secret is probably in a file that this run lacks, and a deletion would be final (K6).
-        if let Some(key) = user.keys.iter().find(|key| is_fixed(key) && !key.expires) {
-            if user.matches(key) {
-                return Ok(());
-            }
+        if user.keys.iter().copied().any(is_lasting_fixed) {
+            let others: Vec<_> = user.obsolete(false).filter(|key| !is_lasting_fixed(key)).collect();
+            self.revoke(others, subject, OUTDATED, outcome).await?;
+            let Some(key) = user.differing_fixed() else { return Ok(()) };
             let cause = "has other permissions than the manifest. Add its Secret, or delete it to get a generated key";
             return self.refuse(subject, format!("the fixed key {} {cause}", key.access_key_id), outcome);
         }
-        if self.manifest.generates_key(user.name) { self.provide_generated(user, subject, outcome).await } else { Ok(()) }
+        if !self.manifest.generates_key(user.name) {
+            return Ok(());
+        }
+        self.provide_generated(user, subject, declared, outcome).await
     }
 
     /// Returns whether the store has the key afterwards.
@@ -265,8 +345,7 @@ impl Keys<'_> {
             Need::Refuse(cause) => cause,
             Need::Narrow | Need::Import => {
                 if need == Need::Narrow && self.run.mode == Mode::Apply {
-                    let narrowed = self.run.gateway.narrow_key(id, &self.manifest.name, user.permissions).await;
-                    narrowed.map_err(|error| error.to_string())?;
+                    self.narrow(id, user).await?;
                 }
                 let action = if need == Need::Narrow { Action::Update } else { Action::Create };
                 outcome.changes.push(Change::new(action, subject).because(format!("{id}, {}", describe(user.permissions))));
@@ -277,7 +356,13 @@ impl Keys<'_> {
         self.refuse(subject, format!("{id}: {refusal}"), outcome).map(|()| false)
     }
 
-    async fn provide_generated(&self, user: &User<'_>, subject: &str, outcome: &mut Outcome) -> Result<(), String> {
+    async fn provide_generated(
+        &self,
+        user: &User<'_>,
+        subject: &str,
+        declared: &mut Declared<'_>,
+        outcome: &mut Outcome,
+    ) -> Result<(), String> {
         let mode = self.run.mode;
         let files = self.run.directory.map(|directory| KeyFiles::new(directory, self.manifest, user.name, &self.run.endpoint));
         let held = files.as_ref().map(KeyFiles::key).transpose()?.flatten();
@@ -299,7 +384,14 @@ impl Keys<'_> {
         }
         // These go first, because they may allow more than the manifest.
         self.revoke(user.obsolete(false).collect(), subject, OUTDATED, outcome).await?;
-        let had_key = !user.keys.is_empty() || presence == Some(Presence::Deleted);
+        // The store vouches for a key that was issued for this user. Any other key is only as trustworthy as its files.
+        let is_issued = matches!(&presence, Some(Presence::Present { key, .. }) if user.has(key));
+        if let (Need::Keep { .. } | Need::Import, Some(files), Some(held), false) = (&need, &files, &held, is_issued) {
+            files.check_private(held)?;
+        }
+        if presence == Some(Presence::Deleted) {
+            declared.add_holder(user.name);
+        }
         let key = match (&need, held) {
             (Need::KeepWithoutFiles(id), _) => {
                 if let Some(files) = files {
@@ -312,8 +404,9 @@ impl Keys<'_> {
                 outcome.note(&format!("{subject}: {id} is disabled, so the user gets no other key"));
                 return Ok(());
             }
-            (Need::Generate, _) if mode == Mode::CreateMissing && had_key && !self.is_new_bucket => {
-                outcome.note(&format!("{subject}: the user's key has ended or differs. `cairn admin apply -f FILE` replaces it"));
+            (Need::Generate, _) if mode == Mode::CreateMissing && declared.had_key(user.name) => {
+                let cause = "its key was deleted, has expired or differs. `cairn admin apply -f FILE` issues a new one";
+                outcome.skip(&format!("{subject}: {cause}"));
                 return Ok(());
             }
             (Need::Keep { .. } | Need::Import, Some(held)) => held,
@@ -324,6 +417,7 @@ impl Keys<'_> {
             if need != (Need::Keep { is_recorded: true }) {
                 self.declare(user, &key).await?;
             }
+            declared.add_holder(user.name);
         }
         if !matches!(need, Need::Keep { .. }) {
             let place = files.map(|files| format!(", in {}", files.path.display())).unwrap_or_default();

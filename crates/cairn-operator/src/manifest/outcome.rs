@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use cairn_config::{command, escape};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -19,8 +20,18 @@ pub struct Outcome {
     pub changes: Vec<Change>,
     /// What stays as it is, although an administrator may not expect that.
     pub notes: Vec<String>,
+    /// The settings of the manifest that cannot work.
+    pub warnings: Vec<String>,
+    /// The access and the rules that remain although the manifest does not declare them.
+    pub undeclared: Vec<String>,
     /// Why the manifest was not applied, or only in part.
     pub errors: Vec<String>,
+    /// What a start has not created, although it is missing, and why.
+    #[serde(skip)]
+    pub skipped: Vec<String>,
+    /// Whether a start has skipped the bucket, because it or its tenant was deleted.
+    #[serde(skip)]
+    pub is_deleted: bool,
 }
 
 /// One difference.
@@ -97,15 +108,47 @@ impl fmt::Display for Change {
 impl Outcome {
     pub(super) fn of(manifest: &Manifest) -> Self {
         let tenant = manifest.tenant.clone();
-        Self { tenant, bucket: manifest.name.to_string(), changes: Vec::new(), notes: Vec::new(), errors: Vec::new() }
+        Self {
+            tenant,
+            bucket: manifest.name.to_string(),
+            changes: Vec::new(),
+            notes: Vec::new(),
+            warnings: Vec::new(),
+            undeclared: Vec::new(),
+            errors: Vec::new(),
+            skipped: Vec::new(),
+            is_deleted: false,
+        }
     }
 
     pub(super) fn note(&mut self, text: &str) {
-        self.notes.push(cairn_config::command::complete_for(&self.tenant, text));
+        self.notes.push(self.completed(text));
+    }
+
+    pub(super) fn warn(&mut self, text: &str) {
+        self.warnings.push(self.completed(text));
+    }
+
+    pub(super) fn report_undeclared(&mut self, text: &str) {
+        self.undeclared.push(self.completed(text));
+    }
+
+    fn completed(&self, text: &str) -> String {
+        let text = escape::line(text);
+        // `apply --tenant` would move the file's other buckets into this tenant.
+        if text.contains("`cairn admin apply -f FILE`") {
+            command::complete(&text)
+        } else {
+            command::complete_for(&self.tenant, &text)
+        }
     }
 
     pub(super) fn error(&mut self, text: &str) {
-        self.errors.push(cairn_config::command::complete_for(&self.tenant, text));
+        self.errors.push(self.completed(text));
+    }
+
+    pub(super) fn skip(&mut self, text: &str) {
+        self.skipped.push(self.completed(text));
     }
 
     pub(super) fn fail(&mut self, failure: &Failure) {
@@ -120,7 +163,11 @@ impl fmt::Display for Outcome {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let changes = self.changes.iter().map(ToString::to_string);
         let notes = self.notes.iter().map(|note| format!("Note: {note}"));
-        let lines: Vec<_> = changes.chain(notes).chain(self.errors.iter().map(|error| format!("Error: {error}"))).collect();
+        let warnings = self.warnings.iter().map(|warning| format!("Warning: {warning}"));
+        let undeclared = self.undeclared.iter().map(|access| format!("Warning: not in the manifest: {access}"));
+        let errors = self.errors.iter().map(|error| format!("Error: {error}"));
+        let lines = changes.chain(notes).chain(warnings).chain(undeclared).chain(errors);
+        let lines: Vec<_> = lines.map(|line| escape::line(&line).into_owned()).collect();
         if lines.is_empty() {
             return Ok(());
         }

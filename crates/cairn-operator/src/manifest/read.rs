@@ -11,9 +11,9 @@ use cairn_types::records::TenantName;
 use k8s_openapi::ByteString;
 use serde_json::Value;
 
-use super::schema::{Schema, unknown_field};
+use super::schema::{Schema, unindented, unknown_field};
 use super::yaml::{self, Node, Step, path_text};
-use super::{DEFAULT_KEY, DEFAULT_TENANT, Manifest, SKIP};
+use super::{DEFAULT_KEY, DEFAULT_TENANT, Manifest, NOT_EXPORTED, Refused, SKIP, blanks, placeholders};
 use crate::bucket::{BucketSpec, GROUP};
 use crate::configuration::document;
 use crate::credentials::{check_user_name, users};
@@ -56,10 +56,29 @@ pub struct Manifests {
     pub buckets: Vec<Manifest>,
     /// What was skipped, and what has no effect.
     pub warnings: Vec<String>,
+    /// The errors that [`read_at_start`] tolerates. A run skips the bucket, the key or the document of each.
+    pub refusals: Vec<String>,
+    /// How many buckets and documents they concern.
+    pub refused: usize,
+}
+
+impl Manifests {
+    fn unless_refused(self) -> Result<Self, Vec<String>> {
+        if self.refusals.is_empty() { Ok(self) } else { Err(self.refusals) }
+    }
 }
 
 /// Reads files, directories and `-` for standard input. `tenant` is that of all buckets, whether or not they name it.
 pub fn read(paths: &[PathBuf], tenant: Option<&str>, checks: Checks) -> Result<Manifests, Vec<String>> {
+    read_files(paths, tenant, checks)?.unless_refused()
+}
+
+/// Like [`read`], but it tolerates the errors that release 0.6.0 accepted, so that an upgrade stops no gateway.
+pub fn read_at_start(path: &Path, checks: Checks) -> Result<Manifests, Vec<String>> {
+    read_files(&[path.to_owned()], None, checks)
+}
+
+fn read_files(paths: &[PathBuf], tenant: Option<&str>, checks: Checks) -> Result<Manifests, Vec<String>> {
     let mut warnings = Vec::new();
     let mut sources = Vec::new();
     for path in paths {
@@ -74,9 +93,9 @@ pub fn read(paths: &[PathBuf], tenant: Option<&str>, checks: Checks) -> Result<M
             sources.push(Source { name: path.display().to_string(), text: text.to_string() });
         }
     }
-    let mut manifests = parse(&sources, tenant, checks)?;
+    let mut manifests = parse_texts(&sources, tenant, checks)?;
     manifests.warnings.append(&mut warnings);
-    if manifests.buckets.is_empty() {
+    if manifests.buckets.is_empty() && manifests.refusals.is_empty() {
         let names: Vec<_> = paths.iter().map(|path| path.display().to_string()).collect();
         manifests.warnings.push(format!("there is no Bucket in {}; see docs/how-to/manifests.md", names.join(", ")));
         return Err(manifests.warnings);
@@ -99,6 +118,10 @@ fn files_in(directory: &Path, warnings: &mut Vec<String>) -> std::io::Result<Vec
 
 /// Like [`read`], for texts. The result may have no bucket.
 pub fn parse(sources: &[Source], tenant: Option<&str>, checks: Checks) -> Result<Manifests, Vec<String>> {
+    parse_texts(sources, tenant, checks)?.unless_refused()
+}
+
+fn parse_texts(sources: &[Source], tenant: Option<&str>, checks: Checks) -> Result<Manifests, Vec<String>> {
     let mut reader = Reader {
         schema: Schema::new(),
         checks,
@@ -107,24 +130,38 @@ pub fn parse(sources: &[Source], tenant: Option<&str>, checks: Checks) -> Result
         secrets: Vec::new(),
         errors: Vec::new(),
         warnings: Vec::new(),
+        refusals: Vec::new(),
+        unread_documents: 0,
     };
-    for Source { name, text } in sources {
-        match yaml::parse(text) {
-            Ok(documents) => documents.iter().for_each(|node| reader.document(name, node)),
-            Err(error) => reader.errors.push(format!("{name}:{}: not valid YAML or JSON: {}", error.line, error.message)),
-        }
+    for source in sources {
+        reader.source(source);
     }
     // The Secret of an invalid Bucket would be a second error with the same cause.
     if reader.errors.is_empty() {
         reader.assign_secrets();
     }
-    let Reader { buckets, mut errors, warnings, .. } = reader;
+    let Reader { buckets, errors, warnings, refusals, unread_documents, .. } = reader;
+    if !errors.is_empty() {
+        return Err(shortened([errors, refusals].concat()));
+    }
+    let mut buckets: Vec<_> = buckets.into_values().map(|found| found.value).collect();
+    let refused = unread_documents + buckets.iter().filter(|one| one.refused != Refused::default()).count();
+    if unread_documents > 0 {
+        // Such a document may be any user's Secret.
+        for one in &mut buckets {
+            let without_secret = users(&one.spec).into_keys().map(|user| user.map(str::to_owned));
+            one.refused.users.extend(without_secret.filter(|user| !one.fixed_keys.contains_key(user)));
+        }
+    }
+    Ok(Manifests { buckets, warnings, refusals: shortened(refusals), refused })
+}
+
+fn shortened(mut errors: Vec<String>) -> Vec<String> {
     if errors.len() > ERRORS_MAX {
         errors.truncate(ERRORS_MAX);
         errors.push("There are more errors.".to_owned());
     }
-    let buckets = buckets.into_values().map(|found| found.value).collect();
-    if errors.is_empty() { Ok(Manifests { buckets, warnings }) } else { Err(errors) }
+    errors
 }
 
 /// A resource in a file.
@@ -172,9 +209,15 @@ struct Located<T> {
 struct Secret {
     name: Name,
     /// The error is reported only if a user needs the Secret.
-    key: Result<Credentials, String>,
+    key: Result<Credentials, KeyError>,
     /// Whether it is certainly meant for a user.
     has_key_id: bool,
+}
+
+enum KeyError {
+    Invalid(String),
+    /// Release 0.6.0 may have accepted it.
+    Refused(String),
 }
 
 /// The user that a Secret's name stands for.
@@ -191,9 +234,28 @@ struct Reader<'a> {
     secrets: Vec<Located<Secret>>,
     errors: Vec<String>,
     warnings: Vec<String>,
+    /// As in [`Manifests`]. A new check of something that a release has accepted belongs here, and sets [`Refused`].
+    refusals: Vec<String>,
+    unread_documents: usize,
 }
 
 impl Reader<'_> {
+    fn source(&mut self, Source { name, text }: &Source) {
+        for document in yaml::parse(text) {
+            match document {
+                Ok(node) => self.document(name, &node),
+                Err(error) => {
+                    let message = format!("{name}:{}: not valid YAML or JSON: {}", error.line, error.message);
+                    if !error.was_accepted {
+                        return self.errors.push(message);
+                    }
+                    self.refusals.push(message);
+                    self.unread_documents += 1;
+                }
+            }
+        }
+    }
+
     fn document(&mut self, file: &str, node: &Node) {
         let kind = node.get("kind").map(Node::to_json).unwrap_or_default();
         // `kubectl get` writes a List, and jq an array.
@@ -229,7 +291,10 @@ impl Reader<'_> {
             Value::String(text) => Ok(Some(text.as_str()).filter(|text| !text.is_empty())),
             _ => Err(error(field, "expected a string. Put quotes around a number")),
         };
-        let name = text("name")?.ok_or_else(|| error("name", "missing"))?;
+        let name = text("name")?.ok_or_else(|| match document.json.get("name") {
+            Some(_) => vec![document.at(&["name"], unindented("metadata"))],
+            None => error("name", "missing"),
+        })?;
         let tenant = text("namespace")?.or(self.tenant).unwrap_or(DEFAULT_TENANT);
         if self.tenant.is_some_and(|given| given != tenant) {
             return Err(error("namespace", "differs from --tenant. Remove one of the two"));
@@ -238,13 +303,49 @@ impl Reader<'_> {
         Ok(Name { tenant: tenant.to_owned(), name: name.to_owned() })
     }
 
+    /// The error for a namespace that a template has left empty, which would select the default tenant.
+    fn blank_namespace(&self, document: &Document<'_>) -> Option<String> {
+        let namespace = document.node.get("metadata")?.get("namespace")?;
+        let is_blank = self.tenant.is_none() && (namespace.is_blank() || document.json["metadata"]["namespace"] == "");
+        is_blank.then(|| document.at(&["metadata", "namespace"], "has no value. Name the tenant, or remove the field"))
+    }
+
+    /// Reports the blank fields of a Bucket. One that concerns a single user leaves the bucket and its other users valid.
+    fn refuse_blanks(&mut self, document: &Document<'_>) -> Refused {
+        let namespace = self.blank_namespace(document);
+        let mut refused = Refused { bucket: namespace.is_some(), ..Refused::default() };
+        self.refusals.extend(namespace);
+        let mut paths = blanks::find(document.node);
+        if document.json["metadata"]["annotations"].get(DEFAULT_KEY).is_some_and(Value::is_null) {
+            paths.push(vec!["metadata".into(), "annotations".into(), DEFAULT_KEY.into()]);
+        }
+        for (index, rule) in document.json["spec"]["notifications"].as_array().into_iter().flatten().enumerate() {
+            // The default is every event.
+            if rule["events"].as_array().is_some_and(Vec::is_empty) {
+                paths.push(vec!["spec".into(), "notifications".into(), Step::Index(index), "events".into()]);
+            }
+        }
+        for path in paths {
+            self.refusals.push(document.at(&path, blanks::MESSAGE));
+            match path.as_slice() {
+                [_, Step::Key(field), Step::Key(user), _] if field == "users" => refused.users.extend([Some(user.clone())]),
+                [_, Step::Key(field), ..] if field == "defaultUser" || field == "annotations" => refused.users.extend([None]),
+                _ => refused.bucket = true,
+            }
+        }
+        refused
+    }
+
     fn bucket(&mut self, document: &Document<'_>) -> Result<(), Vec<String>> {
         // The operator can serve any API group.
         if !document.json["apiVersion"].as_str().is_some_and(|version| version.ends_with("/v1alpha1")) {
             return Err(vec![document.at(&["apiVersion"], format!("expected {GROUP}/v1alpha1"))]);
         }
         if let Some(field) = self.schema.fields().find(|field| document.json.get(field).is_some()) {
-            return Err(vec![document.at(&[field], "belongs into spec. Indent it below spec:")]);
+            return Err(vec![document.at(&[field], unindented("spec"))]);
+        }
+        if let Some(field) = METADATA_FIELDS.split(' ').find(|field| document.json.get(field).is_some()) {
+            return Err(vec![document.at(&[field], unindented("metadata"))]);
         }
         let unknown = document.unknown_fields(None, BUCKET_FIELDS);
         if !unknown.is_empty() {
@@ -258,7 +359,18 @@ impl Reader<'_> {
             return Err(vec![document.at(&["metadata", "annotations", DEFAULT_KEY], format!("expected {SKIP}"))]);
         }
         let skips_default_key = annotation == SKIP;
-        let value = Manifest { tenant: id.tenant.clone(), name, spec, skips_default_key, fixed_keys: BTreeMap::new() };
+        let refused = self.refuse_blanks(document);
+        let not_exported = document.json["metadata"]["annotations"][NOT_EXPORTED].as_str().unwrap_or_default();
+        let not_exported = not_exported.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect();
+        let value = Manifest {
+            tenant: id.tenant.clone(),
+            name,
+            spec,
+            skips_default_key,
+            not_exported,
+            fixed_keys: BTreeMap::new(),
+            refused,
+        };
         match self.buckets.entry(id) {
             Entry::Occupied(first) => {
                 Err(vec![document.at(&["metadata", "name"], format!("{} declares this bucket too", first.get().position))])
@@ -306,10 +418,14 @@ impl Reader<'_> {
         Ok(())
     }
 
-    fn key_in(&self, document: &Document<'_>) -> Result<Credentials, String> {
+    fn key_in(&self, document: &Document<'_>) -> Result<Credentials, KeyError> {
         let access_key_id = secret_field(document, "accessKeyID", "accessKey")?;
         let secret_access_key = secret_field(document, "accessSecretKey", "secretKey")?;
-        (self.checks.key)(&access_key_id, &secret_access_key).map_err(|cause| format!("{}: {cause}", document.position()))?;
+        (self.checks.key)(&access_key_id, &secret_access_key)
+            .map_err(|cause| KeyError::Invalid(format!("{}: {cause}", document.position())))?;
+        if let Some(error) = self.blank_namespace(document) {
+            return Err(KeyError::Refused(error));
+        }
         Ok(Credentials { access_key_id, secret_access_key })
     }
 
@@ -338,12 +454,24 @@ impl Reader<'_> {
             let Some(holder) = holders.get(&name) else {
                 let expected = "The name must be BUCKET-credentials or BUCKET-USER-credentials, in the Bucket's namespace";
                 let message = format!("{position}: no user has the Secret {:.80?}", name.name);
-                if has_key_id {
+                // Its Bucket may be in a document that was not read.
+                if has_key_id && self.unread_documents == 0 {
                     self.errors.push(format!("{message}. {expected}"));
                 } else {
                     self.warnings.push(format!("{message}, so it was skipped. {expected}"));
                 }
                 continue;
+            };
+            let key = match key {
+                Ok(key) => Ok(key),
+                Err(KeyError::Invalid(error)) => Err(error),
+                Err(KeyError::Refused(error)) => {
+                    self.refusals.push(error);
+                    if let Some(bucket) = self.buckets.get_mut(&holder.bucket) {
+                        bucket.value.refused.users.insert(holder.user.clone());
+                    }
+                    continue;
+                }
             };
             let assigned = key.and_then(|key| {
                 if let Some(other) = positions.insert(key.access_key_id.clone(), position.clone()) {
@@ -363,27 +491,29 @@ impl Reader<'_> {
 }
 
 /// Reads a field of a Secret, which `stringData` has as text or `data` in base64. `alias` is Cozystack's name for it.
-fn secret_field(document: &Document<'_>, name: &str, alias: &str) -> Result<String, String> {
+fn secret_field(document: &Document<'_>, name: &str, alias: &str) -> Result<String, KeyError> {
     let paths = [["stringData", name], ["stringData", alias], ["data", name], ["data", alias]];
     let Some(path @ [section, field]) = paths.into_iter().find(|[section, field]| document.json[section].get(field).is_some())
     else {
-        return Err(document.at(&["stringData"], format!("the field {name} is required")));
+        return Err(KeyError::Invalid(document.at(&["stringData"], format!("the field {name} is required"))));
     };
     let value = &document.json[section][field];
     let text = if section == "data" {
         let decoded = serde_json::from_value::<ByteString>(value.clone()).ok().and_then(|bytes| String::from_utf8(bytes.0).ok());
-        decoded.ok_or("expected text in base64. Use stringData for plain text")
+        let cause =
+            || value.as_str().and_then(placeholders::fault).unwrap_or("expected text in base64. Use stringData for plain text");
+        decoded.ok_or_else(|| KeyError::Invalid(document.at(&path, cause())))?
     } else {
-        value.as_str().map(str::to_owned).ok_or("expected a string. Put quotes around a number")
+        // Release 0.6.0 read a long hexadecimal number as a string.
+        let kind = if value.is_f64() { KeyError::Refused } else { KeyError::Invalid };
+        let cause = if value.is_null() { "has no value" } else { "expected a string. Put quotes around a number" };
+        value.as_str().ok_or_else(|| kind(document.at(&path, cause)))?.to_owned()
     };
-    let text = text.map_err(|cause| document.at(&path, cause))?;
-    // Otherwise a template's placeholder would become a secret that anyone can guess.
-    if text.contains("${") || text.contains("{{") {
-        return Err(
-            document.at(&path, "has a variable, which Cairn does not expand. Replace it first, for example with envsubst")
-        );
+    match placeholders::fault(&text).map(|cause| document.at(&path, cause)) {
+        Some(error) if placeholders::has_braced_variable(&text) => Err(KeyError::Invalid(error)),
+        Some(error) => Err(KeyError::Refused(error)),
+        None => Ok(text.trim().to_owned()),
     }
-    Ok(text.trim().to_owned())
 }
 
 #[cfg(test)]

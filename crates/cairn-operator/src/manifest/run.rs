@@ -9,7 +9,9 @@ use cairn_disk::{Environment, Random};
 use cairn_types::StoreFormat;
 use futures::{StreamExt as _, stream};
 
+use super::access::Clients;
 use super::buckets::Plan;
+use super::declared::Declared;
 use super::keys::{DESCRIPTION_START, Keys, holder};
 use super::outcome::{Action, Change, Outcome};
 use super::{CONCURRENCY, Manifest, key_files};
@@ -28,7 +30,7 @@ pub enum Mode {
     Preview,
     /// Everything that differs from the manifests.
     Apply,
-    /// It creates tenants, buckets and first keys. It changes no existing bucket, and revokes no key.
+    /// It creates the tenants, buckets and keys that have never existed. It changes no existing bucket, and revokes no key.
     CreateMissing,
 }
 
@@ -42,6 +44,8 @@ pub struct Run<'a> {
     pub random: Arc<dyn Random>,
     /// The IDs in all Secrets.
     pub fixed_ids: BTreeSet<&'a str>,
+    /// Who has access, by tenant. A start does not read it.
+    clients: BTreeMap<&'a str, GatewayResult<Clients>>,
     /// The manifests by tenant and name.
     declared: BTreeMap<[&'a str; 2], &'a Manifest>,
 }
@@ -58,10 +62,18 @@ pub struct Tenant {
 
 impl Tenant {
     pub async fn read(gateway: &Gateway, name: &str) -> GatewayResult<Self> {
+        Self::read_for(gateway, name, |_| true).await
+    }
+
+    /// Leaves out the keys of other buckets, because each key costs a request.
+    async fn read_for(gateway: &Gateway, name: &str, is_wanted: impl Fn(&str) -> bool) -> GatewayResult<Self> {
         let Some(found) = gateway.tenant(name).await? else { return Ok(Self::default()) };
         let mut keys = BTreeMap::<_, Vec<_>>::new();
         for key in gateway.keys(name, DESCRIPTION_START).await? {
-            if let Some(bucket) = holder(&key).map(|holder| holder.bucket.to_owned()) {
+            if let Some(bucket) = holder(&key).map(|holder| holder.bucket.to_owned())
+                && is_wanted(&bucket)
+                && gateway.is_issued(&key.access_key_id).await?
+            {
                 keys.entry(bucket).or_default().push(key);
             }
         }
@@ -92,8 +104,10 @@ pub async fn apply(
         })?),
         None => None,
     };
+    let clients = Clients::of_manifests(gateway, if mode == Mode::CreateMissing { &[] } else { manifests }).await;
     let run = Run {
         gateway,
+        clients,
         mode,
         endpoint: Endpoint::parse(&url, &region, None).map_err(api::Failure::invalid)?,
         directory,
@@ -102,7 +116,7 @@ pub async fn apply(
         declared: manifests.iter().map(|one| ([one.tenant.as_str(), one.name.as_str()], one)).collect(),
     };
     let names: BTreeSet<&str> = manifests.iter().map(|one| one.tenant.as_str()).collect();
-    let reads: Vec<_> = names.iter().map(|name| Tenant::read(gateway, name)).collect();
+    let reads: Vec<_> = names.iter().map(|name| run.tenant(name)).collect();
     let tenants: Vec<_> = stream::iter(reads).buffered(CONCURRENCY).collect().await;
     let tenants: BTreeMap<_, _> = names.into_iter().zip(tenants).collect();
     // The target of a bucket's logs must exist first.
@@ -118,6 +132,12 @@ pub async fn apply(
 }
 
 impl Run<'_> {
+    async fn tenant(&self, name: &str) -> GatewayResult<Tenant> {
+        let buckets: BTreeSet<&str> =
+            self.declared.values().filter(|one| one.tenant == name).map(|one| one.name.as_str()).collect();
+        Tenant::read_for(self.gateway, name, |bucket| buckets.contains(bucket)).await
+    }
+
     fn logging_depth(&self, manifest: &Manifest) -> usize {
         let target =
             |one: &Manifest| self.declared.get(&[one.tenant.as_str(), one.spec.logging.as_ref()?.bucket.as_str()]).copied();
@@ -134,7 +154,7 @@ impl Run<'_> {
                 );
             }
             Ok(tenant) => {
-                if let Err(failure) = Box::pin(self.reconcile(manifest, tenant, &mut outcome)).await {
+                if let Err(failure) = Box::pin(self.reconcile_and_record(manifest, tenant, &mut outcome)).await {
                     outcome.fail(&failure);
                 }
             }
@@ -142,15 +162,35 @@ impl Run<'_> {
         outcome
     }
 
-    async fn reconcile(&self, manifest: &Manifest, tenant: &Tenant, outcome: &mut Outcome) -> Result<(), Failure> {
+    async fn reconcile_and_record(&self, manifest: &Manifest, tenant: &Tenant, outcome: &mut Outcome) -> Result<(), Failure> {
+        let mut declared = Declared::read(self, manifest, tenant).await?;
+        let deletion = if self.mode == Mode::CreateMissing { declared.deletion().await? } else { None };
+        let mut result = Ok(());
+        if let Some(cause) = deletion {
+            outcome.skip(cause);
+            outcome.is_deleted = true;
+        } else if !manifest.refused.bucket {
+            result = Box::pin(self.reconcile(manifest, tenant, &mut declared, outcome)).await;
+        }
+        // A run that has failed may have created the tenant or the bucket.
+        let recorded = declared.record().await;
+        result.and(recorded.map_err(Failure::from))
+    }
+
+    async fn reconcile(
+        &self,
+        manifest: &Manifest,
+        tenant: &Tenant,
+        declared: &mut Declared<'_>,
+        outcome: &mut Outcome,
+    ) -> Result<(), Failure> {
         let target = Target { gateway: self.gateway, tenant: &manifest.tenant, name: &manifest.name };
+        // The first bucket of a tenant reports what concerns the tenant.
+        let is_first = self.declared.range([target.tenant, ""]..).next().is_some_and(|(_, first)| first.name == manifest.name);
         if !tenant.exists {
             if self.mode != Mode::Preview {
                 self.create_tenant(target.tenant).await?;
             }
-            // The first bucket of a tenant reports it.
-            let first = self.declared.range([target.tenant, ""]..).next();
-            let is_first = first.is_some_and(|(_, first)| first.name == manifest.name);
             outcome.changes.extend(is_first.then(|| Change::new(Action::Create, "tenant")));
         }
         let found = self.gateway.bucket(target.tenant, target.name).await?;
@@ -158,7 +198,10 @@ impl Run<'_> {
         if self.mode == Mode::CreateMissing && !plan.is_unfinished() {
             let fields: Vec<_> = plan.changes.iter().map(|change| change.subject.as_str()).collect();
             if !fields.is_empty() {
-                outcome.note(&format!("{} differ from the manifest. See `cairn admin apply -f FILE`", fields.join(", ")));
+                outcome.note(&format!(
+                    "the bucket differs from the manifest in {}. See `cairn admin apply -f FILE`",
+                    fields.join(", ")
+                ));
             }
         } else {
             plan.check(tenant.exists || self.mode != Mode::Preview, self.logging_depth(manifest) > 0).await?;
@@ -175,7 +218,18 @@ impl Run<'_> {
             return Ok(());
         }
         let issued = tenant.keys_of(manifest.name.as_str());
-        Keys { run: self, manifest, issued, is_new_bucket: plan.is_unfinished() }.reconcile(outcome).await;
+        Keys { run: self, manifest, issued }.reconcile(declared, outcome).await;
+        // These reads come last, so that their failure does not keep a key from being revoked.
+        for warning in plan.warnings().await? {
+            outcome.warn(&warning);
+        }
+        if let Some(clients) = self.clients.get(target.tenant) {
+            let clients = clients.as_ref().map_err(GatewayError::clone)?;
+            clients.report_bucket(&plan, manifest, issued, self.mode == Mode::Apply, outcome).await?;
+            if is_first {
+                clients.report_tenant(outcome);
+            }
+        }
         Ok(())
     }
 

@@ -90,6 +90,18 @@ pub fn unknown_field<'a>(name: &str, known: impl Iterator<Item = &'a str> + Clon
     }
 }
 
+/// The message for a key that belongs one level further down.
+pub fn unindented(parent: &str) -> String {
+    format!("belongs into {parent}. Indent it below {parent}:")
+}
+
+/// The message for a key that only one of the fields beside it has.
+fn misplaced(name: &str, schema: &Value) -> Option<String> {
+    let mut parents = schema["properties"].as_object()?.iter().filter(|(_, field)| field["properties"].get(name).is_some());
+    let (parent, _) = parents.next()?;
+    parents.next().is_none().then(|| unindented(parent))
+}
+
 struct Walk<'a> {
     patterns: &'a HashMap<String, Regex>,
     path: Vec<Step>,
@@ -109,6 +121,10 @@ impl Walk<'_> {
 
     fn value(&mut self, schema: &Value, value: &mut Value) {
         let before = self.faults.len();
+        // Helm prints a million as 1e+06, which the API server accepts too.
+        if let Some(number) = value.as_f64().filter(|number| value.is_f64() && number.fract() == 0.0 && number.abs() < 1e15) {
+            *value = Value::from(number as i64);
+        }
         match (schema["type"].as_str().unwrap_or_default(), &mut *value) {
             ("object", Value::Object(fields)) => self.object(schema, fields),
             ("array", Value::Array(items)) => {
@@ -142,7 +158,7 @@ impl Walk<'_> {
             self.below(name.as_str().into(), |walk| {
                 match schema["properties"].get(name).or(schema.get("additionalProperties")) {
                     Some(schema) => walk.value(schema, value),
-                    None => walk.fault(unknown_field(name, known.clone())),
+                    None => walk.fault(misplaced(name, schema).unwrap_or_else(|| unknown_field(name, known.clone()))),
                 }
             });
         }

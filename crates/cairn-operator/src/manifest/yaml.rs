@@ -4,12 +4,17 @@ use std::fmt;
 
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
-use serde_saphyr::Spanned;
+use serde_saphyr::budget::BudgetBreach;
+use serde_saphyr::granit_parser::ErrorKind;
+use serde_saphyr::{Error, ExternalMessageSource, NonFiniteFloatPolicy, Spanned};
 
 /// The limit on the documents of one file. It is above what fits into the largest file.
 const DOCUMENTS_MAX: usize = 1_000_000;
 /// The limit on the keys and values of one file.
 const NODES_MAX: usize = 4_000_000;
+/// The limits on what the anchors of one file hold, and on what its aliases add. Each anchor around a value has a copy of it.
+const ANCHORED_NODES_MAX: usize = 250_000;
+const ANCHORED_BYTES_MAX: usize = 16 << 20;
 
 /// One level of the way to a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,6 +45,8 @@ pub struct Node {
 }
 
 enum Content {
+    /// A null that is not spelled `null`.
+    Blank,
     Scalar(Value),
     List(Vec<Node>),
     Map(Vec<(String, Node)>),
@@ -51,9 +58,22 @@ impl Node {
         if let Content::List(items) = &self.content { items } else { &[] }
     }
 
+    /// The entries of a map, and otherwise none.
+    pub fn entries(&self) -> &[(String, Self)] {
+        if let Content::Map(entries) = &self.content { entries } else { &[] }
+    }
+
+    pub fn is_blank(&self) -> bool {
+        matches!(self.content, Content::Blank)
+    }
+
+    /// Whether it is blank, or `null`.
+    pub fn is_null(&self) -> bool {
+        matches!(self.content, Content::Blank | Content::Scalar(Value::Null))
+    }
+
     pub fn get(&self, key: &str) -> Option<&Self> {
-        let Content::Map(entries) = &self.content else { return None };
-        entries.iter().find(|(name, _)| name == key).map(|(_, node)| node)
+        self.entries().iter().find(|(name, _)| name == key).map(|(_, node)| node)
     }
 
     /// The line of the value at a path, or of its nearest ancestor that exists.
@@ -68,6 +88,7 @@ impl Node {
 
     pub fn to_json(&self) -> Value {
         match &self.content {
+            Content::Blank => Value::Null,
             Content::Scalar(value) => value.clone(),
             Content::List(items) => items.iter().map(Self::to_json).collect(),
             Content::Map(entries) => Value::Object(entries.iter().map(|(name, node)| (name.clone(), node.to_json())).collect()),
@@ -75,37 +96,79 @@ impl Node {
     }
 }
 
-/// Text that is not YAML.
+/// Text that is not YAML, or that exceeds a limit.
 pub struct SyntaxError {
     pub line: u64,
     pub message: String,
+    /// Whether the parser of 0.6.0 may have accepted it.
+    pub was_accepted: bool,
 }
 
-/// Returns the documents that are not empty. An error quotes no line of the text, which may hold a secret.
-pub fn parse(text: &str) -> Result<Vec<Node>, SyntaxError> {
+/// Returns the documents that are not empty. An error quotes no line of the text, which may hold a secret. After an error it
+/// continues with the next document, if it can.
+pub fn parse(text: &str) -> impl Iterator<Item = Result<Node, SyntaxError>> {
+    // Without aliases, a text has fewer nodes and fewer bytes in scalars than this.
+    let unexpanded = 2 * text.len();
     let budget = serde_saphyr::budget! {
         max_documents: DOCUMENTS_MAX,
-        max_nodes: NODES_MAX,
+        max_nodes: NODES_MAX.min(unexpanded + ANCHORED_NODES_MAX),
         max_events: 2 * NODES_MAX,
+        max_total_scalar_bytes: unexpanded + ANCHORED_BYTES_MAX,
+        max_recorded_anchor_events: ANCHORED_NODES_MAX,
+        max_recorded_anchor_bytes: ANCHORED_BYTES_MAX,
         enforce_alias_anchor_ratio: false,
     };
-    let options = serde_saphyr::options! { budget: budget, with_snippet: false };
-    serde_saphyr::from_multiple_with_options(text, options).map_err(|error| {
-        let message = error.render_with_formatter(&serde_saphyr::UserMessageFormatter);
-        let message = message.rsplit_once(" at line ").map_or(&*message, |(cause, _)| cause).to_owned();
-        // It looks like a space, and the parser fails only on a later line.
-        if let Some((line, _)) = (1..).zip(text.lines()).find(|(_, line)| line.contains(":\u{a0}") || line.starts_with('\u{a0}'))
-        {
-            return SyntaxError { line, message: "the line has a no-break space. Replace it with a plain one".to_owned() };
-        }
-        SyntaxError { line: error.location().map_or(1, |location| location.line()), message }
+    let options = serde_saphyr::options! {
+        budget: budget,
+        with_snippet: false,
+        // Otherwise `!ENV NAME`, which another program should have replaced, would be the text `NAME`.
+        reject_unsupported_tags: true,
+        // JSON would turn infinity into null.
+        non_finite_float_policy: NonFiniteFloatPolicy::AsString,
+        bom_inside_document_as_content: true,
+    };
+    // It looks like a space, and the parser fails only on a later line.
+    let no_break = (1..).zip(text.lines()).find(|(_, line)| line.contains(":\u{a0}") || line.starts_with('\u{a0}'));
+    serde_saphyr::iter_from_str_with_options::<Node>(text, options).map(move |document| {
+        document.map_err(|error| match (syntax_error(&error), no_break) {
+            (found, Some((line, _))) if !found.was_accepted => {
+                SyntaxError { line, message: "the line has a no-break space. Replace it with a plain one".to_owned(), ..found }
+            }
+            (found, _) => found,
+        })
     })
+}
+
+fn syntax_error(error: &Error) -> SyntaxError {
+    let cause = error.original_error();
+    let rendered = cause.render_with_formatter(&serde_saphyr::UserMessageFormatter);
+    let message = match cause {
+        Error::Budget { breach: BudgetBreach::Depth { .. }, .. } => "it has more than 64 levels of nesting",
+        Error::Budget { .. } | Error::AliasReplayLimitExceeded { .. } => {
+            "it has too many values, or its anchors and aliases expand too far. Split the file, or write the values out"
+        }
+        // An unquoted secret that starts with `!` is a tag.
+        Error::UnsupportedTag { .. } => "Cairn does not resolve a tag such as !ENV. Put quotes around a value that starts with !",
+        _ => rendered.rsplit_once(" at line ").map_or(&*rendered, |(cause, _)| cause),
+    };
+    let was_accepted = match cause {
+        Error::ExternalMessage { source, .. } => matches!(&**source, ExternalMessageSource::Parser(found)
+            if matches!(found.kind(), ErrorKind::UnexpectedCharacter { character } if !matches!(character, '%' | '@' | '`'))),
+        Error::DuplicateMappingKey { .. } | Error::UnknownAnchor { .. } | Error::Eof { .. } => false,
+        _ => true,
+    };
+    let line = error.location().map_or(1, |location| location.line());
+    SyntaxError { line, message: cairn_config::escape::line(message).into_owned(), was_accepted }
 }
 
 impl<'de> Deserialize<'de> for Node {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let found = Spanned::<Content>::deserialize(deserializer)?;
-        Ok(Self { line: found.referenced.line(), content: found.value })
+        let content = match found.value {
+            Content::Scalar(Value::Null) if found.defined.span().len() != "null".len() as u64 => Content::Blank,
+            other => other,
+        };
+        Ok(Self { line: found.referenced.line(), content })
     }
 }
 
@@ -140,9 +203,17 @@ impl<'de> Visitor<'de> for ContentVisitor {
         Ok(Content::Scalar(value.into()))
     }
 
-    /// Infinity must not become null, which means that a field is absent.
+    /// No field takes a number that needs more than 64 bits, so its digits do not matter.
+    fn visit_i128<E>(self, _: i128) -> Result<Content, E> {
+        Ok(Content::Scalar(f64::MAX.into()))
+    }
+
+    fn visit_u128<E>(self, _: u128) -> Result<Content, E> {
+        Ok(Content::Scalar(f64::MAX.into()))
+    }
+
     fn visit_f64<E>(self, value: f64) -> Result<Content, E> {
-        Ok(Content::Scalar(if value.is_finite() { value } else { f64::MAX }.into()))
+        Ok(Content::Scalar(value.into()))
     }
 
     fn visit_str<E>(self, value: &str) -> Result<Content, E> {
@@ -159,8 +230,8 @@ impl<'de> Visitor<'de> for ContentVisitor {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Content, A::Error> {
         let mut entries = Vec::new();
-        while let Some((key, content)) = map.next_entry::<Spanned<String>, Content>()? {
-            entries.push((key.value, Node { line: key.referenced.line(), content }));
+        while let Some((key, node)) = map.next_entry::<Spanned<String>, Node>()? {
+            entries.push((key.value, Node { line: key.referenced.line(), ..node }));
         }
         Ok(Content::Map(entries))
     }

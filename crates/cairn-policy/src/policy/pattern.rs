@@ -120,6 +120,14 @@ impl Pattern {
         }
     }
 
+    /// The text before its first wildcard or variable.
+    pub fn start(&self) -> &str {
+        match self.segments[0].first() {
+            Some(Piece::Text(text)) => text,
+            _ => "",
+        }
+    }
+
     /// Matches without a request, so that a variable matches nothing.
     pub fn matches_fixed(&self, text: &str) -> bool {
         matches(&self.segments, &Text::new(text, &Budget::new())) == Ok(true)

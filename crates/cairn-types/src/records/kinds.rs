@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 
 use super::access::{AclRecord, OwnershipRecord, PolicyRecord, PublicPrefixesRecord};
-use super::{AccelerationRecord, AppliedFieldsRecord, DeclaredKeyRecord, MfaDeleteRecord};
+use super::{AccelerationRecord, AppliedFieldsRecord, DeclaredBucketRecord, DeclaredKeyRecord, MfaDeleteRecord};
 use super::{BucketTagsRecord, CorsRecord, ReleasedNamesRecord, UploadHeadersRecord};
 use super::{DomainRecord, LoggingRecord, PublicBlockRecord, WebsiteRecord};
 use super::{EncryptionRecord, KeyRecord, MasterKeyRecord, ObjectEncryptionRecord, StoreEncryptionRecord};
@@ -81,6 +81,7 @@ register! { OfStore;
     12 => RetiredTokenRecord, "retiring an admin token", V4;
     13 => ReleasedNamesRecord, "binding policies to users", V5;
     14 => DeclaredKeyRecord, "a manifest", V5;
+    15 => DeclaredBucketRecord, "a manifest", V5;
     20 => KeyRecord, "server-side encryption", V2;
     21 => StoreEncryptionRecord, "server-side encryption", V2;
     22 => MasterKeyRecord, "managing the master key", V2;

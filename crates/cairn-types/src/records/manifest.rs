@@ -16,12 +16,27 @@ record!(AppliedFieldsRecord, "applied fields");
 /// A manifest has declared the access key ID that the setting is named after. The record outlives the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeclaredKeyRecord {
-    /// When the key was first declared.
+    /// When the key was first declared, or zero in [`Self::ADOPTED`].
     pub since: WallTime,
+}
+
+impl DeclaredKeyRecord {
+    /// The key existed before a manifest declared it, so someone else has written its description.
+    pub const ADOPTED: Self = Self { since: WallTime(0) };
 }
 
 fields!(DeclaredKeyRecord { since });
 record!(DeclaredKeyRecord, "declared key");
+
+/// The bucket `TENANT/BUCKET` or the tenant `TENANT` has existed while a manifest declared it. The record outlives both.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DeclaredBucketRecord {
+    /// The bucket's users who have had a key, the most recently recorded last. The default user has the empty name.
+    pub users: Vec<String>,
+}
+
+fields!(DeclaredBucketRecord { users });
+record!(DeclaredBucketRecord, "declared bucket");
 
 #[cfg(test)]
 mod tests {
@@ -33,5 +48,6 @@ mod tests {
     fn the_records_of_manifests_keep_their_encoding() {
         assert_encoding(&AppliedFieldsRecord { entries: vec![("cors".to_owned(), "a".to_owned())] }, b"\x01\x01\x04cors\x01a");
         assert_encoding(&DeclaredKeyRecord { since: WallTime(5) }, &[1, 5]);
+        assert_encoding(&DeclaredBucketRecord { users: vec![String::new(), "a".to_owned()] }, b"\x01\x02\x00\x01a");
     }
 }

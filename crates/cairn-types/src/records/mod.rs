@@ -70,7 +70,7 @@ pub use lock::{
     VersionChange,
 };
 pub use logging::{LogKeyFormat, LoggingRecord};
-pub use manifest::{AppliedFieldsRecord, DeclaredKeyRecord};
+pub use manifest::{AppliedFieldsRecord, DeclaredBucketRecord, DeclaredKeyRecord};
 pub use metering::{ByClass, Hour, Meter, MeterRecord, OtherBytes, Resolution, SizeSample, Traffic};
 pub use public_names::{DomainRecord, PublicBlockRecord};
 pub use remote::{RemoteGrant, RemoteRecord, RemoteService, SealedSecret};

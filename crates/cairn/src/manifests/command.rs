@@ -29,6 +29,9 @@ pub struct ApplyOptions {
     /// Exit with 3 if the store differs from the manifests
     #[arg(long, conflicts_with = "apply")]
     exit_code: bool,
+    /// Like --exit-code, and also exit with 3 for access or rules that the manifests do not declare
+    #[arg(long, conflicts_with = "apply")]
+    strict: bool,
     #[command(flatten)]
     confirmation: Confirmation,
 }
@@ -58,6 +61,10 @@ impl Report {
         self.buckets.iter().filter(|bucket| !bucket.errors.is_empty()).count()
     }
 
+    fn has_undeclared(&self) -> bool {
+        self.buckets.iter().any(|bucket| !bucket.undeclared.is_empty())
+    }
+
     fn text(&self) -> String {
         let changed = number(self.buckets.iter().filter(|bucket| !bucket.changes.is_empty()).count() as u64);
         let all = count(self.buckets.len() as u64, "bucket", "buckets");
@@ -65,6 +72,9 @@ impl Report {
             (true, true) => format!("Changed {changed} of {all}.\n"),
             (true, false) => format!("This would change {changed} of {all}. {NOT_APPLIED}"),
             (false, _) if self.failed() > 0 => "Nothing was changed.\n".to_owned(),
+            (false, _) if self.has_undeclared() => {
+                format!("Nothing to change in {all}, but the store has access or rules that the manifests do not declare.\n")
+            }
             (false, _) => format!("No difference in {all}.\n"),
         };
         self.buckets.iter().map(ToString::to_string).chain([summary]).collect()
@@ -91,8 +101,9 @@ pub async fn apply(client: Client, output: Output, options: ApplyOptions, data: 
     manifest::apply(&gateway, &manifests.buckets, mode, directory.as_deref(), |outcome| buckets.push(outcome)).await?;
     let report = Report { applied, changed: buckets.iter().any(|bucket| !bucket.changes.is_empty()), buckets };
     output.verbatim(&report, || report.text())?;
+    let differs = if options.strict { report.changed || report.has_undeclared() } else { options.exit_code && report.changed };
     match report.failed() as u64 {
-        0 => Ok(if options.exit_code && report.changed { ExitCode::from(3) } else { ExitCode::SUCCESS }),
+        0 => Ok(if differs { ExitCode::from(3) } else { ExitCode::SUCCESS }),
         failed => Err(Failure::invalid(format!(
             "{} errors. Correct them, and repeat the command.",
             count(failed, "bucket has", "buckets have")

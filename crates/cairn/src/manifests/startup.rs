@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use cairn_admin_client::Client;
+use cairn_admin_server::Admin;
 use cairn_engines::ServeError;
 use cairn_jobs::spawn_essential;
 use cairn_operator::Gateway;
@@ -22,15 +24,18 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 static FAILED_BUCKETS: AtomicU64 = AtomicU64::new(0);
 
-/// How many buckets have not succeeded yet.
+/// How many buckets have failed or are refused. One that an administrator has deleted does not count.
 pub fn failed_buckets() -> u64 {
     FAILED_BUCKETS.load(Ordering::Relaxed)
 }
 
 /// The manifests of a gateway.
 pub struct Startup {
-    /// Those that have not succeeded yet. A bucket that is deleted later stays deleted until the next start.
+    /// Those that have failed, or that lack something which was deleted. A retry notices when an administrator has restored it.
     pending: Vec<Manifest>,
+    /// The errors in the files that do not end the start, and how many buckets they concern.
+    refusals: Vec<String>,
+    refused: usize,
     directory: Option<PathBuf>,
     log_format: LogFormat,
     /// The warnings so far, so that a retry does not repeat them.
@@ -38,17 +43,24 @@ pub struct Startup {
 }
 
 impl Startup {
-    /// Reads the files before the store opens. An invalid file ends the start, as an invalid configuration does.
+    /// Reads the files before the store opens. A file that no release has accepted ends the start.
     pub fn read(options: &ServeOptions) -> Result<Option<Self>, ServeError> {
         let Some(path) = options.manifest.as_ref().filter(|_| !options.test_backup) else { return Ok(None) };
-        let manifests = manifest::read(std::slice::from_ref(path), None, CHECKS)
+        let manifests = manifest::read_at_start(path, CHECKS)
             .map_err(|errors| ServeError(format!("{}: {}", options.sources.name("manifest"), errors.join("\n"))))?;
         for warning in manifests.warnings {
             tracing::warn!("{warning}");
         }
+        let refusal = |error| format!("This start skipped a bucket or a key of a manifest, and revoked no earlier key: {error}");
+        let refusals: Vec<_> = manifests.refusals.into_iter().map(refusal).collect();
+        for refusal in &refusals {
+            tracing::warn!("{refusal}");
+        }
         let directory = options.credentials_dir.clone();
         Ok(Some(Self {
             pending: manifests.buckets,
+            refusals,
+            refused: manifests.refused,
             directory,
             log_format: options.monitoring.log_format,
             logged: BTreeSet::new(),
@@ -56,16 +68,18 @@ impl Startup {
     }
 
     /// Returns after the first attempt, or when that makes no progress. The attempts end when all succeed or `stop` is true.
-    pub async fn create_missing(mut self, data: &Path, mut stop: watch::Receiver<bool>) {
+    pub async fn create_missing(mut self, admin: Arc<Admin>, data: &Path, mut stop: watch::Receiver<bool>) {
         let gateway = Gateway::without_probes(Client::of_data(data));
         let directory = self.directory.take().unwrap_or_else(|| credentials_directory(data));
         FAILED_BUCKETS.store(self.pending.len() as u64, Ordering::Relaxed);
+        let waiting = "The buckets of the manifests are not all created yet, because the store is slow or takes no changes.";
+        admin.set_manifest_findings([self.refusals.as_slice(), &[waiting.to_owned()]].concat());
         let (progress, mut progressed) = watch::channel(());
         let attempts = async move {
-            self.attempt(&gateway, &directory, Some(progress)).await;
+            self.attempt(&admin, &gateway, &directory, Some(progress)).await;
             while !self.pending.is_empty() {
                 tokio::time::sleep(RETRY_INTERVAL).await;
-                self.attempt(&gateway, &directory, None).await;
+                self.attempt(&admin, &gateway, &directory, None).await;
             }
         };
         spawn_essential("manifests", async move {
@@ -84,13 +98,23 @@ impl Startup {
     }
 
     /// Reports each success on `progress`, and closes it at the end.
-    async fn attempt(&mut self, gateway: &Gateway, directory: &Path, progress: Option<watch::Sender<()>>) {
+    async fn attempt(&mut self, admin: &Admin, gateway: &Gateway, directory: &Path, progress: Option<watch::Sender<()>>) {
         let mut pending = std::mem::take(&mut self.pending);
         let mut done = BTreeSet::new();
+        let mut deleted = BTreeSet::new();
+        let mut findings = self.refusals.clone();
+        let mut failed = pending.len();
         let report = |outcome: Outcome| {
             self.log(&outcome);
+            let finding =
+                |cause| format!("The manifest of {}/{} was not applied in full: {cause}", outcome.tenant, outcome.bucket);
+            findings.extend(outcome.errors.iter().chain(&outcome.skipped).map(finding));
+            if outcome.is_deleted {
+                deleted.insert([outcome.tenant.clone(), outcome.bucket.clone()]);
+            }
             if outcome.errors.is_empty() {
-                done.insert([outcome.tenant, outcome.bucket]);
+                failed -= 1;
+                done.extend(outcome.skipped.is_empty().then_some([outcome.tenant, outcome.bucket]));
                 if let Some(progress) = &progress {
                     progress.send_replace(());
                 }
@@ -98,9 +122,14 @@ impl Startup {
         };
         if let Err(failure) = manifest::apply(gateway, &pending, Mode::CreateMissing, Some(directory), report).await {
             self.warn(format!("cannot apply the manifests, and will retry: {}", failure.message));
+            findings.push(format!("The buckets of the manifests were not created: {}", failure.message));
         }
+        admin.set_manifest_findings(findings);
         pending.retain(|one| !done.contains(&[one.tenant.clone(), one.name.to_string()]));
-        FAILED_BUCKETS.store(pending.len() as u64, Ordering::Relaxed);
+        for one in pending.iter_mut().filter(|one| deleted.contains(&[one.tenant.clone(), one.name.to_string()])) {
+            one.stop_creating();
+        }
+        FAILED_BUCKETS.store((failed + self.refused) as u64, Ordering::Relaxed);
         self.pending = pending;
     }
 
@@ -110,7 +139,7 @@ impl Startup {
             let changes: Vec<_> = outcome.changes.iter().map(Change::summary).collect();
             self.log_format.announce(&format!("Created from the manifest of {bucket}: {}", changes.join(", ")));
         }
-        for note in &outcome.notes {
+        for note in outcome.notes.iter().chain(&outcome.warnings).chain(&outcome.skipped) {
             self.warn(format!("the manifest of {bucket}: {note}"));
         }
         for error in &outcome.errors {

@@ -33,6 +33,7 @@ pub fn configure_gateway(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow
 /// Runs the scenarios of public access, of prefixes and of expiry.
 pub fn access(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
     suite.check("public, cors, website and objectOwnership are applied and removed", |suite| web(fixture, suite))?;
+    suite.check("an empty list means none, but after an upgrade only from the next edit", |suite| empty_lists(fixture, suite))?;
     suite.check("a block keeps a bucket private, and the condition's command lifts it", |suite| block(fixture, suite))?;
     suite.check("a user with a prefix reaches only that prefix", |suite| prefix(fixture, suite))?;
     suite.check("lifecycle and encryption are applied and removed", |suite| archive(fixture, suite))?;
@@ -260,6 +261,35 @@ fn web(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
         "{status}"
     );
     Ok(())
+}
+
+fn empty_lists(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {
+    let lists = Subject::new(fixture, suite, "lists")?;
+    let mut spec = json!({ "public": { "prefixes": [] } });
+    let object = url(&lists.apply(suite, &spec, "Applied")?, "logos/a")?;
+    lists.put(suite, "logos/a")?;
+    // Without this entry, the status is the one that release 0.6.0 leaves.
+    let patch = json!({ "status": { "applied": { "emptyLists": null } } });
+    fixture.shell(suite, &format!("kubectl -n lists patch s3b lists --subresource=status --type=merge -p '{patch}'"))?;
+    lists.admin(suite, "bucket publish lists --prefix logos/")?;
+    lists.touch(suite, "upgraded")?;
+    let found = lists.wait(suite, "EditRequired")?;
+    ensure!(message(&found, "Configured").contains("logos/") && condition(&found, "Stalled").0 == "False", "{found}");
+    lists.expect(suite, &object, ORIGIN, 200)?;
+    spec["versioning"] = true.into();
+    lists.apply(suite, &spec, "Applied")?;
+    lists.expect(suite, &object, ORIGIN, 403)?;
+    lists.admin(suite, "bucket publish lists --all")?;
+    lists.touch(suite, "published")?;
+    lists.expect(suite, &object, ORIGIN, 403)?;
+
+    // A removed prefix ends although an administrator has added another.
+    let draft = url(&lists.apply(suite, &json!({ "public": { "prefixes": ["drafts/"] } }), "Applied")?, "drafts/a")?;
+    lists.put(suite, "drafts/a")?;
+    lists.expect(suite, &draft, ORIGIN, 200)?;
+    lists.admin(suite, "bucket publish lists --prefix logos/")?;
+    lists.apply(suite, &json!({}), "Applied")?;
+    lists.expect(suite, &draft, ORIGIN, 403).map(drop)
 }
 
 fn block(fixture: &Fixture, suite: &mut Suite<'_, '_>) -> anyhow::Result<()> {

@@ -22,7 +22,8 @@ fn each_form_of_a_manifest_gives_the_same_bucket() {
     for text in [
         plain.replace('\n', "\r\n"),
         format!("---\n# comment\n---\n{plain}...\n---\n"),
-        plain.replace("versioning: true", "versioning: yes\n  cors: []\n  serviceAccounts: []"),
+        plain.replace("versioning: true", "versioning: yes\n  cors:\n  quota: null\n  serviceAccounts: []"),
+        plain.replace("versioning: true", "versioning:\ttrue"),
         format!("{plain}  storagePool: \"\"\n"),
         format!("{plain}---\napiVersion: v1\nkind: Namespace\nmetadata: {{name: default}}\n"),
         json.to_owned(),
@@ -58,6 +59,9 @@ fn an_error_has_its_line_and_its_cause() {
         ("spec:\n  serviceAccounts: [{name: web}]\n", "b.yaml:6: spec.serviceAccounts: needs Kubernetes"),
         ("spec: {storagePool: fast}\n", "spec.storagePool: needs Kubernetes"),
         ("spec:\nversioning: true\n", "b.yaml:6: versioning: belongs into spec"),
+        ("namespace: shop\n", "b.yaml:5: namespace: belongs into metadata. Indent it"),
+        ("spec:\n  quota: {}\n  size: 1Gi\n", "b.yaml:7: spec.size: belongs into quota. Indent it"),
+        ("spec:\n  quota: {objects: 1.5}\n", "objects: expected a whole number"),
         ("  namspace: shop\n", "b.yaml:5: metadata.namspace: unknown field. Did you mean namespace?"),
         ("  namespace: ../shop\n", "b.yaml:5: metadata.namespace: a tenant name must"),
         ("spec:\n  versioning: true\n  versioning: false\n", "b.yaml:7: not valid YAML or JSON: duplicate"),
@@ -92,6 +96,9 @@ fn an_error_in_a_secret_does_not_show_it() {
         (format!("{SECRET}stringData: {{accessKeyID: app, accessSecret: hunter22222222}}"), "accessSecretKey is required"),
         (format!("{SECRET}stringData:\n  accessKeyID: app\n  accessSecretKey: ${{A22222222}}"), "has a variable"),
         (format!("{SECRET}stringData:\n  accessSecretKey: \"hunter22222222\n"), "not valid YAML"),
+        (format!("{SECRET}stringData:\n  accessKeyID: app\n  accessSecretKey: $A22222222"), "has a variable"),
+        (format!("{SECRET}data:\n  accessKeyID: ENC[AES256_GCM,data:22222222]"), "is still encrypted"),
+        (format!("{SECRET}stringData:\n  accessSecretKey: !a22222222"), "does not resolve a tag"),
         (format!("{SECRET}stringData:\n  accessSecretKey: *22222222\n"), "not valid YAML"),
         (format!("{}stringData: {{accessKeyID: app}}", SECRET.replace("photos", "fotos")), "no user has the Secret"),
     ] {
@@ -104,7 +111,73 @@ fn an_error_in_a_secret_does_not_show_it() {
 fn aliases_and_nesting_have_limits() {
     let level = |level: usize| format!("a{level}: &a{level} [{}]\n", format!("*a{},", level - 1).repeat(10));
     let expanding = format!("a0: &a0 x\n{}", (1..12).map(level).collect::<String>());
-    for text in [expanding, "[".repeat(100_000)] {
+    let anchors = (0..50).map(|level| format!("&a{level} [")).collect::<Vec<_>>().concat();
+    let nested = format!("a: {anchors}{}{}", "1,".repeat(6000), "]".repeat(50));
+    let long = format!("a: &a {}\nb: [{}]", "x".repeat(20_000), "*a,".repeat(1000));
+    for text in [expanding, nested, long, "[".repeat(100_000)] {
         assert!(parsed(&text).unwrap_err()[0].contains("not valid YAML"));
+    }
+}
+
+#[test]
+fn values_mean_what_kubectl_reads() {
+    let text = format!("{HEAD}spec:\n  quota: {{objects: 1e+06}}\n  users:\n    a: &a {{prefix: !!str null}}\n    b: *a\n");
+    let spec = serde_json::json!(parsed(&text).unwrap().buckets[0].spec);
+    assert_eq!(spec["quota"]["objects"], 1_000_000);
+    assert_eq!(spec["users"]["b"]["prefix"], "null");
+}
+
+fn at_start(text: &str) -> Manifests {
+    parse_texts(&[Source { name: "b.yaml".to_owned(), text: text.to_owned() }], None, CHECKS).unwrap()
+}
+
+#[test]
+fn a_blank_protection_is_an_error_and_a_start_skips_its_bucket_or_key() {
+    let bucket = Refused { bucket: true, ..Refused::default() };
+    let key = |user: Option<&str>| Refused { bucket: false, users: [user.map(str::to_owned)].into() };
+    for (rest, expected) in [
+        ("spec:\n  users:\n    a:\n      readonly:", key(Some("a"))),
+        ("spec:\n  users:\n    a:\n      prefix:", key(Some("a"))),
+        ("spec:\n  users: {a: {}}\n  defaultUser:", key(None)),
+        ("  annotations:\n    apps.cozystack.io/default-key:", key(None)),
+        ("spec:\n  locking:", bucket.clone()),
+        ("spec:\n  encryption:\n    kmsKey:", bucket.clone()),
+        ("spec:\n  quota:\n    size:", bucket.clone()),
+        ("spec:\n  lifecycle:\n  - prefix: a/\n    noncurrentExpireDays: 1\n    keepNoncurrentVersions:", bucket.clone()),
+    ] {
+        for value in ["", " ~", " null"] {
+            let text = format!("{HEAD}{rest}{value}\n");
+            let start = format!("b.yaml:{}: ", text.lines().count());
+            let errors = parsed(&text).unwrap_err();
+            assert!(
+                errors.len() == 1 && errors[0].starts_with(&start) && errors[0].contains("has no value"),
+                "{text}: {errors:?}"
+            );
+            assert_eq!(at_start(&text).buckets[0].refused, expected, "{text}");
+        }
+    }
+    for rest in [
+        "spec:\n  quota:\n",
+        "spec: {quota: }",
+        "  namespace:\n",
+        "  namespace: ''\n",
+        "spec: {notifications: [{remote: a, events: []}]}",
+        "  uid: a\nspec:\n  locking:\n",
+    ] {
+        assert_eq!(at_start(&format!("{HEAD}{rest}")).buckets[0].refused, bucket, "{rest}");
+    }
+    let printed =
+        format!("{HEAD}  uid: a\nspec:\n  encryption: {{kmsKey: null}}\n  users: {{a: {{prefix: null}}}}\nstatus: null\n");
+    assert!(parsed(&printed).is_ok());
+}
+
+#[test]
+fn a_start_skips_a_document_that_only_the_earlier_parser_accepted() {
+    let other = HEAD.replace("photos", "other");
+    for rest in ["status: !note a", "status: a # \u{1b}", "status: [>a]"] {
+        let found = at_start(&format!("{HEAD}{rest}\n{SECRET}stringData: {{accessKeyID: a, accessSecretKey: b}}\n---\n{other}"));
+        let names: Vec<_> = found.buckets.iter().map(|one| one.name.as_str()).collect();
+        assert_eq!((names, found.refused), (vec!["other"], 1), "{rest}");
+        assert_eq!(found.buckets[0].refused.users, [None].into(), "the document may be its Secret");
     }
 }

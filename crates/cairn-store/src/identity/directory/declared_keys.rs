@@ -16,16 +16,23 @@ pub struct DeclaredKey {
     pub has_secret: bool,
     /// Whether a manifest has declared the ID before.
     pub was_declared: bool,
+    /// Whether the key already existed at that time.
+    pub was_adopted: bool,
 }
 
 impl Directory {
     /// Compares credentials with the store.
     pub async fn declared_key(&self, credentials: &Credentials) -> AdministrationResult<DeclaredKey> {
         let id = &credentials.access_key_id;
-        let was_declared = self.store.encoded_setting::<DeclaredKeyRecord>(id).await?.is_some();
+        let record = self.store.current_setting::<DeclaredKeyRecord>(id).await?;
         let key = self.store.access_key_info(id).await?;
         let has_secret = self.has_credentials(credentials).await?;
-        Ok(DeclaredKey { key, has_secret, was_declared })
+        Ok(DeclaredKey {
+            key,
+            has_secret,
+            was_declared: record.is_some(),
+            was_adopted: record == Some(DeclaredKeyRecord::ADOPTED),
+        })
     }
 
     /// Records the ID of the request's credentials, and imports them unless the store has them. It refuses a recorded ID whose
@@ -40,7 +47,7 @@ impl Directory {
             return Err(Refusal::Exists.because(format!("the key {id} exists with another secret. Nothing was changed.")));
         }
         // The record precedes the key, so no revocation can come between them. Only its writer may create the key.
-        let record = DeclaredKeyRecord { since: self.wall_time() };
+        let record = if found.has_secret { DeclaredKeyRecord::ADOPTED } else { DeclaredKeyRecord { since: self.wall_time() } };
         let is_first = !found.was_declared
             && unless_conflict(self.store.put_setting(author, &id, &record, SettingCondition::Absent).await)?.is_some();
         if found.has_secret {

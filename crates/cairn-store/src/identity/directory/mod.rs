@@ -5,6 +5,7 @@
 
 mod accounts;
 mod admission;
+mod declared_buckets;
 mod declared_keys;
 mod keys;
 mod limits;
@@ -25,6 +26,7 @@ use futures::future::BoxFuture;
 
 pub use self::accounts::{default_account, find_account};
 pub use self::admission::Demand;
+pub use self::declared_buckets::DeclaredBucket;
 pub use self::declared_keys::DeclaredKey;
 pub use self::keys::{KeyFilter, KeyName, KeyPage};
 pub use self::limits::{TerminationOrder, termination_of};

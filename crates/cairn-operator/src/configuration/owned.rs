@@ -1,0 +1,153 @@
+//! Splits a configuration into the parts that a spec can own, and removes them again (ADR 109). No I/O.
+//!
+//! A part is a public prefix, one action of a lifecycle rule, or a rule for CORS, notifications or replication. Each other
+//! configuration is one part. Rule IDs identify nothing, because clients rewrite them.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use cairn_s3_wire::xml::Element;
+use cairn_s3_wire::xml::reader::parse_any;
+
+use super::stored::canonical;
+use crate::gateway::Field;
+
+/// The hexadecimal digits of a part's digest. The largest spec has 160 parts in one field.
+const DIGEST_LENGTH: usize = 12;
+/// The elements of a lifecycle rule that select objects.
+const FILTERS: [&str; 2] = ["Filter", "Prefix"];
+/// The element of a replication configuration that is not a rule.
+const ROLE: &str = "Role";
+
+/// The digests of some parts of one configuration.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Parts(BTreeSet<String>);
+
+impl Parts {
+    /// All parts of a document.
+    pub fn of(field: Field, document: Option<&str>) -> Self {
+        let mut digests = BTreeSet::new();
+        if let Some(document) = document {
+            retain(field, document, &mut |part| {
+                digests.insert(digest(part));
+                true
+            });
+        }
+        Self(digests)
+    }
+
+    /// The inverse of `to_string`.
+    pub fn parse(text: &str) -> Self {
+        Self(text.as_bytes().chunks(DIGEST_LENGTH).map(|digest| String::from_utf8_lossy(digest).into_owned()).collect())
+    }
+
+    /// The parts that are ours whether or not a write of `wanted` succeeds. An administrator's part is not among them.
+    pub fn before_write(&self, wanted: &Self, stored: &Self) -> Self {
+        Self(self.0.intersection(&stored.0).chain(wanted.0.difference(&stored.0)).cloned().collect())
+    }
+
+    /// The document without these parts, or `None` if it has no others. A document that has none of them keeps its text.
+    pub fn removed_from(&self, field: Field, document: &str) -> Option<String> {
+        if self.0.is_disjoint(&Self::of(field, Some(document)).0) {
+            return Some(document.to_owned());
+        }
+        retain(field, document, &mut |part| !self.0.contains(&digest(part)))
+    }
+}
+
+impl fmt::Display for Parts {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.iter().try_for_each(|digest| formatter.write_str(digest))
+    }
+}
+
+fn digest(part: &str) -> String {
+    format!("{:.DIGEST_LENGTH$}", super::digest(&[Some(part)]))
+}
+
+/// Passes the canonical text of each part to `keep`, and returns the document with those that it accepts.
+fn retain(field: Field, document: &str, keep: &mut dyn FnMut(&str) -> bool) -> Option<String> {
+    if field == Field::Public {
+        let mut prefixes: Vec<String> = serde_json::from_str(document).ok()?;
+        prefixes.retain(|prefix| keep(prefix));
+        return (!prefixes.is_empty()).then(|| serde_json::json!(prefixes).to_string());
+    }
+    if !matches!(field, Field::Lifecycle | Field::Cors | Field::Notifications | Field::Replication) {
+        // The gateway appends a comment to a logging configuration whose target was deleted.
+        return keep(&canonical(field, document.split("<!--").next()?)?).then(|| document.to_owned());
+    }
+    let mut keep = |context: &str, element: &Element| {
+        canonical(field, &format!("<Part>{context}{}</Part>", element.to_compact())).is_none_or(|part| keep(&part))
+    };
+    let mut root = parse_any(document.as_bytes())?;
+    let role = root.child(ROLE).map(Element::to_compact).unwrap_or_default();
+    root.children.retain_mut(|rule| {
+        if field != Field::Lifecycle {
+            return rule.name == ROLE || keep(&role, rule);
+        }
+        // `cairn admin lifecycle set` replaces one action of a rule, and keeps the others.
+        let is_filter = |child: &Element| FILTERS.contains(&child.name.as_str());
+        let is_action = |child: &Element| !is_filter(child) && !matches!(child.name.as_str(), "ID" | "Status");
+        let filter: String = rule.children.iter().filter(|child| is_filter(child)).map(Element::to_compact).collect();
+        rule.children.retain(|child| !is_action(child) || keep(&filter, child));
+        rule.children.iter().any(is_action)
+    });
+    root.children.iter().any(|child| child.name != ROLE).then(|| root.to_compact())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::configuration::{document, stored};
+
+    fn text(field: Field, value: &Value) -> String {
+        document::wanted(field, &serde_json::from_value(json!({ field.name(): value })).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn only_the_owned_parts_are_removed() {
+        let cors = |origin: &str| json!({ "allowedOrigins": [origin], "allowedMethods": ["GET"] });
+        let hook = |remote: &str| json!({ "remote": remote, "events": ["s3:ObjectCreated:*"] });
+        let expiry = |prefix: &str, days: u32| json!({ "prefix": prefix, "expireDays": days });
+        let both = |days: u32| json!([{ "prefix": "a/", "expireDays": days, "abortUploadDays": 2 }]);
+        let page = |name: &str| json!({ "indexDocument": name });
+        for (field, ours, found, rest) in [
+            (
+                Field::Public,
+                json!({ "prefixes": ["a/", "b/"] }),
+                json!({ "prefixes": ["a/", "c/"] }),
+                json!({ "prefixes": ["c/"] }),
+            ),
+            (Field::Cors, json!([cors("a")]), json!([cors("b"), cors("a")]), json!([cors("b")])),
+            (Field::Notifications, json!([hook("a")]), json!([hook("a"), hook("b")]), json!([hook("b")])),
+            (Field::Lifecycle, json!([expiry("a/", 1)]), json!([expiry("b/", 1), expiry("a/", 1)]), json!([expiry("b/", 1)])),
+            (Field::Lifecycle, both(1), both(7), json!([expiry("a/", 7)])),
+            (Field::Website, page("a"), page("b"), page("b")),
+        ] {
+            let ours = text(field, &ours);
+            let parts = Parts::parse(&Parts::of(field, Some(&ours)).to_string());
+            assert_eq!(parts.removed_from(field, &ours), None, "{ours}");
+            let left = parts.removed_from(field, &text(field, &found)).unwrap();
+            assert_eq!(stored::field_value(field, &left), Some(rest), "{left}");
+        }
+    }
+
+    #[test]
+    fn another_replication_rule_keeps_its_remote() {
+        let ours = text(Field::Replication, &json!({ "remote": "far", "bucket": "copy" }));
+        let theirs = "<Rule><Status>Enabled</Status><Destination><Bucket>other</Bucket></Destination></Rule>";
+        let parts = Parts::of(Field::Replication, Some(&ours));
+        assert_eq!(parts.removed_from(Field::Replication, &ours), None);
+        let left = parts.removed_from(Field::Replication, &ours.replace("</Rule>", &format!("</Rule>{theirs}")));
+        assert_eq!(left, Some(format!("<ReplicationConfiguration><Role>far</Role>{theirs}</ReplicationConfiguration>")));
+    }
+
+    #[test]
+    fn a_write_that_may_fail_claims_no_part_of_an_administrator() {
+        let parts = |prefixes: &[&str]| Parts::of(Field::Public, Some(&json!(prefixes).to_string()));
+        let claimed = parts(&["old", "gone"]).before_write(&parts(&["new", "theirs"]), &parts(&["old", "theirs"]));
+        assert_eq!(claimed, parts(&["old", "new"]));
+    }
+}

@@ -1,0 +1,97 @@
+//! Which requests a policy may apply to. No request is at hand, so conditions count as true and a doubt gives `true`.
+
+use super::principal::{Credentials, Principal};
+use super::resource::Resource;
+use super::{Effect, Policy, Statement, actions};
+use crate::{Action, ResourceType};
+
+impl Policy {
+    /// Whether a policy of a user or a group may allow a request for this bucket or its objects.
+    pub fn may_allow_in(&self, bucket: &str) -> bool {
+        self.statements.iter().any(|statement| statement.effect == Effect::Allow && statement.may_cover(bucket, "", &|_| true))
+    }
+
+    /// Whether a bucket policy may deny one of the `included` actions, on the bucket or on an object under `prefix`. The client
+    /// is anonymous, or has the access key `key`, which belongs to no user.
+    pub fn may_deny(&self, bucket: &str, prefix: &str, key: Option<&str>, included: &dyn Fn(Action) -> bool) -> bool {
+        let may_be_client = |principal: &Principal| match principal {
+            Principal::Anyone => true,
+            Principal::Account { credentials: Credentials::All, .. } => key.is_some(),
+            Principal::Account { credentials: Credentials::Key(id), .. } => key == Some(id.as_str()),
+            Principal::Account { credentials: Credentials::Role(..), .. } | Principal::Service(_) => false,
+        };
+        self.statements.iter().any(|statement| {
+            statement.effect == Effect::Deny
+                && (statement.principals.is_negated || statement.principals.values.iter().any(may_be_client))
+                && statement.may_cover(bucket, prefix, included)
+        })
+    }
+}
+
+impl Statement {
+    fn may_cover(&self, bucket: &str, prefix: &str, included: &dyn Fn(Action) -> bool) -> bool {
+        let is_bucket = |name: &Option<String>| name.as_ref().is_none_or(|name| name == bucket);
+        let may_match = |resource: &Resource| match resource {
+            Resource::Everything => true,
+            Resource::Bucket(name) => is_bucket(name),
+            Resource::Objects(name, pattern) => {
+                is_bucket(name) && (pattern.start().starts_with(prefix) || prefix.starts_with(pattern.start()))
+            }
+            // Its first wildcard or variable is in the bucket's name.
+            Resource::Path(pattern) => bucket.starts_with(pattern.start()),
+        };
+        actions::members(self.actions).filter(|action| included(*action)).map(Action::resource_type).any(|kind| {
+            kind != ResourceType::Service
+                && (self.resources.is_negated || self.resources.values.iter().any(|one| one.has_type(kind) && may_match(one)))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use crate::{Action, Policy, PolicyKind};
+
+    fn policy(kind: PolicyKind, statement: &Value) -> Policy {
+        Policy::parse(&json!({ "Version": "2012-10-17", "Statement": statement }).to_string(), kind).unwrap()
+    }
+
+    #[test]
+    fn an_allow_reaches_the_buckets_that_its_resources_can_match() {
+        for (element, resource, action, expected) in [
+            ("Resource", "arn:aws:s3:::photos/a/*", "s3:GetObject", true),
+            ("Resource", "arn:aws:s3:::photos", "s3:ListBucket", true),
+            ("Resource", "arn:aws:s3:::ph*z", "s3:GetObject", true),
+            ("Resource", "arn:aws:s3:::${aws:username}/*", "s3:*", true),
+            ("NotResource", "arn:aws:s3:::other/*", "s3:GetObject", true),
+            ("Resource", "arn:aws:s3:::photos-2/*", "s3:*", false),
+            ("Resource", "arn:aws:s3:::other*", "s3:*", false),
+            ("Resource", "*", "s3:ListAllMyBuckets", false),
+        ] {
+            let policy = policy(PolicyKind::Identity, &json!({ "Effect": "Allow", "Action": action, element: resource }));
+            assert_eq!(policy.may_allow_in("photos"), expected, "{element} {resource} {action}");
+        }
+    }
+
+    #[test]
+    fn a_deny_concerns_its_principals_actions_and_prefixes() {
+        let deny = |element: &str, principal: &str| {
+            let resource = "arn:aws:s3:::photos/a/b*";
+            let statement = json!({ "Effect": "Deny", element: { "AWS": principal }, "Action": "s3:Get*", "Resource": resource });
+            policy(PolicyKind::Bucket, &statement)
+        };
+        let everyone = deny("Principal", "*");
+        let prefixes = ["", "a/", "a/bc", "b/"].map(|prefix| everyone.may_deny("photos", prefix, None, &|_| true));
+        assert_eq!(prefixes, [true, true, true, false]);
+        assert!(!everyone.may_deny("photos", "", None, &|action| action == Action::PutObject));
+        for (element, principal, expected) in [
+            ("Principal", "arn:aws:iam::root:user/KEY", [false, true, false]),
+            ("Principal", "root", [false, true, true]),
+            ("NotPrincipal", "arn:aws:iam::root:user/admin", [true; 3]),
+        ] {
+            let denied = |key| deny(element, principal).may_deny("photos", "", key, &|_| true);
+            assert_eq!([None, Some("KEY"), Some("OTHER")].map(denied), expected, "{element} {principal}");
+        }
+    }
+}

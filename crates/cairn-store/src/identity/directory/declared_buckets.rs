@@ -1,0 +1,69 @@
+//! Which of the tenants, buckets and users of manifests have existed, so that a starting gateway revives none (K6).
+
+use cairn_types::BucketName;
+use cairn_types::records::{DeclaredBucketRecord, TenantName};
+
+use super::Directory;
+use crate::administration::AdministrationResult;
+use crate::api::{Author, StoreError};
+use crate::entities::Refusal;
+
+/// The limit of one request. A manifest has 64 users and the default user, and removed users can still have keys.
+const NEW_USERS_MAX: usize = 256;
+/// Beyond this, the record forgets the users that have left the manifests first.
+const USERS_MAX: usize = 512;
+const USER_BYTES_MAX: usize = 63;
+
+/// What has existed of a bucket that manifests declare.
+#[derive(Debug, Clone)]
+pub struct DeclaredBucket {
+    /// Whether a tenant of that name has existed.
+    pub had_tenant: bool,
+    /// The users who have had a key. `None` if no bucket of that name has existed.
+    pub users: Option<Vec<String>>,
+}
+
+fn setting_name(tenant: &TenantName, bucket: &BucketName) -> String {
+    format!("{tenant}/{bucket}")
+}
+
+impl Directory {
+    /// Neither the tenant nor the bucket needs to exist.
+    pub async fn declared_bucket(&self, tenant: &TenantName, bucket: &BucketName) -> AdministrationResult<DeclaredBucket> {
+        let found = self.store.current_setting::<DeclaredBucketRecord>(&setting_name(tenant, bucket)).await?;
+        let had_tenant = found.is_some() || self.store.encoded_setting::<DeclaredBucketRecord>(tenant.as_str()).await?.is_some();
+        Ok(DeclaredBucket { had_tenant, users: found.map(|record| record.users) })
+    }
+
+    /// Records that a tenant of a manifest has existed.
+    pub async fn record_declared_tenant(&self, author: &Author, tenant: &TenantName) -> AdministrationResult<()> {
+        let derive = |_| Ok::<_, StoreError>(Some(DeclaredBucketRecord::default()));
+        self.store.update_setting(author, tenant.as_str(), derive).await?;
+        Ok(())
+    }
+
+    /// Records that a bucket and its tenant have existed, and adds to the users who have had a key.
+    pub async fn record_declared_bucket(
+        &self,
+        author: &Author,
+        tenant: &TenantName,
+        bucket: &BucketName,
+        users: &[String],
+    ) -> AdministrationResult<()> {
+        if users.len() > NEW_USERS_MAX || users.iter().any(|user| user.len() > USER_BYTES_MAX) {
+            return Err(
+                Refusal::Invalid.because(format!("expected at most {NEW_USERS_MAX} users of {USER_BYTES_MAX} bytes each"))
+            );
+        }
+        self.record_declared_tenant(author, tenant).await?;
+        let derive = |old: Option<DeclaredBucketRecord>| {
+            let mut all = old.unwrap_or_default().users;
+            all.retain(|user| !users.contains(user));
+            all.extend_from_slice(users);
+            all.drain(..all.len().saturating_sub(USERS_MAX));
+            Ok::<_, StoreError>(Some(DeclaredBucketRecord { users: all }))
+        };
+        self.store.update_setting(author, &setting_name(tenant, bucket), derive).await?;
+        Ok(())
+    }
+}
