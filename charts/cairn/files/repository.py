@@ -89,13 +89,13 @@ class Repository:
         lines = (line.split(maxsplit=2) for line in self.read(key).decode().splitlines() if line[:1].isdigit())
         return [Fork(int(timeline), parse_position(position), reason) for timeline, position, reason in lines]
 
-    def backups(self, system: str) -> Iterator[dict[str, str]]:
-        """Yields the descriptions of this database's completed base backups, newest first."""
+    def backups(self, system: str | None) -> Iterator[dict[str, str]]:
+        """Yields the descriptions of the completed base backups of this database, or of any, newest first."""
         keys = list(self.keys("base"))
         for directory in sorted({posixpath.dirname(key) for key in keys if "/data.tar" in key}, reverse=True):
             if f"{directory}/backup.info" in keys:
                 backup = dict(line.partition("=")[::2] for line in self.read(f"{directory}/backup.info").decode().splitlines())
-                if backup["status"] == "DONE" and backup["systemid"] == system:
+                if backup["status"] == "DONE" and system in (None, backup["systemid"]):
                     yield backup
 
     def wal(self, first: str = "") -> dict[str, str]:

@@ -8,7 +8,7 @@
 {{- $name := printf "%s-backup-reporter" (include "cairn.name" .) -}}
 {{- /* With the first two files, the reporter tries a standby's WAL lookup. */ -}}
 {{- $scripts := dict "sitecustomize.py" (.Files.Get "files/wal_lookup.py") "standby.signal" "" -}}
-{{- range list "report_backup.py" "repository.py" "verify_restore.py" "backup_risks.py" "log_queue.py" -}}
+{{- range list "report_backup.py" "repository.py" "verify_restore.py" "inspect_backup.py" "backup_risks.py" "log_queue.py" -}}
   {{- $_ := set $scripts . ($.Files.Get (print "files/" .)) -}}
 {{- end -}}
 {{- $plugin := include "cairn.backupPlugin" . -}}
