@@ -4,6 +4,8 @@
 # again. It succeeds only if the host works, or waits for other hosts.
 # With --without-gateway it does not start the gateway, which would create a store in the target of a migration.
 # With --rejoin it brings a zone's first host back into the cluster after its system was reinstalled.
+# With --restore it prepares a first host for `cairn-host restore-catalog` after the loss of two or three first hosts. It stops
+# the gateway and Patroni, and replaces the etcd cluster, which has no majority.
 set -eu
 cd "$(dirname "$0")"
 PATH=$PATH:/usr/local/bin:/usr/local/sbin:/usr/sbin:/sbin
@@ -92,7 +94,8 @@ check_programs() {
 
 check_cluster() {
     # shellcheck disable=SC2086 # Each program is one argument.
-    postgresql=$(/usr/bin/python3 -BEs cairn-host/main.py check-before etc "$postgresql" $found) || problems=$((problems + 1))
+    postgresql=$(/usr/bin/python3 -BEs cairn-host/main.py check-before ${restores:+--restore} etc "$postgresql" $found) ||
+        problems=$((problems + 1))
     [ -z "$postgresql" ] || links="$links postgresql=$postgresql"
 }
 
@@ -177,6 +180,8 @@ check_host() {
     fi
     [ ! -d etc/backup ] || check_secret backup/pgbackrest.conf '^repo1-cipher-pass' "backup passphrase"
     [ -z "$rejoins" ] || [ -d etc/etcd ] || problem "--rejoin is for a zone's first host. Install $host without it."
+    [ -z "$restores" ] || [ -d etc/backup ] || problem "--restore is for a zone's first host in a cluster that has a backup."
+    [ -z "$restores" ] || [ -z "$rejoins$skipped" ] || problem "--restore cannot be combined with another option."
 }
 
 # put SOURCE TARGET GROUP MODE: installs a file if it differs.
@@ -248,7 +253,10 @@ start_service() {
     set -- "$systemd/$unit.service" "/etc/cairn/$configuration"
     [ "$unit" != cairn ] || set -- "$@" /etc/cairn/cairn.toml
     systemctl enable --quiet "$unit"
-    if [ "$pid" = 0 ]; then
+    if [ -n "$restores" ] && { [ "$unit" = cairn ] || [ "$unit" = cairn-patroni ]; }; then
+        # Patroni would create an empty catalog. The restore starts both services.
+        return 0
+    elif [ "$pid" = 0 ]; then
         systemctl restart "$unit" 2>/dev/null || true
         started="$started $unit"
     elif [ "$unit" = cairn-upkeep ] || [ "$unit" = cairn-backup ]; then
@@ -276,12 +284,13 @@ check_processes() {
     done
 }
 
-skipped='' rejoins=''
+skipped='' rejoins='' restores=''
 for option in "$@"; do
     case $option in
     --without-gateway) skipped=cairn ;;
     --rejoin) rejoins=yes ;;
-    *) problem "usage: sudo sh $0 [--without-gateway] [--rejoin]" ;;
+    --restore) restores=yes ;;
+    *) problem "usage: sudo sh $0 [--without-gateway] [--rejoin] [--restore]" ;;
     esac
 done
 [ "$(id -u)" = 0 ] || {
@@ -339,18 +348,20 @@ for file in "$systemd"/cairn-volume-*.service "$systemd/cairn-backup.service"; d
     fi
 done
 [ -z "$rejoins" ] || "$tool" rejoin-etcd
+[ -z "$restores" ] || "$tool" prepare-restore
 systemctl daemon-reload
 each start_service
 # A power cut would otherwise truncate the programs and files that were just installed.
 sync --file-system /etc/cairn "$programs"/*
 check_processes
 [ $problems = 0 ] || exit 1
-"$tool" check-started ${skipped:+--without-gateway}
-[ -z "$rejoins" ] || "$tool" resume-volume-growth
+[ -n "$restores" ] || "$tool" check-started ${skipped:+--without-gateway}
+[ -z "$rejoins$restores" ] || "$tool" resume-volume-growth
 [ -z "$started" ] || echo "Started on $host:$started"
 if [ -n "$outdated" ]; then
     echo "These services still use their old files:$outdated. Run: sudo cairn-host restart"
 elif [ -z "$started" ]; then
     echo "$host is up to date."
 fi
+[ -z "$restores" ] || echo "When all three first hosts are prepared, run on one of them: sudo cairn-host restore-catalog"
 echo "$PWD holds secrets, so delete it now."

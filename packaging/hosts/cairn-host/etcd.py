@@ -100,10 +100,48 @@ def transaction(machine: Machine, conditions: list[dict[str, Any]], changes: lis
     return bool(post(machine, "kv/txn", {"compare": conditions, "success": changes}).get("succeeded"))
 
 
-def rejoin(machine: Machine) -> None:
-    """Replaces this host's member with an empty one. A member that has forgotten its votes must not keep its ID."""
+def own_member_works(machine: Machine) -> bool:
     with contextlib.suppress(Failure):
         check_own_member(machine)
+        return True
+    return False
+
+
+def set_member_aside() -> None:
+    run(["systemctl", "stop", "cairn-etcd*"], timeout=None)
+    if (DATA / "member").exists():
+        (DATA / "member").rename(DATA / f"member.old-{time.time():.0f}")
+
+
+def check_can_reset(machine: Machine) -> None:
+    """A new cluster gets the ID of the original one, so none of its members may start while an old member runs."""
+    if own_member_works(machine):
+        return
+    for other in machine.other_first_hosts:
+        try:
+            if not is_formed(machine, other):
+                continue
+        except Failure:
+            continue
+        try:
+            get(machine, PATRONI_KEYS + "initialize", [other])
+        except Failure:
+            raise Failure(f"{other.name} still runs a member of the old etcd. Run install.sh --restore there first") from None
+        raise Failure("etcd has a majority on the other first hosts. Use --rejoin instead of --restore")
+
+
+def reset(machine: Machine) -> None:
+    """Makes this host's member start a new cluster, unless its cluster works."""
+    if own_member_works(machine):
+        say("etcd works on this host, so its member stays.")
+        return
+    set_member_aside()
+    JOIN_SETTING.unlink(missing_ok=True)
+
+
+def rejoin(machine: Machine) -> None:
+    """Replaces this host's member with an empty one. A member that has forgotten its votes must not keep its ID."""
+    if own_member_works(machine):
         say("etcd works on this host, so its member stays.")
         return
     others = machine.other_first_hosts
@@ -112,10 +150,8 @@ def rejoin(machine: Machine) -> None:
     def replace() -> None:
         for other in others:
             get(machine, PATRONI_KEYS + "initialize", [other])
-        run(["systemctl", "stop", "cairn-etcd*"], timeout=None)
         # A start without --rejoin may have created the member with its old ID.
-        if (DATA / "member").exists():
-            (DATA / "member").rename(DATA / f"member.old-{time.time():.0f}")
+        set_member_aside()
         members = post(machine, "cluster/member/list", {"linearizable": True}, others)["members"]
         own = next((member for member in members if url in member["peerURLs"]), None)
         # A member has no name until it has started, so one without a name is from an earlier attempt.

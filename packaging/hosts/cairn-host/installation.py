@@ -27,13 +27,14 @@ from machine import (
     patroni_processes,
     say,
     state_of,
+    systemctl,
     wait,
 )
 
 START_SECONDS = 120
 
 
-def check_before(machine: Machine, found: dict[str, str], default: Path) -> None:
+def check_before(machine: Machine, found: dict[str, str], default: Path, restores: bool = False) -> None:
     """Checks the programs' versions and the order of a rotation. Prints the directory of the PostgreSQL that this host needs."""
     cases, problems = [], []
     if machine.own.database:
@@ -59,6 +60,16 @@ def check_before(machine: Machine, found: dict[str, str], default: Path) -> None
     if problems:
         raise Failure(". ".join([*problems, "See docs/reference/versions.md"]))
     rotation.check_order(machine)
+    if restores:
+        etcd.check_can_reset(machine)
+
+
+def prepare_restore(machine: Machine) -> None:
+    """Stops every service that could carry the state of the old etcd into the new one. Without a backup, it stops none."""
+    if not archive.backups():
+        raise Failure("the repository has no backup, so --restore has stopped nothing. See: sudo cairn-host pgbackrest info")
+    systemctl("stop", GATEWAY, PATRONI, "cairn-promotion-gate")
+    etcd.reset(machine)
 
 
 def check_majority(machine: Machine) -> None:

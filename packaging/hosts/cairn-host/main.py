@@ -74,13 +74,13 @@ def parser() -> argparse.ArgumentParser:
     disk = add("replace-disk", "Start the services of a new disk, and preview the rebuild of what the old one held")
     disk.add_argument("path", type=Path, help="where the disk is mounted, as in cluster.toml")
     disk.add_argument("--apply", action="store_true", help="abandon the zone's lost volumes, and follow the rebuild")
-    replace = add("restore-catalog", "Replace the catalog with its backup")
+    replace = add("restore-catalog", "Replace the catalog with its backup, start the store, and audit it")
     test = add("test-backup", "Restore the backup beside the store, and audit it")
     for command in (replace, test):
         command.add_argument("--time", type=past_time, help="such as '2027-01-31 14:05 UTC' (default: the latest state)")
         command.add_argument("--timeline", type=int, help="the PostgreSQL timeline (default: the one in use at that time)")
     replace.add_argument("--powered-off", action="append", default=[], metavar="HOST", help="a host that is surely not running")
-    replace.add_argument("--yes", action="store_true", help="do not ask for confirmation")
+    replace.add_argument("--yes", action="store_true", help="do not ask for confirmation, and start no audit")
     test.add_argument("--directory", type=Path, help="where to put the copy (default: beside the database)")
     add("pgbackrest", "Run pgBackRest on the catalog's repository").add_argument("arguments", nargs=argparse.REMAINDER)
     major = add("upgrade-postgresql", "Upgrade all hosts to a new major version of PostgreSQL, or resume that")
@@ -90,10 +90,11 @@ def parser() -> argparse.ArgumentParser:
     major.add_argument("--timeout", type=duration, default="2h", help="how long to wait for a copy or a backup (default: 2h)")
     add("check-rotation", "Check that every host has finished this host's step of a rotation of the secrets")
     # For the units and install.sh.
-    for name in ("upkeep", "backup", "check-data", "rejoin-etcd", "resume-volume-growth"):
+    for name in ("upkeep", "backup", "check-data", "rejoin-etcd", "prepare-restore", "resume-volume-growth"):
         commands.add_parser(name)
     commands.add_parser("check-started").add_argument("--without-gateway", action="store_true")
     before = commands.add_parser("check-before")
+    before.add_argument("--restore", action="store_true")
     before.add_argument("etc", type=Path)
     before.add_argument("postgresql", type=Path)
     before.add_argument("found", nargs="*", type=lambda text: text.split("=", 1))
@@ -102,6 +103,7 @@ def parser() -> argparse.ArgumentParser:
 
 def upkeep(machine: Machine) -> None:
     steps: list[Callable[[], object]] = [partial(maintenance.unlock_if_back, machine)]
+    steps.append(partial(survey.respond, machine, restore.SURVEY, restore.start_services))
     if machine.own.database:
         steps += [partial(standby.apply_settings, machine), partial(restore.restart_if_restored, machine)]
         steps += [partial(upgrade_state.restart_if_switched, machine), partial(rotation.apply_roles_if_primary, machine)]
@@ -163,8 +165,9 @@ def dispatch(machine: Machine, options: argparse.Namespace) -> None:
         "upkeep": lambda: upkeep(machine),
         "backup": lambda: repeat([backup.Backups(machine, machine.backup_interval_seconds or 0).round], backup.ROUND_SECONDS),
         "check-data": lambda: check_data(machine),
-        "check-before": lambda: installation.check_before(machine, dict(options.found), options.postgresql),
+        "check-before": lambda: installation.check_before(machine, dict(options.found), options.postgresql, options.restore),
         "rejoin-etcd": lambda: etcd.rejoin(machine),
+        "prepare-restore": lambda: installation.prepare_restore(machine),
         "resume-volume-growth": lambda: installation.resume_volume_growth(machine),
         "check-started": lambda: installation.check_started(machine, not options.without_gateway),
     }

@@ -15,6 +15,7 @@ from pathlib import Path
 import etcd
 import maintenance
 import rotation
+import survey
 import upgrade_state
 import versions
 from machine import (
@@ -23,6 +24,7 @@ from machine import (
     PATRONI,
     PROGRAMS,
     S3_PORT,
+    STDERR,
     Failure,
     Machine,
     admin_command,
@@ -44,6 +46,7 @@ RESTORE_KEY = "/cairn/restore"
 RESTORE_FILE = "cairn-restore"
 PORTS = {S3_PORT: GATEWAY, 8008: PATRONI, 5432: PATRONI}
 AGE_SECONDS_MAX = 15 * 60
+SURVEY = "start-after-restore"
 
 
 def is_from_before_restore(machine: Machine) -> bool:
@@ -130,7 +133,9 @@ def restore(machine: Machine, target: Target, powered_off: list[str], is_confirm
                 say(f"The old catalog is unchanged. To use it again, start {PATRONI} and {GATEWAY} on each host.")
             raise
         switch(machine, recovered, identifier)
-        take_over(machine)
+        take_over(machine, powered_off)
+    # A script must not wait for hours, and an audit cannot read the copies on a host that is off.
+    begin_review(audits=not is_confirmed and not powered_off)
 
 
 def switch(machine: Machine, recovered: Recovered, identifier: str) -> None:
@@ -146,7 +151,21 @@ def switch(machine: Machine, recovered: Recovered, identifier: str) -> None:
     sync(machine.database)
 
 
-def take_over(machine: Machine) -> None:
+def start_services(machine: Machine, _: int) -> None:
+    """Each cairn-upkeep runs this once after a restore. `check_data` then moves the old database aside."""
+    say("The catalog was restored. Starting this host's services.")
+    systemctl("start", "--no-block", *(unit for unit in machine.units if unit in (PATRONI, GATEWAY)))
+
+
+def start_other_hosts(machine: Machine, powered_off: list[str]) -> None:
+    running = [host for host in machine.hosts if host != machine.own and host.name not in powered_off]
+    try:
+        survey.require(machine, SURVEY, 0, running)
+    except Failure as failure:
+        say(f"warning: {failure}.\nRun there: sudo systemctl start {GATEWAY}, and on a first host also {PATRONI}", STDERR)
+
+
+def take_over(machine: Machine, powered_off: list[str]) -> None:
     systemctl("start", "--no-block", *machine.units)
 
     def check_is_primary() -> None:
@@ -154,13 +173,25 @@ def take_over(machine: Machine) -> None:
             raise Failure(f"the restored database is not the primary yet. See: journalctl -u {PATRONI}")
 
     wait(check_is_primary, 600)
-    say(f"The catalog is restored. Now run on each other zone's first host: sudo systemctl start {PATRONI} {GATEWAY}")
-    say(f"They move their old databases aside, and copy this one. If this is interrupted, run: {suggested('catalog restored')}")
+    say("The catalog is restored. The other hosts now start, move their old databases aside, and copy this one.")
+    say(f"If this is interrupted, start their services and run: {suggested('catalog restored')}")
+    start_other_hosts(machine, powered_off)
     wait(lambda: run(admin_command("catalog", "restored", "--database", "0"), timeout=180), float("inf"))
     maintenance.unlock(machine, machine.own.name)
-    say(f"The store accepts writes again. Start {GATEWAY} on any further hosts, and review the catalog:\n")
-    say(run(admin_command("catalog", "status")))
-    say(f"First run `{suggested('data-audit start')}`, which names the objects whose chunks were deleted after that time.")
+    say("The store accepts writes again.")
+
+
+def begin_review(audits: bool) -> None:
+    """Ends with the command that resumes garbage collection. The audit's findings do not make the restore fail."""
+    purpose = "names the objects whose chunks were deleted after that time"
+    try:
+        if audits:
+            say(f"An audit now {purpose}.")
+            subprocess.call(admin_command("data-audit", "start"))
+    finally:
+        say(f"\n{run(admin_command('catalog', 'status'))}")
+    if not audits:
+        say(f"First run `{suggested('data-audit start')}`, which {purpose}.")
 
 
 def kept_configuration() -> str:
@@ -200,7 +231,8 @@ def test(machine: Machine, target: Target, parent: Path | None) -> None:
             gateway = subprocess.Popen(serve, stdout=subprocess.DEVNULL, stderr=log, cwd="/", env={"PATH": "/usr/bin:/bin"})
             admin = [str(PROGRAMS / "cairn"), "admin", "--data", str(directory)]
             try:
-                wait(lambda: gateway.poll() is not None or run([*admin, "catalog", "status"]), 120)
+                # The errors would advise the reader to start a gateway.
+                wait(lambda: gateway.poll() is not None or run([*admin, "catalog", "status"]), 120, is_quiet=True)
                 if gateway.poll() is not None:
                     log.seek(0)
                     raise Failure(f"a gateway cannot use the restored catalog:\n{log.read()[-2000:]}")

@@ -1,4 +1,4 @@
-"""Runs a check on other hosts. They have no logins on each other, so each cairn-upkeep takes the request from etcd."""
+"""Runs a step on other hosts. They have no logins on each other, so each cairn-upkeep takes the request from etcd."""
 
 from __future__ import annotations
 
