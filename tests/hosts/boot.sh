@@ -55,6 +55,6 @@ until [ -e "$directory/off" ]; do
     ) || true
     find "$cgroup" -depth -type d -delete
     # The kernel releases the loop devices a moment later.
-    while losetup --associated "$directory/system.img" | grep -q .; do sleep 0.2; done
+    while [ -n "$(losetup --associated "$directory/system.img")" ]; do sleep 0.2; done
     sleep 1
 done

@@ -102,6 +102,15 @@ def new_disk(image: Path, gibibytes: int) -> None:
     sh(f"truncate -s {gibibytes}G {image} && mkfs.ext4 -q {sparse} {image}")
 
 
+def shut_down(mount: Path) -> None:
+    """The file system loses every write that was not synced, and returns I/O errors from now on."""
+    # The ioctl must reach no file system but the host's own.
+    assert os.major(mount.stat().st_dev) == 7, f"{mount} is not on a loop device"
+    descriptor = os.open(mount, os.O_RDONLY)
+    fcntl.ioctl(descriptor, SHUTDOWN, struct.pack("I", NO_LOG_FLUSH))
+    os.close(descriptor)
+
+
 def create_network(hosts: list["Host"]) -> None:
     """Runs in the test's own network and mount namespaces."""
     sh(
@@ -151,7 +160,27 @@ class Host:
         self.directory.mkdir(exist_ok=True)
         new_disk(self.directory / "system.img", 20)
         for number in (1, 2, 3) if with_disks else ():
-            new_disk(self.directory / f"disk{number}.img", 400)
+            self.erase_disk(f"disk{number}")
+
+    def erase_disk(self, disk: str) -> Path:
+        image = self.directory / f"{disk}.img"
+        new_disk(image, 400)
+        return image
+
+    def break_disk(self, disk: str) -> None:
+        """The disk fails while the host runs. It first gets the line in /etc/fstab that a real disk has."""
+        # In a container, systemd ignores a line whose device is in /dev.
+        self.run(f"echo '/run/{disk} /mnt/{disk} ext4 nofail 0 0' | sudo tee -a /etc/fstab; sudo systemctl daemon-reload")
+        shut_down(Path(f"/proc/{self.init()}/root/mnt/{disk}"))
+
+    def mount_new_disk(self, disk: str) -> None:
+        """Follows `break_disk`, once the old disk is unmounted."""
+        device = sh(f"losetup --find --show {self.erase_disk(disk)}").strip()
+        try:
+            self.run(f"sudo mknod /run/{disk} b 7 {os.minor(os.stat(device).st_rdev)}; sudo mount /mnt/{disk}")
+        finally:
+            # The kernel releases the device when it is unmounted.
+            sh(f"losetup --detach {device}")
 
     def power_on(self) -> None:
         (self.directory / "off").unlink(missing_ok=True)
@@ -187,11 +216,7 @@ def cut_power(hosts: list[Host]) -> None:
     for init in filter(None, inits.values()):
         files = Path("/proc", str(init), "root")
         for mount in [files / "run/system-disk", *files.glob("mnt/disk*")]:
-            # The ioctl must reach no file system but the host's own.
-            assert os.major(mount.stat().st_dev) == 7, f"{mount} is not on a loop device"
-            descriptor = os.open(mount, os.O_RDONLY)
-            fcntl.ioctl(descriptor, SHUTDOWN, struct.pack("I", NO_LOG_FLUSH))
-            os.close(descriptor)
+            shut_down(mount)
         os.kill(init, signal.SIGKILL)
     eventually(lambda: all(host.is_off() for host in hosts))
 

@@ -80,7 +80,7 @@ def test_major_upgrade() -> None:
     assert "already runs PostgreSQL 18" in GLAND.run(block("upgrade-major"))
     restore_across_a_failover(18)
     each(lambda host: host.run(block("stop-catalog")))
-    restore(GLAND, f"--time @{before}", others(GLAND))
+    restore(GLAND, f"--time @{before}")
     load.forget(set(load.acknowledged()) - kept)
     check_runs(17, may_lack=True)
     backed_up()
@@ -97,7 +97,7 @@ def restore_across_a_failover(major: int) -> None:
     backed_up()
     assert old.run(backups) == taken, "the restore would start on the new timeline"
     each(lambda host: host.run(block("stop-catalog")))
-    restore(new, "", others(new))
+    restore(new)
     check_runs(major, may_lack=True)
 
 

@@ -1,4 +1,4 @@
-"""Restores of the catalog, and the reviews that follow them."""
+"""Restores of the catalog, the reviews that follow them, and the other recoveries from a permanent loss."""
 
 import time
 from pathlib import Path
@@ -6,6 +6,7 @@ from pathlib import Path
 import load
 import machines
 import pytest
+import recoveries
 from machines import WORKSTATION, eventually, sh
 from three_hosts import (
     DATABASE,
@@ -24,9 +25,8 @@ from three_hosts import (
     review,
 )
 
-pytestmark = pytest.mark.usefixtures("store")
 
-
+@pytest.mark.usefixtures("store")
 def test_restore_to_a_time() -> None:
     """The administrator goes back too far, and tries again. One host is off meanwhile, with the newest old catalog."""
     s3, times, keys = load.client(), [], []
@@ -43,7 +43,7 @@ def test_restore_to_a_time() -> None:
     machines.cut_power([off])
     each(lambda host: host.run(block("stop-catalog")), [one, other])
     assert "--powered-off" in one.run("sudo cairn-host restore-catalog --yes", fails=True)
-    restore(one, f"--time @{times[0]} --powered-off {off.name}", [other])
+    restore(one, f"--time @{times[0]} --powered-off {off.name}")
     assert load.present() & set(keys) == {keys[0]}
     boot(off)
     primary()
@@ -52,10 +52,10 @@ def test_restore_to_a_time() -> None:
     # After a power cut, the lock of the socket can name a process that has got the old server's ID.
     one.run("sudo systemd-run --uid=postgres --unit=unrelated sleep 900")
     one.run(f"sudo systemctl show --value -p MainPID unrelated | sudo -u postgres tee {DATABASE}/.s.PGSQL.5432.lock")
-    restore(other, f"--time '{time.strftime('%F %T UTC', time.gmtime(times[1]))}'", others(other))
+    reviewed = restore(other, f"--time '{time.strftime('%F %T UTC', time.gmtime(times[1]))}'")
     assert load.present() & set(keys) == set(keys[:2])
     load.forget({keys[2]})
-    review(other)
+    review(other, reviewed)
     healthy()
 
 
@@ -72,6 +72,7 @@ def start_outside_store() -> None:
     eventually(lambda: sh(f"aws --ca-bundle backup-ca.crt --endpoint-url https://{WORKSTATION}:9443 s3 mb s3://backups", **key))
 
 
+@pytest.mark.usefixtures("store")
 def test_lost_catalog() -> None:
     """All three copies are destroyed under load, and the backup is in an outside bucket."""
     start_outside_store()
@@ -86,14 +87,27 @@ def test_lost_catalog() -> None:
         destroyed = time.time()
         each(lambda host: host.run("sudo systemctl kill -s KILL cairn-patroni; sudo systemctl stop cairn"))
     each(lambda host: host.run(block("stop-catalog")))
-    restore(LUCERNE, "", others(LUCERNE))
+    reviewed = restore(LUCERNE)
     assert each(old_directories) == [[], [], []]
     times = load.acknowledged()
     lost = set(times) - load.present()
     age = destroyed - min((times[key] for key in lost), default=destroyed)
     print(f"measured: {load.verify(destroyed - 60)} objects restored; the oldest lost write was {age:.0f} s old", flush=True)
     load.forget(lost)
-    review(LUCERNE)
+    review(LUCERNE, reviewed)
     healthy()
     backed_up()
     assert "The backup is good" in GENEVA.run(block("test-backup"))
+
+
+@pytest.mark.timeout(2400)
+@pytest.mark.usefixtures("empty_hosts")
+def test_recoveries() -> None:
+    """One installation goes through the page on recovery. Every object is compared after each step."""
+    recoveries.install()
+    recoveries.lose_a_data_disk()
+    recoveries.lose_the_primarys_database_disk()
+    recoveries.lose_a_datacentre()
+    recoveries.prove_the_backup()
+    recoveries.lose_the_catalog()
+    recoveries.lose_two_first_hosts()

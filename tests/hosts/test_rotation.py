@@ -18,7 +18,6 @@ from three_hosts import (
     copy,
     each,
     healthy,
-    others,
     primary,
     restore,
 )
@@ -111,7 +110,7 @@ def test_rotation() -> None:
     load.verify()
     backed_up()
     each(lambda host: host.run(block("stop-catalog")))
-    restore(GENEVA, f"--time @{before}", others(GENEVA))
+    restore(GENEVA, f"--time @{before}")
     load.forget(set(load.acknowledged()) - kept)
     primary()
     check_removed_files(are_rejected=True)

@@ -10,6 +10,7 @@ import re
 import shlex
 import subprocess
 import time
+import tomllib
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -54,8 +55,14 @@ def boot(host: Host) -> None:
     eventually(lambda: host.run("true"))
 
 
+def database() -> str:
+    """PostgreSQL's directory on all hosts. It is `DATABASE` unless the cluster file names a disk for it."""
+    disk = tomllib.loads(block("cluster.toml"))["hosts"][0].get("database")
+    return f"{disk}/cairn-postgresql" if disk else DATABASE
+
+
 def sql(host: Host, statement: str) -> str:
-    return host.run(f"cd /; sudo -u postgres psql -XAtq -h {DATABASE} -c {shlex.quote(statement)}").strip()
+    return host.run(f"cd /; sudo -u postgres psql -XAtq -h {database()} -c {shlex.quote(statement)}").strip()
 
 
 def primary() -> Host:
@@ -63,7 +70,7 @@ def primary() -> Host:
     standbys = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum' AND state = 'streaming'"
 
     def find() -> Host | None:
-        command = f"cd /; sudo -u postgres psql -XAtq -h {DATABASE} -c {shlex.quote(standbys)} || true"
+        command = f"cd /; sudo -u postgres psql -XAtq -h {database()} -c {shlex.quote(standbys)} || true"
         return next((host for host in HOSTS if host.run(command).strip() == "2"), None)
 
     return eventually(find, 360)
@@ -105,7 +112,7 @@ def backed_up(seconds: float = 300) -> None:
 
 
 def old_directories(host: Host) -> list[str]:
-    return [name for name in host.run(f"sudo ls {DATABASE}").split() if name.startswith("data.old-")]
+    return [name for name in host.run(f"sudo ls {database()}").split() if name.startswith("data.old-")]
 
 
 def follow_steps() -> str:
@@ -160,8 +167,8 @@ def install(variable: str = "CAIRN_TEST_BINARY") -> None:
     backed_up()
 
 
-def restore(host: Host, options: str, starts: list[Host]) -> None:
-    """Runs the restore in a terminal, and responds to it as the page says."""
+def restore(host: Host, options: str = "") -> str:
+    """Runs the restore in a terminal, and confirms it. Returns the command that it prints for the end of the review."""
     command = host.ssh(f"{block('restore-catalog').strip()} {options}", terminal=True)
     with subprocess.Popen(["timeout", "600", *command], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
         output = ""
@@ -169,15 +176,16 @@ def restore(host: Host, options: str, starts: list[Host]) -> None:
             output += line
             if "Later writes disappear" in line:
                 print("yes", file=process.stdin, flush=True)
-            if "The catalog is restored" in line:
-                each(lambda other: other.run(block("start-catalog")), starts)
-    assert process.returncode == 0 and "cairn admin catalog reviewed" in output, output
+    printed = re.search(r"cairn admin catalog reviewed .*", output)
+    assert process.returncode == 0 and printed, output
     assert catalog(host)["mayLack"]
+    return printed[0]
 
 
-def review(host: Host) -> None:
-    host.run(f"{ADMIN} audit")
-    host.run(ADMIN + re.search(r"cairn admin( catalog reviewed .*)", host.run(block("backup-status")))[1])
+def review(host: Host, command: str) -> None:
+    """The restore's audit must have found no problem."""
+    host.run(f"{ADMIN} data-audit status")
+    assert "The catalog needs no review" in host.run(f"sudo {command}")
     # A volume with a seal that the backup lacks is quarantined until the gateways' sessions have rotated.
     host.run(f"{ADMIN} zone wait --timeout 14m")
     protected()

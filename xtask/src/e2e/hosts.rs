@@ -11,8 +11,12 @@ use crate::{pages, ports};
 
 /// The tools of [`run`].
 pub const TOOLS: &[&Tool] = &[&NAMESPACES, &DEBIAN_HOSTS, &SEAWEEDFS, &HAPROXY, &CURL, &AWS_CLI_1, &BOTO3];
-const PAGES: [&str; 3] =
-    ["docs/getting-started/three-datacentres.md", "docs/operations/hosts.md", "docs/operations/hosts-backup.md"];
+const PAGES: [&str; 4] = [
+    "docs/getting-started/three-datacentres.md",
+    "docs/operations/hosts.md",
+    "docs/operations/hosts-backup.md",
+    "docs/operations/recover-hosts.md",
+];
 
 /// Runs each scenario of a file below `tests` on three new Debian 13 hosts.
 pub fn run(context: &mut Context<'_>, file: &str) -> anyhow::Result<()> {
@@ -53,6 +57,7 @@ pub fn unit(context: &mut Context<'_>) -> anyhow::Result<()> {
         "hosts/test_cairn_host.py",
         "hosts/test_cairn_host_disks.py",
         "hosts/test_cairn_host_gate.py",
+        "hosts/test_cairn_host_restore.py",
         "hosts/test_cairn_host_versions.py",
         "hosts/test_holds_lock.py",
     ])
