@@ -54,6 +54,7 @@ const GUIDES: &[Guide] = &[
     Guide { page: "how-to/users.md", ..PLAIN },
     Guide { page: "how-to/workload-identity.md", options: super::TRUST_ISSUER, fixture: Some("workload-identity.sh") },
     Guide { page: "operations/backup-and-restore.md", fixture: Some("backup.sh"), ..PLAIN },
+    Guide { page: "operations/recover-one-machine.md", fixture: Some("recovery.sh"), ..PLAIN },
     Guide { page: "how-to/websites.md", options: &["--website-domain", "web.localhost"], ..PLAIN },
     Guide { page: "how-to/lifecycle.md", options: &["--lifecycle-day", "10s"], ..PLAIN },
 ];
