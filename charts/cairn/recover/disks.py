@@ -11,6 +11,7 @@ from kube import (
     Failure,
     Release,
     dig,
+    is_bootstrapping,
     is_deleted,
     is_ready,
     is_running,
@@ -44,8 +45,7 @@ class Server:
     def is_cloning(self) -> bool:
         if not self.pod:
             return any(dig(claim, "metadata", "annotations", "cnpg.io/pvcStatus") == "initializing" for claim in self.claims)
-        statuses = dig(self.pod, "status", "initContainerStatuses") or []
-        return any(entry["name"] == "bootstrap-instance" and dig(entry, "state", "running") for entry in statuses)
+        return is_bootstrapping(self.pod)
 
     def fault(self, nodes: dict[str, Any], states: dict[str, str], is_named: bool) -> str | None:
         """Why the server needs a new volume. Only the administrator's choice condemns a server that is merely not ready."""
@@ -126,7 +126,7 @@ def preview_zone(release: Release, zone: str) -> dict[str, str]:
         raise Failure(f"Cairn does not allow the replacement: {failure}{advice}") from None
     if impact := preview.get("impact"):
         degraded = f"{impact['degraded']['chunks']} chunks ({impact['degraded']['bytes']} bytes)"
-        say(f"No data becomes unreadable. Until {zone} is rebuilt, {degraded} are under-replicated.")
+        say(f"No data becomes unreadable. Until {zone} has recovered, up to {degraded} are under-replicated.")
     return {server["address"].partition(".")[0]: server["state"] for server in preview["servers"]}
 
 

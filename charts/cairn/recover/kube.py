@@ -96,6 +96,12 @@ def is_running(pod: Any) -> bool:
     return not is_deleted(pod) and any(dig(entry, "state", "running") for entry in dig(pod, "status", "containerStatuses") or [])
 
 
+def is_bootstrapping(pod: Any) -> bool:
+    """From CloudNativePG 1.31 on, an init container recovers the backup or clones the primary."""
+    statuses = dig(pod, "status", "initContainerStatuses") or []
+    return any(entry["name"] == "bootstrap-instance" and dig(entry, "state", "running") for entry in statuses)
+
+
 def is_unschedulable(pod: Any) -> bool:
     return bool(condition(pod, "PodScheduled").get("reason") == "Unschedulable")
 
@@ -110,6 +116,8 @@ def state_of(pod: Any) -> str:
         return f"cannot be scheduled ({condition(pod, 'PodScheduled').get('message', '').partition(' preemption:')[0]})"
     if is_running(pod):
         return "is ready" if is_ready(pod) else "runs, but is not ready"
+    if is_bootstrapping(pod):
+        return "receives its copy of the catalog"
     containers = [*(dig(pod, "status", "initContainerStatuses") or []), *(dig(pod, "status", "containerStatuses") or [])]
     reasons = [dig(entry, "state", "waiting", "reason") for entry in containers]
     reason = next((reason for reason in reasons if reason not in (None, "PodInitializing", "ContainerCreating")), None)
