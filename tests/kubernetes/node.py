@@ -2,6 +2,7 @@
 
 import argparse
 import os
+import shutil
 import signal
 import sys
 from dataclasses import dataclass
@@ -17,6 +18,7 @@ from commands import (
     SERVICE_RANGE,
     STATE,
     ZONES,
+    apply,
     program,
     resource,
     run,
@@ -70,6 +72,12 @@ class Node:
         return STATE / self.name
 
     @property
+    def hostname(self) -> str:
+        """Its name in Kubernetes and that of its datacentre. They differ from `name` after `replace`."""
+        file = self.disk / "hostname"
+        return file.read_text() if file.exists() else self.name
+
+    @property
     def pid(self) -> int:
         """The node's first process, as the control plane sees it."""
         return int((self.disk / "pid").read_text())
@@ -91,6 +99,13 @@ class Node:
         os.kill(self.pid, signal.SIGKILL)
         sandbox.remove_cgroups(self.name)
 
+    def replace(self, hostname: str) -> None:
+        """Starts an empty machine in another datacentre, at the address of this killed one."""
+        shutil.rmtree(self.disk)
+        write(self.disk / "hostname", hostname)
+        self.start()
+        apply(*self.volumes())
+
     def cut(self) -> None:
         """A link without a bridge would still deliver the node's packets to the control plane."""
         shell(f"ip link set {self.name} master nowhere")
@@ -110,7 +125,7 @@ class Node:
 
     def volumes(self) -> list[dict[str, Any]]:
         """Creates directories and returns their PersistentVolumes."""
-        term = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [self.name]}]}
+        term = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [self.hostname]}]}
         volumes = []
         for number in range(VOLUMES):
             (self.disk / f"volume-{number}").mkdir(parents=True)
@@ -121,12 +136,13 @@ class Node:
                 "local": {"path": f"/var/lib/volume-{number}"},
                 "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}},
             }
-            volumes.append(resource("v1", "PersistentVolume", f"{self.name}-{number}", spec=spec))
+            volumes.append(resource("v1", "PersistentVolume", f"{self.hostname}-{number}", spec=spec))
         return volumes
 
     def init(self) -> None:
         """Runs as the node's first process."""
-        sandbox.enter(self.name, {STATE: STATE, LOGS: LOGS, Path("/var/lib"): self.disk, Path("/var/log"): LOGS / self.name})
+        mounts = {STATE: STATE, LOGS: LOGS, Path("/var/lib"): self.disk, Path("/var/log"): LOGS / self.name}
+        sandbox.enter(self.hostname, mounts)
         wait_for("the node's link", lambda: shell("ip link show eth0"))
         shell(f"""
             mount --make-rshared /
@@ -144,7 +160,7 @@ class Node:
         """
         kubelet = f"""
             kubelet --kubeconfig={KUBECONFIG} --config={write(Path("/run/kubelet.json"), KUBELET)} --node-ip={self.address}
-            --node-labels=topology.kubernetes.io/zone={self.name}
+            --node-labels=topology.kubernetes.io/zone={self.hostname}
         """
         start(f"{self.name}/kube-proxy", *proxy.split())
         sys.exit(sandbox.reap_until(start(f"{self.name}/kubelet", *kubelet.split())))
@@ -168,6 +184,12 @@ class Node:
         if not run("ctr", "--namespace=k8s.io", "images", "list", "--quiet"):
             for archive in ARCHIVES.glob("*.tar"):
                 run("ctr", "--namespace=k8s.io", "images", "import", archive)
+
+
+def directory_of(claim: Any) -> Path:
+    """The directory that is bound to a PersistentVolumeClaim."""
+    hostname, number = claim["spec"]["volumeName"].split("-")
+    return next(node for node in map(Node, ZONES) if node.hostname == hostname).disk / f"volume-{number}"
 
 
 if __name__ == "__main__":

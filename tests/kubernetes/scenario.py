@@ -68,9 +68,13 @@ def admin(command: str) -> str:
     return kubectl(f"exec deployment/cairn-geneva -- cairn admin {command}")
 
 
-def documented(page: str, block: str, variables: str = "") -> None:
-    """Runs a marked block of a page in docs."""
-    shell(f"cd {STATE}; RELEASE=cairn NAMESPACE={NAMESPACE} CHART={release.CHART} {variables}\n{marked_block(page, block)}")
+def with_variables(script: str, variables: str = "") -> str:
+    return f"cd {STATE}; RELEASE=cairn NAMESPACE={NAMESPACE} CHART={release.CHART} {variables}\n{script}"
+
+
+def documented(page: str, block: str, variables: str = "") -> str:
+    """Runs a marked block of a page in docs, and returns its output."""
+    return shell(with_variables(marked_block(page, block), variables))
 
 
 def primary() -> Any:

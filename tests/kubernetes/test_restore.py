@@ -1,22 +1,13 @@
 """The catalog's backup on three nodes: its documented repairs and restores."""
 
 import json
-import shutil
 import time
-from pathlib import Path
 
 import backups
 import release
 from commands import CONTROL_PLANE, CommandError, get, kubectl, report, run, wait_for
-from node import Node
-from restoring import Restoring
+from restoring import Restoring, destroy_catalog, recover
 from scenario import documented, node_of, node_other_than, primary, psql, switch_over
-
-
-def catalog_volumes() -> list[Path]:
-    claims = get("pvc --selector=cnpg.io/cluster=cairn-catalog")["items"]
-    names = (claim["spec"]["volumeName"].split("-") for claim in claims)
-    return [Node(node).disk / f"volume-{number}" for node, number in names]
 
 
 class Restore(Restoring):
@@ -25,11 +16,14 @@ class Restore(Restoring):
         self.write()
         backups.enable()
 
-    def restore_latest_state(self) -> None:
+    def restore_latest_state(self, uses_command: bool = True) -> None:
         """Replaces the running catalog with its backup, which must have every object."""
         written = self.write_objects("latest", 2)
         backups.wait_until_restorable("writes")
-        self.restore("cairn-catalog", "catalog-2")
+        if uses_command:
+            self.restore("--stop-store")
+        else:
+            self.restore_with_values("cairn-catalog", "catalog-2")
         self.assertEqual(self.readable("latest"), set(written))
 
     def lose_backups(self) -> None:
@@ -69,26 +63,29 @@ class Restore(Restoring):
 
     def test_lost_bucket(self) -> None:
         self.lose_bucket()
-        self.restore_latest_state()
+        self.restore_latest_state(uses_command=False)
 
     def test_interrupted_restore(self) -> None:
         """The bucket refuses a download during the first recovery. The second also has the writes just before the restore."""
         segment = psql(primary(), "SELECT pg_walfile_name(pg_current_wal_insert_lsn())")
         written = self.write_objects("archived", 2)
         backups.wait_until_restorable("writes", is_idle=False)
+        # The command reads the archive's last segment before it starts, so that must be a later one.
+        backups.wait_until_restorable("a later segment")
         report(json.dumps(backups.status()))
         last = self.write_objects("last", 2)
         resource = f"arn:aws:s3:::{backups.BUCKET}/cairn/cairn-catalog/wals/*/{segment}*"
         denial = {"Effect": "Deny", "Principal": "*", "Action": "s3:GetObject", "Resource": resource}
         store = backups.store()
         store.put_bucket_policy(Bucket=backups.BUCKET, Policy=json.dumps({"Version": "2012-10-17", "Statement": [denial]}))
-        self.recover("cairn-catalog", "catalog-2")
+        with self.assertRaisesRegex(CommandError, "the restore is incomplete.* add --again"):
+            recover("restore-catalog --stop-store --apply")
         store.delete_bucket_policy(Bucket=backups.BUCKET)
-        self.take_over()
-        with self.assertRaisesRegex(CommandError, "the review is refused.* is incomplete"):
-            self.review()
-        kubectl("delete clusters.postgresql.cnpg.io catalog-2")
-        self.restore("cairn-catalog", "catalog-3")
+        self.assertEqual(get(f"pods --selector={release.GATEWAYS}")["items"], [])
+        # This verdict makes the catalog refuse its review.
+        restored = get("pod/cairn-restored-1-1")
+        wait_for("the reporter's verdict", lambda: psql(restored, "SELECT state FROM cairn.pending_restore()") == "incomplete")
+        self.restore("--again")
         self.assertEqual((self.readable("archived"), self.readable("last")), (set(written), set(last)))
 
     def test_lost_catalog(self) -> None:
@@ -96,21 +93,13 @@ class Restore(Restoring):
         switch_over(node_other_than(node_of(primary())))
         backups.wait_until_restorable("a switchover")
 
-        volumes = catalog_volumes()
-        self.assertEqual(len(volumes), 3)
         acknowledged = self.write_objects("lost", 100)
         reported, destroyed = backups.restorable_to(), backups.now()
-        # Deleting the Cluster first would let PostgreSQL archive its last segment.
-        for volume in volumes:
-            (volume / "pgdata").rename(volume / "destroyed")
-            shutil.rmtree(volume / "destroyed", ignore_errors=True)
-        kubectl("delete clusters.postgresql.cnpg.io cairn-catalog")
-        kubectl("delete pods --selector=cnpg.io/cluster=cairn-catalog --grace-period=1")
-        kubectl("wait --for=delete pvc --selector=cnpg.io/cluster=cairn-catalog --timeout=5m")
+        destroy_catalog()
         with self.assertRaisesRegex(CommandError, "is gone"):
             run("helm", "upgrade", "cairn", release.CHART, "--reuse-values")
         kubectl("delete backups.postgresql.cnpg.io --all")
-        self.restore("cairn-catalog", "catalog-2")
+        self.restore("--name catalog-2")
         lost = [acknowledged[key] for key in acknowledged.keys() - self.readable("lost")]
         first_lost = min(lost, default=destroyed)
         seconds = (destroyed - first_lost).total_seconds()
@@ -130,5 +119,5 @@ class Restore(Restoring):
         point = backups.wait_until_restorable("a restore")
         self.write_objects("after", 2)
         backups.wait_until_restorable("later writes")
-        self.restore("catalog-2", "catalog-3", point.isoformat().replace("+00:00", "Z"))
+        self.restore(f"--stop-store --time {point.isoformat()}")
         self.assertEqual((self.readable("before"), self.readable("after")), (set(before), set()))

@@ -1,4 +1,4 @@
-"""On one node, the backup of `mode: directories` is turned on and restored as documented."""
+"""On one node with `mode: directories`, a volume is replaced, and the backup is turned on and restored as documented."""
 
 import hashlib
 import json
@@ -12,7 +12,7 @@ import boto3
 import images
 import release
 from commands import NAMESPACE, STATE, CommandError, get, kubectl, marked_block, run, shell, wait_for
-from node import Node
+from node import Node, directory_of
 
 BUCKET = "backed-up"
 # Empty, inline, one chunk and several chunks.
@@ -47,15 +47,28 @@ class StoreBackup(unittest.TestCase):
         names = [entry["Key"] for entry in s3.list_objects_v2(Bucket=BUCKET)["Contents"]]
         return {name: hashlib.sha256(s3.get_object(Bucket=BUCKET, Key=name)["Body"].read()).hexdigest() for name in names}
 
+    def replace_volume(self, zone: str, objects: dict[str, str]) -> None:
+        """The zone's disk fails while the gateway runs."""
+        old = directory_of(get(f"pvc/zone-{zone}-cairn-0"))
+        shutil.rmtree(old / "store")
+        shell(f"ZONE={zone}\n" + marked_block("operations/recover-kubernetes.md", "replace a zone's volume"))
+        new = directory_of(get(f"pvc/zone-{zone}-cairn-0"))
+        self.assertNotEqual(new, old)
+        self.assertEqual(self.read(), objects)
+        admin("data-audit start")
+        self.assertGreater(sum(file.stat().st_size for file in new.rglob("*")), max(SIZES))
+
     def test_a_restore_returns_every_object(self) -> None:
         self.key = json.loads(admin("--json key create --whole-tenant"))
         client(self.key).create_bucket(Bucket=BUCKET)
         objects = self.write("before")
+        self.replace_volume("gland", objects)
         documented("turn on")
         documented("export the key")
         objects |= self.write("after")
         documented("back up now")
         self.assertIn("is intact", documented("verify"))
+        self.assertIn("The backup restores", documented("test the backup"))
         self.write("too-late")
 
         # Two zones lose everything, so the gateway cannot start.
@@ -63,8 +76,7 @@ class StoreBackup(unittest.TestCase):
         kubectl("scale statefulset/cairn --replicas=0")
         kubectl("wait --for=delete pod/cairn-0 --timeout=2m")
         for zone in ("gland", "lucerne"):
-            volume = get(f"pvc/zone-{zone}-cairn-0")["spec"]["volumeName"]
-            shutil.rmtree(node.disk / f"volume-{volume.rpartition('-')[2]}/store")
+            shutil.rmtree(directory_of(get(f"pvc/zone-{zone}-cairn-0")) / "store")
         kubectl("scale statefulset/cairn --replicas=1")
         wait_for("the gateway to fail", lambda: "needs two zones" in kubectl("logs cairn-0"), 90)
         documented("restore", "FROM=store TO=restored-1")

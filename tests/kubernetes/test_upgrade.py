@@ -80,10 +80,10 @@ class Upgrade(Restoring):
         self.upgrade_postgresql()
         after = self.write_objects("after", 2)
         backups.wait_until_restorable("writes to PostgreSQL 18")
-        self.restore("cairn-catalog", "catalog-2")
+        self.restore("--stop-store")
         self.assertEqual((self.readable("before"), self.readable("after")), (set(before), set(after)))
         earlier = f"{VALUES}.spec.imageName={images.POSTGRESQL},{VALUES}.backup.serverNameSuffix="
-        self.restore("cairn-catalog", "catalog-3", values=earlier)
+        self.restore(f"--stop-store --from cairn-catalog --set {earlier}")
         self.assertEqual((self.readable("before"), self.readable("after")), (set(before), set()))
 
     def upgrade_postgresql(self) -> None:
@@ -131,7 +131,7 @@ class Upgrade(Restoring):
         objects = self.etags()
         self.write("after-the-point")
         backups.wait_until_restorable("a later write")
-        self.restore("cairn-catalog", "catalog-2", point.isoformat().replace("+00:00", "Z"))
+        self.restore(f"--stop-store --time {point.isoformat()}")
         self.assertEqual(self.etags(), objects)
 
     def test_from_0_3_0(self) -> None:

@@ -15,7 +15,7 @@ const PAGES: &[&str] = &[
     "how-to/kubernetes-platforms.md",
 ];
 
-/// The suites with three nodes run these blocks.
+/// The suites with real nodes run these blocks.
 const NEED_PODS: &[&str] = &[
     "prepare CloudNativePG",
     "upgrade PostgreSQL",
@@ -23,6 +23,15 @@ const NEED_PODS: &[&str] = &[
     "replace a standby",
     "start a fenced standby",
     "promote the holder",
+    "define the functions",
+    "preview a disk's replacement",
+    "replace a disk",
+    "replace a zone's volume",
+    "delete the lost nodes",
+    "preview a zone's replacement",
+    "replace a zone",
+    "preview the restore",
+    "restore the catalog",
 ];
 
 /// Runs the shell blocks of the Kubernetes pages verbatim.

@@ -265,13 +265,14 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "pods",
-        what: "the chart on one real Kubernetes node: a pod uses a Bucket, and a backup restores every object",
+        what: "the chart on one real Kubernetes node: a pod uses a Bucket, a volume is replaced, and a backup is restored",
         tier: Tier::Extended,
         paths: &[
             "charts/cairn/",
             "crates/cairn-operator/src/",
             "Containerfile",
             "docs/operations/kubernetes-backup.md",
+            "docs/operations/recover-kubernetes.md",
             "tests/kubernetes/",
             "xtask/src/e2e/pods.rs",
         ],
@@ -348,6 +349,15 @@ pub const STEPS: &[Step] = &[
         seconds: 4500,
         cpu_seconds: 5000,
         run: |context| pods::three_nodes(context, "kubernetes/test_restore.py"),
+        ..NODES
+    },
+    Step {
+        name: "pods-recovery",
+        what: "on Kubernetes, the documented commands recover from a failed disk, a lost datacentre and a lost catalog",
+        tier: Tier::Release,
+        seconds: 860,
+        cpu_seconds: 1300,
+        run: |context| pods::three_nodes(context, "kubernetes/test_recovery.py"),
         ..NODES
     },
     Step {
