@@ -48,7 +48,7 @@ class FakeCluster:
         self.archive |= {"uploaded": "2026-05-04T13:00:00Z", "directories": ["cairn-catalog"], "segment_bytes": 1 << 24}
         self.verdict = {"state": "complete", "detail": "the detail"}
         self.catalog = {"primary": {"timeline": 1}, "mayLack": False, "generation": 2}
-        self.preview: Any = {"servers": []}
+        self.preview: Any = {"servers": [], "wholeZone": False}
         for key, resource in rendered().items():
             if resource["kind"] in ("ConfigMap", "Deployment", "ObjectStore"):
                 self.items[f"{kind_of(resource['kind'])}/{key.partition('/')[2]}"] = json.loads(json.dumps(resource))

@@ -3,9 +3,10 @@
 import importlib
 from datetime import UTC, datetime, timedelta
 from typing import Any
+from unittest import mock
 
 import pytest
-from fake_cluster import CHART, FakeCluster, status
+from fake_cluster import CHART, FakeCluster, labels, status
 
 RESTORE = [
     "fence cairn-catalog",
@@ -94,6 +95,24 @@ def test_an_old_record_does_not_switch_the_catalog(cluster: FakeCluster) -> None
     assert cluster.changes == []
 
 
+def test_a_restore_that_was_finished_by_hand_is_not_repeated(cluster: FakeCluster) -> None:
+    cluster.verdict["state"] = "unknown"
+    cluster.recover("restore-catalog --stop-store --apply", 1)
+    cluster.replicas, cluster.changes = 3, []
+    cluster.add("pod", "gateway", labels("gateway", "geneva"), status=status())
+    assert "may have served cairn-restored-1" in cluster.recover("restore-catalog --again --apply", 1)
+    cluster.recover("restore-catalog --apply")
+    assert cluster.changes == RESTORE[2:]
+
+
+def test_a_command_that_dies_during_the_audit_restores_once(cluster: FakeCluster) -> None:
+    with cluster.monkeypatch.context() as patch, pytest.raises(ConnectionError):
+        patch.setattr(cluster, "follow", mock.Mock(side_effect=ConnectionError))
+        cluster.recover("restore-catalog --stop-store --apply")
+    assert "cairn admin catalog reviewed 2" in cluster.recover("restore-catalog --stop-store --apply")
+    assert cluster.changes == RESTORE and "configmap/cairn-restore-catalog" not in cluster.items
+
+
 def test_a_release_that_flux_would_revert_is_refused(cluster: FakeCluster) -> None:
     cluster.items["configmap/cairn"]["metadata"]["labels"]["helm.toolkit.fluxcd.io/name"] = "cairn"
     assert "Flux manages the release" in cluster.recover("restore-catalog --stop-store --apply", 1)
@@ -149,6 +168,32 @@ def test_working_servers_keep_their_volumes(cluster: FakeCluster) -> None:
         assert [line.split()[0] for line in cluster.recover(command).splitlines() if "empty" in line] == ["cairn-gland-master-0"]
 
 
+def test_only_a_loss_that_cairn_has_counted_costs_a_volume_server_its_volume(cluster: FakeCluster) -> None:
+    cluster.fail("pod/cairn-gland-volume-0")
+    assert "counted none of its volumes" in cluster.recover("replace-disk cairn-gland-volume-0 --apply", 1)
+    cluster.preview["servers"] = [{"address": "cairn-gland-volume-0.cairn-gland-volume:8080", "state": "silent"}]
+    assert "gets an empty volume" in cluster.recover("replace-disk cairn-gland-volume-0")
+
+
+def test_replacing_a_zone_spares_an_instance_of_another_datacentre(cluster: FakeCluster) -> None:
+    cluster.fail("pod/cairn-catalog-3")
+    assert "cairn-catalog-3 does not start (CrashLoopBackOff), but keeps its volume" in cluster.recover("replace-zone gland")
+
+
+@pytest.mark.parametrize(
+    ("part", "fields"),
+    [
+        ("metadata", {"annotations": {"cnpg.io/fencedInstances": '["cairn-catalog-2"]'}}),
+        ("status", {"divergedInstances": {"cairn-catalog-2": {"parked": True}}}),
+    ],
+)
+def test_a_diverged_instance_keeps_its_volume(cluster: FakeCluster, part: str, fields: Any) -> None:
+    cluster.fail("pod/cairn-catalog-2")
+    cluster.items["cluster/cairn-catalog"][part] |= fields
+    assert "has diverged" in cluster.recover("replace-disk cairn-catalog-2 --apply", 1)
+    assert cluster.changes == []
+
+
 @pytest.mark.parametrize(
     ("command", "failed", "state", "cause"),
     [
@@ -165,6 +210,8 @@ def test_working_servers_keep_their_volumes(cluster: FakeCluster) -> None:
 )
 def test_a_risky_replacement_is_refused(cluster: FakeCluster, command: str, failed: list[str], state: Any, cause: str) -> None:
     cluster.fail(*GLAND, *failed)
+    cluster.items["pod/cairn-catalog-2"]["spec"]["nodeName"] = "deleted"
+    cluster.preview["wholeZone"] = True
     vars(cluster).update(state)
     assert cause in cluster.recover(f"{command} --apply", 1)
     assert cluster.changes == []

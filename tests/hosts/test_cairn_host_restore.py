@@ -14,30 +14,39 @@ import restore
 import survey
 from machine import Failure, Machine, Peer, Unreachable
 
-HOSTS = [*(Peer(name, name, "192.0.2.1", "/var/lib", 1) for name in "abc"), Peer("d", "a", "192.0.2.2", None, 1)]
+HOSTS = [*(Peer(name, name, name, "/var/lib", 1) for name in "abc"), Peer("d", "a", "192.0.2.2", None, 1)]
 FIRST = Machine(HOSTS[0], HOSTS, ["cairn-etcd", "cairn-patroni", "cairn-volume-1", "cairn"], False, 86400)
 
 
-def members(**states: str) -> Any:
-    """A member is `new`, `alone` without its majority, or `healthy`. The others do not respond."""
+@contextlib.contextmanager
+def members(**states: str) -> Iterator[None]:
+    """A member is `new`, `alone` without its majority, `healthy`, `leading` or `cut off`. The other hosts run no member."""
+
+    def connect(address: tuple[str, int], **_: Any) -> mock.Mock:
+        if error := {None: ConnectionRefusedError, "cut off": TimeoutError}.get(states.get(address[0])):
+            raise error
+        return mock.Mock()
 
     def request(_: Machine, host: Peer, _port: int, path: str, _body: object = None) -> Any:
         state = states.get(host.name)
         if state is None or (path != "/version" and state == "alone"):
             raise Unreachable(host.name)
-        return {"etcdcluster": "3.0.0" if state == "new" else "3.5.0"}
+        rows = [{"value": etcd.encode(host.name), "mod_revision": 1}] if state == "leading" else []
+        return {"etcdcluster": "3.0.0" if state == "new" else "3.5.0", "kvs": rows}
 
-    return mock.patch.object(Machine, "request", request)
+    with mock.patch.object(Machine, "request", request), mock.patch("socket.create_connection", connect):
+        yield
 
 
 @pytest.fixture
-def systemctl(tmp_path: Path) -> Iterator[mock.Mock]:
+def systemctl(tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[mock.Mock]:
     """The host has a member of etcd that has once rejoined, and the repository has a backup."""
     (tmp_path / "member").mkdir()
     (tmp_path / "member/wal").write_text("votes")
     (tmp_path / "join.conf").touch()
     with (
         mock.patch.multiple(etcd, DATA=tmp_path, JOIN_SETTING=tmp_path / "join.conf", run=mock.Mock()),
+        mock.patch.dict(vars(FIRST), etc=tmp_path_factory.mktemp("etc")),
         mock.patch("archive.backups", return_value=[mock.Mock()]),
         mock.patch("installation.systemctl") as systemctl,
     ):
@@ -49,6 +58,8 @@ def systemctl(tmp_path: Path) -> Iterator[mock.Mock]:
     [
         ({"b": "healthy", "c": "healthy"}, "Use --rejoin"),
         ({"b": "new", "c": "alone"}, "c still runs a member of the old etcd"),
+        ({"a": "alone", "b": "cut off", "c": "cut off"}, "b does not respond"),
+        ({"a": "leading"}, "needs no --restore"),
         ({"a": "alone"}, None),
         ({"b": "new", "c": "new"}, None),
         ({"a": "healthy", "b": "healthy"}, None),
@@ -68,6 +79,19 @@ def test_a_member_without_a_majority_is_set_aside(systemctl: mock.Mock, tmp_path
     systemctl.assert_called_once_with("stop", "cairn", "cairn-patroni", "cairn-promotion-gate")
     (aside,) = tmp_path.iterdir()
     assert aside.name.startswith("member.old-") and (aside / "wal").read_text() == "votes"
+
+
+@pytest.mark.usefixtures("systemctl")
+def test_patroni_does_not_start_between_the_preparation_and_the_restore() -> None:
+    """A reboot would start it."""
+    with members(a="alone"):
+        installation.prepare_restore(FIRST)
+    with members(a="healthy"), pytest.raises(Failure, match="waits for: sudo cairn-host restore-catalog"):
+        restore.check_data(FIRST)
+    database = mock.patch.object(Machine, "database", FIRST.etc / "missing")
+    with members(a="healthy"), database, mock.patch("etcd.get", return_value="the restore's ID"):
+        restore.check_data(FIRST)
+    assert not any(FIRST.etc.iterdir())
 
 
 @pytest.mark.usefixtures("systemctl")
@@ -101,8 +125,10 @@ def test_a_host_starts_once_for_each_restore() -> None:
 
 
 def test_a_host_that_does_not_start_is_named_and_the_restore_continues(capfd: pytest.CaptureFixture[str]) -> None:
-    with mock.patch("survey.require", side_effect=Failure("no response from d")) as require:
+    silence = Failure("no response from d")
+    with mock.patch("survey.require", side_effect=silence) as require, mock.patch("etcd.transaction") as transaction:
         restore.start_other_hosts(FIRST, ["b"])
+    transaction.assert_called_once_with(FIRST, [], [etcd.delete(survey.REQUESTS + restore.SURVEY)])
     assert require.call_args.args[3] == HOSTS[2:]
     assert "no response from d.\nRun there: sudo systemctl start cairn" in capfd.readouterr().err
 

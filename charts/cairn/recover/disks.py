@@ -7,6 +7,7 @@ from typing import Any
 
 from kube import (
     CLUSTERS,
+    FENCE,
     CommandFailure,
     Failure,
     Release,
@@ -29,6 +30,15 @@ FAULTS = {"silent": "does not respond", "unverified": "cannot serve its volumes"
 
 
 @dataclass
+class Loss:
+    """What Cairn's preview has counted as lost."""
+
+    # By the name of a volume server's pod.
+    states: dict[str, str]
+    is_whole_zone: bool = False
+
+
+@dataclass
 class Server:
     """A SeaweedFS server, or a PostgreSQL instance, which has no zone. Its pod may be missing."""
 
@@ -47,7 +57,7 @@ class Server:
             return any(dig(claim, "metadata", "annotations", "cnpg.io/pvcStatus") == "initializing" for claim in self.claims)
         return is_bootstrapping(self.pod)
 
-    def fault(self, nodes: dict[str, Any], states: dict[str, str], is_named: bool) -> str | None:
+    def fault(self, nodes: dict[str, Any], loss: Loss, is_named: bool) -> str | None:
         """Why the server needs a new volume. Only the administrator's choice condemns a server that is merely not ready."""
         if any(map(is_deleted, self.claims)):
             return "has a claim that is being deleted"
@@ -60,14 +70,19 @@ class Server:
                 f"{self.name} is on the node {self.node}, which is not ready, so it may still run. If that node will not return, "
                 f"make sure that it is off, and run: kubectl delete node {self.node}"
             )
-        if self.is_cloning:
+        # An instance on a working node may be in any datacentre, and may only be restarting.
+        if self.is_cloning or (self.node and not self.zone and not is_named):
             return None
-        if not is_running(self.pod):
-            return state_of(self.pod)
-        # A volume server is also not ready while its master is down.
         if label_of(self.pod, "cairn/role") == "volume":
-            return FAULTS.get(states.get(self.name, ""))
-        return state_of(self.pod) if is_named and not is_ready(self.pod) else None
+            # Cairn has checked only the loss that it has counted. A volume server is also not ready while its master is down.
+            if is_running(self.pod):
+                return FAULTS.get(loss.states.get(self.name, ""))
+            if self.node and self.name not in loss.states and not loss.is_whole_zone:
+                raise Failure(
+                    f"{self.name} {state_of(self.pod)}, but Cairn has counted none of its volumes as lost. Repeat the command. "
+                    f"If the server has never held a volume, see {GUIDE}#without-the-command"
+                )
+        return state_of(self.pod) if not is_running(self.pod) or (is_named and not is_ready(self.pod)) else None
 
 
 def servers_of(release: Release) -> list[Server]:
@@ -91,6 +106,9 @@ def check_instance(release: Release, lost: Server, servers: list[Server], zone: 
     cluster = release.get(CLUSTERS, release.require_cluster())
     if lost.name in (dig(cluster, "status", "currentPrimary"), dig(cluster, "status", "targetPrimary")):
         raise Failure(f"{refusal}: it is still the primary. Wait for the failover, or see {GUIDE}#a-datacentre-is-lost")
+    is_fenced = {lost.name, "*"} & set(json.loads(dig(cluster, "metadata", "annotations", FENCE) or "[]"))
+    if is_fenced or lost.name in (dig(cluster, "status", "divergedInstances") or {}):
+        raise Failure(f"{refusal}: it is fenced, or has diverged from the primary. See {GUIDE}#a-standby-does-not-come-back")
     others = [server for server in servers if not server.zone and server is not lost]
     if sum(is_ready(server.pod) for server in others) < max(2, len(others)):
         raise Failure(f"{refusal}: it needs two other instances, and all others must be ready. See {GUIDE}#a-datacentre-is-lost")
@@ -117,8 +135,8 @@ def moved_zones(release: Release, zone: str, datacentre: str | None, nodes: dict
     return values
 
 
-def preview_zone(release: Release, zone: str) -> dict[str, str]:
-    """Has Cairn check the loss. Returns the state of each affected volume server by the name of its pod."""
+def preview_zone(release: Release, zone: str) -> Loss:
+    """Has Cairn check the loss."""
     try:
         preview = release.admin("zone", "replace", zone, "--missing", avoided_zone=zone)
     except CommandFailure as failure:
@@ -127,7 +145,7 @@ def preview_zone(release: Release, zone: str) -> dict[str, str]:
     if impact := preview.get("impact"):
         degraded = f"{impact['degraded']['chunks']} chunks ({impact['degraded']['bytes']} bytes)"
         say(f"No data becomes unreadable. Until {zone} has recovered, up to {degraded} are under-replicated.")
-    return {server["address"].partition(".")[0]: server["state"] for server in preview["servers"]}
+    return Loss({server["address"].partition(".")[0]: server["state"] for server in preview["servers"]}, preview["wholeZone"])
 
 
 def discard(release: Release, lost: list[Server], keeps_volumes: bool) -> None:
@@ -178,8 +196,8 @@ def replace(release: Release, servers: list[Server], chosen: list[Server], zone:
     say(f"{release.title}.")
     is_named = options.command == "replace-disk"
     nodes = {name_of(node): node for node in release.find("nodes")}
-    states = preview_zone(release, zone) if zone else {}
-    faults = {server.name: server.fault(nodes, states, is_named) for server in chosen}
+    loss = preview_zone(release, zone) if zone else Loss({})
+    faults = {server.name: server.fault(nodes, loss, is_named) for server in chosen}
     lost = [server for server in chosen if faults[server.name]]
     for server in lost:
         if not server.zone:
@@ -193,6 +211,8 @@ def replace(release: Release, servers: list[Server], chosen: list[Server], zone:
             say(f"  {server.name} gets an empty volume, because it {faults[server.name]}.")
         elif is_named or server.zone:
             say(f"  {server.name} keeps its volume, which has not failed.")
+        elif not is_ready(server.pod) and not server.is_cloning:
+            say(f"  {server.name} {state_of(server.pod)}, but keeps its volume. If its disk has failed, use replace-disk.")
     if lost:
         say("The StorageClass may delete the old volumes." if options.delete_volumes else "The old PersistentVolumes are kept.")
     if not options.apply:

@@ -18,6 +18,7 @@ from typing import Any
 CHART = Path(__file__).resolve().parent.parent
 CLUSTERS = "clusters.postgresql.cnpg.io"
 OBJECT_STORES = "objectstores.barmancloud.cnpg.io"
+FENCE = "cnpg.io/fencedInstances"
 GITOPS_ADVICE = "Change the values in Git instead. See docs/operations/recover-kubernetes.md"
 POLL_SECONDS = 2
 RENEW_SECONDS = 5

@@ -12,6 +12,7 @@ from typing import Any
 from backups import inspect, recovery_obstacle, reporter_of, utc
 from kube import (
     CLUSTERS,
+    FENCE,
     OBJECT_STORES,
     Failure,
     Lock,
@@ -26,7 +27,6 @@ from kube import (
     wait,
 )
 
-FENCE = "cnpg.io/fencedInstances"
 GUIDE = "docs/how-to/restore-on-kubernetes.md"
 # The chart's default, for a release whose gateways are stopped already.
 GATEWAYS_DEFAULT = 2
@@ -44,6 +44,8 @@ class Plan:
     segment_bytes: int = 0
     # From here on, the gateways may serve the new Cluster.
     is_verified: bool = False
+    # Only the audit remains.
+    has_taken_over: bool = False
 
     def values(self) -> dict[str, Any]:
         return {"clusters": {"cloudNativePG": {"name": self.name, "restore": {"from": self.source, "time": self.time}}}}
@@ -56,9 +58,14 @@ def record_name(release: Release) -> str:
     return f"{release.name}-restore-catalog"
 
 
-def load(release: Release) -> Plan | None:
-    record = release.get("configmap", record_name(release))
-    return Plan(**json.loads(record["data"]["plan"])) if record else None
+def load(release: Release, values: Any) -> Plan | None:
+    if not (record := release.get("configmap", record_name(release))):
+        return None
+    plan = Plan(**json.loads(record["data"]["plan"]))
+    # An administrator may have started the gateways with Helm, and the new Cluster then has acknowledged writes.
+    if release.cluster == plan.name and values["gateway"]["replicas"] and not plan.is_verified:
+        plan.is_verified, plan.gateways = True, values["gateway"]["replicas"]
+    return plan
 
 
 def save(release: Release, plan: Plan) -> None:
@@ -240,7 +247,8 @@ def restore_catalog(release: Release, options: argparse.Namespace) -> int:
     with lock.held() if options.apply else contextlib.nullcontext():
         # The run that held the Lease may have changed the release.
         release.refresh()
-        values, recorded = release.values(), load(release)
+        values = release.values()
+        recorded = load(release, values)
         if recorded and not options.again:
             plan = resumed(release, recorded, options)
         else:
@@ -256,6 +264,12 @@ def restore_catalog(release: Release, options: argparse.Namespace) -> int:
             plan.is_verified = True
             lock.renew()
             save(release, plan)
-        take_over(release, plan, lock)
+        if not plan.has_taken_over:
+            take_over(release, plan, lock)
+            plan.has_taken_over = True
+            save(release, plan)
+    code = finish(release, plan, options.accept_incomplete_restore)
+    # Another run may have begun a new restore during the audit.
+    if load(release, values) == plan:
         release.delete("configmap", record_name(release))
-    return finish(release, plan, options.accept_incomplete_restore)
+    return code

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import contextlib
+import socket
 import time
 from dataclasses import dataclass
 from pathlib import Path
@@ -116,8 +117,17 @@ def set_member_aside() -> None:
 def check_can_reset(machine: Machine) -> None:
     """A new cluster gets the ID of the original one, so none of its members may start while an old member runs."""
     if own_member_works(machine):
+        if leader := get(machine, PATRONI_KEYS + "leader"):
+            raise Failure(f"etcd works, and {leader} leads PostgreSQL, so this cluster needs no --restore")
         return
     for other in machine.other_first_hosts:
+        try:
+            socket.create_connection((other.address, CLIENT_PORT), timeout=5).close()
+        except ConnectionRefusedError:
+            continue
+        except OSError:
+            # The other two may be serving beyond a network partition.
+            raise Failure(f"{other.name} does not respond, so its etcd may still run. Start it, or its replacement") from None
         try:
             if not is_formed(machine, other):
                 continue
@@ -131,10 +141,7 @@ def check_can_reset(machine: Machine) -> None:
 
 
 def reset(machine: Machine) -> None:
-    """Makes this host's member start a new cluster, unless its cluster works."""
-    if own_member_works(machine):
-        say("etcd works on this host, so its member stays.")
-        return
+    """Makes this host's member start a new cluster."""
     set_member_aside()
     JOIN_SETTING.unlink(missing_ok=True)
 

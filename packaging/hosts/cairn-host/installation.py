@@ -10,6 +10,7 @@ from pathlib import Path
 import archive
 import etcd
 import gate
+import restore
 import rotation
 import versions
 from machine import (
@@ -27,6 +28,7 @@ from machine import (
     patroni_processes,
     say,
     state_of,
+    sync,
     systemctl,
     wait,
 )
@@ -69,6 +71,11 @@ def prepare_restore(machine: Machine) -> None:
     if not archive.backups():
         raise Failure("the repository has no backup, so --restore has stopped nothing. See: sudo cairn-host pgbackrest info")
     systemctl("stop", GATEWAY, PATRONI, "cairn-promotion-gate")
+    if etcd.own_member_works(machine):
+        say("etcd works on this host, so its member stays.")
+        return
+    (machine.etc / restore.AWAITED_FILE).touch()
+    sync(machine.etc)
     etcd.reset(machine)
 
 

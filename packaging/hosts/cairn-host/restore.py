@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 import secrets
 import shutil
@@ -44,6 +45,8 @@ from recovery import Recovered, Target, recover
 # The ID of the last restore. A file in the data directory has it too, and Patroni copies that file to each standby.
 RESTORE_KEY = "/cairn/restore"
 RESTORE_FILE = "cairn-restore"
+# Marks a host whose etcd was replaced. That etcd knows no primary, so Patroni would promote any database, or create one.
+AWAITED_FILE = "awaits-restore"
 PORTS = {S3_PORT: GATEWAY, 8008: PATRONI, 5432: PATRONI}
 AGE_SECONDS_MAX = 15 * 60
 SURVEY = "start-after-restore"
@@ -54,6 +57,10 @@ def is_from_before_restore(machine: Machine) -> bool:
     return restore is not None and (not file.exists() or file.read_text() != restore)
 
 
+def awaits_restore(machine: Machine) -> bool:
+    return (machine.etc / AWAITED_FILE).exists() and etcd.get(machine, RESTORE_KEY) is None
+
+
 def is_complete(machine: Machine) -> bool:
     """pg_basebackup writes this file last."""
     return (machine.database / "data/global/pg_control").exists()
@@ -62,6 +69,9 @@ def is_complete(machine: Machine) -> bool:
 def check_data(machine: Machine) -> None:
     """Runs before Patroni. It must neither promote nor rewind a database from before a restore, and it refuses half a copy."""
     wait(lambda: etcd.check_own_member(machine), 10)
+    if awaits_restore(machine):
+        raise Failure("install.sh --restore has replaced etcd, so Patroni waits for: sudo cairn-host restore-catalog")
+    (machine.etc / AWAITED_FILE).unlink(missing_ok=True)
     # A power cut leaves this file, and PostgreSQL does not start if another process of its user now has the ID in it.
     # Patroni then runs crash recovery on a new copy, which makes the copy diverge from the primary.
     for lock in machine.database.glob(".s.PGSQL.*.lock"):
@@ -129,7 +139,7 @@ def restore(machine: Machine, target: Target, powered_off: list[str], is_confirm
         except BaseException:
             shutil.rmtree(staged, ignore_errors=True)
             maintenance.unlock(machine, machine.own.name)
-            if is_complete(machine) and not is_from_before_restore(machine):
+            if is_complete(machine) and not is_from_before_restore(machine) and not awaits_restore(machine):
                 say(f"The old catalog is unchanged. To use it again, start {PATRONI} and {GATEWAY} on each host.")
             raise
         switch(machine, recovered, identifier)
@@ -163,6 +173,10 @@ def start_other_hosts(machine: Machine, powered_off: list[str]) -> None:
         survey.require(machine, SURVEY, 0, running)
     except Failure as failure:
         say(f"warning: {failure}.\nRun there: sudo systemctl start {GATEWAY}, and on a first host also {PATRONI}", STDERR)
+    finally:
+        # A host that is installed later must not start its gateway unasked.
+        with contextlib.suppress(Failure):
+            etcd.transaction(machine, [], [etcd.delete(survey.REQUESTS + SURVEY)])
 
 
 def take_over(machine: Machine, powered_off: list[str]) -> None:
