@@ -260,7 +260,7 @@ class EveryOperation(Trail, Store):
         self.open_store(is_clustered=True)
         self.add_remotes()
         options: dict[str, Any] = {"CAIRN_WEBSITE_DOMAIN": "web.test"}
-        others = [self.opened(Gateway.on(self, name, self.database, self.clusters, **options)) for name in ["second", "third"]]
+        others = [self.opened(self.clustered_gateway(name, **options)) for name in ["second", "third"]]
         gateways, s3 = [self.gateway, *others], client(self.url, key=(self.acme.key.access_key, self.acme.key.secret_key))
         s3.create_bucket(Bucket="logs")
         workloads = self.prepare(list(S3))

@@ -61,6 +61,12 @@ tests:
         values: 0+0x119 1+0x120
       - series: 'cairn_catalog_needs_review{job="cairn"}'
         values: 0+0x119 1+0x120
+      - series: 'cairn_catalog_database_available{job="cairn", database="1"}'
+        values: 1+0x59 0+0x2 1+0x56 0+0x120
+      - series: 'cairn_catalog_unreconciled_databases{job="cairn"}'
+        values: 0+0x119 1+0x120
+      - series: 'cairn_unreachable_buckets{job="cairn"}'
+        values: 0+0x119 1+0x120
       - series: 'cairn_catalog_restorable_timestamp_seconds{job="cairn"}'
         values: 0+60x119 7140+0x120
       - series: 'cairn_catalog_backup_risks{job="cairn"}'
@@ -202,6 +208,9 @@ tests:
           - {labels: '{alertname="CairnPrimaryHeld"}', value: 1}
           - {labels: '{alertname="CairnServerAhead"}', value: 1}
           - {labels: '{alertname="CairnCatalogNeedsReview"}', value: 1}
+          - {labels: '{alertname="CairnCatalogDatabaseUnavailable"}', value: 1}
+          - {labels: '{alertname="CairnUnreconciledNames"}', value: 1}
+          - {labels: '{alertname="CairnUnreachableBuckets"}', value: 1}
           - {labels: '{alertname="CairnCatalogBackup"}', value: 1}
           - {labels: '{alertname="CairnCatalogBackupRisk"}', value: 1}
           - {labels: '{alertname="CairnCatalogWalFilling"}', value: 1}

@@ -137,6 +137,21 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations: {summary: "The catalog may be a copy or may have lost writes, and garbage collection is paused."}
+      - alert: CairnCatalogDatabaseUnavailable
+        expr: min by (namespace, job, database) (cairn_catalog_database_available{job="cairn"}) == 0
+        for: 5m
+        labels: {severity: page}
+        annotations: {summary: "An additional catalog database is unavailable, so requests for its buckets fail."}
+      - alert: CairnUnreconciledNames
+        expr: max by (namespace, job) (cairn_catalog_unreconciled_databases{job="cairn"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "CreateBucket fails, because the bucket names are not reconciled since a restore."}
+      - alert: CairnUnreachableBuckets
+        expr: max by (namespace, job) (cairn_unreachable_buckets{job="cairn"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "The restore of a catalog database has left buckets that no client can reach."}
       - alert: CairnCatalogBackup
         expr: time() - max by (namespace, job) (cairn_catalog_restorable_timestamp_seconds{job="cairn"}) > 15 * 60
         for: 15m

@@ -5,13 +5,13 @@ use serde::{Deserialize, Serialize};
 
 crate::endpoint::endpoints! {
     /// Start verifying every object and every chunk copy. Corrupt and wrong copies are replaced.
-    StartAudit body(NewAudit) -> Audit = post("/v1/audit", "start an audit").fails(&[NotFound, Exists]);
+    StartAudit body(NewAudit) -> Audit, outage: Refused = post("/v1/audit", "start an audit").fails(&[NotFound, Exists]);
 
     /// Get the running or most recent audit. Findings are provisional until it ends.
-    GetAudit -> Audit = get("/v1/audit").fails(&[NotFound]);
+    GetAudit -> Audit, outage: Partial = get("/v1/audit").fails(&[NotFound]);
 
     /// Stop the running audit, if there is one.
-    StopAudit -> Audit = delete("/v1/audit", "stop an audit").fails(&[NotFound]);
+    StopAudit -> Audit, outage: Refused = delete("/v1/audit", "stop an audit").fails(&[NotFound]);
 }
 
 /// A request to start an audit, which verifies every object and every copy of every chunk.
@@ -103,6 +103,9 @@ pub struct Audit {
     /// Whether more versions may be damaged than are listed.
     #[serde(default)]
     pub damaged_objects_truncated: bool,
+    /// The catalog databases that are unavailable. The other fields lack their results, and the audit may still run in them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unavailable_databases: Vec<usize>,
 }
 
 /// The bucket that an audit is limited to.

@@ -7,17 +7,18 @@ use crate::Secret;
 
 crate::endpoint::endpoints! {
     /// Start a backup of an embedded store. Poll `GET /v1/backup`. Admin socket only.
-    StartBackup body(NewBackup) -> Backup = post("/v1/backup", "start a backup").fails(&[Exists]).socket_only()
+    StartBackup body(NewBackup) -> Backup, outage: Unaffected
+        = post("/v1/backup", "start a backup").fails(&[Exists]).socket_only()
             .locking(&[crate::Lock::MasterKeys, crate::Lock::Directory]);
 
     /// Get the running or most recent backup.
-    GetBackup -> Backup = get("/v1/backup").fails(&[NotFound]);
+    GetBackup -> Backup, outage: Unaffected = get("/v1/backup").fails(&[NotFound]);
 
     /// Stop the running backup. The previous backup stays intact.
-    StopBackup -> Backup = delete("/v1/backup", "stop a backup").fails(&[NotFound]);
+    StopBackup -> Backup, outage: Unaffected = delete("/v1/backup", "stop a backup").fails(&[NotFound]);
 
     /// Get the secret master keys of an embedded store. Admin socket only.
-    ExportMasterKeys body(Empty) -> ExportedMasterKeys
+    ExportMasterKeys body(Empty) -> ExportedMasterKeys, outage: Unaffected
         = post("/v1/encryption/export-master-keys", "export the master keys").fails(&[InUse]).socket_only()
             .locking(&[crate::Lock::MasterKeys]);
 }

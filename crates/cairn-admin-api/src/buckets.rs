@@ -7,63 +7,65 @@ use serde::{Deserialize, Serialize};
 
 crate::endpoint::endpoints! {
     /// List a tenant's buckets with their usage, ordered by name.
-    ListBuckets query(BucketSearch) -> List<Bucket> = get("/v1/buckets").fails(&[NotFound]).for_tenant(Selector::Query);
+    ListBuckets query(BucketSearch) -> List<Bucket>, outage: Partial
+        = get("/v1/buckets").fails(&[NotFound]).for_tenant(Selector::Query);
 
     /// Get a bucket with its usage.
-    GetBucket path(name: BUCKET) query(InTenant) -> Bucket
+    GetBucket path(name: BUCKET) query(InTenant) -> Bucket, outage: Partial
         = get("/v1/buckets/{name}").fails(&[NotFound]).for_tenant(Selector::Query);
 
     /// Sum a bucket's versions by the next level of their keys, up to a slash. A page covers some of the keys, so add the
     /// entries of one prefix over all pages.
-    GetPrefixUsage path(name: BUCKET) query(PrefixFilter) -> List<PrefixUsage>
+    GetPrefixUsage path(name: BUCKET) query(PrefixFilter) -> List<PrefixUsage>, outage: Bucket
         = get("/v1/buckets/{name}/prefixes").fails(&[NotFound]).for_tenant(Selector::Query);
 
     /// Create a bucket.
-    CreateBucket body(NewBucket) -> Bucket
+    CreateBucket body(NewBucket) -> Bucket, outage: Bucket
         = post("/v1/buckets", "create a bucket").fails(&[TooManyBuckets, NotFound, Exists]).for_tenant(Selector::Body);
 
     /// Validate the settings that several requests are about to give a bucket, without changing anything.
-    CheckBucketSettings path(name: BUCKET) query(InTenant) body(PlannedSettings) -> SettingsCheck
+    CheckBucketSettings path(name: BUCKET) query(InTenant) body(PlannedSettings) -> SettingsCheck, outage: Bucket
         = get_by_post("/v1/buckets/{name}/check").fails(&[NotFound, InUse])
             .for_tenant(Selector::Query).body_up_to(DOCUMENT_BODY_BYTES_MAX);
 
     /// Enable or suspend a bucket's versioning.
-    SetVersioning path(name: BUCKET) query(InTenant) body(SetVersioning) -> Bucket
+    SetVersioning path(name: BUCKET) query(InTenant) body(SetVersioning) -> Bucket, outage: Bucket
         = post("/v1/buckets/{name}/versioning", "set a bucket's versioning").fails(&[NotFound]).for_tenant(Selector::Query);
 
     /// Set a bucket's quota.
-    SetQuota path(name: BUCKET) query(InTenant) body(Quota) -> Bucket
+    SetQuota path(name: BUCKET) query(InTenant) body(Quota) -> Bucket, outage: Bucket
         = post("/v1/buckets/{name}/quota", "set a bucket's quota").fails(&[NotFound])
             .conditional_on("getBucket");
 
     /// Permanently enable Object Lock on a versioned bucket, or set its default retention.
-    SetObjectLock path(name: BUCKET) query(InTenant) body(ObjectLock) -> Bucket
+    SetObjectLock path(name: BUCKET) query(InTenant) body(ObjectLock) -> Bucket, outage: Bucket
         = post("/v1/buckets/{name}/object-lock", "set a bucket's Object Lock").fails(&[NotFound]).for_tenant(Selector::Query)
             .conditional_on("getBucket");
 
     /// Delete a bucket that has no versions or delete markers, and abort its multipart uploads.
-    DeleteBucket path(name: BUCKET) query(BucketRemoval) -> Empty
+    DeleteBucket path(name: BUCKET) query(BucketRemoval) -> Empty, outage: Bucket
         = delete("/v1/buckets/{name}", "delete a bucket").fails(&[NotFound, InUse]).for_tenant(Selector::Query).removes_bucket();
 
     /// Move a bucket and its contents to the trash. Its name can be reused at once.
-    TrashBucket path(name: BUCKET) query(BucketRemoval) body(Empty) -> TrashedBucket
+    TrashBucket path(name: BUCKET) query(BucketRemoval) body(Empty) -> TrashedBucket, outage: Bucket
         = post("/v1/buckets/{name}/trash", "move a bucket to the trash")
             .fails(&[NotFound, InUse, Retained]).for_tenant(Selector::Query).removes_bucket();
 
     /// List the buckets in the trash.
-    ListTrash query(TenantFilter) -> List<TrashedBucket> = get("/v1/trash").fails(&[NotFound]).for_tenant(Selector::Query);
+    ListTrash query(TenantFilter) -> List<TrashedBucket>, outage: Partial
+        = get("/v1/trash").fails(&[NotFound]).for_tenant(Selector::Query);
 
     /// Restore a bucket from the trash as a private bucket. Its remaining keys work again.
-    RestoreBucket path(id: TRASHED_BUCKET) query(TrashOwner) body(RestoreBucket) -> Bucket
+    RestoreBucket path(id: TRASHED_BUCKET) query(TrashOwner) body(RestoreBucket) -> Bucket, outage: Bucket
         = post("/v1/trash/{id}/restore", "restore a bucket from the trash")
             .fails(&[NotFound, Exists, InUse, TooManyBuckets]).for_tenant(Selector::Query);
 
     /// End a bucket's time in the trash. It cannot be restored afterwards, and its contents are deleted in the background.
-    PurgeTrashedBucket path(id: TRASHED_BUCKET) body(Empty) -> Empty
-        = post("/v1/trash/{id}/purge", "purge a bucket from the trash").fails(&[NotFound]);
+    PurgeTrashedBucket path(id: TRASHED_BUCKET) body(Empty) -> Empty, outage: Bucket
+        = post("/v1/trash/{id}/purge", "purge a bucket from the trash").fails(&[NotFound, Retained]);
 
     /// Count the versions of a bucket that Object Lock protects. The items of all pages add up to the whole bucket.
-    ListLocks path(name: BUCKET) query(BucketFilter) -> List<Locks>
+    ListLocks path(name: BUCKET) query(BucketFilter) -> List<Locks>, outage: Bucket
         = get("/v1/buckets/{name}/locks").fails(&[NotFound]).for_tenant(Selector::Query);
 }
 
@@ -236,7 +238,8 @@ pub struct Bucket {
     /// and its CORS origins that can never match. Gaps in its server access logs are here too. Only `getBucket` reports them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
-    /// Set if the usage is unknown because the bucket's catalog database is unavailable.
+    /// Set if the bucket's catalog database is unavailable. Its usage, versioning and other settings are then unknown, and their
+    /// fields have default values.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
 }
@@ -249,11 +252,14 @@ pub struct TrashedBucket {
     pub id: String,
     /// The bucket's former name.
     pub name: String,
-    /// The tenant's name.
+    /// The tenant's name. Empty if the tenant does not exist.
     pub tenant: String,
-    /// The deletion time, ISO 8601.
+    /// Whether nobody has deleted the bucket, but it has lost its name in the restore of a sharded catalog.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub nameless: bool,
+    /// The deletion time, ISO 8601. For a nameless bucket, its creation time.
     pub deleted: String,
-    /// When its contents are deleted, ISO 8601.
+    /// When its contents are deleted, ISO 8601. Empty for a nameless bucket, which never expires.
     #[serde(default)]
     pub expires: String,
     /// Until when its tenant's administrators can restore it, ISO 8601. Absent if a store administrator has deleted it.
@@ -302,7 +308,7 @@ pub struct Usage {
     pub delete_markers: u64,
     /// The number of incomplete multipart uploads.
     pub uploads: u64,
-    /// The size of their parts in bytes.
+    /// The size of their parts in bytes. It includes the parts of aborted uploads until the job `parts` has released them.
     pub part_bytes: u64,
     /// The sum of all sizes above. The quota applies to this value.
     pub total_bytes: u64,

@@ -5,52 +5,53 @@ use serde::{Deserialize, Serialize};
 
 crate::endpoint::endpoints! {
     /// List the buckets' queues of notifications and replication, with their lag. A tenant's are on one page.
-    ListQueues query(TenantFilter) -> List<Queue> = get("/v1/queues").fails(&[NotFound]).for_tenant(Selector::Query);
+    ListQueues query(TenantFilter) -> List<Queue>, outage: Partial
+        = get("/v1/queues").fails(&[NotFound]).for_tenant(Selector::Query);
 
     /// Request a comparison of a bucket with its replica, which sends what is missing.
-    CompareReplica path(name: BUCKET) query(InTenant) -> Empty
+    CompareReplica path(name: BUCKET) query(InTenant) -> Empty, outage: Bucket
         = post("/v1/buckets/{name}/replication/compare", "compare a bucket with its replica").fails(&[NotFound]);
 
     /// Retry the failed versions and delete markers of one key.
-    RetryReplication path(name: BUCKET) query(InTenant) body(RetryReplication) -> Empty
+    RetryReplication path(name: BUCKET) query(InTenant) body(RetryReplication) -> Empty, outage: Bucket
         = post("/v1/buckets/{name}/replication/retry", "retry the replication of a key").fails(&[NotFound]);
 
     /// Compare one page of a bucket's versions with its replica. It changes no object, and the last page records the result.
-    VerifyReplica path(name: BUCKET) query(InTenant) body(VerifyReplica) -> VerifiedPage
+    VerifyReplica path(name: BUCKET) query(InTenant) body(VerifyReplica) -> VerifiedPage, outage: Bucket
         = get_by_post("/v1/buckets/{name}/replication/verify").fails(&[NotFound, InUse]);
 
     /// Preview or apply one step of giving existing replicas the locks that they lack.
-    LockReplicas path(name: BUCKET) query(InTenant) body(LockReplicas) -> LockedPage
+    LockReplicas path(name: BUCKET) query(InTenant) body(LockReplicas) -> LockedPage, outage: Bucket
         = post("/v1/buckets/{name}/replication/lock", "lock the replicas of a bucket").fails(&[NotFound, InUse]).concurrent();
 
     /// Replicate the versions that the bucket has so far received as replicas.
-    SendReceived path(name: BUCKET) query(InTenant) -> Empty
+    SendReceived path(name: BUCKET) query(InTenant) -> Empty, outage: Bucket
         = post("/v1/buckets/{name}/replication/send-received", "replicate received versions").fails(&[NotFound, InUse]);
 
     /// Set how often a bucket's replica is verified.
-    ScheduleVerification path(name: BUCKET) query(InTenant) body(ScheduleVerification) -> Empty
+    ScheduleVerification path(name: BUCKET) query(InTenant) body(ScheduleVerification) -> Empty, outage: Bucket
         = post("/v1/buckets/{name}/replication/schedule", "schedule the verification of a replica").fails(&[NotFound, InUse]);
 
     /// List a bucket's events and delete markers that are set aside. A page can be empty.
-    ListRejectedChanges path(name: BUCKET) query(BucketFilter) -> List<RejectedChange>
+    ListRejectedChanges path(name: BUCKET) query(BucketFilter) -> List<RejectedChange>, outage: Bucket
         = get("/v1/buckets/{name}/rejected").fails(&[NotFound]);
 
     /// Send the events that are set aside again.
-    RetryEvents path(name: BUCKET) query(InTenant) body(EventSelection) -> ResolvedEvents
+    RetryEvents path(name: BUCKET) query(InTenant) body(EventSelection) -> ResolvedEvents, outage: Bucket
         = post("/v1/buckets/{name}/events/retry", "retry rejected events").fails(&[NotFound])
             .locking(&[crate::Lock::Bulk]);
 
     /// Drop the rejected event of a key, and send its later ones. Without a key, drop all events that are set aside.
-    DiscardEvents path(name: BUCKET) query(InTenant) body(EventSelection) -> ResolvedEvents
+    DiscardEvents path(name: BUCKET) query(InTenant) body(EventSelection) -> ResolvedEvents, outage: Bucket
         = post("/v1/buckets/{name}/events/discard", "discard rejected events").fails(&[NotFound])
             .locking(&[crate::Lock::Bulk]);
 
     /// List the versions that could not be replicated. A page can be empty.
-    ListReplicationFailures path(name: BUCKET) query(BucketFilter) -> List<ReplicationFailure>
+    ListReplicationFailures path(name: BUCKET) query(BucketFilter) -> List<ReplicationFailure>, outage: Bucket
         = get("/v1/buckets/{name}/replication/failures").fails(&[NotFound]);
 
     /// Preview or apply one step of returning a bucket to an earlier time.
-    RewindBucket path(name: BUCKET) query(InTenant) body(RewindBucket) -> Rewind
+    RewindBucket path(name: BUCKET) query(InTenant) body(RewindBucket) -> Rewind, outage: Bucket
         = post("/v1/buckets/{name}/rewind", "rewind a bucket").fails(&[NotFound, InUse]).for_tenant(Selector::Query)
             .locking(&[crate::Lock::Bulk]);
 }

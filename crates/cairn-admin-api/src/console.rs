@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 crate::endpoint::endpoints! {
     // The link's session has the authority of the token that requested it.
     /// Create a one-time link that signs a browser in to the console as an administrator.
-    CreateConsoleLink body(Empty) -> ConsoleLink
+    CreateConsoleLink body(Empty) -> ConsoleLink, outage: Unaffected
         = post("/v1/console-links", "create a console link").fails(&[NotFound]).for_tenant(Selector::None);
 }
 

@@ -7,7 +7,7 @@ use crate::Amount;
 
 crate::endpoint::endpoints! {
     /// Move all chunks off a SeaweedFS volume server, or cancel that.
-    DrainServer path(name: ZONE) body(DrainServer) -> DrainedServer
+    DrainServer path(name: ZONE) body(DrainServer) -> DrainedServer, outage: Refused
         = post("/v1/zones/{name}/drain", "drain a volume server").fails(&[NotFound, InUse])
             .locking(&[crate::Lock::Zones]);
 }

@@ -7,52 +7,53 @@ use crate::Secret;
 
 crate::endpoint::endpoints! {
     /// Get the store's encryption setting and its master keys.
-    GetEncryption -> EncryptionStatus = get("/v1/encryption");
+    GetEncryption -> EncryptionStatus, outage: Unaffected = get("/v1/encryption");
 
     /// Set whether every new object is encrypted.
-    SetEncryption body(SetEncryption) -> EncryptionStatus
+    SetEncryption body(SetEncryption) -> EncryptionStatus, outage: Unaffected
         = post("/v1/encryption", "change the store's encryption").fails(&[InUse])
             .locking(&[crate::Lock::MasterKeys]);
 
     /// Switch to a new master key and rewrap all keys. Repeat it after a failure.
-    RotateMasterKey body(Empty) -> EncryptionStatus
+    RotateMasterKey body(Empty) -> EncryptionStatus, outage: Refused
         = post("/v1/encryption/rotate-master-key", "rotate the master key").fails(&[InUse])
             .locking(&[crate::Lock::MasterKeys]);
 
     /// Have Vault wrap the master keys in the gateway's memory again. Admin socket only.
-    RewrapMasterKeys body(RewrapMasterKeys) -> ExportedMasterKeys
+    RewrapMasterKeys body(RewrapMasterKeys) -> ExportedMasterKeys, outage: Unaffected
         = post("/v1/encryption/rewrap-master-keys", "wrap the master keys again").socket_only()
             .locking(&[crate::Lock::MasterKeys]);
 
     /// Record that the current master key is backed up.
-    ConfirmMasterKeyBackup body(Empty) -> EncryptionStatus
+    ConfirmMasterKeyBackup body(Empty) -> EncryptionStatus, outage: Unaffected
         = post("/v1/encryption/confirm-backup", "confirm a backup of the master key").fails(&[InUse])
             .locking(&[crate::Lock::MasterKeys]);
 
     /// Destroy an unused master key of an embedded store.
-    DestroyMasterKey path(id: MASTER_KEY) -> EncryptionStatus
+    DestroyMasterKey path(id: MASTER_KEY) -> EncryptionStatus, outage: Unaffected
         = delete("/v1/master-keys/{id}", "destroy a master key").fails(&[NotFound, InUse])
             .locking(&[crate::Lock::MasterKeys]);
 
     /// List a tenant's KMS keys.
-    ListKmsKeys query(BucketFilter) -> List<KmsKey> = get("/v1/kms-keys").fails(&[NotFound]);
+    ListKmsKeys query(BucketFilter) -> List<KmsKey>, outage: Unaffected = get("/v1/kms-keys").fails(&[NotFound]);
 
     /// Create a named key for SSE-KMS.
-    CreateKmsKey body(NewKmsKey) -> KmsKey = post("/v1/kms-keys", "create a KMS key").fails(&[NotFound, Exists, InUse])
+    CreateKmsKey body(NewKmsKey) -> KmsKey, outage: Unaffected
+        = post("/v1/kms-keys", "create a KMS key").fails(&[NotFound, Exists, InUse])
             .locking(&[crate::Lock::MasterKeys]);
 
     /// Add a version for new objects. Earlier versions still decrypt.
-    RotateKmsKey path(name: KMS_KEY) query(InTenant) body(Empty) -> KmsKey
+    RotateKmsKey path(name: KMS_KEY) query(InTenant) body(Empty) -> KmsKey, outage: Unaffected
         = post("/v1/kms-keys/{name}/rotate", "rotate a KMS key").fails(&[NotFound])
             .locking(&[crate::Lock::MasterKeys]);
 
     /// Refuse all reads and writes with this key within a second.
-    DisableKmsKey path(name: KMS_KEY) query(InTenant) body(Empty) -> KmsKey
+    DisableKmsKey path(name: KMS_KEY) query(InTenant) body(Empty) -> KmsKey, outage: Unaffected
         = post("/v1/kms-keys/{name}/disable", "disable a KMS key").fails(&[NotFound])
             .concurrent();
 
     /// Allow a disabled key again.
-    EnableKmsKey path(name: KMS_KEY) query(InTenant) body(Empty) -> KmsKey
+    EnableKmsKey path(name: KMS_KEY) query(InTenant) body(Empty) -> KmsKey, outage: Unaffected
         = post("/v1/kms-keys/{name}/enable", "enable a KMS key").fails(&[NotFound]);
 }
 

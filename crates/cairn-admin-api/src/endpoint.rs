@@ -75,6 +75,23 @@ pub enum Selector {
     None,
 }
 
+/// What an endpoint does while an additional catalog database is unavailable (ADR 16).
+///
+/// The router enforces `Bucket` and `Refused`. `tests/sharded/test_declarations.py` checks every declaration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Outage {
+    /// It uses no additional database.
+    Unaffected,
+    /// It fails with `Unavailable` only if that database holds the request's bucket. The request names that bucket in its path,
+    /// as the input `bucket` or `name`, or by the ID of its import or its ID in the trash.
+    Bucket,
+    /// It responds with what the other databases know, and marks the rest as unknown.
+    Partial,
+    /// It fails with `Unavailable` before it changes anything. A request with the field `cancel` is exempt.
+    Refused,
+}
+
 /// The declaration of an endpoint, apart from its types.
 #[derive(Debug, Clone, Copy)]
 #[allow(clippy::struct_excessive_bools, reason = "independent properties of an endpoint")]
@@ -95,6 +112,8 @@ pub struct Operation {
     pub failures: &'static [FailureCode],
     /// Who may call it.
     pub needs: Needs,
+    /// What it does while an additional catalog database is unavailable.
+    pub outage: Outage,
     /// Whether the endpoint takes a body.
     pub has_body: bool,
     /// The size limit of that body.
@@ -135,6 +154,7 @@ pub(crate) const fn get(path: &'static str) -> Operation {
         action: None,
         failures: &[],
         needs: Needs::Store,
+        outage: Outage::Refused,
         has_body: false,
         body_bytes_max: BODY_BYTES_MAX,
         is_socket_only: false,
@@ -271,13 +291,13 @@ macro_rules! last {
     ($first:tt $last:tt) => { $crate::endpoint::last!($last) };
 }
 
-/// Declares the endpoints of a module: `Name path(name: DESCRIPTION) query(Type) body(Type) -> Response = operation;`. The doc
-/// comment is the summary in the OpenAPI document.
+/// Declares the endpoints of a module: `Name path(name: DESCRIPTION) query(Type) body(Type) -> Response, outage: Kind =
+/// operation;`. The doc comment is the summary in the OpenAPI document, and `Kind` is an [`Outage`].
 macro_rules! endpoints {
     ($(
         $(#[doc = $summary:literal])+
         $name:ident $(path($($parameter:ident: $description:ident),+))? $(query($query:ident))? $(body($body:ident))?
-            -> $response:ty = $operation:expr;
+            -> $response:ty, outage: $outage:ident = $operation:expr;
     )+) => {
         #[allow(clippy::wildcard_imports, unused_imports, unused_variables, reason = "each entry uses only some parts")]
         pub(crate) mod endpoints {
@@ -298,6 +318,7 @@ macro_rules! endpoints {
                         summary: concat!($($summary),+).trim_ascii(),
                         path_descriptions: &[$($($description),+)?],
                         has_body: last!({ false } $({ last!($body { true }) })?),
+                        outage: Outage::$outage,
                         ..$operation
                     };
                     type Query = last!({ NoParameters } $({ $crate::$query })?);

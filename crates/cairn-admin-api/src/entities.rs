@@ -9,39 +9,40 @@ use crate::{Access, Key};
 
 crate::endpoint::endpoints! {
     /// List a tenant's users, groups or managed policies, ordered by name, without the texts of policies.
-    ListEntities path(kind: ENTITY_KIND) query(BucketFilter) -> List<Entity>
+    ListEntities path(kind: ENTITY_KIND) query(BucketFilter) -> List<Entity>, outage: Unaffected
         = get("/v1/iam/{kind}").fails(&[NotFound]).for_tenant(Selector::Query);
 
     /// Create a user, a group or a managed policy.
-    CreateEntity path(kind: ENTITY_KIND) query(InTenant) body(EntityChange) -> Entity
+    CreateEntity path(kind: ENTITY_KIND) query(InTenant) body(EntityChange) -> Entity, outage: Unaffected
         = post("/v1/iam/{kind}", "create a user, a group or a policy").fails(&[NotFound, Exists, InUse])
             .for_tenant(Selector::Query).body_up_to(DOCUMENT_BODY_BYTES_MAX);
 
     /// Show a user, a group or a managed policy, with its policy texts and what refers to it.
-    GetEntity path(kind: ENTITY_KIND, entity: ENTITY) query(InTenant) -> Entity
+    GetEntity path(kind: ENTITY_KIND, entity: ENTITY) query(InTenant) -> Entity, outage: Unaffected
         = get("/v1/iam/{kind}/{entity}").fails(&[NotFound]).for_tenant(Selector::Query);
 
     /// Change a user, a group or a managed policy in one commit. It takes effect within a second.
-    ChangeEntity path(kind: ENTITY_KIND, entity: ENTITY) query(InTenant) body(EntityChange) -> Entity
+    ChangeEntity path(kind: ENTITY_KIND, entity: ENTITY) query(InTenant) body(EntityChange) -> Entity, outage: Unaffected
         = post("/v1/iam/{kind}/{entity}", "change a user, a group or a policy").fails(&[NotFound, Exists, InUse])
             .for_tenant(Selector::Query).body_up_to(DOCUMENT_BODY_BYTES_MAX)
             .conditional_on("getEntity");
 
     /// Validate a change of a user, a group or a managed policy, without making it.
-    CheckEntityChange path(kind: ENTITY_KIND, entity: ENTITY) query(InTenant) body(EntityChange) -> Empty
+    CheckEntityChange path(kind: ENTITY_KIND, entity: ENTITY) query(InTenant) body(EntityChange) -> Empty, outage: Unaffected
         = get_by_post("/v1/iam/{kind}/{entity}/check").fails(&[NotFound, InUse])
             .for_tenant(Selector::Query).body_up_to(DOCUMENT_BODY_BYTES_MAX);
 
     /// Delete a user without keys, a group without users, or a policy that is not attached.
-    DeleteEntity path(kind: ENTITY_KIND, entity: ENTITY) query(EntityRemoval) -> Empty
+    DeleteEntity path(kind: ENTITY_KIND, entity: ENTITY) query(EntityRemoval) -> Empty, outage: Unaffected
         = delete("/v1/iam/{kind}/{entity}", "delete a user, a group or a policy").fails(&[NotFound, InUse])
             .for_tenant(Selector::Query);
 
     /// List the people who have used single sign-on. Without a tenant, the list includes the store's administrators.
-    ListPeople query(TenantFilter) -> List<Person> = get("/v1/people").fails(&[NotFound, InUse]).for_tenant(Selector::Query);
+    ListPeople query(TenantFilter) -> List<Person>, outage: Unaffected
+        = get("/v1/people").fails(&[NotFound, InUse]).for_tenant(Selector::Query);
 
     /// End a person's sessions and revoke their own keys, in one tenant or, without one, everywhere.
-    RemovePerson path(person_id: PERSON) query(PersonScope) -> RemovedPerson
+    RemovePerson path(person_id: PERSON) query(PersonScope) -> RemovedPerson, outage: Unaffected
         = delete("/v1/people/{personId}", "remove a person").fails(&[NotFound, InUse]).for_tenant(Selector::Query);
 }
 

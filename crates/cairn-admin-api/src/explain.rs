@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 
 crate::endpoint::endpoints! {
     /// Evaluate an S3 request without performing it, and report what decides it.
-    ExplainAccess query(AccessQuery) -> AccessExplanation = get("/v1/access").fails(&[NotFound]).for_tenant(Selector::Query);
+    ExplainAccess query(AccessQuery) -> AccessExplanation, outage: Bucket
+        = get("/v1/access").fails(&[NotFound]).for_tenant(Selector::Query);
 }
 
 /// Whether a request would be allowed, and why.

@@ -7,7 +7,7 @@ use crate::Limit;
 
 crate::endpoint::endpoints! {
     /// List who deleted keys of a bucket or changed its settings, newest first. The bucket need not exist any more.
-    ListBucketHistory path(name: BUCKET) query(HistoryFilter) -> BucketHistory
+    ListBucketHistory path(name: BUCKET) query(HistoryFilter) -> BucketHistory, outage: Unaffected
         = get("/v1/buckets/{name}/history").fails(&[NotFound]).for_tenant(Selector::Query);
 }
 

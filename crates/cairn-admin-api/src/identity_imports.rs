@@ -9,7 +9,7 @@ use crate::Secret;
 
 crate::endpoint::endpoints! {
     /// Import the users, groups, policies and keys of MinIO or SeaweedFS. Without `sync`, nothing that exists is changed.
-    ImportIdentities body(NewIdentityImport) -> IdentityImport
+    ImportIdentities body(NewIdentityImport) -> IdentityImport, outage: Unaffected
         = post("/v1/identity-imports", "import users").fails(&[NotFound, InUse]).body_up_to(NewIdentityImport::BYTES_MAX);
 }
 

@@ -5,47 +5,49 @@ use serde::{Deserialize, Serialize};
 
 crate::endpoint::endpoints! {
     /// Preview the import of one page of a remote's bucket.
-    PlanImport path(name: REMOTE) query(PlanPage) -> ImportPlan = get("/v1/remotes/{name}/plan").fails(&[NotFound]);
+    PlanImport path(name: REMOTE) query(PlanPage) -> ImportPlan, outage: Bucket
+        = get("/v1/remotes/{name}/plan").fails(&[NotFound]);
 
     /// List the imports.
-    ListImports query(Page) -> List<Import> = get("/v1/imports");
+    ListImports query(Page) -> List<Import>, outage: Partial = get("/v1/imports");
 
     /// Create a bucket and copy a remote's bucket into it.
-    StartImport body(NewImport) -> Import = post("/v1/imports", "start an import").fails(&[NotFound, InUse]);
+    StartImport body(NewImport) -> Import, outage: Bucket = post("/v1/imports", "start an import").fails(&[NotFound, InUse]);
 
     /// List the keys that an import reports.
-    ListImportedKeys path(id: IMPORT) query(Page) -> List<ImportedKey> = get("/v1/imports/{id}/keys").fails(&[NotFound]);
+    ListImportedKeys path(id: IMPORT) query(Page) -> List<ImportedKey>, outage: Bucket
+        = get("/v1/imports/{id}/keys").fails(&[NotFound]);
 
     /// Request another pass. After the switch, it compares.
-    RequestImportPass path(id: IMPORT) -> Import
+    RequestImportPass path(id: IMPORT) -> Import, outage: Bucket
         = post("/v1/imports/{id}/pass", "request a pass of an import").fails(&[NotFound, InUse]).concurrent();
 
     /// Hand the bucket to its clients. Stop all writes to the source first.
-    SwitchImport path(id: IMPORT) -> Import
+    SwitchImport path(id: IMPORT) -> Import, outage: Bucket
         = post("/v1/imports/{id}/switch", "switch an import").fails(&[NotFound, InUse]).concurrent();
 
     /// Switch an import. If its source is lost, end it and hand over the copy as it is. `notes` then says what that lacks.
-    ForceImportSwitch path(id: IMPORT) -> Import
+    ForceImportSwitch path(id: IMPORT) -> Import, outage: Bucket
         = post("/v1/imports/{id}/force-switch", "force the switch of an import").fails(&[NotFound, InUse]).concurrent();
 
     /// Let an import continue although its source is another server, or is much emptier.
-    ConfirmImportSource path(id: IMPORT) -> Import
+    ConfirmImportSource path(id: IMPORT) -> Import, outage: Bucket
         = post("/v1/imports/{id}/confirm", "confirm the source of an import").fails(&[NotFound, InUse]);
 
     /// Accept what an import reports, so that its verdict no longer depends on it.
-    AcceptImportFinding path(id: IMPORT) body(AcceptFinding) -> Import
+    AcceptImportFinding path(id: IMPORT) body(AcceptFinding) -> Import, outage: Bucket
         = post("/v1/imports/{id}/accept", "accept a finding of an import").fails(&[NotFound, InUse]);
 
     /// Accept that a bucket of a remote is not imported.
-    AcceptLeftOutBucket path(name: REMOTE) body(LeftOutBucket) -> RemoteBuckets
+    AcceptLeftOutBucket path(name: REMOTE) body(LeftOutBucket) -> RemoteBuckets, outage: Refused
         = post("/v1/remotes/{name}/left-out", "leave a bucket out of an import").fails(&[NotFound]);
 
     /// End an import. Before the switch, this moves its bucket to the trash or deletes it.
-    CancelImport path(id: IMPORT) body(CancelImport) -> Import
+    CancelImport path(id: IMPORT) body(CancelImport) -> Import, outage: Bucket
         = post("/v1/imports/{id}/cancel", "cancel an import").fails(&[NotFound, InUse]);
 
     /// List the buckets of a remote, and those that no import covers.
-    GetRemoteBuckets path(name: REMOTE) -> RemoteBuckets = get("/v1/remotes/{name}/buckets").fails(&[NotFound]);
+    GetRemoteBuckets path(name: REMOTE) -> RemoteBuckets, outage: Refused = get("/v1/remotes/{name}/buckets").fails(&[NotFound]);
 }
 
 /// The buckets of a remote.

@@ -8,16 +8,17 @@ use serde::{Deserialize, Serialize};
 
 crate::endpoint::endpoints! {
     /// List the background jobs. The list has one page.
-    GetJobs -> List<Job> = get("/v1/jobs");
+    GetJobs -> List<Job>, outage: Partial = get("/v1/jobs");
 
     /// Pause a background job on all gateways until it is resumed.
-    PauseJob path(name: JOB) -> JobChange = post("/v1/jobs/{name}/pause", "pause a job").fails(&[NotFound]);
+    PauseJob path(name: JOB) -> JobChange, outage: Unaffected = post("/v1/jobs/{name}/pause", "pause a job").fails(&[NotFound]);
 
     /// Resume a background job.
-    ResumeJob path(name: JOB) -> JobChange = post("/v1/jobs/{name}/resume", "resume a job").fails(&[NotFound]);
+    ResumeJob path(name: JOB) -> JobChange, outage: Unaffected
+        = post("/v1/jobs/{name}/resume", "resume a job").fails(&[NotFound]);
 
     /// Set a background job's rate on all gateways, or return it to their options.
-    SetJobRate path(name: JOB) body(NewJobRate) -> JobRateChange
+    SetJobRate path(name: JOB) body(NewJobRate) -> JobRateChange, outage: Unaffected
         = post("/v1/jobs/{name}/rate", "set a job's rate").fails(&[NotFound]);
 }
 
@@ -57,6 +58,9 @@ pub struct Job {
     /// Its rate limit, if administrators can set one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rate: Option<JobRate>,
+    /// Set if its catalog database is unavailable. The other fields then describe only the gateway that responded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
 }
 
 /// What a job is doing.

@@ -9,41 +9,42 @@ use crate::Secret;
 
 crate::endpoint::endpoints! {
     /// List access keys, ordered by ID, without their secrets.
-    ListKeys query(KeyFilter) -> List<Key> = get("/v1/keys").fails(&[NotFound]).for_member(Selector::Query);
+    ListKeys query(KeyFilter) -> List<Key>, outage: Unaffected = get("/v1/keys").fails(&[NotFound]).for_member(Selector::Query);
 
     /// List the root keys that still work although this gateway is configured with another.
-    GetRootKeys -> RootKeys = get("/v1/root-keys");
+    GetRootKeys -> RootKeys, outage: Unaffected = get("/v1/root-keys");
 
     /// Create or import an access key. A generated secret is returned only in this response.
-    CreateKey body(NewKey) -> CreatedKey
+    CreateKey body(NewKey) -> CreatedKey, outage: Unaffected
         = post("/v1/keys", "create a key").fails(&[NotFound, Exists, InUse]).for_member(Selector::Body);
 
     /// Make an access key expire after a grace period, so that its users can switch keys.
-    ExpireKey path(access_key_id: ACCESS_KEY) query(KeyOwner) body(ExpireKey) -> Key
+    ExpireKey path(access_key_id: ACCESS_KEY) query(KeyOwner) body(ExpireKey) -> Key, outage: Unaffected
         = post("/v1/keys/{accessKeyId}/expiry", "set a key's expiry").fails(&[NotFound]).for_member(Selector::Query);
 
     /// Replace an access key's grants with narrower ones. It takes effect within a second.
-    NarrowKey path(access_key_id: ACCESS_KEY) query(KeyOwner) body(NarrowKey) -> Key
+    NarrowKey path(access_key_id: ACCESS_KEY) query(KeyOwner) body(NarrowKey) -> Key, outage: Unaffected
         = post("/v1/keys/{accessKeyId}/narrow", "narrow a key").fails(&[NotFound]).for_member(Selector::Query);
 
     /// Disable an access key with its temporary credentials, or enable it again. It takes effect within a second.
-    SetKeyState path(access_key_id: ACCESS_KEY) query(KeyOwner) body(KeyState) -> Key
+    SetKeyState path(access_key_id: ACCESS_KEY) query(KeyOwner) body(KeyState) -> Key, outage: Unaffected
         = post("/v1/keys/{accessKeyId}/state", "enable or disable a key").fails(&[NotFound, InUse]).for_member(Selector::Query)
             .concurrent();
 
     /// Revoke an access key. It stops working within a second.
-    RevokeKey path(access_key_id: ACCESS_KEY) query(KeyOwner) -> Empty
+    RevokeKey path(access_key_id: ACCESS_KEY) query(KeyOwner) -> Empty, outage: Unaffected
         = delete("/v1/keys/{accessKeyId}", "revoke a key").fails(&[NotFound]).for_member(Selector::Query)
             .concurrent();
 
     /// List roles, ordered by ID.
-    ListRoles query(RoleFilter) -> List<Role> = get("/v1/roles").fails(&[NotFound]);
+    ListRoles query(RoleFilter) -> List<Role>, outage: Unaffected = get("/v1/roles").fails(&[NotFound]);
 
     /// Create a role that workloads assume with an OpenID Connect token.
-    CreateRole body(NewRole) -> Role = post("/v1/roles", "create a role").fails(&[NotFound, Exists, InUse]);
+    CreateRole body(NewRole) -> Role, outage: Unaffected = post("/v1/roles", "create a role").fails(&[NotFound, Exists, InUse]);
 
     /// Delete a role. Its temporary credentials stop working within a second.
-    DeleteRole path(name: ROLE) query(InTenant) -> Empty = delete("/v1/roles/{name}", "delete a role").fails(&[NotFound]);
+    DeleteRole path(name: ROLE) query(InTenant) -> Empty, outage: Unaffected
+        = delete("/v1/roles/{name}", "delete a role").fails(&[NotFound]);
 }
 
 /// How the store's root keys differ from a gateway's configuration.

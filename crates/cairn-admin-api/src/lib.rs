@@ -43,6 +43,7 @@ mod storage_classes;
 mod tenants;
 pub mod tokens;
 mod trace;
+mod unreachable;
 mod upgrade;
 mod usage;
 mod warnings;
@@ -54,10 +55,11 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub use self::endpoint::{BODY_BYTES_MAX, Endpoint, Inputs, Lock, Message, Method, Needs, Operation, Selector};
+pub use self::endpoint::{BODY_BYTES_MAX, Endpoint, Inputs, Lock, Message, Method, Needs, Operation, Outage, Selector};
 pub use self::gate::{PromotionGate, PromotionGateState};
 pub use self::parameters::*;
 pub use self::revision::{IF_REVISION_HEADER, REVISION_HEADER, Revision, Setting};
+pub use self::unreachable::UnreachableBucket;
 
 /// Exports the types and the endpoints of each module.
 macro_rules! resources {
@@ -167,6 +169,56 @@ pub struct List<T> {
     /// The `after` value for the next page. Absent on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
+    /// The catalog databases that are unavailable. This page lacks their items, or their share of each item's figures.
+    #[serde(default, rename = "unavailableDatabases", skip_serializing_if = "Vec::is_empty")]
+    pub unavailable_databases: Vec<usize>,
+}
+
+impl<T> List<T> {
+    /// A page that lacks nothing.
+    pub fn new(items: Vec<T>, next: Option<String>) -> Self {
+        Self { items, next, unavailable_databases: Vec::new() }
+    }
+
+    /// Records that the page lacks the items of these catalog databases.
+    #[must_use]
+    pub fn without(mut self, databases: Vec<usize>) -> Self {
+        self.unavailable_databases.extend(databases);
+        self.unavailable_databases.sort_unstable();
+        self.unavailable_databases.dedup();
+        self
+    }
+
+    /// Appends the following page.
+    #[must_use]
+    pub fn followed_by(mut self, page: Self) -> Self {
+        self.items.extend(page.items);
+        self.next = page.next;
+        self.without(page.unavailable_databases)
+    }
+
+    /// The items, for a caller that draws conclusions from the absence of one. It fails if some may be missing.
+    pub fn complete(self) -> Result<Vec<T>, Failure> {
+        match describe_outage(&self.unavailable_databases) {
+            None => Ok(self.items),
+            Some(outage) => Err(Failure::new(
+                FailureCode::Unavailable,
+                format!("the list is incomplete, because {outage}; see `cairn admin catalog status`"),
+            )),
+        }
+    }
+}
+
+/// Names catalog databases: `catalog database 1`, or `catalog databases 1, 2`.
+pub fn name_databases(numbers: &[usize]) -> String {
+    let all: Vec<String> = numbers.iter().map(ToString::to_string).collect();
+    format!("catalog database{} {}", if all.len() == 1 { "" } else { "s" }, all.join(", "))
+}
+
+/// The clause `catalog database 1 is unavailable`. `None` if there is no such database.
+pub fn describe_outage(unavailable: &[usize]) -> Option<String> {
+    let verb = if unavailable.len() == 1 { "is" } else { "are" };
+    (!unavailable.is_empty()).then(|| format!("{} {verb} unavailable", name_databases(unavailable)))
 }
 
 /// A secret access key or a master key. It is never logged.
@@ -176,5 +228,19 @@ pub struct Secret(pub String);
 impl fmt::Debug for Secret {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("Secret(…)")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_remembers_what_any_of_its_pages_lacks() {
+        let first = List::new(vec![1], Some("next".to_owned())).without(vec![2]);
+        let all = first.followed_by(List::new(vec![2], None).without(vec![1, 2]));
+        assert_eq!(serde_json::to_string(&all).unwrap(), r#"{"items":[1,2],"unavailableDatabases":[1,2]}"#);
+        assert!(all.complete().unwrap_err().message.contains("catalog databases 1, 2 are unavailable"));
+        assert_eq!(serde_json::from_str::<List<u8>>(r#"{"items":[1]}"#).unwrap().complete(), Ok(vec![1]));
     }
 }

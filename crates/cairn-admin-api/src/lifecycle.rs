@@ -5,10 +5,10 @@ use serde::{Deserialize, Serialize};
 
 crate::endpoint::endpoints! {
     /// List the progress and lag of the buckets that have an enabled lifecycle rule.
-    ListLifecycle query(Page) -> List<LifecycleStatus> = get("/v1/lifecycle");
+    ListLifecycle query(Page) -> List<LifecycleStatus>, outage: Partial = get("/v1/lifecycle");
 
     /// Count what lifecycle rules would delete now. Nothing is changed.
-    PreviewLifecycle path(name: BUCKET) query(InTenant) body(PreviewLifecycle) -> LifecyclePreview
+    PreviewLifecycle path(name: BUCKET) query(InTenant) body(PreviewLifecycle) -> LifecyclePreview, outage: Bucket
         = get_by_post("/v1/buckets/{name}/lifecycle-preview")
             .fails(&[NotFound]).for_tenant(Selector::Query).body_up_to(DOCUMENT_BODY_BYTES_MAX);
 }

@@ -7,35 +7,38 @@ use serde::{Deserialize, Serialize};
 
 crate::endpoint::endpoints! {
     /// Get the URL and the region that clients of this gateway use.
-    GetS3Endpoint -> S3Endpoint = get("/v1/s3-endpoint");
+    GetS3Endpoint -> S3Endpoint, outage: Unaffected = get("/v1/s3-endpoint");
 
     /// Create a bucket for a manifest. Its applied fields have the entry `unfinished` from the start.
-    DeclareBucket body(NewBucket) -> Bucket
+    DeclareBucket body(NewBucket) -> Bucket, outage: Bucket
         = post("/v1/declared-buckets", "create a bucket").fails(&[TooManyBuckets, NotFound, Exists]);
 
     /// Get what has existed of a bucket that manifests declare, even if the bucket or its tenant was deleted.
-    GetDeclaredBucket path(name: BUCKET) query(InTenant) -> DeclaredBucket = get("/v1/declared-buckets/{name}");
+    GetDeclaredBucket path(name: BUCKET) query(InTenant) -> DeclaredBucket, outage: Unaffected
+        = get("/v1/declared-buckets/{name}");
 
     /// Record that a manifest's tenant, bucket and keys have existed. A starting gateway never creates them again.
-    RecordDeclaredBucket path(name: BUCKET) query(InTenant) body(DeclaredUsers) -> Empty
+    RecordDeclaredBucket path(name: BUCKET) query(InTenant) body(DeclaredUsers) -> Empty, outage: Unaffected
         = post("/v1/declared-buckets/{name}", "record a manifest's bucket");
 
     /// Get the fields that manifests have applied to a bucket.
-    GetAppliedFields path(name: BUCKET) query(InTenant) -> AppliedFields
+    GetAppliedFields path(name: BUCKET) query(InTenant) -> AppliedFields, outage: Bucket
         = get("/v1/buckets/{name}/applied-fields").fails(&[NotFound]);
 
     /// Record that a manifest has applied a field to a bucket, or remove that record. No setting changes.
-    SetAppliedField path(name: BUCKET) query(InTenant) body(AppliedField) -> Empty
+    SetAppliedField path(name: BUCKET) query(InTenant) body(AppliedField) -> Empty, outage: Bucket
         = post("/v1/buckets/{name}/applied-fields", "record a manifest's field").fails(&[NotFound]);
 
     /// Get the grants of a bucket's ACL to others than its owner. They take effect only while ACLs are enabled.
-    GetBucketAcl path(name: BUCKET) query(InTenant) -> BucketAcl = get("/v1/buckets/{name}/acl").fails(&[NotFound]);
+    GetBucketAcl path(name: BUCKET) query(InTenant) -> BucketAcl, outage: Bucket
+        = get("/v1/buckets/{name}/acl").fails(&[NotFound]);
 
     /// Compare a manifest's access key with the store, without changing anything.
-    CheckDeclaredKey body(Credentials) -> DeclaredKey = get_by_post("/v1/declared-keys/check");
+    CheckDeclaredKey body(Credentials) -> DeclaredKey, outage: Unaffected = get_by_post("/v1/declared-keys/check");
 
     /// Import a manifest's access key, unless the store has it. It fails with `InUse` if the key was declared and then deleted.
-    DeclareKey body(NewKey) -> Empty = post("/v1/declared-keys", "declare a key").fails(&[NotFound, Exists, InUse]);
+    DeclareKey body(NewKey) -> Empty, outage: Unaffected
+        = post("/v1/declared-keys", "declare a key").fails(&[NotFound, Exists, InUse]);
 }
 
 /// The entry in [`AppliedFields`] of a bucket that does not have all settings of its manifest yet.

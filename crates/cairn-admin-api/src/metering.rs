@@ -8,41 +8,42 @@ use serde::{Deserialize, Serialize};
 
 crate::endpoint::endpoints! {
     /// Get a tenant's rate limits, its quota and its size.
-    GetTenantLimits path(name: TENANT) -> TenantLimits
+    GetTenantLimits path(name: TENANT) -> TenantLimits, outage: Partial
         = get("/v1/tenants/{name}/limits").fails(&[NotFound]).for_tenant(Selector::Path);
 
     /// Replace a tenant's rate limits.
-    SetTenantLimits path(name: TENANT) body(RateLimit) -> TenantLimits
+    SetTenantLimits path(name: TENANT) body(RateLimit) -> TenantLimits, outage: Partial
         = post("/v1/tenants/{name}/limits", "set a tenant's rate limits").fails(&[NotFound, InUse])
             .conditional_on("getTenantLimits");
 
     /// Limit the size of a tenant's buckets. Existing data is kept.
-    SetTenantSizeQuota path(name: TENANT) body(SizeQuota) -> TenantLimits
+    SetTenantSizeQuota path(name: TENANT) body(SizeQuota) -> TenantLimits, outage: Partial
         = post("/v1/tenants/{name}/size-quota", "set a tenant's size quota").fails(&[NotFound, InUse]);
 
     /// Suspend or resume a tenant. Its data is kept and metered.
-    SetTenantState path(name: TENANT) body(NewTenantState) -> TenantLimits
+    SetTenantState path(name: TENANT) body(NewTenantState) -> TenantLimits, outage: Partial
         = post("/v1/tenants/{name}/state", "suspend or resume a tenant").fails(&[NotFound, InUse]);
 
     /// Limit the retention that a tenant may set with Object Lock. Existing locks are kept.
-    SetTenantRetention path(name: TENANT) body(RetentionLimit) -> TenantLimits
+    SetTenantRetention path(name: TENANT) body(RetentionLimit) -> TenantLimits, outage: Partial
         = post("/v1/tenants/{name}/max-retention", "set a tenant's longest retention").fails(&[NotFound, InUse]);
 
     /// Suspend a tenant, and delete it with everything that it has after a grace period. Resuming it undoes this until then.
-    TerminateTenant path(name: TENANT) body(NewTermination) -> TenantLimits
+    TerminateTenant path(name: TENANT) body(NewTermination) -> TenantLimits, outage: Partial
         = post("/v1/tenants/{name}/terminate", "terminate a tenant").fails(&[NotFound, InUse]);
 
     /// Get a bucket's own rate limits. Those of its tenant apply too.
-    GetBucketLimits path(name: BUCKET) query(InTenant) -> RateLimit
+    GetBucketLimits path(name: BUCKET) query(InTenant) -> RateLimit, outage: Bucket
         = get("/v1/buckets/{name}/limits").fails(&[NotFound]).for_tenant(Selector::Query);
 
     /// Replace a bucket's own rate limits.
-    SetBucketLimits path(name: BUCKET) query(InTenant) body(RateLimit) -> RateLimit
+    SetBucketLimits path(name: BUCKET) query(InTenant) body(RateLimit) -> RateLimit, outage: Bucket
         = post("/v1/buckets/{name}/limits", "set a bucket's rate limits").fails(&[NotFound, InUse])
             .conditional_on("getBucketLimits");
 
     /// Get what each bucket used in a time range. Hours are kept for 35 days, and days for 13 months.
-    GetUsage query(UsageFilter) -> UsageHistory = get("/v1/usage").fails(&[NotFound, InUse]).for_tenant(Selector::Query);
+    GetUsage query(UsageFilter) -> UsageHistory, outage: Unaffected
+        = get("/v1/usage").fails(&[NotFound, InUse]).for_tenant(Selector::Query);
 }
 
 /// A page of the usage history.
@@ -183,6 +184,9 @@ pub struct TenantLimits {
     /// Present if it is to be deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub termination: Option<Termination>,
+    /// Set if the tenant has a bucket in an unavailable catalog database. The sizes then include the last known ones.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unavailable_databases: Vec<usize>,
 }
 
 /// The longest retention that a tenant may set.

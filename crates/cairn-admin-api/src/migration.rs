@@ -5,17 +5,19 @@ use serde::{Deserialize, Serialize};
 
 crate::endpoint::endpoints! {
     /// Start or resume copying this store to another one. Admin socket only.
-    StartMigration body(NewMigration) -> Migration = post("/v1/migration", "start a migration").fails(&[Exists]).socket_only()
+    StartMigration body(NewMigration) -> Migration, outage: Unaffected
+        = post("/v1/migration", "start a migration").fails(&[Exists]).socket_only()
             .locking(&[crate::Lock::MasterKeys, crate::Lock::Directory]);
 
     /// Get the running or most recent migration.
-    GetMigration -> Migration = get("/v1/migration").fails(&[NotFound]);
+    GetMigration -> Migration, outage: Unaffected = get("/v1/migration").fails(&[NotFound]);
 
     /// Stop the migration. The target keeps its data, so the migration can resume.
-    StopMigration -> Migration = delete("/v1/migration", "stop a migration").fails(&[NotFound, InUse]);
+    StopMigration -> Migration, outage: Unaffected = delete("/v1/migration", "stop a migration").fails(&[NotFound, InUse]);
 
     /// Freeze writes, copy the rest and leave this store read-only. Poll `GET /v1/migration`.
-    FinishMigration body(Empty) -> Migration = post("/v1/migration/finish", "finish a migration").fails(&[NotFound, InUse])
+    FinishMigration body(Empty) -> Migration, outage: Unaffected
+        = post("/v1/migration/finish", "finish a migration").fails(&[NotFound, InUse])
             .locking(&[crate::Lock::MasterKeys, crate::Lock::Directory]);
 }
 

@@ -2,5 +2,6 @@
 
 crate::endpoint::endpoints! {
     /// Get this document.
-    GetOpenapi -> serde_json::Map<String, serde_json::Value> = get("/v1/openapi.json").for_tenant(Selector::None);
+    GetOpenapi -> serde_json::Map<String, serde_json::Value>, outage: Unaffected
+        = get("/v1/openapi.json").for_tenant(Selector::None);
 }

@@ -67,7 +67,8 @@ pub struct InTenant {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TrashOwner {
-    /// Restore the bucket only if it belongs to this tenant, and only within the tenant's quotas.
+    /// Restore the bucket only if it belongs to this tenant, and only within the tenant's quotas. A bucket of an
+    /// additional catalog database whose tenant does not exist joins this tenant.
     pub tenant: Option<String>,
 }
 

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 crate::endpoint::endpoints! {
     /// Choose the PostgreSQL primary, and accept the loss of the writes that it lacks. It works while the gateway is starting.
-    PromoteServer body(PromoteServer) -> Promotion
+    PromoteServer body(PromoteServer) -> Promotion, outage: Unaffected
         = post("/v1/catalog/promote", "promote a catalog server").fails(&[NotFound, InUse]).without_store();
 }
 

@@ -5,61 +5,64 @@ use serde::{Deserialize, Serialize};
 
 crate::endpoint::endpoints! {
     /// Get one kind of a bucket's configuration as S3's XML document, or its policy as JSON.
-    GetBucketConfig path(name: BUCKET, kind: CONFIG_KIND) query(InTenant) -> BucketConfigDocument
+    GetBucketConfig path(name: BUCKET, kind: CONFIG_KIND) query(InTenant) -> BucketConfigDocument, outage: Bucket
         = get("/v1/buckets/{name}/config/{kind}").fails(&[NotFound]).for_tenant(Selector::Query);
 
     /// Get one kind of a bucket's configuration as the JSON of the AWS CLI.
-    ExportBucketConfig path(name: BUCKET, kind: CONFIG_KIND) query(InTenant) -> BucketConfigDocument
+    ExportBucketConfig path(name: BUCKET, kind: CONFIG_KIND) query(InTenant) -> BucketConfigDocument, outage: Bucket
         = get("/v1/buckets/{name}/config/{kind}/json").fails(&[NotFound]).for_tenant(Selector::Query);
 
     /// Replace one kind of a bucket's configuration.
-    SetBucketConfig path(name: BUCKET, kind: CONFIG_KIND) query(InTenant) body(SetBucketConfig) -> BucketConfigDocument
+    SetBucketConfig path(name: BUCKET, kind: CONFIG_KIND) query(InTenant) body(SetBucketConfig)
+        -> BucketConfigDocument, outage: Bucket
         = post("/v1/buckets/{name}/config/{kind}", "set a bucket's configuration")
             .fails(&[NotFound, InUse]).body_up_to(DOCUMENT_BODY_BYTES_MAX).for_tenant(Selector::Query)
             .conditional_on("getBucketConfig");
 
     /// Delete one kind of a bucket's configuration, if it has one.
-    DeleteBucketConfig path(name: BUCKET, kind: CONFIG_KIND) query(InTenant) -> BucketConfigDocument
+    DeleteBucketConfig path(name: BUCKET, kind: CONFIG_KIND) query(InTenant) -> BucketConfigDocument, outage: Bucket
         = delete("/v1/buckets/{name}/config/{kind}", "delete a bucket's configuration")
             .fails(&[NotFound]).for_tenant(Selector::Query)
             .conditional_on("getBucketConfig");
 
     /// Get the prefixes under which a bucket's objects are public.
-    GetPublicPrefixes path(name: BUCKET) query(InTenant) -> PublicPrefixes
+    GetPublicPrefixes path(name: BUCKET) query(InTenant) -> PublicPrefixes, outage: Bucket
         = get("/v1/buckets/{name}/public-prefixes").fails(&[NotFound]).for_tenant(Selector::Query);
 
     /// Replace a bucket's public prefixes. A Deny or a block overrides them.
-    SetPublicPrefixes path(name: BUCKET) query(InTenant) body(PublicPrefixes) -> PublicPrefixes
+    SetPublicPrefixes path(name: BUCKET) query(InTenant) body(PublicPrefixes) -> PublicPrefixes, outage: Bucket
         = post("/v1/buckets/{name}/public-prefixes", "set a bucket's public prefixes")
             .fails(&[NotFound, InUse]).for_tenant(Selector::Query)
             .conditional_on("getPublicPrefixes");
 
     /// Delete all of a bucket's public prefixes.
-    DeletePublicPrefixes path(name: BUCKET) query(InTenant) -> PublicPrefixes
+    DeletePublicPrefixes path(name: BUCKET) query(InTenant) -> PublicPrefixes, outage: Bucket
         = delete("/v1/buckets/{name}/public-prefixes", "delete a bucket's public prefixes")
             .fails(&[NotFound]).for_tenant(Selector::Query)
             .conditional_on("getPublicPrefixes");
 
     /// End all anonymous access to a bucket, whatever grants it.
-    MakeBucketPrivate path(name: BUCKET) query(BucketRemoval) body(Empty) -> Bucket
+    MakeBucketPrivate path(name: BUCKET) query(BucketRemoval) body(Empty) -> Bucket, outage: Bucket
         = post("/v1/buckets/{name}/make-private", "make a bucket private").fails(&[NotFound]).for_tenant(Selector::Query);
 
     /// Get the Block Public Access settings of a bucket, a tenant or the service.
-    GetPublicAccessBlock query(BlockLevel) -> PublicAccessBlocks
+    GetPublicAccessBlock query(BlockLevel) -> PublicAccessBlocks, outage: Bucket
         = get("/v1/public-access-block").fails(&[NotFound]).for_tenant(Selector::Query);
 
     /// Set the Block Public Access settings of a bucket, a tenant or the service.
-    SetPublicAccessBlock query(BlockLevel) body(PublicAccessBlock) -> PublicAccessBlocks
+    SetPublicAccessBlock query(BlockLevel) body(PublicAccessBlock) -> PublicAccessBlocks, outage: Bucket
         = post("/v1/public-access-block", "set Block Public Access").fails(&[NotFound, InUse]);
 
     /// List the custom domains, ordered by name.
-    ListDomains query(Page) -> List<Domain> = get("/v1/domains");
+    ListDomains query(Page) -> List<Domain>, outage: Partial = get("/v1/domains");
 
     /// Serve a bucket or its website on a custom domain. This makes nothing public.
-    AddDomain body(NewDomain) -> Domain = post("/v1/domains", "add a custom domain").fails(&[NotFound, Exists, InUse]);
+    AddDomain body(NewDomain) -> Domain, outage: Bucket
+        = post("/v1/domains", "add a custom domain").fails(&[NotFound, Exists, InUse]);
 
     /// Remove a custom domain.
-    RemoveDomain path(domain: DOMAIN) -> Empty = delete("/v1/domains/{domain}", "remove a custom domain").fails(&[NotFound]);
+    RemoveDomain path(domain: DOMAIN) -> Empty, outage: Unaffected
+        = delete("/v1/domains/{domain}", "remove a custom domain").fails(&[NotFound]);
 }
 
 /// The URLs of a bucket. Each ends with a slash, which an object key follows.
@@ -175,4 +178,7 @@ pub struct Domain {
     pub tenant: Option<String>,
     /// Whether the domain serves the bucket's website instead of its S3 API.
     pub website: bool,
+    /// Set if the bucket is unknown because its catalog database is unavailable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
 }

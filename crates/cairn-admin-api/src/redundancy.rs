@@ -7,14 +7,14 @@ use serde::{Deserialize, Serialize};
 
 crate::endpoint::endpoints! {
     /// List the object versions and open uploads that cannot be read. It reads only the catalog.
-    ListLosses query(Page) -> List<LostObject> = get("/v1/losses");
+    ListLosses query(Page) -> List<LostObject>, outage: Partial = get("/v1/losses");
 
     /// Accept the data that is lost now, so that the store can be healthy. No version is deleted.
-    AcceptLosses body(AcceptLosses) -> AcceptedLosses = post("/v1/losses/accept", "accept losses")
+    AcceptLosses body(AcceptLosses) -> AcceptedLosses, outage: Refused = post("/v1/losses/accept", "accept losses")
             .concurrent();
 
     /// Check whether the store could survive the loss of a zone, if all are healthy.
-    GetWeakPoints -> WeakPoints = get("/v1/weak-points");
+    GetWeakPoints -> WeakPoints, outage: Partial = get("/v1/weak-points");
 }
 
 /// The notice of an embedded zone in whose catalog corruption was found. Released clients compare it, so it never changes.

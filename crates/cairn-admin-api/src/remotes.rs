@@ -7,17 +7,18 @@ use crate::{Credentials, Secret};
 
 crate::endpoint::endpoints! {
     /// List the remotes.
-    ListRemotes query(Page) -> List<Remote> = get("/v1/remotes");
+    ListRemotes query(Page) -> List<Remote>, outage: Unaffected = get("/v1/remotes");
 
     /// Define a remote. The gateway first connects to it.
-    AddRemote body(NewRemote) -> AddedRemote = post("/v1/remotes", "add a remote").fails(&[NotFound, Exists, InUse]);
+    AddRemote body(NewRemote) -> AddedRemote, outage: Refused
+        = post("/v1/remotes", "add a remote").fails(&[NotFound, Exists, InUse]);
 
     /// Change the named parts of a remote. The gateway first connects to it, unless only grants or the limit change.
-    ChangeRemote path(name: REMOTE) body(RemoteChange) -> AddedRemote
+    ChangeRemote path(name: REMOTE) body(RemoteChange) -> AddedRemote, outage: Refused
         = post("/v1/remotes/{name}", "change a remote").fails(&[NotFound, InUse]);
 
     /// Remove a remote, and the records of its complete imports.
-    RemoveRemote path(name: REMOTE) -> RemovedRemote
+    RemoveRemote path(name: REMOTE) -> RemovedRemote, outage: Refused
         = delete("/v1/remotes/{name}", "remove a remote").fails(&[NotFound, InUse]);
 }
 

@@ -5,10 +5,10 @@ use serde::{Deserialize, Serialize};
 
 crate::endpoint::endpoints! {
     /// List the storage classes with their layouts and usage. The list has one page.
-    GetStorageClasses -> List<StorageClass> = get("/v1/storage-classes");
+    GetStorageClasses -> List<StorageClass>, outage: Partial = get("/v1/storage-classes");
 
     /// Set the layout of a storage class, and convert its objects.
-    SetStorageClass path(name: STORAGE_CLASS) body(SetStorageClass) -> StorageClassChange
+    SetStorageClass path(name: STORAGE_CLASS) body(SetStorageClass) -> StorageClassChange, outage: Unaffected
         = post("/v1/storage-classes/{name}", "set the layout of a storage class").fails(&[NotFound]);
 }
 

@@ -5,33 +5,38 @@ use serde::{Deserialize, Serialize};
 
 crate::endpoint::endpoints! {
     /// List tenants in creation order, or search them by name.
-    ListTenants query(TenantSearch) -> List<Tenant> = get("/v1/tenants").fails(&[NotFound]).for_tenant(Selector::Query);
+    ListTenants query(TenantSearch) -> List<Tenant>, outage: Partial
+        = get("/v1/tenants").fails(&[NotFound]).for_tenant(Selector::Query);
 
     /// Get a tenant.
-    GetTenant path(name: TENANT) -> Tenant = get("/v1/tenants/{name}").fails(&[NotFound]).for_tenant(Selector::Path);
+    GetTenant path(name: TENANT) -> Tenant, outage: Unaffected
+        = get("/v1/tenants/{name}").fails(&[NotFound]).for_tenant(Selector::Path);
 
     /// Create a tenant.
-    CreateTenant body(NewTenant) -> Tenant = post("/v1/tenants", "create a tenant").fails(&[Exists]);
+    CreateTenant body(NewTenant) -> Tenant, outage: Unaffected = post("/v1/tenants", "create a tenant").fails(&[Exists]);
 
     /// Transfer a tenant and all it owns to another UID, such as a recreated namespace's.
-    AdoptTenant path(name: TENANT) body(AdoptTenant) -> Tenant
+    AdoptTenant path(name: TENANT) body(AdoptTenant) -> Tenant, outage: Unaffected
         = post("/v1/tenants/{name}/adopt", "adopt a tenant").fails(&[NotFound, InUse]);
 
     /// Limit the number of a tenant's buckets. Existing buckets are kept.
-    SetTenantQuota path(name: TENANT) body(TenantQuota) -> Tenant
+    SetTenantQuota path(name: TENANT) body(TenantQuota) -> Tenant, outage: Unaffected
         = post("/v1/tenants/{name}/quota", "set a tenant's quota").fails(&[NotFound]);
 
     /// Delete a tenant that has no buckets, keys or roles, and its accounts.
-    DeleteTenant path(name: TENANT) -> Empty = delete("/v1/tenants/{name}", "delete a tenant").fails(&[NotFound, InUse]);
+    DeleteTenant path(name: TENANT) -> Empty, outage: Refused
+        = delete("/v1/tenants/{name}", "delete a tenant").fails(&[NotFound, InUse]);
 
     /// List accounts, ordered by ID.
-    ListAccounts query(TenantFilter) -> List<Account> = get("/v1/accounts").fails(&[NotFound]);
+    ListAccounts query(TenantFilter) -> List<Account>, outage: Unaffected = get("/v1/accounts").fails(&[NotFound]);
 
     /// Create an account.
-    CreateAccount body(NewAccount) -> Account = post("/v1/accounts", "create an account").fails(&[NotFound, Exists]);
+    CreateAccount body(NewAccount) -> Account, outage: Unaffected
+        = post("/v1/accounts", "create an account").fails(&[NotFound, Exists]);
 
     /// Delete an account that has no buckets and no keys.
-    DeleteAccount path(id: ACCOUNT) -> Empty = delete("/v1/accounts/{id}", "delete an account").fails(&[NotFound, InUse]);
+    DeleteAccount path(id: ACCOUNT) -> Empty, outage: Refused
+        = delete("/v1/accounts/{id}", "delete an account").fails(&[NotFound, InUse]);
 }
 
 /// A request to create a tenant.

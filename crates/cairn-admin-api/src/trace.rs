@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 
 crate::endpoint::endpoints! {
     /// Start or continue a trace, and return the requests that all gateways have finished since the cursor.
-    TraceRequests body(TraceQuery) -> TracePage = get_by_post("/v1/trace").fails(&[NotFound, InUse]).for_tenant(Selector::Body);
+    TraceRequests body(TraceQuery) -> TracePage, outage: Unaffected
+        = get_by_post("/v1/trace").fails(&[NotFound, InUse]).for_tenant(Selector::Body);
 }
 
 /// Which requests to trace. The gateway paces its responses, so send the query again at once, with the last response's cursor.

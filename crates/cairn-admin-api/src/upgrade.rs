@@ -5,10 +5,10 @@ use serde::{Deserialize, Serialize};
 
 crate::endpoint::endpoints! {
     /// Get the store format, and whether the upgrade can still be rolled back.
-    GetUpgrade -> UpgradeStatus = get("/v1/upgrade");
+    GetUpgrade -> UpgradeStatus, outage: Partial = get("/v1/upgrade");
 
     /// Lock out older gateways and switch to the latest format. This cannot be undone.
-    FinalizeUpgrade body(Empty) -> UpgradeStatus = post("/v1/upgrade/finalize", "finalize an upgrade")
+    FinalizeUpgrade body(Empty) -> UpgradeStatus, outage: Refused = post("/v1/upgrade/finalize", "finalize an upgrade")
             .locking(&[crate::Lock::MasterKeys, crate::Lock::Directory]);
 }
 
@@ -26,8 +26,11 @@ pub struct UpgradeStatus {
     pub can_roll_back: bool,
     /// Whether a gateway that does not support the latest format has used the store in the last few seconds.
     pub older_gateways: bool,
-    /// The state of each catalog database.
+    /// The state of each catalog database that is available.
     pub databases: Vec<DatabaseFormat>,
+    /// The others. If there is one, `format` does not cover it, and `finalized` and `canRollBack` are unknown and `false`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unavailable_databases: Vec<usize>,
 }
 
 /// The format of one catalog database.

@@ -7,10 +7,11 @@ use crate::{Quota, Usage};
 
 crate::endpoint::endpoints! {
     /// List the buckets of all tenants with their usage, in no particular order.
-    ListAllBuckets query(TenantFilter) -> List<Bucket> = get("/v1/usage/buckets").fails(&[NotFound]).for_tenant(Selector::Query);
+    ListAllBuckets query(TenantFilter) -> List<Bucket>, outage: Partial
+        = get("/v1/usage/buckets").fails(&[NotFound]).for_tenant(Selector::Query);
 
     /// Sum the usage of all buckets, and find those that are near their quotas.
-    GetUsageSummary -> UsageSummary = get("/v1/usage/summary");
+    GetUsageSummary -> UsageSummary, outage: Partial = get("/v1/usage/summary");
 }
 
 /// A zone or a quota needs attention from this percentage on.
@@ -33,6 +34,9 @@ pub struct UsageSummary {
     pub largest: Option<BucketFill>,
     /// The buckets that use at least 85% of a quota.
     pub nearly_full: Vec<BucketFill>,
+    /// The catalog databases that are unavailable. The sums lack their buckets and their trash.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unavailable_databases: Vec<usize>,
 }
 
 /// How full a bucket is.

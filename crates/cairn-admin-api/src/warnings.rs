@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 crate::endpoint::endpoints! {
     /// Check this gateway's log and manifests, the server access logs and the quotas of all tenants.
-    GetWarnings -> Warnings = get("/v1/warnings");
+    GetWarnings -> Warnings, outage: Partial = get("/v1/warnings");
 }
 
 /// What needs an administrator's attention.

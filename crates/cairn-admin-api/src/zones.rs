@@ -9,37 +9,39 @@ use crate::{DataState, Drain, ErasureCoding, Figures, PromotionGate, Verdict};
 
 crate::endpoint::endpoints! {
     /// Get the status of the store and its three zones.
-    GetZones -> StoreStatus = get("/v1/zones");
+    GetZones -> StoreStatus, outage: Partial = get("/v1/zones");
 
     /// Check whether this gateway is ready, as `/readyz` does.
-    GetReadiness -> Readiness = get("/v1/readiness");
+    GetReadiness -> Readiness, outage: Unaffected = get("/v1/readiness");
 
     /// Check whether the other two zones can carry the store now. Whatever is unknown counts as no.
-    CanStopZone path(name: ZONE) -> StopVerdict = get("/v1/zones/{name}/can-stop").fails(&[NotFound]);
+    CanStopZone path(name: ZONE) -> StopVerdict, outage: Partial = get("/v1/zones/{name}/can-stop").fails(&[NotFound]);
 
     /// Rebuild a zone whose SeaweedFS cluster is permanently lost. It refuses to leave a chunk unreadable.
-    ReplaceZone path(name: ZONE) body(ReplaceZone) -> ZoneReplacement
+    ReplaceZone path(name: ZONE) body(ReplaceZone) -> ZoneReplacement, outage: Refused
         = post("/v1/zones/{name}/replace", "replace a zone").fails(&[NotFound, InUse])
             .locking(&[crate::Lock::Zones]);
 
     /// Find the volumes that a zone has lost, abandon them, and resume volume growth. It refuses to leave a chunk unreadable.
-    ReplaceMissing path(name: ZONE) body(ReplaceMissing) -> MissingReplacement
+    ReplaceMissing path(name: ZONE) body(ReplaceMissing) -> MissingReplacement, outage: Refused
         = post("/v1/zones/{name}/replace-missing", "replace missing volumes").fails(&[NotFound, InUse])
             .locking(&[crate::Lock::Zones]);
 
     /// Declare missing SeaweedFS volumes permanently lost. Repair restores their chunks.
-    GiveUpVolumes path(name: ZONE) body(GiveUpVolumes) -> LostVolumes
+    GiveUpVolumes path(name: ZONE) body(GiveUpVolumes) -> LostVolumes, outage: Refused
         = post("/v1/zones/{name}/give-up-volumes", "give up volumes").fails(&[NotFound, InUse])
             .locking(&[crate::Lock::Zones]);
 
     /// Get the PostgreSQL servers, and whether the catalog awaits a review.
-    GetCatalog -> CatalogStatus = get("/v1/catalog");
+    GetCatalog -> CatalogStatus, outage: Partial = get("/v1/catalog");
 
     /// Record a restore from a backup. This pauses garbage collection and takes over the zones.
-    NoteRestored body(RestoredCatalog) -> CatalogStatus = post("/v1/catalog/restored", "record a catalog restore");
+    NoteRestored body(RestoredCatalog) -> CatalogStatus, outage: Partial
+        = post("/v1/catalog/restored", "record a catalog restore");
 
     /// Record that an administrator has reviewed the possible loss. Garbage collection resumes.
-    NoteReviewed body(ReviewedCatalog) -> CatalogStatus = post("/v1/catalog/reviewed", "record a catalog review");
+    NoteReviewed body(ReviewedCatalog) -> CatalogStatus, outage: Partial
+        = post("/v1/catalog/reviewed", "record a catalog review");
 }
 
 /// Whether a gateway should get requests.
@@ -82,6 +84,10 @@ pub struct StoreStatus {
     /// The promotion gate of each catalog database, in the order of their numbers. Empty in embedded mode.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub promotion_gates: Vec<PromotionGate>,
+    /// The additional catalog databases that are unavailable. The state of their data and of their drains is unknown, and the
+    /// sizes of the zones may lack their share.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unavailable_databases: Vec<usize>,
 }
 
 impl StoreStatus {
@@ -521,6 +527,13 @@ pub struct CatalogStatus {
     /// Set if the status is unknown because the database is unavailable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
+    /// The buckets that no client can reach since a restore. Only the first database's status has them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreachable_buckets: Vec<crate::UnreachableBucket>,
+    /// The additional databases whose bucket names have not been reconciled since the first one was restored. No bucket can be
+    /// created while there is one. Only the first database's status has them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreconciled_databases: Vec<usize>,
     /// The status of the additional catalog databases, starting with number 1.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub further: Vec<Self>,
@@ -585,6 +598,10 @@ pub struct RestoredCatalog {
     /// The number of the catalog database, from 0. Required if the store has several.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub database: Option<usize>,
+    /// For the first of several databases: let clients create buckets although an unavailable database may hold buckets whose
+    /// names the restore has lost.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accept_unreconciled_names: bool,
 }
 
 /// A PostgreSQL server.

@@ -84,14 +84,22 @@ impl Client {
         self.send(&E::OPERATION, &request.inputs(), revision).await
     }
 
-    /// Fetches all pages of a list.
+    /// Fetches all pages of a list. It fails if the list lacks the items of an unavailable catalog database.
     pub async fn list<T: DeserializeOwned, E: api::Endpoint<Response = List<T>>>(&self, request: E) -> ClientResult<Vec<T>> {
-        let (mut inputs, mut items) = (request.inputs(), Vec::new());
+        self.list_known(request).await?.complete()
+    }
+
+    /// Like [`Self::list`], for a caller that reports what the list lacks, or does not depend on it.
+    pub async fn list_known<T: DeserializeOwned, E: api::Endpoint<Response = List<T>>>(
+        &self,
+        request: E,
+    ) -> ClientResult<List<T>> {
+        let (mut inputs, mut all) = (request.inputs(), List::new(Vec::new(), None));
         loop {
             let page: List<T> = self.send(&E::OPERATION, &inputs, None).await?;
-            items.extend(page.items);
-            let Some(next) = page.next else { return Ok(items) };
-            inputs.seek(Some(&next));
+            all = all.followed_by(page);
+            let Some(next) = &all.next else { return Ok(all) };
+            inputs.seek(Some(next));
         }
     }
 

@@ -62,14 +62,19 @@ impl Output {
 
     /// Prints a whole list. In JSON it is one page.
     pub fn list<T: Serialize>(self, items: Vec<T>, text: impl FnOnce(&[T]) -> String) -> Result<(), Failure> {
-        let list = List { items, next: None };
+        let list = List::new(items, None);
         self.result(&list, || text(&list.items))
     }
 
     /// Like [`Self::list`], for items with users' text, such as a key or a description. That text can look like a command.
     pub fn verbatim_list<T: Serialize>(self, items: Vec<T>, text: impl FnOnce(&[T]) -> String) -> Result<(), Failure> {
-        let list = List { items, next: None };
+        let list = List::new(items, None);
         self.verbatim(&list, || text(&list.items))
+    }
+
+    /// Prints a list that may lack the items of unavailable catalog databases, and says so.
+    pub fn known_list<T: Serialize>(self, list: &List<T>, text: impl FnOnce(&[T]) -> String) -> Result<(), Failure> {
+        self.result(list, || crate::render::known(list, text))
     }
 
     /// Prints a note to standard error, except in JSON format.

@@ -5,16 +5,19 @@ pub mod next;
 pub mod root_keys;
 pub mod verdict;
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use cairn_admin_api::{
-    Access, Account, Bucket, Chunks, CreatedKey, Grant, Key, KeyScope, Rebuild, Repair, Role, Scope, StoreStatus, Tenant,
-    Versioning, Zone, ZonePhase,
+    Access, Account, Bucket, Chunks, CreatedKey, Grant, Key, KeyScope, List, Rebuild, Repair, Role, Scope, StoreStatus, Tenant,
+    Versioning, Zone, ZonePhase, describe_outage, name_databases,
 };
 use cairn_config::escape;
 
 /// The number of a key's grants that a table row shows.
 const GRANTS_SHOWN_MAX: usize = 3;
+/// The cell of a value that an unavailable catalog database has.
+pub const UNKNOWN: &str = "unknown";
 
 /// Aligns rows in columns. The last cell of a row can be long, so it does not widen its column.
 pub fn table(rows: &[Vec<String>]) -> String {
@@ -55,6 +58,34 @@ pub fn table_of<T, const COUNT: usize>(
         return if_empty.to_owned();
     }
     table(&std::iter::once(row(header)).chain(items.iter().map(cells)).collect::<Vec<_>>())
+}
+
+/// The text of a list's items, and what the list lacks. The text for no items would claim that there are none.
+pub fn known<T>(list: &List<T>, text: impl FnOnce(&[T]) -> String) -> String {
+    match describe_outage(&list.unavailable_databases) {
+        None => text(&list.items),
+        Some(outage) if list.items.is_empty() => format!("The available databases have no entry.\n{}", rest_unknown(&outage)),
+        Some(outage) => format!("{}\n{}", text(&list.items), rest_unknown(&outage)),
+    }
+}
+
+/// The last line of a partial report. `outage` is from [`describe_outage`].
+pub fn rest_unknown(outage: &str) -> String {
+    format!("The rest is unknown, because {outage}; see `cairn admin catalog status`.\n")
+}
+
+/// One line for each distinct `problem` of some items.
+pub fn problems<'a>(effect: &str, all: impl Iterator<Item = &'a Option<String>>) -> String {
+    let distinct: BTreeSet<_> = all.flatten().collect();
+    distinct.into_iter().fold(String::new(), |text, problem| format!("{text}\n{effect}: {}.\n", escape::line(problem)))
+}
+
+/// Qualifies the statement that writes are accepted.
+pub fn except_unavailable(status: &StoreStatus) -> String {
+    match status.unavailable_databases.as_slice() {
+        [] => String::new(),
+        numbers => format!(", except in the buckets of {}", name_databases(numbers)),
+    }
 }
 
 pub fn row<const COUNT: usize>(cells: [&str; COUNT]) -> Vec<String> {
@@ -159,13 +190,18 @@ fn store_with_rows(status: &StoreStatus, row: impl Fn(&Zone) -> Vec<String>) -> 
         let _ = writeln!(text, "Data: {}. {}", verdict::state(found.state), verdict::sentences(found).join(" "));
     }
     match &status.reason {
-        None => text.push_str("Writes are accepted.\n"),
+        None => {
+            let _ = writeln!(text, "Writes are accepted{}.", except_unavailable(status));
+        }
         Some(reason) => {
             let _ = writeln!(text, "Writes are REJECTED: {reason}.");
         }
     }
     for notice in &status.notices {
         let _ = writeln!(text, "{notice}.");
+    }
+    if !status.unavailable_databases.is_empty() {
+        let _ = writeln!(text, "The sizes of the zones may lack the share of {}.", name_databases(&status.unavailable_databases));
     }
     let is_online = |zone: &Zone| zone.phase.is_online() && zone.chunks.is_some();
     text.push_str(&repair(&status.repair, status.zones.iter().all(is_online)));
@@ -180,7 +216,11 @@ fn store_with_rows(status: &StoreStatus, row: impl Fn(&Zone) -> Vec<String>) -> 
             let _ = writeln!(text, "{}: {slow}", zone.name);
         }
         for progress in &zone.drains {
-            let _ = writeln!(text, "{}: {}", zone.name, drain(progress));
+            let state = match describe_outage(&status.unavailable_databases) {
+                None => drain(progress),
+                Some(outage) => format!("Whether {} is drained is unknown, because {outage}. Keep it running.", progress.server),
+            };
+            let _ = writeln!(text, "{}: {state}", zone.name);
         }
     }
     for Zone { name, path, kept_aside, .. } in &status.zones {
@@ -515,6 +555,9 @@ pub fn buckets(buckets: &[Bucket]) -> String {
         "No buckets.\n",
         ["BUCKET", "OBJECTS", "SIZE", "NONCURRENT", "VERSIONING", "OWNER", "CREATED (UTC)", "PUBLIC"],
         |bucket| {
+            if bucket.problem.is_some() {
+                return row([&bucket.name, UNKNOWN, UNKNOWN, UNKNOWN, UNKNOWN, &bucket.owner, &minute(&bucket.created), UNKNOWN]);
+            }
             let usage = &bucket.usage;
             let versioning = match bucket.versioning {
                 Versioning::Unversioned => "off",
@@ -530,7 +573,6 @@ pub fn buckets(buckets: &[Bucket]) -> String {
                 most => of(bytes(usage.total_bytes), most.map(bytes)),
             };
             let public = match bucket {
-                Bucket { problem: Some(_), .. } => "unknown",
                 Bucket { public: true, .. } => "yes",
                 Bucket { objects_can_be_public: true, .. } => "by object ACL",
                 _ => "no",
@@ -540,12 +582,12 @@ pub fn buckets(buckets: &[Bucket]) -> String {
     ) + &unknown(buckets)
 }
 
-/// One sentence for each bucket whose usage is unavailable.
+/// One sentence for each bucket whose catalog database is unavailable.
 pub fn unknown<'a>(buckets: impl IntoIterator<Item = &'a Bucket>) -> String {
     let mut text = String::new();
     for bucket in buckets {
         if let Some(problem) = &bucket.problem {
-            let _ = writeln!(text, "The usage of {} is unavailable: {problem}.", bucket.name);
+            let _ = writeln!(text, "The usage and the settings of {} are unknown: {problem}.", bucket.name);
         }
     }
     text

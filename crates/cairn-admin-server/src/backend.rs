@@ -182,6 +182,14 @@ impl Backend {
         read_only > 0 && read_only + writable >= 2 && self.log().is_some_and(|log| log.reader().is_ok())
     }
 
+    /// Whether PostgreSQL has a verified primary. Always true in embedded mode.
+    pub fn has_primary(&self) -> bool {
+        match &self.form {
+            Mode::Directories(_) => true,
+            Mode::Clusters { catalog, .. } => catalog.machine().verified_primary().is_some(),
+        }
+    }
+
     /// Whether reads use PostgreSQL's standbys (P6). It stays true during the short pauses after new WAL and after a promotion.
     pub fn reads_from_standbys(&self) -> bool {
         const PAUSE_MAX: Duration = Duration::from_secs(20);

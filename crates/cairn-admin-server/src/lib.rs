@@ -25,6 +25,7 @@ mod listeners;
 mod locks;
 pub mod network;
 pub mod openapi;
+mod outage;
 mod precondition;
 mod probes;
 mod request;
@@ -103,10 +104,7 @@ impl Database {
 
     /// Whether every PostgreSQL database has a verified primary. Always true in embedded mode.
     pub fn has_primaries(&self) -> bool {
-        self.databases().all(|database| match &database.backend.form {
-            Mode::Directories(_) => true,
-            Mode::Clusters { catalog, .. } => catalog.machine().verified_primary().is_some(),
-        })
+        self.databases().all(|database| database.backend.has_primary())
     }
 
     /// A sentence for each part of a bucket's policy that does not have the effect that its text suggests.
@@ -130,8 +128,8 @@ pub trait LinkIssuer: Send + Sync {
     fn issue(&self, holder: console::LinkHolder) -> BoxFuture<'_, Result<ConsoleLink, String>>;
 }
 
-/// Describes what would keep the store from surviving the loss of a zone.
-pub type WeakPointCheck = Box<dyn Fn() -> BoxFuture<'static, cairn_admin_api::WeakPoints> + Send + Sync>;
+/// Describes what would keep the store from surviving the loss of a zone. It gets the numbers of the unavailable databases.
+pub type WeakPointCheck = Box<dyn Fn(&[usize]) -> BoxFuture<'static, cairn_admin_api::WeakPoints> + Send + Sync>;
 
 /// The gateway's state, as the admin server sees it.
 pub struct Admin {

@@ -24,7 +24,9 @@ const DESCRIPTION: &str = "Manages a Cairn store: zones, tenants, accounts, acce
     requires TLS and a token or a client certificate. On the gateway's machine it is also served on the Unix socket \
     `admin.sock` in the data directory, where the caller's user ID authenticates it. Within a version, responses may gain \
     fields and requests may gain optional fields; nothing else changes. A request with an unknown field or parameter is \
-    rejected.";
+    rejected. The extension `x-cairn-database-outage` of each operation says what it does while an additional catalog database \
+    is unavailable: `unaffected`, `bucket` (it fails only for a bucket in that database), `partial` (it marks what is unknown) \
+    or `refused` (it fails before it changes anything).";
 
 /// The errors that any operation can return.
 const COMMON_FAILURES: &[FailureCode] = &[
@@ -136,6 +138,7 @@ fn description(
         request_body: body.map(|content| ReferenceOr::Item(RequestBody { content, required: true, ..RequestBody::default() })),
         ..Default::default()
     };
+    described.extensions.insert("x-cairn-database-outage".to_owned(), json!(operation.outage));
     let responses = &mut described.responses.get_or_insert_default().responses;
     let success = Response { description: "Success.".to_owned(), content, ..Response::default() };
     responses.insert(StatusCode::Code(200), ReferenceOr::Item(success));

@@ -18,14 +18,16 @@ use cairn_admin_api::{Endpoint, FailureCode, Inputs, Method, Operation, REVISION
 use futures::future::BoxFuture;
 use http::header::{ALLOW, SERVER};
 use http::{HeaderValue, Request, StatusCode, Uri};
+use tokio::sync::MutexGuard;
 use tower_service::Service;
 use tracing::Instrument as _;
 
 use crate::audit_log::Entry;
 use crate::caller::Caller;
 use crate::error::{ApiError, ApiResult};
+use crate::outage::{self, Scope};
 use crate::request::{self, Authorized, RequestContext};
-use crate::{Admin, connections, fuzz, handlers, locks, openapi};
+use crate::{Admin, Database, connections, fuzz, handlers, locks, openapi};
 
 /// The deadline for a response. A mutation that exceeds it continues, and its outcome is logged.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -165,11 +167,13 @@ async fn serve(operation: Operation, prepare: &Prepare, request: Request<Body>) 
         let message = "this operation uses files on the gateway's machine: run it there, through the admin socket";
         return Err(ApiError::new(FailureCode::Forbidden, message));
     }
+    let scope = Scope::of(&operation, &inputs);
     let Some(action) = operation.action else {
         let reading = async move {
             // Freeing a large body takes time too.
             drop(inputs);
-            work.await
+            let Ok(first) = admin.database() else { return work.await };
+            scope.unless_unavailable(first, work).await.map_err(|cause| outage::refusal(&cause))?
         };
         return Ok(turn.run(Box::pin(reading)).await?.response);
     };
@@ -177,8 +181,11 @@ async fn serve(operation: Operation, prepare: &Prepare, request: Request<Body>) 
         let changing = async {
             let locks = locks::needed(&operation, &caller);
             let entry = Entry::new(&operation, action, caller, inputs);
-            let _guards = if operation.needs_store { admin.locks.take(admin.database()?, locks).await } else { Vec::new() };
-            let outcome = work.await;
+            let mut guards = if operation.needs_store { admin.locks.take(admin.database()?, locks).await } else { Vec::new() };
+            let outcome = match admin.database() {
+                Ok(first) => change(first, &scope, &mut guards, work).await,
+                Err(_) => work.await,
+            };
             entry.log(outcome.as_ref().map(|done| done.access_key_id.clone()));
             ApiResult::Ok(outcome)
         };
@@ -191,6 +198,27 @@ async fn serve(operation: Operation, prepare: &Prepare, request: Request<Body>) 
     };
     let aborted = |_| Err(ApiError::new(FailureCode::Internal, "the change was interrupted; check whether it took effect"));
     cairn_jobs::spawn_bounded(mutation).await.unwrap_or_else(aborted)
+}
+
+/// Runs a mutation, unless it needs a catalog database that is unavailable.
+async fn change(
+    first: &Database,
+    scope: &Scope,
+    guards: &mut Vec<MutexGuard<'_, ()>>,
+    mut work: BoxFuture<'static, ApiResult<Done>>,
+) -> ApiResult<Done> {
+    scope.check_change(first).await?;
+    let finished = if *scope == Scope::All { None } else { scope.unless_unavailable(first, &mut work).await.ok() };
+    if finished.is_none() && *scope != Scope::All {
+        // The change of one bucket now waits for its database, and must not delay the others. Its commits detect conflicts, as
+        // they must between gateways.
+        guards.clear();
+    }
+    let outcome = if let Some(outcome) = finished { outcome } else { work.await };
+    match outcome {
+        Ok(done) => Ok(done),
+        Err(error) => Err(scope.qualify(first, error).await),
+    }
 }
 
 #[cfg(test)]

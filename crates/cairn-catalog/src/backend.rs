@@ -17,6 +17,9 @@ use crate::commit_queue::CommitQueue;
 use crate::state::{Command, HistoryChange, Outcome, Query, QueryResult};
 use crate::{Catalog, CatalogError, CatalogFuture, CatalogResult, Limits};
 
+/// The cause in the error of a command during a write freeze.
+pub const WRITES_FROZEN: &str = "writes are frozen because the store is being migrated";
+
 /// Stores the catalog's rows and runs the state machine ([`crate::state`]) on them.
 pub trait Backend: Send + Sync + 'static {
     /// The limits that it enforces.
@@ -38,6 +41,11 @@ pub trait Backend: Send + Sync + 'static {
 
     /// See [`Catalog::outage_cause`].
     fn outage_cause(&self) -> Option<&'static str> {
+        None
+    }
+
+    /// See [`Catalog::outage`].
+    fn outage(&self) -> Option<crate::Outage> {
         None
     }
 
@@ -170,10 +178,7 @@ fn admit(writes: &Arc<RwLock<()>>, command: &Command) -> CatalogResult<Option<Ow
         | Command::ReleaseLease(_)
         | Command::SaveNote(_)
         | Command::SaveNoteEntries(_) => Ok(None),
-        _ => Arc::clone(writes)
-            .try_read_owned()
-            .map(Some)
-            .map_err(|_| CatalogError::Unavailable("writes are frozen because the store is being migrated".to_owned())),
+        _ => Arc::clone(writes).try_read_owned().map(Some).map_err(|_| CatalogError::Unavailable(WRITES_FROZEN.to_owned())),
     }
 }
 
@@ -213,6 +218,10 @@ impl<Machine: Backend> Catalog for BackendCatalog<Machine> {
 
     fn outage_cause(&self) -> Option<&'static str> {
         self.machine.outage_cause()
+    }
+
+    fn outage(&self) -> Option<crate::Outage> {
+        self.machine.outage()
     }
 
     fn add_load(&self, load: &mut CatalogLoad) {

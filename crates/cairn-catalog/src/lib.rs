@@ -38,7 +38,7 @@ use cairn_types::CatalogTime;
 use futures::future::BoxFuture;
 
 pub use api::*;
-pub use backend::{Backend, BackendCatalog};
+pub use backend::{Backend, BackendCatalog, WRITES_FROZEN};
 pub use commits::Commits;
 pub use error::CatalogError;
 pub use limits::Limits;
@@ -103,6 +103,11 @@ pub trait Catalog:
 
     /// Why the catalog accepts no commits, if only an administrator can end that. S3 clients may see the text.
     fn outage_cause(&self) -> Option<&'static str> {
+        None
+    }
+
+    /// Set while the database has no primary that takes commits promptly. Does no I/O. Only PostgreSQL reports one.
+    fn outage(&self) -> Option<Outage> {
         None
     }
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_disk::Environment;
 use cairn_store::api::{
-    Author, ChangeStoreSetting, ObjectStore, Page, SettingCondition, StoreResult, StoreSettings as _, retry_on_conflict,
-    unless_conflict,
+    Author, ChangeStoreSetting, ObjectStore, Page, SettingCondition, StoreError, StoreResult, StoreSettings as _,
+    retry_on_conflict, unless_conflict,
 };
 use cairn_store::encryption::{DataKey, EncryptionMode, NewKey, WrappingKey};
 use cairn_store::metering::Metering;
@@ -88,6 +88,11 @@ pub struct Definition {
     pub omits_tags: bool,
 }
 
+/// Fails if the result of an operation depends on these catalog databases, which are unavailable.
+pub(crate) fn require(unavailable: &[usize]) -> RemoteResult<()> {
+    cairn_admin_api::describe_outage(unavailable).map_or(Ok(()), |outage| Err(StoreError::Unavailable(outage).into()))
+}
+
 /// Binds a secret to its remote and its address, so that a changed row cannot send it elsewhere.
 fn context(name: &str, service: &RemoteService) -> String {
     format!("remote\0{name}\0{}", service.address())
@@ -123,6 +128,18 @@ impl Remotes {
 
     pub(crate) fn store(&self, database: usize) -> StoreResult<&Arc<Store>> {
         self.databases.get(database)
+    }
+
+    /// Reads from one database without waiting for a failover. `None` if that is an additional one, and it is unavailable.
+    pub(crate) async fn read_available<T>(
+        &self,
+        database: usize,
+        work: impl Future<Output = RemoteResult<T>>,
+    ) -> RemoteResult<Option<T>> {
+        match self.store(database)?.if_available(work).await {
+            Err(RemoteError::Store(StoreError::Unavailable(_) | StoreError::Busy(_))) if database != 0 => Ok(None),
+            result => result.map(Some),
+        }
     }
 
     /// Checks a remote and stores it.

@@ -27,7 +27,7 @@ pub struct SharedDisks {
     /// Shards may have moved until this catalog time.
     moved_until: u64,
     /// The volume servers whose drain may put two shards of a chunk on one disk.
-    pub(crate) accepted_drains: BTreeSet<String>,
+    pub accepted_drains: BTreeSet<String>,
 }
 
 impl SharedDisks {

@@ -34,6 +34,8 @@ pub struct StoreConfig {
     pub sole_writer: bool,
     /// How long a request waits for a quorum of zones, a session or the catalog, before it fails with a retryable error.
     pub request_timeout: Duration,
+    /// How many reads may wait for an additional database during its outage. As many writes may wait.
+    pub waiting_requests_max: usize,
     /// The shorter wait that applies while fewer than two zones are online, when nothing can be stored.
     pub request_timeout_without_quorum: Duration,
     /// The timeout of one catalog call by a background job or heartbeat.
@@ -139,6 +141,7 @@ impl Default for StoreConfig {
             database: 0,
             sole_writer: true,
             request_timeout: Duration::from_secs(30),
+            waiting_requests_max: 512,
             request_timeout_without_quorum: Duration::from_secs(5),
             catalog_deadline: Duration::from_secs(10),
             retry_pause: Duration::from_millis(10),

@@ -29,10 +29,13 @@ pub(crate) struct Core {
     pub(crate) random: Arc<dyn Random>,
     pub(crate) config: StoreConfig,
     pub(crate) stopping: AtomicBool,
+    /// Set once a migration has made the write freeze permanent.
+    pub(crate) is_migrated: AtomicBool,
     pub(crate) classes: crate::storage_classes::Shared,
     pub(crate) parts: crate::objects::parts::PartCache,
-    /// The store of the first database, which has the encryption keys of all.
-    pub(crate) key_store: parking_lot::Mutex<std::sync::Weak<crate::store::Store>>,
+    pub(crate) waiting: crate::outage::Waiting,
+    /// The store of the first database, which has the settings and the encryption keys of all.
+    pub(crate) first_store: parking_lot::Mutex<std::sync::Weak<crate::store::Store>>,
     /// The history owns the first database, so this reference is weak.
     pub(crate) history: std::sync::OnceLock<std::sync::Weak<crate::history::History>>,
 }
@@ -81,6 +84,11 @@ fn timeout_message() -> String {
 impl Core {
     pub(crate) fn retry_budget(&self) -> RetryBudget {
         RetryBudget::new(&self.config)
+    }
+
+    /// The store of the first database. An additional database has none before it is one of the [`crate::Databases`].
+    pub(crate) fn first(&self) -> Option<Arc<crate::store::Store>> {
+        self.first_store.lock().upgrade().filter(|store| store.core.config.database == 0)
     }
 
     /// Whether the zones know that too few shards of the chunk at this offset are reachable, and the shorter wait is over. A
@@ -134,12 +142,22 @@ impl Core {
         let mut retries = self.retry_budget();
         loop {
             match within(retries.until, during(Wait::Catalog, request(&*self.catalog))).await {
+                Err(CatalogError::Unavailable(cause))
+                    if cause == cairn_catalog::WRITES_FROZEN && self.is_migrated.load(Ordering::Relaxed) =>
+                {
+                    let cause = "this store was migrated and accepts no more writes; send them to the new store";
+                    return Err(CatalogError::Unavailable(cause.to_owned()));
+                }
                 Err(error @ (CatalogError::Busy(_) | CatalogError::Unavailable(_))) => {
                     if self.has_lost_quorum(&retries) || !retries.pause_for(Wait::Catalog).await {
-                        return Err(error);
+                        return Err(self.with_database(error));
                     }
                 }
-                result => return result.inspect_err(|error| self.replicator.suspect_rows(error)),
+                Err(error) => {
+                    self.replicator.suspect_rows(&error);
+                    return Err(self.with_database(error));
+                }
+                done => return done,
             }
         }
     }

@@ -1,31 +1,31 @@
 //! The store's background jobs, and their control by administrators (ADR 38).
 //!
-//! A pause and a rate are store settings, which each gateway polls. A gateway that holds a job's lease reports the job's status
-//! in a catalog note, so that any gateway can list it. Nothing but that list depends on the note.
+//! A pause and a rate are settings in the first catalog database, which each gateway polls. A gateway that holds a job's lease
+//! reports the job's status in a catalog note, so that any gateway can list it. Nothing but that list depends on the note.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod settings;
+
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
+use cairn_catalog::CatalogResult;
 use cairn_catalog::notes::{JOB_REPORTS, Note};
-use cairn_catalog::{CatalogResult, ChangeStoreSetting, ListStoreSettings, SettingCondition};
 pub use cairn_jobs::{Context, Counter, Counts, Job, JobRate, JobState, JobStatus, RateLimiter, RateUnit, Registration, Round};
 use cairn_jobs::{JobError, Runner};
 use cairn_replica::SessionSupervisor;
-use cairn_replica::catalog_port::with_timeout;
 use cairn_replica::data_path::probe;
 pub use cairn_replica::jobs::{
     collector, compact, conversion, corrupt_copies, deletion, indexer, quarantine, repair, scrub, survey,
 };
-use cairn_types::codec::Record;
-use cairn_types::records::{JobRateRecord, KindChange, OfStore, PausedJobRecord, Registered};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use self::settings::{AcceptedDrains, Pauses, Rates};
 use crate::api::{Author, StoreResult};
 use crate::core::Core;
+use crate::following::follow;
 pub use crate::objects::lifecycle::counters as lifecycle;
 use crate::objects::{reaper, trash};
 
@@ -36,8 +36,8 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 const REPORTS: Note<Vec<Report>> = JOB_REPORTS.json();
 /// How long a listing waits for the catalog. Jobs fail mostly while it is unavailable, so the list must work without it.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
-/// More than there are jobs.
-const SETTINGS_MAX: u32 = 1000;
+/// How often an additional database's copy of the settings is compared with the first database.
+const FOLLOW_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The status of a job on the gateway that held its lease.
 #[derive(Serialize, Deserialize)]
@@ -73,6 +73,8 @@ pub struct Jobs {
     attached: Mutex<Vec<Arc<Context>>>,
     /// Orders the readers of the settings, so that an older response cannot replace a newer one.
     refreshing: tokio::sync::Mutex<()>,
+    /// Whether the first database's settings apply. An additional database must have compared its copy with them (B19).
+    is_following: AtomicBool,
 }
 
 impl Jobs {
@@ -84,13 +86,14 @@ impl Jobs {
             heartbeat: Runner::default(),
             attached: Mutex::new(replicator.queue_jobs()),
             refreshing: tokio::sync::Mutex::default(),
+            is_following: AtomicBool::new(config.database == 0),
         });
         jobs.runner.use_leases(replicator.leaseholder());
         jobs.heartbeat.start(sessions.job());
         jobs.start(probe::job(replicator));
         if config.runs_jobs {
             let weak = Arc::downgrade(&jobs);
-            let control = move |_| Control { jobs: weak.clone(), next_report: Instant::now() };
+            let control = move |_| Control { jobs: weak.clone(), next_report: Instant::now(), next_follow: Instant::now() };
             jobs.start(Registration::new("job-control", POLL_INTERVAL, control).cancellable());
             jobs.start(repair::job(replicator, config.repair.clone()));
             jobs.start(repair::pace::job(replicator, config.repair.clone()));
@@ -148,7 +151,8 @@ impl Jobs {
     /// Lists each job with its holder. Without the catalog, it has only what this gateway knows.
     pub async fn list(&self) -> Vec<ListedJob> {
         let (is_shared, gateway) = (self.core.catalog.is_shared(), &self.core.config.gateway);
-        let found = if is_shared { tokio::time::timeout(LIST_TIMEOUT, self.holders_and_reports()).await.ok() } else { None };
+        let asks = is_shared && self.core.outage().is_none();
+        let found = if asks { tokio::time::timeout(LIST_TIMEOUT, self.holders_and_reports()).await.ok() } else { None };
         let (holders, reports) = found.and_then(Result::ok).unwrap_or_default();
         let listed = |own: JobStatus| {
             let Some(lease) = own.lease.as_ref().filter(|_| is_shared) else {
@@ -198,63 +202,67 @@ impl Jobs {
         REPORTS.save(self.core.notes(), revision, &reports).await
     }
 
-    /// Pauses or resumes a job on all gateways, and returns whether that changed anything. The caller checks that the job exists
-    /// and can be paused.
+    /// Pauses or resumes a job on all gateways, and returns whether that changed anything. Call it on the first database. The
+    /// caller checks that the job exists and can be paused.
     pub async fn set_paused(&self, author: &Author, name: &str, is_paused: bool) -> StoreResult<bool> {
-        if self.refresh().await.map_err(crate::error::store_error)?.contains(name) == is_paused {
-            return Ok(false);
-        }
-        let change = if is_paused {
-            KindChange::put(&PausedJobRecord { since: self.core.query(|catalog| catalog.time()).await? })
-        } else {
-            KindChange::delete::<PausedJobRecord>()
-        };
-        let request = ChangeStoreSetting { name: name.to_owned(), change, condition: SettingCondition::None };
-        self.core.change_by(author, |catalog| catalog.change_store_setting(request.clone())).await?;
-        // If this fails, the next poll applies the change.
-        let _ = self.refresh().await;
-        Ok(true)
-    }
-
-    /// Reads the names of the paused jobs and applies them.
-    async fn refresh(&self) -> CatalogResult<BTreeSet<String>> {
-        let _refreshing = self.refreshing.lock().await;
-        let names: BTreeSet<String> = self.settings::<PausedJobRecord>().await?.into_keys().collect();
-        self.runner.set_paused(names.clone());
-        Ok(names)
-    }
-
-    /// Sets a job's rate on all gateways, or returns it to their options. Returns whether that changed anything. The caller
-    /// checks that the job has a rate.
-    pub async fn set_rate(&self, author: &Author, name: &str, per_second: Option<u64>) -> StoreResult<bool> {
-        let change = per_second
-            .map_or_else(KindChange::delete::<JobRateRecord>, |per_second| KindChange::put(&JobRateRecord { per_second }));
-        let stored = self.settings::<JobRateRecord>().await.map_err(crate::error::store_error)?;
-        let is_changed = stored.get(name) != change.value.as_ref();
+        let pauses = Pauses(&self.core);
+        let is_changed = pauses.entries().await?.contains_key(name) != is_paused;
         if is_changed {
-            let request = ChangeStoreSetting { name: name.to_owned(), change, condition: SettingCondition::None };
+            let request = pauses.change(name, is_paused).await?;
             self.core.change_by(author, |catalog| catalog.change_store_setting(request.clone())).await?;
         }
         // If this fails, the next poll applies the change.
-        let _ = self.refresh_rates().await;
+        let _ = self.refresh().await;
         Ok(is_changed)
     }
 
-    async fn refresh_rates(&self) -> Result<(), JobError> {
-        let _refreshing = self.refreshing.lock().await;
-        let mut rates = BTreeMap::new();
-        for (name, record) in self.settings::<JobRateRecord>().await? {
-            rates.insert(name, JobRateRecord::decode(&record)?.per_second);
+    /// Sets a job's rate on all gateways, or returns it to their options. Returns whether that changed anything. Call it on the
+    /// first database. The caller checks that the job has a rate.
+    pub async fn set_rate(&self, author: &Author, name: &str, per_second: Option<u64>) -> StoreResult<bool> {
+        let is_changed = Rates(&self.core).entries().await?.get(name).copied() != per_second;
+        if is_changed {
+            let request = Rates::change(name, per_second);
+            self.core.change_by(author, |catalog| catalog.change_store_setting(request.clone())).await?;
         }
-        self.runner.set_rates(rates);
-        Ok(())
+        // If this fails, the next poll applies the change.
+        let _ = self.refresh().await;
+        Ok(is_changed)
     }
 
-    /// The encoded records of one kind, by job.
-    async fn settings<T: Registered<OfStore>>(&self) -> CatalogResult<BTreeMap<String, Bytes>> {
-        let request = ListStoreSettings { kind: T::KIND.number, prefix: String::new(), after: None, limit: SETTINGS_MAX };
-        let page = with_timeout(self.core.config.catalog_deadline, self.core.catalog.list_store_settings(request)).await?;
-        Ok(page.entries.into_iter().collect())
+    /// Applies the first database's pauses and rates. This needs no other database, so a job that continues after an outage of
+    /// its own database has the current settings.
+    async fn refresh(&self) -> StoreResult<()> {
+        if !self.is_following.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        let first = if self.core.config.database == 0 { None } else { self.core.first().map(|first| Arc::clone(&first.core)) };
+        let first = first.as_ref().unwrap_or(&self.core);
+        let _refreshing = self.refreshing.lock().await;
+        // The jobs start once the pauses are known. They should have their rates by then, but must run without them too.
+        let rates = Rates(first).entries().await.map(|rates| self.runner.set_rates(rates));
+        self.runner.set_paused(Pauses(first).entries().await?.into_keys().collect());
+        rates
+    }
+
+    /// Brings an additional database's format and its copy of the settings up to date, and applies the settings (B19).
+    pub(crate) async fn follow(&self) -> Result<(), JobError> {
+        let own = &*self.core;
+        let first = own.first().ok_or("the first catalog database is not open")?;
+        // A database whose standbys serve reads could not store the copy either.
+        if own.catalog.outage().is_some() && self.is_following.load(Ordering::Acquire) {
+            return Ok(self.refresh().await?);
+        }
+        let copy = async {
+            let format = first.format_status().await?.format;
+            own.change(|catalog| catalog.raise_format(format)).await?;
+            follow("pauses", &Pauses(&first.core), &Pauses(own)).await?;
+            follow("rates", &Rates(&first.core), &Rates(own)).await?;
+            follow("accepted drains", &AcceptedDrains(&first.core), &AcceptedDrains(own)).await
+        };
+        let copied = own.if_available(copy).await;
+        self.is_following.fetch_or(copied.is_ok(), Ordering::AcqRel);
+        self.refresh().await?;
+        copied
     }
 
     /// Stops the jobs, waits for running writes, and then closes the sessions.
@@ -278,19 +286,25 @@ impl Jobs {
 struct Control {
     jobs: Weak<Jobs>,
     next_report: Instant,
+    next_follow: Instant,
 }
 
 impl Job for Control {
     fn round(&mut self) -> Round<'_> {
         Box::pin(async {
             let Some(jobs) = self.jobs.upgrade() else { return Ok(false) };
-            // The jobs start once the pauses are known. They should have their rates by then, but must run without them too.
-            let rates = jobs.refresh_rates().await;
-            jobs.refresh().await?;
-            if Instant::now() >= self.next_report && jobs.report().await? {
+            let is_additional = jobs.core.config.database != 0;
+            if is_additional && Instant::now() >= self.next_follow && jobs.core.first().is_some() {
+                jobs.follow().await?;
+                self.next_follow = Instant::now() + FOLLOW_INTERVAL;
+            } else {
+                jobs.refresh().await?;
+            }
+            let report = async { Ok::<_, JobError>(jobs.report().await?) };
+            if Instant::now() >= self.next_report && jobs.core.if_available(report).await? {
                 self.next_report = Instant::now() + REPORT_INTERVAL;
             }
-            rates.map(|()| false)
+            Ok(false)
         })
     }
 }

@@ -17,6 +17,7 @@
 //! - [`log_gaps`]: the lines that server access logs lack.
 //! - [`history`]: who deleted keys or changed a bucket's settings.
 //! - [`sharding`]: several catalog databases behind one [`api::ObjectStore`].
+//! - [`following`]: the settings that the additional databases copy from the first.
 //! - [`jobs`]: starts, lists and pauses the background jobs.
 //! - [`losses`]: finds and recovers the versions that cannot be read.
 //! - [`storage`]: the rows and chunks below all this, for `cairn-maintenance`.
@@ -31,6 +32,7 @@ mod databases;
 pub mod digest;
 pub mod encryption;
 mod error;
+pub mod following;
 pub mod history;
 mod identity;
 mod impact;
@@ -40,6 +42,7 @@ pub mod losses;
 pub mod metering;
 mod model;
 mod objects;
+mod outage;
 pub mod requests;
 pub mod sharding;
 mod start_delay;

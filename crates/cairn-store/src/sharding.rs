@@ -5,35 +5,37 @@
 //! stays there. Its id identifies the shard.
 //!
 //! The first database also holds tenants, accounts, keys, store settings and the names of all buckets. A bucket in another shard
-//! therefore takes two commits to create and two to delete, the body first in both cases:
-//!
-//! - A body without a name is an empty, unreachable bucket that a crashed gateway left, and costs one row. If it is not empty,
-//!   the first database has lost its name, and [`ShardedStore::reconcile`] restores it.
-//! - A name without a body belongs to a deleted bucket and can be reused. A missing body is trusted only if its database has lost
-//!   no commits (P5).
+//! therefore takes two commits to create and two to delete; see [`names`].
 
-use std::sync::Arc;
+pub(crate) mod names;
+mod trash;
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_catalog::{self as catalog, BucketPart};
-use cairn_types::records::BucketRecord;
-use cairn_types::{BucketId, TenantId, UploadId};
+use cairn_catalog::BucketPart;
+use cairn_jobs::{Context, Job, Registration, Round};
+use cairn_types::{BucketId, BucketName, TenantId, UploadId};
 use futures::future::BoxFuture;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use self::names::NameState;
+pub use self::names::{Reconciled, Unreachable, UnreachableBucket};
 use crate::api::{
-    AccessKey, Author, Bucket, BucketConfig, BucketSetting, ChangeStoreSetting, ChangeVersion, Changed, CompleteUpload,
-    CopyObject, CopyPart, CreateBucket, CreateUpload, CredentialService, DeleteTarget, DeleteVersion, Deleted, FoundParts,
-    FoundUpload, FoundUploadPart, GetObject, Kind, ListBuckets, ListObjects, ListParts, ListScope, ListUploads, ListVersions,
-    ObjectBody, ObjectHead, ObjectPage, ObjectParts, ObjectStore, OpenObject, Page, PutObject, StoreError, StoreResult, Tags,
-    UploadName, UploadPage, UploadPart, UploadState, VersionPage, Versioning, Written,
+    AccessKey, Author, Bucket, BucketSetting, ChangeStoreSetting, ChangeVersion, Changed, CompleteUpload, CopyObject, CopyPart,
+    CreateBucket, CreateUpload, CredentialService, DeleteTarget, DeleteVersion, Deleted, FoundParts, FoundUpload,
+    FoundUploadPart, GetObject, Kind, ListBuckets, ListObjects, ListParts, ListUploads, ListVersions, ObjectBody, ObjectHead,
+    ObjectPage, ObjectParts, ObjectStore, OpenObject, Page, PutObject, StoreError, StoreResult, UploadName, UploadPage,
+    UploadPart, UploadState, VersionPage, Versioning, Written,
 };
-use crate::databases::{Databases, buckets_of};
+use crate::databases::Databases;
 use crate::encryption::KeyService;
+use crate::outage::Access::{self, Read, Write};
 use crate::store::Store;
 
-/// Completes what a gateway left between the two commits of a bucket.
-const RECONCILIATION: &Author = &Author::job("Reconciliation", "reconciliation");
+/// How often a gateway checks whether a database was restored or reviewed.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Routes each request to the shard of its bucket.
 pub struct ShardedStore {
@@ -42,105 +44,104 @@ pub struct ShardedStore {
     for_new_buckets: Vec<usize>,
 }
 
-/// The result of [`ShardedStore::reconcile`].
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Reconciled {
-    /// The number of names of deleted buckets that were freed.
-    pub freed: u64,
-    /// The number of buckets whose lost name was restored.
-    pub restored: u64,
-    /// The number of buckets whose name could not be restored, because it is taken or their tenant or account is gone.
-    pub unrestorable: u64,
-}
-
 impl ShardedStore {
-    /// Whether the first database may have lost commits, including bucket names, that have not been reviewed (P5).
-    pub async fn may_have_lost_names(&self) -> bool {
-        has_unreviewed_loss(self.databases.first()).await.unwrap_or(true)
-    }
-
     /// Assigns new buckets only to the databases with the numbers in `for_new_buckets`, which are in ascending order.
     #[must_use]
     pub fn new(databases: Databases, for_new_buckets: Vec<usize>) -> Arc<Self> {
         Arc::new(Self { databases, for_new_buckets })
     }
 
+    /// Starts the job that reconciles the bucket names. It ends with the first store.
+    pub fn start_reconciliation(self: &Arc<Self>) {
+        // The router owns the first store, which owns the job.
+        let router = Arc::downgrade(self);
+        let create = move |context| NameReconciler { router: router.clone(), context };
+        self.databases
+            .first()
+            .jobs()
+            .start(Registration::new("bucket-names", CHECK_INTERVAL, create).lease("collect").cancellable());
+    }
+
     fn of(&self, bucket: BucketId) -> StoreResult<&Arc<Store>> {
         self.databases.get(bucket.database())
     }
 
+    /// Sends a request to the database of its bucket, within the limit on the requests that wait for that database.
+    fn route<'a, T: Send + 'a>(
+        &'a self,
+        bucket: BucketId,
+        access: Access,
+        request: impl FnOnce(&'a Store) -> BoxFuture<'a, StoreResult<T>>,
+    ) -> BoxFuture<'a, StoreResult<T>> {
+        match self.of(bucket) {
+            Ok(store) if bucket.database() == 0 => request(store),
+            Ok(store) => Box::pin(store.core.request(access, request(store))),
+            Err(error) => Box::pin(std::future::ready(Err(error))),
+        }
+    }
+
+    /// A copy can wait for either database, and may have committed by then.
+    fn route_copy<'a, T: Send + 'a>(
+        &'a self,
+        source: BucketId,
+        target: BucketId,
+        copy: impl FnOnce(&'a Store, &'a Store) -> BoxFuture<'a, StoreResult<T>>,
+    ) -> BoxFuture<'a, StoreResult<T>> {
+        self.route(target, Write, |to| {
+            if source.database() == target.database() { copy(to, to) } else { self.route(source, Write, |from| copy(from, to)) }
+        })
+    }
+
     /// Chooses a new bucket's database by a hash of its name, among the writable shards that accept buckets.
     fn choose(&self, request: &CreateBucket) -> usize {
-        let is_ready = |number: &usize| self.databases.get(*number).is_ok_and(|store| store.is_ready());
-        let ready: Vec<usize> = self.for_new_buckets.iter().copied().filter(is_ready).collect();
-        let candidates = if ready.is_empty() { &self.for_new_buckets } else { &ready };
+        // A database with a primary may only wait for a session or a zone, so it comes before one without.
+        let readiness = |number: &usize| {
+            self.databases.get(*number).ok().map(|store| (store.core.catalog.outage().is_none(), store.is_ready()))
+        };
+        let best = self.for_new_buckets.iter().map(readiness).max();
+        let candidates: Vec<usize> =
+            self.for_new_buckets.iter().copied().filter(|number| Some(readiness(number)) >= best).collect();
+        let candidates = if candidates.is_empty() { &self.for_new_buckets } else { &candidates };
         candidates.get(shard_of(request.tenant, request.name.as_str(), candidates.len())).copied().unwrap_or_default()
     }
 
     async fn create(&self, author: &Author, request: CreateBucket) -> StoreResult<Arc<Bucket>> {
         let first = self.databases.first();
-        // Bypasses the cache, whose entry may be for a deleted bucket.
-        let (tenant, name) = (request.tenant, request.name.clone());
-        let existing = first.core.query(|catalog| catalog.bucket_by_name(tenant, name.clone())).await?;
-        if let Some(existing) = existing {
-            let owner = existing.record.owner;
-            if !self.free_name_if_deleted(&existing.into()).await? {
-                return Err(StoreError::BucketExists { owner });
-            }
-        }
+        self.databases.check_name_is_free(request.tenant, &request.name).await?;
         let database = self.choose(&request);
         if database == 0 {
             return first.create_bucket(author, request).await;
         }
         let shard = self.databases.get(database)?;
-        let body = shard.create_part(author, &request, BucketPart::Body(database)).await?;
-        match first.create_part(author, &request, BucketPart::Name(body.id)).await {
-            Ok(name_entry) => Ok(Arc::new(Bucket { owner_name: name_entry.owner_name.clone(), ..Bucket::clone(&body) })),
+        let body =
+            match shard.core.request(Write, Box::pin(shard.create_part(author, &request, BucketPart::Body(database)))).await {
+                // A body without a name is no bucket, so the client knows the outcome.
+                Err(StoreError::OutcomeUnknown(cause)) => return Err(StoreError::Unavailable(cause)),
+                body => body?,
+            };
+        let owner_name = match first.create_part(author, &request, BucketPart::Name(body.id)).await {
+            Ok(name_entry) => name_entry.owner_name.clone(),
             // The name may have been committed.
-            Err(error @ StoreError::OutcomeUnknown(_)) => Err(error),
+            Err(error @ StoreError::OutcomeUnknown(_)) => return Err(error),
             Err(error) => {
-                if let Err(error) = shard.delete_bucket(&author.as_step(), body.id).await {
-                    tracing::debug!(%error, "cannot delete an empty bucket without a name; leaving it");
-                }
-                Err(error)
+                // After a restore, a reconciliation names every body that it finds.
+                let is_taken = matches!(error, StoreError::BucketExists { .. });
+                let Some(name_entry) = (if is_taken { first.stored_bucket(body.id).await? } else { None }) else {
+                    let step = author.as_step();
+                    if let Err(error) = self.route(body.id, Write, |store| store.delete_bucket(&step, body.id)).await {
+                        tracing::debug!(%error, "cannot delete an empty bucket without a name; leaving it");
+                    }
+                    return Err(error);
+                };
+                name_entry.owner_name.into()
             }
-        }
-    }
-
-    /// Frees a name if its bucket was deleted, and returns whether it did.
-    async fn free_name_if_deleted(&self, name_entry: &Bucket) -> StoreResult<bool> {
-        let id = name_entry.id;
-        if id.database() == 0 {
-            return Ok(false);
-        }
-        let store = self.of(id)?;
-        let body = store.core.query(|catalog| catalog.bucket(id)).await?;
-        if body.is_some_and(|body| body.record.tenant == name_entry.tenant && body.record.name == name_entry.name) {
-            return Ok(false);
-        }
-        if has_unreviewed_loss(store).await? {
-            return Err(StoreError::Unavailable(
-                "the bucket's catalog database may have lost it, and that has not been reviewed: see `cairn admin catalog status`"
-                    .to_owned(),
-            ));
-        }
-        delete_name(RECONCILIATION.clone(), Arc::clone(self.databases.first()), id).await?;
-        Ok(true)
+        };
+        Ok(Arc::new(Bucket { owner_name, ..Bucket::clone(&body) }))
     }
 
     async fn delete(&self, author: &Author, id: BucketId) -> StoreResult<()> {
-        self.of(id)?.delete_bucket(author, id).await?;
-        if id.database() == 0 {
-            return Ok(());
-        }
-        // Runs in its own task, so that it finishes even if the caller stops waiting. The bucket is listed until its name is
-        // gone.
-        let unknown =
-            |why: &str| StoreError::OutcomeUnknown(format!("the bucket was deleted, but its name may still be taken: {why}"));
-        match cairn_jobs::spawn_bounded(delete_name(author.as_step(), Arc::clone(self.databases.first()), id)).await {
-            Ok(deleted) => deleted.map_err(|error| unknown(&error.to_string())),
-            Err(_) => Err(unknown("the task was aborted")),
-        }
+        self.route(id, Write, |store| store.delete_bucket(author, id)).await?;
+        self.databases.finish_deletion(author, id).await
     }
 
     /// Follows a bucket's record in the first database to its body.
@@ -150,79 +151,75 @@ impl ShardedStore {
             return Ok(Some(name_entry));
         }
         let store = self.of(name_entry.id)?;
-        let body = store.settings.bucket_body(&store.core, &name_entry).await?;
+        let body = store.core.request(Read, Box::pin(store.settings.bucket_body(&store.core, &name_entry))).await?;
         if body.is_none() {
-            self.free_name_if_deleted(&name_entry).await?;
+            Box::pin(self.databases.owner_of_name(name_entry.tenant, &name_entry.name)).await?;
         }
         Ok(body)
     }
+}
 
-    /// Repairs what gateways left when they crashed between the two commits, and restores names that the first database has lost.
-    /// Buckets of a database that may itself have lost commits are skipped.
-    ///
-    /// # Errors
-    /// If a database does not respond. The repairs made until then stay.
-    pub async fn reconcile(&self) -> StoreResult<Reconciled> {
-        let first = self.databases.first();
-        let has_lost_commits = has_unreviewed_loss(first).await?;
-        let mut reconciled = Reconciled::default();
-        // Names are read first, because a bucket that is created meanwhile gets its body first.
-        let mut names = buckets_of(first).await?;
-        names.retain(|id, _| id.database() != 0);
-        for shard in self.databases.additional() {
-            let bodies = buckets_of(shard).await?;
-            for (id, record) in bodies.iter().filter(|(id, _)| !names.contains_key(id)) {
-                self.restore_name(*id, record, has_lost_commits, &mut reconciled).await?;
-            }
-            names.retain(|id, _| !bodies.contains_key(id));
-        }
-        for (id, record) in names {
-            let name_entry =
-                Bucket::from(catalog::FoundBucket { id, record, config: BucketConfig::default(), owner_name: String::new() });
-            match self.free_name_if_deleted(&name_entry).await {
-                Ok(is_free) => reconciled.freed += u64::from(is_free),
-                Err(error) => tracing::warn!(name = %name_entry.name, %error, "cannot determine whether this bucket was deleted"),
-            }
-        }
-        Ok(reconciled)
+impl Databases {
+    /// Fails unless a bucket can take this name (B18). Errors: [`StoreError::BucketExists`].
+    async fn check_name_is_free(&self, tenant: TenantId, name: &BucketName) -> StoreResult<()> {
+        Box::pin(self.check_names()).await?;
+        Box::pin(self.owner_of_name(tenant, name)).await?.map_or(Ok(()), |owner| Err(StoreError::BucketExists { owner }))
     }
 
-    /// Restores a bucket's lost name. An empty bucket is skipped, since it may never have had one, unless the first database has
-    /// lost commits.
-    async fn restore_name(
-        &self,
-        id: BucketId,
-        record: &BucketRecord,
-        has_lost_commits: bool,
-        reconciled: &mut Reconciled,
-    ) -> StoreResult<()> {
-        let versions =
-            ListVersions { scope: ListScope { bucket: id, prefix: String::new(), delimiter: None, limit: 1 }, after: None };
-        match self.of(id)?.list_versions(versions).await {
-            Ok(page) if page.entries.is_empty() && !has_lost_commits => return Ok(()),
-            Ok(_) => {}
-            Err(StoreError::NoSuchBucket) => return Ok(()),
-            Err(error) => return Err(error),
+    /// The owner of the bucket with this name. It bypasses the cache, and frees the name of a deleted bucket.
+    async fn owner_of_name(&self, tenant: TenantId, name: &BucketName) -> StoreResult<Option<cairn_types::AccountId>> {
+        let found = self.first().core.query(|catalog| catalog.bucket_by_name(tenant, name.clone())).await?;
+        let Some(found) = found else { return Ok(None) };
+        let store = self.get(found.id.database())?;
+        match store.core.request(Read, Box::pin(self.free_name_if_deleted(found.id, &found.record))).await? {
+            NameState::InUse => Ok(Some(found.record.owner)),
+            NameState::Freed => Ok(None),
+            NameState::AwaitsReview => Err(StoreError::Unavailable(
+                "the bucket's catalog database may have lost it, and that has not been reviewed: see `cairn admin catalog status`"
+                    .to_owned(),
+            )),
         }
-        let first = self.databases.first();
-        let has_name = async || first.core.query(|catalog| catalog.bucket(id)).await.map(|name_entry| name_entry.is_some());
-        // The name may have been created since the names were read.
-        if has_name().await? {
+    }
+
+    /// Frees the name of a bucket whose body was just deleted or moved to the trash. The bucket is listed until then.
+    async fn finish_deletion(&self, author: &Author, id: BucketId) -> StoreResult<()> {
+        if id.database() == 0 {
             return Ok(());
         }
-        let BucketRecord { tenant, name, owner, object_ownership, .. } = record.clone();
-        let request =
-            CreateBucket { tenant, name, owner, tags: Tags::default(), config: Vec::new(), object_ownership, lock: None };
-        match first.create_part(RECONCILIATION, &request, BucketPart::Name(id)).await {
-            Ok(_) => reconciled.restored += 1,
-            Err(error @ (StoreError::Busy(_) | StoreError::Unavailable(_) | StoreError::OutcomeUnknown(_))) => return Err(error),
-            Err(_) if has_name().await? => {}
-            Err(error) => {
-                tracing::error!(name = %request.name, id = id.0, %error, "cannot restore a bucket's name");
-                reconciled.unrestorable += 1;
-            }
+        let databases = self.clone();
+        let author = author.as_step();
+        let unknown =
+            |why: &str| StoreError::OutcomeUnknown(format!("the bucket was deleted, but its name may still be taken: {why}"));
+        // Runs in its own task, so that it finishes even if the caller stops waiting.
+        let task = cairn_jobs::spawn_bounded(async move { databases.remove_name(&author, id).await });
+        match self.get(id.database())?.core.request(Read, async { Ok::<_, StoreError>(task.await) }).await {
+            Ok(Ok(Ok(()))) => Ok(()),
+            Ok(Ok(Err(error))) | Err(error) => Err(unknown(&error.to_string())),
+            Ok(Err(_)) => Err(unknown("the task was aborted")),
         }
-        Ok(())
+    }
+}
+
+/// Every gateway reconciles at its start and after a restore. The holder of the lease also does so periodically.
+struct NameReconciler {
+    router: Weak<ShardedStore>,
+    context: Arc<Context>,
+}
+
+impl Job for NameReconciler {
+    fn round(&mut self) -> Round<'_> {
+        Box::pin(async {
+            let Some(router) = self.router.upgrade() else { return Ok(false) };
+            let has_lease = self.context.has_lease().await?;
+            for (number, store) in router.databases.all().iter().enumerate().skip(1) {
+                if let Err(error) = router.databases.reconcile_if_due(number, has_lease).await
+                    && store.outage().is_none()
+                {
+                    self.context.record_error(error);
+                }
+            }
+            Ok(false)
+        })
     }
 }
 
@@ -232,27 +229,12 @@ fn shard_of(tenant: TenantId, name: &str, count: usize) -> usize {
     usize::try_from(hash % count.max(1) as u64).unwrap_or_default()
 }
 
-/// Whether this database may have lost commits that have not been reviewed (P5).
-async fn has_unreviewed_loss(store: &Store) -> StoreResult<bool> {
-    Ok(store.core.query(|catalog| catalog.generations()).await?.has_unreviewed_loss())
-}
-
-async fn delete_name(author: Author, first: Arc<Store>, id: BucketId) -> StoreResult<()> {
-    match first.delete_bucket(&author, id).await {
-        Ok(()) | Err(StoreError::NoSuchBucket) => Ok(()),
-        Err(error) => Err(error),
-    }
-}
-
 macro_rules! forward {
-    ($($method:ident($($name:ident: $type:ty),*) by $bucket:expr => $result:ty;)*) => {
+    ($($access:ident $method:ident($($name:ident: $type:ty),*) by $bucket:expr => $result:ty;)*) => {
         $(
             #[allow(clippy::elidable_lifetime_names, reason = "the methods with an author need it")]
             fn $method<'a>(&'a self, $($name: $type),*) -> BoxFuture<'a, StoreResult<$result>> {
-                match self.of($bucket) {
-                    Ok(store) => store.$method($($name),*),
-                    Err(error) => Box::pin(std::future::ready(Err(error))),
-                }
+                self.route($bucket, $access, move |store| store.$method($($name),*))
             }
         )*
     };
@@ -303,88 +285,46 @@ impl ObjectStore for ShardedStore {
         self.databases.first().list_buckets(request)
     }
 
-    forward! {
-        current_bucket(bucket: BucketId) by bucket => Bucket;
-        head_object(request: GetObject) by request.bucket => ObjectHead;
-        get_object(request: GetObject) by request.bucket => OpenObject;
-        object_parts(request: ObjectParts) by request.bucket => FoundParts;
-        change_object(author: &'a Author, request: ChangeVersion) by request.bucket => Changed;
-        delete_object(author: &'a Author, request: DeleteVersion) by request.bucket => Deleted;
-        list_objects(request: ListObjects) by request.scope.bucket => ObjectPage;
-        list_versions(request: ListVersions) by request.scope.bucket => VersionPage;
-        create_upload(author: &'a Author, request: CreateUpload) by request.bucket => UploadId;
-        upload(upload: UploadName) by upload.bucket => FoundUpload;
-        list_parts(request: ListParts) by request.upload.bucket => Page<FoundUploadPart>;
-        upload_for_completion(upload: UploadName) by upload.bucket => UploadState;
-        complete_upload(author: &'a Author, request: CompleteUpload) by request.upload.bucket => Written;
-        abort_upload(author: &'a Author, upload: UploadName) by upload.bucket => ();
-        list_uploads(request: ListUploads) by request.scope.bucket => UploadPage;
-    }
-
-    fn configure_bucket<'a>(
-        &'a self,
-        author: &'a Author,
-        bucket: BucketId,
-        setting: BucketSetting,
-    ) -> BoxFuture<'a, StoreResult<()>> {
-        Box::pin(async move { self.of(bucket)?.configure_bucket(author, bucket, setting).await })
-    }
-
-    fn set_versioning<'a>(
-        &'a self,
-        author: &'a Author,
-        bucket: BucketId,
-        versioning: Versioning,
-    ) -> BoxFuture<'a, StoreResult<()>> {
-        Box::pin(async move { self.of(bucket)?.set_versioning(author, bucket, versioning).await })
-    }
-
     fn key_service(&self) -> &dyn KeyService {
         self.databases.first().key_service()
     }
 
-    fn put_object<'a>(
-        &'a self,
-        author: &'a Author,
-        request: PutObject,
-        body: &'a mut dyn ObjectBody,
-    ) -> BoxFuture<'a, StoreResult<Written>> {
-        match self.of(request.bucket) {
-            Ok(store) => store.put_object(author, request, body),
-            Err(error) => Box::pin(std::future::ready(Err(error))),
-        }
-    }
-
-    fn delete_objects<'a>(
-        &'a self,
-        author: &'a Author,
-        bucket: BucketId,
-        targets: Vec<DeleteTarget>,
-    ) -> BoxFuture<'a, StoreResult<Vec<StoreResult<Deleted>>>> {
-        Box::pin(async move { self.of(bucket)?.delete_objects(author, bucket, targets).await })
+    forward! {
+        Read current_bucket(bucket: BucketId) by bucket => Bucket;
+        Write configure_bucket(author: &'a Author, bucket: BucketId, setting: BucketSetting) by bucket => ();
+        Write set_versioning(author: &'a Author, bucket: BucketId, versioning: Versioning) by bucket => ();
+        Read head_object(request: GetObject) by request.bucket => ObjectHead;
+        Read get_object(request: GetObject) by request.bucket => OpenObject;
+        Read object_parts(request: ObjectParts) by request.bucket => FoundParts;
+        Write put_object(author: &'a Author, request: PutObject, body: &'a mut dyn ObjectBody) by request.bucket => Written;
+        Write change_object(author: &'a Author, request: ChangeVersion) by request.bucket => Changed;
+        Write delete_object(author: &'a Author, request: DeleteVersion) by request.bucket => Deleted;
+        Write delete_objects(author: &'a Author, bucket: BucketId, targets: Vec<DeleteTarget>)
+            by bucket => Vec<StoreResult<Deleted>>;
+        Read list_objects(request: ListObjects) by request.scope.bucket => ObjectPage;
+        Read list_versions(request: ListVersions) by request.scope.bucket => VersionPage;
+        Write create_upload(author: &'a Author, request: CreateUpload) by request.bucket => UploadId;
+        Read upload(upload: UploadName) by upload.bucket => FoundUpload;
+        Write upload_part(author: &'a Author, request: UploadPart, body: &'a mut dyn ObjectBody)
+            by request.upload.bucket => FoundUploadPart;
+        Read list_parts(request: ListParts) by request.upload.bucket => Page<FoundUploadPart>;
+        Read upload_for_completion(upload: UploadName) by upload.bucket => UploadState;
+        Write complete_upload(author: &'a Author, request: CompleteUpload) by request.upload.bucket => Written;
+        Write abort_upload(author: &'a Author, upload: UploadName) by upload.bucket => ();
+        Read list_uploads(request: ListUploads) by request.scope.bucket => UploadPage;
     }
 
     fn copy_object<'a>(&'a self, author: &'a Author, request: CopyObject) -> BoxFuture<'a, StoreResult<Written>> {
         // Across databases the data is copied, because a blob and all its references must be in one database (B6).
-        Box::pin(async move { self.of(request.bucket)?.copy(author, self.of(request.source.bucket)?, request).await })
-    }
-
-    fn upload_part<'a>(
-        &'a self,
-        author: &'a Author,
-        request: UploadPart,
-        body: &'a mut dyn ObjectBody,
-    ) -> BoxFuture<'a, StoreResult<FoundUploadPart>> {
-        match self.of(request.upload.bucket) {
-            Ok(store) => store.upload_part(author, request, body),
-            Err(error) => Box::pin(std::future::ready(Err(error))),
-        }
+        self.route_copy(request.source.bucket, request.bucket, move |source, target| {
+            Box::pin(target.copy(author, source, request))
+        })
     }
 
     fn copy_part<'a>(&'a self, author: &'a Author, request: CopyPart) -> BoxFuture<'a, StoreResult<FoundUploadPart>> {
-        Box::pin(
-            async move { self.of(request.upload.bucket)?.put_part_copy(author, self.of(request.source.bucket)?, request).await },
-        )
+        self.route_copy(request.source.bucket, request.upload.bucket, move |source, target| {
+            Box::pin(target.put_part_copy(author, source, request))
+        })
     }
 }
 

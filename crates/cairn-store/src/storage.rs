@@ -46,7 +46,7 @@ impl Storage {
 
     /// Unwraps the data key of an SSE-S3 or SSE-KMS version. Errors: [`StoreError::Key`].
     pub async fn data_key(&self, record: &ObjectEncryptionRecord) -> StoreResult<DataKey> {
-        let store = self.0.key_store.lock().upgrade();
+        let store = self.0.first_store.lock().upgrade();
         store.ok_or_else(|| StoreError::Unavailable("the store has stopped".to_owned()))?.unwrap_key(record).await
     }
 

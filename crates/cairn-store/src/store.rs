@@ -113,11 +113,13 @@ impl Store {
             catalog,
             replicator,
             random,
+            waiting: crate::outage::Waiting::new(config.waiting_requests_max),
             config,
             stopping: AtomicBool::new(false),
+            is_migrated: AtomicBool::new(false),
             classes: crate::storage_classes::Shared::default(),
             parts: crate::objects::parts::PartCache::default(),
-            key_store: Mutex::default(),
+            first_store: Mutex::default(),
             history: OnceLock::new(),
         });
         let store = Arc::new(Self {
@@ -130,7 +132,7 @@ impl Store {
             sessions,
             write_freeze: Mutex::default(),
         });
-        *store.core.key_store.lock() = Arc::downgrade(&store);
+        *store.core.first_store.lock() = Arc::downgrade(&store);
         if store.core.config.runs_jobs {
             store.jobs.start(crate::losses::job(&store));
         }
@@ -194,9 +196,10 @@ impl Store {
         self.core.replicator.counters()
     }
 
-    /// Keeps the write freeze for the rest of the process.
+    /// Keeps the write freeze for the rest of the process. Writes then fail at once instead of waiting for its end.
     pub fn keep_frozen(&self, freeze: WriteFreeze) {
         *self.write_freeze.lock() = Some(freeze);
+        self.core.is_migrated.store(true, Ordering::Relaxed);
     }
 
     /// The writer sessions that this store keeps open.

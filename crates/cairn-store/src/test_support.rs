@@ -15,6 +15,12 @@ impl Author {
     pub const TEST: &Self = &Self::job("Test", "test");
 }
 
+impl Store {
+    async fn trash_bucket(&self, author: &Author, bucket: BucketId) -> AdministrationResult<TrashedBucket> {
+        self.trash_bucket_for(author, bucket, self.config().trash.keep_for).await
+    }
+}
+
 macro_rules! unchecked {
     ($($method:ident($($name:ident: $type:ty),*) -> $output:ty;)*) => {
         /// The store's private methods for these records.

@@ -36,7 +36,7 @@ impl Store {
         if tenants.entries.is_empty() { self.raise_format(StoreFormat::CURRENT).await } else { Ok(()) }
     }
 
-    /// Raises other catalog databases to the format of this one: a shard that has just joined, or the target of a migration.
+    /// Raises other catalog databases to the format of this one, such as the target of a migration.
     pub async fn propagate_format(&self, to: &[Arc<Self>]) -> StoreResult<()> {
         if to.is_empty() {
             return Ok(());

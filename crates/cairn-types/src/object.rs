@@ -7,7 +7,8 @@ use std::fmt;
 use bytes::Bytes;
 
 /// A tenant: a namespace for bucket names.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, serde::Serialize, serde::Deserialize)]
+#[serde(transparent)]
 pub struct TenantId(pub u64);
 
 impl TenantId {

@@ -1,12 +1,11 @@
 //! Runs one store per catalog database and routes requests between them (ADR 16). In embedded mode the single store is used
 //! directly.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_admin_server::{Backend, Database};
 use cairn_disk::Environment;
-use cairn_jobs::{Context, Job, Registration, Round};
 use cairn_maintenance::audit::Audits;
 use cairn_remote::{Imports, Remotes, TcpNetwork};
 use cairn_s3::server_log::{DeliveryConfig, ServerLogs};
@@ -15,15 +14,12 @@ use cairn_store::directory::Directory;
 use cairn_store::history::{History, HistoryConfig};
 use cairn_store::metering::Metering;
 use cairn_store::secrets::KeyRing;
-use cairn_store::sharding::{Reconciled, ShardedStore};
+use cairn_store::sharding::ShardedStore;
 use cairn_store::{Databases, Store, StoreConfig, StoreParts};
 
 use crate::cli::ServeOptions;
 use crate::foundation::Engines;
 
-/// When a gateway first reconciles bucket names across databases, and the interval after that.
-const RECONCILE_DELAY: Duration = Duration::from_secs(60);
-const RECONCILE_INTERVAL: Duration = Duration::from_secs(3600);
 /// How long a stopping gateway tries to write its last server access logs.
 const LAST_LOGS_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -127,42 +123,7 @@ fn shard(engines: &Engines, databases: &Databases) -> Arc<ShardedStore> {
     let for_new_buckets = takes_buckets.enumerate().filter_map(|(number, takes)| takes.then_some(number));
     let sharded = ShardedStore::new(databases.clone(), for_new_buckets.collect());
     if !databases.additional().is_empty() {
-        // The router owns the first store, which owns the job.
-        let router = Arc::downgrade(&sharded);
-        let create = move |context| NameReconciler { router: router.clone(), context, has_started: false };
-        databases
-            .first()
-            .jobs()
-            .start(Registration::new("bucket-names", RECONCILE_INTERVAL, create).lease("collect").cancellable());
+        sharded.start_reconciliation();
     }
     sharded
-}
-
-/// Reconciles bucket names with the buckets in other databases. One gateway does this for all.
-struct NameReconciler {
-    router: Weak<ShardedStore>,
-    context: Arc<Context>,
-    has_started: bool,
-}
-
-impl Job for NameReconciler {
-    fn round(&mut self) -> Round<'_> {
-        Box::pin(async {
-            let Some(router) = self.router.upgrade() else { return Ok(false) };
-            // After a restore, recover lost names at once, before a client can take them.
-            let is_urgent = !self.has_started && router.may_have_lost_names().await;
-            if !self.has_started && !is_urgent {
-                tokio::time::sleep(RECONCILE_DELAY).await;
-            }
-            if is_urgent || self.context.has_lease().await? {
-                let Reconciled { freed, restored, unrestorable } = router.reconcile().await?;
-                if freed + restored + unrestorable > 0 {
-                    let message = "reconciled bucket names across the catalog databases";
-                    tracing::warn!(freed, named = restored, nameless = unrestorable, "{message}");
-                }
-            }
-            self.has_started = true;
-            Ok(false)
-        })
-    }
 }

@@ -127,7 +127,7 @@ async fn serve(options: ServeOptions, manifests: Option<Startup>) -> Result<(), 
         let (store, root) =
             open_store(&environment, &engines, &data.path, root, (&keys, &config), options.encrypt_new_store).await?;
         let services = Services::start(&environment, &engines, &store, (&keys, &config), &options);
-        store.propagate_format(services.databases.additional()).await.map_err(format_error)?;
+        services.databases.follow().await;
         let lacks_key_backup = encryption::prepare(&store, &engines).await?;
         services.history.register().await;
         if options.deliver_changes && !options.test_backup {
@@ -316,6 +316,8 @@ fn store_config(engines: &Engines, preference: [ZoneIndex; ZONE_COUNT], options:
     let mut config = engines.store_config(Budget::of_process());
     let databases = 1 + engines.additional().len();
     config.has_history = true;
+    // Reads and writes that wait for additional databases each get a quarter of the gateway's requests.
+    config.waiting_requests_max = (options.limits.limits(Budget::of_process()).requests_max / 4 / (databases - 1).max(1)).max(1);
     config.replicator.preference = preference;
     config.replicator.has_own_zone = options.own_zone.is_some();
     if let Some(bytes) = options.chunk_cache_size {

@@ -11,7 +11,9 @@ use crate::output::Output;
 use crate::progress::{POLL_INTERVAL, Progress, percent, store_size};
 use crate::render::{bytes, count, count_and_size, lost_chunks, number, printable, row, table};
 use crate::{Client, ClientResult};
-use cairn_admin_api::{Audit, AuditState, AuditedContents, AuditedZone, Failure, FailureCode, NewAudit, endpoints};
+use cairn_admin_api::{
+    Audit, AuditState, AuditedContents, AuditedZone, Failure, FailureCode, NewAudit, describe_outage, endpoints, name_databases,
+};
 
 const NOT_COMPARED: &str = "An earlier release started this audit, so it does not compare objects with their checksums. To do \
                             that, run `cairn admin data-audit start`.\n";
@@ -111,7 +113,7 @@ pub async fn run(client: &Client, output: Output, options: AuditOptions) -> Clie
     if !options.show && !options.no_wait {
         output.remark("Reading all data. The audit continues after Ctrl-C; `cairn admin data-audit status` shows its progress.");
         let (size, mut display) = (store_size(client).await, Progress::new(output));
-        while is_running(audit.state) {
+        while is_running(audit.state) || !audit.unavailable_databases.is_empty() {
             let size = if audit.state == AuditState::Copies && audit.bucket.is_none() { size } else { None };
             display.show(&progress(&audit), size.and_then(|size| percent(audit.chunks, size.count)));
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -192,6 +194,7 @@ fn progress(audit: &Audit) -> String {
     let compared = audit.contents.map_or(0, |contents| contents.verified + contents.wrong + contents.unchecked.total());
     match audit.state {
         _ if audit.paused => "It waits until you run `cairn admin job resume audit`.".to_owned(),
+        _ if !audit.unavailable_databases.is_empty() => format!("It waits for {}.", name_databases(&audit.unavailable_databases)),
         AuditState::Objects => format!("Checking objects: {versions} so far."),
         AuditState::Copies => {
             format!("Reading copies: {} read, {} so far.", bytes(read), count(audit.chunks, "chunk", "chunks"))
@@ -225,7 +228,11 @@ fn zone(zone: &AuditedZone, is_uncounted: bool) -> Vec<String> {
 
 /// The verdict, the totals, a row per zone, and the findings.
 pub fn text(audit: &Audit) -> String {
+    let outage = describe_outage(&audit.unavailable_databases);
     let mut text = match audit.state {
+        _ if outage.is_some() => {
+            format!("The result is unknown, because {}. These figures cover only the others.\n", outage.unwrap_or_default())
+        }
         AuditState::Done if audit.whole && audit.contents.is_some_and(|contents| contents.unchecked.total() == 0) => {
             "Healthy: all objects are complete, and every chunk is intact in all three zones.\n".to_owned()
         }

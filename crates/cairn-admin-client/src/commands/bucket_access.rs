@@ -1,6 +1,8 @@
 //! The subcommands of `cairn admin bucket` that make a bucket public or private.
 
-use cairn_admin_api::{BlockLevel, Bucket, BucketRemoval, Empty, Failure, FailureCode, InTenant, PublicPrefixes, endpoints};
+use cairn_admin_api::{
+    BlockLevel, Bucket, BucketRemoval, Empty, Failure, FailureCode, InTenant, List, PublicPrefixes, endpoints,
+};
 use clap::builder::{NonEmptyStringValueParser, TypedValueParser as _};
 use clap::{Args, Subcommand};
 
@@ -51,17 +53,36 @@ pub struct BucketSelection {
 }
 
 impl BucketSelection {
-    /// Returns a test of an item's tenant and bucket. A mistyped name must not look like one without items.
-    pub(super) async fn filter(self, client: &Client) -> ClientResult<impl Fn(&String, &String) -> bool + use<>> {
+    /// Keeps the selected items of a list. `names` returns an item's tenant and bucket. A mistyped name, or a bucket in an
+    /// unavailable catalog database, must not look like one without items.
+    pub(super) async fn select<T>(
+        self,
+        client: &Client,
+        mut list: List<T>,
+        names: fn(&T) -> (&String, &String),
+    ) -> ClientResult<List<T>> {
         let Self { bucket, mut tenant } = self;
         if let Some(name) = bucket.clone() {
-            tenant = Some(client.call(endpoints::GetBucket(name, InTenant { tenant })).await?.tenant);
+            tenant = Some(available(client.call(endpoints::GetBucket(name, InTenant { tenant })).await?)?.tenant);
+            list.unavailable_databases.clear();
         } else if let Some(name) = tenant {
             tenant = Some(client.call(endpoints::GetTenant(name)).await?.name);
         }
-        Ok(move |its_tenant: &String, its_bucket: &String| {
+        list.items.retain(|item| {
+            let (its_tenant, its_bucket) = names(item);
             tenant.as_ref().is_none_or(|name| name == its_tenant) && bucket.as_ref().is_none_or(|name| name == its_bucket)
-        })
+        });
+        Ok(list)
+    }
+}
+
+/// Fails if the bucket's catalog database is unavailable.
+pub(super) fn available(bucket: Bucket) -> ClientResult<Bucket> {
+    match &bucket.problem {
+        Some(problem) => {
+            Err(Failure::new(FailureCode::Unavailable, format!("the bucket {} cannot be read: {problem}", bucket.name)))
+        }
+        None => Ok(bucket),
     }
 }
 

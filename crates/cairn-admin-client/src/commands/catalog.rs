@@ -41,6 +41,9 @@ pub enum CatalogCommand {
         /// The catalog database, numbered from 0; required if the store has several
         #[arg(long)]
         database: Option<usize>,
+        /// Let clients create buckets while another database is unavailable; a bucket in it may lose its name to a new one
+        #[arg(long)]
+        accept_unreconciled_names: bool,
     },
     /// Confirm a copied, moved or restored catalog, and resume garbage collection, lifecycle rules and the trash
     ///
@@ -68,7 +71,9 @@ pub async fn run(client: &Client, output: Output, command: CatalogCommand) -> Cl
             let request = cairn_admin_api::PromoteServer { server, confirm: confirmation.apply, database };
             return super::promote::run(client, output, request).await;
         }
-        CatalogCommand::Restored { database } => client.call(endpoints::NoteRestored(RestoredCatalog { database })).await?,
+        CatalogCommand::Restored { database, accept_unreconciled_names } => {
+            client.call(endpoints::NoteRestored(RestoredCatalog { database, accept_unreconciled_names })).await?
+        }
         CatalogCommand::Reviewed { generation, timeline, accept_incomplete_restore, database } => {
             let request = ReviewedCatalog { generation, accept_incomplete_restore, unattested: timeline, database };
             check_reviewed(client.call(endpoints::NoteReviewed(request)).await?, database)?
@@ -96,6 +101,9 @@ fn text(status: &CatalogStatus) -> String {
     let mut text = String::new();
     for (number, database) in std::iter::once(status).chain(&status.further).enumerate() {
         let _ = write!(text, "Catalog database {number}. {}", text_of(database, Some(number)));
+    }
+    for finding in status.name_findings() {
+        let _ = writeln!(text, "ATTENTION: {finding}");
     }
     text
 }

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use cairn_admin_api::{BucketFilter, EventSelection, Queue, RejectedChange, TenantFilter, endpoints};
+use cairn_admin_api::{BucketFilter, EventSelection, List, Queue, RejectedChange, TenantFilter, endpoints};
 use cairn_config::command::complete_for;
 use clap::{ArgGroup, Args, Subcommand};
 
@@ -48,7 +48,7 @@ pub struct EventArguments {
 /// Runs the command.
 pub async fn notification(client: &Client, output: Output, command: NotificationCommand) -> ClientResult<()> {
     match command {
-        NotificationCommand::Status(selection) => output.list(selected_queues(client, selection, false).await?, status),
+        NotificationCommand::Status(selection) => output.known_list(&selected_queues(client, selection, false).await?, status),
         NotificationCommand::Failures(bucket) => output.list(rejected(client, &bucket, false).await?, |events| {
             table_of(events, "No event is set aside.\n", ["KEY", "EVENT", "TIME", "REMOTE", "CAUSE"], |event| {
                 let cause = event.cause.as_deref().unwrap_or("waits for an earlier event");
@@ -66,14 +66,15 @@ pub async fn notification(client: &Client, output: Output, command: Notification
     }
 }
 
-pub(super) async fn queues(client: &Client, replicates: bool) -> ClientResult<Vec<Queue>> {
-    let all = client.list(endpoints::ListQueues(TenantFilter::default())).await?;
-    Ok(all.into_iter().filter(|queue| queue.replicates == replicates).collect())
+pub(super) async fn queues(client: &Client, replicates: bool) -> ClientResult<List<Queue>> {
+    let mut all = client.list_known(endpoints::ListQueues(TenantFilter::default())).await?;
+    all.items.retain(|queue| queue.replicates == replicates);
+    Ok(all)
 }
 
-pub(super) async fn selected_queues(client: &Client, selection: BucketSelection, replicates: bool) -> ClientResult<Vec<Queue>> {
-    let is_selected = selection.filter(client).await?;
-    Ok(queues(client, replicates).await?.into_iter().filter(|queue| is_selected(&queue.tenant, &queue.bucket)).collect())
+pub(super) async fn selected_queues(client: &Client, selection: BucketSelection, replicates: bool) -> ClientResult<List<Queue>> {
+    let all = queues(client, replicates).await?;
+    selection.select(client, all, |queue| (&queue.tenant, &queue.bucket)).await
 }
 
 pub(super) async fn rejected(client: &Client, bucket: &BucketArguments, replicates: bool) -> ClientResult<Vec<RejectedChange>> {

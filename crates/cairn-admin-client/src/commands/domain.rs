@@ -5,7 +5,7 @@ use clap::Subcommand;
 
 use super::existing::Existing;
 use crate::output::Output;
-use crate::render::{row, table_of};
+use crate::render::{UNKNOWN, problems, row, table_of};
 use crate::{Client, ClientResult};
 
 /// The subcommands of `cairn admin domain`.
@@ -63,7 +63,8 @@ pub async fn run(client: &Client, output: Output, command: DomainCommand) -> Cli
             let mut all = client.list(endpoints::ListDomains(Page::default())).await?;
             if let Some(tenant) = tenant {
                 let tenant = Some(client.call(endpoints::GetTenant(tenant)).await?.name);
-                all.retain(|domain| domain.tenant == tenant);
+                // A domain whose tenant is unknown may be this one's.
+                all.retain(|domain| domain.tenant == tenant || domain.problem.is_some());
             }
             output.list(all, domains)
         }
@@ -81,8 +82,10 @@ pub async fn run(client: &Client, output: Output, command: DomainCommand) -> Cli
 }
 
 fn domains(items: &[Domain]) -> String {
-    table_of(items, "No custom domains.\n", ["DOMAIN", "BUCKET", "TENANT", "SERVES"], |item| {
-        let (bucket, tenant) = (item.bucket.as_deref().unwrap_or("(not found)"), item.tenant.as_deref().unwrap_or("-"));
+    let table = table_of(items, "No custom domains.\n", ["DOMAIN", "BUCKET", "TENANT", "SERVES"], |item| {
+        let (no_bucket, no_tenant) = if item.problem.is_some() { (UNKNOWN, UNKNOWN) } else { ("(not found)", "-") };
+        let (bucket, tenant) = (item.bucket.as_deref().unwrap_or(no_bucket), item.tenant.as_deref().unwrap_or(no_tenant));
         row([&item.domain, bucket, tenant, if item.website { "website" } else { "S3 API" }])
-    })
+    });
+    table + &problems("Some buckets are unknown", items.iter().map(|item| &item.problem))
 }

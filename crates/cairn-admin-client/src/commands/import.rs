@@ -7,7 +7,7 @@ mod tenant;
 use std::time::Duration;
 
 use cairn_admin_api::{
-    CancelImport, Failure, FailureCode, Import, ImportPhase, ImportPlan, NewImport, Page, PlanPage, endpoints,
+    CancelImport, Failure, FailureCode, Import, ImportPhase, ImportPlan, List, NewImport, Page, PlanPage, endpoints,
 };
 use clap::{Args, Subcommand};
 use futures::{StreamExt as _, stream};
@@ -159,18 +159,22 @@ impl Selection {
             && self.tenant.as_ref().is_none_or(|tenant| import.tenant == *tenant)
     }
 
-    async fn all_imports(&self, client: &Client) -> ClientResult<Vec<Import>> {
-        Ok(client
-            .list(endpoints::ListImports(Page::default()))
-            .await?
-            .into_iter()
-            .filter(|import| self.contains(import))
-            .collect())
+    /// The selected imports in the available catalog databases.
+    async fn known_imports(&self, client: &Client) -> ClientResult<List<Import>> {
+        let mut list = client.list_known(endpoints::ListImports(Page::default())).await?;
+        list.items.retain(|import| self.contains(import));
+        if self.parts().1.is_some() && !list.items.is_empty() {
+            list.unavailable_databases.clear();
+        }
+        Ok(list)
     }
 
     /// The selected imports, of which there must be one.
     async fn imports(&self, client: &Client) -> ClientResult<Vec<Import>> {
-        let imports = self.all_imports(client).await?;
+        self.at_least_one(self.known_imports(client).await?.complete()?)
+    }
+
+    fn at_least_one(&self, imports: Vec<Import>) -> ClientResult<Vec<Import>> {
         let message = format!("there is no import of {0:?}; see `cairn admin import status`, or start one", self.source);
         if imports.is_empty() { Err(Failure::new(FailureCode::NotFound, message)) } else { Ok(imports) }
     }
@@ -221,11 +225,11 @@ pub async fn run(client: &Client, output: Output, command: ImportCommand) -> Cli
         ImportCommand::Wait { selection, timeout } => return wait(client, output, &selection, timeout.limit).await,
         ImportCommand::Status { source, tenant, all_keys } => {
             let selection = Selection { source: source.unwrap_or_default(), tenant };
-            let imports = if selection.source.is_empty() {
-                selection.all_imports(client).await?
-            } else {
-                selection.imports(client).await?
-            };
+            let known = selection.known_imports(client).await?;
+            if !known.unavailable_databases.is_empty() {
+                return partial_status(client, output, known, all_keys).await;
+            }
+            let imports = if selection.source.is_empty() { known.items } else { selection.at_least_one(known.items)? };
             let mut report = read_report(client, imports, all_keys).await?;
             if report.source_can_be_turned_off {
                 findings::cover_remotes(client, &selection, &mut report).await;
@@ -235,7 +239,9 @@ pub async fn run(client: &Client, output: Output, command: ImportCommand) -> Cli
         ImportCommand::Start { selection, bandwidth, ignore_etags, existing, .. } => {
             // In the admin API, 0 removes the limit.
             let bytes_per_second = bandwidth.map(|limit| limit.0.unwrap_or(0));
-            let running = selection.all_imports(client).await?;
+            let known = selection.known_imports(client).await?;
+            // Without a tenant, an earlier import decides where a bucket goes.
+            let running = if selection.tenant.is_some() { known.items } else { known.complete()? };
             let mut kept = Vec::new();
             for bucket in selection.buckets(client).await? {
                 let earlier = running.iter().find(|import| import.bucket == bucket && import.phase != ImportPhase::Cancelled);
@@ -273,7 +279,7 @@ pub async fn run(client: &Client, output: Output, command: ImportCommand) -> Cli
             }
             let mut progress = Progress::new(output);
             let is_deleted = |import: &Import| import.phase == ImportPhase::Cancelled && !import.blocked;
-            while let Some(import) = selection.all_imports(client).await?.into_iter().find(is_deleted) {
+            while let Some(import) = selection.known_imports(client).await?.items.into_iter().find(is_deleted) {
                 progress.show(&format!("Deleting the copy of {}. {}", import.bucket, import.error.unwrap_or_default()), None);
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
@@ -297,6 +303,20 @@ pub async fn run(client: &Client, output: Output, command: ImportCommand) -> Cli
         output.list(done, |_| text)?;
     }
     failures.into_result()
+}
+
+/// The status while a catalog database is unavailable. Its imports may still need any source.
+async fn partial_status(client: &Client, output: Output, known: List<Import>, all_keys: bool) -> ClientResult<()> {
+    #[derive(serde::Serialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Partial<'a> {
+        #[serde(flatten)]
+        report: &'a Report,
+        unavailable_databases: &'a [usize],
+    }
+    let report = Report { source_can_be_turned_off: false, ..read_report(client, known.items.clone(), all_keys).await? };
+    let partial = Partial { report: &report, unavailable_databases: &known.unavailable_databases };
+    output.result(&partial, || crate::render::known(&known, |_| report.text()))
 }
 
 async fn switch(client: &Client, output: Output, selection: &Selection, force: bool) -> ClientResult<()> {

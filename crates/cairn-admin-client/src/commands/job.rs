@@ -6,7 +6,7 @@ use clap::Subcommand;
 
 use crate::arguments::{CHANGES, OrNone, changes};
 use crate::output::Output;
-use crate::render::{bytes, number, row, table_of};
+use crate::render::{UNKNOWN, bytes, number, problems, row, table_of};
 use crate::{Client, ClientResult};
 
 /// A job that has made no progress for this many seconds is shown as stalled.
@@ -120,10 +120,13 @@ fn jobs(items: &[Job]) -> String {
             [&job.zone, &job.holder, &rate, &progress, &error].map(|cell| cell.as_deref().unwrap_or("-"));
         row([&name, zone, &state(job), holder, rate, progress, error])
     });
-    table + &reasons.concat()
+    table + &reasons.concat() + &problems("The state of some jobs is unknown", items.iter().map(|job| &job.problem))
 }
 
 pub(super) fn state(job: &Job) -> String {
+    if job.problem.is_some() {
+        return UNKNOWN.to_owned();
+    }
     let state = match job.state {
         JobState::Idle | JobState::Running | JobState::Standby if job.waiting.is_some() => "waiting",
         JobState::Idle => "idle",

@@ -86,10 +86,8 @@ pub async fn run(client: &Client, output: Output, command: LifecycleCommand) -> 
             })
         }
         LifecycleCommand::Status(selection) => {
-            let is_selected = selection.filter(client).await?;
-            let mut items = client.list(endpoints::ListLifecycle(Page::default())).await?;
-            items.retain(|item| is_selected(&item.tenant, &item.bucket));
-            output.list(items, status)
+            let all = client.list_known(endpoints::ListLifecycle(Page::default())).await?;
+            output.known_list(&selection.select(client, all, |item| (&item.tenant, &item.bucket)).await?, status)
         }
         LifecycleCommand::Preview { bucket, file } => {
             let total = examine(client, output, &bucket, file.as_deref().map(read_document).transpose()?).await?;

@@ -1,6 +1,6 @@
 //! The options and the output of the commands that set and show limits.
 
-use cairn_admin_api::{RateLimit, TenantLimits, TenantState, Termination};
+use cairn_admin_api::{RateLimit, TenantLimits, TenantState, Termination, describe_outage};
 use cairn_config::value::{InvalidValue, count_in, format_size, rate_in};
 use clap::Args;
 
@@ -59,11 +59,19 @@ pub(super) fn rates(rate: RateLimit) -> [Option<String>; 2] {
 
 /// How a tenant restricts its buckets and keys, on one line.
 pub(super) fn inherited(limits: &TenantLimits) -> String {
-    let size = limits.bytes_max.map(|most| format!("{} ({} in use)", bytes(most), bytes(limits.used_bytes)));
+    let size = limits.bytes_max.map(|most| format!("{} ({} in use)", bytes(most), in_use(limits, limits.used_bytes)));
     let retention = limits.retention_days_max.map(|days| format!("retention up to {}", count(days.into(), "day", "days")));
     let deletion = limits.termination.as_ref().map(|termination| format!(", deletion {}", deletion(termination)));
     let all = summary([size, retention].into_iter().chain(rates(limits.rate)));
     format!("{}, {}{}; limits: {all}", limits.tenant, state(limits.state), deletion.unwrap_or_default())
+}
+
+/// A size of a tenant. Its quota uses the last known one.
+fn in_use(limits: &TenantLimits, size: u64) -> String {
+    match describe_outage(&limits.unavailable_databases) {
+        None => bytes(size),
+        Some(outage) => format!("unknown, because {outage}; last known: {}", bytes(size)),
+    }
 }
 
 fn line(name: &str, limit: Option<u64>, format: fn(u64) -> String) -> Vec<String> {
@@ -94,8 +102,8 @@ pub(super) fn of_tenant(limits: &TenantLimits) -> String {
     let quota = [
         line("Buckets", limits.buckets_max, number),
         line("Size", limits.bytes_max, bytes),
-        row(["Size in use", &bytes(limits.used_bytes)]),
-        row(["Metadata in use", &bytes(limits.metadata_bytes)]),
+        row(["Size in use", &in_use(limits, limits.used_bytes)]),
+        row(["Metadata in use", &in_use(limits, limits.metadata_bytes)]),
         line("Longest retention", limits.retention_days_max.map(u64::from), |days| count(days, "day", "days")),
         row(["State", state(limits.state)]),
     ];

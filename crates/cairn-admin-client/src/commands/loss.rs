@@ -6,7 +6,7 @@ use clap::Subcommand;
 use crate::arguments::Confirmation;
 use crate::output::Output;
 use crate::render::verdict::amount;
-use crate::render::{bytes, printable, row, table_of};
+use crate::render::{bytes, known, printable, row, table_of};
 use crate::{Client, ClientResult};
 
 const WAITING: &str = "Waiting for the scan, which can take hours in a large store. `cairn admin job list` shows the progress \
@@ -33,7 +33,8 @@ pub enum LossCommand {
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: LossCommand) -> ClientResult<()> {
     let LossCommand::Accept { confirmation } = command else {
-        return output.verbatim_list(client.list(endpoints::ListLosses(Page::default())).await?, objects);
+        let list = client.list_known(endpoints::ListLosses(Page::default())).await?;
+        return output.verbatim(&list, || known(&list, objects));
     };
     let mut notice = Some(WAITING);
     let result = loop {

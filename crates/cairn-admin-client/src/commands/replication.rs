@@ -18,7 +18,7 @@ use self::lock::LockArguments;
 pub use self::report::Report;
 use self::report::{POLICY_ADVICE, default_retention};
 use self::waiting::{Backlog, Replicated};
-use super::bucket_access::{BucketArguments, BucketSelection};
+use super::bucket_access::{BucketArguments, BucketSelection, available};
 use super::changes::{columns, problems, queues, rejected, selected_queues};
 use super::replication_policy::{self, PolicyArguments};
 use crate::arguments::{Timeout, or_none};
@@ -115,7 +115,7 @@ pub(crate) fn parse_share(text: &str) -> Result<u32, &'static str> {
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: ReplicationCommand) -> ClientResult<()> {
     match command {
-        ReplicationCommand::Status(selection) => output.list(selected_queues(client, selection, true).await?, status),
+        ReplicationCommand::Status(selection) => output.known_list(&selected_queues(client, selection, true).await?, status),
         ReplicationCommand::Wait { bucket, no_verify, data, timeout } => {
             let bucket = Target::find(client, bucket).await?;
             let waiting = Box::pin(wait(&bucket, output, (!no_verify).then_some(data)));
@@ -283,16 +283,21 @@ struct Target<'a> {
 
 impl<'a> Target<'a> {
     async fn find(client: &'a Client, arguments: BucketArguments) -> ClientResult<Self> {
-        let bucket = client.call(arguments.request(endpoints::GetBucket)).await?;
+        let bucket = available(client.call(arguments.request(endpoints::GetBucket)).await?)?;
         Ok(Self { client, arguments, bucket })
     }
 
     /// The bucket's queue, and a warning about its destination.
     async fn queue(&self) -> ClientResult<(Queue, Option<String>)> {
         let (Bucket { tenant, name, .. }, all) = (&self.bucket, queues(self.client, true).await?);
-        let queue = all.iter().find(|queue| (&queue.tenant, &queue.bucket) == (tenant, name) && !queue.in_trash);
-        let queue = queue.ok_or_else(|| Failure::invalid(format!("the bucket {name} has no replication configuration")))?;
-        Ok((queue.clone(), shared_destination(queue, &all)))
+        let is_own = |queue: &&Queue| (&queue.tenant, &queue.bucket) == (tenant, name) && !queue.in_trash;
+        if let Some(queue) = all.items.iter().find(is_own) {
+            return Ok((queue.clone(), shared_destination(queue, &all.items)));
+        }
+        if !all.unavailable_databases.is_empty() {
+            available(self.client.call(self.arguments.request(endpoints::GetBucket)).await?)?;
+        }
+        Err(Failure::invalid(format!("the bucket {name} has no replication configuration")))
     }
 
     /// Names the prefixes outside of which nothing was counted. `examined` is that of the verification.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cairn_admin_api::{
     DataState, Failure, FailureCode, Placement, PromotionGateState, StoreStatus, TraceCounts, TracePage, TraceQuery, TraceTotal,
-    TraceTotalKind, UpgradeStatus, Usage, UsageSummary, Zone, ZonePhase, endpoints,
+    TraceTotalKind, UpgradeStatus, Usage, UsageSummary, Zone, ZonePhase, describe_outage, endpoints,
 };
 use serde::Serialize;
 use tokio::time::Instant;
@@ -98,6 +98,7 @@ pub async fn run(client: &Client, output: Output) -> ClientResult<ExitCode> {
         .add("Data", safety(&status, has_weak_points, has_unknown_places))
         .add("Writes", writes(&status, is_catalog_silent))
         .add("Zones", crate::render::table(&status.zones.iter().map(zone).collect::<Vec<_>>()));
+    facts.optional("Catalog", describe_outage(&status.unavailable_databases).map(|outage| outage + "; the sizes may be higher"));
     facts.optional("Placement", placement.as_ref().map(places)).add("Failover", failover(&status));
     if let Some(pace) = crate::render::repair_pace(&status.repair) {
         facts.add("Repair", pace);
@@ -141,7 +142,7 @@ fn writes(status: &StoreStatus, is_catalog_silent: bool) -> String {
     match &status.reason {
         Some(reason) => format!("REJECTED: {reason}"),
         None if is_catalog_silent => "unknown: the catalog has not responded in time".to_owned(),
-        None => "accepted".to_owned(),
+        None => format!("accepted{}", crate::render::except_unavailable(status)),
     }
 }
 
@@ -202,7 +203,7 @@ fn zone(zone: &Zone) -> Vec<String> {
 }
 
 fn stored(summary: &UsageSummary) -> String {
-    let at_least = if summary.unknown_buckets > 0 { "at least " } else { "" };
+    let at_least = if summary.unknown_buckets > 0 || !summary.unavailable_databases.is_empty() { "at least " } else { "" };
     let objects = count(summary.usage.objects, "object", "objects");
     let buckets = count(summary.buckets, "bucket", "buckets");
     let mut parts = vec![format!("{at_least}{} in {objects} and {buckets}", bytes(summary.usage.total_bytes))];
@@ -254,7 +255,9 @@ impl Traffic {
 
 fn pending_upgrade(status: &UpgradeStatus) -> String {
     let UpgradeStatus { format, latest_format, .. } = status;
-    if status.finalized {
+    if let Some(outage) = describe_outage(&status.unavailable_databases) {
+        format!("unknown, because {outage}")
+    } else if status.finalized {
         format!("none pending (store format {format})")
     } else {
         format!("PENDING from store format {format} to {latest_format}; see `cairn admin upgrade status`")

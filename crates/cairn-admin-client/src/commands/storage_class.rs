@@ -4,7 +4,7 @@ use cairn_admin_api::{ClassLayout, ErasureCoding, SetStorageClass, StorageClass,
 use clap::Subcommand;
 
 use crate::output::Output;
-use crate::render::{bytes, number, row, span, table_of};
+use crate::render::{UNKNOWN, bytes, number, row, span, table_of};
 use crate::{Client, ClientResult};
 
 /// The subcommands of `cairn admin storage-class`.
@@ -45,8 +45,9 @@ fn layout_name(layout: ClassLayout) -> &'static str {
 pub async fn run(client: &Client, output: Output, command: StorageClassCommand) -> ClientResult<()> {
     match command {
         StorageClassCommand::List { class } => {
-            let all = client.list(endpoints::GetStorageClasses()).await?;
-            output.list(super::named("storage-class", class, all, |class| &class.name)?, classes)
+            let mut all = client.list_known(endpoints::GetStorageClasses()).await?;
+            all.items = super::named("storage-class", class, all.items, |class| &class.name)?;
+            output.known_list(&all, if all.unavailable_databases.is_empty() { classes } else { layouts })
         }
         StorageClassCommand::Set { class, layout, accept_shared_disks } => {
             set(client, output, class, layout, accept_shared_disks).await
@@ -67,6 +68,11 @@ async fn set(client: &Client, output: Output, class: String, layout: ClassLayout
         };
         format!("{name} is now {layout}. `cairn admin storage-class list` shows the progress of the conversion.\n{warning}")
     })
+}
+
+/// A row for each class while its figures are unknown.
+fn layouts(items: &[StorageClass]) -> String {
+    table_of(items, "", ["CLASS", "LAYOUT", "SIZE"], |class| row([&class.name, layout_name(class.layout), UNKNOWN]))
 }
 
 /// A row for each class, and the age of the figures.

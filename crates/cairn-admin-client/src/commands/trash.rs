@@ -11,7 +11,7 @@ use crate::{Client, ClientResult};
 /// The subcommands of `cairn admin trash`.
 #[derive(Debug, Clone, Subcommand)]
 pub enum TrashCommand {
-    /// List the deleted buckets that can still be restored
+    /// List the deleted buckets that can still be restored, and the buckets that have lost their names
     List {
         /// Only this tenant [default: all tenants]
         #[arg(long)]
@@ -38,7 +38,7 @@ pub struct TrashedArguments {
     /// The bucket's former name, or its ID from `cairn admin trash list`
     #[arg(value_name = "BUCKET")]
     name: String,
-    /// The tenant [default: the only one with such a bucket]
+    /// The tenant; a bucket whose own tenant does not exist joins it [default: the only one with such a bucket]
     #[arg(long)]
     tenant: Option<String>,
 }
@@ -55,7 +55,9 @@ pub struct RestoreArguments {
 
 impl TrashedArguments {
     async fn matching(&self, client: &Client) -> ClientResult<Vec<TrashedBucket>> {
-        let mut items = client.list(endpoints::ListTrash(TenantFilter::of(self.tenant.clone()))).await?;
+        let list = client.list_known(endpoints::ListTrash(TenantFilter::of(self.tenant.clone()))).await?;
+        // An unavailable catalog database may have another bucket of this name, but not of this ID.
+        let mut items = if list.items.iter().any(|item| item.id == self.name) { list.items } else { list.complete()? };
         // A tenant can give its bucket the ID of another one as a name.
         let is_id = items.iter().any(|item| item.id == self.name);
         items.retain(|item| self.name == *if is_id { &item.id } else { &item.name });
@@ -76,15 +78,27 @@ impl TrashedArguments {
         let matching = self.matching(client).await?;
         if matching.is_empty() && self.tenant.is_none() { Ok(self.name.clone()) } else { Ok(self.only(matching)?.id) }
     }
+
+    /// The bucket's ID, with the tenant that it joins if it has none. The tenant's own buckets come first.
+    async fn to_restore(&self, client: &Client) -> ClientResult<(String, TrashOwner)> {
+        if self.tenant.is_some() && self.matching(client).await?.is_empty() {
+            let mut all = Self { name: self.name.clone(), tenant: None }.matching(client).await.unwrap_or_default();
+            all.retain(|item| item.tenant.is_empty());
+            return Ok((self.only(all)?.id, TrashOwner { tenant: self.tenant.clone() }));
+        }
+        Ok((self.id(client).await?, TrashOwner::default()))
+    }
 }
 
 /// Runs the command.
 pub async fn run(client: &Client, output: Output, command: TrashCommand) -> ClientResult<()> {
     match command {
-        TrashCommand::List { tenant } => output.list(client.list(endpoints::ListTrash(TenantFilter::of(tenant))).await?, table),
+        TrashCommand::List { tenant } => {
+            output.known_list(&client.list_known(endpoints::ListTrash(TenantFilter::of(tenant))).await?, table)
+        }
         TrashCommand::Restore(RestoreArguments { bucket, new_name: name }) => {
-            let id = bucket.id(client).await.map_err(with_tip_for_objects)?;
-            let request = endpoints::RestoreBucket(id, TrashOwner::default(), RestoreBucket { name });
+            let (id, owner) = bucket.to_restore(client).await.map_err(with_tip_for_objects)?;
+            let request = endpoints::RestoreBucket(id, owner, RestoreBucket { name });
             let bucket = client.call(request).await.map_err(with_tip_for_objects)?;
             let note =
                 format!("The restored bucket is private. `cairn admin bucket publish {} --all` makes it public.", bucket.name);
@@ -132,8 +146,10 @@ fn table(items: &[TrashedBucket]) -> String {
         "The trash is empty.\n",
         ["BUCKET", "TENANT", "OBJECTS", "SIZE", "DELETED (UTC)", "EXPIRES (UTC)", "ID"],
         |item| {
-            let (objects, size, deleted) = (number(item.objects), bytes(item.total_bytes), minute(&item.deleted));
-            row([&item.name, &item.tenant, &objects, &size, &deleted, &minute(&item.expires), &item.id])
+            let tenant = if item.tenant.is_empty() { "(none)".to_owned() } else { item.tenant.clone() };
+            let deleted = if item.nameless { "lost its name".to_owned() } else { minute(&item.deleted) };
+            let expires = if item.nameless { "never".to_owned() } else { minute(&item.expires) };
+            row([&item.name, &tenant, &number(item.objects), &bytes(item.total_bytes), &deleted, &expires, &item.id])
         },
     )
 }

@@ -37,6 +37,12 @@ pub async fn run(client: &Client, output: Output, command: UpgradeCommand) -> Cl
 
 fn text(status: &UpgradeStatus) -> String {
     let UpgradeStatus { format, latest_format, .. } = status;
+    if let Some(outage) = cairn_admin_api::describe_outage(&status.unavailable_databases) {
+        return format!(
+            "The state of the upgrade is unknown, because {outage}. Do not roll back until it is known.\n\
+             The other databases use format {format}, and this gateway supports format {latest_format}.\n"
+        );
+    }
     if status.finalized {
         return format!("The store uses format {format}, the latest. The upgrade is finalized.\n");
     }
@@ -70,6 +76,7 @@ mod tests {
             can_roll_back: true,
             older_gateways: false,
             databases: vec![fenced],
+            unavailable_databases: Vec::new(),
         };
         assert!(text(&status).contains("rolled back to a release that supports format 2."), "{}", text(&status));
     }
@@ -78,7 +85,15 @@ mod tests {
     fn each_state_names_the_next_step() {
         let of = |format, can_roll_back, older_gateways| {
             let finalized = format == 2;
-            text(&UpgradeStatus { format, latest_format: 2, finalized, can_roll_back, older_gateways, databases: Vec::new() })
+            text(&UpgradeStatus {
+                format,
+                latest_format: 2,
+                finalized,
+                can_roll_back,
+                older_gateways,
+                databases: Vec::new(),
+                unavailable_databases: Vec::new(),
+            })
         };
         let pending = of(1, true, false);
         assert!(

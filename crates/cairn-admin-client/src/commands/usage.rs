@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::output::Output;
-use crate::render::{bytes, count, count_and_size, number, row, table, unknown};
+use crate::render::{UNKNOWN, bytes, count, count_and_size, number, rest_unknown, row, table, unknown};
 use crate::{Client, ClientResult};
 use cairn_admin_api::{
-    Bucket, BucketSearch, FailureCode, StorageClass, Tenant, TenantFilter, TenantSearch, TrashedBucket, Usage, UsageSummary,
-    endpoints,
+    Bucket, BucketSearch, FailureCode, List, StorageClass, Tenant, TenantFilter, TenantSearch, TrashedBucket, Usage,
+    UsageSummary, describe_outage, endpoints,
 };
 
 /// The usage of one tenant.
@@ -36,6 +36,9 @@ pub struct UsageReport {
     pub trash: Vec<TrashedBucket>,
     /// The storage classes that hold objects, if they have been counted. Empty for one tenant.
     pub storage_classes: Vec<StorageClass>,
+    /// The catalog databases that are unavailable. The sums lack their buckets, and `trash` lacks their trash.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unavailable_databases: Vec<usize>,
 }
 
 /// Prints the usage of one tenant, or of all.
@@ -49,7 +52,8 @@ pub async fn run(client: &Client, output: Output, tenant: Option<String>) -> Cli
 }
 
 async fn fetch(client: &Client, tenant: Option<String>) -> ClientResult<UsageReport> {
-    let trash = client.list(endpoints::ListTrash(TenantFilter::of(tenant.clone()))).await?;
+    let List { items: trash, unavailable_databases, .. } =
+        client.list_known(endpoints::ListTrash(TenantFilter::of(tenant.clone()))).await?;
     let mut storage_classes: Vec<StorageClass> = match tenant {
         Some(_) => Vec::new(),
         None => match client.list(endpoints::GetStorageClasses()).await {
@@ -62,7 +66,13 @@ async fn fetch(client: &Client, tenant: Option<String>) -> ClientResult<UsageRep
     };
     storage_classes.retain(|class| class.usage.is_some_and(|usage| usage.versions > 0));
     let tenants = of_tenants(client, tenant).await?;
-    Ok(UsageReport { usage: sum(tenants.iter().map(|tenant| &tenant.usage)), tenants, trash, storage_classes })
+    Ok(UsageReport {
+        usage: sum(tenants.iter().map(|tenant| &tenant.usage)),
+        tenants,
+        trash,
+        storage_classes,
+        unavailable_databases,
+    })
 }
 
 /// The buckets of one tenant, or of all in the order of their creation.
@@ -121,27 +131,44 @@ fn sum<'a>(all: impl Iterator<Item = &'a Usage>) -> Usage {
     all.fold(Usage::default(), Usage::plus)
 }
 
-fn line(tenant: &str, bucket: &str, usage: &Usage) -> Vec<String> {
+/// The parts of aborted uploads count until the job `parts` has released them.
+fn uploads(usage: &Usage) -> String {
+    match (usage.uploads, usage.part_bytes) {
+        (0, size @ 1..) => format!("none; {} being released", bytes(size)),
+        (uploads, size) => count_and_size(uploads, size),
+    }
+}
+
+fn cells(usage: &Usage) -> [String; 5] {
     let versions = count_and_size(usage.noncurrent_versions, usage.noncurrent_bytes);
-    let uploads = count_and_size(usage.uploads, usage.part_bytes);
-    let (objects, size, total) = (number(usage.objects), bytes(usage.object_bytes), bytes(usage.total_bytes));
-    row([tenant, bucket, &objects, &size, &versions, &uploads, &total])
+    [number(usage.objects), bytes(usage.object_bytes), versions, uploads(usage), bytes(usage.total_bytes)]
+}
+
+/// The row of one bucket, or of the sum over several.
+fn line(tenant: &str, label: &str, buckets: &[Bucket]) -> Vec<String> {
+    let mut cells = cells(&sum(buckets.iter().map(|bucket| &bucket.usage)));
+    if buckets.iter().any(|bucket| bucket.problem.is_some()) {
+        cells.fill(UNKNOWN.to_owned());
+    }
+    [row([tenant, label]), cells.into()].concat()
 }
 
 /// A row per bucket, a subtotal for each tenant that does not have exactly one, and the total.
 pub fn text(report: &UsageReport) -> String {
     let mut rows = vec![row(["TENANT", "BUCKET", "OBJECTS", "SIZE", "NONCURRENT", "INCOMPLETE UPLOADS", "TOTAL"])];
     for tenant in &report.tenants {
-        rows.extend(tenant.buckets.iter().map(|bucket| line(&tenant.tenant, &bucket.name, &bucket.usage)));
+        rows.extend(tenant.buckets.iter().map(|bucket| line(&tenant.tenant, &bucket.name, std::slice::from_ref(bucket))));
         if tenant.buckets.len() != 1 {
             rows.push(line(
                 &tenant.tenant,
                 &format!("({})", count(tenant.buckets.len() as u64, "bucket", "buckets")),
-                &tenant.usage,
+                &tenant.buckets,
             ));
         }
     }
     let unknown = unknown(report.tenants.iter().flat_map(|tenant| &tenant.buckets));
+    let rest = describe_outage(&report.unavailable_databases).map(|outage| rest_unknown(&outage)).unwrap_or_default();
+    let at_least = if unknown.is_empty() { "" } else { "At least " };
     let trash = match report.trash.len() {
         0 => String::new(),
         buckets => format!(
@@ -155,8 +182,8 @@ pub fn text(report: &UsageReport) -> String {
         classes => format!("\n{}", super::storage_class::classes(classes)),
     };
     format!(
-        "{}{unknown}\n{} in total, including noncurrent versions and incomplete uploads, before replication to \
-         three zones.\n{trash}{classes}",
+        "{}{unknown}\n{at_least}{} in total, including noncurrent versions and incomplete uploads, before replication to \
+         three zones.\n{trash}{rest}{classes}",
         table(&rows),
         bytes(report.usage.total_bytes)
     )
@@ -188,7 +215,13 @@ mod tests {
             TenantUsage { tenant: "default".to_owned(), usage: both, buckets },
         ];
         assert_eq!(
-            text(&UsageReport { usage: both, tenants, trash: Vec::new(), storage_classes: Vec::new() }),
+            text(&UsageReport {
+                usage: both,
+                tenants,
+                trash: Vec::new(),
+                storage_classes: Vec::new(),
+                unavailable_databases: Vec::new()
+            }),
             "\
 TENANT   BUCKET       OBJECTS  SIZE     NONCURRENT  INCOMPLETE UPLOADS  TOTAL
 acme     (0 buckets)  0        0 B      none        none                0 B
@@ -199,5 +232,17 @@ default  (2 buckets)  1,201    4.0 KiB  3, 1.0 KiB  2, 512 B            5.5 KiB
 5.5 KiB in total, including noncurrent versions and incomplete uploads, before replication to three zones.
 "
         );
+    }
+
+    #[test]
+    fn the_parts_of_aborted_uploads_are_explained() {
+        assert_eq!(uploads(&Usage { part_bytes: 512, ..Usage::default() }), "none; 512 B being released");
+        assert_eq!(uploads(&Usage::default()), "none");
+    }
+
+    #[test]
+    fn a_sum_with_an_unknown_bucket_is_unknown() {
+        let unknown = Bucket { problem: Some("why".to_owned()), ..bucket("films", Usage::default()) };
+        assert_eq!(line("acme", "both", &[unknown, bucket("photos", Usage::default())])[2..], ["unknown"; 5]);
     }
 }

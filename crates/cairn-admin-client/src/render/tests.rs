@@ -30,6 +30,7 @@ pub fn status(zones: Vec<Zone>) -> StoreStatus {
         verdict: None,
         erasure_coding: None,
         promotion_gates: Vec::new(),
+        unavailable_databases: Vec::new(),
         store: "0".repeat(32),
         ready: true,
         reason: None,
@@ -247,4 +248,14 @@ BUCKET  OBJECTS  SIZE     NONCURRENT  VERSIONING  OWNER  CREATED (UTC)     PUBLI
 photos  1,200    1.5 KiB  3, 10 B     on          root   2026-03-01 09:08  no
 "
     );
+}
+
+#[test]
+fn what_an_unavailable_database_has_is_unknown() {
+    let problem = Some("catalog database 1 is unavailable".to_owned());
+    let text = buckets(&[Bucket { problem, ..bucket("photos", Usage::default()) }]);
+    let cells: Vec<_> = text.lines().nth(1).unwrap().split_whitespace().take(5).collect();
+    assert_eq!(cells, ["photos", "unknown", "unknown", "unknown", "unknown"]);
+    let text = known(&List::<u8>::new(Vec::new(), None).without(vec![1]), |_| "There is none.".to_owned());
+    assert!(text.contains("unknown, because catalog database 1 is unavailable") && !text.contains("There is none"), "{text}");
 }

@@ -14,7 +14,7 @@ use super::buckets::find_with_settings;
 use super::directory::{TenantNames, find_tenant, iso8601, wall_time};
 use crate::error::{ApiError, ApiResult};
 use crate::router::Routes;
-use crate::{Admin, Database};
+use crate::{Admin, Database, outage};
 use cairn_admin_api::{self as api, AuditState, FailureCode, NewAudit, endpoints};
 
 /// The longest wait before findings are rechecked.
@@ -55,8 +55,12 @@ pub async fn start(admin: &Admin, first: &Database, request: &NewAudit) -> ApiRe
         (None, None) => config.bytes_per_second = (config.bytes_per_second / (1 + first.additional.len() as u64)).max(1),
     }
     let running = || ApiError::new(FailureCode::Exists, "an audit is already running; wait for it or stop it");
-    if reports(first).await?.iter().flatten().any(|report| report.end.is_none()) {
+    if reports(first).await?.0.iter().any(|report| report.end.is_none()) {
         return Err(running());
+    }
+    if config.bucket.is_none() {
+        // The report names the buckets that this finds to be unreachable.
+        Box::pin(first.stores.reconcile()).await?;
     }
     let date = wall_time();
     for database in first.databases() {
@@ -67,27 +71,49 @@ pub async fn start(admin: &Admin, first: &Database, request: &NewAudit) -> ApiRe
     get(admin, first).await
 }
 
-/// The report of each catalog database.
-async fn reports(first: &Database) -> ApiResult<Vec<Option<AuditReport>>> {
-    Ok(try_join_all(first.databases().map(|database| database.audits.report())).await?)
+/// The reports of the catalog databases that have one, and the databases that are unavailable.
+async fn reports(first: &Database) -> ApiResult<(Vec<AuditReport>, Vec<usize>)> {
+    let reads: Vec<_> = first.databases().map(|database| database.audits.report()).collect();
+    let (known, unavailable) = outage::read_each(first, reads).await?;
+    Ok((known.into_iter().filter_map(|(_, report)| report).collect(), unavailable))
+}
+
+/// A sentence for each bucket that no client can reach. The report must stay readable while the catalog is unavailable.
+async fn unreachable_findings(first: &Database) -> Vec<String> {
+    match tokio::time::timeout(NAMES_TIMEOUT, Box::pin(super::clusters::unreachable_buckets(first))).await {
+        Ok(Ok(buckets)) => buckets.iter().map(api::UnreachableBucket::finding).collect(),
+        _ => {
+            vec!["It is unknown whether clients can reach every bucket, because catalog database 0 does not respond.".to_owned()]
+        }
+    }
 }
 
 pub async fn get(admin: &Admin, database: &Database) -> ApiResult<api::Audit> {
     let none = || ApiError::new(FailureCode::NotFound, "no audit has run yet; start one with `cairn admin data-audit start`");
     let names: Vec<String> = admin.zone_locations.iter().map(|(name, _)| name.to_string()).collect();
-    let mut reports: Vec<_> = reports(database).await?.into_iter().flatten().collect();
+    let (mut reports, unavailable) = reports(database).await?;
     // A database that was added later, or in which the start failed, has no part in the latest audit.
     let latest = reports.iter().max_by_key(|report| (report.end.is_none(), report.started)).map(|report| report.started);
     reports.retain(|report| Some(report.started) == latest);
     let mut summaries = reports.iter().map(|report| shown(report, &names));
     let mut all = summaries.next().ok_or_else(none)?;
     summaries.for_each(|additional| merge(&mut all, additional));
-    if all.state == AuditState::Done && reports.len() < database.databases().count() {
-        let reason = "it did not cover every catalog database. Run it again".to_owned();
-        (all.state, all.reason, all.whole) = (AuditState::Failed, Some(reason), false);
+    let cause = api::describe_outage(&unavailable);
+    if cause.is_some() || (all.state == AuditState::Done && reports.len() < database.databases().count()) {
+        if all.state == AuditState::Done {
+            let reason = cause.unwrap_or_else(|| "it did not cover every catalog database. Run it again".to_owned());
+            (all.state, all.reason) = (AuditState::Failed, Some(reason));
+        }
+        all.whole = false;
         if let Some(bucket) = &mut all.bucket {
             bucket.intact = false;
         }
+    }
+    all.unavailable_databases = unavailable;
+    if all.bucket.is_none() {
+        let findings = unreachable_findings(database).await;
+        all.whole &= findings.is_empty();
+        all.findings.extend(findings);
     }
     all.paused = reports.iter().any(|report| report.end.is_none())
         && database.store.jobs().statuses().iter().any(|job| job.name == JOB_NAME && job.state == JobState::Paused);
@@ -240,5 +266,6 @@ fn shown(report: &AuditReport, names: &[String]) -> api::Audit {
         damaged_object_count: objects.damaged,
         damaged_objects: Vec::new(),
         damaged_objects_truncated: report.is_truncated,
+        unavailable_databases: Vec::new(),
     }
 }

@@ -9,11 +9,11 @@ use cairn_types::records::{LifecycleRecord, LoggingRecord, OwnershipRecord};
 use super::bucket_policy;
 use super::buckets::find_with_settings;
 use super::directory::find_tenant;
-use crate::Database;
 use crate::caller::Caller;
 use crate::error::{ApiError, ApiResult};
 use crate::request::RequestContext;
 use crate::router::Routes;
+use crate::{Database, outage};
 
 /// The kind `lifecycle` without its minimum size of transitions, which S3 has in a header and not in the document.
 const LIFECYCLE_RULES: &str = "lifecycle-rules";
@@ -84,7 +84,7 @@ async fn read(database: &Database, kind: &ConfigDocument, bucket: &Bucket) -> Ap
     // The remark also makes the operator set the configuration again.
     if let (Some(document), Ok(Some(LoggingRecord { target_id, .. }))) = (&mut found, bucket.config.get())
         && kind.name == "logging"
-        && database.objects.bucket_by_id(*target_id).await?.is_none()
+        && matches!(outage::read(database, target_id.database(), database.objects.bucket_by_id(*target_id)).await?, Some(None))
     {
         document.push_str("<!-- The target bucket was deleted, so the logs are lost. Set the configuration again. -->");
     }

@@ -11,15 +11,15 @@ use cairn_store::api::{
 };
 pub use cairn_store::directory::find_bucket;
 use cairn_types::records::{
-    LegalHold, MetadataQuotaRecord, OwnershipRecord, PublicAccessBlock, UsageRecord, VersionRow, WebsiteRecord,
+    LegalHold, LoggingRecord, MetadataQuotaRecord, OwnershipRecord, PublicAccessBlock, UsageRecord, VersionRow, WebsiteRecord,
 };
 use cairn_types::{BucketId, BucketName};
 
 use super::directory::{TenantNames, default_account, find_account, find_tenant, has_format_4, iso8601, wall_time};
-use crate::Database;
 use crate::error::{ApiError, ApiResult};
 use crate::request::RequestContext;
 use crate::router::Routes;
+use crate::{Database, outage};
 use cairn_admin_api::{
     Bucket, BucketFilter, BucketRemoval, BucketSearch, DefaultRetention, Empty, FailureCode, List, Locks, NewBucket, ObjectLock,
     Quota, Retained, RetentionMode, Revision, SetVersioning, Usage, Versioning, endpoints,
@@ -70,7 +70,7 @@ pub async fn list(database: &Database, BucketSearch { tenant, prefix, after, lim
     let page = database.objects.list_buckets(request).await?;
     let next = if page.is_truncated { page.entries.last().map(|last| last.name.to_string()) } else { None };
     let entries = page.entries.into_iter().map(Arc::unwrap_or_clone).collect();
-    Ok(List { items: views(database, &TenantNames::of(&tenant), entries).await?, next })
+    Ok(List::new(views(database, &TenantNames::of(&tenant), entries).await?, next))
 }
 
 pub async fn get(database: &Database, tenant: Option<&str>, name: &str) -> ApiResult<Bucket> {
@@ -84,12 +84,22 @@ async fn show(database: &Database, tenant: Option<&str>, name: &str) -> ApiResul
     let mut bucket = get(database, tenant, name).await?;
     if bucket.problem.is_none() {
         let tenant = find_tenant(&database.store, tenant).await?;
-        let found = database.objects.bucket(tenant.id, name).await?.ok_or(StoreError::NoSuchBucket)?;
+        let found = database.read_bucket(tenant.name.as_str(), name, database.objects.bucket(tenant.id, name));
+        let found = Box::pin(found).await?.ok_or(StoreError::NoSuchBucket)?;
         bucket.warnings = database.policy_warnings(&found).await?;
-        bucket.warnings.extend(database.server_logs.warnings_of(&found).await);
+        bucket.warnings.extend(Box::pin(log_warnings(database, &found)).await);
         bucket.warnings.extend(cairn_s3::operation::ConfigDocument::ALL.iter().flat_map(|kind| kind.warnings(&found.config)));
     }
     Ok(bucket)
+}
+
+/// The target of a bucket's server access logs can be in another database.
+async fn log_warnings(database: &Database, bucket: &stored::Bucket) -> Vec<String> {
+    let target = bucket.config.get::<LoggingRecord>().ok().flatten().map_or(0, |logging| logging.target_id.database());
+    let warnings = async { ApiResult::Ok(database.server_logs.warnings_of(bucket).await) };
+    outage::read(database, target, warnings).await.ok().flatten().unwrap_or_else(|| {
+        vec![format!("The server access logs wait, because catalog database {target}, which has their target, is unavailable.")]
+    })
 }
 
 /// Fails if no bucket may be created now.
@@ -219,7 +229,7 @@ async fn set_object_lock(context: &RequestContext, tenant: Option<&str>, name: &
 async fn locks(database: &Database, name: &str, filter: BucketFilter) -> ApiResult<List<Locks>> {
     let bucket = find_with_settings(database, &find_tenant(&database.store, filter.tenant.as_deref()).await?, name).await?;
     if bucket.lock.is_none() {
-        return Ok(List { items: Vec::new(), next: None });
+        return Ok(List::new(Vec::new(), None));
     }
     let after = filter.after.as_deref().map(super::changes::position).transpose()?;
     let request = ScanVersions { bucket: bucket.id, prefix: String::new(), after, limit: filter.limit.0 };
@@ -238,13 +248,14 @@ async fn locks(database: &Database, name: &str, filter: BucketFilter) -> ApiResu
         }
     }
     let next = page.entries.last().filter(|_| page.is_truncated).map(|(key, row)| format!("{key}:{}", row.position()));
-    Ok(List { items: vec![found], next })
+    Ok(List::new(vec![found], next))
 }
 
 /// Finds the bucket to delete. If the request has a creation time, a newer bucket with the same name does not match.
 pub async fn find_for_removal(database: &Database, name: &str, removal: &BucketRemoval) -> ApiResult<stored::Bucket> {
     let BucketRemoval { tenant, created } = removal;
-    let found = find_bucket(&database.store, &find_tenant(&database.store, tenant.as_deref()).await?, name).await?;
+    // In an additional database, the name's record has neither the bucket's creation time nor its settings.
+    let found = find_with_settings(database, &find_tenant(&database.store, tenant.as_deref()).await?, name).await?;
     match created {
         Some(created) if *created != iso8601(found.created_ms) => Err(ApiError::not_found(format!(
             "the bucket {name} that was created at {created} no longer exists; another bucket now has its name"
@@ -284,7 +295,11 @@ async fn contents(database: &Database, number: usize, ids: Vec<BucketId>) -> (us
         let settings = if number == 0 { BTreeMap::new() } else { store.buckets_by_id(&ids).await? };
         Ok(Contents { usage: store.usages(&ids).await?, settings })
     };
-    (number, read.await)
+    let result = match database.stores.get(number) {
+        Ok(store) => store.if_available(Box::pin(read)).await,
+        Err(error) => Err(error),
+    };
+    (number, result)
 }
 
 /// Describes buckets from the databases that hold them. For a bucket in an additional database, the first database has only the
@@ -331,7 +346,7 @@ fn describe(
     inherited: PublicAccessBlock,
     usage: Result<&UsageRecord, &StoreError>,
 ) -> Bucket {
-    let problem = usage.err().map(ToString::to_string);
+    let problem = usage.err().map(problem_of);
     let access = authorizer::bucket_facts(found, inherited);
     // The name's record has another creation time than the bucket, and would give a wrong alias.
     let alias = problem.is_none().then(|| found.alias());
@@ -360,6 +375,11 @@ fn describe(
         alias,
         problem,
     }
+}
+
+/// The `problem` of an item that could not be read.
+pub fn problem_of(error: &StoreError) -> String {
+    if let StoreError::Unavailable(cause) = error { cause.clone() } else { error.to_string() }
 }
 
 pub fn usage_view(usage: &UsageRecord) -> Usage {

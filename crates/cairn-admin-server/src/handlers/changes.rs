@@ -14,9 +14,9 @@ use cairn_types::{ObjectKey, WallTime};
 
 use super::buckets::find_with_settings;
 use super::directory::{TenantNames, find_tenant, iso8601, selected_tenant, wall_time};
-use crate::Database;
 use crate::error::{ApiError, ApiResult};
 use crate::router::Routes;
+use crate::{Database, outage};
 
 /// A cause can have the address of a remote, which belongs to the store.
 const HIDDEN_CAUSE: &str = "the last delivery failed and is being retried; a store administrator can see the cause";
@@ -98,13 +98,18 @@ pub(super) fn position<A: std::str::FromStr, B: std::str::FromStr>(text: &str) -
 async fn queues(first: &Database, filter: &TenantFilter, hides_causes: bool) -> ApiResult<List<Queue>> {
     let only = selected_tenant(&first.store, filter.tenant.as_deref()).await?.map(|tenant| tenant.id);
     let after = filter.after.as_deref().map(position).transpose()?.unwrap_or_default();
-    let (mut found, mut next) = (Vec::new(), Some(after));
+    let (mut found, mut next, mut unavailable) = (Vec::new(), Some(after), Vec::new());
     let limit = if only.is_some() { cairn_admin_api::LIST_LIMIT_MAX } else { filter.limit.0 };
     // A position is that of any tenant's queue, so a tenant's list has none.
     while let Some(after) = next {
-        let (page, rest) = first.imports.remotes().queues_in(only, after, limit).await?;
-        found.extend(page);
-        next = rest;
+        let (number, reading) = (after.0, Box::pin(first.imports.remotes().queues_in(only, after, limit)));
+        if let Some((page, rest)) = outage::read(first, number, reading).await? {
+            found.extend(page);
+            next = rest;
+        } else {
+            unavailable.push(number);
+            next = (number < first.additional.len()).then_some((number + 1, 0));
+        }
         if only.is_none() {
             break;
         }
@@ -136,7 +141,7 @@ async fn queues(first: &Database, filter: &TenantFilter, hides_causes: bool) -> 
             position: Some(position).filter(|_| !hides_causes),
         });
     }
-    Ok(List { items, next: next.map(|(database, queue)| format!("{database}:{queue}")) })
+    Ok(List::new(items, next.map(|(database, queue)| format!("{database}:{queue}"))).without(unavailable))
 }
 
 async fn failures(database: &Database, bucket: &Bucket, after: Option<&str>) -> ApiResult<List<ReplicationFailure>> {
@@ -145,7 +150,7 @@ async fn failures(database: &Database, bucket: &Bucket, after: Option<&str>) -> 
     let items = page.entries.into_iter().filter_map(|((key, _), failure)| {
         failure.map(|(id, cause)| ReplicationFailure { key: key.to_string(), version_id: id.to_string(), cause })
     });
-    Ok(List { items: items.collect(), next })
+    Ok(List::new(items.collect(), next))
 }
 
 fn rejected_view(queue: &QueueRecord, SetAsideChange { change, cause, is_first }: SetAsideChange) -> RejectedChange {
@@ -172,11 +177,11 @@ async fn rejected(
     let after = (!change.is_empty()).then(|| position(&change)).transpose()?;
     let tenant = find_tenant(&database.store, tenant).await?.id;
     let Some(page) = database.imports.remotes().set_aside((tenant, bucket), (queue, after)).await? else {
-        return Ok(List { items: Vec::new(), next: None });
+        return Ok(List::new(Vec::new(), None));
     };
     let (queue, change) = page.next;
     let next = format!("{}:{queue}", change.map(|(key, sequence)| format!("{key}:{sequence}")).unwrap_or_default());
-    Ok(List { items: page.changes.into_iter().map(|change| rejected_view(&page.queue, change)).collect(), next: Some(next) })
+    Ok(List::new(page.changes.into_iter().map(|change| rejected_view(&page.queue, change)).collect(), Some(next)))
 }
 
 async fn resolve(

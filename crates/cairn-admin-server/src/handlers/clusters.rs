@@ -7,6 +7,8 @@ use std::time::Duration;
 use cairn_catalog::postgres::{PostgresMachine, ServerReport, ServerRole};
 use cairn_catalog::{Generations, RetireIncarnation};
 use cairn_engines::clustered::{ClusterState, Phase, take_over};
+use cairn_store::directory::{TenantNames, trash_id};
+use cairn_store::sharding::{Unreachable, UnreachableBucket};
 use cairn_types::{Incarnation, ZoneIndex};
 
 use super::{gate, impact};
@@ -31,9 +33,13 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 
 /// The status of all databases. An unavailable additional database is reported in its `problem` field.
 pub async fn catalog(first: &Database) -> ApiResult<CatalogStatus> {
-    let mut status = catalog_of(first, (!first.additional.is_empty()).then_some(0)).await?;
-    for (number, database) in (1..).zip(&first.additional) {
-        let outcome = catalog_of(database, Some(number)).await;
+    if first.additional.is_empty() {
+        return catalog_of(first, None).await;
+    }
+    let reads: Vec<_> = (1..).zip(&first.additional).map(|(number, database)| catalog_of(database, Some(number))).collect();
+    let (status, others) = tokio::join!(Box::pin(catalog_of(first, Some(0))), futures::future::join_all(reads));
+    let mut status = status?;
+    for (outcome, database) in others.into_iter().zip(&first.additional) {
         status.further.push(outcome.unwrap_or_else(|error| CatalogStatus {
             may_lack: true,
             gate: gate::of(database),
@@ -41,7 +47,27 @@ pub async fn catalog(first: &Database) -> ApiResult<CatalogStatus> {
             ..CatalogStatus::default()
         }));
     }
+    status.unreconciled_databases = Box::pin(first.stores.unreconciled()).await?;
+    status.unreachable_buckets = Box::pin(unreachable_buckets(first)).await?;
     Ok(status)
+}
+
+/// The buckets that a restore has left without a name, a tenant or their contents.
+pub(super) async fn unreachable_buckets(first: &Database) -> ApiResult<Vec<api::UnreachableBucket>> {
+    let buckets = first.stores.unreachable_buckets().await?;
+    if buckets.is_empty() {
+        return Ok(Vec::new());
+    }
+    let tenants: Vec<_> = buckets.iter().map(|bucket| bucket.tenant).collect();
+    let tenants = TenantNames::read(&first.store, tenants).await?;
+    let view = |UnreachableBucket { id, tenant, name, cause }| api::UnreachableBucket {
+        name,
+        tenant: tenants.get(tenant).filter(|_| !matches!(cause, Unreachable::NoTenant)).map(str::to_owned),
+        database: id.database(),
+        trash_id: (!matches!(cause, Unreachable::NoContents)).then(|| trash_id(id)),
+        cause: cause.to_string(),
+    };
+    Ok(buckets.into_iter().map(view).collect())
 }
 
 /// How long the status waits for the standbys or for a lease, while there is no primary.
@@ -51,7 +77,7 @@ const PRIMARY_WAIT: Duration = Duration::from_secs(1);
 async fn catalog_of(database: &Database, number: Option<usize>) -> ApiResult<CatalogStatus> {
     let Mode::Clusters { catalog, .. } = &database.backend.form else { return query_status(database).await };
     let no_primary = async {
-        loop {
+        while database.store.outage().is_none() {
             tokio::time::sleep(PRIMARY_WAIT).await;
             if catalog.machine().verified_primary().is_none() {
                 break;
@@ -65,11 +91,12 @@ async fn catalog_of(database: &Database, number: Option<usize>) -> ApiResult<Cat
     };
     let servers = servers_of(catalog.machine());
     let Some(status) = status else {
+        let outage = database.store.outage().map(|cause| cause + "\n").unwrap_or_default();
         let lines: Vec<_> = servers.iter().map(ToString::to_string).collect();
         let wait = gate::of(database).and_then(|gate| gate.wait(number)).map(|wait| wait + "\n").unwrap_or_default();
         return Err(ApiError::unavailable(format!(
-            "this gateway has no usable PostgreSQL primary. It last saw:\n  {}\n{wait}Writes need a primary, one of its standbys, \
-             and a majority of etcd or the Kubernetes API (docs/operations/runbooks.md)",
+            "{outage}this gateway has no usable PostgreSQL primary. It last saw:\n  {}\n{wait}Writes need a primary, one of its \
+             standbys, and a majority of etcd or the Kubernetes API (docs/operations/runbooks.md)",
             lines.join("\n  ")
         )));
     };
@@ -120,6 +147,8 @@ async fn query_status(database: &Database) -> ApiResult<CatalogStatus> {
         backup,
         restore: restore.map(|restore| api::CatalogRestore { complete: restore.is_complete, detail: restore.detail }),
         problem: None,
+        unreachable_buckets: Vec::new(),
+        unreconciled_databases: Vec::new(),
         further: Vec::new(),
     })
 }
@@ -147,6 +176,9 @@ pub(super) fn database_number(last: usize, number: Option<usize>) -> ApiResult<u
 /// Ends a hold (P12), pauses garbage collection (P5), and then takes over the clusters (P8).
 pub async fn restored(first: &Database, request: RestoredCatalog) -> ApiResult<CatalogStatus> {
     let restored = database(first, request.database)?;
+    if request.accept_unreconciled_names && request.database != Some(0) {
+        return Err(ApiError::invalid("only the first database has the bucket names; use --database 0, or omit the option"));
+    }
     if let Mode::Clusters { catalog, .. } = &restored.backend.form
         && catalog.machine().accept_loss().await.map_err(failed)?
     {
@@ -162,6 +194,14 @@ pub async fn restored(first: &Database, request: RestoredCatalog) -> ApiResult<C
     if let Mode::Clusters { states, .. } = &restored.backend.form {
         take_over(states).await.map_err(|reason| ApiError::new(FailureCode::InUse, reason))?;
     }
+    first.stores.follow().await;
+    // The status reports a database whose names are still unreconciled, and the job keeps trying (B18).
+    if let Err(error) = first.stores.reconcile().await {
+        tracing::warn!(%error, "cannot reconcile the bucket names");
+    }
+    if request.accept_unreconciled_names {
+        first.stores.accept_unreconciled().await?;
+    }
     catalog(first).await
 }
 
@@ -170,13 +210,21 @@ pub async fn reviewed(first: &Database, request: ReviewedCatalog) -> ApiResult<C
     let ReviewedCatalog { generation, accept_incomplete_restore, unattested, database: number } = request;
     let seen = Generations { now: generation, reviewed: 0, unattested };
     let reviewed = database(first, number)?;
+    if let Some(cause) = reviewed.store.outage() {
+        return Err(crate::outage::refusal(&cause));
+    }
     if reviewed.backend.differs_from_catalog() {
         return refused("the SeaweedFS clusters do not match this catalog; see `cairn admin catalog status`");
     }
     if accept_incomplete_restore && let Mode::Clusters { catalog, .. } = &reviewed.backend.form {
         catalog.machine().backups().accept_restore(generation).await.map_err(failed)?;
     }
+    if number == Some(0) {
+        first.stores.keep_unreconciled().await?;
+    }
     reviewed.catalog.note_reviewed(seen).await.map_err(failed)?;
+    // The review frees the names of the buckets that the database has lost. After a failure, the job does that.
+    let _ = first.stores.reconcile().await;
     catalog(first).await
 }
 

@@ -53,7 +53,7 @@ pub fn iso8601(milliseconds: u64) -> String {
 /// Converts a page of the store to a page of the API.
 pub fn list<T, U>(page: Page<T>, position: impl Fn(&T) -> String, view: impl FnMut(T) -> U) -> List<U> {
     let next = if page.is_truncated { page.entries.last().map(position) } else { None };
-    List { items: page.entries.into_iter().map(view).collect(), next }
+    List::new(page.entries.into_iter().map(view).collect(), next)
 }
 
 #[allow(clippy::disallowed_types, reason = "the directory has read the record")]
@@ -132,5 +132,5 @@ async fn list_accounts(database: &Database, filter: &TenantFilter) -> ApiResult<
         let tenant = names.known(found.tenant);
         items.push(account(found, tenant));
     }
-    Ok(List { items, next: next.map(|id| id.to_string()) })
+    Ok(List::new(items, next.map(|id| id.to_string())))
 }

@@ -1,5 +1,7 @@
 //! Custom domains: host names that serve one bucket.
 
+use std::collections::BTreeMap;
+
 use cairn_admin_api::{Domain, Empty, FailureCode, List, NewDomain, endpoints};
 use cairn_s3::http::target::custom_domain_name;
 use cairn_store::api::{Author, SettingCondition, StoreError, StoreSettings as _, alias_bucket_id};
@@ -21,7 +23,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 pub async fn list(database: &Database, after: Option<String>, limit: u32) -> ApiResult<List<Domain>> {
     let page = database.store.list_settings::<DomainRecord>("", after, limit).await?;
     let next = if page.is_truncated { page.entries.last().map(|(name, _)| name.clone()) } else { None };
-    Ok(List { items: views(database, page.entries).await?, next })
+    Ok(List::new(views(database, page.entries).await?, next))
 }
 
 /// Adding the same domain again succeeds.
@@ -74,11 +76,21 @@ async fn view(database: &Database, domain: String, record: DomainRecord) -> ApiR
 
 async fn views(database: &Database, all: Vec<(String, DomainRecord)>) -> ApiResult<Vec<Domain>> {
     let groups = super::buckets::by_database(all.iter().filter_map(|(_, record)| alias_bucket_id(&record.alias)));
-    let mut buckets = std::collections::BTreeMap::new();
+    let (mut buckets, mut problems) = (BTreeMap::new(), BTreeMap::new());
     for (number, ids) in groups {
-        // An unavailable additional database affects only its own buckets.
-        let Ok(store) = database.stores.get(number) else { continue };
-        let found = store.buckets_by_id(&ids).await.unwrap_or_default().into_values();
+        let read = async {
+            let store = database.stores.get(number)?;
+            store.if_available(store.buckets_by_id(&ids)).await
+        };
+        let found = match Box::pin(read).await {
+            Ok(found) => found.into_values(),
+            Err(error) if number == 0 => return Err(error.into()),
+            // An unavailable additional database affects only its own buckets.
+            Err(error) => {
+                problems.insert(number, super::buckets::problem_of(&error));
+                continue;
+            }
+        };
         let found = found.filter(|found| found.record.trashed.is_none()).map(cairn_store::api::Bucket::from);
         buckets.extend(found.map(|bucket| (bucket.alias(), bucket)));
     }
@@ -86,7 +98,8 @@ async fn views(database: &Database, all: Vec<(String, DomainRecord)>) -> ApiResu
     let view = |(domain, DomainRecord { alias, is_website })| {
         let found = buckets.get(&alias);
         let tenant = found.and_then(|bucket| names.get(bucket.tenant)).map(str::to_owned);
-        Domain { domain, alias, bucket: found.map(|bucket| bucket.name.to_string()), tenant, website: is_website }
+        let problem = alias_bucket_id(&alias).and_then(|id| problems.get(&id.database())).cloned();
+        Domain { domain, alias, bucket: found.map(|bucket| bucket.name.to_string()), tenant, website: is_website, problem }
     };
     Ok(all.into_iter().map(view).collect())
 }

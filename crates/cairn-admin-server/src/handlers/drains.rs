@@ -27,33 +27,30 @@ fn failed(error: ZoneError) -> ApiError {
     }
 }
 
-/// Drains the server in all databases. A request that fails part of the way can be repeated.
+/// Starts or cancels the drain in the first database, which the others follow (B19).
 pub async fn drain(author: &Author, admin: &Arc<Admin>, name: &str, request: DrainServer) -> ApiResult<DrainedServer> {
     let server = request.server.trim().trim_start_matches("http://").trim_start_matches("https://").trim_end_matches('/');
     let first = admin.database()?;
-    let (zone, mut clusters) = (find(admin, first, name)?.0, Vec::new());
-    for database in first.databases() {
-        let cluster = find(admin, database, name)?.1.zone();
-        clusters
-            .push((database, cluster.ok_or_else(|| ApiError::unavailable(format!("the cluster of zone {name} is not open")))?));
-    }
+    let zone = find(admin, first, name)?.0;
     let mut response = DrainedServer { dry_run: request.dry_run, ..DrainedServer::default() };
     if request.cancel {
-        let was_draining = cancel(&clusters, server, request.dry_run).await?;
+        let was_draining = cancel(admin, name, server, request.dry_run).await?;
         return was_draining
             .then_some(response)
             .ok_or_else(|| ApiError::not_found(format!("{server} is not being drained in zone {name}")));
     }
+    // The plan needs the volumes of every database.
+    first.stores.check_available()?;
     impact::refresh(first).await?;
     let mut plans = Vec::new();
-    for (database, cluster) in &clusters {
-        plans.push((*database, cluster.plan_drain(server).await.map_err(failed)?));
+    for database in first.databases() {
+        plans.push((database, cluster(admin, database, name)?.plan_drain(server).await.map_err(failed)?));
     }
     response.bytes = plans.iter().map(|(_, plan)| plan.bytes).sum();
     response.shared_disks = crowded(zone, &plans).await?;
     let others = super::zones::status(admin).await?.zones.into_iter().filter(|other| other.name != name);
     response.unhealthy_zones = others.filter(|other| !other.is_healthy()).map(|other| other.name).collect();
-    let is_new = plans.iter().any(|(_, plan)| !plan.is_running);
+    let is_new = !plans[0].1.is_running;
     if let Some(objections) = objections(name, &request, &response).filter(|_| is_new) {
         return refused(&objections);
     }
@@ -61,26 +58,40 @@ pub async fn drain(author: &Author, admin: &Arc<Admin>, name: &str, request: Dra
     if is_accepted {
         response.accepting_classes = accept_in_classes(author, first, request.dry_run).await?;
     }
-    for ((database, plan), (_, cluster)) in plans.iter().zip(&clusters).filter(|_| !request.dry_run) {
+    if !request.dry_run {
         if is_accepted {
-            database.store.accept_shared_disks(server, true).await?;
+            first.store.accept_shared_disks(server, true).await?;
         }
-        cluster.start_drain(server, plan).await.map_err(failed)?;
+        cluster(admin, first, name)?.start_drain(server, &plans[0].1).await.map_err(failed)?;
+        follow(admin, first, name).await;
     }
     Ok(response)
 }
 
+fn cluster(admin: &Admin, database: &Database, name: &str) -> ApiResult<SeaweedZone> {
+    find(admin, database, name)?.1.zone().ok_or_else(|| ApiError::unavailable(format!("the cluster of zone {name} is not open")))
+}
+
+/// Lets the available databases follow now, so that the next status shows the change. They do so after each probe.
+async fn follow(admin: &Admin, first: &Database, name: &str) {
+    first.stores.follow().await;
+    let available = first.additional.iter().filter(|database| database.store.outage().is_none());
+    let probes: Vec<_> = available.filter_map(|database| Some(find(admin, database, name).ok()?.1.refresh())).collect();
+    let _ = tokio::time::timeout(impact::WAIT_MAX / 4, futures::future::join_all(probes)).await;
+}
+
 /// Returns whether the server was being drained.
-async fn cancel(clusters: &[(&Database, SeaweedZone)], server: &str, is_dry_run: bool) -> ApiResult<bool> {
-    let mut was_draining = false;
-    for (database, cluster) in clusters {
-        if is_dry_run {
-            was_draining |= cluster.drains().iter().any(|drain| drain.server == server);
-        } else {
-            database.store.accept_shared_disks(server, false).await?;
-            was_draining |= cluster.cancel_drain(server).await.map_err(failed)?;
-        }
+async fn cancel(admin: &Admin, name: &str, server: &str, is_dry_run: bool) -> ApiResult<bool> {
+    let first = admin.database()?;
+    // A copy that was never compared would undo the cancellation.
+    follow(admin, first, name).await;
+    let cluster = cluster(admin, first, name)?;
+    if is_dry_run {
+        return Ok(cluster.drains().iter().any(|drain| drain.server == server));
     }
+    first.store.accept_shared_disks(server, false).await?;
+    let was_draining = cluster.cancel_drain(server).await.map_err(failed)?;
+    follow(admin, first, name).await;
     Ok(was_draining)
 }
 

@@ -136,7 +136,7 @@ async fn list(store: &Store, kind: EntityKind, filter: BucketFilter) -> ApiResul
     let page = entities.list(kind, None, filter.after, filter.limit.0).await?;
     let next = page.entries.last().filter(|_| page.is_truncated).map(|last| last.record.name.clone());
     found.extend(page.entries);
-    Ok(List { items: views(entities, found, false).await?, next })
+    Ok(List::new(views(entities, found, false).await?, next))
 }
 
 async fn create(

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use cairn_admin_api::{BucketHistory, HistoryCoverage, HistoryFilter, HistoryGap, HistoryItem, endpoints};
+use cairn_store::directory::bucket_by_name;
 use cairn_store::history::{Change, Detail, Gap, HistoryQuery, STORE_ADMINISTRATOR, Selection};
 use cairn_types::WallTime;
 use cairn_types::records::{Caller, DroppedRecord, Effect};
@@ -44,7 +45,7 @@ async fn get(database: &Database, name: &str, filter: HistoryFilter, is_confined
     let coverage = if from.is_none() { Some(database.history.settle(&query).await?) } else { None };
     let page = database.history.page(&query).await?;
     // A misspelled name must not read as a bucket in which nothing was deleted.
-    if from.is_none() && page.changes.is_empty() && database.objects.bucket(tenant.id, name).await?.is_none() {
+    if from.is_none() && page.changes.is_empty() && bucket_by_name(&database.store, tenant.id, &query.bucket).await?.is_none() {
         let any = HistoryQuery { selection: Selection::All, since: WallTime::default(), limit: 1, ..query };
         if database.history.page(&any).await?.changes.is_empty() {
             return Err(ApiError::not_found(format!("the tenant {} has no bucket {name}, and no history of one", tenant.name)));

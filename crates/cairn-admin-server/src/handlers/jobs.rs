@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_admin_api::{Job, JobChange, JobRate, JobRateChange, JobRateUnit, JobState, List, NewJobRate, endpoints};
-use cairn_store::api::Author;
+use cairn_store::api::{Author, StoreResult};
 use cairn_store::jobs::{self, ListedJob};
 
 use crate::error::{ApiError, ApiResult};
@@ -19,12 +19,24 @@ pub(crate) fn routes(routes: Routes) -> Routes {
 }
 
 pub(super) async fn list(admin: &Admin) -> ApiResult<List<Job>> {
-    let listings: Vec<_> = admin.database()?.databases().map(|database| database.store.jobs().list()).collect();
+    let first = admin.database()?;
+    let listings: Vec<_> = first.stores.all().iter().map(|store| list_one(store)).collect();
     let mut items = Vec::new();
-    for (database, listed) in futures::future::join_all(listings).await.into_iter().enumerate() {
-        items.extend(listed.into_iter().map(|job| view(admin, database, job)));
+    for (database, (listed, problem)) in futures::future::join_all(listings).await.into_iter().enumerate() {
+        items.extend(listed.into_iter().map(|job| Job { problem: problem.clone(), ..view(admin, database, job) }));
     }
-    Ok(List { items, next: None })
+    Ok(List::new(items, None))
+}
+
+/// The jobs of one database. If it is unavailable, they are only this gateway's, and the second value gives the cause.
+async fn list_one(store: &cairn_store::Store) -> (Vec<ListedJob>, Option<String>) {
+    match store.if_available(Box::pin(async { StoreResult::Ok(store.jobs().list().await) })).await {
+        Ok(listed) => (listed, store.outage()),
+        Err(error) => {
+            let own = store.jobs().statuses().into_iter().map(|status| ListedJob { status, holder: None, is_standby: false });
+            (own.collect(), Some(super::buckets::problem_of(&error)))
+        }
+    }
 }
 
 fn view(admin: &Admin, database: usize, ListedJob { status, holder, is_standby }: ListedJob) -> Job {
@@ -54,6 +66,7 @@ fn view(admin: &Admin, database: usize, ListedJob { status, holder, is_standby }
             Some((name, _)) => format!("zone {name}: {}", wait.reason),
             None => wait.reason,
         }),
+        problem: None,
     }
 }
 
@@ -69,7 +82,15 @@ fn normalized(name: &str) -> String {
     name.trim().to_ascii_lowercase().replace('_', "-")
 }
 
-/// Each catalog database has its own setting. After an error, repeating the request changes the remaining ones.
+/// Changes a setting in the first database, which the others follow (B19). They follow before the change too, because a copy that
+/// was never compared would undo it.
+async fn change_setting(first: &Database, change: impl Future<Output = StoreResult<bool>>) -> ApiResult<bool> {
+    first.stores.follow().await;
+    let changed = change.await?;
+    first.stores.follow().await;
+    Ok(changed)
+}
+
 async fn set_paused(author: &Author, first: &Database, name: &str, paused: bool) -> ApiResult<JobChange> {
     let (name, statuses) = (normalized(name), first.store.jobs().statuses());
     let pausable: BTreeSet<&str> = statuses.iter().filter(|job| job.is_pausable).map(|job| job.name.as_str()).collect();
@@ -81,14 +102,10 @@ async fn set_paused(author: &Author, first: &Database, name: &str, paused: bool)
             ApiError::not_found(format!("there is no job {name:?}; {choices}"))
         });
     }
-    let mut changed = false;
-    for store in first.databases().map(|database| database.store.clone()).collect::<Vec<_>>() {
-        changed |= store.jobs().set_paused(author, &name, paused).await?;
-    }
+    let changed = change_setting(first, first.store.jobs().set_paused(author, &name, paused)).await?;
     Ok(JobChange { name, paused, changed })
 }
 
-/// Like a pause, the rate is a setting of each catalog database.
 async fn set_rate(author: &Author, first: &Database, name: &str, new: NewJobRate) -> ApiResult<JobRateChange> {
     let name = normalized(name);
     let current = current_rate(first, &name)?;
@@ -105,10 +122,7 @@ async fn set_rate(author: &Author, first: &Database, name: &str, new: NewJobRate
             return Err(ApiError::invalid(format!("the job {name} takes 1 to 1,000,000 actions per second; use {command}")));
         }
     };
-    let mut changed = false;
-    for store in first.databases().map(|database| database.store.clone()).collect::<Vec<_>>() {
-        changed |= store.jobs().set_rate(author, &name, assigned).await?;
-    }
+    let changed = change_setting(first, first.store.jobs().set_rate(author, &name, assigned)).await?;
     Ok(JobRateChange { name, rate: JobRate { assigned, ..current }, changed })
 }
 

@@ -136,7 +136,7 @@ async fn list(database: &Database, filter: KeyFilter, caller: &Caller) -> ApiRes
     let KeyFilter { tenant, account, user, bucket, description, after, limit } = filter;
     let filter = directory::KeyFilter { tenant, account, user, bucket, description };
     let page = database.directory.list_keys(&filter, after, limit.0, &caller.actor()).await?;
-    Ok(List { items: Names::default().keys(database, page.keys).await?, next: page.next })
+    Ok(List::new(Names::default().keys(database, page.keys).await?, page.next))
 }
 
 /// Converts a request to the form that the directory takes.

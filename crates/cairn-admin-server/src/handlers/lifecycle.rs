@@ -16,9 +16,9 @@ use cairn_types::records::{self, LifecycleCursor, LifecycleRecord};
 use super::bucket_config::rejected;
 use super::buckets::find_bucket;
 use super::directory::{TenantNames, find_tenant, iso8601, wall_time};
-use crate::Database;
 use crate::error::{ApiError, ApiResult};
 use crate::router::Routes;
+use crate::{Database, outage};
 
 /// How long one preview request scans before it responds.
 const PREVIEW_TIME: Duration = Duration::from_secs(2);
@@ -40,10 +40,13 @@ fn invalid_position() -> ApiError {
 /// Bucket ids sort by database, so one id is a position in all of them.
 pub async fn list(first: &Database, after: Option<&str>, limit: u32) -> ApiResult<List<LifecycleStatus>> {
     let after = after.map(|id| id.parse().map(BucketId).map_err(|_| invalid_position())).transpose()?;
-    let mut items = Vec::new();
+    let (mut items, mut unavailable) = (Vec::new(), Vec::new());
     let mut left = limit;
-    for database in first.databases().skip(after.map_or(0, BucketId::database)) {
-        let status = database.store.lifecycle_status(after, left).await?;
+    for (number, store) in first.stores.all().iter().enumerate().skip(after.map_or(0, BucketId::database)) {
+        let Some(status) = outage::read(first, number, Box::pin(store.lifecycle_status(after, left))).await? else {
+            unavailable.push(number);
+            continue;
+        };
         left = left.saturating_sub(status.buckets.len() as u32);
         let next = status.buckets.last().filter(|_| status.is_truncated || left == 0).map(|(last, _)| last.id.0.to_string());
         let tenants = TenantNames::read(&first.store, status.buckets.iter().map(|(bucket, _)| bucket.record.tenant)).await?;
@@ -58,10 +61,10 @@ pub async fn list(first: &Database, after: Option<&str>, limit: u32) -> ApiResul
             });
         }
         if next.is_some() {
-            return Ok(List { items, next });
+            return Ok(List::new(items, next).without(unavailable));
         }
     }
-    Ok(List { items, next: None })
+    Ok(List::new(items, None).without(unavailable))
 }
 
 /// Counts what lifecycle rules would delete now.

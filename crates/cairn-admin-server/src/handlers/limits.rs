@@ -80,7 +80,14 @@ pub(super) fn view(RateLimitRecord { requests, bytes }: RateLimitRecord) -> Rate
 async fn of_tenant(database: &Database, tenant: &Tenant) -> ApiResult<TenantLimits> {
     let limits = database.directory.limits(tenant.id).await?;
     let size = database.metering.tenant_size(tenant.id).await?;
-    Ok(describe(tenant, &limits, size))
+    let mut unavailable_databases = database.stores.unavailable();
+    // The size is exact if those databases have none of the tenant's buckets.
+    if !unavailable_databases.is_empty()
+        && database.metering.tenant_sizes(&[tenant.id]).await.is_ok_and(|sizes| !sizes.is_empty())
+    {
+        unavailable_databases.clear();
+    }
+    Ok(TenantLimits { unavailable_databases, ..describe(tenant, &limits, size) })
 }
 
 #[allow(clippy::disallowed_types, reason = "the directory has read the record")]
@@ -95,6 +102,7 @@ pub(super) fn describe(tenant: &Tenant, limits: &cairn_types::records::TenantLim
         retention_days_max: limits.retention_days_max,
         termination: limits.termination.map(termination),
         state: state(limits.suspension),
+        unavailable_databases: Vec::new(),
     }
 }
 

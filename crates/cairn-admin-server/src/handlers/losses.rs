@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::impact;
 use crate::error::{ApiError, ApiResult};
 use crate::router::Routes;
-use crate::{Admin, Database};
+use crate::{Admin, Database, outage};
 
 /// A request for a page of lost objects scans for about this long.
 const SCAN_TIME: Duration = Duration::from_secs(2);
@@ -20,7 +20,8 @@ pub(crate) fn routes(routes: Routes) -> Routes {
     routes
         .on(async |context, endpoints::GetWeakPoints()| {
             let check = context.admin.weak_points.get().ok_or_else(|| ApiError::unavailable("the gateway is starting"))?;
-            Ok(check().await)
+            let unavailable = context.database().map(|database| database.stores.unavailable()).unwrap_or_default();
+            Ok(check(&unavailable).await)
         })
         .on(async |context, endpoints::ListLosses(query)| list(context.database()?, query.after.as_deref(), query.limit.0).await)
         .on(async |context, endpoints::AcceptLosses(body)| accept(&context.admin, context.database()?, body).await)
@@ -77,6 +78,12 @@ pub fn zone_notices(verdict: &Verdict, zone: ZoneIndex) -> Vec<String> {
     catalog.into_iter().chain(shares).map(str::to_owned).collect()
 }
 
+/// The verdict on a database that cannot be read now. It keeps the problems that were known.
+pub fn without_figures(verdict: api::Verdict) -> api::Verdict {
+    let found = verdict.figures.or(verdict.found).filter(|found| *found != api::Figures::default());
+    api::Verdict { state: worse(verdict.state, DataState::Unknown), figures: None, found, ..verdict }
+}
+
 /// The verdict on two databases together.
 pub fn merge(one: api::Verdict, other: api::Verdict) -> api::Verdict {
     let figures = one.figures.zip(other.figures).map(|(one, other)| one + other);
@@ -114,29 +121,53 @@ pub(crate) fn parse_position(text: &str) -> Option<(usize, Cursor)> {
 async fn list(first_database: &Database, after: Option<&str>, limit: u32) -> ApiResult<List<LostObject>> {
     let invalid = || ApiError::invalid("`after` must be the `next` of the previous page");
     let (first, mut cursor) = after.map_or(Ok((0, Cursor::default())), |after| parse_position(after).ok_or_else(invalid))?;
-    let (deadline, mut items, mut names) = (Instant::now() + SCAN_TIME, Vec::new(), BTreeMap::new());
+    let mut page =
+        LossPage { items: Vec::new(), names: BTreeMap::new(), limit: limit as usize, deadline: Instant::now() + SCAN_TIME };
+    let mut unavailable = Vec::new();
     for (number, database) in first_database.databases().enumerate().skip(first) {
+        let scan = Box::pin(page.scan(first_database, database, std::mem::take(&mut cursor)));
+        match outage::read(first_database, number, scan).await? {
+            Some(Some(next)) => return Ok(List::new(page.items, Some(position(number, &next))).without(unavailable)),
+            Some(None) => {}
+            None => unavailable.push(number),
+        }
+    }
+    Ok(List::new(page.items, None).without(unavailable))
+}
+
+/// A page of lost objects while it is being filled.
+struct LossPage {
+    items: Vec<LostObject>,
+    names: BTreeMap<BucketId, BucketNames>,
+    limit: usize,
+    deadline: Instant,
+}
+
+impl LossPage {
+    /// Adds the lost objects of one database. Returns where the next page starts, if this one ends in that database.
+    async fn scan(&mut self, first: &Database, database: &Database, cursor: Cursor) -> ApiResult<Option<Cursor>> {
         let replicator = database.store.replicator();
         let (verdict, losses) = (replicator.verdict().await, replicator.losses().await.map_err(unavailable)?);
         // Older figures may be out of date.
         let has_none = |figures: Figures| figures.unreadable.chunks + figures.accepted.chunks == 0 && verdict.age.is_zero();
-        let mut next = Some(std::mem::take(&mut cursor)).filter(|_| !verdict.figures.is_some_and(has_none));
+        let mut next = Some(cursor).filter(|_| !verdict.figures.is_some_and(has_none));
         while let Some(from) = next {
-            let room = limit as usize - items.len();
+            let room = self.limit - self.items.len();
             let versions;
             (versions, next) = database.store.unreadable_versions(from, &losses).await?;
             for version in versions.iter().take(room) {
-                items.extend(lost_object(first_database, version, &mut names).await?);
+                let found = lost_object(first, version, &mut self.names).await?;
+                self.items.extend(found);
             }
             if let Some(last) = versions.get(room - 1) {
-                return Ok(List { items, next: Some(position(number, &last.cursor)) });
+                return Ok(Some(last.cursor.clone()));
             }
-            if let Some(next) = next.as_ref().filter(|_| Instant::now() >= deadline) {
-                return Ok(List { items, next: Some(position(number, next)) });
+            if next.is_some() && Instant::now() >= self.deadline {
+                return Ok(next);
             }
         }
+        Ok(None)
     }
-    Ok(List { items, next: None })
 }
 
 /// A bucket's tenant, name and ID in the trash. `None` if it was deleted meanwhile.
@@ -206,5 +237,15 @@ mod tests {
         );
         let both = merge(degraded, at_risk);
         assert_eq!((both.state, both.figures, both.found.unwrap().degraded.chunks), (DataState::AtRisk, None, 2));
+    }
+
+    #[test]
+    fn b16_an_unavailable_database_is_never_healthy() {
+        let figures = Some(api::Figures::default());
+        let healthy =
+            api::Verdict { state: DataState::Healthy, figures, found: None, age_seconds: 0, catalog: None, master_key: None };
+        let both = merge(healthy, without_figures(healthy));
+        assert_eq!((both.state, both.figures), (DataState::Unknown, None));
+        assert_eq!(without_figures(api::Verdict { state: DataState::Unreadable, ..healthy }).state, DataState::Unreadable);
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use cairn_admin_api::{DataState, StopVerdict, StoreStatus, Zone, ZonePhase, endpoints};
 use cairn_catalog::postgres::Quorum;
+use cairn_store::api::StoreResult;
 
 use crate::error::{ApiError, ApiResult};
 use crate::router::Routes;
@@ -29,7 +30,12 @@ async fn can_stop(admin: &Arc<Admin>, name: &str) -> ApiResult<StopVerdict> {
     for (number, database) in admin.database()?.databases().enumerate() {
         let Mode::Clusters { catalog, .. } = &database.backend.form else { continue };
         let catalog_name = if number == 0 { "the catalog".to_owned() } else { format!("catalog database {number}") };
-        match tokio::time::timeout(CATALOG_TIMEOUT, catalog.machine().quorums()).await {
+        let quorums = async { StoreResult::Ok(tokio::time::timeout(CATALOG_TIMEOUT, catalog.machine().quorums()).await) };
+        let Ok(quorums) = database.store.if_available(Box::pin(quorums)).await else {
+            reasons.push(format!("The servers of {catalog_name} are unknown, because it is unavailable."));
+            continue;
+        };
+        match quorums {
             Ok(Ok(quorums)) => reasons.extend(quorums.iter().filter_map(|quorum| {
                 let Quorum { kind, needed, .. } = quorum;
                 let left = left_without(&sites, &quorum.working);

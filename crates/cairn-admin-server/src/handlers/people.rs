@@ -38,5 +38,5 @@ async fn list(database: &Database, filter: TenantFilter) -> ApiResult<List<api::
             last_sign_on: record.last_sign_on.map(|time| iso8601(time.0)),
         });
     }
-    Ok(List { items, next })
+    Ok(List::new(items, next))
 }

@@ -50,5 +50,5 @@ async fn list(database: &Database, name: &str, filter: PrefixFilter) -> ApiResul
         sums.entry(prefix).or_default().add(&of_key.usage);
     }
     let items = sums.into_iter().map(|(prefix, sum)| PrefixUsage { prefix: prefix.to_owned(), ..sum }).collect();
-    Ok(List { items, next: page.entries.last().filter(|_| page.is_truncated).map(|(key, _)| key.as_str().to_owned()) })
+    Ok(List::new(items, page.entries.last().filter(|_| page.is_truncated).map(|(key, _)| key.as_str().to_owned())))
 }

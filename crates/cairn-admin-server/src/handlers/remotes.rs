@@ -29,7 +29,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             for (name, record) in page.entries {
                 items.push(view(database, name, record).await?);
             }
-            Ok(List { items, next })
+            Ok(List::new(items, next))
         })
         .on(async |context, endpoints::AddRemote(body)| {
             let database = context.database()?;

@@ -52,7 +52,7 @@ async fn list(database: &Database, filter: RoleFilter) -> ApiResult<List<Role>> 
     for found in page.keys {
         items.extend(view(database, &mut names, found).await?);
     }
-    Ok(List { items, next: page.next })
+    Ok(List::new(items, page.next))
 }
 
 async fn create(author: &Author, admin: &Admin, request: NewRole, caller: &crate::caller::Caller) -> ApiResult<Role> {

@@ -9,7 +9,7 @@ use cairn_types::records::{Layout, StorageClass, StorageClassRecord};
 
 use crate::error::{ApiError, ApiResult};
 use crate::router::Routes;
-use crate::{Admin, Database};
+use crate::{Admin, Database, outage};
 
 /// The deadline for the catalog to return the last scan's report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -24,9 +24,11 @@ async fn list(admin: &Admin) -> ApiResult<List<api::StorageClass>> {
     let (first, jobs) = (admin.database()?, super::jobs::list(admin).await?.items);
     let waiting = jobs.into_iter().filter(|job| job.name == "conversion").find_map(|job| job.waiting);
     let layouts = first.store.class_layouts().await?;
-    let reports = futures::future::try_join_all(first.databases().map(|database| database.store.class_report())).await?;
+    let reads: Vec<_> = first.databases().map(|database| database.store.class_report()).collect();
+    let (reports, unavailable) = outage::read_each(first, reads).await?;
     // A sum without one database would look complete.
-    let reports: Option<Vec<_>> = reports.into_iter().collect();
+    let reports: Option<Vec<_>> = reports.into_iter().map(|(_, report)| report).collect();
+    let reports = reports.filter(|_| unavailable.is_empty());
     let view = |(index, class): (usize, StorageClass)| {
         let usage = reports.as_ref().map(|reports| {
             reports.iter().fold(api::ClassUsage { current: true, ..api::ClassUsage::default() }, |sum, (report, age)| {
@@ -48,7 +50,7 @@ async fn list(admin: &Admin) -> ApiResult<List<api::StorageClass>> {
         let conversion_waiting = waiting.clone().filter(|_| usage.is_none_or(|usage| !usage.current || usage.waiting_bytes > 0));
         api::StorageClass { name: class.name().to_owned(), layout, accepts_shared_disks, usage, conversion_waiting }
     };
-    Ok(List { items: StorageClass::ALL.into_iter().enumerate().map(view).collect(), next: None })
+    Ok(List::new(StorageClass::ALL.into_iter().enumerate().map(view).collect(), None).without(unavailable))
 }
 
 async fn set(author: &Author, admin: &Admin, name: &str, request: SetStorageClass) -> ApiResult<StorageClassChange> {
@@ -88,7 +90,8 @@ pub async fn erasure_coding(first: &Database) -> Option<api::ErasureCoding> {
     let mut sum = api::ErasureCoding::default();
     for database in first.databases().filter(|database| may_have_shards(database)) {
         let (mut layouts, mut report) = database.store.recent_class_report();
-        if let Ok(Ok(Some(current))) = tokio::time::timeout(REPORT_TIMEOUT, database.store.current_class_report()).await {
+        let reading = database.store.if_available(Box::pin(database.store.current_class_report()));
+        if let Ok(Ok(Some(current))) = tokio::time::timeout(REPORT_TIMEOUT, reading).await {
             (layouts, report) = (current.layouts, Some(current.report));
             sum.age_seconds = sum.age_seconds.max(Some(current.age.as_secs()));
             sum.outdated |= current.is_outdated;

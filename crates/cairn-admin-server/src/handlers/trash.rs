@@ -1,5 +1,7 @@
 //! The trash: deleted buckets that can be restored with their contents.
 
+use std::collections::BTreeMap;
+
 use cairn_store::administration::{AdministrationError, TrashedBucket as Found};
 use cairn_store::api::{Author, LockRefusal, StoreError};
 use cairn_store::directory::{DeletedBy, trash_id};
@@ -19,7 +21,7 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::TrashBucket(name, query, _)| {
             put(&context.author, context.database()?, &name, &query, &context.caller).await
         })
-        .on(async |context, endpoints::ListTrash(query)| list(context.database()?, query).await)
+        .on(async |context, endpoints::ListTrash(query)| list(context.database()?, query, &context.caller).await)
         .on(async |context, endpoints::RestoreBucket(id, query, body)| {
             let (database, name) = (context.database()?, body.name.as_deref().map(buckets::parse_new_name).transpose()?);
             let restored = database
@@ -29,14 +31,20 @@ pub(crate) fn routes(routes: Routes) -> Routes {
             buckets::get(database, Some(&tenant_name(database, restored.tenant).await?), restored.name.as_str()).await
         })
         .on(async |context, endpoints::PurgeTrashedBucket(id, _)| {
-            Ok(context.directory()?.purge_bucket(&context.author, &id).await.map(|()| Empty {})?)
+            match context.directory()?.purge_bucket(&context.author, &id).await {
+                Err(AdministrationError::Store(StoreError::ObjectLock(refusal))) => {
+                    Err(ApiError::new(FailureCode::Retained, retained(&id, refusal)))
+                }
+                outcome => Ok(outcome.map(|()| Empty {})?),
+            }
         })
 }
 
-async fn list(database: &Database, filter: TenantFilter) -> ApiResult<List<TrashedBucket>> {
-    let page = database.directory.list_trash(filter.tenant.as_deref(), filter.after, filter.limit.0).await?;
+async fn list(database: &Database, filter: TenantFilter, caller: &Caller) -> ApiResult<List<TrashedBucket>> {
+    let unavailable = database.stores.unavailable();
+    let page = database.directory.list_trash(filter.tenant.as_deref(), filter.after, filter.limit.0, &caller.actor()).await?;
     let next = page.entries.last().filter(|_| page.is_truncated).map(|last| trash_id(last.id));
-    Ok(List { items: views(database, page.entries).await?, next })
+    Ok(List::new(views(database, page.entries).await?, next).without(unavailable).without(database.stores.unavailable()))
 }
 
 async fn put(
@@ -74,21 +82,27 @@ fn retained(name: &str, refusal: LockRefusal) -> String {
 
 /// Skips a bucket that was purged in the meantime.
 async fn views(database: &Database, all: Vec<Found>) -> ApiResult<Vec<TrashedBucket>> {
-    let ids: Vec<_> = all.iter().map(|found| found.id).collect();
-    let usage = database.store.usages(&ids).await?;
+    let mut usage = BTreeMap::new();
+    for (number, store) in database.stores.all().iter().enumerate() {
+        let ids: Vec<_> = all.iter().map(|found| found.id).filter(|id| id.database() == number).collect();
+        if !ids.is_empty() {
+            usage.extend(store.if_available(store.usages(&ids)).await?);
+        }
+    }
     let names = TenantNames::read(&database.store, all.iter().map(|found| found.tenant)).await?;
     Ok(all.into_iter().filter_map(|found| usage.get(&found.id).map(|usage| view(&names, found, usage))).collect())
 }
 
 fn view(names: &TenantNames, found: Found, usage: &UsageRecord) -> TrashedBucket {
     let tenants_period = found.tenants_period();
-    let Found { id, tenant, name, since, period, terms } = found;
+    let Found { id, tenant, name, since, period, terms, is_nameless, .. } = found;
     TrashedBucket {
         id: trash_id(id),
         name: name.to_string(),
         tenant: names.get(tenant).unwrap_or_default().to_owned(),
         deleted: iso8601(since.wall.0),
-        expires: iso8601(since.wall.after(period).0),
+        nameless: is_nameless,
+        expires: if is_nameless { String::new() } else { iso8601(since.wall.after(period).0) },
         tenant_can_restore_until: (!terms.is_withheld).then(|| iso8601(since.wall.after(tenants_period).0)),
         objects: usage.objects,
         total_bytes: usage.total_bytes(),

@@ -4,9 +4,9 @@ use cairn_admin_api::{DatabaseFormat, FailureCode, UpgradeStatus, endpoints};
 use cairn_types::StoreFormat;
 use futures::future::join_all;
 
-use crate::Database;
 use crate::error::{ApiError, ApiResult};
 use crate::router::Routes;
+use crate::{Database, outage};
 
 pub(crate) fn routes(routes: Routes) -> Routes {
     routes
@@ -14,13 +14,12 @@ pub(crate) fn routes(routes: Routes) -> Routes {
         .on(async |context, endpoints::FinalizeUpgrade(_)| finalize(context.database()?).await)
 }
 
-/// Fails if any catalog database is unavailable, because its state decides whether a rollback is possible.
+/// An unavailable database may be in any state, so the status then claims neither a finalized upgrade nor a possible rollback.
 pub async fn status(first: &Database) -> ApiResult<UpgradeStatus> {
-    let outcomes = join_all(first.databases().map(|database| database.store.format_status())).await;
+    let reads: Vec<_> = first.databases().map(|database| database.store.format_status()).collect();
+    let (known, unavailable_databases) = outage::read_each(first, reads).await?;
     let mut databases = Vec::new();
-    for (database, outcome) in outcomes.into_iter().enumerate() {
-        let status =
-            outcome.map_err(|error| ApiError::unavailable(format!("cannot read catalog database {database}: {error}")))?;
+    for (database, status) in known {
         databases.push(DatabaseFormat {
             database,
             format: status.format.0,
@@ -28,7 +27,11 @@ pub async fn status(first: &Database) -> ApiResult<UpgradeStatus> {
             older_gateways: status.fence.has_older_gateways,
         });
     }
-    Ok(combine(databases, StoreFormat::CURRENT.0))
+    let status = combine(databases, StoreFormat::CURRENT.0);
+    if unavailable_databases.is_empty() {
+        return Ok(status);
+    }
+    Ok(UpgradeStatus { finalized: false, can_roll_back: false, unavailable_databases, ..status })
 }
 
 fn combine(databases: Vec<DatabaseFormat>, latest_format: u32) -> UpgradeStatus {
@@ -40,6 +43,7 @@ fn combine(databases: Vec<DatabaseFormat>, latest_format: u32) -> UpgradeStatus 
         can_roll_back: databases.iter().all(|database| database.oldest_allowed_format < latest_format),
         older_gateways: databases.iter().any(|database| database.older_gateways),
         databases,
+        unavailable_databases: Vec::new(),
     }
 }
 

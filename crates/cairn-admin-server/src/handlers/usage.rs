@@ -34,25 +34,27 @@ async fn list(database: &Database, TenantFilter { tenant, after, limit }: Tenant
     let names = TenantNames::read(&database.store, page.entries.iter().map(|bucket| bucket.record.tenant));
     let (names, found) = tokio::join!(names, database.store.buckets_by_id(&ids));
     let entries = found?.into_values().filter(|bucket| bucket.record.trashed.is_none()).map(Into::into).collect();
-    Ok(List { items: buckets::views(database, &names?, entries).await?, next })
+    Ok(List::new(buckets::views(database, &names?, entries).await?, next))
 }
 
 async fn summary(database: &Database) -> ApiResult<UsageSummary> {
     let mut scans = Vec::new();
     for store in database.stores.additional() {
-        scans.push(tokio::time::timeout(ADDITIONAL_TIMEOUT, store.all_usage()));
+        scans.push(tokio::time::timeout(ADDITIONAL_TIMEOUT, store.if_available(Box::pin(store.all_usage()))));
     }
     let (first, additional) = tokio::join!(database.store.all_usage(), futures::future::join_all(scans));
     let (mut all, elsewhere): (Vec<_>, Vec<_>) = first?.into_iter().partition(|bucket| bucket.id.database() == 0);
-    // A bucket in an additional database exists only while the first has its name.
+    // Outside the trash, a bucket in an additional database exists only while the first has its name.
     let mut unknown: BTreeSet<_> = elsewhere.iter().map(|bucket| bucket.id).collect();
+    let mut summary = UsageSummary::default();
     for (number, scan) in (1..).zip(additional) {
         if let Ok(Ok(found)) = scan {
-            all.extend(found.into_iter().filter(|bucket| unknown.contains(&bucket.id)));
+            all.extend(found.into_iter().filter(|bucket| bucket.record.trashed.is_some() || unknown.contains(&bucket.id)));
             unknown.retain(|id| id.database() != number);
+        } else {
+            summary.unavailable_databases.push(number);
         }
     }
-    let mut summary = UsageSummary::default();
     summary.add_unknown(unknown.len() as u64);
     for UsedBucket { record, usage, .. } in all {
         let quota = Quota { objects: record.quota.objects, bytes: record.quota.bytes };

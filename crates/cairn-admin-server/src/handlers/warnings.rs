@@ -42,7 +42,9 @@ async fn of_quotas(database: &Database) -> ApiResult<Vec<String>> {
             "The tenant {name} uses {percent}% of its quota{effect}. Raise it with `cairn admin tenant set {name} --size SIZE`."
         )
     };
-    Ok(quotas.into_iter().map(describe).collect())
+    let outage = cairn_admin_api::describe_outage(&database.stores.unavailable());
+    let outdated = outage.map(|outage| format!("The tenants' quotas use the last known sizes, because {outage}."));
+    Ok(quotas.into_iter().map(describe).chain(outdated).collect())
 }
 
 async fn of_logs(database: &Database) -> ApiResult<Vec<String>> {

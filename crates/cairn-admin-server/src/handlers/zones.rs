@@ -42,10 +42,18 @@ pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
     // A gateway stays ready while it waits for a failover, but a hold does not end by itself (P12).
     let hold = first.catalog.outage_cause().filter(|_| !first.backend.divergence().holders.is_empty());
     let reason = hold.map(str::to_owned).or_else(|| admin.readiness().err());
-    let mut status = status_of(admin, first, reason).await;
-    for (number, additional) in (1..).zip(&first.additional) {
-        let reason = (!additional.is_ready()).then(|| why_not_ready(admin, additional));
-        merge(&mut status, number, status_of(admin, additional, reason).await);
+    let others: Vec<_> = first.additional.iter().map(|additional| status_of_additional(admin, additional)).collect();
+    let (mut status, others) =
+        tokio::join!(Box::pin(status_of(admin, first, reason, CATALOG_TIMEOUT)), futures::future::join_all(others));
+    for (number, (other, is_available)) in (1..).zip(others) {
+        if is_available {
+            merge(&mut status, number, other);
+        } else {
+            merge_unavailable(&mut status, number, other);
+        }
+    }
+    if !status.unavailable_databases.is_empty() {
+        status.zones.iter_mut().flat_map(|zone| &mut zone.drains).for_each(|drain| drain.done = false);
     }
     status.erasure_coding = super::storage_classes::erasure_coding(first).await;
     let total_bytes = largest_size(&status.zones);
@@ -69,6 +77,36 @@ pub async fn status(admin: &Arc<Admin>) -> ApiResult<api::StoreStatus> {
         status.repair.seconds_left = known.zip(status.repair.bytes_per_second).map(|(left, rate)| left.div_ceil(rate));
     }
     Ok(status)
+}
+
+/// The status of an additional database, and whether that database is available.
+async fn status_of_additional(admin: &Admin, database: &Database) -> (api::StoreStatus, bool) {
+    let was_available = database.store.outage().is_none();
+    let reason = (!database.is_ready()).then(|| why_not_ready(admin, database));
+    let status = status_of(admin, database, reason, if was_available { CATALOG_TIMEOUT } else { Duration::ZERO }).await;
+    (status, was_available && database.store.outage().is_none())
+}
+
+/// Adds what this gateway still knows of an unavailable database. Without their catalog, its zones have no meaningful state.
+fn merge_unavailable(all: &mut api::StoreStatus, number: usize, additional: api::StoreStatus) {
+    let known = all.zones.iter().zip(additional.zones).map(|(zone, other)| api::Zone {
+        chunks: other.chunks.or(Some(api::Chunks { count: 0, bytes: 0, free_bytes: None })),
+        chunks_reason: None,
+        notices: Vec::new(),
+        missing_volumes: other.missing_volumes,
+        quarantined_volumes: other.quarantined_volumes,
+        drains: other.drains,
+        ..zone.clone()
+    });
+    let additional = api::StoreStatus {
+        reason: Some("it is unavailable, and the state of its data is unknown".to_owned()),
+        zones: known.collect(),
+        verdict: additional.verdict.map(losses::without_figures),
+        repair: api::Repair { known: false, ..additional.repair },
+        ..additional
+    };
+    merge(all, number, additional);
+    all.unavailable_databases.push(number);
 }
 
 /// The work of repair by the verdict. A zone that repair saturates may not report its size in time.
@@ -149,11 +187,13 @@ fn slow_disks(database: &Database, zone: ZoneIndex, path: &str) -> Vec<api::Slow
     described.collect()
 }
 
-async fn status_of(admin: &Admin, database: &Database, reason: Option<String>) -> api::StoreStatus {
+/// `wait` is the deadline for the catalog.
+async fn status_of(admin: &Admin, database: &Database, reason: Option<String>, wait: Duration) -> api::StoreStatus {
     let status = database.store.status();
     let (mut zones, mut full) = (Vec::new(), space::full_zones(database));
-    for (index, (name, path)) in ZoneIndex::ALL.into_iter().zip(&admin.zone_locations) {
-        let (chunks, chunks_reason) = match chunks(database, index).await {
+    let usages = futures::future::join_all(ZoneIndex::ALL.map(|index| chunks(database, index))).await;
+    for ((index, (name, path)), usage) in ZoneIndex::ALL.into_iter().zip(&admin.zone_locations).zip(usages) {
+        let (chunks, chunks_reason) = match usage {
             Ok(chunks) => (Some(chunks), None),
             Err(reason) => (None, Some(reason)),
         };
@@ -189,10 +229,10 @@ async fn status_of(admin: &Admin, database: &Database, reason: Option<String>) -
             slow_disks: slow_disks(database, index, path),
         });
     }
-    let verdict = database.store.replicator().verdict_within(CATALOG_TIMEOUT);
-    let wrong_versions = database.audits.wrong_versions(CATALOG_TIMEOUT);
+    let verdict = database.store.replicator().verdict_within(wait);
+    let wrong_versions = database.audits.wrong_versions(wait);
     let (backlog, verdict, wrong_versions, catalog_time_lag_seconds) =
-        tokio::join!(backlog(database), verdict, wrong_versions, catalog_time_lag(database));
+        tokio::join!(backlog(database, wait), verdict, wrong_versions, catalog_time_lag(database, wait));
     // What is still in the index then is lost, and either accepted or unneeded.
     let settle = |backlog: Backlog| Backlog { refilling: ZoneSet::EMPTY, incomplete_blobs: 0, ..backlog };
     let has_only_accepted = verdict.is_healthy() && verdict.has_losses;
@@ -222,12 +262,13 @@ async fn status_of(admin: &Admin, database: &Database, reason: Option<String>) -
         catalog_time_lag_seconds,
         erasure_coding: None,
         promotion_gates: gate.into_iter().collect(),
+        unavailable_databases: Vec::new(),
     }
 }
 
 /// How many seconds catalog time is behind the wall clock (T1).
-async fn catalog_time_lag(database: &Database) -> Option<i64> {
-    let now = tokio::time::timeout(CATALOG_TIMEOUT, super::keys::now(database)).await.ok()?.ok()?;
+async fn catalog_time_lag(database: &Database, wait: Duration) -> Option<i64> {
+    let now = tokio::time::timeout(wait, super::keys::now(database)).await.ok()?.ok()?;
     Some(now.lag().as_secs().cast_signed() - now.lead().as_secs().cast_signed())
 }
 
@@ -254,7 +295,7 @@ struct Backlog {
 ///
 /// Repair's own count is only as fresh as its last scan. Before the first scan, or just after a zone has lost its data, it would
 /// report nothing to repair, and an administrator might take the next zone offline.
-async fn backlog(database: &Database) -> Option<Backlog> {
+async fn backlog(database: &Database, wait: Duration) -> Option<Backlog> {
     let incomplete = |zones, limit| database.catalog.incomplete_blobs(ListIncomplete { zones, from: None, limit });
     let query = async {
         let view = database.catalog.zones().await.ok()?;
@@ -274,7 +315,7 @@ async fn backlog(database: &Database) -> Option<Backlog> {
         }
         Some(Backlog { scanning, refilling, incomplete_blobs })
     };
-    tokio::time::timeout(CATALOG_TIMEOUT, query).await.ok().flatten()
+    tokio::time::timeout(wait, query).await.ok().flatten()
 }
 
 fn repair(store: &Store, backlog: Option<Backlog>, chunks_without_copy: u64, wrong_versions: u64) -> api::Repair {

@@ -351,6 +351,8 @@ pub enum BucketPart {
     Body(usize),
     /// The name, in the first database, which validates the tenant and account. The id identifies the database of the body.
     Name(BucketId),
+    /// The name of a body that has had one before, with the bucket's creation time. The tenant's bucket limit does not apply.
+    RestoredName(BucketId, cairn_types::Now),
 }
 
 /// See [`crate::DirectoryCatalog::delete_bucket`].
@@ -378,6 +380,20 @@ pub struct RestoreBucket {
     pub bucket: BucketId,
     /// The new name; `None` for its former name.
     pub name: Option<BucketName>,
+    /// Required for a bucket of an additional database, and only for that.
+    pub body: Option<RestoredBody>,
+}
+
+/// What the caller has found out from the first database about a bucket of an additional one (ADR 16). After the restore, the
+/// caller registers the name there.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RestoredBody {
+    /// The bucket's tenant from now on.
+    pub tenant: TenantId,
+    /// Its owner from now on.
+    pub owner: AccountId,
+    /// Whether the bucket is not in the trash, but has lost its name.
+    pub is_nameless: bool,
 }
 
 /// See [`crate::DirectoryCatalog::set_versioning`].

@@ -94,6 +94,17 @@ pub struct Fence {
     pub has_older_gateways: bool,
 }
 
+/// A time in which commits have to wait for a database's primary.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Outage {
+    /// The time since the primary last responded.
+    pub lasted: std::time::Duration,
+    /// Whether queries may still succeed, because the lease has not ended or the standbys serve them (P6).
+    pub serves_reads: bool,
+    /// The cause, for administrators.
+    pub cause: String,
+}
+
 /// Whether the catalog may have lost acknowledged commits (P5).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Generations {

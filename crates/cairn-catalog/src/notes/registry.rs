@@ -21,6 +21,10 @@ pub const LAST_SERVED: Note<u64> = Kind::new("last-served", 1, Discard, Yield).j
 pub const DATABASES: Kind = Kind::new("databases", 1, Refuse, Retry(usize::MAX));
 /// In an additional database, the store that it belongs to.
 pub const MEMBERSHIP: Kind = Kind::new("part", 1, Refuse, FirstWins);
+/// In the first database: when the names of each additional one were reconciled, and its unreachable buckets (B18).
+pub const RECONCILED_NAMES: Kind = Kind::new("bucket-names-1", 1, Discard, Retry(32));
+/// In an additional database, how far the first one had come when each setting was last copied from it (B19).
+pub const FOLLOWED_SETTINGS: Kind = Kind::new("followed-settings-1", 1, Discard, Retry(32));
 /// For each zone and incarnation, the record of its SeaweedFS cluster. `cairn-zone` encodes it and checks its version.
 pub const CLUSTER: Note<Bytes> = Kind::new("cluster ", 2, Refuse, Yield).bytes();
 /// The gateway that saves this empty note creates the root key.

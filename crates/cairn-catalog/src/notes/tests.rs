@@ -38,6 +38,8 @@ fn the_names_are_stable() {
     let disposable = [
         (LAST_BACKUP.kind, "backup"),
         (LAST_SERVED.kind, "last-served"),
+        (RECONCILED_NAMES, "bucket-names-1"),
+        (FOLLOWED_SETTINGS, "followed-settings-1"),
         (CENSUS, "census-1"),
         (RECOVERY, "recovery-1"),
         (PREVIEW, "preview-1-"),

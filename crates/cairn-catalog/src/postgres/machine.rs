@@ -60,11 +60,29 @@ struct Inner {
 impl PostgresMachine {
     /// The schema must exist (see [`super::migrate`]). Starts its jobs on the current runtime.
     pub fn new(settings: PostgresSettings, limits: Limits, clock: Arc<dyn Clock>) -> Self {
+        let machine = Self::closed(settings, limits, clock);
+        machine.open();
+        machine
+    }
+
+    /// Like [`PostgresMachine::new`], but takes no lease before [`PostgresMachine::open`]. It therefore neither reads nor changes
+    /// the catalog, and requests wait as in a failover.
+    pub fn closed(settings: PostgresSettings, limits: Limits, clock: Arc<dyn Clock>) -> Self {
         let lock_seed = super::locks::seed(&settings);
         let pool = Arc::new(Pool::new(settings, clock));
         let (queries, judged) = (Queries::new(pool.clone(), limits.clone()), JudgedBuckets::default());
         let (sessions, running) = (Mutex::default(), Arc::default());
         Self { inner: Arc::new(Inner { pool, queries, judged, limits, lock_seed, sessions, running }) }
+    }
+
+    /// Starts the heartbeats of a closed backend.
+    pub fn open(&self) {
+        self.inner.pool.monitor().closed.send_replace(None);
+    }
+
+    /// Records why the backend is still closed.
+    pub fn keep_closed(&self, cause: String) {
+        self.inner.pool.monitor().closed.send_modify(|closed| *closed = closed.take().map(|_| cause));
     }
 
     /// The jobs that verify the primary and watch the standbys. They stop when this backend is dropped.
@@ -222,6 +240,10 @@ impl Backend for PostgresMachine {
 
     fn outage_cause(&self) -> Option<&'static str> {
         self.inner.pool.monitor().outage_cause()
+    }
+
+    fn outage(&self) -> Option<crate::Outage> {
+        self.inner.pool.monitor().outage()
     }
 
     fn client_commits_max(&self) -> usize {

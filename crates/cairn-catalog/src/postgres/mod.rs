@@ -61,7 +61,7 @@ pub use failover::server_reports::{ServerReport, ServerRole};
 pub use failover::witness::{Confirmation, EarlyFailover, Witness};
 pub use housekeeping::{Housekeeping, UsagePass};
 pub use inspect::{InactiveSlot, Inspected, ServerAddresses, inspect, server_addresses};
-pub use schema::migrate;
+pub use schema::{has_schema, migrate};
 pub use settings::{ConnectionString, Endpoint, PostgresSettings, Primary, Replication, ServerInstance};
 pub use test_commits::TestCommits;
 pub use tls::TlsSettings;

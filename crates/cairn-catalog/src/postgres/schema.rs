@@ -49,13 +49,27 @@ pub(super) fn first_version_of(format: StoreFormat) -> i32 {
 /// The advisory lock that serializes the migrations of gateways that start together.
 const LOCK: i64 = 0x6361_6972_6e00_0001;
 
+fn unopened(failure: Failure) -> CatalogError {
+    match failure {
+        Failure::Rejected(error) => error,
+        Failure::Retry(reason) | Failure::Unreachable(reason) | Failure::Unknown(reason) => CatalogError::Unavailable(reason),
+    }
+}
+
+/// Whether the primary has a catalog's schema, of any version. It changes nothing, and does not wait for a failover.
+pub fn has_schema(settings: &PostgresSettings) -> BoxFuture<'_, CatalogResult<bool>> {
+    Box::pin(async move {
+        let raw = open(settings).await.map_err(unopened)?;
+        let query = "SELECT EXISTS (SELECT FROM pg_tables WHERE schemaname = $1::text AND tablename = 'migrations')";
+        let row = raw.client().query_one(query, &[&settings.schema]).await;
+        Ok(row.map_err(|error| CatalogError::Unavailable(describe(&error)))?.get(0))
+    })
+}
+
 /// Creates or upgrades the schema. Errors: [`CatalogError::Refused`] if the schema is too new for this binary.
 pub fn migrate(settings: &PostgresSettings) -> BoxFuture<'_, CatalogResult<()>> {
     Box::pin(async move {
-        let raw = open(settings).await.map_err(|failure| match failure {
-            Failure::Rejected(error) => error,
-            Failure::Retry(reason) | Failure::Unreachable(reason) | Failure::Unknown(reason) => CatalogError::Unavailable(reason),
-        })?;
+        let raw = open(settings).await.map_err(unopened)?;
         let client = raw.client();
         let failed = |error: tokio_postgres::Error| {
             CatalogError::Unavailable(format!("cannot create or upgrade the catalog schema: {}", describe(&error)))

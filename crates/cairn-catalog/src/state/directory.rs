@@ -431,23 +431,27 @@ pub(super) fn create_bucket(transaction: &mut Transaction<'_>, request: CreateBu
         if let Some(existing) = bucket_by_name(transaction, scope, &name)? {
             return Err(CatalogError::BucketExists { owner: existing.record.owner });
         }
-        check_bucket_count(transaction, &tenant)?;
+        if !matches!(part, BucketPart::RestoredName(..)) {
+            check_bucket_count(transaction, &tenant)?;
+        }
     }
     let refused = |message: &str| CatalogError::Refused(message.to_owned());
     let id = match part {
         BucketPart::Whole => BucketId(transaction.next_sequence()?),
         BucketPart::Body(database) => BucketId::in_database(database, transaction.next_sequence()?)
             .ok_or_else(|| refused("the database number is out of range"))?,
-        BucketPart::Name(id) if id.database() == 0 || transaction.get(BUCKETS, &bucket_key(id))?.is_some() => {
-            return Err(refused("a name record must point to an unnamed bucket in an additional database"));
+        BucketPart::Name(id) | BucketPart::RestoredName(id, _) => {
+            if id.database() == 0 || transaction.get(BUCKETS, &bucket_key(id))?.is_some() {
+                return Err(refused("a name record must point to an unnamed bucket in an additional database"));
+            }
+            id
         }
-        BucketPart::Name(id) => id,
     };
     let record = BucketRecord {
         name,
         tenant: scope,
         owner,
-        created: transaction.now(),
+        created: if let BucketPart::RestoredName(_, created) = part { created } else { transaction.now() },
         versioning,
         lock,
         public_access_block: Some(PublicAccessBlock::NONE),
@@ -462,7 +466,7 @@ pub(super) fn create_bucket(transaction: &mut Transaction<'_>, request: CreateBu
         transaction.put(ACCOUNT_BUCKETS, account_bucket_key(owner, id), Bytes::new());
     }
     let mut config = BucketConfig::default();
-    if !matches!(part, BucketPart::Name(_)) {
+    if matches!(part, BucketPart::Whole | BucketPart::Body(_)) {
         let tags = (!tags.is_empty()).then(|| BucketConfigChange::put(&BucketTagsRecord { tags }));
         for change in changes.into_iter().chain(tags) {
             config.apply(change.clone());
@@ -498,13 +502,17 @@ pub(super) fn delete_bucket(transaction: &mut Transaction<'_>, request: DeleteBu
             transaction.delete(table, time);
         }
     }
-    // In a sharded store, the name may be in another database.
-    let name = bucket_name_key(record.tenant, record.name.as_str().as_bytes());
-    if transaction.get(BUCKET_NAMES, &name)?.is_some_and(|leads_to| leads_to == number_value(id.0)) {
-        transaction.delete(BUCKET_NAMES, name);
+    if has_name(transaction, id, &record)? {
+        transaction.delete(BUCKET_NAMES, bucket_name_key(record.tenant, record.name.as_str().as_bytes()));
         transaction.delete(ACCOUNT_BUCKETS, account_bucket_key(record.owner, id));
     }
     transaction.settings_changed()
+}
+
+/// Whether this database has the bucket's name. An additional database has only the names of the buckets in its trash.
+fn has_name(transaction: &Transaction<'_>, id: BucketId, record: &BucketRecord) -> CatalogResult<bool> {
+    let name = bucket_name_key(record.tenant, record.name.as_str().as_bytes());
+    Ok(transaction.get(BUCKET_NAMES, &name)?.is_some_and(|leads_to| leads_to == number_value(id.0)))
 }
 
 /// An upper bound on the retention of the bucket's versions, in catalog time. A legal hold counts as the end of time.
@@ -518,8 +526,8 @@ pub(super) fn trash_bucket(transaction: &mut Transaction<'_>, request: TrashBuck
     if found.record.trashed.is_some() {
         return Ok(found);
     }
-    if id.database() != 0 {
-        return Err(CatalogError::BucketState("a bucket in an additional catalog database cannot be moved to the trash yet"));
+    if id.database() != 0 && has_name(transaction, id, &found.record)? {
+        return Err(CatalogError::Refused("only the database of a bucket's body can move it to the trash".to_owned()));
     }
     let holds_something = any(transaction, CURRENT, &bucket_key(id))? || any(transaction, NONCURRENT, &bucket_key(id))?;
     if holds_something && let Some(until) = retained_until(transaction, id)?.filter(|until| *until > transaction.now().catalog) {
@@ -539,13 +547,26 @@ pub(super) fn trash_bucket(transaction: &mut Transaction<'_>, request: TrashBuck
 
 pub(super) fn restore_bucket(transaction: &mut Transaction<'_>, request: RestoreBucket) -> CatalogResult<FoundBucket> {
     let mut found = bucket(transaction, request.bucket)?.ok_or(CatalogError::NotFound("bucket"))?;
-    let Some(Trashed { tenant: scope, name, is_over: false, .. }) = found.record.trashed.clone() else {
-        return Err(CatalogError::NotFound("bucket"));
+    if request.body.is_some() == (found.id.database() == 0) {
+        return Err(CatalogError::Refused("only a bucket of an additional database is restored as a body".to_owned()));
+    }
+    let is_nameless = request.body.is_some_and(|body| body.is_nameless);
+    let (mut scope, name) = match found.record.trashed.clone() {
+        Some(Trashed { tenant, name, is_over: false, .. }) if !is_nameless => (tenant, name),
+        None if is_nameless && !has_name(transaction, found.id, &found.record)? => {
+            (found.record.tenant, found.record.name.clone())
+        }
+        _ => return Err(CatalogError::NotFound("bucket")),
     };
-    tenant(transaction, scope)?.ok_or(CatalogError::NotFound("tenant"))?;
     let name = request.name.unwrap_or(name);
-    if let Some(existing) = bucket_by_name(transaction, scope, &name)? {
-        return Err(CatalogError::BucketExists { owner: existing.record.owner });
+    if let Some(body) = request.body {
+        scope = body.tenant;
+        found.record.owner = body.owner;
+    } else {
+        tenant(transaction, scope)?.ok_or(CatalogError::NotFound("tenant"))?;
+        if let Some(existing) = bucket_by_name(transaction, scope, &name)? {
+            return Err(CatalogError::BucketExists { owner: existing.record.owner });
+        }
     }
     if !matches!(found.config.get::<TrashPeriodRecord>(), Ok(None)) {
         let no_period = BucketConfigChange::delete::<TrashPeriodRecord>();
@@ -576,7 +597,9 @@ fn rename(
 ) -> CatalogResult<FoundBucket> {
     let record = &mut found.record;
     transaction.delete(BUCKET_NAMES, bucket_name_key(record.tenant, record.name.as_str().as_bytes()));
-    transaction.put(BUCKET_NAMES, bucket_name_key(scope, name.as_str().as_bytes()), number_value(found.id.0));
+    if trashed.is_some() || found.id.database() == 0 {
+        transaction.put(BUCKET_NAMES, bucket_name_key(scope, name.as_str().as_bytes()), number_value(found.id.0));
+    }
     (record.tenant, record.name, record.trashed) = (scope, name, trashed);
     record.revision += 1;
     transaction.put_record(BUCKETS, bucket_key(found.id), record);

@@ -174,7 +174,7 @@ fn random_setting(bucket: BucketId, random: &mut ChaCha8Rng) -> Command {
     let retention = DefaultRetention { mode: RetentionMode::Governance, period: RetentionPeriod::Days(1) };
     match random.random_range(0..5) {
         0 if is_on => Command::TrashBucket(cairn_catalog::TrashBucket { bucket, period: std::time::Duration::ZERO }),
-        0 => Command::RestoreBucket(RestoreBucket { bucket, name: None }),
+        0 => Command::RestoreBucket(RestoreBucket { bucket, name: None, body: None }),
         1 => configure(bucket, BucketSetting::Config(if is_on { put_motto("unknown") } else { KindChange::delete::<Motto>() })),
         2 => configure(bucket, BucketSetting::ObjectLock(LockConfiguration { default_retention: is_on.then_some(retention) })),
         3 => configure(bucket, BucketSetting::Quota(Quota { objects: is_on.then_some(2), bytes: None })),

@@ -7,7 +7,7 @@ use cairn_admin_server::Authority;
 use cairn_store::api::{self as stored, PublicAccessBlock, StoreError, StoreSettings as _};
 
 use super::{Administrator, limits, usage};
-use crate::reply::Outcome;
+use crate::reply::{Outcome, Problem};
 use crate::values::{Values, values};
 
 /// A bucket that the admin API has shown to an administrator.
@@ -26,6 +26,9 @@ impl<'a> ManagedBucket<'a> {
     pub async fn find(administrator: &'a Administrator<'a>, tenant: &'a str, name: &'a str) -> Outcome<Self> {
         let request = endpoints::GetBucket(name.to_owned(), InTenant { tenant: Some(tenant.to_owned()) });
         let found = administrator.call(request).await?;
+        if let Some(problem) = &found.problem {
+            return Err(Problem::unavailable(format!("The bucket {name} cannot be read: {problem}.")));
+        }
         let database = administrator.visit.database()?;
         let owner = database.directory.tenant_by_name(&found.tenant).await?.ok_or(StoreError::NoSuchBucket)?.id;
         let stored = database.objects.bucket(owner, &found.name).await?.ok_or(StoreError::NoSuchBucket)?;

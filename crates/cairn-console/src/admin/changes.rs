@@ -62,7 +62,8 @@ impl Administrator<'_> {
                 self.submit(request, "The bucket is private.").await
             }
             ["trash", "restore"] => {
-                let request = api::RestoreBucket(id, TrashOwner::default(), RestoreBucket { name: name().ok() });
+                let owner = TrashOwner { tenant: fields.required("newTenant").ok().map(str::to_owned) };
+                let request = api::RestoreBucket(id, owner, RestoreBucket { name: name().ok() });
                 self.submit(request, "Bucket restored.").await
             }
             ["trash", "purge"] => self.submit(api::PurgeTrashedBucket(id, Empty {}), "Bucket purged.").await,

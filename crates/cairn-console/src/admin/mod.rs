@@ -150,13 +150,12 @@ impl<'a> Administrator<'a> {
 
     /// Fetches from `after` until there are `wanted` items or the list ends.
     async fn list<T: Message, E: Listing<T>>(&self, request: E, after: Option<&str>, wanted: u32) -> Outcome<List<T>> {
-        let (mut inputs, mut all) = (request.inputs(), List { items: Vec::new(), next: after.map(str::to_owned) });
+        let (mut inputs, mut all) = (request.inputs(), List::new(Vec::new(), after.map(str::to_owned)));
         inputs.query.insert("limit".to_owned(), wanted.min(LIST_LIMIT_MAX).into());
         loop {
             inputs.seek(all.next.as_deref());
             let page: List<T> = self.send(&E::OPERATION, &inputs, None).await?;
-            all.items.extend(page.items);
-            all.next = page.next;
+            all = all.followed_by(page);
             if all.next.is_none() || all.items.len() >= wanted as usize {
                 return Ok(all);
             }
@@ -164,7 +163,7 @@ impl<'a> Administrator<'a> {
     }
 
     async fn all<T: Message>(&self, request: impl Listing<T>) -> Outcome<Vec<T>> {
-        Ok(self.list(request, None, u32::MAX).await?.items)
+        self.list(request, None, u32::MAX).await?.complete().map_err(|failure| Problem::unavailable(failure.message))
     }
 
     /// The page of a list that the field `after` selects, and the values of its links to other pages.
@@ -208,10 +207,11 @@ impl<'a> Administrator<'a> {
         endpoints::ListBuckets(BucketSearch { prefix: self.searched(), ..BucketSearch::of(Some(self.tenant().to_owned())) })
     }
 
-    /// The values of a page that shows the items of a list as they are.
+    /// The values of a page that shows the items of a list as they are. `outage` says why some may be missing.
     async fn table<T: Message>(&self, request: impl Listing<T>) -> Outcome<impl Values> {
-        let (rows, pager) = self.page(request).await?;
-        Ok(values! { rows, ..pager })
+        let list = self.list(request, self.visit.fields.typed("after"), PAGE_SIZE).await?;
+        let outage = cairn_admin_api::describe_outage(&list.unavailable_databases);
+        Ok(values! { rows: list.items, outage, ..self.pager(list.next) })
     }
 
     /// Adds the selected tenant, and a page of those that the viewer can select. The field `find` has the start of their names.
@@ -220,7 +220,7 @@ impl<'a> Administrator<'a> {
         let mut tenants = None;
         if self.authority == Authority::Store {
             let request = endpoints::ListTenants(TenantSearch { prefix: Some(find.to_lowercase()), ..TenantSearch::default() });
-            let List { items, next } = self.list(request, None, PAGE_SIZE).await?;
+            let List { items, next, .. } = self.list(request, None, PAGE_SIZE).await?;
             let names: Vec<_> = items.into_iter().map(|tenant| tenant.name).collect();
             tenants = Some(values! { names, find, has_more: next.is_some() });
         }

@@ -24,8 +24,10 @@ enum Verdict {
     Unwritable,
     Unreadable,
     Wrong,
+    Outage,
     Unknown,
     Review,
+    Unreachable,
     AtRisk,
     Degraded,
     Repairing,
@@ -59,6 +61,8 @@ pub async fn overview(administrator: &Administrator<'_>) -> Outcome<impl Values>
         figures: status.verdict.as_ref().map(cairn_admin_client::verdict_sentences),
         root_keys: root_keys.ok().and_then(Result::ok).as_ref().map(cairn_admin_client::root_key_warnings),
         gate_findings: status.gate_findings(),
+        name_findings: catalog.as_ref().map(CatalogStatus::name_findings).unwrap_or_default(),
+        outage: cairn_admin_api::describe_outage(&status.unavailable_databases),
         time_notice: cairn_admin_client::catalog_time_notice(&status),
         upgrade: upgrade.ok().and_then(Result::ok), version: env!("CARGO_PKG_VERSION"),
         weak_points, unknown_places: placement.flatten().unwrap_or_default().unknown,
@@ -79,16 +83,20 @@ fn proven_state(verdict: cairn_admin_api::Verdict) -> DataState {
 
 fn verdict(status: &StoreStatus, databases: &[CatalogStatus]) -> Verdict {
     let data = status.verdict.map_or_else(|| status.data_state(), proven_state);
-    if !status.ready || !status.notices.is_empty() {
+    if !status.ready || status.notices.len() > status.unavailable_databases.len() {
         Verdict::Unwritable
     } else if data == DataState::Unreadable {
         Verdict::Unreadable
     } else if status.repair.wrong_versions > 0 {
         Verdict::Wrong
+    } else if !status.unavailable_databases.is_empty() {
+        Verdict::Outage
     } else if data == DataState::Unknown || databases.is_empty() || databases.iter().any(|database| database.problem.is_some()) {
         Verdict::Unknown
     } else if databases.iter().any(|database| database.may_lack) {
         Verdict::Review
+    } else if databases.iter().any(|database| !database.unreachable_buckets.is_empty()) {
+        Verdict::Unreachable
     } else if !status.zones.iter().all(is_in_service) {
         Verdict::Degraded
     } else if data == DataState::AtRisk {

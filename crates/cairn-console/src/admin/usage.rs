@@ -41,15 +41,16 @@ pub fn row(bucket: Bucket, operator_keys: &[Key]) -> impl Values + use<> {
 /// The buckets by size, the largest first.
 pub async fn page(administrator: &Administrator<'_>) -> Outcome<impl Values> {
     let after = administrator.visit.fields.typed("after");
-    let List { items: mut rows, next } = administrator.list(administrator.searched_buckets(), after, SORTED_MAX).await?;
+    let List { items: mut rows, next, .. } = administrator.list(administrator.searched_buckets(), after, SORTED_MAX).await?;
     rows.sort_by_key(|bucket| std::cmp::Reverse(bucket.usage.total_bytes));
+    let is_partial = rows.iter().any(|bucket| bucket.problem.is_some());
     let mut classes = Vec::new();
     if administrator.authority == Authority::Store {
         // An offline catalog database must not hide the buckets of the others.
         classes = administrator.call(endpoints::GetStorageClasses()).await.map(|list| list.items).unwrap_or_default();
         classes.retain(|class| class.usage.is_some_and(|usage| usage.versions > 0));
     }
-    administrator.with_tenants(values! { rows, classes, ..administrator.pager(next) }).await
+    administrator.with_tenants(values! { rows, is_partial, classes, ..administrator.pager(next) }).await
 }
 
 pub async fn export(administrator: &Administrator<'_>) -> Outcome {

@@ -85,7 +85,10 @@ impl BucketPage<'_> {
         let is_public = |bucket| bucket_facts(bucket, self.inherited_block()).is_public() == Ok(true);
         let listed = self.known(Action::ListBucketVersions);
         let usage = match listed {
-            Some(bucket) => Some(self.visit.database()?.stores.get(bucket.id.database())?.usage(bucket.id).await?),
+            Some(bucket) => {
+                let store = self.visit.database()?.stores.get(bucket.id.database())?;
+                Some(store.if_available(Box::pin(store.usage(bucket.id))).await?)
+            }
             None => None,
         };
         Ok(values! {

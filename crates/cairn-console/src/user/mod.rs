@@ -82,7 +82,8 @@ impl<'v> User<'v> {
         let (store, tenant) = (&self.visit.database()?.objects, self.key.tenant);
         // Some pages show a bucket's size and settings without an S3 request (M4).
         self.visit.database()?.metering.check_suspension(tenant, false).await?;
-        let (found, inherited_block) = (store.bucket(tenant, name).await?, store.inherited_block(tenant).await?);
+        let found = Box::pin(self.visit.database()?.read_bucket(&self.key.tenant_name, name, store.bucket(tenant, name))).await?;
+        let inherited_block = store.inherited_block(tenant).await?;
         Ok(InBucket { user: self, fields: &self.visit.fields, name, found, inherited_block, as_of: None })
     }
 

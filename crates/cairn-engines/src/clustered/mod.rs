@@ -4,8 +4,10 @@
 //! record of its cluster ([`cluster_record`]). Each gateway probes each cluster itself ([`supervisor`]) and writes only to a
 //! cluster that has proved to belong to its zone.
 
+mod additional;
 mod attestation;
 mod cluster_record;
+mod drains;
 mod housekeeping;
 mod identity;
 mod membership;
@@ -37,6 +39,7 @@ use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use self::drains::FirstZone;
 use self::settings::{ClusteredSettings, ClusteredZone, Database};
 use self::supervisor::ClusterSupervisor;
 pub use self::supervisor::{ClusterState, Phase};
@@ -68,124 +71,24 @@ pub struct Engines {
 }
 
 impl Engines {
-    /// Opens the store in these databases, or creates it. Waits, with warnings, while a database is unavailable, and fails on
-    /// errors that waiting cannot fix.
+    /// Opens the store in these databases, or creates it. Waits, with warnings, while the first database or a new one is
+    /// unavailable, and fails on errors that waiting cannot fix.
     pub fn open<'a>(
         environment: &'a Environment,
         settings: ClusteredSettings,
         keys: &'a KeyRing,
     ) -> BoxFuture<'a, Result<Self, ServeError>> {
         Box::pin(async move {
-            let (database, additional) = (settings.database.clone(), settings.additional.clone());
-            let mut first = Self::open_one(environment, &settings, keys, database, None, &[]).await?;
-            if let Err(error) = first.open_additional(environment, &settings, keys, additional).await {
+            let site = Arc::new(Site { environment: environment.clone(), settings, keys: keys.clone() });
+            let database = &site.settings.database;
+            let (catalog, store, incarnations) = site.check(database, None).await?;
+            let mut first = site.start(database, catalog, store, watch::Sender::new(incarnations), None);
+            if let Err(error) = additional::open_all(&site, &mut first).await {
                 first.close().await;
                 return Err(error);
             }
             Ok(first)
         })
-    }
-
-    async fn open_additional(
-        &mut self,
-        environment: &Environment,
-        settings: &ClusteredSettings,
-        keys: &KeyRing,
-        databases: Vec<Database>,
-    ) -> Result<(), ServeError> {
-        let listed = membership::listed(&*self.catalog).await?;
-        if listed.len() > databases.len() {
-            return Err(ServeError(format!(
-                "the store has {} additional catalog databases, but this configuration lists {}, so buckets would be missing. \
-                 Nothing was changed. List all of them in [[additional_databases]].",
-                listed.len(),
-                databases.len()
-            )));
-        }
-        for (number, database) in (1..).zip(databases) {
-            let mut known = vec![self.store];
-            known.extend(listed.iter().copied());
-            known.extend(self.additional.iter().map(|additional| additional.store));
-            let member = Member { listed_store: listed.get(number - 1).copied(), number, first: self };
-            let opened = Self::open_one(environment, settings, keys, database, Some(member), &known).await?;
-            let joined = membership::join((&*self.catalog, self.store), number, (&*opened.catalog, opened.store)).await;
-            self.additional.push(opened);
-            joined?;
-        }
-        Ok(())
-    }
-
-    /// Opens one database. If it is new, the clusters may hold only chunks of the `known` stores.
-    async fn open_one(
-        environment: &Environment,
-        settings: &ClusteredSettings,
-        keys: &KeyRing,
-        database: Database,
-        member: Option<Member<'_>>,
-        known: &[StoreId],
-    ) -> Result<Self, ServeError> {
-        let ClusteredSettings { limits, zones, chunks, probe_interval, .. } = settings;
-        let Database { postgres, takes_buckets } = database;
-        let primary_wait = postgres.wait_max;
-        with_retries("cannot use the catalog database", || migrate(&postgres)).await?;
-        let machine = PostgresMachine::new(postgres, limits.clone(), environment.clock.clone());
-        let catalog = Arc::new(PostgresCatalog::new(machine));
-        let names = zones.each_ref().map(|zone| zone.name.clone());
-        let may_create = || async {
-            match member.as_ref().and_then(|member| member.listed_store.map(|listed_store| (member.number, listed_store))) {
-                Some((number, listed_store)) => Err(ServeError(format!(
-                    "additional catalog database {number} is empty, but it held store {listed_store}. Nothing was changed. Restore it, or \
-                     correct its connection string."
-                ))),
-                None if settings.is_backup_test => Err(ServeError(
-                    "--test-backup is set, but the catalog database holds no store. Restore the backup into it, or correct the \
-                     connection string and the schema."
-                        .to_owned(),
-                )),
-                None => ensure_no_other_store(environment, zones, known).await,
-            }
-        };
-        let master_key = identity::matching_key(&*catalog, keys).await?;
-        let store = identity::load_or_create(&*catalog, may_create, &names, master_key, &*environment.random).await?;
-        with_retries("cannot check where the catalog was served", || origin::check(&catalog, &*environment.random)).await?;
-        let minimum = match &member {
-            Some(member) => {
-                incarnations_of(&with_retries("cannot read the zones' incarnations", || member.first.catalog.zones()).await?)
-            }
-            None => [Incarnation(1); ZONE_COUNT],
-        };
-        let view = initial_incarnations(&*catalog, minimum).await?;
-        let (jobs, incarnations) = (Runner::default(), watch::Sender::new(incarnations_of(&view)));
-        let poll = IncarnationPoll { catalog: catalog.clone(), incarnations: incarnations.clone() };
-        jobs.start(Registration::new("incarnations", INCARNATION_POLL_INTERVAL, move |_| poll.clone()).cancellable());
-        jobs.start(housekeeping::job(catalog.clone()));
-        jobs.start(wal_switch::job(catalog.clone()));
-        let states = ZoneIndex::ALL.map(|_| Arc::new(ClusterState::new(settings.is_backup_test)));
-        jobs.start(attestation::job(catalog.clone(), states.clone(), environment.clock.clone()));
-        let slot = || ZoneSlot::new(chunks.chunk_bytes_max, Some(seaweedfs::volume_of));
-        let slots = states.clone().map(|state| Arc::new(slot().with_retired(state)));
-        let supervisor = {
-            let (environment, catalog, slots, states) = (environment.clone(), catalog.clone(), slots.clone(), states.clone());
-            let (clusters, chunks, probe_interval) =
-                (zones.each_ref().map(|zone| zone.cluster.clone()), chunks.clone(), *probe_interval);
-            move |context, zone: ZoneIndex| ClusterSupervisor {
-                environment: environment.clone(),
-                store,
-                zone,
-                name: names[zone.get()].clone(),
-                cluster: clusters[zone.get()].clone(),
-                chunks: chunks.clone(),
-                probe_interval,
-                catalog: catalog.clone(),
-                slot: slots[zone.get()].clone(),
-                state: states[zone.get()].clone(),
-                others: ZoneIndex::ALL.iter().filter(|other| **other != zone).map(|other| states[other.get()].clone()).collect(),
-                incarnations: incarnations.subscribe(),
-                context,
-            }
-        };
-        jobs.start(Registration::per_zone("seals", supervisor::RETRY_DELAY, supervisor).lease("seal").cancellable());
-        Ok(Self { catalog, store, slots, states, takes_buckets, primary_wait, additional: Vec::new(), jobs })
     }
 
     /// The zones, as the replication layer takes them.
@@ -207,12 +110,135 @@ impl Engines {
     }
 }
 
+/// What all databases of a gateway share.
+struct Site {
+    environment: Environment,
+    settings: ClusteredSettings,
+    keys: KeyRing,
+}
+
 /// The expected role of an additional database.
-struct Member<'a> {
+#[derive(Clone)]
+struct Member {
+    number: usize,
     /// The store id that the first database lists for it, if it has already joined.
     listed_store: Option<StoreId>,
-    number: usize,
-    first: &'a Engines,
+    /// The store ids of the databases before it.
+    known: Vec<StoreId>,
+    first: Arc<PostgresCatalog>,
+    first_store: StoreId,
+}
+
+impl Member {
+    /// The error for a database that has joined, and holds no store.
+    fn empty_error(&self) -> ServeError {
+        let held = self.listed_store.map(|store| store.to_string()).unwrap_or_default();
+        ServeError(format!(
+            "additional catalog database {} is empty, but it held store {held}. Nothing was changed. Restore it, or correct its \
+             connection string.",
+            self.number
+        ))
+    }
+}
+
+impl Site {
+    fn closed_catalog(&self, database: &Database) -> Arc<PostgresCatalog> {
+        let clock = self.environment.clock.clone();
+        Arc::new(PostgresCatalog::new(PostgresMachine::closed(database.postgres.clone(), self.settings.limits.clone(), clock)))
+    }
+
+    /// Checks that a database belongs to the store, or creates a store in it. Returns an open catalog, its store id and the
+    /// zones' incarnations.
+    async fn check(
+        &self,
+        database: &Database,
+        member: Option<&Member>,
+    ) -> Result<(Arc<PostgresCatalog>, StoreId, Incarnations), ServeError> {
+        let Self { environment, settings, keys } = self;
+        with_retries("cannot use the catalog database", || migrate(&database.postgres)).await?;
+        let catalog = self.closed_catalog(database);
+        catalog.machine().open();
+        let names = settings.zones.each_ref().map(|zone| zone.name.clone());
+        let may_create = || async {
+            match member {
+                Some(member) if member.listed_store.is_some() => Err(member.empty_error()),
+                _ if settings.is_backup_test => Err(ServeError(
+                    "--test-backup is set, but the catalog database holds no store. Restore the backup into it, or correct the \
+                     connection string and the schema."
+                        .to_owned(),
+                )),
+                Some(member) => ensure_no_other_store(environment, &settings.zones, &member.known).await,
+                None => ensure_no_other_store(environment, &settings.zones, &[]).await,
+            }
+        };
+        let master_key = identity::matching_key(&*catalog, keys).await?;
+        let store = identity::load_or_create(&*catalog, may_create, &names, master_key, &*environment.random).await?;
+        let mut minimum = [Incarnation(1); ZONE_COUNT];
+        if let Some(member) = member {
+            membership::join((&*member.first, member.first_store), member.number, (&*catalog, store)).await?;
+            minimum = incarnations_of(&with_retries("cannot read the zones' incarnations", || member.first.zones()).await?);
+        }
+        with_retries("cannot check where the catalog was served", || origin::check(&catalog, &*environment.random)).await?;
+        let incarnations = incarnations_of(&initial_incarnations(&*catalog, minimum).await?);
+        Ok((catalog, store, incarnations))
+    }
+
+    /// Starts the jobs of one database. Each zone is opened once its incarnation is known, which 0 is not.
+    fn start(
+        &self,
+        database: &Database,
+        catalog: Arc<PostgresCatalog>,
+        store: StoreId,
+        incarnations: watch::Sender<Incarnations>,
+        first: Option<&Engines>,
+    ) -> Engines {
+        let ClusteredSettings { zones, chunks, probe_interval, is_backup_test, .. } = &self.settings;
+        let environment = &self.environment;
+        let jobs = Runner::default();
+        let poll = IncarnationPoll { catalog: catalog.clone(), incarnations: incarnations.clone() };
+        jobs.start(Registration::new("incarnations", INCARNATION_POLL_INTERVAL, move |_| poll.clone()).cancellable());
+        jobs.start(housekeeping::job(catalog.clone()));
+        jobs.start(wal_switch::job(catalog.clone()));
+        let states = ZoneIndex::ALL.map(|_| Arc::new(ClusterState::new(*is_backup_test)));
+        jobs.start(attestation::job(catalog.clone(), states.clone(), environment.clock.clone()));
+        let slot = || ZoneSlot::new(chunks.chunk_bytes_max, Some(seaweedfs::volume_of));
+        let slots = states.clone().map(|state| Arc::new(slot().with_retired(state)));
+        let supervisor = {
+            let (environment, catalog, slots, states) = (environment.clone(), catalog.clone(), slots.clone(), states.clone());
+            let (clusters, chunks, probe_interval) =
+                (zones.each_ref().map(|zone| zone.cluster.clone()), chunks.clone(), *probe_interval);
+            let names = zones.each_ref().map(|zone| zone.name.clone());
+            let first = first.map(|first| first.states.clone().map(|state| FirstZone { catalog: first.catalog.clone(), state }));
+            move |context, zone: ZoneIndex| ClusterSupervisor {
+                environment: environment.clone(),
+                store,
+                zone,
+                name: names[zone.get()].clone(),
+                cluster: clusters[zone.get()].clone(),
+                chunks: chunks.clone(),
+                probe_interval,
+                catalog: catalog.clone(),
+                slot: slots[zone.get()].clone(),
+                state: states[zone.get()].clone(),
+                others: ZoneIndex::ALL.iter().filter(|other| **other != zone).map(|other| states[other.get()].clone()).collect(),
+                first: first.as_ref().map(|first| first[zone.get()].clone()),
+                incarnations: incarnations.subscribe(),
+                context,
+            }
+        };
+        jobs.start(Registration::per_zone("seals", supervisor::RETRY_DELAY, supervisor).lease("seal").cancellable());
+        let takes_buckets = database.takes_buckets;
+        Engines {
+            catalog,
+            store,
+            slots,
+            states,
+            takes_buckets,
+            primary_wait: database.postgres.wait_max,
+            additional: Vec::new(),
+            jobs,
+        }
+    }
 }
 
 /// Retries `call` with a warning for as long as the database is unavailable. Any other error is final.

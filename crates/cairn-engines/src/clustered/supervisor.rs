@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use super::Incarnations;
 use super::cluster_record::ClusterRecord;
+use super::drains::FirstZone;
 use super::ownership::{Decision, OBSERVATION_PERIOD, Ownership, Seals};
 use super::takeover::Takeover;
 use crate::embedded::ZoneSlot;
@@ -88,6 +89,10 @@ impl ClusterState {
         let requested = Instant::now();
         self.1.notify_one();
         let _ = self.2.subscribe().wait_for(|began| *began >= Some(requested)).await;
+    }
+
+    pub(super) async fn wait_for_first_probe(&self) {
+        let _ = self.2.subscribe().wait_for(Option::is_some).await;
     }
 
     pub(super) fn request(&self, takeover: Takeover) {
@@ -235,6 +240,8 @@ pub struct ClusterSupervisor {
     pub state: Arc<ClusterState>,
     /// The states of the other two zones.
     pub others: Vec<Arc<ClusterState>>,
+    /// Set in an additional database.
+    pub(super) first: Option<FirstZone>,
     pub incarnations: watch::Receiver<Incarnations>,
     pub context: Arc<Context>,
 }
@@ -254,7 +261,8 @@ impl ClusterSupervisor {
     async fn supervise(&self) -> Result<bool, JobError> {
         self.close("its supervisor is restarting");
         let mut incarnations = self.incarnations.clone();
-        let incarnation = incarnations.borrow_and_update()[self.zone.get()];
+        // An additional database has none while it is closed.
+        let incarnation = incarnations.wait_for(|all| all[self.zone.get()] != Incarnation(0)).await?[self.zone.get()];
         let began = Instant::now();
         if matches!(self.state.phase(), Phase::Opening) {
             self.slot.begin_opening(Arc::default());
@@ -313,6 +321,8 @@ impl ClusterSupervisor {
     /// decides which volumes may be written.
     async fn probe_forever(&self, zone: &SeaweedZone, memory: &ClusterRecord) {
         let mut has_renewed = false;
+        let mut is_in_use = false;
+        let is_new = zone.is_new();
         loop {
             self.context.record_progress();
             let (began, takeover) = (Instant::now(), self.state.0.read().takeover);
@@ -331,7 +341,9 @@ impl ClusterSupervisor {
                 }
                 self.state.record_probe(&self.name, probe);
             }
+            self.follow_drains(zone, is_in_use, is_new).await;
             self.slot.fill(Arc::new(zone.clone()));
+            is_in_use = true;
             self.state.2.send_replace(Some(began));
             if takeover.is_some() {
                 self.state.0.write().takeover = None;
@@ -346,6 +358,29 @@ impl ClusterSupervisor {
                 () = zone.wait_for_next_probe(self.probe_interval) => {}
                 () = self.state.1.notified() => {}
             }
+        }
+    }
+
+    /// An additional database follows the drains before it first writes to the zone, and after each later probe (B19).
+    async fn follow_drains(&self, zone: &SeaweedZone, is_in_use: bool, is_new: bool) {
+        let Some(first) = &self.first else { return };
+        let has_outage = self.catalog.outage().is_some() || first.catalog.outage().is_some();
+        if self.state.phase() != Phase::Serving || (is_in_use && has_outage) {
+            return;
+        }
+        loop {
+            match first.copy_drains(self.zone, &*self.catalog, zone).await {
+                Ok(true) => return,
+                // A zone with data must serve reads while the first database's zone awaits a takeover.
+                Ok(false) if !is_new => return,
+                Ok(false) => {}
+                // A new database cannot record a drain until it has the store's format.
+                Err(error) => tracing::warn!(zone = %self.name, %error, "cannot copy the first database's drains; retrying"),
+            }
+            if is_in_use {
+                return;
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 

@@ -126,9 +126,11 @@ async fn everything_is_migrated_under_load_and_the_source_stays_frozen() {
     assert_eq!(moved(&*world.catalog).await.unwrap(), MigrationState::Migrated);
     assert_eq!(moved(&*other.catalog).await.unwrap(), MigrationState::No);
 
-    // The source rejects writes and still serves reads.
+    // The source rejects writes at once, and still serves reads.
+    let began = tokio::time::Instant::now();
     let refused = world.put("late", &sample(10, 1)).await;
-    assert!(matches!(refused, Err(StoreError::Unavailable(_) | StoreError::Busy(_))), "{refused:?}");
+    assert!(matches!(&refused, Err(StoreError::Unavailable(cause)) if cause.contains("was migrated")), "{refused:?}");
+    assert!(began.elapsed() < Duration::from_secs(1));
     assert!(world.get("copy").await.unwrap() == sample(4 * MIB, 3));
     target.stop(Duration::from_secs(10)).await;
 

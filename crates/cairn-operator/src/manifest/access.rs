@@ -80,8 +80,9 @@ impl Clients {
         for role in gateway.admin.list(endpoints::ListRoles(filter)).await? {
             clients.add(&role.arn, &format!("the role {} for {:?}", role.name, role.subjects), &role.grants, &role.scope);
         }
-        let trash = gateway.admin.list(endpoints::ListTrash(api::TenantFilter::of(Some(tenant.to_owned())))).await?;
-        clients.trash = trash.into_iter().map(|bucket| bucket.name).collect();
+        // Only a warning depends on the trash, so an unavailable catalog database does not stop the other buckets.
+        let trash = gateway.admin.list_known(endpoints::ListTrash(api::TenantFilter::of(Some(tenant.to_owned())))).await?;
+        clients.trash = trash.items.into_iter().map(|bucket| bucket.name).collect();
         clients.read_policies(gateway, tenant, users).await?;
         Ok(clients)
     }

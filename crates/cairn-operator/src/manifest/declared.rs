@@ -99,8 +99,13 @@ impl<'a> Declared<'a> {
 
     async fn is_in_trash(&self) -> GatewayResult<bool> {
         let filter = api::TenantFilter::of(Some(self.manifest.tenant.clone()));
-        let trash = self.run.gateway.admin.list(endpoints::ListTrash(filter)).await?;
-        Ok(trash.iter().any(|bucket| bucket.name == self.manifest.name.as_str()))
+        let trash = self.run.gateway.admin.list_known(endpoints::ListTrash(filter)).await?;
+        if trash.items.iter().any(|bucket| bucket.name == self.manifest.name.as_str()) {
+            return Ok(true);
+        }
+        // An unavailable catalog database may have it, and a deleted bucket must not be created again.
+        trash.complete()?;
+        Ok(false)
     }
 
     /// Whether the key of a Secret or of a user's files was deleted.

@@ -121,13 +121,26 @@ impl Remotes {
         Ok((all, next))
     }
 
-    /// The queues that are wanted, in all databases.
-    pub(super) async fn queues_where(&self, is_wanted: impl Fn(&QueueRecord) -> bool) -> RemoteResult<Vec<(u64, QueueRecord)>> {
-        let mut found = Vec::new();
-        for store in self.databases.all() {
-            found.extend(store.queues_where(|queue| queue.purpose != Purpose::Discarded && is_wanted(queue)).await?);
+    /// The queues that are wanted in the available databases, and the numbers of the other databases.
+    pub(super) async fn known_queues(
+        &self,
+        is_wanted: impl Fn(&QueueRecord) -> bool,
+    ) -> RemoteResult<(Vec<(u64, QueueRecord)>, Vec<usize>)> {
+        let (mut found, mut unavailable) = (Vec::new(), Vec::new());
+        for (database, store) in self.databases.all().iter().enumerate() {
+            let read = async { Ok(store.queues_where(|queue| queue.purpose != Purpose::Discarded && is_wanted(queue)).await?) };
+            match self.read_available(database, Box::pin(read)).await? {
+                Some(queues) => found.extend(queues),
+                None => unavailable.push(database),
+            }
         }
-        Ok(found)
+        Ok((found, unavailable))
+    }
+
+    /// The queues that are wanted, in all databases.
+    async fn queues_where(&self, is_wanted: impl Fn(&QueueRecord) -> bool) -> RemoteResult<Vec<(u64, QueueRecord)>> {
+        let (found, unavailable) = self.known_queues(is_wanted).await?;
+        crate::remotes::require(&unavailable).map(|()| found)
     }
 
     /// The open queues of a remote.

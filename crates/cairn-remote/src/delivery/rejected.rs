@@ -51,7 +51,12 @@ impl Remotes {
         let current = self.objects.bucket(tenant, name).await?.map(|bucket| bucket.id);
         let is_named = |queue: &QueueRecord| queue.tenant == tenant && queue.bucket_name.as_str() == name;
         let mut queues = Vec::new();
-        for (id, queue) in self.queues_where(|queue| Some(queue.bucket) == current || is_named(queue)).await? {
+        let (known, unavailable) = self.known_queues(|queue| Some(queue.bucket) == current || is_named(queue)).await?;
+        // A deleted bucket's events can be in any database.
+        if current.is_none_or(|id| unavailable.contains(&id.database())) {
+            crate::remotes::require(&unavailable)?;
+        }
+        for (id, queue) in known {
             // A bucket that was restored under another name keeps the old one in its queues.
             if self.stored_bucket(queue.bucket).await?.is_none_or(|(bucket, _)| bucket.name.as_str() == name) {
                 queues.push((id, queue));

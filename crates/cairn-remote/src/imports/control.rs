@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use cairn_admin_api as api;
 use cairn_catalog::state::derived_sequence;
+use cairn_store::Store;
 use cairn_store::api::{
     Author, Bucket, BucketConfigChange, BucketSetting, CreateBucket, ObjectOwnership, StoreError, StoreSettings as _, Tags,
     Versioning, update_bucket,
@@ -60,22 +61,35 @@ fn advise_force(error: RemoteError) -> RemoteError {
     }
 }
 
+async fn imports_of(store: &Store) -> RemoteResult<Vec<(BucketId, ImportProgress)>> {
+    let (mut all, mut after) = (Vec::new(), None);
+    loop {
+        let page = store.imports(after, PAGE).await?;
+        after = page.entries.last().map(|(id, _)| *id);
+        all.extend(page.entries);
+        if !page.is_truncated {
+            return Ok(all);
+        }
+    }
+}
+
 impl Imports {
     /// Every import that has records, in the order of the buckets' ids.
     pub(crate) async fn all(&self) -> RemoteResult<Vec<(BucketId, ImportProgress)>> {
-        let mut all = Vec::new();
-        for store in self.remotes.databases.all() {
-            let mut after = None;
-            loop {
-                let page = store.imports(after, PAGE).await?;
-                after = page.entries.last().map(|(id, _)| *id);
-                all.extend(page.entries);
-                if !page.is_truncated {
-                    break;
-                }
+        let (all, unavailable) = self.known().await?;
+        crate::remotes::require(&unavailable).map(|()| all)
+    }
+
+    /// Like [`Self::all`], but only those of the available databases. It also returns the numbers of the other databases.
+    pub(crate) async fn known(&self) -> RemoteResult<(Vec<(BucketId, ImportProgress)>, Vec<usize>)> {
+        let (mut all, mut unavailable) = (Vec::new(), Vec::new());
+        for (database, store) in self.remotes.databases.all().iter().enumerate() {
+            match self.remotes.read_available(database, Box::pin(imports_of(store))).await? {
+                Some(imports) => all.extend(imports),
+                None => unavailable.push(database),
             }
         }
-        Ok(all)
+        Ok((all, unavailable))
     }
 
     /// The import that has created a destination's bucket. It fails if the bucket exists for another reason.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use cairn_admin_api as api;
 use cairn_s3_wire::text::date;
 use cairn_store::administration::AdministrationError;
-use cairn_store::api::{Author, StoreError};
+use cairn_store::api::Author;
 use cairn_store::directory::trash_cancelled_import;
 use cairn_types::records::ImportPhase;
 use cairn_types::{BucketId, StoreFormat};
@@ -79,7 +79,8 @@ impl Imports {
         let (bucket, record) = self.stored(id).await?.ok_or_else(no_import)?;
         let mut status = self.status(id).await?;
         let (to, phase, trashed) = match record.phase {
-            ImportPhase::Copying if !purge && self.trash(author, id, &mut status, force).await? => {
+            ImportPhase::Copying if !purge => {
+                self.trash(author, id, &mut status, force).await?;
                 (ImportPhase::Closed, api::ImportPhase::Cancelled, true)
             }
             ImportPhase::Copying | ImportPhase::Cancelled => (ImportPhase::Cancelled, api::ImportPhase::Cancelled, false),
@@ -122,12 +123,11 @@ impl Imports {
     }
 
     /// Moves the copy to the trash, where it does not expire if it may be the only one. The notes of `status` then say so.
-    /// Returns `false` if the trash cannot take the copy, and it is empty.
-    async fn trash(&self, author: &Author, id: BucketId, status: &mut api::Import, force: bool) -> RemoteResult<bool> {
+    async fn trash(&self, author: &Author, id: BucketId, status: &mut api::Import, force: bool) -> RemoteResult<()> {
         let api::Import { remote, bucket, versions, notes, .. } = status;
         let keep = format!("Keep it with `cairn admin import switch {remote}/{bucket} --force`");
         let doubt = if force || *versions == 0 { None } else { self.doubt(id).await? };
-        let store = self.store(0)?;
+        let store = self.store(id.database())?;
         if let Some(doubt) = &doubt
             && store.format_status().await?.format < StoreFormat::V5
         {
@@ -135,17 +135,13 @@ impl Imports {
                 "the copy may be the only one, because {doubt}. {keep}, or let it expire in the trash with --force"
             )));
         }
-        match trash_cancelled_import(store, author, id, doubt.as_ref().map(|_| UNTIL_PURGED)).await {
+        match trash_cancelled_import(&self.remotes.databases, author, id, doubt.as_ref().map(|_| UNTIL_PURGED)).await {
             Ok(_) => {
                 let kept =
                     |doubt| format!("The copy may be the only one, because {doubt}. It stays in the trash until you purge it");
                 *notes = doubt.map(kept).into_iter().collect();
-                Ok(true)
+                Ok(())
             }
-            Err(AdministrationError::Store(StoreError::BucketState(_))) if *versions == 0 => Ok(false),
-            Err(AdministrationError::Store(StoreError::BucketState(why))) => Err(RemoteError::Conflict(format!(
-                "the copy may have objects that the source has lost, and {why}. {keep}, or delete it with --purge"
-            ))),
             Err(AdministrationError::Store(error)) => Err(error.into()),
             Err(error) => Err(RemoteError::Conflict(error.to_string())),
         }

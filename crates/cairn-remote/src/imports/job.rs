@@ -93,6 +93,7 @@ pub fn registration(imports: &Arc<Imports>) -> Registration {
         expiries: Mutex::default(),
         losses: Mutex::default(),
         searches: Mutex::default(),
+        reports: HashMap::new(),
     };
     Registration::new(NAME, POLL_INTERVAL, create).lease("import").progress(counters::KEYS).pausable().cancellable()
 }
@@ -111,6 +112,8 @@ struct Importer {
     losses: Mutex<HashMap<BucketId, (Instant, Option<Loss>)>>,
     /// The unfinished searches for lost objects.
     searches: Mutex<HashMap<BucketId, Search>>,
+    /// The last report on each import. It stays while the import's catalog database is unavailable.
+    reports: HashMap<BucketId, Report>,
 }
 
 /// What a round has found out about one import.
@@ -131,20 +134,25 @@ impl Job for Importer {
     fn round(&mut self) -> Round<'_> {
         Box::pin(async {
             let Some(imports) = self.imports.upgrade() else { return Ok(false) };
-            let mut all = imports.all().await?;
-            if !all.is_empty() && !self.context.has_lease().await? {
+            let (mut all, mut unavailable) = imports.known().await?;
+            if (!all.is_empty() || !self.reports.is_empty()) && !self.context.has_lease().await? {
                 all.clear();
+                unavailable.clear();
             }
             let ids: HashSet<_> = all.iter().map(|(id, _)| *id).collect();
             self.expiries.lock().retain(|id, _| ids.contains(id));
             self.losses.lock().retain(|id, _| ids.contains(id));
             self.searches.lock().retain(|id, _| ids.contains(id));
+            self.reports.retain(|id, _| ids.contains(id) || unavailable.contains(&id.database()));
             let losses = LossCheck::new(&imports.remotes);
-            let visits: Vec<_> = all.into_iter().map(|(id, progress)| self.visit(&imports, id, progress, &losses)).collect();
+            let visits: Vec<_> =
+                all.into_iter().map(|(id, progress)| self.visit_if_available(&imports, id, progress, &losses)).collect();
             let reports: Vec<_> = stream::iter(visits).buffer_unordered(IMPORTS_AT_ONCE).collect().await;
-            self.context.set(counters::FAILING, reports.iter().filter(|report| report.is_failing).count() as u64);
-            self.context.set(counters::SWITCHED, reports.iter().filter(|report| report.needs_source).count() as u64);
-            Ok(reports.iter().any(|report| report.has_more))
+            let has_more = reports.iter().flatten().any(|(_, report)| report.has_more);
+            self.reports.extend(reports.into_iter().flatten());
+            self.context.set(counters::FAILING, self.reports.values().filter(|report| report.is_failing).count() as u64);
+            self.context.set(counters::SWITCHED, self.reports.values().filter(|report| report.needs_source).count() as u64);
+            Ok(has_more)
         })
     }
 
@@ -154,6 +162,18 @@ impl Job for Importer {
 }
 
 impl Importer {
+    /// Cancels a visit when its database becomes unavailable, so that the other imports continue. A pause cancels it likewise.
+    async fn visit_if_available(
+        &self,
+        imports: &Imports,
+        id: BucketId,
+        progress: ImportProgress,
+        losses: &LossCheck<'_>,
+    ) -> Option<(BucketId, Report)> {
+        let visit = Box::pin(async { Ok((id, self.visit(imports, id, progress, losses).await)) });
+        imports.remotes.read_available(id.database(), visit).await.ok().flatten()
+    }
+
     /// Does one import's share of a round.
     async fn visit(&self, imports: &Imports, id: BucketId, progress: ImportProgress, losses: &LossCheck<'_>) -> Report {
         let has_failed = progress.error.is_some() || progress.finished.as_ref().is_some_and(|pass| pass.counts.failed > 0);

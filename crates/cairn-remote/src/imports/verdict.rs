@@ -215,7 +215,7 @@ impl Imports {
             changed: record.has_changed,
             unverified: record.is_unverified,
         });
-        Ok(api::List { items: items.collect(), next })
+        Ok(api::List::new(items.collect(), next))
     }
 
     /// The state of one import.
@@ -228,7 +228,8 @@ impl Imports {
     /// Lists the imports that have not been closed.
     pub async fn list(&self, after: Option<BucketId>, limit: u32) -> RemoteResult<api::List<api::Import>> {
         const VIEWS_AT_ONCE: usize = 16;
-        let mut rest = self.all().await?.into_iter().filter(|(id, _)| after.is_none_or(|after| *id > after));
+        let (all, unavailable) = self.known().await?;
+        let mut rest = all.into_iter().filter(|(id, _)| after.is_none_or(|after| *id > after));
         let page: Vec<_> = rest.by_ref().take(limit as usize).collect();
         let next = rest.next().and(page.last()).map(|(id, _)| id.0.to_string());
         let mut items = Vec::new();
@@ -238,7 +239,7 @@ impl Imports {
                 futures::future::try_join_all(some.iter().map(|(id, progress)| self.view(*id, progress.clone(), &losses)));
             items.extend(views.await?.into_iter().flatten().filter(|import| import.phase != api::ImportPhase::Closed));
         }
-        Ok(api::List { items, next })
+        Ok(api::List::new(items, next).without(unavailable))
     }
 
     /// `progress` is read before the phase, so that a pass from before the switch never counts as the final comparison.

@@ -125,12 +125,16 @@ pub struct TrashedBucket {
     pub tenant: TenantId,
     /// The bucket's former name.
     pub name: BucketName,
-    /// The deletion time.
+    /// The account that owns it.
+    pub owner: AccountId,
+    /// The deletion time. For a bucket without a name, the creation time.
     pub since: cairn_types::Now,
     /// How long after its deletion it expires.
     pub period: Duration,
     /// The limits on its tenant's right to restore it. An unreadable record withholds it.
     pub terms: TrashRecord,
+    /// Whether nobody has deleted it, but it has lost its name (B18). It then never expires.
+    pub is_nameless: bool,
 }
 
 impl TrashedBucket {
@@ -310,7 +314,8 @@ fn trashed(found: catalog::FoundBucket, retention: Duration) -> Option<TrashedBu
     let Trashed { tenant, name, since, is_over } = found.record.trashed?;
     let withheld = TrashRecord { is_withheld: true, ..TrashRecord::default() };
     let terms = found.config.get().map_or(withheld, |terms| terms.copied().unwrap_or_default());
-    (!is_over).then_some(TrashedBucket { id: found.id, tenant, name, since, period, terms })
+    let owner = found.record.owner;
+    (!is_over).then_some(TrashedBucket { id: found.id, tenant, name, owner, since, period, terms, is_nameless: false })
 }
 
 /// Canonical ids are not secret. The tenant's creation time keeps them distinct between stores.
@@ -713,13 +718,8 @@ impl Store {
         Ok(found.map(Bucket::from))
     }
 
-    /// Moves a bucket to the trash with its contents. Errors: [`AdministrationError::NotFound`], and [`StoreError::ObjectLock`]
-    /// while a version may be locked.
-    pub(crate) async fn trash_bucket(&self, author: &Author, bucket: BucketId) -> AdministrationResult<TrashedBucket> {
-        self.trash_bucket_for(author, bucket, self.config().trash.keep_for).await
-    }
-
-    /// Like [`Self::trash_bucket`], with another retention. A store before format 5 does not record that.
+    /// Moves a bucket to the trash with its contents. A store before format 5 does not record the period. Errors:
+    /// [`AdministrationError::NotFound`], and [`StoreError::ObjectLock`] while a version may be locked.
     pub(crate) async fn trash_bucket_for(
         &self,
         author: &Author,
@@ -740,13 +740,13 @@ impl Store {
         bucket: BucketId,
         name: Option<BucketName>,
     ) -> AdministrationResult<Bucket> {
-        let request = catalog::RestoreBucket { bucket, name };
+        let request = catalog::RestoreBucket { bucket, name, body: None };
         let found = self.administer(author, |catalog| catalog.restore_bucket(request.clone())).await?;
         Ok(found.into())
     }
 
     /// Returns a bucket that can be restored from the trash.
-    pub(super) async fn trashed_bucket(&self, bucket: BucketId) -> StoreResult<Option<TrashedBucket>> {
+    pub(crate) async fn trashed_bucket(&self, bucket: BucketId) -> StoreResult<Option<TrashedBucket>> {
         Ok(self
             .core
             .query(|catalog| catalog.bucket(bucket))
@@ -755,7 +755,7 @@ impl Store {
     }
 
     /// Ends a bucket's time in the trash, so that its contents are deleted. Errors: [`AdministrationError::NotFound`].
-    pub(super) async fn expire_trashed_bucket(&self, author: &Author, bucket: BucketId) -> AdministrationResult<()> {
+    pub(crate) async fn expire_trashed_bucket(&self, author: &Author, bucket: BucketId) -> AdministrationResult<()> {
         self.administer(author, |catalog| catalog.mark_bucket_for_purge(bucket)).await
     }
 

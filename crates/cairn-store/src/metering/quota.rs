@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Metering;
+use super::sizes::SAMPLE_INTERVAL;
 use crate::api::{Bucket, StoreError, StoreResult};
 use crate::error::store_error;
 
@@ -21,7 +22,7 @@ use crate::error::store_error;
 const AGE_MAX: Duration = Duration::from_secs(2);
 /// The same for a write that does not fit, so that a deletion makes room almost at once.
 pub const REFUSAL_AGE_MAX: Duration = Duration::from_millis(250);
-/// How long a write waits for an additional database. It then uses that database's last known size.
+/// How long a write waits for an additional database whose outage is not known yet. It then uses the last known size.
 pub(super) const ADDITIONAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Metadata counts only beyond this part of the quota, or beyond the minimum. Large objects can then fill the whole quota.
 const ALLOWANCE_DIVISOR: u64 = 100;
@@ -191,7 +192,9 @@ impl Metering {
             Err(_) => size.refreshing.lock().await,
         };
         if !size.is_newer_than(age_max) {
-            let (ended, known) = Some(size.state.lock()).map(|state| (state.ended, state.stored.clone())).unwrap_or_default();
+            let ended = size.state.lock().ended;
+            // An older reading knows less than the last sample.
+            let known = if size.is_newer_than(SAMPLE_INTERVAL) { size.state.lock().stored.clone() } else { Vec::new() };
             let stored = match scope {
                 Scope::Tenant(tenant) => self.read_tenant_size(tenant, &known).await?,
                 Scope::Bucket(bucket) => self.databases.get(bucket.database())?.sizes(&[bucket]).await?,
@@ -202,16 +205,20 @@ impl Metering {
         Ok(())
     }
 
-    /// Returns the size in each database. An offline one has that in `known`, so that it affects only its own buckets.
+    /// Returns the size in each database. An unavailable one has the size in `known` or that of its last sample, whichever is
+    /// larger, so that it affects only its own buckets.
     async fn read_tenant_size(&self, tenant: TenantId, known: &[Size]) -> StoreResult<Vec<Size>> {
         let (buckets, mut sizes) = (self.buckets_of_tenant(tenant).await?, Vec::new());
         for (database, store) in self.databases.all().iter().enumerate() {
             let own: Vec<BucketId> = buckets.iter().copied().filter(|id| id.database() == database).collect();
-            let found = match database {
-                0 => Some(store.sizes(&own).await?),
-                _ => tokio::time::timeout(ADDITIONAL_TIMEOUT, store.sizes(&own)).await.ok().and_then(Result::ok),
+            let size = if let Some(found) = store.sizes_if_available(&own).await? {
+                found.into_iter().sum()
+            } else {
+                let samples = self.last_samples(Some(tenant)).await?;
+                let sampled: Size = own.iter().filter_map(|id| samples.get(id)).map(|(_, size)| *size).sum();
+                known.get(database).copied().filter(|known| known.data > sampled.data).unwrap_or(sampled)
             };
-            sizes.push(found.map_or(known.get(database).copied().unwrap_or_default(), |found| found.into_iter().sum()));
+            sizes.push(size);
         }
         Ok(sizes)
     }

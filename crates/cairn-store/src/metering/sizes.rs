@@ -17,7 +17,7 @@ use super::{Metering, SizeLimit};
 use crate::api::StoreResult;
 use crate::store::Store;
 
-const INTERVAL: Duration = Duration::from_secs(30);
+pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_secs(30);
 const SAMPLES: Counter = Counter("samples");
 
 /// The size of a bucket, with all versions and incomplete uploads.
@@ -50,10 +50,17 @@ impl Metering {
             return Ok(Vec::new());
         }
         let mut totals = BTreeMap::<TenantId, Size>::new();
-        for store in self.databases.all() {
-            for bucket in store.all_usage().await? {
-                let total = totals.entry(bucket.record.tenant).or_default();
-                *total = total.plus(bucket.usage.size());
+        for (database, store) in self.databases.all().iter().enumerate() {
+            let sizes: Vec<(TenantId, Size)> = match store.if_available(store.all_usage()).await {
+                Err(_) if store.outage().is_some() => {
+                    let samples = self.last_samples(None).await?.into_iter();
+                    samples.filter(|(id, _)| id.database() == database).map(|(_, sample)| sample).collect()
+                }
+                buckets => buckets?.iter().map(|bucket| (bucket.record.tenant, bucket.usage.size())).collect(),
+            };
+            for (tenant, size) in sizes {
+                let total = totals.entry(tenant).or_default();
+                *total = total.plus(size);
             }
         }
         let quotas = totals.into_iter().filter_map(|(tenant, used)| {
@@ -69,14 +76,21 @@ impl Metering {
         let mut sizes = BTreeMap::new();
         for (database, store) in self.databases.all().iter().enumerate() {
             let own: Vec<BucketId> = buckets.values().flatten().copied().filter(|id| id.database() == database).collect();
-            let found = match database {
-                0 => Some(store.sizes(&own).await?),
-                _ => tokio::time::timeout(ADDITIONAL_TIMEOUT, store.sizes(&own)).await.ok().and_then(Result::ok),
-            };
+            let found = store.sizes_if_available(&own).await?;
             sizes.extend(own.into_iter().zip(found.unwrap_or_default()));
         }
         let total = |ids: &[BucketId]| ids.iter().map(|id| sizes.get(id).copied()).sum::<Option<Size>>();
         Ok(buckets.iter().filter_map(|(tenant, ids)| Some((*tenant, total(ids)?))).collect())
+    }
+
+    /// The tenant and the last sampled size of each bucket outside the trash, of one tenant or of all.
+    pub(super) async fn last_samples(&self, tenant: Option<TenantId>) -> StoreResult<BTreeMap<BucketId, (TenantId, Size)>> {
+        let saved = load(self.databases.first(), Hour::of(self.now()), tenant).await?.into_iter();
+        let size = |sample: SizeSample| Size { data: sample.bytes.0.iter().sum(), metadata: sample.other.metadata };
+        Ok(saved
+            .filter(|(_, (_, sample))| sample.other.trash == 0)
+            .map(|(id, (bucket, sample))| (id, (bucket.tenant, size(sample))))
+            .collect())
     }
 
     /// The latest size of every bucket outside the trash. Empty unless this gateway takes the samples.
@@ -113,11 +127,19 @@ impl Store {
         }
         Ok(sizes)
     }
+
+    /// The same, or `None` if this is an additional database that does not respond promptly.
+    pub(super) async fn sizes_if_available(&self, buckets: &[BucketId]) -> StoreResult<Option<Vec<Size>>> {
+        if self.core.config.database == 0 || buckets.is_empty() {
+            return self.sizes(buckets).await.map(Some);
+        }
+        Ok(tokio::time::timeout(ADDITIONAL_TIMEOUT, self.if_available(self.sizes(buckets))).await.ok().and_then(Result::ok))
+    }
 }
 
 pub(super) fn job(metering: Weak<Metering>) -> Registration {
     let create = move |context| Sampler { metering: metering.clone(), context, saved: None };
-    Registration::new("bucket-sizes", INTERVAL, create).lease("bucket-sizes").progress(SAMPLES).cancellable()
+    Registration::new("bucket-sizes", SAMPLE_INTERVAL, create).lease("bucket-sizes").progress(SAMPLES).cancellable()
 }
 
 /// The latest sample of each bucket that is not empty.
@@ -146,7 +168,7 @@ impl Sampler {
         // The buckets of an offline database keep their last size.
         let (mut sizes, mut offline) = (Vec::new(), Vec::new());
         for (database, store) in metering.databases.all().iter().enumerate() {
-            match read_sizes(store).await {
+            match store.if_available(read_sizes(store)).await {
                 Ok(found) => sizes.extend(found),
                 Err(error) => {
                     self.context.record_error(error);
@@ -154,7 +176,10 @@ impl Sampler {
                 }
             }
         }
-        *metering.sizes.lock() = sizes.iter().filter(|(_, is_in_trash)| !is_in_trash).map(|(size, _)| size.clone()).collect();
+        let earlier = metering.bucket_sizes();
+        let kept = earlier.iter().filter(|size| offline.contains(&size.bucket.id.database()));
+        let live = sizes.iter().filter(|(_, is_in_trash)| !is_in_trash).map(|(size, _)| size);
+        *metering.sizes.lock() = live.chain(kept).cloned().collect();
         let (mut sizes, now): (Vec<_>, _) = (sizes.into_iter().map(|(size, _)| size).collect(), metering.now());
         if !metering.is_supported().await? {
             return Ok(false);
@@ -167,7 +192,7 @@ impl Sampler {
         let core = &metering.databases.first().core;
         let mut saved = match saved {
             Some(saved) => saved,
-            None => load(metering.databases.first(), Hour::of(now)).await?,
+            None => load(metering.databases.first(), Hour::of(now), None).await?,
         };
         for some in changes(&mut saved, &sizes, &offline, now).chunks(METERED_BUCKETS_MAX) {
             core.change(|catalog| catalog.add_sizes(some.to_vec())).await?;
@@ -180,10 +205,10 @@ impl Sampler {
 }
 
 /// Reads the samples of this hour and of the one before it.
-async fn load(first: &Store, hour: Hour) -> StoreResult<Saved> {
+async fn load(first: &Store, hour: Hour, tenant: Option<TenantId>) -> StoreResult<Saved> {
     let (mut saved, previous) = (Saved::new(), Hour(hour.0.saturating_sub(1)));
     for day in previous.day()..=hour.day() {
-        let mut request = ListMeters { resolution: Resolution::Hours, day, tenant: None, after: None, limit: 2000 };
+        let mut request = ListMeters { resolution: Resolution::Hours, day, tenant, after: None, limit: 2000 };
         loop {
             let page = first.core.query(|catalog| catalog.meters(request)).await?;
             request.after = page.entries.last().map(|(key, _)| *key);

@@ -1,5 +1,9 @@
 //! A store that is sharded over several catalog databases (ADR 16).
 
+mod names;
+mod outages;
+mod settings;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -13,7 +17,7 @@ use cairn_store::api::{
     UploadName, Versioning, WriteCondition,
 };
 use cairn_store::sharding::{Reconciled, ShardedStore};
-use cairn_store::{Store, StoreConfig};
+use cairn_store::{Databases, Store, StoreConfig};
 use cairn_testkit::faulty_zone::FaultyZone;
 use cairn_types::{Incarnation, ObjectMetadata, TenantId};
 use cairn_zone::memory::MemoryZone;
@@ -28,6 +32,7 @@ struct Two {
     catalog: Arc<InMemoryCatalog>,
     faults: Arc<Faults>,
     second: Arc<Store>,
+    databases: Databases,
     router: Arc<ShardedStore>,
 }
 
@@ -38,10 +43,17 @@ impl Two {
         register_zones(&catalog, Incarnation(1)).await;
         let zones = [4, 5, 6].map(|seed| FaultyZone::new(Arc::new(MemoryZone::new(Incarnation(1))), seed));
         let faults = Arc::new(Faults::default());
-        let config = StoreConfig { database: 1, ..quick() };
+        let config = StoreConfig { database: 1, waiting_requests_max: 4, ..quick() };
         let second = start(&catalog, &faults, &zones, &first.random, &config);
-        let router = ShardedStore::new(cairn_store::Databases::new(&first.store, [second.clone()]), vec![1]);
-        Self { first, catalog, faults, second, router }
+        let databases = Databases::new(&first.store, [second.clone()]);
+        let router = ShardedStore::new(databases.clone(), vec![1]);
+        Self { first, catalog, faults, second, databases, router }
+    }
+
+    /// Forgets what the gateway knows about the bucket names, and assigns new buckets to these databases.
+    fn restart(&mut self, for_new_buckets: Vec<usize>) {
+        self.databases = Databases::new(&self.first.store, [self.second.clone()]);
+        self.router = ShardedStore::new(self.databases.clone(), for_new_buckets);
     }
 
     async fn create(&self, name: &str) -> StoreResult<Arc<Bucket>> {
@@ -176,7 +188,7 @@ async fn a_bucket_exists_only_with_its_name() {
     two.put(&far, "a", &sample(10, 3)).await.unwrap();
     assert_eq!(two.create("far").await, Err(StoreError::BucketExists { owner: two.first.account }));
     // Empty buckets without names are left alone.
-    assert_eq!(two.router.reconcile().await.unwrap(), Reconciled::default());
+    assert_eq!(two.databases.reconcile().await.unwrap(), Reconciled::default());
     assert_eq!(two.listed().await, ["bucket", "far"]);
 }
 
@@ -201,10 +213,10 @@ async fn a_name_whose_bucket_was_removed_is_free() {
     two.faults.has_unreviewed_loss.store(true, Ordering::SeqCst);
     assert!(matches!(two.create("three").await, Err(StoreError::Unavailable(_))));
     assert!(matches!(two.router.bucket(TenantId::DEFAULT, "three").await, Err(StoreError::Unavailable(_))));
-    assert_eq!(two.router.reconcile().await.unwrap(), Reconciled::default());
+    assert_eq!(two.databases.reconcile().await.unwrap(), Reconciled::default());
     assert_eq!(two.listed().await, ["bucket", "one", "three"]);
     two.faults.has_unreviewed_loss.store(false, Ordering::SeqCst);
-    assert_eq!(two.router.reconcile().await.unwrap(), Reconciled { freed: 1, ..Reconciled::default() });
+    assert_eq!(two.databases.reconcile().await.unwrap(), Reconciled { freed: 1, ..Reconciled::default() });
     assert_eq!(two.listed().await, ["bucket", "one"]);
 }
 
@@ -221,11 +233,11 @@ async fn names_that_the_first_database_has_lost_are_restored() {
         two.first.store.delete_bucket(Author::TEST, bucket.id).await.unwrap();
     }
     let other = two.create("taken").await.unwrap();
-    assert_eq!(two.router.reconcile().await.unwrap(), Reconciled { freed: 0, restored: 1, unrestorable: 1 });
+    assert_eq!(two.databases.reconcile().await.unwrap(), Reconciled { freed: 0, restored: 1, unrestorable: 1 });
     assert_eq!(two.listed().await, ["bucket", "full", "taken"]);
     // An empty bucket may never have had a name, unless the first database is known to have lost commits.
     two.first.faults.has_unreviewed_loss.store(true, Ordering::SeqCst);
-    assert_eq!(two.router.reconcile().await.unwrap(), Reconciled { freed: 0, restored: 1, unrestorable: 1 });
+    assert_eq!(two.databases.reconcile().await.unwrap(), Reconciled { freed: 0, restored: 1, unrestorable: 1 });
     assert_eq!(two.listed().await, ["bucket", "empty", "full", "taken"]);
     let found = two.find("full").await.unwrap();
     assert_eq!(two.get(&found, "a").await.unwrap(), bytes);
@@ -252,7 +264,7 @@ async fn an_offline_database_affects_only_its_own_buckets() {
 async fn a_gateway_reports_a_missing_database() {
     let two = Two::new().await;
     let far = two.create("far").await.unwrap();
-    let older = ShardedStore::new(cairn_store::Databases::new(&two.first.store, []), vec![0]);
+    let older = ShardedStore::new(Databases::new(&two.first.store, []), vec![0]);
     assert!(matches!(older.bucket(TenantId::DEFAULT, "far").await, Err(StoreError::Unavailable(_))));
     assert!(matches!(older.delete_bucket(Author::TEST, far.id).await, Err(StoreError::Unavailable(_))));
     assert_eq!(older.bucket(TenantId::DEFAULT, "bucket").await.unwrap().unwrap().id, two.first.bucket.id);

@@ -287,7 +287,7 @@ pub async fn rejects_a_batch_that_may_be_out_of_date(world: &World<'_>) {
     let request = propose(world, 10).await;
     catalog.trash_bucket(cairn_catalog::TrashBucket { bucket: world.bucket, period: Duration::ZERO }).await.unwrap();
     expect_error(catalog.apply_lifecycle(request.clone()).await, &CatalogError::NoSuchBucket);
-    catalog.restore_bucket(RestoreBucket { bucket: world.bucket, name: None }).await.unwrap();
+    catalog.restore_bucket(RestoreBucket { bucket: world.bucket, name: None, body: None }).await.unwrap();
     // Only a catalog that can be restored separately from its zones accepts this.
     if catalog.note_restored().await.is_ok() {
         assert!(catalog.lifecycle_buckets(ListAfter { after: None, limit: 1 }).await.unwrap().is_paused);

@@ -255,10 +255,13 @@ pub async fn restores_a_bucket_from_the_trash(world: &World<'_>) {
     let other = world.make_bucket("first", Versioning::Unversioned).await;
     let restore = |name: Option<&str>| {
         let name = name.map(|name| name.parse().expect("a name"));
-        catalog.restore_bucket(RestoreBucket { bucket: world.bucket, name })
+        catalog.restore_bucket(RestoreBucket { bucket: world.bucket, name, body: None })
     };
     expect_error(restore(None).await, &CatalogError::BucketExists { owner: world.account });
-    expect_error(catalog.restore_bucket(RestoreBucket { bucket: other, name: None }).await, &CatalogError::NotFound("bucket"));
+    expect_error(
+        catalog.restore_bucket(RestoreBucket { bucket: other, name: None, body: None }).await,
+        &CatalogError::NotFound("bucket"),
+    );
     let restored = restore(Some("again")).await.unwrap();
     assert_eq!((restored.record.tenant, restored.record.name.as_str(), restored.record.trashed), (world.tenant, "again", None));
     assert_eq!(world.get("a", None).await.unwrap().version.summary.sequence, written.sequence);
@@ -277,7 +280,7 @@ pub async fn restores_a_bucket_from_the_trash(world: &World<'_>) {
     expect_error(catalog.mark_bucket_for_purge(locked.bucket).await, &CatalogError::NotFound("bucket"));
     trash(locked.bucket, DAY).await.unwrap();
     catalog.mark_bucket_for_purge(locked.bucket).await.unwrap();
-    let gone = RestoreBucket { bucket: locked.bucket, name: None };
+    let gone = RestoreBucket { bucket: locked.bucket, name: None, body: None };
     expect_error(catalog.restore_bucket(gone).await, &CatalogError::NotFound("bucket"));
     catalog.delete_bucket(DeleteBucket { bucket: locked.bucket, abort_uploads: true }).await.unwrap();
 }

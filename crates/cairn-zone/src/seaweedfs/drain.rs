@@ -55,6 +55,14 @@ impl SeaweedZone {
         seen.record.draining.iter().map(progress).collect()
     }
 
+    /// The same servers, from the catalog instead of the cache.
+    ///
+    /// # Errors
+    /// [`ZoneError::Offline`] if the record is unavailable.
+    pub async fn current_drains(&self) -> Result<Vec<String>, ZoneError> {
+        Ok(self.core.record_cache.load().await?.record.draining.iter().cloned().collect())
+    }
+
     /// Checks that the server with this HTTP address can be drained. Changes nothing.
     ///
     /// # Errors

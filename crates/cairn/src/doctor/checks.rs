@@ -459,6 +459,7 @@ async fn service(data: &Path, options: &ServeOptions) -> Vec<Finding> {
             "Run `cairn admin zone status`, which shows the next step for each zone.",
         ),
     }];
+    findings.extend(super::redundancy::additional_databases(&status));
     for zone in &status.zones {
         let is_healthy =
             zone.phase.is_online() && zone.chunks.is_some() && zone.takes_writes && zone.takes_reads && zone.rebuild.is_none();
@@ -488,6 +489,7 @@ async fn service(data: &Path, options: &ServeOptions) -> Vec<Finding> {
         if let Ok(catalog) = Client::of_data(data).call(endpoints::GetCatalog()).await {
             findings.extend(super::redundancy::catalog_backups(&catalog));
             findings.extend(super::redundancy::backup_risks(&catalog));
+            findings.extend(super::redundancy::bucket_names(&catalog));
         }
     }
     findings

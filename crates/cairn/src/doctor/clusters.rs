@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_catalog::postgres::{PostgresSettings, Replication, inspect};
+use cairn_catalog::postgres::{Inspected, PostgresSettings, Replication, inspect};
 use cairn_disk::Environment;
 use cairn_engines::clustered::settings::{ClusteredSettings, ClusteredZone};
 use cairn_types::{BlobId, ChunkId, Incarnation, SessionId, StoreId, ZoneIndex};
@@ -26,6 +26,8 @@ const ROUND_TRIP_SLOW: Duration = Duration::from_millis(10);
 const LOCKS_MIN: i64 = 256;
 /// Timeout of each step on a cluster.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// The deadline for inspecting an additional catalog database.
+const ADDITIONAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs all checks of a clustered store.
 pub async fn all(environment: &Environment, settings: &ClusteredSettings) -> Vec<Finding> {
@@ -69,19 +71,45 @@ fn timeout_message() -> String {
     format!("no response within {} s", TIMEOUT.as_secs())
 }
 
+/// Inspects a catalog database. An additional one that hangs must not delay the findings about the others.
+pub(super) async fn inspect_database(settings: &PostgresSettings, number: usize) -> Result<Inspected, String> {
+    let inspecting = async { Box::pin(inspect(settings)).await.map_err(|error| error.to_string()) };
+    if number == 0 {
+        return inspecting.await;
+    }
+    let late = |_| Err(format!("no response within {} s", ADDITIONAL_TIMEOUT.as_secs()));
+    tokio::time::timeout(ADDITIONAL_TIMEOUT, inspecting).await.unwrap_or_else(late)
+}
+
+/// Checks one database. If the store has several, `number` is set, and each finding names it.
 async fn database(settings: &PostgresSettings, number: Option<usize>) -> Vec<Finding> {
+    let mut findings = Box::pin(check_database(settings, number)).await;
+    let Some(number) = number else { return findings };
+    let name = format!("Catalog database {number}");
+    for finding in findings.iter_mut().filter(|finding| !finding.found.starts_with(&name)) {
+        finding.found = format!("{name}: {}", finding.found);
+    }
+    findings
+}
+
+async fn check_database(settings: &PostgresSettings, number: Option<usize>) -> Vec<Finding> {
     let inspected = tokio::select! {
-        inspected = Box::pin(inspect(settings)) => inspected.map_err(|error| error.to_string()),
+        inspected = inspect_database(settings, number.unwrap_or(0)) => inspected,
         () = Box::pin(super::gate::until_blocked(settings)) => Err("it has no primary".to_owned()),
     };
     let inspected = match inspected {
         Ok(inspected) => inspected,
         Err(error) => {
+            let means = if number.unwrap_or(0) == 0 {
+                "Gateways with this configuration cannot start, and running ones make their clients wait."
+            } else {
+                "Requests for its buckets fail. The other databases keep serving."
+            };
             return vec![
                 Finding::problem(
                     "database",
                     format!("Cannot use the catalog database: {error}."),
-                    "Gateways with this configuration cannot start, and running ones make their clients wait.",
+                    means,
                     "Fix the reported cause. docs/how-to/manual-setup.md lists the database requirements.",
                 ),
                 super::gate::check(settings, None, number).await,

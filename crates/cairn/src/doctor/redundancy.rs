@@ -9,7 +9,7 @@ use cairn_catalog::embedded::log::copies::CORRUPT_MARKER;
 use cairn_catalog::embedded::log::outline::any_write;
 use cairn_catalog::embedded::log::replicated::ZoneLocation;
 use cairn_catalog::embedded::log::zone_log::{OpenError, ZoneLog};
-use cairn_catalog::postgres::{PostgresSettings, Replication, inspect};
+use cairn_catalog::postgres::{PostgresSettings, Replication};
 use cairn_disk::Environment;
 use cairn_disk::zone_directory::{self, Inspection, ZoneState};
 
@@ -25,7 +25,7 @@ const BACKUP_AGE_SECONDS_MAX: u64 = 15 * 60;
 pub fn weak_points(environment: &Environment, foundation: &Foundation, places: Option<Arc<PlacementCheck>>) -> WeakPointCheck {
     if let Foundation::Directories(locations, _) = foundation {
         let inputs = (environment.clone(), locations.clone());
-        return Box::new(move || {
+        return Box::new(move |_| {
             let (environment, locations) = inputs.clone();
             Box::pin(async move {
                 WeakPoints { reasons: reasons(&[checks::same_disk(&environment, &locations).await]), placement: None }
@@ -33,8 +33,11 @@ pub fn weak_points(environment: &Environment, foundation: &Foundation, places: O
         });
     }
     let databases = foundation.catalog_settings();
-    Box::new(move || {
-        let (checks, places) = (futures::future::join_all(databases.iter().cloned().enumerate().map(standbys)), places.clone());
+    Box::new(move |unavailable| {
+        let check =
+            |(number, settings): (usize, &PostgresSettings)| standbys(number, settings.clone(), unavailable.contains(&number));
+        let checks: Vec<_> = databases.iter().enumerate().map(check).collect();
+        let (checks, places) = (futures::future::join_all(checks), places.clone());
         Box::pin(async move {
             let locating = async { Some(places.as_ref()?.run(GATEWAY_TIMEOUT).await) };
             let (of_standbys, found) = tokio::join!(checks, locating);
@@ -155,11 +158,36 @@ pub(super) async fn corrupt_logs(environment: &Environment, locations: &[ZoneLoc
     }
 }
 
+/// Starts a finding about one database of a sharded catalog.
+fn prefix(first: &CatalogStatus, number: usize) -> String {
+    if first.further.is_empty() { String::new() } else { format!("Catalog database {number}: ") }
+}
+
+/// The additional databases whose buckets do not accept writes.
+pub(super) fn additional_databases(status: &StoreStatus) -> impl Iterator<Item = Finding> {
+    status.notices.iter().map(|notice| {
+        let found = format!("The gateway reports a problem with {notice}.");
+        Finding::problem("service", found, "Requests for those buckets fail.", "Run `cairn admin catalog status`.")
+    })
+}
+
+/// What the restore of a database has done to the names of buckets.
+pub(super) fn bucket_names(first: &CatalogStatus) -> impl Iterator<Item = Finding> {
+    first.name_findings().into_iter().map(|found| {
+        Finding::problem(
+            "bucketNames",
+            found,
+            "Clients cannot use some buckets.",
+            "See docs/operations/runbooks.md#cairnunreachablebuckets.",
+        )
+    })
+}
+
 /// Whether a recent state of each PostgreSQL database can be restored.
 pub(super) fn catalog_backups(first: &CatalogStatus) -> impl Iterator<Item = Finding> {
     let databases = std::iter::once(first).chain(&first.further).enumerate();
-    databases.filter(|(_, database)| database.primary.is_some()).map(|(number, database)| {
-        let prefix = if number == 0 { String::new() } else { format!("Catalog database {number}: ") };
+    databases.filter(|(_, database)| database.primary.is_some()).map(move |(number, database)| {
+        let prefix = prefix(first, number);
         let found = prefix + &cairn_admin_client::commands::catalog::backup_sentence(database.backup.as_ref());
         match database.backup.as_ref().and_then(|backup| backup.age_seconds) {
             Some(..=BACKUP_AGE_SECONDS_MAX) => Finding::good("catalogBackup", found),
@@ -181,8 +209,12 @@ pub(super) fn catalog_backups(first: &CatalogStatus) -> impl Iterator<Item = Fin
 
 /// The risks that the backup tools of the PostgreSQL databases report.
 pub(super) fn backup_risks(first: &CatalogStatus) -> impl Iterator<Item = Finding> {
-    let backups = std::iter::once(first).chain(&first.further).filter_map(|database| database.backup.as_ref());
-    backups.flat_map(cairn_admin_client::commands::catalog::backup_risks).map(|risk| {
+    let mut risks = Vec::new();
+    for (number, database) in std::iter::once(first).chain(&first.further).enumerate() {
+        let found = database.backup.iter().flat_map(cairn_admin_client::commands::catalog::backup_risks);
+        risks.extend(found.map(|risk| prefix(first, number) + &risk));
+    }
+    risks.into_iter().map(|risk| {
         Finding::warning(
             "catalogBackupRisk",
             risk,
@@ -216,12 +248,15 @@ pub(super) fn erasure_coding(coding: &cairn_admin_api::ErasureCoding) -> Finding
     report("erasureCoding", found, "While a zone is lost, one more failed disk loses data.", remedy)
 }
 
-async fn standbys((number, settings): (usize, PostgresSettings)) -> Option<String> {
+async fn standbys(number: usize, settings: PostgresSettings, is_unavailable: bool) -> Option<String> {
     let name = if number == 0 { "The catalog database".to_owned() } else { format!("Catalog database {number}") };
+    if is_unavailable {
+        return Some(format!("{name} is unavailable, so its standbys are unknown."));
+    }
     if settings.replication == Replication::Waived {
         return Some(format!("{name} runs with replication waived. Losing its server loses the store."));
     }
-    match inspect(&settings).await.map(|inspected| inspected.synchronous_standbys) {
+    match super::clusters::inspect_database(&settings, number).await.map(|inspected| inspected.synchronous_standbys) {
         Ok(2..) => None,
         Ok(1) => Some(format!("{name} has 1 of 2 synchronous standbys. If one more server fails, its writes fail.")),
         Ok(_) => Some(format!("{name} has no synchronous standby, so its writes wait and then fail.")),

@@ -80,6 +80,7 @@ pub async fn collect(
             catalog(&mut text, first);
             load(&mut text, first).await;
             review(&mut text, first).await;
+            shards(&mut text, first).await;
             backups(&mut text, admin, first).await;
             if let Some(lag) = status.catalog_time_lag_seconds {
                 text.single(&CATALOG_TIME_LAG, lag);
@@ -243,7 +244,7 @@ async fn usages<Series: Ord + Send>(
     let mut reads = Vec::new();
     for (number, store) in database.stores.all().iter().enumerate() {
         let own: Vec<_> = ids.iter().flatten().copied().filter(|id| id.database() == number).collect();
-        reads.push(tokio::time::timeout_at(until, async move { store.usages(&own).await }));
+        reads.push(tokio::time::timeout_at(until, async move { store.if_available(Box::pin(store.usages(&own))).await }));
     }
     let found: BTreeMap<_, _> = futures::future::join_all(reads).await.into_iter().flatten().flatten().flatten().collect();
     used.into_keys().zip(ids).filter_map(|(series, id)| Some((series, *found.get(&id?)?))).collect()
@@ -410,26 +411,55 @@ async fn load(text: &mut Exposition, first: &Database) {
 }
 
 async fn review(text: &mut Exposition, first: &Database) {
-    // The query would wait for a primary.
-    if !first.has_primaries() {
-        return;
-    }
-    let queries: Vec<_> = first.databases().map(|database| database.catalog.generations()).collect();
+    let queries: Vec<_> = with_primary(first).map(|database| database.catalog.generations()).collect();
     if let Ok(Ok(all)) = tokio::time::timeout(USAGE_TIMEOUT, futures::future::try_join_all(queries)).await {
-        let differs = first.databases().any(|database| database.backend.differs_from_catalog());
-        text.single(&CATALOG_NEEDS_REVIEW, u8::from(differs || all.iter().any(cairn_catalog::Generations::has_unreviewed_loss)));
+        let differs = with_primary(first).any(|database| database.backend.differs_from_catalog());
+        let is_needed = differs || all.iter().any(cairn_catalog::Generations::has_unreviewed_loss);
+        if is_needed || all.len() > first.additional.len() {
+            text.single(&CATALOG_NEEDS_REVIEW, u8::from(is_needed));
+        }
+    }
+}
+
+/// The databases whose queries do not wait for a failover.
+fn with_primary(first: &Database) -> impl Iterator<Item = &Database> {
+    first.databases().filter(|database| database.backend.has_primary() && database.store.outage().is_none())
+}
+
+/// The availability of the additional databases, and what a restore has done to the names of their buckets.
+async fn shards(text: &mut Exposition, first: &Database) {
+    let mut samples = text.family(&CATALOG_DATABASE_AVAILABLE);
+    for (number, store) in first.stores.all().iter().enumerate().skip(1) {
+        samples.sample(&[&number.to_string()], u8::from(store.outage().is_none()));
+    }
+    let counts = if first.additional.is_empty() {
+        Some((0, 0))
+    } else if first.backend.has_primary() {
+        let reads = futures::future::try_join(first.stores.unreconciled(), first.stores.unreachable_buckets());
+        let found = tokio::time::timeout(USAGE_TIMEOUT, Box::pin(reads)).await.ok().and_then(Result::ok);
+        found.map(|(databases, buckets)| (databases.len(), buckets.len()))
+    } else {
+        None
+    };
+    if let Some((databases, buckets)) = counts {
+        text.single(&UNRECONCILED_DATABASES, databases);
+        text.single(&UNREACHABLE_BUCKETS, buckets);
     }
 }
 
 async fn backups(text: &mut Exposition, admin: &Admin, database: &Database) {
     if database.backend.log().is_none() {
-        let queries: Vec<_> = database.databases().map(|database| database.backend.backup_report()).collect();
-        if database.has_primaries()
-            && let Ok(Ok(all)) = tokio::time::timeout(USAGE_TIMEOUT, futures::future::try_join_all(queries)).await
-        {
-            let points = all.iter().map(|report| report.as_ref().and_then(|report| report.restorable_to));
-            text.single(&CATALOG_RESTORABLE, points.min().flatten().unwrap_or(0));
-            text.single(&CATALOG_BACKUP_RISKS, all.iter().flatten().map(|report| report.risks.len()).sum::<usize>());
+        let queries: Vec<_> = with_primary(database).map(|database| database.backend.backup_report()).collect();
+        if let Ok(Ok(all)) = tokio::time::timeout(USAGE_TIMEOUT, futures::future::try_join_all(queries)).await {
+            let is_complete = all.len() > database.additional.len();
+            if is_complete {
+                let points = all.iter().map(|report| report.as_ref().and_then(|report| report.restorable_to));
+                text.single(&CATALOG_RESTORABLE, points.min().flatten().unwrap_or(0));
+            }
+            let risks: usize = all.iter().flatten().map(|report| report.risks.len()).sum();
+            if is_complete || risks > 0 {
+                text.single(&CATALOG_BACKUP_RISKS, risks);
+            }
             if let Some(seconds) = all.iter().flatten().filter_map(|report| report.wal_full_in_seconds).min() {
                 text.single(&CATALOG_WAL_REMAINING, seconds);
             }

@@ -154,6 +154,12 @@ families! {
     CATALOG_EPOCH = "cairn_catalog_epoch" Gauge [] "The catalog log's epoch; it increases with every start.";
     CATALOG_PRIMARY = "cairn_catalog_has_primary" Gauge []
         "1 if the gateway has a verified primary for every catalog database; otherwise requests wait. Always 1 in embedded mode.";
+    CATALOG_DATABASE_AVAILABLE = "cairn_catalog_database_available" Gauge ["database"]
+        "1 if the gateway can read an additional catalog database. While it is 0, sums over the databases may lack its share.";
+    UNRECONCILED_DATABASES = "cairn_catalog_unreconciled_databases" Gauge []
+        "Databases whose bucket names are not reconciled since a restore; CreateBucket then gets 503. Absent if unknown.";
+    UNREACHABLE_BUCKETS = "cairn_unreachable_buckets" Gauge []
+        "Buckets that the restore of a catalog database has left without a name, a tenant or contents. Absent if unknown.";
     CATALOG_STANDBY_READS_DISABLED = "cairn_catalog_standby_reads_disabled" Gauge []
         "1 if standby reads and early failover would not work if a PostgreSQL primary were lost now. Always 0 in embedded mode.";
     CATALOG_GATE_PROTECTS = "cairn_catalog_gate_protects" Gauge ["database"]

@@ -25,6 +25,7 @@ fn audit() -> Audit {
         damaged_object_count: 0,
         damaged_objects: Vec::new(),
         damaged_objects_truncated: false,
+        unavailable_databases: Vec::new(),
     }
 }
 
@@ -119,4 +120,10 @@ fn rates_and_waits_take_units_and_bare_numbers_keep_theirs() {
     }
     assert!(["0", "1048577", "-1", "fast"].iter().all(|text| parse_rate(text).is_err()));
     assert!(["3601", "2h", "-1", "soon"].iter().all(|text| parse_settle(text).is_err()));
+}
+
+#[test]
+fn an_audit_that_lacks_a_database_has_no_result() {
+    let text = text(&Audit { state: AuditState::Failed, whole: false, unavailable_databases: vec![1], ..audit() });
+    assert!(text.starts_with("The result is unknown, because catalog database 1 is unavailable."), "{text}");
 }

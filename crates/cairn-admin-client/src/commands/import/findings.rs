@@ -87,7 +87,8 @@ pub async fn accept(client: &Client, output: Output, arguments: AcceptArguments)
     let selection = Selection { source, tenant };
     let (remote, Some(bucket)) = selection.parts() else { return Err(Failure::invalid("name one bucket, as REMOTE/BUCKET")) };
     let (names_keys, next) = (all_keys || !keys.is_empty(), format!("Next: cairn admin import wait {remote}"));
-    let mut imports = if names_keys { selection.imports(client).await? } else { selection.all_imports(client).await? };
+    let mut imports =
+        if names_keys { selection.imports(client).await? } else { selection.known_imports(client).await?.complete()? };
     let Some(mut import) = imports.pop() else {
         let request = endpoints::AcceptLeftOutBucket(remote.to_owned(), LeftOutBucket { bucket: bucket.to_owned() });
         return output.result(&client.call(request).await?, || format!("Accepted that {bucket} is not imported. {next}\n"));

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use cairn_admin_api::{
-    CatalogStatus, DataState, EncryptionStatus, FailureCode, Job, JobState, NEARLY_FULL, Page, Queue, StoreStatus, TenantFilter,
-    TraceCounts, TraceTotal, TraceTotalKind, UsageSummary, VaultState, endpoints,
+    CatalogStatus, DataState, EncryptionStatus, FailureCode, Job, JobState, List, NEARLY_FULL, Page, Queue, StoreStatus,
+    TenantFilter, TraceCounts, TraceTotal, TraceTotalKind, UsageSummary, VaultState, endpoints, name_databases,
 };
 
 use super::{in_time, percent_full};
@@ -95,8 +95,8 @@ pub async fn of_services(client: &Client) -> Vec<String> {
         in_time(client.call(endpoints::GetEncryption())),
         in_time(client.call(endpoints::GetBackup())),
         in_time(client.list(endpoints::GetJobs())),
-        in_time(client.list(endpoints::ListQueues(TenantFilter::default()))),
-        in_time(client.list(endpoints::ListImports(Page::default()))),
+        in_time(client.list_known(endpoints::ListQueues(TenantFilter::default()))),
+        in_time(client.list_known(endpoints::ListImports(Page::default()))),
         in_time(client.call(endpoints::GetRootKeys())),
     );
     let root_keys = match root_keys {
@@ -110,25 +110,44 @@ pub async fn of_services(client: &Client) -> Vec<String> {
         response => response.map(|backup| backup.problem),
     };
     [
-        of("the catalog", catalog, |first| std::iter::once(&first).chain(&first.further).find_map(of_database)),
+        of("the catalog", catalog, |first| of_catalog(&first)),
         of("the master key", keys, |status| of_master_keys(&status)),
         of("the root keys", root_keys, std::convert::identity),
         of("the backup", backup_problem, |problem| {
             problem.map(|_| "The last backup failed; see `cairn backup status`.".to_owned())
         }),
         of("the jobs", jobs, |jobs| of_jobs(&jobs)),
-        of("replication and notifications", queues, |queues| queues.into_iter().filter_map(|queue| of_queue(&queue))),
+        of("replication and notifications", queues, |queues| {
+            let rest = of_the_rest("replication and notifications", &queues);
+            queues.items.iter().filter_map(of_queue).chain(rest).collect::<Vec<_>>()
+        }),
         of("the imports", imports, |all| {
-            all.iter().any(|import| import.blocked).then(|| "An import is blocked; see `cairn admin import status`.".to_owned())
+            let is_blocked = all.items.iter().any(|import| import.blocked);
+            let blocked = is_blocked.then(|| "An import is blocked; see `cairn admin import status`.".to_owned());
+            blocked.into_iter().chain(of_the_rest("the imports", &all))
         }),
     ]
     .concat()
 }
 
+fn of_the_rest<T>(subject: &str, list: &List<T>) -> Option<String> {
+    let numbers = &list.unavailable_databases;
+    (!numbers.is_empty()).then(|| format!("The state of {subject} in {} is unknown.", name_databases(numbers)))
+}
+
+fn of_catalog(first: &CatalogStatus) -> Vec<String> {
+    let mut findings = first.name_findings();
+    for (number, database) in std::iter::once(first).chain(&first.further).enumerate() {
+        let prefix = if first.further.is_empty() { String::new() } else { format!("Catalog database {number}: ") };
+        findings.extend(of_database(database).map(|finding| prefix + &finding));
+    }
+    findings
+}
+
 fn of_database(status: &CatalogStatus) -> Option<String> {
     let backup_age = status.backup.as_ref().and_then(|backup| backup.age_seconds);
     let finding = if status.problem.is_some() || (status.primary.is_none() && !status.servers.is_empty()) {
-        "A catalog database has no usable primary.".to_owned()
+        "The catalog has no usable primary.".to_owned()
     } else if status.may_lack || status.zones_differ {
         "The catalog needs a review, and garbage collection waits for it.".to_owned()
     } else if let Some(backup) = status.backup.as_ref().filter(|backup| !catalog::backup_risks(backup).is_empty()) {
@@ -157,7 +176,8 @@ fn of_master_keys(status: &EncryptionStatus) -> Option<String> {
 }
 
 fn of_jobs(jobs: &[Job]) -> Option<String> {
-    let stuck = jobs.iter().filter(|job| {
+    // The finding about an unavailable database covers its jobs.
+    let stuck = jobs.iter().filter(|job| job.problem.is_none()).filter(|job| {
         matches!(job.state, JobState::Failing | JobState::Paused) || job.stalled_seconds >= job::STALLED_SECONDS_MIN
     });
     let stuck: std::collections::BTreeSet<_> = stuck.map(|job| format!("{} ({})", job.name, job::state(job))).collect();

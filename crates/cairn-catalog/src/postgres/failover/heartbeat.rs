@@ -63,6 +63,7 @@ pub(in crate::postgres) fn job(monitor: Arc<PrimaryMonitor>, settings: PostgresS
 }
 
 async fn run(monitor: Arc<PrimaryMonitor>, settings: PostgresSettings, clock: Arc<dyn Clock>) {
+    let _ = monitor.closed.subscribe().wait_for(Option::is_none).await;
     let hosts = match hosts(&settings) {
         Ok(hosts) => hosts,
         Err(Failure::Rejected(error)) => return monitor.refuse(Some(error)),

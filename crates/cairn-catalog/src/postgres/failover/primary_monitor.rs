@@ -36,7 +36,7 @@ use crate::postgres::connection::{Connection, Link};
 use crate::postgres::failure::{Failure, WARNED};
 use crate::postgres::settings::{Endpoint, LEASE_DURATION, PostgresSettings, Primary, Replication, ServerInstance};
 use crate::postgres::timekeeper::Timekeeper;
-use crate::{CatalogError, CatalogResult, ConfirmedSettings};
+use crate::{CatalogError, CatalogResult, ConfirmedSettings, Outage};
 
 /// The interval of heartbeats and probes.
 pub(in crate::postgres) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
@@ -52,6 +52,9 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The age at which the last heartbeat makes the primary silent (P10): the next one has had no response for 100 ms.
 const SILENT_AFTER: Duration = HEARTBEAT_INTERVAL.saturating_add(Duration::from_millis(100));
+
+/// The age at which the last heartbeat starts an [`Outage`]. Requests must give way before the S3 layer's queue times out.
+const OUTAGE_AFTER: Duration = HEARTBEAT_INTERVAL.saturating_mul(3);
 
 /// The snapshot precedes the commit, whose acknowledgement therefore covers everything that the snapshot shows (P10).
 const HEARTBEAT: &str = "SELECT *, pg_snapshot_xmin(pg_current_snapshot())::text::bigint AS oldest_running, \
@@ -116,6 +119,9 @@ struct Seen {
 }
 
 pub(in crate::postgres) struct PrimaryMonitor {
+    /// Why no heartbeat may be sent yet.
+    pub(in crate::postgres) closed: watch::Sender<Option<String>>,
+    created: Instant,
     last: watch::Sender<Option<Beat>>,
     seen: Mutex<Option<Seen>>,
     /// Set once the server is found without synchronous standbys. Writes then fail until the gateway restarts (P3).
@@ -174,6 +180,8 @@ async fn await_delayed_commits(connection: &Connection) -> Result<(), Failure> {
 impl PrimaryMonitor {
     pub(in crate::postgres) fn new(settings: &PostgresSettings) -> Arc<Self> {
         Arc::new(Self {
+            closed: watch::Sender::new(Some("the gateway has not checked its identity yet".to_owned())),
+            created: Instant::now(),
             last: watch::channel(None).0,
             seen: Mutex::default(),
             has_no_standby: AtomicBool::new(false),
@@ -630,6 +638,17 @@ impl PrimaryMonitor {
         self.witness.as_ref()?.outage_cause()
     }
 
+    pub(in crate::postgres) fn outage(&self) -> Option<Outage> {
+        let lasted = self.last.borrow().as_ref().map_or(self.created, |beat| beat.sent).elapsed();
+        if lasted < OUTAGE_AFTER && self.primary_now(true).is_some() {
+            return None;
+        }
+        let serves_reads = self.verified_primary().is_some() || self.readable_standbys().is_some();
+        let closed = self.closed.borrow().clone();
+        let cause = closed.unwrap_or_else(|| self.outage_cause().unwrap_or("it has no usable PostgreSQL primary").to_owned());
+        Some(Outage { lasted, serves_reads, cause })
+    }
+
     /// Waits for a verified primary.
     pub(in crate::postgres) async fn primary(&self, for_writing: bool, until: Instant) -> CatalogResult<Arc<Primary>> {
         let mut beats = self.last.subscribe();
@@ -653,7 +672,9 @@ impl PrimaryMonitor {
             match tokio::time::timeout_at(wake_at, beats.changed()).await {
                 Ok(Err(_)) => return Err(CatalogError::Unavailable("the catalog is closed".to_owned())),
                 Err(_) if Instant::now() >= until => {
-                    return Err(CatalogError::Unavailable("no catalog database acknowledges writes".to_owned()));
+                    return Err(CatalogError::Unavailable(
+                        "no PostgreSQL server of the catalog database acknowledges writes".to_owned(),
+                    ));
                 }
                 Ok(Ok(())) | Err(_) => {}
             }

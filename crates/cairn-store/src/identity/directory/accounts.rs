@@ -107,7 +107,16 @@ impl Directory {
                 );
             }
         };
-        match self.store.delete_account(author, parsed).await {
+        // The first database does not know the owners of the buckets in the other databases' trash.
+        let owns_trash = match self.store.account(parsed).await? {
+            Some(account) if !self.databases.additional().is_empty() => {
+                self.trash_of(account.tenant).await?.iter().any(|bucket| bucket.owner == parsed)
+            }
+            _ => false,
+        };
+        let outcome =
+            if owns_trash { Err(AdministrationError::InUse("account")) } else { self.store.delete_account(author, parsed).await };
+        match outcome {
             Err(AdministrationError::InUse(_)) => {
                 Err(Refusal::InUse.because("the account has keys, buckets or users; delete those first. Nothing was changed."))
             }

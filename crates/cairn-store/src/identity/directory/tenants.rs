@@ -242,6 +242,12 @@ impl Directory {
                 return Ok(Some(format!("the {kind} {name}; delete it first, with {delete}")));
             }
         }
+        // Its objects may need the tenant's encryption keys.
+        let unreachable = self.databases.unreachable_buckets().await?;
+        if let Some(bucket) = unreachable.iter().find(|bucket| bucket.tenant == tenant && bucket.cause.is_nameless()) {
+            let id = super::trash_id(bucket.id);
+            return Ok(Some(format!("the bucket {id}, which has lost its name; a store administrator must restore or purge it")));
+        }
         let trashed = self.trash_of(tenant).await?;
         Ok(trashed
             .first()

@@ -23,6 +23,7 @@ use crate::api::{Author, BucketConfigChange, SettingCondition, StoreError, Store
 use crate::entities::Refusal;
 use crate::objects::purge::{Purged, VERSIONS_PURGED};
 use crate::start_delay::StartDelay;
+use crate::store::Store;
 
 const NAME: &str = "tenant-deletion";
 /// After an attempt that has left locked versions, the job waits this many times as long, up to the maximum.
@@ -198,16 +199,24 @@ async fn delete_buckets(
 
 /// Returns all of a tenant's buckets in the trash, which then cannot be restored.
 async fn expire_trash(directory: &Directory, tenant: TenantId) -> AdministrationResult<Vec<BucketId>> {
+    let mut found = Vec::new();
+    for store in directory.databases.all() {
+        found.extend(store.if_available(expire_trash_in(store, tenant)).await?);
+    }
+    Ok(found)
+}
+
+async fn expire_trash_in(store: &Store, tenant: TenantId) -> AdministrationResult<Vec<BucketId>> {
     let (mut found, mut after) = (Vec::new(), None);
     loop {
         let request = ListBuckets { tenant: TenantId::TRASH, prefix: String::new(), after, limit: PAGE, with_owners: false };
-        let page = directory.store.core.catalog.list_buckets(request).await?;
+        let page = store.core.catalog.list_buckets(request).await?;
         for bucket in page
             .entries
             .iter()
             .filter(|bucket| bucket.record.trashed.as_ref().is_some_and(|old| old.tenant == tenant || !holds(Rule::M7Trash)))
         {
-            directory.store.expire_trashed_bucket(Author::TERMINATION, bucket.id).await?;
+            store.expire_trashed_bucket(Author::TERMINATION, bucket.id).await?;
             found.push(bucket.id);
         }
         after = page.entries.last().map(|last| last.record.name.to_string());
@@ -241,7 +250,7 @@ async fn disconnect(directory: &Directory, bucket: BucketId) -> AdministrationRe
 /// Returns whether the bucket is gone.
 async fn delete_if_empty(directory: &Directory, bucket: BucketId, is_in_trash: bool) -> AdministrationResult<bool> {
     if is_in_trash {
-        return match directory.store.core.delete_purged(Author::TERMINATION, bucket).await {
+        return match directory.databases.get(bucket.database())?.core.delete_purged(Author::TERMINATION, bucket).await {
             Ok(()) | Err(CatalogError::NoSuchBucket) => Ok(true),
             Err(CatalogError::BucketNotEmpty) => Ok(false),
             Err(error) => Err(error.into()),

@@ -6,9 +6,10 @@ use cairn_policy::{Policy, PolicyKind};
 use cairn_types::records::{PolicyRecord, Size, TrashRecord};
 use cairn_types::{BucketId, BucketName, TenantId};
 
-use super::{Actor, Directory, PAGE, selected_tenant};
+use super::{Actor, Directory, PAGE, default_account, selected_tenant};
 use crate::administration::{AdministrationError, AdministrationResult, Tenant, TrashedBucket};
 use crate::api::{Author, Bucket, BucketConfigChange, BucketSetting, Page, StoreError, update_bucket};
+use crate::databases::Databases;
 use crate::entities::Refusal;
 use crate::history::{CommitError, Detail, HistoryName};
 use crate::metering::{Addition, SizeLimit};
@@ -56,26 +57,29 @@ fn change_to(terms: TrashRecord) -> BucketConfigChange {
 /// Moves the copy of a cancelled import to the trash, for `period` or else for the configured retention. Unlike
 /// [`Directory::trash_bucket`], it sets no terms (M6).
 pub async fn trash_cancelled_import(
-    store: &Store,
+    databases: &Databases,
     author: &Author,
     bucket: BucketId,
     period: Option<Duration>,
 ) -> AdministrationResult<TrashedBucket> {
-    store.trash_bucket_for(author, bucket, period.unwrap_or(store.config().trash.keep_for)).await
+    databases.trash_bucket(author, bucket, period.unwrap_or(databases.first().config().trash.keep_for)).await
 }
 
 impl Directory {
-    /// Lists the buckets of one tenant or of all, in the order of their IDs as text.
+    /// Lists the buckets of one tenant or of all, in the order of their IDs as text. Unavailable databases are skipped. A store
+    /// administrator also gets the buckets that have lost their names.
     pub async fn list_trash(
         &self,
         tenant: Option<&str>,
         mut after: Option<String>,
         limit: u32,
+        actor: &Actor,
     ) -> AdministrationResult<Page<TrashedBucket>> {
         let only = selected_tenant(&self.store, tenant).await?.map(|tenant| tenant.id);
         // The next page must not start at the ID of another tenant's bucket.
         loop {
-            let mut page = self.store.trash(after, if only.is_some() { PAGE } else { limit }).await?;
+            let mut page =
+                self.databases.trash(after.as_deref(), if only.is_some() { PAGE } else { limit }, !actor.is_confined()).await?;
             after = page.entries.last().map(|last| trash_id(last.id));
             page.entries.retain(|found| only.is_none_or(|only| only == found.tenant));
             page.is_truncated |= page.entries.len() > limit as usize;
@@ -86,11 +90,19 @@ impl Directory {
         }
     }
 
-    /// All of a tenant's buckets in the trash.
+    /// All of a tenant's buckets in the trash. It fails if a database is unavailable.
     pub(super) async fn trash_of(&self, tenant: TenantId) -> AdministrationResult<Vec<TrashedBucket>> {
+        let mut found = Vec::new();
+        for store in self.databases.all() {
+            found.extend(store.if_available(Self::trash_in(store, tenant)).await?);
+        }
+        Ok(found)
+    }
+
+    async fn trash_in(store: &Store, tenant: TenantId) -> AdministrationResult<Vec<TrashedBucket>> {
         let (mut found, mut after) = (Vec::new(), None);
         loop {
-            let page = self.store.trash(after, PAGE).await?;
+            let page = store.trash(after, PAGE).await?;
             after = page.entries.last().filter(|_| page.is_truncated).map(|last| trash_id(last.id));
             found.extend(page.entries.into_iter().filter(|bucket| bucket.tenant == tenant));
             if after.is_none() {
@@ -110,27 +122,19 @@ impl Directory {
         if is_withheld {
             self.set_terms(author, bucket.id, TrashRecord { is_withheld, ..TrashRecord::default() }).await?;
         }
-        let outcome = self.store.trash_bucket(author, bucket.id).await;
-        if is_withheld
-            && matches!(outcome, Err(AdministrationError::Store(StoreError::ObjectLock(_) | StoreError::BucketState(_))))
-        {
+        let outcome = self.databases.trash_bucket(author, bucket.id, self.store.config().trash.keep_for).await;
+        if is_withheld && matches!(outcome, Err(AdministrationError::Store(StoreError::ObjectLock(_)))) {
             self.set_terms(author, bucket.id, bucket.config.get().ok().flatten().copied().unwrap_or_default()).await?;
         }
-        match outcome {
-            Err(AdministrationError::Store(StoreError::BucketState(why))) => {
-                let name = &bucket.name;
-                Err(Refusal::InUse
-                    .because(format!("the bucket {name} is not empty, and {why}: empty it first. Nothing was changed.")))
-            }
-            outcome => outcome,
-        }
+        outcome
     }
 
     /// Ends a bucket's time in the trash, so that its contents are deleted.
     pub async fn purge_bucket(&self, author: &Author, id: &str) -> AdministrationResult<()> {
         let found = self.find_in_trash(id).await?;
-        let recording = self.store.core.record_change(author, HistoryName::new(found.tenant, found.name), Detail::None).await;
-        let outcome = self.store.expire_trashed_bucket(author, found.id).await;
+        let recording =
+            self.store.core.record_change(author, HistoryName::new(found.tenant, found.name.clone()), Detail::None).await;
+        let outcome = self.databases.purge_bucket(author, &found).await;
         recording.end(&outcome);
         match outcome {
             Err(AdministrationError::NotFound(_)) => Err(unknown(id)),
@@ -139,6 +143,7 @@ impl Directory {
     }
 
     /// Restores a bucket as a private one, under its former name or a new one. With `tenant`, that tenant's quotas apply.
+    /// A bucket of an additional database whose tenant does not exist joins `tenant`.
     pub async fn restore_bucket(
         &self,
         author: &Author,
@@ -147,9 +152,17 @@ impl Directory {
         name: Option<BucketName>,
         actor: &Actor,
     ) -> AdministrationResult<Bucket> {
-        let (trashed, tenant) = (self.find_in_trash(id).await?, selected_tenant(&self.store, tenant).await?);
-        if tenant.as_ref().is_some_and(|tenant| tenant.id != trashed.tenant) {
-            return Err(unknown(id));
+        let mut trashed = self.find_in_trash(id).await?;
+        let tenant = selected_tenant(&self.store, tenant).await?;
+        let has_tenant = trashed.id.database() == 0 || self.store.tenant(trashed.tenant).await?.is_some();
+        match &tenant {
+            Some(tenant) if !has_tenant && !actor.is_confined() => trashed.tenant = tenant.id,
+            Some(tenant) if tenant.id != trashed.tenant => return Err(unknown(id)),
+            None if !has_tenant => {
+                return Err(Refusal::Invalid.because("the bucket's tenant does not exist; choose one with --tenant"));
+            }
+            _ if trashed.is_nameless && actor.is_confined() => return Err(unknown(id)),
+            _ => {}
         }
         let bucket = trashed.id;
         let terms = if actor.is_confined() { self.terms_after_restoring(&trashed).await? } else { TrashRecord::default() };
@@ -166,6 +179,12 @@ impl Directory {
                 "the bucket's policy matches its name with a wildcard, so a Deny could stop applying under another name. \
              Restore it under its old name.",
             ));
+        }
+        if bucket.database() != 0
+            && self.store.account(trashed.owner).await?.is_none_or(|owner| owner.tenant != trashed.tenant)
+            && let Some(tenant) = self.store.tenant(trashed.tenant).await?
+        {
+            trashed.owner = default_account(&self.store, &tenant).await?.id;
         }
         // No request reaches a bucket in the trash, so it is private before it is reachable again (A3).
         self.make_private(&author.as_step(), bucket).await?;
@@ -202,7 +221,7 @@ impl Directory {
             ],
             _ => vec![record(&trashed.name, Detail::None).await],
         };
-        let restored = self.store.restore_bucket(author, trashed.id, name).await;
+        let restored = self.databases.restore_bucket(author, trashed, name).await;
         for recording in recordings {
             recording.end(&restored);
         }
@@ -211,7 +230,7 @@ impl Directory {
 
     async fn find_in_trash(&self, id: &str) -> AdministrationResult<TrashedBucket> {
         let bucket = id.strip_prefix("trash-").and_then(|id| id.parse().ok()).map(BucketId).ok_or_else(|| unknown(id))?;
-        self.store.trashed_bucket(bucket).await?.ok_or_else(|| unknown(id))
+        self.databases.trashed_bucket(bucket).await?.ok_or_else(|| unknown(id))
     }
 
     /// Before format 4, a tenant's right to restore has no limits.
@@ -255,12 +274,23 @@ impl Directory {
             let advice = "Empty the bucket and delete it, or wait until older buckets are purged. Nothing was changed.";
             Err(Refusal::InUse.because(format!("the tenant's trash {why}. {advice}")))
         };
-        let trashed: Vec<BucketId> = self.trash_of(tenant).await?.iter().map(|found| found.id).collect();
-        if trashed.len() >= CONFINED_BUCKETS_MAX {
+        // The trash of an unavailable database cannot grow, and must not keep the tenant from using the others.
+        let mut sizes = Vec::new();
+        for store in self.databases.all() {
+            let read = async {
+                let trashed: Vec<BucketId> = Self::trash_in(store, tenant).await?.iter().map(|found| found.id).collect();
+                Ok::<_, AdministrationError>(store.sizes(&trashed).await?)
+            };
+            match store.if_available(read).await {
+                Err(_) if store.outage().is_some() => {}
+                found => sizes.extend(found?),
+            }
+        }
+        if sizes.len() >= CONFINED_BUCKETS_MAX {
             return full(&format!("already has {CONFINED_BUCKETS_MAX} buckets"));
         }
         let Some(quota) = SizeLimit::of_tenant(tenant, &self.metering.tenant_limits(tenant).await?) else { return Ok(()) };
-        let held: Size = self.store.sizes(&trashed).await?.into_iter().sum();
+        let held: Size = sizes.into_iter().sum();
         let added = self.databases.get(bucket.database())?.usage(bucket).await?.size();
         // An empty trash takes any bucket, so that a tenant can get below a quota that was lowered.
         if held != Size::default() && !quota.allows(held, addition(added)) {
@@ -272,7 +302,7 @@ impl Directory {
     /// A tenant could otherwise exceed its quota by refilling the space of a bucket in the trash, and then restoring that bucket.
     async fn check_size_quota(&self, tenant: &Tenant, bucket: BucketId) -> AdministrationResult<()> {
         let Some(quota) = SizeLimit::of_tenant(tenant.id, &self.metering.tenant_limits(tenant.id).await?) else { return Ok(()) };
-        let returning = self.store.usage(bucket).await?.size();
+        let returning = self.databases.get(bucket.database())?.usage(bucket).await?.size();
         if !quota.allows(self.metering.tenant_size(tenant.id).await?, addition(returning)) {
             let message =
                 format!("the bucket does not fit in the size quota of the tenant {}. Nothing was restored.", tenant.name);

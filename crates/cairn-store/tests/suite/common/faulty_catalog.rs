@@ -38,6 +38,8 @@ pub struct Faults {
     pub is_shared: AtomicBool,
     /// Whether the catalog may have lost commits (P5).
     pub has_unreviewed_loss: AtomicBool,
+    /// When the primary stopped responding.
+    pub outage: Mutex<Option<tokio::time::Instant>>,
     /// How many pages of buckets with lifecycle rules were requested.
     pub lifecycle_pages: AtomicU64,
     /// How many queries of the kinds that fill the settings cache were made.
@@ -61,7 +63,14 @@ impl Faults {
         *self.queries.lock() = Some(fault);
     }
 
+    /// Hangs, and reports that as PostgreSQL's backend does.
+    pub fn lose_primary(&self) {
+        self.on_all(Fault::Hang);
+        *self.outage.lock() = Some(tokio::time::Instant::now());
+    }
+
     pub fn heal(&self) {
+        *self.outage.lock() = None;
         *self.commands.lock() = None;
         *self.queries.lock() = None;
     }
@@ -103,6 +112,11 @@ impl Backend for FaultyMachine {
 
     fn is_shared(&self) -> bool {
         self.faults.is_shared.load(Ordering::SeqCst)
+    }
+
+    fn outage(&self) -> Option<cairn_catalog::Outage> {
+        let since = (*self.faults.outage.lock())?;
+        Some(cairn_catalog::Outage { lasted: since.elapsed(), serves_reads: false, cause: "test".to_owned() })
     }
 
     fn generations(&self) -> CatalogFuture<'_, Generations> {

@@ -394,25 +394,23 @@ fn an_early_end_destroys_no_copy_that_may_be_the_last() {
         case.lose(3..4).await;
         case.pass().await;
         case.lose(2..3).await;
-        for force in [false, true] {
-            let refusal = imports.cancel(Author::TEST, case.id, api::CancelImport { force, ..STOP }).await.unwrap_err();
-            assert!(refusal.to_string().contains("--purge"), "{refusal}");
-        }
         assert_eq!(case.data_in(BUCKET).await, keys(0..3));
         imports.cancel(Author::TEST, case.id, api::CancelImport { purge: true, ..STOP }).await.unwrap();
         sleep(2 * RETENTION).await;
         assert!(case.world.store.bucket(TenantId::DEFAULT, BUCKET).await.unwrap().is_none());
         assert_eq!(case.kept().await, Some(keys(3..4)));
     }));
-    simulate(Box::pin(async {
-        let case = Case::new(Setup::Plain, 4).await;
-        case.lose(3..4).await;
-        case.pass().await;
-        case.lose(1..3).await;
-        case.assert_stop_keeps_the_copy("much emptier").await;
-        sleep(2 * RETENTION).await;
-        assert_eq!(case.kept().await, Some(keys(3..4)));
-    }));
+    for setup in [Setup::Plain, Setup::Sharded] {
+        simulate(Box::pin(async move {
+            let case = Case::new(setup, 4).await;
+            case.lose(3..4).await;
+            case.pass().await;
+            case.lose(1..3).await;
+            case.assert_stop_keeps_the_copy("much emptier").await;
+            sleep(2 * RETENTION).await;
+            assert_eq!(case.kept().await, Some(keys(3..4)));
+        }));
+    }
 }
 
 /// I6, B15.

@@ -1,0 +1,196 @@
+//! Keeps the outage of an additional catalog database from affecting more of the admin API than it must (ADR 16).
+//!
+//! The router uses a request's [`Scope`] to refuse it, as its endpoint's [`Outage`] declares. The handler of a partial report
+//! reads each database through [`read`] or [`read_each`]. Neither waits for a failover.
+
+use std::time::Duration;
+
+use cairn_admin_api::{FailureCode, Inputs, Operation, Outage};
+use cairn_store::api::{StoreError, StoreResult};
+use cairn_store::directory::{find_bucket, find_tenant};
+use cairn_types::BucketId;
+use serde_json::Value;
+
+use crate::Database;
+use crate::error::{ApiError, ApiResult};
+
+/// How often a running read checks whether an outage has begun.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The additional databases that a request cannot do without.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Scope {
+    None,
+    All,
+    Database(usize),
+    /// The one that holds this bucket, if the bucket exists.
+    Bucket {
+        tenant: Option<String>,
+        name: String,
+    },
+}
+
+impl Scope {
+    pub fn of(operation: &Operation, Inputs { path, query, body }: &Inputs) -> Self {
+        match operation.outage {
+            Outage::Unaffected | Outage::Partial => return Self::None,
+            // The cancellation of a drain changes only a setting of the first database.
+            Outage::Refused if body["cancel"] == true => return Self::None,
+            Outage::Refused => return Self::All,
+            Outage::Bucket => {}
+        }
+        if let Some(id) = path.get("id").and_then(Value::as_str) {
+            return id.trim_start_matches("trash-").parse().map_or(Self::None, |id| Self::Database(BucketId(id).database()));
+        }
+        let text = |value: Option<&Value>| value.and_then(Value::as_str).map(str::to_owned);
+        let input = |name: &str| text(query.get(name)).or_else(|| text(body.get(name)));
+        let in_path = text(path.get("name")).filter(|_| operation.path.starts_with("/v1/buckets/"));
+        let name = in_path.or_else(|| input("bucket")).or_else(|| input("name"));
+        name.map_or(Self::None, |name| Self::Bucket { tenant: input("tenant"), name })
+    }
+
+    /// The numbers of the databases. If the bucket cannot be found, the handler reports that.
+    async fn databases(&self, first: &Database) -> Vec<usize> {
+        match self {
+            Self::None => Vec::new(),
+            Self::All => (1..=first.additional.len()).collect(),
+            Self::Database(number) => vec![*number],
+            Self::Bucket { tenant, name } => {
+                let Ok(tenant) = find_tenant(&first.store, tenant.as_deref()).await else { return Vec::new() };
+                find_bucket(&first.store, &tenant, name).await.map(|bucket| vec![bucket.id.database()]).unwrap_or_default()
+            }
+        }
+    }
+
+    /// Why one of the databases is unavailable. It does I/O only during an outage.
+    async fn outage(&self, first: &Database) -> Option<String> {
+        if first.stores.unavailable().is_empty() {
+            return None;
+        }
+        outage_of(first, &Box::pin(self.databases(first)).await)
+    }
+
+    /// Completes when one of the databases is unavailable.
+    async fn next_outage(&self, first: &Database) -> String {
+        let mut numbers = None;
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            if numbers.is_none() && !first.stores.unavailable().is_empty() {
+                numbers = Some(Box::pin(self.databases(first)).await);
+            }
+            if let Some(cause) = outage_of(first, numbers.as_deref().unwrap_or_default()) {
+                return cause;
+            }
+        }
+    }
+
+    /// Runs a read, unless one of the databases is or becomes unavailable. The error says which one.
+    pub async fn unless_unavailable<T>(&self, first: &Database, work: impl Future<Output = T>) -> Result<T, String> {
+        if *self == Self::None || first.additional.is_empty() {
+            return Ok(work.await);
+        }
+        if let Some(cause) = self.outage(first).await {
+            return Err(cause);
+        }
+        tokio::select! {
+            biased;
+            result = work => Ok(result),
+            cause = self.next_outage(first) => Err(cause),
+        }
+    }
+
+    /// Refuses a change that cannot complete.
+    pub async fn check_change(&self, first: &Database) -> ApiResult<()> {
+        if let Some(cause) = self.outage(first).await {
+            return Err(refusal(&cause));
+        }
+        // Standbys may still serve reads, but the change would take effect in only some databases.
+        match first.additional.iter().position(|database| *self == Self::All && !database.backend.has_primary()) {
+            Some(index) => Err(refusal(&format!("catalog database {} has no primary", index + 1))),
+            None => Ok(()),
+        }
+    }
+
+    /// Corrects the error of a change during which an outage began. An earlier commit of that change may have succeeded.
+    pub async fn qualify(&self, first: &Database, error: ApiError) -> ApiError {
+        if error.code != FailureCode::Unavailable {
+            return error;
+        }
+        self.outage(first).await.map_or(error, |cause| StoreError::OutcomeUnknown(cause).into())
+    }
+}
+
+fn outage_of(first: &Database, numbers: &[usize]) -> Option<String> {
+    numbers.iter().find_map(|number| first.stores.get(*number).ok()?.outage())
+}
+
+/// The error of a request that has not started, or only reads.
+pub fn refusal(cause: &str) -> ApiError {
+    ApiError::unavailable(format!("{cause}. Nothing was changed. See `cairn admin catalog status`."))
+}
+
+/// Reads from one database. The result is `None` if that is an additional one, and it is unavailable.
+pub async fn read<T, E: Into<ApiError>>(
+    first: &Database,
+    number: usize,
+    work: impl Future<Output = Result<T, E>>,
+) -> ApiResult<Option<T>> {
+    let work = Box::pin(async { work.await.map_err(Into::<ApiError>::into) });
+    match first.stores.get(number)?.if_available(work).await {
+        Err(error) if number != 0 && error.code == FailureCode::Unavailable => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Runs one [`read`] for each database at once. Returns the results with their databases, and the unavailable databases.
+pub async fn read_each<T>(
+    first: &Database,
+    works: Vec<impl Future<Output = StoreResult<T>>>,
+) -> ApiResult<(Vec<(usize, T)>, Vec<usize>)> {
+    let mut reads = Vec::new();
+    for (number, work) in works.into_iter().enumerate() {
+        reads.push(read(first, number, work));
+    }
+    let (mut known, mut unavailable) = (Vec::new(), Vec::new());
+    for (number, result) in futures::future::join_all(reads).await.into_iter().enumerate() {
+        match result? {
+            Some(found) => known.push((number, found)),
+            None => unavailable.push(number),
+        }
+    }
+    Ok((known, unavailable))
+}
+
+impl Database {
+    /// Runs a read that concerns one bucket. Unlike an S3 request, it does not wait for an additional database to return.
+    pub async fn read_bucket<T>(&self, tenant: &str, name: &str, work: impl Future<Output = StoreResult<T>>) -> StoreResult<T> {
+        let scope = Scope::Bucket { tenant: Some(tenant.to_owned()), name: name.to_owned() };
+        scope.unless_unavailable(self, work).await.map_err(StoreError::Unavailable)?
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_admin_api::{BlockLevel, Empty, Endpoint, InTenant, NewBucket, endpoints};
+
+    use super::*;
+
+    fn scope<E: Endpoint>(request: &E) -> Scope {
+        Scope::of(&E::OPERATION, &request.inputs())
+    }
+
+    #[test]
+    fn a_request_needs_the_database_of_the_bucket_that_it_names() {
+        let (tenant, name) = (|| Some("acme".to_owned()), || "photos".to_owned());
+        let photos = Scope::Bucket { tenant: tenant(), name: name() };
+        assert_eq!(scope(&endpoints::GetBucketAcl(name(), InTenant { tenant: tenant() })), photos);
+        assert_eq!(scope(&endpoints::CreateBucket(NewBucket { name: name(), tenant: tenant(), account: None })), photos);
+        assert_eq!(scope(&endpoints::GetPublicAccessBlock(BlockLevel { tenant: tenant(), bucket: Some(name()) })), photos);
+        assert_eq!(scope(&endpoints::GetPublicAccessBlock(BlockLevel { tenant: tenant(), bucket: None })), Scope::None);
+        let last = Scope::Database(BucketId(u64::MAX).database());
+        assert_eq!(scope(&endpoints::SwitchImport(u64::MAX.to_string())), last);
+        assert_eq!(scope(&endpoints::PurgeTrashedBucket(format!("trash-{}", u64::MAX), Empty {})), last);
+        assert_eq!(scope(&endpoints::GetZones()), Scope::None);
+        assert_eq!(scope(&endpoints::StopAudit()), Scope::All);
+    }
+}

@@ -1,0 +1,99 @@
+//! The settings of the store that an additional catalog database keeps a copy of (B19).
+//!
+//! Administrators change a setting only in the first database, and [`follow`] copies it to the others. A drain needs the copy,
+//! because each database keeps its own record of a zone. A gateway of release 0.6.0 also reads pauses and rates from the copy.
+
+use std::collections::BTreeMap;
+
+use cairn_catalog::notes::{FOLLOWED_SETTINGS, Note, NoteAccess};
+use cairn_catalog::with_timeout;
+use cairn_jobs::JobError;
+use futures::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+
+const FOLLOWED: Note<BTreeMap<String, Position>> = FOLLOWED_SETTINGS.json();
+/// A restore moves the epoch further than this. Two restores of one backup have the same generation.
+const CHANGES_MAX: u64 = 1 << 20;
+
+/// The entries of a setting, such as the paused jobs. An entry is safer than none, and a lower value is safer than a higher one.
+pub type Entries = BTreeMap<String, u64>;
+
+/// One setting in one database.
+pub trait Setting: Send + Sync {
+    /// The database.
+    fn catalog(&self) -> NoteAccess<'_>;
+
+    /// Reads the entries from the database, not from a cache.
+    fn read(&self) -> BoxFuture<'_, Result<Entries, JobError>>;
+
+    /// Sets or deletes an entry.
+    fn write<'a>(&'a self, key: &'a str, value: Option<u64>) -> BoxFuture<'a, Result<(), JobError>>;
+}
+
+/// How far the first database has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+struct Position {
+    generation: i64,
+    epoch: u64,
+}
+
+impl Position {
+    async fn of(NoteAccess(catalog, deadline): NoteAccess<'_>) -> Result<Self, JobError> {
+        let generation = with_timeout(deadline, catalog.generations()).await?.now;
+        Ok(Self { generation, epoch: with_timeout(deadline, catalog.settings_epoch()).await? })
+    }
+
+    /// Whether the database still has every change that it had at `earlier`.
+    fn descends_from(self, earlier: Self) -> bool {
+        self.generation == earlier.generation
+            && self.epoch.checked_sub(earlier.epoch).is_some_and(|changes| changes < CHANGES_MAX)
+    }
+}
+
+/// Makes `copy` equal to `original`, which is in the first database. `name` is stored, and identifies the setting.
+///
+/// The copy may have entries that the original lacks for another reason than their deletion: an earlier release wrote each
+/// database separately, or the first database was restored. The original then takes over the safer entries first.
+pub async fn follow(name: &str, original: &dyn Setting, copy: &dyn Setting) -> Result<(), JobError> {
+    // The copy is read first, so that it is never newer than the original that it is compared with.
+    let copied = copy.read().await?;
+    let followed = FOLLOWED.load(copy.catalog()).await?.1.and_then(|all| all.get(name).copied());
+    let mut wanted = original.read().await?;
+    let mut position = Position::of(original.catalog()).await?;
+    let is_trusted = followed.is_some_and(|followed| position.descends_from(followed));
+    if !is_trusted {
+        for (key, value) in &copied {
+            if wanted.get(key).is_none_or(|wanted| value < wanted) {
+                tracing::warn!(setting = name, key, "the catalog databases disagree about a setting; keeping the safer value");
+                original.write(key, Some(*value)).await?;
+                wanted.insert(key.clone(), *value);
+            }
+        }
+        position = Position::of(original.catalog()).await?;
+    } else if copied == wanted {
+        return Ok(());
+    }
+    let record = |all: Option<BTreeMap<String, Position>>| {
+        let mut all = all.unwrap_or_default();
+        all.insert(name.to_owned(), position);
+        Some(all)
+    };
+    FOLLOWED.update(copy.catalog(), record).await?;
+    for (key, value) in wanted.iter().filter(|(key, value)| copied.get(*key) != Some(value)) {
+        copy.write(key, Some(*value)).await?;
+    }
+    for key in copied.keys().filter(|key| !wanted.contains_key(*key)) {
+        copy.write(key, None).await?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_note_is_stable() {
+        cairn_testkit::notes::assert_stable(|| FOLLOWED, "followed-settings-1", r#"{"pauses":{"generation":1,"epoch":7}}"#).await;
+    }
+}
