@@ -31,6 +31,7 @@ class Notifications(Changing):
         self.assertEqual(self.queues()["live"]["pending"], 1)
 
     @pytest.mark.extended
+    @pytest.mark.sharded
     def test_clustered(self) -> None:
         self.clustered()
         self.events_and_filters()

@@ -35,6 +35,7 @@ class Rewind(Changing):
         self.undo_and_redo()
         self.gaps_in_the_history()
 
+    @pytest.mark.sharded
     def test_clustered(self) -> None:
         self.clustered()
         self.undo_and_redo()

@@ -15,7 +15,7 @@ xtask passes the programs in these variables. A suite needs only those of the se
 | CAIRN_TEST_DIRECTORY | The suite's directory, which keeps the servers' logs after the run |
 """
 
-from .clients import CREDENTIALS, KEY, SECRET, client, error_of, http_get
+from .clients import CREDENTIALS, KEY, SECRET, client, error_of, http_get, status_of
 from .failover import FailingOver
 from .gateway import BUCKET, Gateway, body
 from .minio import Minio
@@ -24,7 +24,7 @@ from .sandbox import Machine, Sandbox, stop
 from .seaweedfs import ZONES, Cluster, Master, VolumeServer, Weed, zone_tables
 from .settings import BINARY, LONG, SEED, SUITE_DIRECTORY
 from .source import OtherCairn, SeaweedS3, Source
-from .waiting import eventually
+from .waiting import eventually, throughout
 from .web import nginx, serve_http
 from .with_gateway import GatewayTest
 
@@ -59,6 +59,8 @@ __all__ = [
     "http_get",
     "nginx",
     "serve_http",
+    "status_of",
     "stop",
+    "throughout",
     "zone_tables",
 ]

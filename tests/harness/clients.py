@@ -35,6 +35,14 @@ def error_of(request: Callable[[], Any]) -> tuple[int, str]:
     raise AssertionError("the request succeeded")
 
 
+def status_of(operation: Callable[..., Any], **arguments: Any) -> int:
+    """The HTTP status of a request that may fail."""
+    try:
+        return operation(**arguments)["ResponseMetadata"]["HTTPStatusCode"]
+    except ClientError as error:
+        return error.response["ResponseMetadata"]["HTTPStatusCode"]
+
+
 def http_get(url: str, seconds: float = 60) -> str:
     """The body of the response, or an empty string if the request fails."""
     try:

@@ -15,3 +15,14 @@ def eventually(what: str, condition: Callable[[], T], seconds: float = 120, inte
         assert elapsed < seconds, f"timed out waiting until {what}"
         time.sleep(min(0.1 + elapsed / 4, interval_max))
     return value
+
+
+def throughout(what: str, condition: Callable[[], object], seconds: float) -> None:
+    """Checks that a condition stays true. Use it only if no event marks the moment at which it could turn false."""
+    end = time.monotonic() + seconds
+    while True:
+        is_last = time.monotonic() >= end
+        assert condition(), f"it is no longer true that {what}"
+        if is_last:
+            return
+        time.sleep(0.25)

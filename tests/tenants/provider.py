@@ -82,7 +82,7 @@ class Provider(GatewayTest):
 
     def three_gateways(self) -> list[Gateway]:
         self.clustered()
-        others = [Gateway.on(self, name, self.database, self.clusters) for name in ["second", "third"]]
+        others = [self.clustered_gateway(name) for name in ["second", "third"]]
         return [self.gateway, *map(self.opened, others)]
 
     def opened(self, gateway: Gateway) -> Gateway:

@@ -255,6 +255,7 @@ class Billing(Store):
     def test_embedded(self) -> None:
         self.bill(is_clustered=False)
 
+    @pytest.mark.sharded
     def test_clustered(self) -> None:
         self.bill(is_clustered=True)
 
@@ -309,6 +310,7 @@ class Quota(Store):
     def test_embedded(self) -> None:
         self.contain(is_clustered=False)
 
+    @pytest.mark.sharded
     def test_clustered(self) -> None:
         self.contain(is_clustered=True)
 

@@ -22,6 +22,7 @@ class AdminWork(Administered):
         self.send_all("own")
 
     @pytest.mark.extended
+    @pytest.mark.sharded
     def test_the_costliest_inputs_clustered(self) -> None:
         self.clustered()
         self.gateway.stop()

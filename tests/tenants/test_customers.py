@@ -8,6 +8,7 @@ import time
 from collections import Counter
 from functools import partial
 
+import pytest
 from changes.receivers import Webhook
 from harness import eventually, http_get
 from tenants.iam import FULL_ACCESS, Caller, allow, deny, manager, outcome, policy
@@ -241,10 +242,12 @@ class Customers(Provider):
         self.embedded()
         self.customers("cairn serve --data new")
 
+    @pytest.mark.sharded
     def test_clustered(self) -> None:
         self.clustered()
         self.customers("cairn serve --config new.toml")
 
+    @pytest.mark.sharded
     def test_a_suspension_reaches_all_gateways_within_a_second(self) -> None:
         gateways = self.three_gateways()
         acme = Tenant(self.gateway, "acme")

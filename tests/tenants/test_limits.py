@@ -88,6 +88,7 @@ class Limits(Provider):
         self.embedded()
         self.limit()
 
+    @pytest.mark.sharded
     def test_clustered(self) -> None:
         self.clustered()
         self.limit()

@@ -100,13 +100,14 @@ class Manifests(Changing):
         self.embedded()
         self.check_every_field()
 
+    @pytest.mark.sharded
     def test_a_clustered_store_takes_manifests_and_never_revives_a_key(self) -> None:
         """K6."""
         self.clustered()
         self.check_every_field()
         self.save(bucket(versioning=True), secret())
         options = {"CAIRN_MANIFEST": "bucket.yaml", "wait": False}
-        others = [Gateway.on(self, name, self.database, self.clusters, **options) for name in ["second", "third"]]
+        others = [self.clustered_gateway(name, **options) for name in ["second", "third"]]
         assert all(other.wait_until_started() for other in others)
         assert self.writes(FIXED) and self.s3.get_bucket_versioning(Bucket="photos")["Status"] == "Enabled"
         self.admin("key delete app")
@@ -325,9 +326,7 @@ class Manifests(Changing):
         self.save(bucket())
         # A file is in the way of the keys' directory.
         (self.directory / "keys").touch()
-        self.use(
-            Gateway.on(self, "new", self.database, self.clusters, CAIRN_MANIFEST="bucket.yaml", CAIRN_CREDENTIALS_DIR="keys")
-        )
+        self.use(self.clustered_gateway("new", CAIRN_MANIFEST="bucket.yaml", CAIRN_CREDENTIALS_DIR="keys"))
         self.gateway.wait_for_log("cannot apply the manifests, and will retry")
         (self.directory / "keys").unlink()
         eventually("the key exists", self.issued)

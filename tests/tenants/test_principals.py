@@ -8,7 +8,8 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import Any
 
-from harness import LONG, SEED, Gateway, eventually
+import pytest
+from harness import LONG, SEED, eventually
 from tenants.iam import FULL_ACCESS, Caller, allow, deny, manager, outcome, policy
 from tenants.provider import Provider
 
@@ -170,12 +171,13 @@ class Principals(Provider):
             with self.subTest(check.__name__):
                 check()
 
+    @pytest.mark.sharded
     def test_clustered(self) -> None:
         self.clustered()
         self.start()
         self.names()
         # The gateway that binds a policy has not seen the changes that precede it.
-        other = self.acme.client("s3", self.opened(Gateway.on(self, "second", self.database, self.clusters)))
+        other = self.acme.client("s3", self.opened(self.clustered_gateway("second")))
         text = policy(self.naming("Allow", "user/sam"))
         other.put_bucket_policy(Bucket="data", Policy=text)
         self.delete_user("sam")

@@ -2,10 +2,12 @@
 
 import csv
 import re
+from collections import Counter
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
+import pytest
 from harness import body, eventually
 from tenants.iam import FULL_ACCESS, Caller, allow, manager, outcome, policy
 from tenants.provider import Provider
@@ -44,11 +46,14 @@ class Termination(Provider):
     def chunks(self) -> int:
         return self.gateway.admin("audit --settle-seconds 1")["chunks"]
 
-    def rows(self) -> dict[str, int]:
+    def rows(self) -> Counter[str]:
+        return sum((Counter(self.rows_in(database)) for database in [self.database, *self.additional]), Counter())
+
+    def rows_in(self, database: str) -> dict[str, int]:
         """Counts PostgreSQL's rows in every table that can hold a tenant's, also in tables that are added later."""
 
         def query(text: str) -> list[str]:
-            return self.output('psql -At "$DATABASE" -c "$QUERY"', DATABASE=self.database, QUERY=text).split()
+            return self.output('psql -At "$DATABASE" -c "$QUERY"', DATABASE=database, QUERY=text).split()
 
         tables = set(query("SELECT schemaname || '.' || tablename FROM pg_tables WHERE schemaname !~ '^(pg_|information_)'"))
         counted = [table for table in tables if table.split(".")[1] not in OTHER_TABLES]
@@ -190,6 +195,7 @@ class Termination(Provider):
         self.embedded()
         self.termination(is_clustered=False)
 
+    @pytest.mark.sharded
     def test_clustered(self) -> None:
         self.clustered()
         self.termination(is_clustered=True)

@@ -242,6 +242,7 @@ class Traces(Provider):
             self.assertEqual("has no bucket" in notices, is_missing, notices)
 
     @pytest.mark.extended
+    @pytest.mark.sharded
     def test_three_gateways(self) -> None:
         _, second, third = self.three_gateways()
         self.gateway.stop()

@@ -86,6 +86,7 @@ class Usage(Provider):
         self.embedded()
         self.bill("cairn serve --data new")
 
+    @pytest.mark.sharded
     def test_clustered(self) -> None:
         self.clustered()
         self.bill("cairn serve --config new.toml")

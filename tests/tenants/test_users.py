@@ -5,6 +5,7 @@ import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
 from tenants.iam import FULL_ACCESS, READ_ONLY, Caller, allow, deny, manager, outcome, policy
 from tenants.provider import Provider
 
@@ -29,6 +30,7 @@ class Users(Provider):
             with self.subTest(check.__name__):
                 check()
 
+    @pytest.mark.sharded
     def test_a_change_reaches_all_gateways_within_a_second(self) -> None:
         others = self.three_gateways()[1:]
         self.start()

@@ -37,6 +37,11 @@ pub fn run(context: &mut Context<'_>, tests: Selection<'_>) -> anyhow::Result<()
     run_under(context, &[], tests)
 }
 
+/// Runs the tests with the marker `sharded` on a catalog of two databases, of which the second gets all buckets.
+pub fn run_sharded(context: &mut Context<'_>, paths: &[&str], workers: usize) -> anyhow::Result<()> {
+    run_under(context, &["env", "CAIRN_TEST_SHARDED=1"], Selection { paths, markers: "sharded", workers })
+}
+
 /// Runs tests that use `cairn-load`. The step `build` compiles only its unit tests.
 pub fn run_with_load(context: &mut Context<'_>, tests: Selection<'_>) -> anyhow::Result<()> {
     build_load(context)?;

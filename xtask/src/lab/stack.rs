@@ -92,6 +92,10 @@ pub struct Shape {
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=8))]
     #[serde(default = "one")]
     pub databases: u8,
+    /// Whether all new buckets go to the additional databases.
+    #[arg(skip)]
+    #[serde(default)]
+    pub spare_first_database: bool,
     /// Whether the gateways start only with [`super::life::Lab::start_gateways`].
     #[arg(skip)]
     #[serde(default)]
@@ -132,6 +136,7 @@ impl Default for Shape {
             binary: None,
             requests_max: None,
             databases: 1,
+            spare_first_database: false,
             gateways_later: false,
             filer_on_postgresql: false,
             skip_index_sync: false,

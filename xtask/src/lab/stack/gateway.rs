@@ -43,6 +43,9 @@ pub fn component(lab: &Name, generated: &Generated<'_>, shape: &Shape, zone: Zon
         ensure!(!component.command.is_empty(), "--gateway is empty; a lab without gateways is --gateway {NONE}");
     }
     component.environment.extend(shape.requests_max.map(|count| ("CAIRN_MAX_REQUESTS".to_owned(), count.to_string())));
+    if shape.spare_first_database {
+        component.environment.push(("CAIRN_POSTGRESQL_NEW_BUCKETS".to_owned(), "false".to_owned()));
+    }
     Ok(component)
 }
 

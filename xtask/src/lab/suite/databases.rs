@@ -1,7 +1,8 @@
-//! A catalog sharded over two databases, tested with the AWS CLI.
+//! A catalog sharded over two databases: its use with the AWS CLI, and a failover under load.
 
 use anyhow::{Context as _, ensure};
 
+use super::gateways::{Fault, Which};
 use super::{Programs, ROUND_TRIP_MS, STATEMENT_SECONDS_MAX, Shape, Suite};
 use crate::e2e::tree;
 use crate::lab::database::{self, Target};
@@ -19,6 +20,19 @@ impl Suite<'_, '_> {
     pub fn sharded_catalog(&mut self) -> anyhow::Result<()> {
         let shape = Shape { databases: 2, round_trip_ms: ROUND_TRIP_MS, ..Shape::default() };
         self.in_new_lab("two", shape, &Programs::of(self.context), Self::check_sharded_catalog)
+    }
+
+    /// Runs in a separate lab. Both databases are schemas of one PostgreSQL cluster, so the first database fails over too.
+    pub fn second_database_fails_over(&mut self) -> anyhow::Result<()> {
+        let shape = Shape { databases: 2, spare_first_database: true, round_trip_ms: ROUND_TRIP_MS, ..Shape::default() };
+        self.in_new_lab("two", shape, &Programs::of(self.context), |suite| {
+            suite.gate_protects()?;
+            suite.under_load(Fault::Kill, Which::Primary)?;
+            ensure!(suite.buckets_in("cairn_1")? == 1, "the clients' bucket is not in the second database");
+            let status = suite.administer(Zone::Gland, &["catalog", "status"])?;
+            ensure!(status["further"][0]["mayLack"] == false, "the second database awaits a review: {status}");
+            suite.audit()
+        })
     }
 
     /// The number of bucket rows in a schema.

@@ -156,6 +156,9 @@ pub const SUITES: &[(&str, &[Scenario])] = &[
                 "a sharded catalog spreads its buckets, copies between shards and passes the audit",
                 |suite| suite.sharded_catalog(),
             ),
+            own("second_database", "the second catalog database fails over under load and loses no write", |suite| {
+                suite.second_database_fails_over()
+            }),
         ],
     ),
     (

@@ -27,6 +27,7 @@ const HOST_PATHS: &[&str] = &[
     "charts/cairn/files/log_queue.py",
     "docs/getting-started/three-datacentres.md",
     "docs/operations/hosts",
+    "docs/operations/recover-hosts.md",
     "tests/hosts/",
     "xtask/src/e2e/hosts.rs",
 ];
@@ -80,13 +81,13 @@ pub const STEPS: &[Step] = &[
             "crates/cairn-store/src/losses",
             "crates/cairn-store/src/model/data_key.rs",
             "crates/cairn-store/src/model/frames.rs",
-            "crates/cairn-store/src/sharding.rs",
+            "crates/cairn-store/src/sharding",
             "xtask/src/lab/suite/databases.rs",
             "xtask/src/lab/suite/encryption.rs",
             "xtask/src/lab/suite/lost.rs",
         ],
-        seconds: 420,
-        cpu_seconds: 240,
+        seconds: 600,
+        cpu_seconds: 400,
         ..LAB
     },
     Step {
@@ -229,10 +230,10 @@ pub const STEPS: &[Step] = &[
     },
     Step {
         name: "hosts-restore",
-        what: "the catalog on hosts is restored to a time, and after all its copies are destroyed",
+        what: "hosts recover from a failed disk, a lost datacentre and a lost catalog, which is also restored to a time",
         tier: Tier::Release,
-        seconds: 1600,
-        cpu_seconds: 900,
+        seconds: 2350,
+        cpu_seconds: 1050,
         run: |context| hosts::run(context, "hosts/test_restore.py"),
         ..HOSTS
     },

@@ -3,7 +3,9 @@
 //! A directory's `test_*.py` files belong to its default suite, apart from the tests with the marker `extended`. Any other file
 //! with tests is named here. Most tests wait for the gateway's timers, so a suite has more workers than the machine has cores.
 
-use crate::e2e::own_servers::{all, extended, run, run_beside, run_with_history, run_with_load, run_with_mounts, unmarked};
+use crate::e2e::own_servers::{
+    all, extended, run, run_beside, run_sharded, run_with_history, run_with_load, run_with_mounts, unmarked,
+};
 use crate::provision::{
     BOTO3, CURL, DATA_LAKE, ETCD, GARAGE, KAFKA, KUBERNETES, MAVEN, MC, MINIO, NGINX, POSTGRESQL, RCLONE, RESTIC, SEAWEEDFS,
     Tool, VAULT,
@@ -14,6 +16,18 @@ use crate::steps::{BENCHMARK, Load, SUITE, Step, Tier};
 const CLUSTER: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS];
 const WITH_MINIO: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &MINIO, &MC];
 const WITH_NGINX: &[&Tool] = &[&BOTO3, &POSTGRESQL, &SEAWEEDFS, &NGINX];
+
+/// What the behaviour of a catalog with several databases depends on.
+const SHARDING_PATHS: &[&str] = &[
+    "tests/harness/",
+    "tests/sharded/",
+    "tests/tenants/",
+    "crates/cairn/src/databases.rs",
+    "crates/cairn-admin-server/src/",
+    "crates/cairn-engines/src/clustered/",
+    "crates/cairn-store/src/databases",
+    "crates/cairn-store/src/sharding",
+];
 
 pub const STEPS: &[Step] = &[
     Step {
@@ -54,6 +68,26 @@ pub const STEPS: &[Step] = &[
         cpu_seconds: 260,
         minutes_max: 20,
         run: |context| run(context, all(&["clustered_faults"], 8)),
+        ..SUITE
+    },
+    Step {
+        name: "sharded",
+        what: "two catalog databases share their settings and their trash, and an outage or a restore of one hides no bucket",
+        needs: CLUSTER,
+        seconds: 110,
+        cpu_seconds: 130,
+        minutes_max: 20,
+        run: |context| run(context, unmarked(&["sharded"], 6)),
+        ..SUITE
+    },
+    Step {
+        name: "sharded-workload",
+        what: "a random workload loses no acknowledged object while either catalog database is killed, hangs or is restored",
+        needs: CLUSTER,
+        seconds: 85,
+        cpu_seconds: 80,
+        minutes_max: 60,
+        run: |context| run(context, all(&["sharded_workload"], 2)),
         ..SUITE
     },
     Step {
@@ -309,6 +343,30 @@ pub const STEPS: &[Step] = &[
         ..SUITE
     },
     Step {
+        name: "sharded-admin",
+        what: "the clustered tests of the admin API pass with all buckets in a second catalog database",
+        tier: Tier::Extended,
+        paths: SHARDING_PATHS,
+        needs: WITH_MINIO,
+        seconds: 230,
+        cpu_seconds: 170,
+        minutes_max: 20,
+        run: |context| run_sharded(context, &["tenants", "changes"], 3),
+        ..SUITE
+    },
+    Step {
+        name: "sharded-extended",
+        what: "the slow tests of a catalog with two databases, such as a drain that continues after a database was added",
+        tier: Tier::Extended,
+        paths: SHARDING_PATHS,
+        needs: CLUSTER,
+        seconds: 300,
+        cpu_seconds: 80,
+        minutes_max: 20,
+        run: |context| run(context, extended(&["sharded"], 2)),
+        ..SUITE
+    },
+    Step {
         name: "metering-faults",
         what: "three gateways meter a workload exactly through a failover, and lose at most 10 s to kill -9",
         tier: Tier::Extended,
@@ -360,6 +418,13 @@ pub const STEPS: &[Step] = &[
         needs: CLUSTER,
         minutes_max: 40,
         run: |context| run_beside(context, "0.5.0", all(&["scale/commit_benchmark.py"], 1)),
+        ..BENCHMARK
+    },
+    Step {
+        name: "shard-benchmark",
+        what: "measures the rate of 4 KiB PUTs with one and two catalog databases, whose primaries have the same CPU limit",
+        needs: CLUSTER,
+        run: |context| run_with_load(context, all(&["sharded/benchmark.py"], 1)),
         ..BENCHMARK
     },
     Step {
