@@ -36,6 +36,8 @@ def test_an_administrator_accepts_unreconciled_names(store: Store) -> None:
         assert status_of(store.s3.create_bucket, Bucket=bucket) == 503
         store.gateway.succeeds("catalog restored --database 0 --accept-unreconciled-names")
         eventually("the name can be taken", lambda: status_of(store.s3.create_bucket, Bucket=bucket) == 200, 60)
+        metrics = store.page("/metrics")
+        assert "cairn_catalog_unreconciled_databases" in metrics and "cairn_unreachable_buckets 0" not in metrics
     entry = store.nameless(bucket)
     assert read_status(store.s3, bucket) == 404
     assert bucket in store.text("status")

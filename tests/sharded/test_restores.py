@@ -111,7 +111,8 @@ class TestTheFirstDatabaseIsRestored:
         entry, heir = store.nameless("ledgers")["id"], client(store.gateway.endpoint, key=store.tenant("heir"))
         refused = store.gateway.run(f"trash restore {entry} --as books")
         assert refused.returncode == 1 and "--tenant" in refused.stderr, refused
-        store.gateway.succeeds(f"trash restore {entry} --as books --tenant heir")
+        assert "rewind" not in store.text(f"trash restore {entry} --as books --tenant hier")
+        assert "The tenant heir now owns it" in store.text(f"trash restore {entry} --as books --tenant heir")
         assert is_intact(heir, "books", filled_as="ledgers")
         assert read_status(store.s3, "books") == 404
         assert "ledgers" not in store.text("catalog status")

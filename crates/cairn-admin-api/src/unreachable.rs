@@ -48,15 +48,20 @@ impl CatalogStatus {
     /// What needs an administrator's attention in the names of buckets, with the next steps.
     #[must_use]
     pub fn name_findings(&self) -> Vec<String> {
-        let unreconciled = (!self.unreconciled_databases.is_empty()).then(|| {
+        self.unreconciled_finding().into_iter().chain(self.unreachable_buckets.iter().map(UnreachableBucket::finding)).collect()
+    }
+
+    /// Why no bucket can be created, with the next step.
+    #[must_use]
+    pub fn unreconciled_finding(&self) -> Option<String> {
+        (!self.unreconciled_databases.is_empty()).then(|| {
             format!(
                 "CreateBucket gets 503 until Cairn has reconciled the bucket names with {}. Cairn does so as soon as it can \
                  read them. To create buckets before then, and risk taking the name of an existing one, run \
                  `cairn admin catalog restored --database 0 --accept-unreconciled-names`.",
                 name_databases(&self.unreconciled_databases)
             )
-        });
-        unreconciled.into_iter().chain(self.unreachable_buckets.iter().map(UnreachableBucket::finding)).collect()
+        })
     }
 }
 

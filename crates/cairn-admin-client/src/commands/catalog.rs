@@ -72,7 +72,14 @@ pub async fn run(client: &Client, output: Output, command: CatalogCommand) -> Cl
             return super::promote::run(client, output, request).await;
         }
         CatalogCommand::Restored { database, accept_unreconciled_names } => {
-            client.call(endpoints::NoteRestored(RestoredCatalog { database, accept_unreconciled_names })).await?
+            let status = client.call(endpoints::NoteRestored(RestoredCatalog { database, accept_unreconciled_names })).await?;
+            if accept_unreconciled_names {
+                output.remark(
+                    "Clients can create buckets again. If one takes the name of a bucket in an unavailable database, \
+                     Cairn reports that bucket as unreachable when the database returns.",
+                );
+            }
+            status
         }
         CatalogCommand::Reviewed { generation, timeline, accept_incomplete_restore, database } => {
             let request = ReviewedCatalog { generation, accept_incomplete_restore, unattested: timeline, database };
@@ -145,7 +152,7 @@ fn restore_text(restore: &CatalogRestore) -> String {
 fn text_of(status: &CatalogStatus, number: Option<usize>) -> String {
     let mut text = String::new();
     if let Some(problem) = &status.problem {
-        return format!("The database is unavailable: {problem}.\n");
+        return format!("Its state is unknown: {problem}.\n");
     }
     if let Some(primary) = &status.primary {
         let _ = writeln!(text, "PostgreSQL primary: {}:{}, timeline {}", primary.host, primary.port, primary.timeline);

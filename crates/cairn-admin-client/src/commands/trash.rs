@@ -83,6 +83,12 @@ impl TrashedArguments {
     async fn to_restore(&self, client: &Client) -> ClientResult<(String, TrashOwner)> {
         if self.tenant.is_some() && self.matching(client).await?.is_empty() {
             let mut all = Self { name: self.name.clone(), tenant: None }.matching(client).await.unwrap_or_default();
+            if let [TrashedBucket { id, tenant, .. }] = all.as_slice()
+                && *id == self.name
+                && !tenant.is_empty()
+            {
+                return Err(Failure::new(FailureCode::NotFound, format!("{id} belongs to the tenant {tenant}; omit --tenant")));
+            }
             all.retain(|item| item.tenant.is_empty());
             return Ok((self.only(all)?.id, TrashOwner { tenant: self.tenant.clone() }));
         }
@@ -98,8 +104,12 @@ pub async fn run(client: &Client, output: Output, command: TrashCommand) -> Clie
         }
         TrashCommand::Restore(RestoreArguments { bucket, new_name: name }) => {
             let (id, owner) = bucket.to_restore(client).await.map_err(with_tip_for_objects)?;
+            let joins = owner.tenant.is_some();
             let request = endpoints::RestoreBucket(id, owner, RestoreBucket { name });
             let bucket = client.call(request).await.map_err(with_tip_for_objects)?;
+            if joins {
+                output.remark(&format!("The bucket had no tenant. The tenant {} now owns it, and can read it.", bucket.tenant));
+            }
             let note =
                 format!("The restored bucket is private. `cairn admin bucket publish {} --all` makes it public.", bucket.name);
             output.remark(&cairn_config::command::complete_for(&bucket.tenant, &note));
@@ -118,7 +128,7 @@ pub async fn run(client: &Client, output: Output, command: TrashCommand) -> Clie
 }
 
 fn with_tip_for_objects(mut failure: Failure) -> Failure {
-    if failure.code == FailureCode::NotFound {
+    if failure.code == FailureCode::NotFound && failure.message.starts_with("there is no bucket") {
         failure.message += ". The trash holds only whole buckets. For a deleted object, see `cairn admin bucket rewind --help`.";
     }
     failure

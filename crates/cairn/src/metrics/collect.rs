@@ -443,7 +443,9 @@ async fn shards(text: &mut Exposition, first: &Database) {
     };
     if let Some((databases, buckets)) = counts {
         text.single(&UNRECONCILED_DATABASES, databases);
-        text.single(&UNREACHABLE_BUCKETS, buckets);
+        if buckets > 0 || first.stores.unavailable().is_empty() {
+            text.single(&UNREACHABLE_BUCKETS, buckets);
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! The findings of `cairn status`. Each names the next step.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_admin_api::{
     CatalogStatus, DataState, EncryptionStatus, FailureCode, Job, JobState, List, NEARLY_FULL, Page, Queue, StoreStatus,
@@ -11,6 +11,8 @@ use super::{in_time, percent_full};
 use crate::commands::{DEFAULT_TENANT, catalog, job};
 use crate::render::{catalog_time_notice, count, next};
 use crate::{Client, ClientResult};
+
+const UNREACHABLE_NAMES_MAX: usize = 10;
 
 /// The findings in a response, or that there was none.
 pub fn of<T, I: IntoIterator<Item = String>>(
@@ -136,10 +138,22 @@ fn of_the_rest<T>(subject: &str, list: &List<T>) -> Option<String> {
 }
 
 fn of_catalog(first: &CatalogStatus) -> Vec<String> {
-    let mut findings = first.name_findings();
+    let mut findings = Vec::new();
     for (number, database) in std::iter::once(first).chain(&first.further).enumerate() {
         let prefix = if first.further.is_empty() { String::new() } else { format!("Catalog database {number}: ") };
         findings.extend(of_database(database).map(|finding| prefix + &finding));
+    }
+    // The list has little room, and a restore can leave many buckets unreachable.
+    if let buckets @ [_, _, ..] = first.unreachable_buckets.as_slice() {
+        let names: Vec<_> = buckets.iter().take(UNREACHABLE_NAMES_MAX).map(|bucket| bucket.name.as_str()).collect();
+        findings.extend(first.unreconciled_finding());
+        findings.push(format!(
+            "{} buckets are unreachable, among them {}. See `cairn admin catalog status`.",
+            buckets.len(),
+            names.join(", ")
+        ));
+    } else {
+        findings.extend(first.name_findings());
     }
     findings
 }
@@ -180,7 +194,7 @@ fn of_jobs(jobs: &[Job]) -> Option<String> {
     let stuck = jobs.iter().filter(|job| job.problem.is_none()).filter(|job| {
         matches!(job.state, JobState::Failing | JobState::Paused) || job.stalled_seconds >= job::STALLED_SECONDS_MIN
     });
-    let stuck: std::collections::BTreeSet<_> = stuck.map(|job| format!("{} ({})", job.name, job::state(job))).collect();
+    let stuck: BTreeSet<_> = stuck.map(|job| format!("{} ({})", job.name, job::state(job))).collect();
     (!stuck.is_empty())
         .then(|| format!("Jobs make no progress: {}; see `cairn admin job list`.", crate::render::facts::names(&stuck)))
 }
