@@ -419,7 +419,7 @@ class Reports(Store):
 
         self.assertIn("No backup of the catalog is known", self.succeeds("catalog status"))
         report(self.database, "now() + interval '1 year'")
-        self.assertIn("good     The catalog can be restored up to", self.doctor().stdout)
+        self.assertIn("good     Catalog database 0: The catalog can be restored up to", self.doctor().stdout)
         self.assertEqual(self.metric(sample), 0, "the second database has no backup")
         report(self.additional, "'2026-01-01 00:00 UTC'")
         self.assertEqual(self.metric(sample), 1767225600)
