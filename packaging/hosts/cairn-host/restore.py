@@ -71,7 +71,9 @@ def check_data(machine: Machine) -> None:
     wait(lambda: etcd.check_own_member(machine), 10)
     if awaits_restore(machine):
         raise Failure("install.sh --restore has replaced etcd, so Patroni waits for: sudo cairn-host restore-catalog")
-    (machine.etc / AWAITED_FILE).unlink(missing_ok=True)
+    # /etc may be read-only, and the marker has no effect after the restore.
+    with contextlib.suppress(OSError):
+        (machine.etc / AWAITED_FILE).unlink()
     # A power cut leaves this file, and PostgreSQL does not start if another process of its user now has the ID in it.
     # Patroni then runs crash recovery on a new copy, which makes the copy diverge from the primary.
     for lock in machine.database.glob(".s.PGSQL.*.lock"):
