@@ -133,6 +133,7 @@ logged_inputs! {
     generation = "/generation",
     timeline = "/unattested",
     accept_incomplete_restore = "/acceptIncompleteRestore",
+    accept_unreconciled_names = "/acceptUnreconciledNames",
     bytes_per_second = "/bytesPerSecond",
     actions_per_second = "/actionsPerSecond",
     requests_per_second = "/requestsPerSecond",
