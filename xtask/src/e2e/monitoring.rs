@@ -127,6 +127,7 @@ fn selectors(text: &str) -> anyhow::Result<Vec<String>> {
         "cairn_cosi_",
         "cairn_catalog_restorable_",
         "cairn_catalog_backup_",
+        "cairn_catalog_database_",
         "cairn_catalog_gate_",
         "cairn_catalog_wal_",
         "cairn_catalog_stuck_",
