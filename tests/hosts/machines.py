@@ -171,7 +171,7 @@ class Host:
         """The disk fails while the host runs. It first gets the line in /etc/fstab that a real disk has."""
         # In a container, systemd ignores a line whose device is in /dev.
         self.run(f"echo '/run/{disk} /mnt/{disk} ext4 nofail 0 0' | sudo tee -a /etc/fstab; sudo systemctl daemon-reload")
-        shut_down(Path(f"/proc/{self.init()}/root/mnt/{disk}"))
+        shut_down(Path("/proc", str(self.init()), "root", "mnt", disk))
 
     def mount_new_disk(self, disk: str) -> None:
         """Follows `break_disk`, once the old disk is unmounted."""

@@ -254,7 +254,7 @@ pub struct TrashedBucket {
     pub name: String,
     /// The tenant's name. Empty if the tenant does not exist.
     pub tenant: String,
-    /// Whether nobody has deleted the bucket, but it has lost its name in the restore of a sharded catalog.
+    /// Whether the bucket was not deleted, but has lost its name in the restore of a sharded catalog.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub nameless: bool,
     /// The deletion time, ISO 8601. For a nameless bucket, its creation time.

@@ -133,7 +133,7 @@ pub struct TrashedBucket {
     pub period: Duration,
     /// The limits on its tenant's right to restore it. An unreadable record withholds it.
     pub terms: TrashRecord,
-    /// Whether nobody has deleted it, but it has lost its name (B18). It then never expires.
+    /// Whether it has lost its name without being deleted (B18). It then never expires.
     pub is_nameless: bool,
 }
 
