@@ -6,7 +6,7 @@ use std::path::Path;
 /// In cgroup v1, a group without a limit reports a number above this.
 const UNLIMITED: u64 = 1 << 62;
 
-/// A container's limit, or systemd's `MemoryMax=`.
+/// A container's limit, or systemd's `MemoryMax=` or `MemoryHigh=`.
 pub(super) fn cgroup() -> Option<u64> {
     of_groups(Path::new("/sys/fs/cgroup"), &read_to_string("/proc/self/cgroup").ok()?)
 }
@@ -23,17 +23,24 @@ pub(super) fn anonymous() -> Option<u64> {
 /// The lowest limit of the process's cgroups and their ancestors.
 fn of_groups(root: &Path, membership: &str) -> Option<u64> {
     let of_line = |line: &str| match line.split_once(':')?.1.split_once(":/")? {
-        ("", own) => lowest(root, own, "memory.max"),
+        // Above `memory.high`, the kernel throttles the process.
+        ("", own) => ["memory.max", "memory.high"].into_iter().filter_map(|file| lowest(root, own, file, "")).min(),
         (controllers, own) if controllers.split(',').any(|name| name == "memory") => {
-            lowest(&root.join("memory"), own, "memory.limit_in_bytes")
+            // A container cannot see the groups above its own. Only `memory.stat` has their limit.
+            let files = [("memory.limit_in_bytes", ""), ("memory.stat", "hierarchical_memory_limit ")];
+            files.into_iter().filter_map(|(file, label)| lowest(&root.join("memory"), own, file, label)).min()
         }
         _ => None,
     };
     membership.lines().filter_map(of_line).min()
 }
 
-fn lowest(root: &Path, own: &str, file: &str) -> Option<u64> {
-    let limit = |group: &Path| read_to_string(root.join(group).join(file)).ok()?.trim().parse().ok();
+/// The lowest number after `label` in this file of a group and its ancestors.
+fn lowest(root: &Path, own: &str, file: &str, label: &str) -> Option<u64> {
+    let limit = |group: &Path| {
+        let text = read_to_string(root.join(group).join(file)).ok()?;
+        text.lines().find_map(|line| line.strip_prefix(label))?.trim().parse().ok()
+    };
     Path::new(own).ancestors().filter_map(limit).filter(|bytes| *bytes < UNLIMITED).min()
 }
 
@@ -60,6 +67,10 @@ mod tests {
         assert_eq!(found(), Some(2 << 30));
         limited(&service, "1073741824\n");
         assert_eq!(found(), Some(1 << 30));
+        for (high, limit) in [("max\n", 1 << 30), ("4294967296\n", 1 << 30), ("536870912\n", 512 << 20)] {
+            std::fs::write(service.join("memory.high"), high).unwrap();
+            assert_eq!(found(), Some(limit), "{high}");
+        }
         // A container sees its own cgroup as the root.
         limited(root.path(), "4096\n");
         assert_eq!(of_groups(root.path(), "0::/\n"), Some(4096));
@@ -73,6 +84,18 @@ mod tests {
             std::fs::write(root.path().join("memory/memory.limit_in_bytes"), text).unwrap();
             // Docker mounts the container's group as the root, but the process sees its path on the host.
             assert_eq!(of_groups(root.path(), "5:cpu:/other\n4:memory:/docker/1f\n0::/\n"), limit);
+        }
+    }
+
+    #[test]
+    fn the_limit_of_a_hidden_parent_in_cgroup_v1_applies() {
+        let root = tempfile::tempdir().unwrap();
+        std::fs::create_dir(root.path().join("memory")).unwrap();
+        std::fs::write(root.path().join("memory/memory.limit_in_bytes"), "9223372036854771712\n").unwrap();
+        for (number, limit) in [("9223372036854771712", None), ("536870912", Some(512 << 20))] {
+            let statistics = format!("cache 4096\nhierarchical_memory_limit {number}\nhierarchical_memsw_limit 8192\n");
+            std::fs::write(root.path().join("memory/memory.stat"), statistics).unwrap();
+            assert_eq!(of_groups(root.path(), "4:memory:/ecs/task/1f\n"), limit);
         }
     }
 
