@@ -66,6 +66,10 @@ impl Machine {
         if is_memory(mount.kind) {
             return BTreeSet::from([mount.kind.to_owned()]);
         }
+        // A dataset has no block device. Its name starts with that of its pool.
+        if mount.kind == "zfs" {
+            return mount.source.split('/').take(1).map(|pool| format!("the ZFS pool {pool}")).collect();
+        }
         // Btrfs reports a number that no block device has.
         let named = || {
             let source = fs::canonicalize(mount.source).ok().filter(|source| source.starts_with("/dev"))?;
@@ -122,7 +126,13 @@ impl Machine {
                 "That is usually a container's own file system, which is deleted with the container.",
                 "Put the zone on a volume.",
             ),
-            "nfs" | "nfs4" | "cifs" | "smb3" | "9p" | "virtiofs" | "vboxsf" | "ceph" | "fuse" | "fuseblk" => Finding::warning(
+            "fakeowner" | "virtiofs" | "9p" | "drvfs" | "vboxsf" | "prl_fs" | "vmhgfs" => Finding::warning(
+                CHECK,
+                found,
+                "That is a folder which a host shares with a virtual machine. Its syncs, locks and renames may not be reliable.",
+                "In a container, put the zone on a named volume. For production data, use a local disk with ext4 or XFS.",
+            ),
+            "nfs" | "nfs4" | "cifs" | "smb3" | "ceph" | "fuse" | "fuseblk" => Finding::warning(
                 CHECK,
                 found,
                 "Syncs, locks and renames depend on a server or a FUSE driver, which may not make them durable or atomic.",
@@ -131,7 +141,8 @@ impl Machine {
             "vfat" | "msdos" | "exfat" | "ext2" => {
                 Finding::warning(CHECK, found, "It has no journal, so a power failure can corrupt the zone.", USE_A_DISK)
             }
-            _ => Finding::good(CHECK, found),
+            "ext3" | "ext4" | "xfs" | "btrfs" | "zfs" | "f2fs" => Finding::good(CHECK, found),
+            _ => Finding::warning(CHECK, found, "Cairn does not know whether this file system keeps synced data.", USE_A_DISK),
         }
     }
 
@@ -171,7 +182,12 @@ mod tests {
 7 6 8:16 / /zones/second rw - ext4 none rw
 8 1 8:16 / /zones/fast rw - ext4 none rw,nobarrier
 9 1 0:22 / /zones/container rw - overlay overlay rw
-10 1 0:23 / /zones/remote rw - fuse.sshfs host: rw";
+10 1 0:23 / /zones/remote rw - fuse.sshfs host: rw
+11 1 0:24 / /zones/mac rw - fakeowner /run/host_mark/Users rw
+12 1 0:25 / /zones/unknown rw - newfs none rw
+13 1 0:26 / /zones/pool rw - zfs tank rw
+14 1 0:27 / /zones/dataset rw - zfs tank/cairn/b rw
+15 1 0:28 / /zones/other rw - zfs tank2/c rw";
 
     fn machine(sysfs: &Path) -> Machine {
         fs::create_dir_all(sysfs.join("dev/block")).unwrap();
@@ -204,6 +220,9 @@ mod tests {
             ("fast", Level::Warning, "on ext4, mounted with nobarrier"),
             ("container", Level::Warning, "on overlay"),
             ("remote", Level::Warning, "on fuse.sshfs"),
+            ("mac", Level::Warning, "on fakeowner"),
+            ("unknown", Level::Warning, "on newfs"),
+            ("dataset", Level::Good, "on zfs"),
             ("second", Level::Good, "on ext4"),
             ("volume", Level::Good, "on xfs"),
             ("loop2", Level::Good, "on ext4"),
@@ -234,5 +253,15 @@ mod tests {
         let found = machine.shared_device(&zones).unwrap().found;
         assert_eq!(found, "The zones geneva, lucerne have separate file systems on one device, sda.");
         assert_eq!(machine.shared_device(&zones[..2]), None);
+    }
+
+    #[test]
+    fn the_datasets_of_one_zfs_pool_are_not_separate_disks() {
+        let sysfs = tempfile::tempdir().unwrap();
+        let machine = machine(sysfs.path());
+        let zones = [zone("geneva", "pool"), zone("gland", "dataset"), zone("lucerne", "other")];
+        let found = machine.shared_device(&zones).unwrap().found;
+        assert_eq!(found, "The zones geneva, gland have separate file systems on one device, the ZFS pool tank.");
+        assert_eq!(machine.shared_device(&zones[1..]), None);
     }
 }
