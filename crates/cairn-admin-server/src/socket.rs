@@ -1,7 +1,7 @@
 //! Serves the API on the Unix socket `DIR/admin.sock`.
 //!
 //! Three checks keep other users out (K2): the data directory has mode 0700, the socket has mode 0600, and the peer's user ID
-//! must be the gateway's or root's. So no token needs to be stored on disk.
+//! must be the gateway's or root's. So no token needs to be stored on disk. The last check suffices where a socket has no mode.
 
 use std::fs::Permissions;
 use std::io;
@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use axum::response::IntoResponse;
 use cairn_admin_api::socket::{Address, SOCKET_NAME};
+use rustix::io::Errno;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
 
@@ -27,6 +28,20 @@ fn is_allowed(uid: u32, own_uid: u32) -> bool {
     uid == own_uid || uid == 0
 }
 
+/// Whether the file system lacks the operation, as a folder that a host shares with a virtual machine can.
+fn is_unsupported(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::INVAL | Errno::OPNOTSUPP | Errno::NOSYS | Errno::PERM))
+}
+
+fn with_advice(error: io::Error) -> io::Error {
+    if !is_unsupported(&error) {
+        return error;
+    }
+    let advice =
+        "Its file system may not support sockets. Put the data directory on a local disk, or on a container's named volume";
+    io::Error::new(error.kind(), format!("{error}. {advice}"))
+}
+
 /// The listening socket.
 pub struct Listener {
     listener: UnixListener,
@@ -37,6 +52,10 @@ impl Listener {
     /// Binds the socket in a data directory. The caller holds the directory's lock, so an existing socket is stale and is
     /// replaced.
     pub fn bind(directory: &Path) -> io::Result<Self> {
+        Self::bind_with(directory, |path| std::fs::set_permissions(path, Permissions::from_mode(0o600))).map_err(with_advice)
+    }
+
+    fn bind_with(directory: &Path, restrict: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<Self> {
         let path = directory.join(SOCKET_NAME);
         if path.symlink_metadata().is_ok_and(|found| found.len() > 0 && !found.file_type().is_socket()) {
             return Err(io::Error::other("another file has its name. Move that file away"));
@@ -46,7 +65,12 @@ impl Listener {
             _ => {}
         }
         let listener = UnixListener::bind(&Address::of(directory)?.path)?;
-        std::fs::set_permissions(&path, Permissions::from_mode(0o600))?;
+        match restrict(&path) {
+            Err(error) if is_unsupported(&error) => {
+                tracing::info!(%error, "cannot set the admin socket's mode; the gateway still checks each client's user");
+            }
+            result => result?,
+        }
         Ok(Self { listener, path })
     }
 
@@ -107,6 +131,18 @@ mod tests {
         assert!(!is_allowed(1001, 1000));
         assert!(!is_allowed(65534, 1000));
         assert!(!is_allowed(1000, 0), "only root administers a gateway that runs as root");
+    }
+
+    #[tokio::test]
+    async fn a_file_system_without_modes_for_sockets_is_tolerated() {
+        let root = tempfile::tempdir().unwrap();
+        let bind = |errno: Errno| Listener::bind_with(root.path(), |_| Err(errno.into()));
+        for errno in [Errno::INVAL, Errno::OPNOTSUPP, Errno::PERM] {
+            let _listener = bind(errno).unwrap();
+            connect(root.path()).await.unwrap();
+        }
+        assert_eq!(bind(Errno::IO).err().and_then(|error| Errno::from_io_error(&error)), Some(Errno::IO));
+        assert!(with_advice(Errno::OPNOTSUPP.into()).to_string().ends_with("named volume"));
     }
 
     #[tokio::test]
