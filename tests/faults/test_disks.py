@@ -3,6 +3,7 @@
 import itertools
 import os
 import shutil
+import unittest
 
 from faults.embedded import MIB, SMALL, Faults, Store
 from harness import Gateway, eventually
@@ -68,6 +69,22 @@ class Disks(Faults):
         self.assertEqual(store.unreadable(), [])
         store.wait()
         self.assertTrue(first.exists() and first.with_name("key-share-2").exists())
+
+    @unittest.skipIf(os.geteuid() != 0, "not applicable: only root can give a file to another user")
+    def test_zones_with_the_files_of_another_user_get_the_command_that_corrects_them(self) -> None:
+        store = Store(self).start()
+        store.put("object", size=SMALL)
+        store.stop()
+        for zone in store.zones.values():
+            for path in zone.glob("log-*/*.log"):
+                os.chown(path, 65532, 65532)
+        gateway = Gateway(self, "store", AS_A_USER + store.command(), wait=False)
+        self.assertFalse(gateway.wait_until_started())
+        self.assertIn(".log belongs to user 65532, but Cairn runs as user 0.", gateway.output())
+        self.assertNotIn("mount its disk", gateway.output())
+        self.output(gateway.output().partition("  sudo ")[2].splitlines()[0])
+        store.gateway = Gateway(self, "store", AS_A_USER + store.command(), port=store.port)
+        self.assertEqual(store.unreadable(), [])
 
     def test_a_mounted_disk_is_replaced_while_the_server_runs(self) -> None:
         """The steps of docs/operations/recover-one-machine.md."""

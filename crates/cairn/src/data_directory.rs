@@ -1,6 +1,7 @@
 //! The data directory and the zones' directories. The data directory is created with mode 0700 and locked by one process (L10).
 
 pub mod last_store;
+pub mod owner;
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};

@@ -27,7 +27,7 @@ use cairn_zone::embedded::Settings as Segments;
 
 use crate::admin::choose;
 use crate::cli::ServeOptions;
-use crate::data_directory::{DataDirectory, last_store};
+use crate::data_directory::{DataDirectory, last_store, owner};
 use crate::memory::Budget;
 use crate::{clustered_options, data_directory};
 
@@ -135,6 +135,9 @@ impl Foundation {
             Self::Directories(locations, settings) => match embedded::Engines::open(environment, &locations, *settings).await {
                 Ok(engines) => Ok(Engines::Directories(engines, file)),
                 Err(error) => {
+                    if let Some(steps) = owner::chown_steps(&locations).await {
+                        return Err(ServeError(format!("{error}\n{steps}")));
+                    }
                     let read_only = data_directory::read_only_zones(environment, &locations[..]).await;
                     Err(with_free_space(environment, &locations, start_error(&locations, read_only, &error)).await)
                 }

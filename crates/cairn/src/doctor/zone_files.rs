@@ -83,7 +83,7 @@ pub fn check(zone: &ZoneLocation, identity: &Identity) -> Option<Finding> {
     let remedy = if needed.0.iter().any(|(_, error)| error.kind() == io::ErrorKind::ReadOnlyFilesystem) {
         "Copy the zone to a writable disk (docs/operations/read-only-disks.md)."
     } else {
-        "Give the files to the user that runs `cairn serve`. Check the disk and the kernel log."
+        "Give the files to the user that runs `cairn serve`, with chown -R. Check the disk and the kernel log."
     };
     if let Some(found) = needed.sentence(zone) {
         return Some(Finding::problem(
